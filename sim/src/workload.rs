@@ -1,9 +1,8 @@
 //! What clients ask for: draws operations from a workload's mix.
 //!
-//! Owns one client's view of the queues: which ids it has sent and what it holds under leases. Used
-//! by every world's clients; knows nothing of sessions, nodes or retries. Bodies are made from their
-//! message's id, so that whoever receives one can tell whether it is whole.
-//! Next: `ask` for what can be asked, `scenario::Workload` for the numbers, `lockstep::client` for a user.
+//! Owns one client's view of the queues: the ids it has sent and the leases it holds. Used by every world's clients;
+//! knows nothing of sessions, nodes or retries. A body is derived from its message's id, so any receiver can verify it.
+//! Next: `ask` for the operations, `scenario::Workload` for the parameters, `lockstep::client` for a caller.
 
 mod ask;
 
@@ -22,20 +21,20 @@ use std::collections::VecDeque;
 pub enum Intent {
     /// To change the queues.
     Command(Command),
-    /// To read.
+    /// To read the queues.
     Query(Query),
     /// To wait until a message is available, and to receive then.
     Watch {
-        /// In which queue.
+        /// The queue to watch.
         queue: String,
-        /// At most, milliseconds.
+        /// The longest wait, in milliseconds.
         timeout_ms: u64,
-        /// How it receives.
+        /// The receive that follows.
         then: Command,
     },
 }
 
-/// Deliveries that a client remembers in order to settle them; the oldest are let go.
+/// Limit on the deliveries that a client remembers for settling; the oldest are forgotten.
 const HELD_MAX: usize = 64;
 /// Queues that a client asks for at once.
 const QUEUES_PER_PAGE: u32 = 100;
@@ -48,7 +47,7 @@ pub struct Generator {
     client: u64,
     workload: Workload,
     seed: u64,
-    /// Pauses so far: each begins an operation, which has a stream of its own.
+    /// Operations begun so far. Each has its own random stream.
     operations: u64,
     stream: Stream,
     blocks: u64,
@@ -74,7 +73,7 @@ pub fn body_of(id: MessageId, len: usize) -> Vec<u8> {
     body
 }
 
-/// What the body of a message repeats.
+/// The bytes that a message's body repeats.
 fn pattern(id: MessageId) -> [u8; 16] {
     let mixed = id.0[15].wrapping_mul(31) ^ id.0[7];
     id.0.map(|byte| byte ^ mixed)
@@ -84,14 +83,14 @@ fn pattern(id: MessageId) -> [u8; 16] {
 #[must_use]
 pub fn is_intact(id: MessageId, body: &[u8]) -> bool {
     let pattern = pattern(id);
-    // Whatever repeats is equal to itself, moved by a period.
+    // A periodic sequence equals itself shifted by one period.
     match body.strip_prefix(&pattern) {
         Some(rest) => *rest == body[..rest.len()],
         None => body.len() < pattern.len() && pattern.starts_with(body),
     }
 }
 
-/// What a client asks after an answer that was a full page of queues: the next one.
+/// The request for the next page, if `reply` is a full page of queues.
 #[must_use]
 pub fn next_page(reply: &Reply) -> Option<Intent> {
     let Reply::Queues(queues) = reply else { return None };
@@ -116,7 +115,7 @@ impl Generator {
         }
     }
 
-    /// Begins an operation: the pause until the one after it, microseconds.
+    /// Begins an operation, and returns the pause before the next one, in microseconds.
     pub fn draw_pause_us(&mut self) -> u64 {
         self.operations += 1;
         self.stream = Stream::decision(self.seed, "operation", [self.client, self.operations]);
@@ -126,19 +125,19 @@ impl Generator {
         self.stream.between(0, 2 * self.workload.pause_us)
     }
 
-    /// What the client does with its session now, if anything: leaves it for another, or dies and comes back.
+    /// Draws whether the client now replaces its session, or crashes and resumes it.
     pub fn draw_churn(&mut self) -> Option<Ask> {
         let leaves = self.stream.chance(self.workload.session_churn_ppm);
         let resumes = self.stream.chance(self.workload.session_resume_ppm);
         if leaves { Some(Ask::Leave) } else { resumes.then_some(Ask::Resume) }
     }
 
-    /// The client's process has died: what it held it no longer knows of.
+    /// Forgets all leases, as a crash of the client does.
     pub fn forget_leases(&mut self) {
         self.held.clear();
     }
 
-    /// Commands for the next block, at most.
+    /// The maximum number of commands in the next block.
     pub fn draw_block_len(&mut self) -> usize {
         self.blocks += 1;
         let mut stream = Stream::decision(self.seed, "block", [self.client, self.blocks]);
@@ -178,8 +177,8 @@ impl Generator {
         }
     }
 
-    /// Who of `machines` nodes is to answer the operation, if it is a read. Now and then one tries its luck
-    /// elsewhere: a leader that was deposed and does not know must not answer.
+    /// Draws which of `machines` nodes gets the operation, if it is a read. Some reads start at a random node, to check
+    /// that a deposed leader does not answer them.
     pub fn draw_place(&mut self, machines: u64) -> Place {
         let node = self.stream.between(1, machines);
         if self.stream.chance(self.workload.read_stale_ppm) {
@@ -193,17 +192,16 @@ impl Generator {
         }
     }
 
-    /// The next operation, as a node is asked.
+    /// The next operation, as a request to a node.
     ///
     /// # Panics
-    /// Never: what is drawn can be asked.
+    /// Never: every drawn operation converts to a request.
     pub fn draw_intent(&mut self) -> Intent {
         let ask = self.draw();
-        self.intent(&ask).expect("only what is held is settled")
+        self.intent(&ask).expect("a settlement is drawn only if a lease is held")
     }
 
-    /// What a node is asked; nothing if the client holds nothing that it could settle, or if it is about
-    /// its session.
+    /// Converts an operation to a request; `None` for session operations, and for settlements if no lease is held.
     #[must_use]
     pub fn intent(&self, ask: &Ask) -> Option<Intent> {
         let command = match *ask {
@@ -252,14 +250,14 @@ impl Generator {
         Some(Intent::Command(command))
     }
 
-    /// Some of what is held in one queue.
+    /// Up to `max` held leases, all from the queue of the oldest.
     fn holds(&self, max: u32) -> Option<(String, Vec<Held>)> {
         let (queue, _) = self.held.front()?;
         let same = self.held.iter().filter(|(other, _)| other == queue);
         Some((queue.clone(), same.take(max as usize).map(|(_, held)| *held).collect()))
     }
 
-    /// Learns from a reply: what was leased can be settled, what was settled is gone.
+    /// Updates the held leases from a reply.
     pub fn learn(&mut self, command: &Command, reply: &Reply) {
         match (command, reply) {
             (Command::Receive { queue, .. }, Reply::Received { token, deliveries, .. }) => {
@@ -271,7 +269,7 @@ impl Generator {
                     self.held.pop_front();
                 }
             }
-            // Now and then a lease is kept in mind, to be settled a second time, in vain.
+            // Sometimes keep a lease, so that it is settled a second time, which must fail.
             (Command::Acknowledge { held, .. } | Command::Nack { held, .. }, Reply::Settled(_)) => {
                 let leases = [self.client, held.first().map_or(0, |held| held.token.0)];
                 if !Stream::decision(self.seed, "kept in mind", leases).one_in(8) {
@@ -336,7 +334,7 @@ impl Generator {
         Receive { queue, max, lease_ms }
     }
 
-    /// Mostly a limit of deliveries: what comes back too often goes to any other queue, or away.
+    /// Draws a limit, mostly on deliveries, with or without a dead-letter queue.
     fn limit(&mut self, queue: u64) -> Ask {
         let limit = match self.stream.between(0, 7) {
             0 if self.stream.one_in(2) => Limit::Bytes(self.stream.skewed(1, 100_000)),
@@ -363,7 +361,7 @@ impl Generator {
         self.sent[known]
     }
 
-    /// Settles some of what is held in one queue, or receives if nothing is.
+    /// Settles some leases of one queue, or receives if none is held.
     fn settle(&mut self, ask: impl FnOnce(u32, &mut Stream) -> Ask) -> Ask {
         if self.held.is_empty() {
             let queue = self.queue();

@@ -1,7 +1,7 @@
-//! What clients asked for, by the names of their commands, and whether it is what the log holds.
+//! Checks that each command in the log is the command that a client sent under that name.
 //!
-//! Owns the index over the history's commands. Compares encodings where they lie: most of a run's bytes pass
-//! here. Next: `replay`, which asks for each command that takes effect.
+//! Owns the index of the history's commands. Compares encodings in place, because most of a run's bytes pass through
+//! here. Next: `replay`, which looks up each command that takes effect.
 
 use super::model::Name;
 use super::{Rule, Violation};
@@ -12,28 +12,27 @@ use engine::queue::{Command, Message};
 use engine::wire;
 use std::collections::HashMap;
 
-/// What was asked for under which name.
+/// The commands that clients sent, indexed by session and sequence.
 #[derive(Clone, Debug)]
 pub(super) struct Asked {
     /// The operations of each session, in the order of their sequence.
     sessions: HashMap<SessionId, Vec<(Sequence, OperationId)>, FixedHash>,
-    /// Operations of the history that were looked at.
+    /// How many operations of the history are indexed.
     seen: usize,
-    /// Room to encode in what is compared.
+    /// Scratch buffer for encodings.
     encoded: Vec<u8>,
-    /// The encoding of a send without messages, with which that of every other begins.
+    /// The encoding of a send without messages: the prefix of every send.
     empty_send: Vec<u8>,
 }
 
 impl Asked {
-    /// Nothing yet.
     pub(super) fn new() -> Self {
         let mut empty_send = Vec::new();
         Command::Send { messages: Vec::new() }.encode_into(&mut empty_send);
         Self { sessions: HashMap::default(), seen: 0, encoded: Vec::new(), empty_send }
     }
 
-    /// Takes in what was asked for since.
+    /// Indexes the operations invoked since the last call.
     pub(super) fn learn(&mut self, history: &History) {
         for (id, operation) in history.operations.iter().enumerate().skip(self.seen) {
             let Some((session, sequence)) = operation.command else { continue };
@@ -45,7 +44,7 @@ impl Asked {
         self.seen = history.operations.len();
     }
 
-    /// The operation of this name; the latest, if clients gave it more than once.
+    /// The operation with this name; the latest, if the name was used more than once.
     pub(super) fn operation(&self, (session, sequence): Name) -> Option<OperationId> {
         let asked = self.sessions.get(&session)?;
         let after = asked.partition_point(|(other, _)| *other <= sequence);
@@ -53,7 +52,7 @@ impl Asked {
         (found == sequence).then_some(id)
     }
 
-    /// The command that was sent under this name, of which an entry holds `bytes`.
+    /// Returns the command sent under `name`, after checking it against `bytes` from the entry at `index`.
     pub(super) fn command<'h>(
         &mut self,
         history: &'h History,
@@ -78,7 +77,7 @@ impl Asked {
         };
         let operation = &history.operations[id];
         if let Action::Command(sent) = &operation.action {
-            // Equal bytes are equal commands, and are compared without making another.
+            // Equal bytes are equal commands, which saves decoding.
             if self.is_encoding(sent, bytes) || *sent == decode()? {
                 return Ok((id, sent));
             }
@@ -108,8 +107,8 @@ impl Asked {
     }
 }
 
-/// What follows the encoding of a message, with its length before it, if `bytes` begin with that. The body is
-/// compared where it lies; `head` is room for all that comes before it.
+/// Strips the length-prefixed encoding of `message` from the start of `bytes`; `None` if it differs. The body is
+/// compared in place; `head` is a scratch buffer for the fields before it.
 fn skip<'b>(message: &Message, bytes: &'b [u8], head: &mut Vec<u8>) -> Option<&'b [u8]> {
     let (len, rest) = bytes.split_first_chunk()?;
     let (encoded, rest) = rest.split_at_checked(u32::from_le_bytes(*len) as usize)?;

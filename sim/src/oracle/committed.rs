@@ -10,18 +10,18 @@ use engine::record::{ChecksumSeed, EntryKind, RECORD_HEADER_BYTES, Record};
 use engine::storage::disk::{DiskOp, Job};
 use std::collections::BTreeMap;
 
-/// What a node said that it applied.
+/// An entry that a node reported as applied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Applied {
-    /// Which entry.
+    /// The entry's index.
     pub index: LogIndex,
-    /// Its term.
+    /// The term in which it was appended.
     pub term: Term,
-    /// Its stamp.
+    /// The log time that its leader gave it.
     pub stamp: Hlc,
 }
 
-/// All that was ever committed, and a fingerprint of all that was ever proposed.
+/// Every committed entry, and the proposed records that may still be committed.
 #[derive(Clone, Default, Debug)]
 pub struct Committed {
     log: CommittedLog,
@@ -29,7 +29,7 @@ pub struct Committed {
     /// in this term or an earlier one.
     known_in: Vec<Term>,
     memberships: Memberships,
-    /// By index and term: the record, for as long as it may still be committed here first.
+    /// Proposed records by index and term, kept until their index is committed.
     records: BTreeMap<(LogIndex, Term), Record>,
     installs: u64,
 }
@@ -64,7 +64,7 @@ impl Committed {
         }
     }
 
-    /// Whether `bytes` are the very memory of a record that was seen. To verify them again would say nothing new.
+    /// Whether `bytes` share their memory with a known record, and so need not be verified again.
     fn holds(&self, (index, term): (LogIndex, Term), bytes: &[u8]) -> bool {
         let committed = self.log.entry(index).filter(|entry| entry.term == term);
         let known = match committed {
@@ -74,7 +74,7 @@ impl Committed {
         known.is_some_and(|known| std::ptr::eq(known, &bytes[RECORD_HEADER_BYTES..]))
     }
 
-    /// A node has something done to its disk: there may be records in what it writes. `tell` learns which.
+    /// Checks the records that a disk job writes, and calls `on_record` with the index and term of each.
     ///
     /// # Errors
     /// As [`saw_record`](Self::saw_record).
@@ -83,16 +83,16 @@ impl Committed {
         at_us: u64,
         seed: ChecksumSeed,
         job: &Job,
-        mut tell: impl FnMut(LogIndex, Term),
+        mut on_record: impl FnMut(LogIndex, Term),
     ) -> Result<(), Violation> {
         for op in &job.ops {
             let DiskOp::Write { parts, .. } = op else { continue };
             for part in parts {
                 if let Some(entry) = Record::peek_entry(part).filter(|it| self.holds(*it, part)) {
-                    tell(entry.0, entry.1);
+                    on_record(entry.0, entry.1);
                 } else if let Ok(record) = Record::take(seed, &mut part.clone()) {
                     self.saw_record(at_us, &record)?;
-                    tell(record.index(), record.term());
+                    on_record(record.index(), record.term());
                 }
             }
         }
@@ -144,7 +144,7 @@ impl Committed {
                 record.hlc()
             ));
         }
-        // Other proposals for this place are dead now.
+        // Other proposals for this index can no longer be committed.
         self.records = self.records.split_off(&(index.next(), Term::ZERO));
         let (kind, payload) = (record.kind(), record.payload_slice(0, payload_len(&record)));
         let payload = payload.expect("a payload contains itself");
@@ -165,7 +165,7 @@ impl Committed {
     /// A node's state came from a snapshot up to this entry.
     ///
     /// # Errors
-    /// [`Rule::CommittedStays`]: that is not what is committed there.
+    /// [`Rule::CommittedStays`] if the entry differs from the committed one.
     pub fn installed(
         &mut self,
         at_us: u64,
@@ -185,7 +185,7 @@ impl Committed {
         Err(Violation::new(Rule::CommittedStays, at_us, explanation))
     }
 
-    /// Snapshots that took the place of a node's state.
+    /// How many snapshots were installed.
     #[must_use]
     pub fn installs(&self) -> u64 {
         self.installs
@@ -204,7 +204,7 @@ impl Committed {
     }
 }
 
-/// Whether these are the same bytes. Nodes share most records, and then nothing has to be read.
+/// Compares pointers first: nodes share the memory of most records.
 fn are_equal(one: &[u8], other: &[u8]) -> bool {
     std::ptr::eq(one, other) || one == other
 }
@@ -221,11 +221,11 @@ fn mismatch(at_us: u64, index: LogIndex, term: Term) -> Violation {
 /// A node's indices within one life of its process.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
 pub struct Indices {
-    /// Its term.
+    /// The node's current term.
     pub term: Term,
-    /// Committed, as far as it knows.
+    /// Its commit index.
     pub commit: LogIndex,
-    /// Applied.
+    /// Its applied index.
     pub applied: LogIndex,
 }
 
@@ -248,8 +248,8 @@ impl Indices {
     }
 }
 
-/// Checks that two logs, given by the terms of their entries, match: at the last place where their
-/// terms agree and everywhere before it (Raft §5.3).
+/// Checks that two logs, given by the terms of their entries, agree at every index before the last one at which their
+/// terms are equal (Raft §5.3).
 ///
 /// # Errors
 /// [`Rule::LogMatching`].
@@ -297,7 +297,7 @@ mod tests {
             committed.saw_record(0, &record).map_err(|violation| violation.rule)
         };
         for is_committed in [false, true] {
-            // Neither a copy nor a record of another term is another record of this one.
+            // Neither a copy nor a record of another term is a conflict.
             assert_eq!(saw(&mut committed, record(1, b"one")), Ok(()));
             assert_eq!(saw(&mut committed, record(1, b"one")), Ok(()));
             assert_eq!(saw(&mut committed, record(2, b"two")), Ok(()));

@@ -10,15 +10,14 @@ pub struct Digests {
     seen: BTreeMap<LogIndex, (u64, NodeId)>,
 }
 
-/// One index in this many is compared during a run, and fewer where more messages are there than this:
-/// digests cost a pass over the whole state, and so each entry costs as many messages at most.
+/// Digests are compared at one index in this many, and less often for large states: a digest reads the whole state, and
+/// this keeps the cost per entry to about this many messages.
 const EVERY: u64 = 16;
 
 impl Digests {
-    /// Whether nodes that stop at this index, with so many messages, should be compared. The same for all
-    /// nodes, so that they meet: one that differs in this number, too, is compared at the rarer indices of
-    /// the two, as these are among the others. What differs does so until the messages are gone, and all
-    /// nodes are compared once more when the cluster has converged.
+    /// Whether to compare the digest of a node that is at `index` and holds this many messages. Intervals are powers of
+    /// two, so nodes whose message counts differ still meet at the longer interval. A difference persists until the
+    /// messages are gone, and all nodes are compared again when the cluster has converged.
     #[must_use]
     pub fn is_due(index: LogIndex, messages: u64) -> bool {
         index.0.is_multiple_of((messages / EVERY).next_power_of_two().max(EVERY))
@@ -46,7 +45,7 @@ impl Digests {
         Err(Violation::new(Rule::EqualState, at_us, explanation))
     }
 
-    /// Indices at which at least one node was looked at.
+    /// The number of indices at which a digest was taken.
     #[must_use]
     pub fn compared(&self) -> usize {
         self.seen.len()

@@ -1,9 +1,8 @@
-//! What a member's disk holds for certain, by what was written to it and not by what the member says.
+//! Which entries are durable on a member's disk, judged by its writes and not by its reports.
 //!
-//! Owns the term of the last record that was written and synced at each index. A member that takes a flush
-//! for more than was in it tells its leader so, and nothing comes of it unless others fail just then: this
-//! rule needs only the wrong word. It knows nothing of damage: a disk that was struck is excused by whoever
-//! asks.
+//! Owns the term of the last record written and synced at each index. If a member acknowledges more than it has
+//! flushed, data is lost only if others fail just then; this rule catches the false acknowledgement itself. It ignores
+//! damage: the caller exempts damaged disks.
 
 use engine::ids::{LogIndex, Term};
 use engine::time::Micros;
@@ -13,14 +12,14 @@ use engine::time::Micros;
 pub struct Durable {
     /// By index; 0 where nothing was written.
     terms: Vec<Term>,
-    /// Records on their way, in order.
+    /// Records being written and not yet synced, in order.
     under_way: Vec<(LogIndex, Term)>,
     /// When the first of them was handed to the disk, by the member's monotonic clock.
     since: Micros,
 }
 
 impl Durable {
-    /// A process has read its disk, and goes on from these entries.
+    /// Starts over with the entries that recovery found.
     pub fn recovered(&mut self, entries: impl Iterator<Item = (LogIndex, Term)>) {
         *self = Self::default();
         entries.for_each(|(index, term)| self.put(index, term));
@@ -34,13 +33,13 @@ impl Durable {
         self.under_way.push((index, term));
     }
 
-    /// For how long a record has been on its way.
+    /// How long the oldest unsynced record has waited; zero if there is none.
     #[must_use]
     pub fn waits(&self, now: Micros) -> Micros {
         if self.under_way.is_empty() { Micros::ZERO } else { now.since(self.since) }
     }
 
-    /// All that was being written is synced.
+    /// Marks all pending records as synced.
     pub fn synced(&mut self) {
         let mut under_way = std::mem::take(&mut self.under_way);
         under_way.drain(..).for_each(|(index, term)| self.put(index, term));
@@ -53,7 +52,7 @@ impl Durable {
         self.terms.get(at(index)) == Some(&term)
     }
 
-    /// A record that is not the one which is there replaces everything from there on.
+    /// A record that conflicts with the stored one truncates the log at its index.
     fn put(&mut self, index: LogIndex, term: Term) {
         if !self.holds(index, term) {
             self.terms.resize(at(index), Term::ZERO);

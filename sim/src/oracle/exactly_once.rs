@@ -1,6 +1,6 @@
-//! Exactly once: no queue accepts an id twice within its window, no message is given away twice.
+//! Exactly once: no queue accepts an id twice within its window, and no message is consumed twice.
 //!
-//! Reads replies only, so it holds its ground where a log cannot be looked into.
+//! Reads only replies, so it also works where the log is not accessible.
 
 use super::{Rule, Violation};
 use crate::fixed_hash::FixedHash;
@@ -20,7 +20,7 @@ pub fn check(history: &History, dedup_window_millis: u64) -> Result<(), Violatio
     check_takes(history, &mut by_position)
 }
 
-/// Only one send may have been told that it put a message in its place, and each id has one receipt.
+/// At most one send per position is reported as new, and each id has one receipt.
 fn check_sends<'h>(
     history: &'h History,
     window_millis: u64,
@@ -42,7 +42,7 @@ fn check_sends<'h>(
             return Err(violation.about(history, [other, operation]));
         }
     }
-    // Most ids have one receipt, and need no order.
+    // Most ids have one receipt, and need no sorting.
     if repeated.is_empty() { Ok(()) } else { check_repeated(history, window_millis, &repeated) }
 }
 
@@ -54,7 +54,7 @@ fn check_repeated(
 ) -> Result<(), Violation> {
     let mut sends: Vec<Send<'_>> =
         sends(history).filter(|(_, message, _)| repeated.contains(&message.id)).collect();
-    // Of those with one receipt the last is the one that was told first, if it was told to anybody.
+    // Among sends with the same receipt, the original sorts last, if its reply arrived.
     sends.sort_by_key(|(_, message, Sent { receipt, duplicate })| {
         (message.id, &message.to, receipt.stamp, receipt.position, !duplicate)
     });
@@ -68,7 +68,7 @@ fn check_repeated(
         let id = message.id;
         let is_repeated = (id, &message.to) != (other.id, &other.to)
             || first.receipt == second.receipt
-            // It may be that of a message in another queue, from when an id counted over all queues.
+            // The receipt may belong to a message in another queue, from when ids were global.
             || first.duplicate && spread.contains(&id);
         if !is_repeated && first.receipt.stamp.after_millis(window_millis) >= second.receipt.stamp {
             let explanation = format!(
@@ -84,12 +84,12 @@ fn check_repeated(
 
 type Table<K, V> = HashMap<K, V, FixedHash>;
 
-/// A table with room for something of each operation.
+/// A table with capacity for one item per operation.
 fn table<K, V>(history: &History) -> Table<K, V> {
     HashMap::with_capacity_and_hasher(history.operations.len(), FixedHash::default())
 }
 
-/// What one message of a send was told.
+/// One message of a send, with its result.
 type Send<'a> = (&'a Operation, &'a Message, &'a Sent);
 
 fn sends(history: &History) -> impl Iterator<Item = Send<'_>> {
@@ -103,8 +103,8 @@ fn sends(history: &History) -> impl Iterator<Item = Send<'_>> {
     })
 }
 
-/// A message that was taken for good, or whose acknowledgement was confirmed, has left: nobody else
-/// may take it, acknowledge it, or get it at a later place of the log.
+/// A message that was taken, or whose acknowledgement was confirmed, has left its queue: no other command may take or
+/// acknowledge it, or receive it later.
 fn check_takes<'h>(
     history: &'h History,
     left: &mut Table<Position, &'h Operation>,
@@ -171,7 +171,7 @@ mod tests {
     use engine::hlc::Hlc;
     use engine::ids::{LogIndex, Sequence, SessionId, Term};
 
-    /// Sends of one id, each to a queue, and the entry and whether it was a duplicate by what it was told.
+    /// Checks sends of one id, each given as (queue, index in the receipt, reported as duplicate).
     fn check_sends_of_one_id(sends: &[(&str, u64, bool)]) -> Result<(), Violation> {
         let mut history = History::default();
         for (ordinal, (queue, index, duplicate)) in (1..).zip(sends) {
@@ -207,7 +207,7 @@ mod tests {
     fn another_queue_may_take_the_same_id() {
         let one_each = [("a", 1, false), ("b", 2, false)];
         assert_eq!(check_sends_of_one_id(&one_each), Ok(()));
-        // The second queue refused it while ids counted over all queues.
+        // The second queue refused the id while ids were global.
         let later = [("a", 1, false), ("b", 1, true), ("b", 2, false)];
         assert_eq!(check_sends_of_one_id(&later), Ok(()));
         let twice = [("a", 1, false), ("b", 2, false), ("b", 3, false)];

@@ -1,7 +1,7 @@
 //! Excuses: a node may refuse its own data directory only for damage that was done to it.
 //!
-//! Owns the list of all excuses, and what damage justifies each. An error that names a file to which
-//! nothing was done is none, nor is one that no damage can bring. Next: [`progress`](super::progress).
+//! Owns the list of excuses, and the damage that justifies each. An error is no excuse if it names an undamaged file,
+//! or if damage cannot cause it. Next: [`progress`](super::progress).
 
 use super::{Rule, Violation};
 use crate::disk::{Injury, SimDisk};
@@ -10,22 +10,22 @@ use engine::replica::OpenError;
 use engine::storage::disk::{DiskError, FileName};
 use engine::storage::{Damage, StorageError};
 
-/// Why a node does not run, though everything is repaired.
+/// Why a node does not run although all faults have ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Excuse {
-    /// An operation failed, because it was made to or because bytes can no longer be read.
+    /// A disk operation failed because of an injected error or unreadable sectors.
     DiskFailed,
     /// The identity is gone, and with it everything else.
     IdentityLost,
-    /// The identity has decayed.
+    /// The identity file is damaged.
     IdentityDamaged,
-    /// Segments or snapshots are gone, and what is left is no whole log.
+    /// Segments or snapshots are gone, and the rest is not a complete log.
     FilesLost,
-    /// The log has decayed where nothing makes up for it.
+    /// The log is damaged beyond repair.
     LogDamaged,
-    /// The snapshot that stands for the log's beginning has decayed.
+    /// The snapshot that replaces the start of the log is damaged.
     SnapshotDamaged,
-    /// It starts on what is left of its disk, and stops for the same reason again.
+    /// The node restarts on its damaged disk, and stops again for the same reason.
     StopsAgain,
 }
 
@@ -40,20 +40,20 @@ impl Excuse {
         };
         let has_lost = |is_meant| has(is_meant, Injury::Existence);
         let (is_justified, excuse) = match error {
-            StorageError::Disk(error) => (is_made(error, disk), Self::DiskFailed),
+            StorageError::Disk(error) => (is_injected(error, disk), Self::DiskFailed),
             StorageError::NoIdentity => (suffered(&FileName::Identity), Self::IdentityLost),
             StorageError::IdentityDamaged => (suffered(&FileName::Identity), Self::IdentityDamaged),
-            // Segments go with their snapshots: the one that is named may be gone by rights.
+            // The named segment may have been deleted legitimately, after a snapshot that is now gone.
             StorageError::MissingSegment { .. } => {
                 (has_lost(is_segment) || has_lost(is_snapshot), Self::FilesLost)
             }
             StorageError::MissingSnapshot { .. } => (has_lost(is_snapshot), Self::FilesLost),
             StorageError::SnapshotDamaged { file, .. } => (suffered(file), Self::SnapshotDamaged),
             StorageError::Damaged { file, damage, .. } => {
-                (suffered(file) || is_after(*file, *damage, disk), Self::LogDamaged)
+                (suffered(file) || follows_damage(*file, *damage, disk), Self::LogDamaged)
             }
             StorageError::Unreadable { file, .. } => (suffered(file), Self::LogDamaged),
-            // No damage brings these: checksums tell it from what others and newer builds write.
+            // Damage cannot cause these: checksums distinguish it from data of other nodes and newer builds.
             StorageError::NotEmpty { .. }
             | StorageError::Foreign { .. }
             | StorageError::UnknownVersion { .. }
@@ -63,15 +63,15 @@ impl Excuse {
     }
 }
 
-/// Whether the failure of an operation is a fault's doing.
-fn is_made(error: &DiskError, disk: &SimDisk) -> bool {
+/// Whether an injected fault caused this error.
+fn is_injected(error: &DiskError, disk: &SimDisk) -> bool {
     let is_of = |file: FileName| disk.injuries().contains(&(file, Injury::Bytes));
-    let has_decayed = error.is_damage() && FileName::parse(&error.file).is_some_and(is_of);
-    has_decayed || disk.was_made_to_fail(error)
+    let is_damaged = error.is_damage() && FileName::parse(&error.file).is_some_and(is_of);
+    is_damaged || disk.was_made_to_fail(error)
 }
 
-/// Whether a segment is whole, but does not go on from where damage has ended the one before.
-fn is_after(file: FileName, damage: Damage, disk: &SimDisk) -> bool {
+/// Whether a segment is intact, but does not continue the log because an earlier segment is damaged.
+fn follows_damage(file: FileName, damage: Damage, disk: &SimDisk) -> bool {
     let FileName::Segment(number) = file else { return false };
     let is_before = |other: &FileName| matches!(other, FileName::Segment(n) if *n < number);
     matches!(damage, Damage::Chain { .. } | Damage::MissingSegment)
@@ -86,10 +86,10 @@ fn is_snapshot(file: &FileName) -> bool {
     matches!(file, FileName::Snapshot(_))
 }
 
-/// A node refuses its data directory: its excuse.
+/// Returns the excuse of a node that refuses to open its data directory.
 ///
 /// # Errors
-/// [`Rule::Recovery`]: it has none.
+/// [`Rule::Recovery`] if it has no excuse.
 pub fn check(
     at_us: u64,
     node: NodeId,
@@ -149,7 +149,7 @@ mod tests {
         let mut disk = disk();
         disk.set_contents(from, vec![1; 1_000]);
         assert!(disk.make_unreadable(from, 0, 512));
-        disk.perform(&DiskOp::Rename { from, to }).expect("a file that is there");
+        disk.perform(&DiskOp::Rename { from, to }).expect("the file exists");
         let read = |file| DiskOp::Read { file, offset: 0, len: 1_000 };
         let error = disk.perform(&read(to)).expect_err("it has bad sectors");
         assert_eq!(excuse(error.clone().into(), &disk), Some(Excuse::DiskFailed));

@@ -6,15 +6,15 @@ use super::{Rule, Violation};
 use engine::ids::{LogIndex, NodeId, Term};
 use std::collections::BTreeMap;
 
-/// Who led when.
+/// The leader of each term.
 #[derive(Clone, Default, Debug)]
 pub struct Leaders {
     by_term: BTreeMap<Term, (NodeId, u64)>,
 }
 
 impl Leaders {
-    /// A node became leader in the given life of its process. `term_at` looks into its log: `None`
-    /// for what it does not hold, and `first_index` is the first that it must.
+    /// A node became leader in the given life of its process. `term_at` reads its log, and returns `None` for an absent
+    /// entry. The log must hold the committed entries from `first_index` on.
     ///
     /// # Errors
     /// [`Rule::OneLeader`] or [`Rule::LeaderCompleteness`].
@@ -36,7 +36,7 @@ impl Leaders {
             );
             return Err(Violation::new(Rule::OneLeader, at_us, explanation));
         }
-        // What is committed in later terms is no concern of a leader that has not heard of them.
+        // A leader need not have entries that were committed in later terms.
         let due = committed.committed_before(term);
         for entry in due.filter(|entry| entry.index >= first_index) {
             let found = term_at(entry.index);
@@ -54,7 +54,7 @@ impl Leaders {
         Ok(())
     }
 
-    /// Terms that had a leader.
+    /// The number of terms that had a leader.
     #[must_use]
     pub fn count(&self) -> usize {
         self.by_term.len()

@@ -1,7 +1,7 @@
-//! Fencing: once a message is leased to another, the old holder's token does nothing.
+//! Fencing: once a message is leased again, the previous holder's token has no effect.
 //!
-//! Tokens rise with the log and are granted once. If a later token of a message was handed out by a
-//! reply that had returned, a settlement with an earlier one that is invoked afterwards must fail.
+//! Tokens rise with the log and are granted once. After a receive has returned a newer token for a message, any
+//! settlement invoked with an older token must fail.
 
 use super::{Rule, Violation};
 use crate::fixed_hash::FixedHash;
@@ -58,7 +58,7 @@ pub fn check(history: &History) -> Result<(), Violation> {
     Ok(())
 }
 
-/// What an operation settled with success.
+/// The leases that an operation settled successfully.
 fn settled(operation: &Operation) -> impl Iterator<Item = &Held> {
     let held: &[Held] = match &operation.action {
         Action::Command(

@@ -1,6 +1,6 @@
-//! No node is given what its build does not know: neither to store nor to apply.
+//! No node stores or applies an entry above the level of its build.
 //!
-//! A build of the first release would stop there, and a cluster that is upgraded node by node with it.
+//! A build of the first release would stop at such an entry, which would break a rolling upgrade.
 
 use super::{Rule, Violation};
 use engine::access::Decided;
@@ -9,7 +9,7 @@ use engine::ids::NodeId;
 use engine::record::Record;
 use engine::timekeeping::StampBound;
 
-/// The level from which on a build can apply this record.
+/// The lowest level at which a build can apply this record.
 #[must_use]
 pub fn needed(record: &Record) -> u16 {
     let bound = StampBound::read(record.kind(), record.index(), record.payload());
@@ -25,7 +25,7 @@ pub fn needed(record: &Record) -> u16 {
     }
 }
 
-/// A node that speaks no more than `spoken` writes a record down.
+/// Checks a record that is written by a node whose highest level is `spoken`.
 ///
 /// # Errors
 /// [`Rule::EqualState`].
@@ -38,7 +38,7 @@ pub fn check_stored(
     check(at_us, (node, spoken), needed, || format!("stores entry {}", record.index()))
 }
 
-/// A node goes by an agreement on this level.
+/// Checks the level of an agreement that a node has applied.
 ///
 /// # Errors
 /// [`Rule::EqualState`].

@@ -1,9 +1,9 @@
 //! Log time keeps the pace of the leader's steady clock, whatever its wall clock does: leases, delays
 //! and dedup windows are measured in it.
 //!
-//! Between two entries of one leader log time moves by what its steady clock measured, give or take one part
-//! in eight, if it is wrong (`engine::hlc`). A new leader has only its disk, and may set log time forward once:
-//! there the measuring begins anew.
+//! Between two entries of one leader, log time advances as its steady clock does, give or take one eighth while an
+//! error is being corrected (`engine::hlc`). A new leader knows only the stamps on its disk and may step log time
+//! forward once; the measurement restarts there.
 
 use super::{Rule, Violation};
 use engine::hlc::Hlc;
@@ -22,13 +22,13 @@ pub struct Pace {
 }
 
 impl Pace {
-    /// Log time may still be set forward: the next stamp is compared with none before it.
+    /// Restarts the measurement, because log time may still step forward.
     pub fn begin_anew(&mut self) {
         self.latest = None;
     }
 
-    /// A leader of `term` has an entry of its own with `stamp` at the end of its log, when its steady
-    /// clock says `at`; to be told after each turn in which it is another one.
+    /// Checks the `stamp` of the last entry that the leader of `term` appended; its steady clock reads `at`. Call this
+    /// after each turn in which the last entry changed.
     ///
     /// # Errors
     /// [`Rule::LogTime`] with both readings.

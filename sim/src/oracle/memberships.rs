@@ -1,7 +1,7 @@
-//! Memberships: each committed one follows from the one before it by a legal step (§6), ids are never
-//! given out twice, and what an operator was told is what the log says.
+//! Memberships: each committed one follows from its predecessor by a legal step (§6), ids are never reused, and answers
+//! to the operator match the log.
 //!
-//! Next: `quorums` for what a membership is needed for.
+//! Next: `quorums`, which counts majorities by these memberships.
 
 use super::{Rule, Violation};
 use crate::history::{ChangeAnswer, CommittedLog};
@@ -15,12 +15,12 @@ use std::collections::BTreeSet;
 pub struct Memberships {
     founding: Membership,
     committed: Vec<(LogIndex, Membership)>,
-    /// Nodes that were members and are no more.
+    /// Former members.
     gone: BTreeSet<NodeId>,
 }
 
 impl Memberships {
-    /// Nothing has changed yet.
+    /// Starts with the founding membership.
     #[must_use]
     pub fn new(founding: Membership) -> Self {
         Self { founding, committed: Vec::new(), gone: BTreeSet::new() }
@@ -86,17 +86,17 @@ impl Memberships {
         Ok(())
     }
 
-    /// Whether the group waits for nobody: a change that ends by itself has ended.
+    /// Whether no automatic change is still in its joint phase.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         let (_, newest) = self.newest();
         !newest.is_joint() || newest.leave() == Leave::Explicit
     }
 
-    /// Checks what an operator was told, in the order of the answers.
+    /// Checks the answers to the operator, in order.
     ///
     /// # Errors
-    /// [`Rule::Membership`] with the answer that the log does not bear out.
+    /// [`Rule::Membership`] with the answer that contradicts the log.
     pub fn check_answers(
         &self,
         answers: &[ChangeAnswer],
@@ -116,7 +116,7 @@ impl Memberships {
                     self.at(*index)
                 ));
             }
-            // One operator, who asks for one thing at a time.
+            // There is one operator, with one request at a time.
             if *index < last {
                 return violation(format!(
                     "the operator was told of entry {index} after it had been told of {last}"
@@ -128,8 +128,8 @@ impl Memberships {
     }
 }
 
-/// Voters change by way of a joint membership only. It ends with the new voters, turns round, or, as
-/// long as it was not committed, is given up for the old ones.
+/// Voters change only through a joint membership. That ends with the new voters, is reversed, or, while uncommitted, is
+/// abandoned for the old voters.
 fn is_legal(before: &Membership, next: &Membership) -> bool {
     let (voters, outgoing) = (next.incoming(), next.outgoing());
     if before.is_joint() {

@@ -1,9 +1,9 @@
-//! What must hold, each rule in its own file, checked from what clients saw and what nodes did.
+//! The rules that every run must satisfy, one per file, checked against what clients saw and nodes did.
 //!
-//! Owns the rules and nothing of any world: most read a [`History`], those that a world can feed with
-//! more (committed entries, roles, digests) take plain values. A rule that fails gives a
-//! [`Violation`]. Two kinds: rules over a whole run ([`check_history`]), and rules that watch while
-//! the run goes on ([`committed`], [`digests`], [`leaders`]). [`replay`] can do either.
+//! Owns the rules, independent of any world. Most read a [`History`]; rules that need internals (committed entries,
+//! roles, digests) take plain values. A broken rule returns a [`Violation`]. Some rules check a finished run
+//! ([`check_history`]), others check during the run ([`committed`], [`digests`], [`leaders`]). [`replay`] can do
+//! either.
 //!
 //! | rule | file | reads |
 //! |---|---|---|
@@ -18,10 +18,10 @@
 //! | one leader a term, complete logs | `leaders` | roles, terms |
 //! | one vote a term, quorums of both voter sets | `quorums` | votes, durable entries |
 //! | nobody votes within a lease it has granted | `read_leases` | appends, answers, votes |
-//! | nobody vouches for what its disk has not | `durable` | records on their way to the disk |
-//! | changes by legal steps, as was answered | `memberships` | membership entries, answers |
-//! | snapshots hold what the log gives | `snapshots` | snapshots on their way |
-//! | stale reads are true of their entry | `stale_reads` | history, committed log |
+//! | acknowledged entries are on disk | `durable` | records being written |
+//! | changes are legal and match their answers | `memberships` | membership entries, answers |
+//! | snapshots match the log | `snapshots` | snapshots being sent |
+//! | stale reads match their entry | `stale_reads` | history, committed log |
 //! | committed entries stay, logs match | `committed` | applied entries, records |
 //! | nothing is stored or applied above a node's level | `levels` | records, agreements |
 //! | equal state at equal index | `digests` | state digests |
@@ -72,13 +72,13 @@ pub enum Rule {
     ExactlyOnce,
     /// First deliveries from a queue come in the order of the log.
     QueueOrder,
-    /// A lease that was granted to another does nothing any more.
+    /// A token has no effect once its message is leased again.
     LeaseFencing,
     /// Stamps rise with the log.
     Stamps,
-    /// Log time goes no faster and no slower than it may, and true time is where members say that it is.
+    /// Log time keeps its pace, and true time is within the bounds that members claim.
     LogTime,
-    /// A watch is told of what becomes available.
+    /// A watch is woken when a message becomes available.
     WakeUps,
     /// At most one leader a term.
     OneLeader,
@@ -88,11 +88,11 @@ pub enum Rule {
     ReadLeases,
     /// Nobody leads and nothing is committed without a majority of each voter set.
     Quorum,
-    /// Memberships change by legal steps, and are what the operator was told.
+    /// Memberships change by legal steps, and match the answers to the operator.
     Membership,
-    /// What snapshots hold is what the log gives.
+    /// Snapshots match the committed log.
     Snapshots,
-    /// Stale reads are of one committed state each, and do not go back.
+    /// Each stale read shows one committed state, and successive reads do not go back.
     StaleReads,
     /// A leader has every committed entry.
     LeaderCompleteness,
@@ -102,7 +102,7 @@ pub enum Rule {
     LogMatching,
     /// Nodes that have applied the same entries are in the same state.
     EqualState,
-    /// What was acknowledged is there.
+    /// No acknowledged command is lost.
     NothingLost,
     /// Bytes come out as they went in.
     Integrity,
@@ -110,9 +110,9 @@ pub enum Rule {
     ResolvedOnce,
     /// A data directory that the node itself wrote can be opened again.
     Recovery,
-    /// What an application of a user's demands of itself; see `sim::app` and `sim::state_machine`.
+    /// An invariant of a user's application; see `sim::app` and `sim::state_machine`.
     Application,
-    /// Once everything is repaired the cluster goes on.
+    /// The cluster makes progress once all faults have ended.
     Progress,
 }
 
@@ -151,14 +151,14 @@ impl fmt::Display for Rule {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error, Serialize, Deserialize)]
 #[error("{rule} is violated at {}.{:06} s: {explanation}", at_us / 1_000_000, at_us % 1_000_000)]
 pub struct Violation {
-    /// Which rule.
+    /// The rule that was broken.
     pub rule: Rule,
-    /// What was seen and what should have been, with the values.
+    /// The observed and the expected values.
     pub explanation: String,
     /// When it was noticed, simulated microseconds; for rules over a whole history the return of
     /// the operation in question.
     pub at_us: u64,
-    /// The operations that it is about, if it is about any.
+    /// The operations involved, if any.
     pub about: Vec<OperationId>,
 }
 
@@ -169,7 +169,7 @@ impl Violation {
         Self { rule, explanation, at_us, about: Vec::new() }
     }
 
-    /// The same, about these operations of a history.
+    /// Adds these operations of `history` to the ones involved.
     #[must_use]
     pub fn about<'a>(
         mut self,
@@ -213,7 +213,7 @@ pub fn check_told(history: &History, dedup_window_millis: u64) -> Result<(), Vio
     check_promises(history, dedup_window_millis)
 }
 
-/// The same, but for the order of things in real time.
+/// Like [`check_told`], without the check of real-time precedence.
 ///
 /// # Errors
 /// The first rule that does not hold.

@@ -1,8 +1,8 @@
-//! The reference model: sessions before queues, both in the plainest way that can be right.
+//! The reference model: sessions in front of queues, both as simple as possible.
 //!
-//! Owns what becomes of a block: which of its commands take effect, and what must be replied to each. Written
-//! independently of `engine::session`. Each reply is kept once, and named by its number. Next: `queues` applies
-//! the commands, `replay` feeds the log.
+//! Owns the outcome of a block: which of its commands take effect, and the expected reply to each. Written
+//! independently of `engine::session`. Each reply is stored once and referred to by number. Next: `queues` applies the
+//! commands, `replay` feeds in the log.
 
 use super::queues::QueueModel;
 use crate::history::CommittedEntry;
@@ -17,7 +17,7 @@ use engine::queue::{Command, Reply};
 use engine::state_machine::CommandContext;
 use std::collections::{BTreeMap, VecDeque};
 
-/// Which command: its session, and its place there.
+/// Identifies a command by its session and sequence.
 pub type Name = (SessionId, Sequence);
 
 /// Commands that take effect are numbered from 0 on, and so are the replies to them.
@@ -29,7 +29,7 @@ struct SessionModel {
     /// Rises with every block of any session.
     active_ordinal: u64,
     expected: Sequence,
-    /// To the latest commands before `expected`, without gaps.
+    /// Replies to the latest commands before `expected`, without gaps.
     replies: VecDeque<ReplyNumber>,
 }
 
@@ -59,23 +59,23 @@ impl SessionModel {
 /// What a command did when it took effect.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Effect {
-    /// In which session.
+    /// The session that sent the command.
     pub session: SessionId,
-    /// Which command.
+    /// The command's number in that session.
     pub sequence: Sequence,
-    /// What it asked for.
+    /// The decoded command.
     pub command: Command,
-    /// What must be replied to it.
+    /// The expected reply.
     pub reply: Reply,
 }
 
 /// Queues and sessions together.
 #[derive(Clone, Debug)]
 pub struct Model {
-    /// The queues.
+    /// The state of all queues.
     pub queues: QueueModel,
     sessions: BTreeMap<SessionId, SessionModel>,
-    /// No session has been idle since before this.
+    /// A lower bound on `active_at` of all sessions.
     active_since: Hlc,
     session_last: SessionId,
     sessions_max: usize,
@@ -85,35 +85,35 @@ pub struct Model {
     results: Vec<CommandReply>,
 }
 
-/// What must be replied to one command of a block.
+/// The expected result of one command of a block.
 pub type CommandReply = Result<ReplyNumber, CommandError>;
 
 /// A command that takes effect.
 #[derive(Clone, Copy, Debug)]
 pub struct Effective<'a> {
-    /// Which.
+    /// The command's session and sequence.
     pub name: Name,
     /// Where its encoding begins.
     pub context: CommandContext,
-    /// Its encoding.
+    /// The encoded command.
     pub bytes: &'a [u8],
     /// The number that the reply to it will have.
     pub reply: ReplyNumber,
 }
 
-/// What must be replied to a block.
+/// The expected reply to a block.
 #[derive(Clone, PartialEq, Debug)]
 pub enum BlockReply {
     /// The session is open.
     Opened(SessionId),
     /// The session is closed.
     Closed,
-    /// One for each command: these of [`Model::results`].
+    /// One result per command, as a range of [`Model::results`].
     Results(Range<usize>),
 }
 
 impl Model {
-    /// Nothing. The bounds are those of the engines.
+    /// An empty model. The limits must match those of the engines.
     #[must_use]
     pub fn new(dedup_window_millis: u64, sessions_max: usize) -> Self {
         Self {
@@ -129,7 +129,7 @@ impl Model {
         }
     }
 
-    /// An entry begins: time goes on to its stamp, and what the members agree on with it holds from now on.
+    /// Begins an entry: advances time to its stamp, and applies its agreement if it has one.
     pub fn advance(&mut self, entry: &CommittedEntry) {
         self.queues.advance(entry.index, entry.stamp);
         self.expire(entry.stamp);
@@ -149,7 +149,7 @@ impl Model {
         }
     }
 
-    /// Sessions end that were idle for too long.
+    /// Ends the sessions that have been idle for too long.
     fn expire(&mut self, now: Hlc) {
         let idle_millis_max = self.idle_millis_max;
         if self.active_since.after_millis(idle_millis_max) >= now {
@@ -160,27 +160,27 @@ impl Model {
         self.active_since = active.min().unwrap_or(now);
     }
 
-    /// Makes room for the replies to so many commands.
+    /// Reserves capacity for the replies to this many commands in total.
     pub fn reserve(&mut self, commands: usize) {
         self.replies.reserve(commands.saturating_sub(self.replies.len()));
         self.results.reserve(commands.saturating_sub(self.results.len()));
     }
 
-    /// What must be replied to a command that took effect.
+    /// The expected reply to a command that took effect.
     #[must_use]
     pub fn reply(&self, number: ReplyNumber) -> &Reply {
         &self.replies[number]
     }
 
-    /// What must be replied to the commands of all blocks, in their order.
+    /// The expected results of the commands of all blocks, in order.
     pub fn results(&self) -> &[CommandReply] {
         &self.results
     }
 
-    /// Applies a block. `context` is that of its first byte; `effects` gets what took effect.
+    /// Applies a block, and appends the commands that took effect to `effects`. `context` locates its first byte.
     ///
     /// # Errors
-    /// A command does not decode, which no client of ours sends.
+    /// A command does not decode. Simulated clients never send such a command.
     pub fn apply_block(
         &mut self,
         context: CommandContext,
@@ -196,11 +196,11 @@ impl Model {
         })
     }
 
-    /// Applies a block whose commands the caller knows, or can read: `apply` is called for each that takes
-    /// effect, and applies it to the queues.
+    /// Applies a block, leaving decoding to the caller: `apply` is called for each command that takes effect, and
+    /// applies it to the queues.
     ///
     /// # Errors
-    /// That of `apply`.
+    /// The first error of `apply`.
     pub fn walk_block<E>(
         &mut self,
         context: CommandContext,

@@ -1,4 +1,4 @@
-//! Real-time precedence: what returned before something else was invoked comes before it in the log.
+//! Real-time precedence: an operation that returned before another was invoked precedes it in the log.
 //!
 //! Together with `replay`, which checks that the replies fit the order, this is linearizability in
 //! linear time: the order need not be searched for, because every reply reveals its place. Sound
@@ -9,11 +9,11 @@ use super::{Rule, Violation};
 use crate::history::{Action, History, OperationId};
 use engine::ids::LogIndex;
 
-/// Checks that places in the log respect real time. What an answer was from was committed when it came, and so
-/// a command that is invoked later must come strictly after that; a read may be of the same place.
+/// Checks that log order respects real time. An answer's entry was committed when the answer arrived, so a command
+/// invoked later must take effect strictly after that entry; a read may see the same entry.
 ///
-/// `took_effect` tells where a command did, if that is known: an answer may be from a later entry. Of all else
-/// the answer reveals the place.
+/// `took_effect` returns the index at which a command took effect, if known: its answer may come from a later entry.
+/// Otherwise the index in the answer is used.
 ///
 /// # Errors
 /// [`Rule::Linearizability`] with the two operations that contradict each other.
@@ -23,7 +23,7 @@ pub fn check(
 ) -> Result<(), Violation> {
     let operations = &history.operations;
     let mut returns = Returns::default();
-    // The latest place that was revealed strictly before the present operation was invoked.
+    // The highest index revealed strictly before the current operation was invoked.
     let mut floor: Option<(LogIndex, OperationId)> = None;
     for (ordinal, operation) in operations.iter().enumerate() {
         floor = floor.max(returns.before(operation).max());
@@ -36,7 +36,7 @@ pub fn check(
         let is_after = match operation.action {
             Action::Command(_) => index > floor,
             Action::Query(_) => index >= floor,
-            // It reveals what was committed, and no moment at which that was the latest; see `stale_reads`.
+            // A stale read shows a committed state, not necessarily the latest; see `stale_reads`.
             Action::StaleQuery(_) => true,
         };
         if !is_after {
@@ -94,7 +94,7 @@ mod tests {
         let mut history = reads(&[(0, 10, 5)]);
         let purge = Command::Purge { queue: "q".to_owned() };
         let id = history.invoke(1, 11, None, Action::Command(purge));
-        // The answer alone, from a later entry, hides it.
+        // The answer comes from a later entry, and so hides the violation.
         let outcome =
             Outcome::Replied { index: LogIndex(7), reply: Reply::Purged(0), messages: Vec::new() };
         history.conclude(id, 20, outcome);

@@ -1,34 +1,34 @@
-//! Progress: once everything is repaired the cluster agrees, serves, and leaves nobody behind.
+//! Progress: once all faults have ended, the cluster agrees, serves clients, and leaves no node behind.
 //!
-//! A node that may not take part has one of the [`excuses`](super::excuses). There are no others.
+//! A node may stay down only with one of the [`excuses`](super::excuses).
 
 use super::excuses::Excuse;
 use super::{Rule, Violation};
 use engine::ids::{LogIndex, NodeId, Term};
 
-/// What a node is like at a moment of the healing phase.
+/// A node's state during the healing phase.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum NodeState {
-    /// It runs.
+    /// The node is running.
     Up {
-        /// Its term.
+        /// Its current term.
         term: Term,
-        /// Whom it follows, itself if it leads.
+        /// The leader it knows, possibly itself.
         leader: Option<NodeId>,
-        /// Its last entry.
+        /// The index of its last entry.
         last: LogIndex,
-        /// Committed.
+        /// Its commit index.
         commit: LogIndex,
-        /// Applied.
+        /// Its applied index.
         applied: LogIndex,
-        /// Its state, once it has applied its whole log.
+        /// The digest of its state, once it has applied its whole log.
         digest: u64,
     },
-    /// It refuses to run on what the fault injection did to its disk.
+    /// The node refuses to run because of injected disk damage.
     Excused(Excuse),
-    /// It does not run and has no excuse.
+    /// The node is down without an excuse.
     Down {
-        /// Why.
+        /// The cause, for the report.
         reason: String,
     },
 }
@@ -36,9 +36,9 @@ pub enum NodeState {
 /// A client's part in convergence.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClientState {
-    /// Which.
+    /// The client's number.
     pub client: u64,
-    /// What it has asked and not been answered.
+    /// How many of its requests are unanswered.
     pub unanswered: usize,
 }
 

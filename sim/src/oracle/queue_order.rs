@@ -1,8 +1,8 @@
-//! Order within a queue: what nobody had received before comes in the order in which it was sent.
+//! Order within a queue: first deliveries follow the order of sending.
 //!
-//! A message's first delivery (attempt 1) must not come after the first delivery of a later message
-//! of the same queue: it was available all the time. Within one reply positions always rise, but for dead
-//! letters, which come to the end of a queue and are not new.
+//! A message's first delivery (attempt 1) must not come after the first delivery of a later message of the same queue:
+//! it was available all the time. Within one reply positions rise, except for dead letters, which join the end of a
+//! queue with their old position.
 
 use super::returns::Returns;
 use super::{Rule, Violation};
@@ -41,7 +41,7 @@ pub fn check(history: &History) -> Result<(), Violation> {
     Ok(())
 }
 
-/// The queue that an operation makes another's dead-letter queue.
+/// The dead-letter queue that an operation configures, if any.
 fn dead_letter(operation: &Operation) -> Option<&str> {
     match &operation.action {
         Action::Command(Command::Configure { retention, .. }) => retention.dead_letter.as_deref(),
@@ -56,21 +56,21 @@ fn out_of_order(deliveries: &[Delivered], has_letters: bool) -> Option<(Position
     placed.clone().zip(placed.skip(1)).find(|(first, second)| first >= second)
 }
 
-/// A message that was delivered for the first time, by which entry, and to which receive.
+/// A first delivery: the message, the entry that delivered it, and the receive.
 type Delivery = (Position, LogIndex, OperationId);
 
 /// The first deliveries from one queue.
 #[derive(Default)]
 struct FirstDeliveries {
-    /// The last of each receive.
+    /// The highest first delivery of each receive.
     returns: Returns<Delivery>,
-    /// The last of all that had returned when the latest receive was invoked.
+    /// The highest among the receives that had returned when the latest one was invoked.
     highest: Option<Delivery>,
 }
 
 impl FirstDeliveries {
-    /// Takes the next receive. If another that had returned before was given a later message first: what
-    /// should have come earlier, and that delivery.
+    /// Records the next receive. If a receive that returned earlier skipped one of its messages, returns that message
+    /// and the delivery that overtook it.
     fn missed(
         &mut self,
         id: OperationId,
@@ -79,14 +79,12 @@ impl FirstDeliveries {
         deliveries: &[Delivered],
     ) -> Option<(Position, Delivery)> {
         self.highest = self.highest.max(self.returns.before(operation).max());
-        // By the message that was first handed out: if its reply was repeated, the receive took effect
-        // earlier than its revealed index says, and positions order what took effect.
+        // Compare positions, not indices: if the reply was repeated, the receive took effect before its revealed index.
         let mut fresh = deliveries.iter().filter(|delivered| delivered.attempt == 1);
         let low = fresh.next()?.position;
         let top = fresh.next_back().map_or(low, |delivered| delivered.position);
         self.returns.expect(operation, (top, index, id));
-        // The message must have been there when the later one was handed out, which it was: it lies
-        // before it in the log.
+        // The skipped message was in the queue when the later one was delivered, because it is earlier in the log.
         Some((low, self.highest.filter(|(high, ..)| low < *high)?))
     }
 }

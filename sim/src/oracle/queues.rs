@@ -1,9 +1,9 @@
-//! The queues of the reference model, in the plainest way that can be right.
+//! The queues of the reference model, as simple as possible.
 //!
-//! Owns a second opinion on every reply that commands and reads get. Written from the documented behaviour
-//! of commands and independently of `engine::queue`, of which it shares the types only: messages lie in
-//! ordered maps by position, and nothing is linked or cached. Fast where that costs no plainness: deadlines are
-//! ordered, queues have numbers and count what comes and goes, and ids lie in a hash table.
+//! Owns the expected reply to every command and read. Written from the documented behaviour, independently of
+//! `engine::queue`, with which it shares only types: messages are in ordered maps by position, and nothing is linked or
+//! cached. Optimised only where it stays simple: deadlines are sorted, queues have numbers and running counts, and ids
+//! are in a hash table.
 //! Next: `model` adds the sessions.
 
 use crate::fixed_hash::FixedHash;
@@ -18,8 +18,8 @@ use engine::queue::{
 use engine::state_machine::CommandContext;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
-/// An ordered queue has another one with this before its name, in which messages wait for their turn. Only whoever asks for
-/// queues behind this name is told of those.
+/// Name prefix of an ordered queue's waiting room. A listing shows waiting rooms only if it starts at or after
+/// `BEFORE_ROOMS`.
 const ROOM: &str = "\0sent at\0";
 const BEFORE_ROOMS: &str = "\0sent at";
 
@@ -40,7 +40,7 @@ impl Holder {
     }
 }
 
-/// What a message is known by: its id and, if an id counts in each queue by itself, the queue that it was sent to.
+/// A message's dedup key: its id and, if ids are per queue, the queue that it was sent to.
 type Name = (MessageId, Option<QueueNumber>);
 
 #[derive(Clone, Debug)]
@@ -49,21 +49,21 @@ struct Waiting {
     receipt: Receipt,
     len: u32,
     attempts: u32,
-    /// Those of them by queues that it was in before.
+    /// How many of `attempts` were made in earlier queues.
     attempts_before: u32,
     /// When it came to this queue.
     arrival: Hlc,
     holder: Holder,
 }
 
-/// A queue by its place in [`QueueModel::queues`].
+/// An index into [`QueueModel::queues`].
 type QueueNumber = usize;
 
-/// Messages of a queue by who has them.
+/// A queue's message counts by holder.
 #[derive(Clone, Copy, Default, Debug)]
 struct Counts {
     available: u64,
-    /// Of those that are available.
+    /// Total size of the available messages.
     bytes: u64,
     leased: u64,
     delayed: u64,
@@ -71,14 +71,14 @@ struct Counts {
 
 #[derive(Clone, Default, Debug)]
 struct Queue {
-    /// By their places: where they were sent to, or for dead letters where they were moved to.
+    /// By place: a message's position or, for a dead letter, the place assigned when it was moved.
     messages: BTreeMap<Position, Waiting>,
     counts: Counts,
     sent_total: u64,
     dropped_total: u64,
     dead_lettered_total: u64,
     retention: Retention,
-    /// Messages to another one wait here for their turn.
+    /// Whether this is another queue's waiting room.
     is_room: bool,
 }
 
@@ -87,7 +87,7 @@ impl Queue {
         self.messages.values().filter(|message| message.holder == Holder::Nobody)
     }
 
-    /// A message that this one has comes (1) or goes (-1).
+    /// Updates the counts for a message that `holder` gains (1) or loses (-1).
     fn count(&mut self, holder: Holder, len: u32, change: i64) {
         let Counts { available, bytes, leased, delayed } = &mut self.counts;
         let count = match holder {
@@ -107,30 +107,30 @@ impl Queue {
     }
 
     fn remove(&mut self, place: Position) -> Waiting {
-        let message = self.messages.remove(&place).expect("it was looked up");
+        let message = self.messages.remove(&place).expect("the caller found the message");
         self.count(message.holder, message.len, -1);
         message
     }
 
-    /// Gives who had the message before.
+    /// Returns the previous holder.
     fn set_holder(&mut self, place: Position, holder: Holder) -> Holder {
-        let message = self.messages.get_mut(&place).expect("it was looked up");
+        let message = self.messages.get_mut(&place).expect("the caller found the message");
         let (before, len) = (core::mem::replace(&mut message.holder, holder), message.len);
         self.count(before, len, -1);
         self.count(holder, len, 1);
         before
     }
 
-    /// Since when the oldest available message must go, and its place; if it must.
+    /// If a limit requires dropping the oldest available message: since when, and its place.
     fn excess(&self, now: Hlc) -> Option<(Hlc, Position)> {
         let mut available =
             self.messages.iter().filter(|(_, message)| message.holder == Holder::Nobody);
         let (place, first) = available.next()?;
         let Retention { max_age_millis, max_bytes, max_messages, .. } = self.retention;
         let Counts { available, bytes, .. } = self.counts;
-        let is_much = max_bytes.is_some_and(|max| bytes > max)
+        let is_over_limit = max_bytes.is_some_and(|max| bytes > max)
             || max_messages.is_some_and(|max| available > max);
-        if is_much {
+        if is_over_limit {
             return Some((Hlc::ZERO, *place));
         }
         let since = first.arrival.after_millis(max_age_millis?);
@@ -141,19 +141,19 @@ impl Queue {
 #[derive(Clone, Copy, Debug)]
 struct KnownId {
     receipt: Receipt,
-    /// Where it is, or was last.
+    /// The queue that holds the message, or held it last.
     queue: QueueNumber,
     is_waiting: bool,
     is_in_window: bool,
 }
 
-/// The queues.
+/// The reference model of all queues.
 #[derive(Clone, Debug)]
 pub struct QueueModel {
-    /// In the order in which they came into being; none ever goes.
+    /// In order of creation; queues are never removed.
     queues: Vec<Queue>,
     numbers: BTreeMap<String, QueueNumber>,
-    /// Those that have limits.
+    /// The queues that have limits.
     limited: Vec<QueueNumber>,
     /// Messages that this entry may still drop.
     drops_left: u32,
@@ -161,16 +161,16 @@ pub struct QueueModel {
     are_ids_per_queue: bool,
     /// Whether queues can deliver in the order of sending.
     has_rooms: bool,
-    /// Where messages to a queue wait for their turn.
+    /// The waiting room of each ordered queue.
     rooms: BTreeMap<QueueNumber, QueueNumber>,
     ids: HashMap<Name, KnownId, FixedHash>,
     window: VecDeque<(Hlc, Name)>,
-    /// Ids known of messages that are in no queue.
+    /// Limit on remembered ids of messages that have left their queues.
     gone_max: u64,
     deadlines: BTreeSet<(Hlc, Position, QueueNumber)>,
-    /// Where dead letters are in their queues.
+    /// The place of each dead letter, by its position.
     letters: BTreeMap<Position, Position>,
-    /// Where the next one will be.
+    /// The place of the next dead letter.
     place_next: Position,
     token_last: LeaseToken,
     window_millis: u64,
@@ -180,7 +180,7 @@ pub struct QueueModel {
 const SEND_HEADER_BYTES: u32 = 2;
 const MESSAGE_LENGTH_BYTES: u32 = 4;
 
-/// Bytes of a message's encoding: the id, and then numbers, and texts and lists behind their lengths.
+/// The size of an encoded message: the id, then varints and length-prefixed strings and lists.
 fn encoded_len(message: &Message) -> u32 {
     let number = |number: u64| match number {
         0..=250 => 1,
@@ -203,7 +203,7 @@ fn encoded_len(message: &Message) -> u32 {
 }
 
 impl QueueModel {
-    /// No queues.
+    /// An empty model with this dedup window.
     #[must_use]
     pub fn new(window_millis: u64) -> Self {
         Self {
@@ -225,15 +225,14 @@ impl QueueModel {
         }
     }
 
-    /// Log time has come to `now` with the entry at `index`: leases and delays that are over end, ids leave
-    /// the window.
+    /// Advances log time to `now` for the entry at `index`: expired leases and delays end, and ids leave the window.
     pub fn advance(&mut self, index: LogIndex, now: Hlc) {
-        // Dead letters come after all that the entry before brought.
+        // Dead letters are placed after all messages of the previous entry.
         self.place_next = Position { index: LogIndex(index.0 - 1), offset: 1 << 31 };
         while let Some((_, position, queue)) =
             self.deadlines.first().copied().filter(|(until, ..)| *until <= now)
         {
-            self.come_back(now, queue, position);
+            self.release(now, queue, position);
         }
         self.drops_left = DROPS_PER_ENTRY_MAX;
         self.drop_excess(now);
@@ -270,7 +269,7 @@ impl QueueModel {
         self.find_rooms();
     }
 
-    /// A queue in whose name is that of another one, and which lets go of messages after a while, is that one's waiting room.
+    /// Rebuilds `rooms`: a queue with the prefix `ROOM` and an age limit is the waiting room of its dead-letter queue.
     fn find_rooms(&mut self) {
         let rooms =
             self.numbers.iter().filter(|(name, _)| self.has_rooms && name.starts_with(ROOM));
@@ -282,8 +281,7 @@ impl QueueModel {
         self.rooms = rooms.collect();
     }
 
-    /// The queue of this name; it comes into being if it is not there.
-    fn made(&mut self, name: &str) -> QueueNumber {
+    fn find_or_create(&mut self, name: &str) -> QueueNumber {
         if let Some(number) = self.numbers.get(name) {
             return *number;
         }
@@ -296,7 +294,7 @@ impl QueueModel {
         Some(&self.queues[*self.numbers.get(name)?])
     }
 
-    /// Where in its queue the message is that was sent to a position.
+    /// The place in its queue of the message at `position`.
     fn place(&self, position: Position) -> Position {
         *self.letters.get(&position).unwrap_or(&position)
     }
@@ -306,15 +304,15 @@ impl QueueModel {
         (message.receipt.position == position).then_some(message)
     }
 
-    /// Whether a message's queue has handed it out as often as it may.
+    /// Whether a message has reached its queue's delivery limit.
     fn is_spent(&self, queue: QueueNumber, position: Position) -> bool {
         let Some(max) = self.queues[queue].retention.max_deliveries else { return false };
-        let message = self.message(queue, position).expect("it was looked up");
+        let message = self.message(queue, position).expect("the caller found the message");
         message.attempts - message.attempts_before >= max
     }
 
-    /// Nobody holds a message any more that was handed out.
-    fn come_back(&mut self, now: Hlc, queue: QueueNumber, position: Position) {
+    /// Ends a lease or delay: the message becomes available, or at its delivery limit is dead-lettered or dropped.
+    fn release(&mut self, now: Hlc, queue: QueueNumber, position: Position) {
         self.set_holder(queue, position, Holder::Nobody);
         if !self.is_spent(queue, position) {
             return;
@@ -328,7 +326,7 @@ impl QueueModel {
         let place = self.letters.insert(position, self.place_next).unwrap_or(position);
         let mut message = from.remove(place);
         if self.queues[queue].is_room {
-            // Nobody has had it.
+            // Leaving a waiting room does not count as a delivery.
             message.attempts = 0;
         }
         message.attempts_before = message.attempts;
@@ -341,8 +339,8 @@ impl QueueModel {
         self.place_next.offset += 1;
     }
 
-    /// The oldest available messages go while a queue has more than its limits allow, as many as one entry may
-    /// drop: of all queues those first that had to go first.
+    /// Drops the oldest available messages of queues that exceed their limits, most overdue first, up to the budget of
+    /// one entry.
     fn drop_excess(&mut self, now: Hlc) {
         while self.drops_left > 0 {
             let limited = self.limited.iter();
@@ -356,7 +354,7 @@ impl QueueModel {
         }
     }
 
-    /// Applies a command and says what must be replied.
+    /// Applies a command and returns the expected reply.
     pub fn apply(&mut self, context: CommandContext, command: &Command) -> Reply {
         let reply = self.apply_one(context, command);
         self.drop_excess(context.log_time);
@@ -378,7 +376,7 @@ impl QueueModel {
                 let until = now.after_millis(*delay_millis);
                 self.settle(now, queue, held, |model, queue, held| {
                     if *delay_millis == 0 || model.is_spent(queue, held.position) {
-                        model.come_back(now, queue, held.position);
+                        model.release(now, queue, held.position);
                     } else {
                         model.set_holder(queue, held.position, Holder::Delay { until });
                     }
@@ -415,9 +413,9 @@ impl QueueModel {
             }
             Command::Configure { queue, retention } => {
                 if let Some(dead_letter) = &retention.dead_letter {
-                    self.made(dead_letter);
+                    self.find_or_create(dead_letter);
                 }
-                let queue = self.made(queue);
+                let queue = self.find_or_create(queue);
                 self.limited.retain(|limited| *limited != queue);
                 if *retention != Retention::default() {
                     self.limited.push(queue);
@@ -449,7 +447,7 @@ impl QueueModel {
         if let Some(known) = self.repeated(message) {
             return Sent { receipt: known.receipt, duplicate: true };
         }
-        let queue = self.made(&message.to);
+        let queue = self.find_or_create(&message.to);
         let name = (message.id, self.are_ids_per_queue.then_some(queue));
         let room = self.rooms.get(&queue).copied();
         let known =
@@ -469,13 +467,13 @@ impl QueueModel {
         self.queues[at].sent_total += 1;
         self.queues[at].insert(receipt.position, waiting);
         if room.is_some() {
-            self.let_wait(at, &receipt, message.sent_at);
+            self.hold_in_room(at, &receipt, message.sent_at);
         }
         Sent { receipt, duplicate: false }
     }
 
-    /// Others that were sent earlier may still come, for as long as the window is open.
-    fn let_wait(&mut self, room: QueueNumber, receipt: &Receipt, sent_at: Hlc) {
+    /// Delays a message for the ordering window, in which messages that were sent earlier may still arrive.
+    fn hold_in_room(&mut self, room: QueueNumber, receipt: &Receipt, sent_at: Hlc) {
         let window = self.queues[room].retention.max_age_millis.expect("rooms have a window");
         let earliest = Hlc::from_millis(receipt.stamp.millis().saturating_sub(window));
         let until = sent_at.max(earliest).min(receipt.stamp).after_millis(window);
@@ -484,13 +482,13 @@ impl QueueModel {
         self.set_holder(room, receipt.position, Holder::Delay { until });
     }
 
-    /// The message that would be sent a second time.
+    /// The earlier message of which `message` is a duplicate, if any.
     fn repeated(&self, message: &Message) -> Option<&KnownId> {
         let queue = self.numbers.get(&message.to).copied();
         let own = queue.and_then(|_| self.ids.get(&(message.id, queue)));
         own.or_else(|| {
-            // It was sent while ids counted over all queues. They do not any more; so it is another message if
-            // it was clearly sent to another queue, which is where it still waits.
+            // The id was first sent while ids were global. Once they are per queue, this is a new message if the first
+            // was clearly sent to another queue, where it still waits.
             let known = self.ids.get(&(message.id, None))?;
             let is_elsewhere = known.is_waiting
                 && Some(known.queue) != queue
@@ -594,7 +592,7 @@ impl QueueModel {
         }
     }
 
-    /// What a read must answer.
+    /// The expected reply to a read.
     #[must_use]
     pub fn query(&self, query: &Query) -> Reply {
         match query {
@@ -706,7 +704,7 @@ mod tests {
         }
     }
 
-    /// What a random client does with few ids in few queues; the last gets the dead letters of the others.
+    /// A random command over a few ids and queues; `dead` is the dead-letter queue.
     fn any_command(stream: &mut Stream, held: &mut Vec<Held>) -> Command {
         let queue = stream.pick(&["a", "b", "dead"]).to_owned();
         let id = |number: u64| MessageId(u128::from(number).to_le_bytes());
@@ -818,7 +816,7 @@ mod tests {
         }
     }
 
-    /// Limits that come late are those of two queues with more messages than one entry may drop.
+    /// Sets limits on two queues that already hold more messages than one entry may drop.
     #[test]
     fn an_entry_drops_as_many_messages_as_the_real_queues_do_and_the_same() {
         let limits = Limits::default();

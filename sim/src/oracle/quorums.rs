@@ -1,8 +1,8 @@
-//! What quorums promised: nobody votes twice in a term (Raft §5.2), and nobody leads and nothing is
-//! committed without a majority of every voter set that counts (§6).
+//! Quorums: no node votes twice in a term (Raft §5.2), and every election and commit has a majority of each voter set
+//! (§6).
 //!
-//! Stronger than waiting for what comes of it: a second leader or a lost entry needs bad luck on top
-//! of a wrong count, and these rules need only the wrong count.
+//! These rules catch a wrong count directly. Its consequences, a second leader or a lost entry, appear only with
+//! additional bad luck.
 
 use super::{Rule, Violation};
 use engine::ids::{LogIndex, NodeId, Term};
@@ -16,7 +16,7 @@ pub struct Votes {
 }
 
 impl Votes {
-    /// A node has told `candidate` that it has its vote; a candidate that asks for votes has its own.
+    /// Records a vote for `candidate`. A candidate that requests votes has voted for itself.
     ///
     /// # Errors
     /// [`Rule::OneVote`] with the other candidate.
@@ -36,14 +36,14 @@ impl Votes {
         Err(Violation::new(Rule::OneVote, at_us, explanation))
     }
 
-    /// A node's disk was damaged where its vote may have been. It may vote again in a term that nobody
-    /// can win any more.
+    /// Forgets the votes of a node whose stored vote may be damaged. It may vote again in a term that can no longer be
+    /// won.
     pub fn forgive(&mut self, voter: NodeId) {
         self.given.retain(|(_, of), _| *of != voter);
     }
 
-    /// A node leads. `memberships` are those that it may have counted by: it may have taken up
-    /// another one in the same instant.
+    /// Checks that a new leader has a quorum in one of `memberships`: its membership may have changed in the same
+    /// instant.
     ///
     /// # Errors
     /// [`Rule::Quorum`].
@@ -97,7 +97,7 @@ fn sets(membership: &Membership) -> String {
     }
 }
 
-/// Counted here once more and in the plainest way, as the engine's own arithmetic is under test.
+/// A simple, independent count, because the engine's own arithmetic is under test.
 fn has_quorum(membership: &Membership, is_for: impl Fn(NodeId) -> bool) -> bool {
     let is_majority = |voters: &[NodeId]| {
         let count = voters.iter().filter(|voter| is_for(**voter)).count();

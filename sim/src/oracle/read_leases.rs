@@ -1,25 +1,24 @@
 //! Nobody votes within a read lease that it has granted (thesis §6.4.1).
 //!
-//! A leader under leases answers reads alone for as long as a quorum has promised to elect nobody else. What
-//! comes of a broken promise is a read of old state, if the old leader is asked just then: this rule needs only
-//! the vote.
+//! With leases, a leader answers reads locally while a quorum has promised to elect nobody else. A broken promise
+//! causes a stale read only if the old leader is asked just then; this rule catches the vote itself.
 
 use super::{Rule, Violation};
 use engine::ids::{NodeId, Term};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Clocks may differ in speed: a promise may be over by a tenth sooner than it says.
+/// Clock rates differ, so a promise may end a tenth early.
 const SLACK_SHARE: u64 = 10;
 
-/// The promises that hold, and who may ask for votes in spite of them.
+/// The promises in force, and the candidates that are exempt from them.
 #[derive(Clone, Default, Debug)]
 pub struct ReadLeases {
     /// When each round of a leader began.
     rounds: BTreeMap<(Term, u64), u64>,
     /// Until when each node is bound.
     bound_until_us: BTreeMap<NodeId, u64>,
-    /// Leaders have handed over to these, and with that given up their leases.
-    heirs: BTreeSet<(Term, NodeId)>,
+    /// Targets of leadership transfers. A leader gives up its lease when it transfers.
+    transferees: BTreeSet<(Term, NodeId)>,
 }
 
 impl ReadLeases {
@@ -28,7 +27,7 @@ impl ReadLeases {
         self.rounds.entry((term, round)).or_insert(at_us);
     }
 
-    /// A follower answers one, and says for how long it elects nobody else.
+    /// A follower answers an append, and promises to elect nobody else for `promise_ms`.
     pub fn promised(&mut self, follower: NodeId, term: Term, round: u64, promise_ms: u32) {
         let Some(began_us) = self.rounds.get(&(term, round)) else { return };
         let promise_us = 1_000 * u64::from(promise_ms);
@@ -37,14 +36,14 @@ impl ReadLeases {
         *bound_until_us = until_us.max(*bound_until_us);
     }
 
-    /// A candidate asks for votes, as the heir of the leader or of itself.
+    /// A candidate requests votes, after a leadership transfer or on its own initiative.
     pub fn stands(&mut self, candidate: NodeId, term: Term, is_transfer: bool) {
         if is_transfer {
-            self.heirs.insert((term, candidate));
+            self.transferees.insert((term, candidate));
         }
     }
 
-    /// A node has told `candidate` that it has its vote.
+    /// Checks a vote for `candidate` against the voter's promises.
     ///
     /// # Errors
     /// [`Rule::ReadLeases`].
@@ -56,7 +55,7 @@ impl ReadLeases {
         candidate: NodeId,
     ) -> Result<(), Violation> {
         let until_us = self.bound_until_us.get(&voter).copied().unwrap_or(0);
-        if at_us >= until_us || self.heirs.contains(&(term, candidate)) {
+        if at_us >= until_us || self.transferees.contains(&(term, candidate)) {
             return Ok(());
         }
         let explanation = format!(

@@ -1,10 +1,10 @@
-//! Follows the committed log on the reference model and holds against it what clients are told.
+//! Replays the committed log on the reference model, and checks the answers to clients against it.
 //!
-//! The other half of linearizability in linear time (see `precedence`): replies and reads must be
-//! what the model gives at the place that they revealed. Also finds commands that nobody sent,
-//! answers from entries that do not exist, and sessions that were never opened. A [`Replay`] takes entry after
-//! entry while a run goes on, or all of them afterwards ([`replay`]). It remembers what is to be replied to
-//! commands, but not how things were: a read can be checked only while its entry is the latest.
+//! The other half of linearizability in linear time (see `precedence`): replies and reads must match the model at the
+//! index that they reveal. Also finds commands that nobody sent, answers from entries that do not exist, and sessions
+//! that were never opened. A [`Replay`] applies entries one by one during a run, or all afterwards ([`replay`]). It
+//! keeps the expected replies to commands, but no past states: a read can be checked only while its entry is the
+//! latest.
 
 use super::asked::Asked;
 use super::model::{BlockReply, CommandReply, Effective, Model, ReplyNumber};
@@ -24,13 +24,12 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Where and how a command took effect.
 #[derive(Clone, Copy, Debug)]
 struct PlacedEffect {
-    /// The entry in which it did.
     index: LogIndex,
-    /// What must be replied to it, now and for ever.
+    /// The expected reply, to retries too.
     reply: ReplyNumber,
 }
 
-/// Blocks of an entry's payload with their offsets; `None` in place of what does not parse.
+/// The blocks of an entry's payload with their offsets; `None` for a block that does not parse.
 pub(crate) fn blocks(payload: &[u8]) -> impl Iterator<Item = Option<(usize, &[u8], Block<'_>)>> {
     let mut at = 0;
     core::iter::from_fn(move || {
@@ -48,20 +47,20 @@ pub(crate) fn blocks(payload: &[u8]) -> impl Iterator<Item = Option<(usize, &[u8
     })
 }
 
-/// What must be answered to a block.
+/// The expected answer to a block.
 #[derive(Clone, Debug)]
 struct Given {
     /// Where the block is in its entry's payload.
     block: Range<usize>,
     /// Where its results are among those of the model.
     results: Range<usize>,
-    /// Whether each of its commands took effect in it, and so was held against what was asked for under its
-    /// name: a block with the same names is the same then.
+    /// Whether all its commands took effect here, and so were already compared with the commands sent. Comparing block
+    /// headers is then enough.
     is_known: bool,
 }
 
-/// The model, as far as it has followed the log. One may follow behind a [`Replay`], which has looked at
-/// everything: for reads of earlier states.
+/// The model after a prefix of the log. A second `State` can trail a [`Replay`], which has already checked the entries,
+/// to check reads of earlier states.
 #[derive(Clone, Debug)]
 pub struct State {
     model: Model,
@@ -69,19 +68,19 @@ pub struct State {
 }
 
 impl State {
-    /// Before the first entry. The bounds are those of the engines.
+    /// The state before the first entry. The limits must match those of the engines.
     #[must_use]
     pub fn new(dedup_window_millis: u64, sessions_max: usize) -> Self {
         Self { model: Model::new(dedup_window_millis, sessions_max), last: LogIndex::ZERO }
     }
 
-    /// Takes the next entry. `apply` is called for each command that takes effect, and `tell` for each block:
-    /// with its place in the payload, how many of its commands that were, and what must be answered to it.
+    /// Applies the next entry. Calls `apply` for each command that takes effect, and `on_block` with each block's range
+    /// in the payload, the number of its commands that took effect, and its expected reply.
     fn take(
         &mut self,
         entry: &CommittedEntry,
         mut apply: impl FnMut(&mut QueueModel, Effective<'_>) -> Result<Reply, Violation>,
-        mut tell: impl FnMut(Range<usize>, usize, BlockReply),
+        mut on_block: impl FnMut(Range<usize>, usize, BlockReply),
     ) -> Result<(), Violation> {
         self.last = entry.index;
         self.model.advance(entry);
@@ -104,21 +103,21 @@ impl State {
                 took_effect += 1;
                 apply(queues, effective)
             })?;
-            tell(start..start + bytes.len(), took_effect, reply);
+            on_block(start..start + bytes.len(), took_effect, reply);
         }
         Ok(())
     }
 
-    /// The latest entry.
+    /// The index of the last applied entry.
     #[must_use]
     pub fn last_index(&self) -> LogIndex {
         self.last
     }
 
-    /// Takes the entries up to `last`, which `replay` has taken.
+    /// Applies the entries up to `last`, which `replay` must already have applied.
     ///
     /// # Errors
-    /// None that `replay` has not met.
+    /// Only errors that `replay` has already reported.
     pub fn follow_to(
         &mut self,
         replay: &Replay,
@@ -127,7 +126,7 @@ impl State {
         last: LogIndex,
     ) -> Result<(), Violation> {
         while self.last < last {
-            let entry = log.entry(self.last.next()).expect("the log goes that far");
+            let entry = log.entry(self.last.next()).expect("`last` is in the log");
             let apply = |queues: &mut QueueModel, effective: Effective<'_>| {
                 let command = history.command(replay.took_effect[effective.reply]);
                 Ok(queues.apply(effective.context, command))
@@ -164,17 +163,17 @@ impl State {
     }
 }
 
-/// The model, as far as it has followed the log, and what clients have to be told of that.
+/// The model after a prefix of the log, with the expected answers to clients.
 #[derive(Clone, Debug)]
 pub struct Replay {
     state: State,
     asked: Asked,
     /// What each operation of the history did, if it took effect.
     effects: Vec<Option<PlacedEffect>>,
-    /// The operations that did, in the order of the log and so by the number of the reply.
+    /// The operations that took effect, in log order and so indexed by reply number.
     took_effect: Vec<OperationId>,
     given: Vec<Given>,
-    /// For each entry, how many of `given` come before its own.
+    /// For each entry, where its blocks start in `given`.
     given_before: Vec<usize>,
     opened: BTreeSet<SessionId>,
 }
@@ -205,7 +204,7 @@ fn violation(at_us: u64, explanation: String) -> Violation {
 }
 
 impl Replay {
-    /// Before the first entry. The bounds are those of the engines.
+    /// A replay before the first entry. The limits must match those of the engines.
     #[must_use]
     pub fn new(dedup_window_millis: u64, sessions_max: usize) -> Self {
         Self {
@@ -219,25 +218,25 @@ impl Replay {
         }
     }
 
-    /// The state after the latest entry, for reads of it.
+    /// The state after the latest entry, for checking reads.
     #[must_use]
     pub fn state(&self) -> &State {
         &self.state
     }
 
-    /// The model in that state.
+    /// The model after the latest entry.
     #[must_use]
     pub fn model(&self) -> &Model {
         &self.state.model
     }
 
-    /// Leaves only that.
+    /// Consumes the replay and returns its model.
     #[must_use]
     pub fn into_model(self) -> Model {
         self.state.model
     }
 
-    /// The latest entry.
+    /// The index of the last applied entry.
     #[must_use]
     pub fn last_index(&self) -> LogIndex {
         self.state.last
@@ -249,15 +248,15 @@ impl Replay {
         Some(self.effects.get(operation)?.as_ref()?.index)
     }
 
-    /// Takes the entries that are new in the log.
+    /// Applies the entries committed since the last call.
     ///
     /// # Errors
-    /// An entry holds what is no block, what nobody has asked for, or what has taken effect before.
+    /// An entry holds a malformed block, or a command that nobody sent or that has already taken effect.
     pub fn follow(&mut self, history: &History, log: &CommittedLog) -> Result<(), Violation> {
         self.follow_to(history, log, log.last_index())
     }
 
-    /// The same up to `last`, which is in the log.
+    /// Like [`follow`](Self::follow), but stops at `last`, which must be in the log.
     ///
     /// # Errors
     /// As [`follow`](Self::follow).
@@ -268,14 +267,14 @@ impl Replay {
         last: LogIndex,
     ) -> Result<(), Violation> {
         while self.last_index() < last {
-            let entry = log.entry(self.last_index().next()).expect("the log goes that far");
+            let entry = log.entry(self.last_index().next()).expect("`last` is in the log");
             self.apply(history, entry)?;
         }
         Ok(())
     }
 
-    /// Checks those of the operations that are reads and were answered, each when its entry is the latest: no
-    /// entry may have been taken yet that comes after one of theirs.
+    /// Checks the answered reads among `operations`, advancing to the entry of each. The replay must not yet be past
+    /// any of those entries.
     ///
     /// # Errors
     /// [`Rule::Linearizability`] or [`Rule::NothingLost`], and as [`follow`](Self::follow).
@@ -353,7 +352,7 @@ impl Replay {
         let ordinal = usize::try_from(index.0).expect("there is such an entry");
         let end = self.given_before.get(ordinal).copied().unwrap_or(self.given.len());
         let given = &self.given[self.given_before[ordinal - 1]..end];
-        // A block that came twice may stand in the entry twice: any of the two will do.
+        // A block that arrived twice may be in the entry twice; either copy may match.
         if given.iter().any(|given| self.is_given(given, &entry.payload, answer)) {
             return Ok(());
         }
@@ -381,7 +380,7 @@ impl Replay {
             && answer.results.iter().zip(results).all(is_equal)
     }
 
-    /// The commands of the block that an answer is to.
+    /// The commands of the answered block.
     fn answered<'h>(
         &self,
         history: &'h History,
@@ -395,8 +394,8 @@ impl Replay {
         names.filter_map(|name| Some(&history.operations[self.asked.operation(name)?]))
     }
 
-    /// Checks what clients have made of their answers: every command that was replied to must have taken
-    /// effect with this very reply, and every session must have been opened for one.
+    /// Checks the outcomes that clients recorded: every answered command must have taken effect with exactly that
+    /// reply, and every session must have been opened for exactly one client.
     ///
     /// # Errors
     /// As [`replay`].

@@ -1,12 +1,12 @@
-//! What had returned when something else was invoked, for rules that go by real time.
+//! Finds the operations that returned before another was invoked, for rules about real time.
 //!
-//! Goes through a history in its order, and so holds only what is under way at the time.
+//! Walks a history in order, and so holds only the operations in flight.
 
 use crate::history::Operation;
 use core::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-/// What is known of operations that will return, by the time at which they do.
+/// A value for each operation in flight, ordered by return time.
 #[derive(Debug)]
 pub(super) struct Returns<T>(BinaryHeap<Reverse<(u64, T)>>);
 
@@ -17,14 +17,14 @@ impl<T: Ord> Default for Returns<T> {
 }
 
 impl<T: Ord> Returns<T> {
-    /// Notes what is known of an operation, if it ever returns.
+    /// Stores a value for an operation, unless it never returns.
     pub(super) fn expect(&mut self, operation: &Operation, known: T) {
         if operation.returned_us != u64::MAX {
             self.0.push(Reverse((operation.returned_us, known)));
         }
     }
 
-    /// Takes what is known of those that returned strictly before an operation was invoked.
+    /// Removes and yields the values of the operations that returned strictly before `operation` was invoked.
     pub(super) fn before(&mut self, operation: &Operation) -> impl Iterator<Item = T> {
         core::iter::from_fn(|| {
             let is_before = self.0.peek()?.0.0 < operation.invoked_us;

@@ -13,49 +13,49 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Longest history that is searched.
 pub const OPERATIONS_MAX: usize = 64;
 
-/// What was asked, without what only a log knows.
+/// A request, without the details that depend on the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Question {
     /// Send messages with these ids to these queues.
     Send(Vec<(String, MessageId)>),
-    /// Take the oldest.
+    /// Take the oldest messages.
     Take {
-        /// From where.
+        /// The queue's name.
         queue: String,
-        /// At most.
+        /// The maximum number of messages.
         max: usize,
     },
-    /// See the oldest.
+    /// Read the oldest messages without removing them.
     Browse {
-        /// Where.
+        /// The queue's name.
         queue: String,
-        /// At most.
+        /// The maximum number of messages.
         max: usize,
     },
-    /// Remove these.
+    /// Remove messages by id.
     Delete {
-        /// From where.
+        /// The queue's name.
         queue: String,
-        /// Which.
+        /// The messages to remove.
         ids: Vec<MessageId>,
     },
-    /// Remove all.
+    /// Remove all messages.
     Purge {
-        /// From where.
+        /// The queue's name.
         queue: String,
     },
 }
 
-/// What was answered.
+/// The answer to a [`Question`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Told {
     /// For each message whether its id was known.
     Duplicates(Vec<bool>),
-    /// These came, in this order.
+    /// The returned messages, in order.
     Messages(Vec<MessageId>),
-    /// For each id whether it was there.
+    /// For each id, whether a message was deleted.
     Deleted(Vec<bool>),
-    /// So many were removed.
+    /// The number of messages removed.
     Purged(u64),
 }
 
@@ -66,13 +66,13 @@ pub struct Event {
     pub invoked_us: u64,
     /// When it returned; `u64::MAX` if its outcome is unknown, and then it may never take effect.
     pub returned_us: u64,
-    /// What was asked.
+    /// The client's request.
     pub question: Question,
-    /// What was answered, if it was.
+    /// The answer, if one arrived.
     pub told: Option<Told>,
 }
 
-/// A message: its id and, if an id counts in each queue by itself, the queue that it was sent to.
+/// A message's dedup key: its id and, if ids are per queue, the queue that it was sent to.
 type Name = (MessageId, Option<String>);
 
 /// Queues of ids.
@@ -84,8 +84,8 @@ struct Ids {
 }
 
 impl Ids {
-    /// Whether the message was sent before. One of which nobody knows where it was sent to is another only
-    /// if it waits in another queue.
+    /// Whether the message is a duplicate. An id from when ids were global counts as a different message only if it
+    /// waits in another queue.
     fn is_known(&self, queue: &String, id: MessageId) -> bool {
         let older = (id, None);
         let is_elsewhere =
@@ -138,8 +138,7 @@ impl Ids {
     }
 }
 
-/// The operations of a history as this search sees them, if it can: none of them leases anything,
-/// and there are not too many.
+/// Converts a history for the search; `None` if it is too long or has unsupported operations, such as leases.
 #[must_use]
 pub fn events(history: &History) -> Option<Vec<Event>> {
     let events = history.operations.iter().map(|operation| {
@@ -204,8 +203,8 @@ fn told(reply: &Reply, messages: &[MessageId]) -> Option<Told> {
     }
 }
 
-/// Whether some order of the events respects real time and explains every answer. The members may have agreed at any
-/// time that an id counts in each queue by itself from then on; no history shows when.
+/// Whether some order of the events respects real time and explains every answer. The cluster may switch to per-queue
+/// ids at any point, because a history does not show when it did.
 ///
 /// # Panics
 /// If there are more than [`OPERATIONS_MAX`] events.
@@ -225,7 +224,7 @@ pub fn is_linearizable(events: &[Event]) -> bool {
             open.push((placed, agreed));
         }
         let is_open = |ordinal: usize| placed >> ordinal & 1 == 0;
-        // Whatever comes next must have been invoked before anything unplaced returned.
+        // The next event must have been invoked before any unplaced event returned.
         let unplaced = events.iter().enumerate().filter(|(ordinal, _)| is_open(*ordinal));
         let horizon = unplaced.clone().map(|(_, event)| event.returned_us).min();
         for (ordinal, event) in unplaced {

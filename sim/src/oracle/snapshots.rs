@@ -1,7 +1,6 @@
-//! Snapshots: what one says of the log is what was committed, and snapshots of one state are equal to
-//! the byte, whoever made them.
+//! Snapshots: their metadata matches the committed log, and snapshots of one state are byte-identical on all nodes.
 //!
-//! Whether the state in it is right shows when a node that installed it meets the others: `digests`.
+//! The state inside is checked by `digests`, after a node has installed it.
 
 use super::committed::Committed;
 use super::{Rule, Violation};
@@ -12,7 +11,7 @@ use std::collections::BTreeMap;
 /// The snapshots seen so far.
 #[derive(Clone, Default, Debug)]
 pub struct Snapshots {
-    /// As they were sent last, and by whom.
+    /// By last index: the metadata sent most recently, and its sender.
     seen: BTreeMap<LogIndex, (SnapshotMeta, NodeId)>,
 }
 
@@ -65,7 +64,7 @@ impl Snapshots {
         Ok(())
     }
 
-    /// Snapshots that were seen.
+    /// The number of distinct snapshots seen.
     #[must_use]
     pub fn count(&self) -> usize {
         self.seen.len()

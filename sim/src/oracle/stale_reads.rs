@@ -1,7 +1,7 @@
-//! Stale reads: what is told is the state after one committed entry, with that entry's stamp, and a
-//! client that asks one node again does not go back.
+//! Stale reads: each shows the state after one committed entry, with that entry's stamp, and a client that asks the
+//! same node again never sees an older state.
 //!
-//! That the answer is the state there, `replay` checks.
+//! `replay` checks the contents of the answers.
 
 use super::{Rule, Violation};
 use crate::history::{CommittedLog, History};
@@ -9,8 +9,8 @@ use engine::hlc::Hlc;
 use engine::ids::{LogIndex, NodeId};
 use std::collections::BTreeMap;
 
-/// Checks all stale reads. A node that starts again may have forgotten how far it was, so only what
-/// one life of its process told is compared.
+/// Checks all stale reads. A restarted node may have applied less than before, so answers are compared only within one
+/// life of its process.
 ///
 /// # Errors
 /// [`Rule::StaleReads`].

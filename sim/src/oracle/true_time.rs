@@ -1,4 +1,4 @@
-//! True time is where the members say, and stamps are as near to it as the log says.
+//! True time is within the bounds that members claim, and stamps are within the bound that the log states.
 //!
 //! Both are promised as long as fewer than half of the voters are wrong about their own clocks. A simulation knows true
 //! time, so this is checked and not estimated. Next: `engine::timekeeping` for how it is done, `log_time` for the pace.
@@ -15,11 +15,11 @@ use engine::time::{Micros, Now};
 use engine::timekeeping::StampBound;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a member said is believed for ten seconds, and is up to a second old when it comes.
+/// A member's claim is used for ten seconds, and is up to a second old on arrival.
 const BELIEVED_US: u64 = 12_000_000;
 /// A turn takes no time, or next to none.
 const SLACK: Micros = Micros(100);
-/// Log time does not get further ahead than it is, but for what steady clocks drift until the members agree on the time.
+/// Log time's lead over true time may grow only by the drift of steady clocks until the members agree on the time.
 const AHEAD_SLACK_US: u64 = 50_000;
 /// Stamps are whole milliseconds, and a full counter carries into the next one.
 const STAMP_SLACK_US: u64 = 1_000;
@@ -29,11 +29,11 @@ const STAMP_SLACK_US: u64 = 1_000;
 pub struct Moment {
     /// Simulated microseconds from the start.
     pub at_us: u64,
-    /// UTC.
+    /// True time, UTC.
     pub truth: Micros,
-    /// What the node reads.
+    /// The node's clock readings.
     pub now: Now,
-    /// Whether its steady clock is as good as any sound one.
+    /// Whether its steady clock is within the tolerance of a healthy clock.
     pub is_steady_sound: bool,
     /// Whether fewer than half of its time servers lie.
     pub are_servers_sound: bool,
@@ -45,18 +45,18 @@ struct Appended {
     term: Term,
     last: LogIndex,
     bound: Option<StampBound>,
-    /// Whether the members had agreed to talk of time by its last turn.
+    /// Whether the agreed level was at least `LEVEL_TIME` in its last turn.
     speaks_of_time: bool,
 }
 
-/// What is known of everybody's clocks.
+/// Checks the clocks of all nodes against true time.
 #[derive(Default, Debug)]
 pub struct TrueTime {
     /// When each node was last wrong about its own clocks, microseconds.
     wrong_us: BTreeMap<NodeId, u64>,
-    /// Nodes whose steady clock was not sound at some time: what they reckoned by it may be wrong for long.
+    /// Nodes whose steady clock was ever faulty: their estimates may stay wrong for a long time.
     unsteady: BTreeSet<NodeId>,
-    /// The entry that made the membership by which each node went in its last turn.
+    /// The index of the membership that each node used in its last turn.
     memberships: BTreeMap<NodeId, LogIndex>,
     appended: BTreeMap<NodeId, Appended>,
     /// How far the latest stamp of any leader was ahead of true time, microseconds.
@@ -66,10 +66,10 @@ pub struct TrueTime {
 }
 
 impl TrueTime {
-    /// A node has turned.
+    /// Checks a node after one of its turns.
     ///
     /// # Errors
-    /// [`Rule::LogTime`], with what was said and what was true.
+    /// [`Rule::LogTime`], with the claimed and the true time.
     pub fn turned<S: StateMachine>(
         &mut self,
         moment: &Moment,
@@ -99,7 +99,7 @@ impl TrueTime {
         };
         let wrong = voters.iter().filter(|voter| is_wrong(voter)).count();
         let is_excused = wrong > voters.len().saturating_sub(1) / 2 || is_wrong(&node);
-        // The time was agreed on as the turn began, by those who were voters then.
+        // Cluster time was computed at the start of the turn, from the voters at that moment.
         let membership = raft.membership_index();
         let is_new = self.memberships.insert(node, membership) != Some(membership);
         if let Some(time) = replica.cluster_time(now).filter(|_| !is_excused && !is_new) {
@@ -117,7 +117,7 @@ impl TrueTime {
         if raft.is_leader() { self.check_appended(moment, replica, is_excused) } else { Ok(()) }
     }
 
-    /// Whatever a leader has appended since its last turn has the time of this one.
+    /// Checks the entries that a leader has appended since its last turn against the time of this turn.
     fn check_appended<S: StateMachine>(
         &mut self,
         moment: &Moment,
@@ -158,7 +158,7 @@ impl TrueTime {
     }
 }
 
-/// How far a stamp is off, microseconds, which the log must allow.
+/// Checks a stamp against the log's bound, and returns its error in microseconds.
 fn check_stamp(
     moment: &Moment,
     record: &Record,

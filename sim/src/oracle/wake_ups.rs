@@ -1,12 +1,10 @@
-//! Who waits for a message is told of it: no watch ends for want of one while one is there that was not
-//! announced to anybody.
+//! No lost wake-ups: no watch times out while a message is available for which no watch was woken.
 //!
-//! A watch is taken only while its queue has nothing available. Each message that becomes available after
-//! that wakes whoever has waited longest. So when a watch times out, for every message that is available
-//! then somebody who had waited longer must have been woken since.
+//! A watch is registered only while its queue has nothing available. Each message that then becomes available wakes the
+//! oldest watch. So when a watch times out, an older watch must have been woken since for every available message.
 //!
-//! Whoever was woken may have died, or the news may be lost. So a message that nobody fetches must wake the next
-//! in line within a few terms: nobody waits long behind those who hang.
+//! A woken client may have died, or the notification may be lost. So a message that nobody fetches must wake the next
+//! watch within a few periods of `WAKE_UP_TERM`: hung clients do not block others for long.
 
 use super::{Rule, Violation};
 use engine::api::{Response, Token};
@@ -17,44 +15,44 @@ use engine::replica::Replica;
 use engine::state_machine::StateMachine;
 use std::collections::BTreeMap;
 
-/// A term of the engine, with a quarter more for clocks that drift and turns that come late.
+/// The engine's wake-up period, plus a quarter for clock drift and late turns.
 const TERM_US: u64 = WAKE_UP_TERM.0 * 5 / 4;
 
 /// A watch that is not answered.
 #[derive(Clone, Debug)]
 struct Watch {
-    /// Which one since the life began: the real node's tokens do not rise.
+    /// Order of arrival within this life; the real node's tokens are not ascending.
     number: u64,
     queue: String,
     query: Vec<u8>,
-    /// Older ones of the queue that were woken since it began.
+    /// How many older watches of the queue were woken since this one began.
     woken_before: u64,
     /// Messages of the queue that were available when the latest turn ended.
     available: u64,
-    /// Whether a turn has ended since.
+    /// Whether a turn has ended since the watch began.
     is_settled: bool,
-    /// What could be had first when the latest turn ended.
+    /// The first available message at the last check.
     first: Option<u64>,
-    /// Until when that may be so while this one waits.
+    /// The deadline for waking this watch if `first` does not change.
     first_until_us: u64,
     /// Whether the client is gone, and the engine knows it.
     is_gone: bool,
 }
 
-/// The watches of one life of a node. Those of clients that are gone stay, since they may have been woken a
-/// moment before.
+/// The watches of one life of a node. Watches of disconnected clients are kept, because they may have been woken just
+/// before.
 #[derive(Clone, Default, Debug)]
 pub struct WakeUps {
     asked: u64,
     watches: BTreeMap<Token, Watch>,
-    /// When it was last looked whether somebody waits too long.
-    looked_us: u64,
-    /// Where the log ended then: if that is not applied by the next look, the log is slow.
+    /// The time of the last check for overdue watches.
+    checked_us: u64,
+    /// The last index at that check. If it is not applied by the next check, the log is slow.
     log_end: LogIndex,
 }
 
 impl WakeUps {
-    /// A client asks to be told when there is something.
+    /// Records a client's watch.
     pub fn asked(&mut self, token: Token, query: &[u8]) {
         if let Ok(Query::Available { queue }) = Query::decode(query) {
             self.asked += 1;
@@ -81,7 +79,7 @@ impl WakeUps {
         }
     }
 
-    /// The node has answered a request, in the order of its answers.
+    /// Checks a response. Call this in the order of the node's responses.
     ///
     /// # Errors
     /// [`Rule::WakeUps`].
@@ -111,7 +109,7 @@ impl WakeUps {
         Err(Violation::new(Rule::WakeUps, at_us, explanation))
     }
 
-    /// A turn has ended, and all of its answers were told.
+    /// Ends a turn, after all its responses were passed to [`answered`](Self::answered).
     ///
     /// # Errors
     /// [`Rule::WakeUps`].
@@ -126,18 +124,18 @@ impl WakeUps {
             watch.available = machine.available(&watch.queue);
             watch.is_settled = true;
         }
-        if self.watches.is_empty() || at_us < self.looked_us + TERM_US / 4 {
+        if self.watches.is_empty() || at_us < self.checked_us + TERM_US / 4 {
             return Ok(());
         }
-        // Of a node that slept, or whose log is slow, nothing can be said.
-        let is_slow = at_us > self.looked_us + TERM_US || replica.applied_index() < self.log_end;
-        (self.looked_us, self.log_end) = (at_us, replica.raft().last_index());
+        // Deadlines do not apply to a node that was paused or whose log is slow.
+        let is_slow = at_us > self.checked_us + TERM_US || replica.applied_index() < self.log_end;
+        (self.checked_us, self.log_end) = (at_us, replica.raft().last_index());
         let first = |watch: &Watch| machine.first_ready(&watch.query);
-        self.check_patience(at_us, replica.raft().node(), is_slow, first)
+        self.check_overdue(at_us, replica.raft().node(), is_slow, first)
     }
 
-    /// Nobody waits for long while the same message is the first that could be had.
-    fn check_patience(
+    /// Checks that no watch waits long while the same message remains the first available one.
+    fn check_overdue(
         &mut self,
         at_us: u64,
         node: NodeId,
@@ -153,7 +151,7 @@ impl WakeUps {
             let now_first = first(watch);
             if is_slow || watch.first != now_first {
                 watch.first = now_first;
-                // Twice as many are woken each time.
+                // Each period wakes twice as many watches as the one before.
                 let terms = 3 + u64::from(older.checked_ilog2().map_or(0, |log| log + 1));
                 watch.first_until_us = at_us + terms * TERM_US;
             }
@@ -200,7 +198,7 @@ mod tests {
         let mut wake_ups = WakeUps::default();
         asked(&mut wake_ups, &[1, 2]);
         let mut look =
-            |at_us, first| wake_ups.check_patience(at_us, NodeId(1), false, |_| first).is_ok();
+            |at_us, first| wake_ups.check_overdue(at_us, NodeId(1), false, |_| first).is_ok();
         assert!(look(0, None));
         assert!(look(100 * TERM_US, Some(7)), "it has just come");
         assert!(look(103 * TERM_US, Some(7)));

@@ -1,8 +1,8 @@
-//! What a client asks, in words that people read and write.
+//! Client operations, with a text form for scripts.
 //!
-//! Owns operations before they meet the world: `acknowledge 2` is of whatever the client holds by then.
-//! So a script of them can be shortened, and what is left still means something. Next:
-//! [`Generator`](super::Generator) draws them, and makes of each what a node is asked.
+//! Owns operations in a form that is independent of the run: `acknowledge 2` applies to the leases that the client
+//! holds by then. So a shortened script is still valid. Next: [`Generator`](super::Generator) draws operations and
+//! converts them to requests.
 
 use super::mint;
 use crate::words::Words;
@@ -11,93 +11,93 @@ use core::str::FromStr;
 use engine::ids::MessageId;
 use engine::queue::{Command, ReceiveMode, Retention};
 
-/// What a client asks. Queues are numbered: `q0`, `q1`, ...
+/// An operation of a client. Queues are numbered: `q0`, `q1`, ...
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Ask {
     /// `send q0 m1.7 120 bytes and q1 m1.8`: messages, with their ids.
     Send(Vec<Letter>),
     /// `lease q0 3 for 200 ms` or `take q0 3`.
     Receive(Receive),
-    /// `acknowledge 2`: of what it holds in one queue.
+    /// `acknowledge 2`: acknowledges messages that the client holds from one queue.
     Acknowledge {
-        /// At most so many.
+        /// The maximum number of messages.
         max: u32,
     },
     /// `nack 2 after 100 ms`.
     Nack {
-        /// At most so many.
+        /// The maximum number of messages.
         max: u32,
-        /// When they are available again, milliseconds.
+        /// Milliseconds until they are available again.
         delay_ms: u64,
     },
     /// `extend 2 by 300 ms`.
     Extend {
-        /// At most so many.
+        /// The maximum number of leases.
         max: u32,
-        /// For how long, milliseconds.
+        /// Their new duration, in milliseconds.
         lease_ms: u64,
     },
     /// `delete q0 m1.7`.
     Delete {
-        /// Where.
+        /// The queue's number.
         queue: u64,
-        /// Which.
+        /// The message to delete.
         id: Id,
     },
     /// `purge q0`.
     Purge {
-        /// Which.
+        /// The queue's number.
         queue: u64,
     },
-    /// `limit q0 to 2 deliveries then q1`, or to anything else that is a [`Limit`].
+    /// `limit q0 to 2 deliveries then q1`, or any other [`Limit`].
     Limit {
-        /// Which.
+        /// The queue's number.
         queue: u64,
-        /// To what.
+        /// Replaces the queue's previous limit.
         limit: Limit,
     },
     /// `get q0 m1.7`.
     Get {
-        /// Where.
+        /// The queue's number.
         queue: u64,
-        /// Which.
+        /// The message to look up.
         id: Id,
     },
     /// `browse q0 5`, or `browse-on q0 5` after the last message that it has leased.
     Browse {
-        /// Which.
+        /// The queue's number.
         queue: u64,
-        /// At most so many.
+        /// The maximum number of messages.
         max: u32,
-        /// Whether it begins after what it has.
+        /// Whether to start after the client's latest leased message.
         is_further: bool,
     },
     /// `list`: the queues, page by page.
     List,
     /// `watch 200 ms then take q0 3`: waits until there is something to receive.
     Watch {
-        /// At most so long, milliseconds.
+        /// The longest wait, in milliseconds.
         timeout_ms: u64,
-        /// What it asks then.
+        /// The receive that follows.
         then: Receive,
     },
-    /// `leave`: its session, for another.
+    /// `leave`: the client replaces its session with a new one.
     Leave,
-    /// `resume`: its process dies and comes back in its old session, with all that was not answered.
+    /// `resume`: the client crashes, and resumes its session with all unanswered commands.
     Resume,
 }
 
-/// A message's id, by who had it first: `m1.7` is the seventh of client 1.
+/// A message id, named after the client that minted it: `m1.7` is the seventh of client 1.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Id {
-    /// The client.
+    /// The number of the client that minted the id.
     pub client: u64,
     /// Which of its ids, from 1.
     pub ordinal: u64,
 }
 
 impl Id {
-    /// As nodes know it.
+    /// The id as it is sent to nodes.
     #[must_use]
     pub fn minted(self) -> MessageId {
         mint(self.client, self.ordinal)
@@ -107,27 +107,27 @@ impl Id {
 /// A message to be sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Letter {
-    /// To which queue.
+    /// The number of the destination queue.
     pub queue: u64,
-    /// Under which id.
+    /// The message's id, possibly a duplicate.
     pub id: Id,
     /// Length of its body.
     pub bytes: u64,
 }
 
-/// What is received.
+/// The parameters of a receive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Receive {
-    /// From where.
+    /// The queue's number.
     pub queue: u64,
-    /// At most so many.
+    /// The maximum number of messages.
     pub max: u32,
-    /// For how long they are leased, milliseconds; for good if there is no such time.
+    /// The lease's duration in milliseconds; `None` for a take.
     pub lease_ms: Option<u64>,
 }
 
 impl Receive {
-    /// As nodes know it.
+    /// The command that is sent to nodes.
     #[must_use]
     pub fn command(self) -> Command {
         let mode = match self.lease_ms {
@@ -141,18 +141,18 @@ impl Receive {
 /// The only limit of a queue.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Limit {
-    /// `2 deliveries then q1`: what comes back after so many goes there; without `then`, away.
+    /// `2 deliveries then q1`: the delivery limit and the dead-letter queue. Without `then`, messages are dropped.
     Deliveries(u32, Option<u64>),
     /// `20 messages`.
     Messages(u64),
-    /// `5000 bytes`: its messages together.
+    /// `5000 bytes`: the total size of its messages.
     Bytes(u64),
     /// `500 ms`: the age of its messages.
     Millis(u64),
 }
 
 impl Limit {
-    /// As nodes know it.
+    /// The limit as it is sent to nodes.
     #[must_use]
     pub fn retention(self) -> Retention {
         let none = Retention::default();
@@ -286,10 +286,10 @@ fn millis(words: &mut Words<'_>, preposition: &str) -> Result<u64, String> {
 }
 
 impl Ask {
-    /// Reads one from the words of a line, and leaves what comes after it.
+    /// Parses one operation, and leaves the remaining words of the line.
     ///
     /// # Errors
-    /// It is none.
+    /// The words are not an operation.
     pub fn read(words: &mut Words<'_>) -> Result<Self, String> {
         Ok(match words.word("what is asked")? {
             "send" => {
