@@ -1,8 +1,8 @@
 //! The bytes of commands, queries and messages.
 //!
-//! Owns the encodings and the borrowed views through which the machine reads a command where it lies
-//! in the log: nothing is copied and, on the path of every message, nothing is allocated. Knows the
-//! absolute bounds of what is well formed; never looks at state. Decoding is total.
+//! Owns the encodings and the borrowed views through which the machine reads a command in place in the log: nothing is
+//! copied, and the per-message path does not allocate. Checks the absolute bounds of a well-formed command; never looks
+//! at state. Decoding is total.
 //! Next: `machine` applies what parses here.
 //!
 //! ```text
@@ -42,20 +42,20 @@ const TAG_CONFIGURE: u8 = 8;
 const MESSAGE_LENGTH_BYTES: usize = 4;
 
 impl Command {
-    /// Whether encoded bytes are those of a send, which alone adds to what the queues hold.
+    /// Whether the bytes encode a send, the only command that adds messages.
     #[must_use]
     pub fn is_send(bytes: &[u8]) -> bool {
         bytes.first() == Some(&TAG_SEND)
     }
 
-    /// What encoded bytes are to do with a queue as a whole: to purge or to configure it.
+    /// Decodes a command that acts on a whole queue (purge or configure); `None` for any other.
     #[must_use]
     pub fn of_queue(bytes: &[u8]) -> Option<Self> {
         let is_of_queue = matches!(bytes.first(), Some(&(TAG_PURGE | TAG_CONFIGURE)));
         is_of_queue.then(|| Self::decode(bytes).ok())?
     }
 
-    /// The id of the first message that encoded bytes send, and the name of its queue, if they are a send.
+    /// If the bytes encode a send: the id and queue name of its first message.
     #[inline]
     pub(super) fn first_sent(bytes: &[u8]) -> Option<(MessageId, &[u8])> {
         let ([TAG_SEND, _], message) = bytes.split_first_chunk()? else { return None };
@@ -131,9 +131,9 @@ impl Command {
     }
 }
 
-/// What the encoding of a message takes at most.
+/// An upper bound on the encoded size of a message.
 fn bytes_max(message: &Message) -> usize {
-    /// The id, the time, and the lengths of what has one.
+    /// The id, the timestamp and the four length prefixes.
     const FIXED: usize = 16 + 5 * VARINT_BYTES_MAX;
     const VARINT_BYTES_MAX: usize = 9;
     let header = |(name, value): &(String, String)| name.len() + value.len() + 2 * VARINT_BYTES_MAX;
@@ -164,7 +164,7 @@ impl Query {
     /// Decodes a query and checks its bounds.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// The bytes do not decode, or a name or count is out of bounds.
     pub fn decode(bytes: &[u8]) -> Result<Self, Invalid> {
         let Some((&QUERY_VERSION, rest)) = bytes.split_first() else {
             return Err(Invalid::Undecodable);
@@ -187,13 +187,13 @@ impl Query {
 }
 
 impl Message {
-    /// The encoding of this message: what lies in the log and what a receiver gets.
+    /// Encodes the message as it is stored in the log and delivered to receivers.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         wire::encode(self)
     }
 
-    /// Decodes what a receiver got.
+    /// Decodes a delivered message.
     ///
     /// # Errors
     /// The bytes are not a message.
@@ -202,7 +202,7 @@ impl Message {
     }
 }
 
-/// A [`Message`] read where it lies.
+/// A borrowed view of an encoded [`Message`].
 ///
 /// Accepts what [`Message::decode`] accepts. The reverse holds for every message within the bounds
 /// of [`limits`]: a receiver can decode whatever a send put into the log.
@@ -264,10 +264,10 @@ impl<'a> MessageView<'a> {
     }
 }
 
-/// What the machine has to know of a message's headers: they are walked and not collected.
+/// A summary of a message's headers, enough to check their limits without allocating.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct HeadersView {
-    /// How many.
+    /// The number of headers.
     pub count: usize,
     /// Bytes of the longest, key and value together.
     pub longest_bytes: usize,
@@ -278,7 +278,7 @@ impl HeadersView {
     fn read(reader: &mut Reader<'_>) -> Option<Self> {
         let claimed = reader.number()?;
         let mut headers = Self { count: usize::try_from(claimed).ok()?, longest_bytes: 0 };
-        // Each header takes two bytes at least, so this ends with the bytes, whatever is claimed.
+        // Each header takes at least two bytes, so the input length bounds this loop, whatever the count.
         for _ in 0..claimed {
             let (key, value) = (reader.text()?, reader.text()?);
             headers.longest_bytes = headers.longest_bytes.max(key.len() + value.len());
@@ -287,7 +287,7 @@ impl HeadersView {
     }
 }
 
-/// A [`Command`] read where it lies.
+/// A borrowed view of an encoded [`Command`].
 #[derive(Debug)]
 pub(super) enum CommandView<'a> {
     Send(Messages<'a>),
@@ -301,7 +301,7 @@ pub(super) enum CommandView<'a> {
 }
 
 impl<'a> CommandView<'a> {
-    /// Reads the structure of all of `bytes`; [`check`](Self::check) tells about the values.
+    /// Parses all of `bytes`; [`check`](Self::check) validates the values.
     #[inline]
     pub(super) fn parse(bytes: &'a [u8], body_bytes_max: u32) -> Result<Self, Invalid> {
         let mut reader = Reader(bytes);
@@ -431,17 +431,16 @@ fn check_retention(queue: &str, retention: &Retention) -> Result<(), Invalid> {
 pub(super) struct Messages<'a> {
     pub(super) count: usize,
     command: &'a [u8],
-    /// What is wrong with the first message that breaks a bound.
+    /// The error for the first message that exceeds a bound.
     fault: Option<Invalid>,
     /// Kept, so that the usual send of one message is read once.
     first: Option<SentView<'a>>,
 }
 
-/// One message of a send: what the machine has to know of it.
+/// The fields of a sent message that the machine needs.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SentView<'a> {
-    /// Borrowed: 16 single bytes are copied in pieces at each step on their way, which took longer than to
-    /// read all the rest.
+    /// Borrowed: a byte array is copied piecewise at every move, which costs more than parsing the rest.
     id: &'a [u8; 16],
     /// The queue's name; UTF-8.
     pub(super) to: &'a [u8],
@@ -458,7 +457,7 @@ impl<'a> SentView<'a> {
         MessageId(*self.id)
     }
 
-    /// Reads the next message; if it breaks a bound and `fault` is none yet, that is it.
+    /// Reads the next message. Records a violated bound in `fault`, unless `fault` is already set.
     #[inline]
     fn read(
         command_len: usize,
@@ -492,13 +491,11 @@ impl<'a> Messages<'a> {
         Some(messages)
     }
 
-    /// The first.
     #[inline]
     pub(super) fn first(&self) -> Option<SentView<'a>> {
         self.first
     }
 
-    /// Each.
     pub(super) fn iter(&self) -> impl Iterator<Item = SentView<'a>> + use<'a> {
         let len = self.command.len();
         let first = self.first.map_or(len, |first| first.offset as usize - MESSAGE_LENGTH_BYTES);
@@ -507,9 +504,8 @@ impl<'a> Messages<'a> {
     }
 }
 
-/// What a command can have a list of.
+/// An element of the list at the end of a command.
 pub(super) trait Item: Sized {
-    /// Reads one.
     fn read(reader: &mut Reader<'_>) -> Option<Self>;
 }
 
@@ -540,7 +536,7 @@ impl<'a, T: Item> Items<'a, T> {
     fn read(reader: &mut Reader<'a>) -> Option<Self> {
         let claimed = reader.number()?;
         let items = *reader;
-        // Each item takes a byte at least, so this ends with the bytes, whatever is claimed.
+        // Each item takes at least a byte, so the input length bounds this loop, whatever the count.
         for _ in 0..claimed {
             T::read(reader)?;
         }
@@ -549,7 +545,7 @@ impl<'a, T: Item> Items<'a, T> {
 
     pub(super) fn iter(self) -> impl ExactSizeIterator<Item = T> {
         let mut items = self.items;
-        (0..self.count).map(move |_| T::read(&mut items).expect("read before"))
+        (0..self.count).map(move |_| T::read(&mut items).expect("the list was parsed"))
     }
 }
 

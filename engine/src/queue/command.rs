@@ -1,4 +1,4 @@
-//! What a client can ask of the queues.
+//! The commands and queries that clients send to the queues.
 
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, MessageId, Position};
@@ -6,19 +6,18 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 
-/// A message as its sender made it. Its encoding is what lies in the log and what a receiver gets.
+/// A message as its sender built it. The log stores, and receivers get, its encoding.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Message {
-    /// Unique in its queue: a second send with the same id to the same queue has no effect and gets the first
-    /// one's receipt. Until the members agree on level 2 (see [`agreement`](crate::agreement)) that is so over
-    /// all queues.
+    /// Unique in its queue: a second send with the same id to the same queue has no effect and gets the first send's
+    /// receipt. Until the members agree on level 2 (see [`agreement`](crate::agreement)), ids are unique across all
+    /// queues.
     pub id: MessageId,
     /// The sender's name, at most 255 bytes, may be empty.
     pub from: String,
     /// The recipient queue, 1 to 255 bytes.
     pub to: String,
-    /// When it was sent, by the cluster's time as far as the sender knows it. Only queues that deliver in the order of
-    /// sending go by it.
+    /// The sender's estimate of cluster time when it sent the message. Used only by queues ordered by send time.
     pub sent_at: Hlc,
     /// At most 32, each at most 1 KiB.
     pub headers: Vec<(String, String)>,
@@ -31,75 +30,72 @@ pub struct Message {
 pub enum Command {
     /// Append each message to its queue, all or nothing. A queue exists once something was sent to it.
     Send {
-        /// 1 to 4,096 of them, to any queues.
+        /// 1 to 4,096 messages, to any queues.
         messages: Vec<Message>,
     },
     /// Take the oldest available messages of a queue.
     Receive {
-        /// From where. An unknown queue is an empty one.
+        /// The queue to receive from. An unknown queue counts as empty.
         queue: String,
         /// At most this many, 1 to 4,096.
         max: u32,
-        /// For good or for a while.
+        /// Whether the messages are taken or leased.
         mode: ReceiveMode,
     },
-    /// Done with these: remove them. Answers for each whether the lease was still held.
+    /// Remove leased messages. The reply says for each whether its lease was still held.
     Acknowledge {
-        /// Their queue.
+        /// The queue that delivered the messages.
         queue: String,
-        /// What was received.
+        /// The leases to end, 1 to 4,096.
         held: Vec<Held>,
     },
-    /// Not now: make these available again after a delay, unless this was their last delivery; see
-    /// [`Retention`].
+    /// Make leased messages available again after a delay, unless this was their last delivery; see [`Retention`].
     Nack {
-        /// Their queue.
+        /// The queue that delivered the messages.
         queue: String,
-        /// What was received.
+        /// The leases to give up, 1 to 4,096.
         held: Vec<Held>,
         /// In log time, at most 12 h; 0 is at once.
         delay_millis: u64,
     },
-    /// I need longer: the lease ends this much after now (in log time).
+    /// Renew leases, so that they end `lease_millis` after the current log time.
     Extend {
-        /// Their queue.
+        /// The queue that delivered the messages.
         queue: String,
-        /// What was received.
+        /// The leases to renew, 1 to 4,096.
         held: Vec<Held>,
         /// From now, 1 ms to 12 h.
         lease_millis: u64,
     },
-    /// Remove messages by id, whether waiting or leased. Dead letters from several queues may have one id, and
-    /// then each removal is of the first.
+    /// Remove messages by id, whether waiting or leased. Dead letters from different queues may share an id; each
+    /// listed id removes the first match.
     Delete {
-        /// Their queue.
+        /// The queue to delete from.
         queue: String,
-        /// Which.
+        /// The ids of the messages, 1 to 4,096.
         ids: Vec<MessageId>,
     },
     /// Remove all messages of a queue, leased ones too.
     Purge {
-        /// Which.
+        /// The queue to empty.
         queue: String,
     },
-    /// Give a queue these limits in place of those that it has, from this entry on. It comes into being
-    /// if it is not there.
+    /// Replace a queue's limits, starting with this entry. Creates the queue if it does not exist.
     Configure {
-        /// Which.
+        /// The queue's name.
         queue: String,
-        /// What it keeps.
+        /// The new limits.
         retention: Retention,
     },
 }
 
-/// What a queue keeps. Age, bytes and messages are of what a receive would get now: what exceeds them is
-/// dropped, the oldest first. A message that is leased or delayed neither counts nor is dropped; when it
-/// comes back to its old place it does, and may be. The ids of dropped messages are remembered.
+/// The limits of a queue. Age, byte and message limits apply to available messages: the excess is dropped, oldest
+/// first. A leased or delayed message is neither counted nor dropped until it returns to its old place. The ids of
+/// dropped messages are remembered.
 ///
-/// A message that was delivered under a lease as often as it may, and comes back all the same (by a nack,
-/// whatever its delay, or because the lease has run out), goes to the end of the dead-letter queue. There
-/// it is the same message, with its id and receipt, and that queue's limits begin anew for it: its
-/// deliveries and its age count from the move. Without a dead-letter queue it is dropped.
+/// A message that returns after its last allowed delivery (by a nack with any delay, or because its lease expired)
+/// moves to the end of the dead-letter queue. It keeps its id and receipt; for that queue's limits, its deliveries and
+/// age count from the move. Without a dead-letter queue it is dropped.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Encode, Decode)]
 pub struct Retention {
     /// Dropped this long after the message came to the queue, in log time; 1 ms to 100 years.
@@ -108,18 +104,18 @@ pub struct Retention {
     pub max_bytes: Option<u64>,
     /// Dropped while there are more messages than this, at least 1.
     pub max_messages: Option<u64>,
-    /// Delivered so often at most, at least 1.
+    /// The maximum number of deliveries of a message, at least 1.
     pub max_deliveries: Option<u32>,
-    /// Where a message goes after that: another queue, made if it is not there.
+    /// The queue that gets a message after its last delivery; created if it does not exist.
     pub dead_letter: Option<String>,
 }
 
 /// How long a receiver gets a message for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub enum ReceiveMode {
-    /// For good: it is removed as it is delivered. A lost reply is repeated within the session.
+    /// The message is removed as it is delivered. A retry within the session gets the same reply.
     Take,
-    /// For a while: unless it is acknowledged by then, it becomes available again, in its old place.
+    /// The message becomes available again, in its old place, unless it is acknowledged before the lease expires.
     Lease {
         /// From the receive's own log time, 1 ms to 12 h.
         millis: u64,
@@ -129,27 +125,27 @@ pub enum ReceiveMode {
 /// A message that a receiver holds, with the token that fences its lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Held {
-    /// Which message.
+    /// The message's position in the log, as given in its delivery.
     pub position: Position,
-    /// Of the receive that leased it. A later lease of the same message has a greater one.
+    /// The token of the receive that leased it. A later lease of the same message has a greater token.
     pub token: LeaseToken,
 }
 
-/// A read.
+/// A read-only request. Does not go through the log.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub enum Query {
     /// One message by id, if it is waiting or leased; the first, if there are dead letters with the same id.
     Get {
-        /// Its queue.
+        /// The queue to search.
         queue: String,
-        /// Which.
+        /// The id that the sender gave the message.
         id: MessageId,
     },
     /// Messages of a queue in order, waiting and leased, without taking them.
     Browse {
-        /// Which queue.
+        /// The queue's name.
         queue: String,
-        /// Only later ones than this.
+        /// Start after this place; `None` starts at the front.
         after: Option<Position>,
         /// At most this many, 1 to 4,096.
         max: u32,
@@ -163,7 +159,7 @@ pub enum Query {
     },
     /// For a watch: is a message available in this queue?
     Available {
-        /// Which.
+        /// The queue to watch.
         queue: String,
     },
 }

@@ -1,24 +1,24 @@
-//! When holds end, in order.
+//! The deadlines of leases and delays, sorted.
 //!
-//! Owns the order and nothing else: what is held is for [`leases`](super::leases) to say. Leases are mostly
-//! given for the same time and settled in the order in which they were given, so that deadlines come
-//! behind all others and leave at the front. A row costs a few instructions for that, where a tree costs
-//! hundreds; it is cut into parts, so that one that comes or leaves in the middle moves few others.
+//! Owns only the order; [`leases`](super::leases) owns the holds. Most leases have the same duration and are settled in
+//! the order they were granted, so deadlines are usually added at the back and removed at the front. A deque does that
+//! in a few instructions, where a tree needs hundreds. The deque is split into parts, so that a change in the middle
+//! shifts few elements.
 
 use crate::hlc::Hlc;
 use crate::ids::Position;
 use alloc::collections::VecDeque;
 
-/// When the hold on a message ends. No two holds have the same.
+/// When the hold on a message ends. The position makes each deadline unique.
 pub(super) type Deadline = (Hlc, Position);
 
-/// 6 KiB, of which one that leaves from the middle moves a quarter at most.
+/// 6 KiB per part, which bounds the bytes shifted by a change in the middle.
 const PART_LEN_MAX: usize = 256;
 
 /// The deadlines of all holds.
 #[derive(Debug)]
 pub(super) struct Deadlines {
-    /// In order within each part and from part to part. None is empty but a single one.
+    /// Sorted within and across parts. A part is empty only if it is the only one.
     parts: VecDeque<VecDeque<Deadline>>,
     len: usize,
 }
@@ -28,7 +28,7 @@ impl Deadlines {
         Self { parts: VecDeque::from([VecDeque::new()]), len: 0 }
     }
 
-    /// The part that a deadline is in, if it is there, or belongs into.
+    /// The index of the part that contains, or would contain, `deadline`.
     #[inline]
     fn part_of(&self, deadline: &Deadline) -> usize {
         let last = self.parts.len() - 1;
@@ -39,10 +39,10 @@ impl Deadlines {
         self.parts.partition_point(is_behind).saturating_sub(1)
     }
 
-    /// Adds one.
+    /// Adds a deadline.
     ///
     /// # Panics
-    /// If it is there already.
+    /// If the deadline is already present.
     #[inline]
     pub(super) fn insert(&mut self, deadline: Deadline) {
         self.len += 1;
@@ -59,7 +59,7 @@ impl Deadlines {
         }
     }
 
-    /// Begins a new part with what comes last, and halves a part for what does not.
+    /// Starts a new part if `deadline` sorts last in the full part; otherwise splits that part in half.
     fn insert_into_full(&mut self, at: usize, deadline: Deadline) {
         let part = &mut self.parts[at];
         let place = place_in(part, &deadline);
@@ -74,7 +74,7 @@ impl Deadlines {
         self.parts.insert(at + 1, second);
     }
 
-    /// Takes one out. Says whether it was there.
+    /// Removes a deadline and returns whether it was present.
     #[inline]
     pub(super) fn remove(&mut self, deadline: Deadline) -> bool {
         let is_first = self.parts[0].front() == Some(&deadline);
@@ -93,30 +93,28 @@ impl Deadlines {
         true
     }
 
-    /// Puts a part that has become small together with the one before, or drops it if nothing is left.
+    /// Merges a small part into its predecessor, or drops it if it is empty.
     fn join(&mut self, at: usize) {
         let small = self.parts[at].len();
         if self.parts.len() > 1 && small == 0 {
             self.parts.remove(at);
         } else if at > 0 && self.parts[at - 1].len() + small <= PART_LEN_MAX / 2 {
-            let part = self.parts.remove(at).expect("it was just looked at");
+            let part = self.parts.remove(at).expect("the part exists");
             self.parts[at - 1].extend(part);
         }
     }
 
-    /// The first.
     #[inline]
     pub(super) fn first(&self) -> Option<Deadline> {
         self.parts[0].front().copied()
     }
 
-    /// How many.
     pub(super) fn len(&self) -> usize {
         self.len
     }
 }
 
-/// Where a deadline belongs into a part that it is not in.
+/// The insertion index of a deadline that is not in `part`.
 fn place_in(part: &VecDeque<Deadline>, deadline: &Deadline) -> usize {
     part.binary_search(deadline).expect_err("a message is held once")
 }

@@ -1,35 +1,34 @@
-//! Which ids are known: what makes a message that is sent twice arrive once.
+//! Deduplication by id: a message that is sent twice arrives once.
 //!
-//! Owns the table from keys to messages, and when ids are forgotten. An id is known while its message is in
-//! a queue, and for at least the dedup window after its send whatever became of the message; unless
-//! more ids of messages that are gone are remembered than may be: the oldest go early then. Never iterates the
-//! table; its hash is fixed and the same everywhere.
-//! Next: `keys` for what is one message's key and no other's, `machine` for who asks.
+//! Owns the table from keys to messages, and the expiry of ids. An id is known while its message is in a queue, and for
+//! at least the dedup window after its send. The exception: if too many ids of removed messages are remembered, the
+//! oldest are forgotten early. Never iterates the table; its hash is the same on every node.
+//! Next: `keys` for how keys are derived, `machine` for the caller.
 
+use super::id_expiry::{Cursor, IdExpiry};
 use super::keys::Key;
 use super::messages::{Messages, SlotNo, State};
-use super::remembered::{Place, Remembered};
 use super::table::Table;
 use crate::agreement::ReplicatedSettings;
 use crate::hlc::Hlc;
 use hashbrown::hash_table::Entry;
 
-/// Ids that are forgotten at one step of log time in any case. Together with twice the number
-/// of sends since the step before, it bounds the pause after a busy hour and still catches up.
+/// The base budget of ids to forget per step of log time. Twice the number of sends since the previous step is added:
+/// this bounds the pause after a busy hour and still catches up.
 const FORGET_PER_ADVANCE_MIN: u64 = 4_096;
 
-/// The ids.
+/// The known ids.
 #[derive(Debug)]
 pub(super) struct Dedup {
     table: Table<SlotNo>,
     /// The messages whose ids are within the window, in the order of sending.
-    remembered: Remembered,
+    remembered: IdExpiry,
     window_millis: u64,
-    /// Messages that are gone and remembered, at most; one entry may add as many as it brings.
+    /// The maximum number of remembered ids of removed messages; one entry may exceed it temporarily.
     gone_max: u64,
     /// Replicated state like the rest: it bounds what the next step forgets.
     pub(super) sends_since_forgetting: u64,
-    /// Until then no id's window is over: most steps need not look at the oldest.
+    /// No id expires until this time, so most steps need not look at the oldest.
     none_is_over_until: Hlc,
 }
 
@@ -55,7 +54,7 @@ impl HashedKey {
 
 impl Dedup {
     pub(super) fn new(window_millis: u64, gone_max: u64) -> Self {
-        let (table, remembered) = (Table::new(), Remembered::new());
+        let (table, remembered) = (Table::new(), IdExpiry::new());
         let (sends_since_forgetting, none_is_over_until) = (0, Hlc::ZERO);
         Self {
             table,
@@ -67,14 +66,14 @@ impl Dedup {
         }
     }
 
-    /// From now on these bounds hold. What is forgotten already stays so.
+    /// Applies new limits. Ids that are already forgotten stay forgotten.
     pub(super) fn limit(&mut self, settings: &ReplicatedSettings) {
         self.window_millis = settings.dedup_window_millis;
         self.gone_max = settings.remembered_ids_max;
         self.none_is_over_until = Hlc::ZERO;
     }
 
-    /// None are known; the bounds are the same.
+    /// An empty table with the same limits.
     pub(super) fn emptied(&self) -> Self {
         Self::new(self.window_millis, self.gone_max)
     }
@@ -85,14 +84,14 @@ impl Dedup {
         self.table.find(key.hash, is_it).copied()
     }
 
-    /// Looks where a key would be, so that the processor has it when it is asked for.
+    /// Loads a key's bucket into the CPU cache ahead of its lookup.
     #[inline]
-    pub(super) fn touch(&self, key: HashedKey) {
+    pub(super) fn prefetch(&self, key: HashedKey) {
         core::hint::black_box(self.table.find(key.hash, |_| false).is_some());
     }
 
-    /// The place of a key, known or not. Whoever knows one from now on also says for how long: until
-    /// [`remove`](Self::remove) if it is not [`remember`](Self::remember)ed.
+    /// The table entry for a key. A caller that inserts must either [`remember`](Self::remember) the key or
+    /// [`remove`](Self::remove) it later.
     #[inline]
     pub(super) fn entry(&mut self, messages: &Messages, key: HashedKey) -> Entry<'_, SlotNo> {
         let is_it = |number: &SlotNo| messages.key(*number) == key.key;
@@ -100,9 +99,9 @@ impl Dedup {
         self.table.entry(key.hash, is_it, rehash)
     }
 
-    /// Takes the keys of all messages, when none is known yet and no number was ever given back. Says whether
-    /// all are different.
-    pub(super) fn know_all(&mut self, messages: &Messages) -> bool {
+    /// Indexes all messages. The table must be empty, and no slot may have been freed. Returns whether all keys are
+    /// distinct.
+    pub(super) fn index_all(&mut self, messages: &Messages) -> bool {
         let count = u32::try_from(messages.used()).expect("numbers are of 32 bits");
         let hash_of = |number| HashedKey::new(messages.key(number)).hash;
         self.table.fill(count, hash_of, |one, other| messages.key(one) == messages.key(other))
@@ -122,7 +121,7 @@ impl Dedup {
         found.expect("every number is in the table").remove();
     }
 
-    /// How many ids to forget at this step of log time, at most; `gone` are only remembered.
+    /// The maximum number of ids to forget in this step. `gone` counts remembered ids of removed messages.
     #[inline]
     pub(super) fn forget_budget(&mut self, now: Hlc, gone: u64) -> u64 {
         let sends = core::mem::take(&mut self.sends_since_forgetting);
@@ -130,8 +129,8 @@ impl Dedup {
         if is_any_due { FORGET_PER_ADVANCE_MIN + 2 * sends } else { 0 }
     }
 
-    /// Forgets the oldest remembered id, if its window is over or `gone` are too many, and names its
-    /// message, which may still be in a queue.
+    /// Forgets the oldest id if its window is over or `gone` exceeds the limit. Returns its message, which may still be
+    /// in a queue.
     pub(super) fn forget_next(
         &mut self,
         messages: &mut Messages,
@@ -153,26 +152,26 @@ impl Dedup {
 
     /// The remembered ids' messages in the order of sending.
     pub(super) fn remembered(&self) -> impl Iterator<Item = SlotNo> {
-        let mut place = self.remembered.front();
-        core::iter::from_fn(move || self.remembered.next(&mut place))
+        let mut cursor = self.remembered.front();
+        core::iter::from_fn(move || self.remembered.next(&mut cursor))
     }
 
-    /// Where the remembered ids begin, and how many there are.
-    pub(super) fn remembered_now(&self) -> (Place, u64) {
+    /// A cursor at the oldest remembered id, and the number of remembered ids.
+    pub(super) fn remembered_now(&self) -> (Cursor, u64) {
         (self.remembered.front(), self.remembered.len())
     }
 
-    /// The message at a place, which moves on to the next.
-    pub(super) fn next_remembered(&self, place: &mut Place) -> Option<SlotNo> {
-        self.remembered.next(place)
+    /// Returns the message at the cursor and advances the cursor.
+    pub(super) fn next_remembered(&self, cursor: &mut Cursor) -> Option<SlotNo> {
+        self.remembered.next(cursor)
     }
 
-    /// What is forgotten from now on can still be read in order.
+    /// Keeps ids that are forgotten from now on readable, for a snapshot.
     pub(super) fn freeze(&mut self) {
         self.remembered.freeze();
     }
 
-    /// And no more.
+    /// Undoes [`freeze`](Self::freeze).
     pub(super) fn thaw(&mut self) {
         self.remembered.thaw();
     }

@@ -1,9 +1,9 @@
-//! The log entries that messages came with: where each is and when it came, kept once for many.
+//! The index and stamp of the log entries that contain messages, shared among those messages.
 //!
-//! Owns what is known of an entry, and how a run of entries is kept as one. Senders that do not know of each
-//! other may send one message at a time, and an entry kept for each alone would cost as much as the message.
-//! But such entries are alike: their messages stand at the same offset, and the entries follow each other in
-//! index and time. So a run keeps its first entry, and a message how far its own is from there.
+//! Owns the metadata of an entry, and its compression into runs. Independent senders may send one message per entry,
+//! and metadata for each such entry would cost as much as the message's own. But these entries are alike: their
+//! messages have the same offset, and they are close in index and time. So a run stores its first entry, and each
+//! message its distance from that entry.
 //!
 //! ```text
 //!  what a message keeps      31       24 23             8 7       0
@@ -21,20 +21,20 @@ use crate::state_machine::CommandContext;
 /// Marks a run.
 const RUN: u32 = 1 << 31;
 
-/// No entry is so long.
+/// An exclusive upper bound on the size of an entry.
 pub(super) const ENTRY_BYTES_MAX: u32 = RUN;
 
-/// An entry that brought messages, or to which bodies were moved; or a run of entries of one message each.
+/// An entry that contains messages or relocated bodies, or a run of single-message entries.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Entry {
-    /// Of a run, that of its first entry.
+    /// For a run, the index of its first entry.
     pub(super) index: LogIndex,
-    /// Of a run, the millisecond of its first entry.
+    /// For a run, the millisecond of its first entry.
     stamp: Hlc,
     /// Messages that refer to it.
     pub(super) known: u32,
-    /// Bytes of the bodies in it that somebody may ask for: of messages that are in a queue. None of them
-    /// is empty. Of a run, [`RUN`] and the offset that its messages have in common.
+    /// Bytes of the entry's live bodies, i.e. of messages still in a queue; no encoded message is empty. For a run,
+    /// [`RUN`] and the offset that its messages share.
     live_bytes: u32,
 }
 
@@ -55,7 +55,7 @@ impl Entry {
         self.live_bytes & RUN != 0
     }
 
-    /// What a message keeps that is at `offset` in `context`'s entry, if that can be one of this run.
+    /// The packed distance of `context`'s entry, whose message is at `offset`; `None` if it cannot join this run.
     #[inline]
     pub(super) fn step_to(&self, context: CommandContext, offset: u32) -> Option<u32> {
         let ahead = u8::try_from(context.index.0.checked_sub(self.index.0)?).ok()?;
@@ -66,7 +66,7 @@ impl Entry {
         (offset < RUN && self.live_bytes == RUN | offset).then_some(step)
     }
 
-    /// Where a message is that keeps `offset`.
+    /// The position of a message, from its stored `offset`.
     #[inline]
     pub(super) fn position(&self, offset: u32) -> Position {
         match self.is_run() {
@@ -78,7 +78,7 @@ impl Entry {
         }
     }
 
-    /// When a message came that keeps `offset`.
+    /// The stamp of a message, from its stored `offset`.
     #[inline]
     pub(super) fn stamp(&self, offset: u32) -> Hlc {
         match self.is_run() {
@@ -90,13 +90,13 @@ impl Entry {
         }
     }
 
-    /// Bytes of the bodies that may be asked for, of an entry that is in no run.
+    /// Bytes of the live bodies. Panics for a run.
     pub(super) fn live_bytes(&self) -> u32 {
         assert!(!self.is_run());
         self.live_bytes
     }
 
-    /// One message more refers to it, with a body of so many bytes. Gives false if no entry can hold so much.
+    /// Adds a reference and a live body of `len` bytes. Returns false if that exceeds the size of any entry.
     #[inline]
     pub(super) fn add(&mut self, len: u32) -> bool {
         let live_bytes = self.live_bytes().checked_add(len);
@@ -107,9 +107,9 @@ impl Entry {
         true
     }
 
-    /// Nobody asks for a body any more, which was so long. Says whether it was the last one of its entry.
+    /// Subtracts a body of `len` bytes. Returns whether it was the last live body of its entry.
     #[inline]
-    pub(super) fn lighten(&mut self, len: u32) -> bool {
+    pub(super) fn release_body(&mut self, len: u32) -> bool {
         if !self.is_run() {
             self.live_bytes -= len;
         }

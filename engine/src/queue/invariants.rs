@@ -1,4 +1,4 @@
-//! What must always hold, and a checksum of all that is replicated.
+//! The invariants of the queues, and a checksum of their replicated state.
 //!
 //! Owns no state; walks that of `machine`. Slow on purpose: tests and simulations call it.
 
@@ -30,14 +30,14 @@ impl Queues {
             self.check_holds(number);
         }
         assert!(in_queues == self.message_count, "counts_agree");
-        // Each that is held has its own, so that nothing else has one.
+        // Each leased or delayed message has its own hold, so equal counts rule out stray holds.
         assert!(held == self.leases.len() as u64, "held_is_leased_or_delayed");
         self.check_remembered(past_window);
         self.check_excess();
         self.check_keys();
     }
 
-    /// Every message that is held is so by the hold of its position.
+    /// Checks that each leased or delayed message has a matching hold.
     fn check_holds(&self, line: u32) {
         let Line { leased, delayed, .. } = &self.lines[line as usize];
         if leased + delayed == 0 {
@@ -57,8 +57,8 @@ impl Queues {
         }
     }
 
-    /// Every message in a queue and every remembered one is in the table of ids, and nothing else. Of those in
-    /// queues `past_window` are not remembered.
+    /// Checks that the id table has exactly the queued and the remembered messages. `past_window` counts the queued
+    /// messages that are not remembered.
     fn check_remembered(&self, past_window: u64) {
         let (mut remembered, mut gone) = (0, 0);
         let mut before = Position::default();
@@ -101,7 +101,7 @@ impl Queues {
             }
         }
         for slot_number in self.dedup.remembered() {
-            // What waits was hashed with its queue, and that it is remembered.
+            // Queued messages were hashed with their queue, including their remembered flag.
             if self.messages.wait_at(At::Now, slot_number).is_none() {
                 let Key { low, high } = self.messages.key(slot_number);
                 let Receipt { position, term, stamp } = self.messages.receipt(slot_number);
@@ -112,11 +112,11 @@ impl Queues {
         hashed.finish()
     }
 
-    /// A message that is in a queue. The flags tell what comes behind them.
+    /// Hashes a queued message. The flags determine which optional fields follow.
     fn digest_message(&self, slot_number: u32, hashed: &mut Hashed) {
         let Key { low, high } = self.messages.key(slot_number);
         let Receipt { position, term, stamp } = self.messages.receipt(slot_number);
-        let wait = self.messages.wait_at(At::Now, slot_number).expect("it is in a queue");
+        let wait = self.messages.wait_at(At::Now, slot_number).expect("the message is queued");
         let offset_and_len = u64::from(position.offset) << 32 | u64::from(wait.len);
         let flags = [wait.is_letter(), wait.is_moved(), wait.is_remembered()].map(u64::from);
         let flags = flags.into_iter().fold(wait.state() as u64, |flags, flag| flags << 1 | flag);
@@ -135,13 +135,13 @@ impl Queues {
             hashed.take([index.0, offset.into()]);
         }
         if matches!(wait.state(), State::Leased | State::Delayed) {
-            let hold = self.leases.find(position).expect("it is held");
+            let hold = self.leases.find(position).expect("the message has a hold");
             hashed.take([hold.token.0, hold.until.0]);
         }
     }
 }
 
-/// Numbers on their way into a checksum. One by one the hasher takes several times as long.
+/// Buffers numbers for the hasher, which is several times slower when fed one at a time.
 struct Hashed {
     hasher: Xxh3,
     bytes: Vec<u8>,

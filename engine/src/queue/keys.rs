@@ -1,17 +1,17 @@
-//! What a message is known by: its id, or its id in the queue that it was sent to.
+//! Dedup keys: a message's id, either global or scoped to the queue that it was sent to.
 //!
-//! Owns the rule which sends are of the same message. At level 1 an id counts over all queues. From the entry on
-//! with which the members agree on level 2 it counts in each queue by itself: the same id in two queues is two
-//! messages. Of a message that was sent before, the id alone is known. A send repeats it if it waits in the queue
-//! that is sent to; and also if it is gone or a dead letter, as nobody knows then where it was sent to.
+//! Owns the rule for which sends are duplicates. At level 1 ids are global. After the entry in which the members agree
+//! on level 2, ids are per queue: the same id in two queues is two messages. Messages sent earlier keep a *plain* key,
+//! the bare id. A send duplicates such a message if that message is in the target queue, and also if it is gone or a
+//! dead letter, because its original queue is then unknown.
 //!
-//! No message takes more memory for that. Each queue has a [`Mask`], and a message's [`Key`] is its id under the
-//! mask of the queue that it was sent to. Masks are made of a secret of the members, so that nobody can choose ids
-//! that have one key in two queues.
+//! Scoping costs no memory per message. Each queue has a [`Mask`], and a message's [`Key`] is its id XOR the mask of
+//! the queue that it was sent to. Masks derive from a secret of the members, so clients cannot choose ids whose keys
+//! collide across queues.
 //!
-//! A dead letter keeps its key, and so a send that is repeated is a duplicate as ever. In the queue that it is in
-//! now it is found by a table of dead letters. There may be several messages of one id in that queue: the first of
-//! them is meant, by their places. Next: `dedup` finds keys, `letters` for how a message gets to another queue.
+//! A dead letter keeps its key, so a retried send is still a duplicate. A separate table finds it by id in its current
+//! queue. If several messages there share an id, a lookup returns the one with the lowest place.
+//! Next: `dedup` finds keys, `dead_letters` for how a message moves to another queue.
 
 use super::codec::SentView;
 use super::dedup::HashedKey;
@@ -23,11 +23,11 @@ use crate::agreement::{Agreement, LEVEL_SETTINGS};
 use crate::ids::{LogIndex, MessageId};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-/// From this level on an id counts in each queue by itself.
+/// The first level at which ids are per queue.
 const LEVEL_IDS_PER_QUEUE: u16 = LEVEL_SETTINGS;
 
-/// What no two messages have in common.
-// Two numbers: 16 single bytes are copied in pieces at each step on their way.
+/// The unique key of a message.
+// Two integers, because a byte array is copied piecewise at every move.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(super) struct Key {
     pub(super) low: u64,
@@ -53,12 +53,12 @@ impl Key {
     }
 }
 
-/// What tells the ids of one queue from those of others.
+/// XORed into a queue's ids to distinguish them from the ids of other queues.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(super) struct Mask(u128);
 
 impl Mask {
-    /// Under it an id is a key as it is.
+    /// The identity mask: the key equals the id.
     pub(super) const NONE: Self = Self(0);
 
     #[inline]
@@ -66,18 +66,18 @@ impl Mask {
         Key::new(u128::from_le_bytes(id.0) ^ self.0)
     }
 
-    /// The id of which this is the key.
+    /// The inverse of [`key`](Self::key).
     fn id(self, key: Key) -> MessageId {
         MessageId((key.bits() ^ self.0).to_le_bytes())
     }
 }
 
-/// Since when an id counts in each queue by itself.
+/// The parameters of per-queue ids.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct PerQueue {
     /// Known to the members alone.
     pub(super) secret: u64,
-    /// The entry with which that was agreed on.
+    /// The entry in which the members agreed on per-queue ids.
     pub(super) since: LogIndex,
 }
 
@@ -87,14 +87,14 @@ impl PerQueue {
     }
 }
 
-/// How keys are made, and what is found otherwise than by its key.
+/// Key derivation, and the secondary index for dead letters.
 #[derive(Debug)]
 pub(super) struct Keys {
     /// None at level 1.
     per_queue: Option<PerQueue>,
-    /// Messages that are known by their ids alone, once others are not.
+    /// The number of messages with plain keys; 0 at level 1.
     plain: u64,
-    /// Dead letters by their ids in the queues that they are in, if they were sent since.
+    /// Dead letters by id and current queue, except those with plain keys.
     letters: Table<SlotNo>,
 }
 
@@ -111,26 +111,26 @@ impl Keys {
         self.per_queue.map_or(Mask::NONE, |per_queue| per_queue.mask(queue))
     }
 
-    /// Whether the key of a message that this entry brought is its id.
+    /// Whether the messages of this entry have plain keys.
     pub(super) fn is_plain(&self, index: LogIndex) -> bool {
         self.per_queue.is_none_or(|per_queue| index <= per_queue.since)
     }
 
-    /// Counts in a message that is restored.
+    /// Counts a restored message if its key is plain.
     pub(super) fn count_restored(&mut self, index: LogIndex) {
         self.plain += u64::from(self.per_queue.is_some() && self.is_plain(index));
     }
 }
 
-/// The key that a dead letter would have if it had been sent to the queue that it is in, which is `line`.
+/// The key that a dead letter would have if it had been sent to its current queue, `line`.
 fn letter_key(messages: &Messages, lines: &[Line], number: SlotNo, line: u32) -> HashedKey {
-    let sent_to = messages.letter_sent_to(number).expect("others are not looked for");
+    let sent_to = messages.letter_sent_to(number).expect("plain keys are not indexed");
     let id = lines[sent_to as usize].mask.id(messages.key(number));
     HashedKey::new(lines[line as usize].mask.key(id))
 }
 
 impl Queues {
-    /// The members agree on a level from the entry at `index` on.
+    /// Switches to per-queue ids after the entry at `index`, if the agreed level has them.
     pub(super) fn raise_level(&mut self, index: LogIndex, agreement: &Agreement) {
         if agreement.level < LEVEL_IDS_PER_QUEUE || self.keys.per_queue.is_some() {
             return;
@@ -141,7 +141,7 @@ impl Queues {
         self.lines.iter_mut().for_each(|line| line.mask = per_queue.mask(&line.name));
     }
 
-    /// The message that a send repeats, if there may be one that is known by its id alone.
+    /// The message that a send duplicates. Searches only while plain keys remain from level 1.
     #[inline]
     pub(super) fn find_repeated(&self, sent: &SentView<'_>) -> Option<SlotNo> {
         if self.keys.plain == 0 { None } else { self.find_repeated_among_plain(sent) }
@@ -149,7 +149,7 @@ impl Queues {
 
     #[cold]
     fn find_repeated_among_plain(&self, sent: &SentView<'_>) -> Option<SlotNo> {
-        let line = self.find_line(core::str::from_utf8(sent.to).expect("the command was read"));
+        let line = self.find_line(core::str::from_utf8(sent.to).expect("parsing checked UTF-8"));
         let own = line.and_then(|line| self.find_sent_to(line, sent.id()));
         let is_repeated = |number: &SlotNo| {
             let wait = self.messages.wait_at(At::Now, *number);
@@ -164,7 +164,7 @@ impl Queues {
         self.dedup.find(&self.messages, HashedKey::new(key))
     }
 
-    /// The message that is known by this id alone.
+    /// The message with this id as its plain key.
     fn find_plain(&self, id: MessageId) -> Option<SlotNo> {
         let key = HashedKey::new(Mask::NONE.key(id));
         (self.keys.plain > 0).then(|| self.dedup.find(&self.messages, key)).flatten()
@@ -190,28 +190,28 @@ impl Queues {
         own.into_iter().chain(others).min_by_key(|number| messages.place(*number))
     }
 
-    /// The messages that may be the one which was sent with this id to this queue.
+    /// The candidates for the message that was sent to `queue` with this id.
     pub(super) fn find_sent(&self, queue: &str, id: MessageId) -> impl Iterator<Item = SlotNo> {
         let own = self.find_line(queue).and_then(|line| self.find_sent_to(line, id));
         own.into_iter().chain(self.find_plain(id))
     }
 
-    /// Looks where a message will be looked for that is sent soon.
+    /// Prefetches the dedup buckets for an upcoming send.
     #[inline]
-    pub(super) fn foresee_send(&self, id: MessageId, queue: &[u8]) {
+    pub(super) fn prefetch_send(&self, id: MessageId, queue: &[u8]) {
         let is_per_queue = self.keys.per_queue.is_some();
         if !is_per_queue || self.keys.plain > 0 {
-            self.dedup.touch(HashedKey::new(Mask::NONE.key(id)));
+            self.dedup.prefetch(HashedKey::new(Mask::NONE.key(id)));
         }
         if is_per_queue
             && let Ok(queue) = core::str::from_utf8(queue)
             && let Some(line) = self.find_line(queue)
         {
-            self.dedup.touch(HashedKey::new(self.lines[line as usize].mask.key(id)));
+            self.dedup.prefetch(HashedKey::new(self.lines[line as usize].mask.key(id)));
         }
     }
 
-    /// The queue that a message was sent to which is `wait` now; none if it is known by its id alone.
+    /// The queue that a message was originally sent to; `None` if its key is plain.
     pub(super) fn sent_to(&self, number: SlotNo, wait: &Wait) -> Option<u32> {
         match wait.is_letter() {
             true => self.messages.letter_sent_to(number),
@@ -222,8 +222,8 @@ impl Queues {
         }
     }
 
-    /// A message is a dead letter of another queue now.
-    pub(super) fn know_letter(&mut self, number: SlotNo) {
+    /// Indexes a dead letter under its new queue.
+    pub(super) fn index_letter(&mut self, number: SlotNo) {
         if self.messages.letter_sent_to(number).is_none() {
             return;
         }
@@ -233,9 +233,9 @@ impl Queues {
         keys.letters.insert(hash_of(&number), number, hash_of);
     }
 
-    /// A message leaves the queue in which it was `wait`.
+    /// Removes a dead letter from the index as it leaves the queue named in `wait`.
     #[inline]
-    pub(super) fn leave_letters(&mut self, number: SlotNo, wait: &Wait) {
+    pub(super) fn unindex_letter(&mut self, number: SlotNo, wait: &Wait) {
         if wait.is_letter() && self.messages.letter_sent_to(number).is_some() {
             let hash = letter_key(&self.messages, &self.lines, number, wait.queue).hash();
             let found = self.keys.letters.find_entry(hash, |other| *other == number);
@@ -243,7 +243,7 @@ impl Queues {
         }
     }
 
-    /// A message is about to be forgotten.
+    /// Updates the count of plain keys before a message is forgotten.
     #[inline]
     pub(super) fn leave_plain(&mut self, number: SlotNo) {
         if self.keys.plain > 0 && self.keys.is_plain(self.messages.position(number).index) {
@@ -251,7 +251,7 @@ impl Queues {
         }
     }
 
-    /// Checks that each message is found by what it is known by.
+    /// Checks the masks, the count of plain keys and the index of dead letters.
     pub(super) fn check_keys(&self) {
         let masks = self.lines.iter().all(|line| line.mask == self.keys.mask(&line.name));
         assert!(masks, "ids_count_in_each_queue");

@@ -13,13 +13,13 @@ use super::table::Table;
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, Position};
 
-/// A message that no receive may get for now.
+/// A lease or delay, which hides a message from receives.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Hold {
     pub(super) position: Position,
     /// When it becomes available.
     pub(super) until: Hlc,
-    /// Of the lease; zero for a delay, which nobody can settle.
+    /// The lease's token; zero for a delay, which cannot be settled.
     pub(super) token: LeaseToken,
     pub(super) slot: SlotNo,
 }
@@ -32,11 +32,11 @@ pub(super) struct Leases {
     frozen: Option<Frozen>,
 }
 
-/// What held messages when a snapshot began and does not any more.
+/// Holds that have ended since the open snapshot began.
 #[derive(Debug)]
 struct Frozen {
     ended: Table<Hold>,
-    /// A lease with a greater one is newer than the snapshot.
+    /// A lease with a greater token is newer than the snapshot.
     token_last: LeaseToken,
 }
 
@@ -52,7 +52,7 @@ impl Frozen {
         self.ended.find(hash(position), |hold| hold.position == position)
     }
 
-    /// The first hold of a message that ends is the one that it had, if it had one at all.
+    /// Keeps the first hold to end for each message: only that hold can predate the snapshot.
     fn keep(&mut self, hold: Hold) {
         if hold.token <= self.token_last && self.find(hold.position).is_none() {
             self.ended.insert(hash(hold.position), hold, |other| hash(other.position));
@@ -76,13 +76,13 @@ impl Leases {
         self.table.find(hash(position), |hold| hold.position == position)
     }
 
-    /// Lets go of a message, whoever holds it.
+    /// Removes the hold on a message, whatever its token.
     pub(super) fn remove(&mut self, position: Position) -> Option<Hold> {
         self.remove_if(position, |_| true)
     }
 
-    /// Ends the lease that `held` names, if it is the message's present one, has not run out and is
-    /// `of_queue`: an earlier receiver's token is too low and does nothing.
+    /// Ends the lease that `held` names, if it is current, unexpired and satisfies `of_queue`. An earlier receiver's
+    /// token is too low and has no effect.
     pub(super) fn settle(
         &mut self,
         held: Held,
@@ -115,7 +115,7 @@ impl Leases {
         Some(hold)
     }
 
-    /// From now on [`frozen`](Self::frozen) tells the holds of now.
+    /// Preserves the current holds for [`frozen`](Self::frozen).
     pub(super) fn freeze(&mut self, token_last: LeaseToken) {
         self.frozen = Some(Frozen { ended: Table::new(), token_last });
     }
@@ -130,7 +130,7 @@ impl Leases {
         self.frozen = None;
     }
 
-    /// Lets go of the message whose hold has ended first, if one has.
+    /// Removes and returns the earliest expired hold.
     pub(super) fn take_due(&mut self, now: Hlc) -> Option<Hold> {
         let (until, position) = self.deadlines.first()?;
         if until > now {

@@ -1,10 +1,9 @@
-//! One queue: its messages in the order in which they came.
+//! One queue: its messages in arrival order.
 //!
-//! Owns the order. All messages of a queue, whatever their states, are one list linked through their
-//! slots. Those that nobody has received yet are the end of the list, so the next of them is a
-//! cursor; one that came back keeps its old place, is before the cursor, and so is always the older.
-//! Never looks at time. Next: `leases` for when messages come back, `letters` for those that come from
-//! another queue.
+//! Owns the order. All messages of a queue, whatever their states, form one list linked through their slots. *Fresh*
+//! messages, which were never delivered, are the tail of the list, and a cursor marks the first. A returned message
+//! keeps its old place before the cursor, so it is older than any fresh message. Never looks at time.
+//! Next: `leases` for when messages return, `dead_letters` for messages from another queue.
 
 use super::command::Retention;
 use super::keys::Mask;
@@ -22,9 +21,9 @@ const MILESTONE_EVERY: u64 = 256;
 #[derive(Debug)]
 pub(super) struct Line {
     pub(super) name: Box<str>,
-    /// What a watcher waits for.
+    /// The key on which watchers of this queue wait.
     pub(super) key: u64,
-    /// What its messages' ids are known under.
+    /// Turns the ids of its messages into dedup keys.
     pub(super) mask: Mask,
     first: SlotNo,
     last: SlotNo,
@@ -32,10 +31,10 @@ pub(super) struct Line {
     fresh: SlotNo,
     /// Available messages that were received before, by their places.
     returned: BTreeMap<Position, SlotNo>,
-    /// Every so many messages one that is in the list, so that a browse finds its start without
-    /// walking there. When a milestone goes, its successor takes its place.
+    /// A sparse index into the list, so that a browse need not walk from the front. When a milestone is removed, its
+    /// successor replaces it.
     milestones: BTreeMap<Position, SlotNo>,
-    /// The last message was a milestone and went: the next to come takes its place.
+    /// A milestone was removed from the end of the list: the next message appended replaces it.
     is_milestone_due: bool,
     pub(super) available: u64,
     /// Bytes of the available messages.
@@ -46,15 +45,15 @@ pub(super) struct Line {
     pub(super) dropped_total: u64,
     pub(super) dead_lettered_total: u64,
     retention: Retention,
-    /// Whether there may be too much in it.
+    /// Whether the queue has an age, byte or message limit.
     is_limited: bool,
     /// The number of its dead-letter queue.
     pub(super) dead_letter: Option<u32>,
-    /// Where messages wait first that are sent to it; see `order`.
+    /// The number of its waiting room; see `order`.
     pub(super) room: Option<u32>,
-    /// Dead letters may be among its messages: their places and their positions differ in order.
+    /// Whether it may contain dead letters, whose queue order differs from log order.
     pub(super) has_letters: bool,
-    /// When something is to be dropped, or earlier; see `retention`.
+    /// A lower bound on when the next message must be dropped; see `retention`.
     pub(super) due: Option<Due>,
     /// Messages that became available since watchers were last woken.
     pub(super) woken: u64,
@@ -94,7 +93,7 @@ impl Line {
         }
     }
 
-    /// How many messages are in a state; none is in the queue when it is gone.
+    /// The counter of messages in `state`, which must not be `Gone`.
     pub(super) fn count_mut(&mut self, state: State) -> &mut u64 {
         match state {
             State::Available => &mut self.available,
@@ -114,17 +113,16 @@ impl Line {
         (self.first != NO_SLOT).then_some(self.first)
     }
 
-    /// What the queue keeps.
     pub(super) fn retention(&self) -> &Retention {
         &self.retention
     }
 
-    /// Whether there may be too much in it.
+    /// Whether the queue has an age, byte or message limit.
     pub(super) fn is_limited(&self) -> bool {
         self.is_limited
     }
 
-    /// Sets what the queue keeps; `dead_letter` is the number of the queue that `retention` names.
+    /// Sets the limits; `dead_letter` is the number of the queue that `retention` names.
     pub(super) fn limit(&mut self, retention: Retention, dead_letter: Option<u32>) {
         let Retention { max_age_millis, max_bytes, max_messages, .. } = retention;
         self.is_limited = max_age_millis.or(max_bytes).or(max_messages).is_some();
@@ -140,7 +138,7 @@ impl Line {
         self.append(messages, number);
     }
 
-    /// Appends a dead letter that was just made one of this queue.
+    /// Appends a dead letter that was just assigned to this queue.
     pub(super) fn push_letter(&mut self, messages: &mut Messages, number: SlotNo) {
         self.has_letters = true;
         let wait = &mut messages[number];
@@ -149,8 +147,8 @@ impl Line {
         self.append(messages, number);
     }
 
-    /// Puts dead letters of a snapshot among the other messages of the queue, which are there already.
-    /// Gives false if one cannot be where it says.
+    /// Merges a snapshot's dead letters into the queue's other, already restored messages. Returns false if their order
+    /// or states are inconsistent.
     pub(super) fn merge_restored(
         &mut self,
         messages: &mut Messages,
@@ -172,7 +170,7 @@ impl Line {
                 (None, Some(_)) => None,
             };
             let number = next.or_else(|| core::mem::replace(&mut other, next_detached(messages)));
-            let number = number.expect("one of both is left");
+            let number = number.expect("one of the two lists has a message left");
             messages[number].set_milestone(false);
             let (place, arrival) = (messages.place(number), messages.arrival(number));
             let in_order = last.is_none_or(|(before, at)| before < place && at <= arrival);
@@ -195,7 +193,7 @@ impl Line {
     /// queue in their order, beginning with a `sent_total` that does not count them, so that the
     /// milestones are where they would be had the messages before them been sent and gone.
     ///
-    /// Gives false if there can be no such message at this place.
+    /// Returns false if the message's state is impossible at this place.
     pub(super) fn push_restored(&mut self, messages: &mut Messages, number: SlotNo) -> bool {
         let slot = &messages[number];
         let state = slot.state();
@@ -221,7 +219,7 @@ impl Line {
         true
     }
 
-    /// Links a message to the end, of which it knows already.
+    /// Links a message at the end of the list. Its `previous` must already be set.
     #[inline]
     fn append(&mut self, messages: &mut Messages, number: SlotNo) {
         match self.last {
@@ -236,7 +234,7 @@ impl Line {
         self.sent_total += 1;
     }
 
-    /// Empties the queue; its former list, still linked, is the caller's to dissolve.
+    /// Empties the queue. The returned closure unlinks and yields the former messages one by one.
     pub(super) fn detach_all(&mut self) -> impl FnMut(&mut Messages) -> Option<SlotNo> + use<> {
         let mut next = core::mem::replace(&mut self.first, NO_SLOT);
         (self.last, self.fresh) = (NO_SLOT, NO_SLOT);
@@ -261,7 +259,7 @@ impl Line {
         returned.or((self.fresh != NO_SLOT).then_some(self.fresh))
     }
 
-    /// Takes an available message out of the reach of receivers; it stays in its place.
+    /// Hides an available message from receives; it keeps its place.
     #[inline]
     pub(super) fn withhold(&mut self, messages: &Messages, number: SlotNo) {
         let slot = &messages[number];
@@ -273,12 +271,12 @@ impl Line {
         }
     }
 
-    /// Makes a message available that was received before.
+    /// Makes a previously delivered message available again.
     pub(super) fn put_back(&mut self, messages: &Messages, number: SlotNo) {
         self.returned.insert(messages.place(number), number);
     }
 
-    /// Takes a message off the list that is gone from this queue, and was `wait` in it.
+    /// Unlinks a message that has left this queue; `wait` is its last record here.
     // For the reason given at `Queues::remove_withheld`.
     #[inline(always)]
     pub(super) fn unlink(&mut self, messages: &mut Messages, number: SlotNo, wait: &Wait) {
@@ -300,8 +298,8 @@ impl Line {
         self.milestones.insert(messages.place(number), number);
     }
 
-    /// Hands a milestone's duty on to its successor, unless its predecessor can do without. So no two
-    /// milestones ever get further apart than they were.
+    /// Makes the successor of a removed milestone a milestone, unless the removed one was first or directly followed
+    /// another. So the gaps between milestones never grow.
     #[cold]
     fn move_milestone(&mut self, messages: &mut Messages, number: SlotNo, wait: &Wait) {
         self.milestones.remove(&messages.place_of(number, wait));
@@ -338,7 +336,7 @@ impl Line {
         let (mut counts, mut bytes, mut past_window) = ([0; 3], 0, 0);
         let (mut before, mut fresh, mut since_milestone) = (NO_SLOT, NO_SLOT, 0);
         let mut arrived = None;
-        // Both are in the order of the queue, so that each message is the next of them or in none.
+        // Both maps are in queue order, so each message is either a map's next item or absent from it.
         let returned = self.returned.iter().map(|(place, number)| (*place, *number));
         let (mut returned, mut milestones) =
             (returned.peekable(), self.milestones.keys().copied().peekable());

@@ -3,15 +3,15 @@
 //! Owns the parts and the moves between them: a message is in exactly one state of one queue, and
 //! each state's bookkeeping is kept by the part that it belongs to. Reads no time but the stamps of
 //! log entries, and no limit that may differ between nodes while it applies.
-//! Next: `line` for order, `leases` for holds, `letters` for what comes back too often, `dedup` and `keys` for
-//! ids, `messages` for what is kept, `snapshot` for all of it in bytes.
+//! Next: `line` for order, `leases` for holds, `dead_letters` for the delivery limit, `dedup` and `keys` for ids,
+//! `messages` for metadata, `snapshot` for serialisation.
 
 use super::codec::{CommandView, Items, MessageView, Messages as SentMessages, SentView};
 use super::command::{Command, Held, Query, ReceiveMode};
+use super::dead_letters::place_before;
 use super::dedup::{Dedup, HashedKey};
 use super::keys::{Keys, Mask, PerQueue};
 use super::leases::{Hold, Leases};
-use super::letters::place_before;
 use super::line::{Line, watch_key};
 use super::messages::{At, Messages, NO_LINE, SlotNo, State, Wait};
 use super::order::{before_waiting_rooms, is_room};
@@ -36,15 +36,15 @@ use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Leases and delays that end at one step of log time. Those of a million messages that end at once
-/// come back over several entries; none of them can be settled meanwhile.
+/// The maximum number of leases and delays that expire per step of log time. If a million are due at once, their
+/// messages return over several entries, and none can be settled meanwhile.
 pub(super) const EXPIRIES_PER_ADVANCE_MAX: usize = 16_384;
 
 /// The queues of a group: a [`StateMachine`] whose replies are [`Reply`].
 ///
-/// A message costs 50 to 56 bytes here while it waits (and 24 for each log entry that brought any), 30 to
-/// 36 after it was taken until its id is forgotten, and a lease about 130 more. While a snapshot is being
-/// written, what is changed since it began is there twice.
+/// A message costs 50 to 56 bytes while it is queued (plus 24 per log entry with messages), then 30 to 36 until its id
+/// is forgotten; a lease costs about 130 more. While a snapshot is being written, state changed since it began is kept
+/// twice.
 #[derive(Debug)]
 pub struct Queues {
     pub(super) messages: Messages,
@@ -55,15 +55,15 @@ pub struct Queues {
     pub(super) lines: Vec<Line>,
     /// Line numbers by the hash of the name.
     lines_by_key: HashTable<u32>,
-    /// The line that was sent to last; looked at first.
+    /// Caches the line of the latest send; lookups try it first.
     line_last: u32,
     pub(super) lines_by_name: BTreeMap<Box<str>, u32>,
     pub(super) excess: Excess,
     pub(super) token_last: LeaseToken,
     pub(super) message_count: u64,
-    /// The place of the next dead letter. Set before anything may become one.
+    /// The place of the next dead letter. Set before any step that can produce one.
     pub(super) place_next: Position,
-    /// Lines with something to wake watchers for.
+    /// Lines whose watchers are due to be woken.
     woken: Vec<u32>,
     /// The snapshot that is being written in pieces.
     pub(super) snapshot: Option<Box<SnapshotWriter>>,
@@ -76,7 +76,7 @@ pub struct Queues {
 }
 
 impl Queues {
-    /// No queues.
+    /// Creates a machine without queues.
     #[must_use]
     pub fn new(limits: &Limits) -> Self {
         let body_bytes_max = limits.body_bytes_max.min(limits::BODY_BYTES_MAX);
@@ -120,7 +120,7 @@ impl Queues {
 
     #[inline]
     pub(super) fn find_line(&self, name: &str) -> Option<u32> {
-        // Receives and what settles them mostly name the queue that was sent to last.
+        // Receives and acknowledgements usually name the queue of the latest send.
         let last = self.lines.get(self.line_last as usize);
         if last.is_some_and(|line| *line.name == *name) {
             return Some(self.line_last);
@@ -129,13 +129,13 @@ impl Queues {
         self.lines_by_key.find(watch_key(name), is_it).copied()
     }
 
-    /// The line of a queue that is sent to, by the UTF-8 of its name.
+    /// Finds or creates the target line of a send; `name` is UTF-8.
     #[inline]
     fn line_of_send(&mut self, name: &[u8]) -> u32 {
         // Sends come in runs to one queue.
         let last = self.lines.get(self.line_last as usize);
         if last.is_none_or(|line| line.name.as_bytes() != name) {
-            let name = core::str::from_utf8(name).expect("the command was read");
+            let name = core::str::from_utf8(name).expect("parsing checked UTF-8");
             self.line_last = self.find_or_create_line(name);
         }
         self.line_last
@@ -145,7 +145,7 @@ impl Queues {
         if let Some(line) = self.find_line(name) {
             return line;
         }
-        let number = u32::try_from(self.lines.len()).expect("4 billion queues fit no memory");
+        let number = u32::try_from(self.lines.len()).expect("fewer than 2^32 queues");
         let line = Line::new(name, self.keys.mask(name));
         let lines = &self.lines;
         self.lines_by_key.insert_unique(line.key, number, |line| lines[*line as usize].key);
@@ -155,8 +155,8 @@ impl Queues {
         number
     }
 
-    // Its reply is made where it stays: copied within `apply`, it would have to wait until all that was
-    // written before has reached the cache.
+    // Not inlined, so that the reply is built in place. A copy within `apply` would stall until all earlier stores had
+    // reached the cache.
     #[inline(never)]
     fn execute(&mut self, context: CommandContext, command: &[u8]) -> Reply {
         // The absolute bound: nodes may be configured with different lower ones.
@@ -206,7 +206,7 @@ impl Queues {
         if let Some(known) = self.find_repeated(&sent) {
             return Sent { receipt: self.messages.receipt(known), duplicate: true };
         }
-        // While ids count over all queues, a send without effect makes no queue.
+        // While ids are global, a duplicate send must not create its queue.
         let line = self.keys.per_queue().is_some().then(|| self.line_of_send(sent.to));
         let mask = line.map_or(Mask::NONE, |line| self.lines[line as usize].mask);
         let key = mask.key(sent.id());
@@ -225,11 +225,11 @@ impl Queues {
         self.message_count += 1;
         let CommandContext { term, index, log_time: stamp, offset: _ } = context;
         if let Some(room) = self.lines[line as usize].room {
-            self.let_wait(stamp, number, room, sent.len, sent.sent_at);
+            self.delay_in_room(stamp, number, room, sent.len, sent.sent_at);
         } else {
             self.lines[line as usize].push(&mut self.messages, number, line, sent.len);
             self.wake(line);
-            self.watch_excess(line);
+            self.schedule_drop(line);
         }
         let receipt = Receipt { position: Position { index, offset }, term, stamp };
         Sent { receipt, duplicate: false }
@@ -279,7 +279,7 @@ impl Queues {
         token: LeaseToken,
         until: Hlc,
     ) -> Delivered {
-        // Withheld first: what is fresh, and so where the message is found, depends on the attempts.
+        // Withhold before counting the attempt: the count decides whether the message is fresh or returned.
         self.lines[line as usize].withhold(&self.messages, number);
         let before = if self.lines[line as usize].has_letters {
             self.messages.deliveries_before(number)
@@ -309,7 +309,7 @@ impl Queues {
         }
     }
 
-    /// Settles leases: each that is presently held, unexpired and of the named queue goes to `then`.
+    /// Ends each lease that is current, unexpired and in `queue`, and passes it to `then`.
     fn settle(
         &mut self,
         now: Hlc,
@@ -332,9 +332,9 @@ impl Queues {
     }
 
     fn nack(&mut self, now: Hlc, hold: Hold, delay_millis: u64) {
-        // A delay puts off the next delivery; there may be none.
+        // A delay postpones the next delivery, so it does not apply after the last.
         if delay_millis == 0 || self.is_spent(hold.slot) {
-            return self.come_back(now, hold.slot);
+            return self.end_delivery(now, hold.slot);
         }
         self.set_state(hold.slot, State::Delayed);
         let until = now.after_millis(delay_millis);
@@ -361,12 +361,12 @@ impl Queues {
 
     fn empty_line(&mut self, line: u32) -> u64 {
         let count = self.lines[line as usize].len();
-        // All at once and not one by one: an order to purge comes when there are millions.
+        // Detach the whole list at once: a purged queue often has millions of messages.
         let mut next_detached = self.lines[line as usize].detach_all();
         while let Some(number) = next_detached(&mut self.messages) {
             match self.messages[number].state() {
                 State::Available => {}
-                State::Leased | State::Delayed => self.let_go(number),
+                State::Leased | State::Delayed => self.end_hold(number),
                 State::Gone => unreachable!("the message was in a queue"),
             }
             let (wait, _) = self.messages.on_gone(number);
@@ -382,21 +382,20 @@ impl Queues {
                 let line = self.messages[number].queue as usize;
                 self.lines[line].withhold(&self.messages, number);
             }
-            State::Leased | State::Delayed => self.let_go(number),
+            State::Leased | State::Delayed => self.end_hold(number),
             State::Gone => unreachable!("the message is in a queue"),
         }
         self.remove_withheld(number);
     }
 
     /// Ends the lease or delay of a message.
-    fn let_go(&mut self, number: SlotNo) {
+    fn end_hold(&mut self, number: SlotNo) {
         let hold = self.leases.remove(self.messages.position(number));
         assert!(hold.is_some(), "a leased or delayed message is held");
     }
 
-    /// Removes a message that no receive can get and that is held no more. Gives what it was, and where.
-    // Each message of a receive passes here, and through the two parts that this calls: with three calls for
-    // each, taking 256 messages was a sixth slower.
+    /// Removes a message that is hidden from receives and has no hold. Returns its last record and its position.
+    // Inlined, like `on_gone` and `unlink`: three calls per message make taking 256 messages a sixth slower.
     #[inline(always)]
     pub(super) fn remove_withheld(&mut self, number: SlotNo) -> (Wait, Position) {
         let (wait, position) = self.messages.on_gone(number);
@@ -413,21 +412,21 @@ impl Queues {
         (wait, position)
     }
 
-    /// A message is in no queue any more, and was `wait` in its last one.
+    /// Finishes the removal of a message; `wait` is its last record.
     fn end(&mut self, number: SlotNo, wait: &Wait) {
         self.message_count -= 1;
-        self.leave_letters(number, wait);
+        self.unindex_letter(number, wait);
         if !wait.is_remembered() {
             self.forget(number);
         }
     }
 
-    /// Messages of which only the id is remembered.
+    /// The number of removed messages whose ids are still remembered.
     fn gone(&self) -> u64 {
         self.messages.used() - self.message_count
     }
 
-    /// Forgets ids that need not be remembered any more.
+    /// Forgets up to `budget` expired or excess ids.
     fn forget_due(&mut self, log_time: Hlc, budget: u64) {
         for _ in 0..budget {
             let gone = self.gone();
@@ -439,7 +438,7 @@ impl Queues {
         }
     }
 
-    /// Frees what is neither in a queue nor remembered.
+    /// Frees a message that is neither queued nor remembered.
     fn forget(&mut self, number: SlotNo) {
         self.leave_plain(number);
         self.dedup.remove(&self.messages, number);
@@ -460,13 +459,13 @@ impl Queues {
         slot.set_state(state);
     }
 
-    /// Puts a message that is held no more back into its old place.
+    /// Returns a message whose hold has ended to its old place.
     pub(super) fn make_available(&mut self, number: SlotNo) {
         self.set_state(number, State::Available);
         let line = self.messages[number].queue;
         self.lines[line as usize].put_back(&self.messages, number);
         self.wake(line);
-        self.watch_excess(line);
+        self.schedule_drop(line);
     }
 
     /// Notes that one more message is available.
@@ -478,7 +477,7 @@ impl Queues {
         *woken += 1;
     }
 
-    /// The stamp of the entry with which a message came that somebody holds now.
+    /// The receipt stamp of the message at `position`, if it is leased or delayed.
     #[must_use]
     pub fn stamp_of_held(&self, position: Position) -> Option<Hlc> {
         let hold = self.leases.find(position)?;
@@ -488,7 +487,7 @@ impl Queues {
     fn browsed(&self, number: SlotNo) -> Browsed {
         let (slot, receipt) = (&self.messages[number], self.messages.receipt(number));
         let hold = self.leases.find(receipt.position);
-        // To wait for its turn is no delivery.
+        // The stay in a waiting room does not count as a delivery.
         let waits = is_room(&self.lines[slot.queue as usize].name);
         Browsed {
             receipt,
@@ -522,7 +521,7 @@ impl Queues {
         Reply::Got(Some(Box::new(self.browsed(number)))).with_moved(moved.as_slice())
     }
 
-    /// The message of which these are the bytes, if it waits and they are asked for at `position`.
+    /// The queued message that `body` encodes, if its body is currently stored at `position`.
     fn find_body(&self, position: Position, body: &[u8]) -> Option<SlotNo> {
         let MessageView { id, to, .. } = MessageView::parse(body).ok()?;
         let is_it = |number: &SlotNo| {
@@ -534,7 +533,7 @@ impl Queues {
     }
 
     fn list(&self, after: Option<&str>, max: u32) -> Reply {
-        // Who asks for what is behind waiting rooms' names wants to see them.
+        // Waiting rooms are listed only if `after` is at or past the start of their names.
         let shows_rooms = after.is_some_and(|after| *after >= *before_waiting_rooms());
         let after = after.map_or(Bound::Unbounded, Bound::Excluded);
         let names = self.lines_by_name.range::<str, _>((after, Bound::Unbounded));
@@ -557,14 +556,13 @@ impl Queues {
         Reply::Queues(names.take(max as usize).map(|(_, line)| info(line)).collect())
     }
 
-    /// Messages of a queue that nobody holds; 0 if there is no such queue.
+    /// The number of available messages in a queue; 0 if there is no such queue.
     #[must_use]
     pub fn available(&self, queue: &str) -> u64 {
         self.find_line(queue).map_or(0, |line| self.lines[line as usize].available)
     }
 
-    /// Reads a command and checks it against bounds that are the same on every node for ever, but
-    /// for `body_bytes_max`.
+    /// Parses and validates a command. All bounds except `body_bytes_max` are fixed, and the same on every node.
     fn parse(command: &[u8], body_bytes_max: u32) -> Result<CommandView<'_>, Invalid> {
         let command = CommandView::parse(command, body_bytes_max)?;
         command.check()?;
@@ -601,7 +599,7 @@ impl StateMachine for Queues {
         self.place_next = place_before(index);
         for _ in 0..EXPIRIES_PER_ADVANCE_MAX {
             let Some(hold) = self.leases.take_due(log_time) else { break };
-            self.come_back(log_time, hold.slot);
+            self.end_delivery(log_time, hold.slot);
         }
         self.excess.renew_budget();
         self.drop_excess(log_time);
@@ -617,8 +615,8 @@ impl StateMachine for Queues {
         self.open_rooms(agreement);
     }
 
-    /// The end of a lease or delay, or when a message is to be dropped; in the past if too many were due
-    /// at once, as the next entry goes on with them. Forgetting ids needs no entry of its own.
+    /// The next expiry of a lease or delay, or the next drop. In the past if more was due than one entry handles: the
+    /// next entry continues. Forgetting ids needs no entry of its own.
     fn next_deadline(&self) -> Option<Hlc> {
         let (hold, excess) = (self.leases.next_deadline(), self.excess.next_deadline());
         [hold, excess].into_iter().flatten().min()
@@ -673,7 +671,7 @@ impl StateMachine for Queues {
         }
     }
 
-    /// By place and former deliveries: a message may have been out and come back.
+    /// Hashes position and delivery count, so that a message that was delivered and returned counts as new.
     fn first_ready(&self, query: &[u8]) -> Option<u64> {
         let Ok(Query::Available { queue }) = Query::decode(query) else { return None };
         let number = self.lines[self.find_line(&queue)? as usize].first_available()?;
@@ -683,11 +681,11 @@ impl StateMachine for Queues {
         Some(xxh3_64(&numbers.map(u64::to_le_bytes).concat()))
     }
 
-    /// Of a send the place of its id, which is anywhere in a table of many megabytes.
+    /// For a send, prefetches the id's bucket: a random access into a table of many megabytes.
     #[inline]
     fn foresee(&self, command: &[u8]) {
         if let Some((id, queue)) = Command::first_sent(command) {
-            self.foresee_send(id, queue);
+            self.prefetch_send(id, queue);
         }
     }
 

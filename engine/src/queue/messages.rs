@@ -1,11 +1,10 @@
-//! What is known of each message, in a few columns; never its bytes.
+//! The metadata of each message, in a few columns; never its bytes.
 //!
-//! Owns the numbers of messages and what is known under each. A number lives while its message is in a
-//! queue or its id is remembered, whichever is longer; it is used again after that. An entry's index
-//! and stamp are kept once for all of its messages, a term once for all of its entries. Also owns which
-//! entries bodies may be asked of, as their messages come and go, and where the bodies lie that were moved
-//! out of entries of which little was left.
-//! Next: `entries` for those, `line` links messages into queues, `dedup` finds them by id, `slab` has the
+//! Owns the slot numbers of messages and their metadata. A number is in use while its message is queued or its id is
+//! remembered, and is then reused. An entry's index and stamp are stored once for all its messages, a term once for all
+//! its entries. Also tracks which entries have live bodies, and the positions of bodies relocated out of sparse
+//! entries.
+//! Next: `entries` for entry metadata, `line` links messages into queues, `dedup` finds them by id, `slab` has the
 //! columns.
 //!
 //! ```text
@@ -15,7 +14,7 @@
 //!  gone    |<------------->|     +      |<------------->|  30 to 36
 //! ```
 //!
-//! Of a message whose body was moved, 8 bytes more, with room for its 1,023 neighbours.
+//! A relocated body costs 8 more bytes, allocated for its whole chunk of 1,024 messages.
 
 use super::entries::Entry;
 use super::keys::Key;
@@ -32,24 +31,24 @@ use core::ops::{Index, IndexMut};
 pub(super) type SlotNo = u32;
 /// No message.
 pub(super) const NO_SLOT: SlotNo = NONE;
-/// The number of no queue.
+/// Sentinel for "no queue".
 pub(super) const NO_LINE: u32 = u32::MAX;
 
 /// Where a message is in its life.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum State {
-    /// In no queue any more; only its id is remembered.
+    /// No longer in a queue; only its id is remembered.
     Gone,
     /// The next receive may get it.
     Available,
     /// A receiver has it.
     Leased,
-    /// A nack put it off.
+    /// Postponed by a nack, or in a waiting room.
     Delayed,
 }
 
 impl State {
-    /// Two bits, of which a snapshot is made too.
+    /// The two-bit encoding; part of the snapshot format.
     pub(super) fn bits(self) -> u32 {
         match self {
             Self::Gone => 0,
@@ -70,14 +69,14 @@ impl State {
     }
 }
 
-/// What stays of a message for as long as its id is known: that, and where in the log it is.
+/// A message's key and log position, kept for as long as its id is known.
 #[derive(Clone, Default, Debug)]
 struct Known {
     /// Its id, under the mask of its queue; see `keys`.
     key: Key,
-    /// Number of its entry, or of the run that this is one of.
+    /// The number of its entry or run.
     entry: u32,
-    /// Its offset; in a run what [`Entry::step_to`] gives.
+    /// Its offset; in a run, the result of [`Entry::step_to`].
     offset: u32,
 }
 
@@ -96,7 +95,7 @@ pub(super) struct Wait {
     packed: u32,
 }
 
-/// Where a body lies that was moved.
+/// The position of a relocated body.
 #[derive(Clone, Default, Debug)]
 struct Moved {
     /// Number of its entry.
@@ -104,15 +103,15 @@ struct Moved {
     offset: u32,
 }
 
-/// What there is to know of a dead letter besides: how it came to the queue that it is in.
+/// The extra metadata of a dead letter: how it reached its current queue.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Letter {
-    /// Its place among the messages of the queue; see `letters`.
+    /// Its place in the queue; see `dead_letters`.
     place_index: LogIndex,
     place_offset: u32,
-    /// How often the queues before it handed the message out.
+    /// Deliveries by its previous queues.
     pub(super) deliveries: u32,
-    /// The queue that it was sent to, or [`NO_LINE`] if it is known by its id alone.
+    /// The queue that it was sent to, or [`NO_LINE`] if its key is plain.
     sent_to: u32,
     /// Log time of the move.
     pub(super) stamp: Hlc,
@@ -138,7 +137,7 @@ const _: () = assert!(size_of::<Known>() == 24 && size_of::<Wait>() == 20);
 const _: () = assert!(size_of::<Letter>() == 32 && size_of::<Moved>() == 8);
 
 const ATTEMPTS_SHIFT: u32 = 6;
-/// Attempts are counted up to here.
+/// The count of attempts saturates here.
 pub(super) const ATTEMPTS_MAX: u32 = u32::MAX >> ATTEMPTS_SHIFT;
 const MOVED: u32 = 0b10_0000;
 const LETTER: u32 = 0b1_0000;
@@ -147,7 +146,7 @@ const REMEMBERED: u32 = 0b100;
 const STATE_MASK: u32 = 0b11;
 
 impl Wait {
-    /// Of a message that was just sent: available, remembered and fresh.
+    /// The record of a message that was just sent: available, remembered and fresh.
     pub(super) fn sent(queue: u32, len: u32, previous: SlotNo) -> Self {
         let packed = REMEMBERED | State::Available.bits();
         Self { len, queue, previous, next: NO_SLOT, packed }
@@ -184,13 +183,13 @@ impl Wait {
         self.packed & LETTER != 0
     }
 
-    /// Whether its body lies elsewhere than where the message came in.
+    /// Whether the body was relocated to another entry.
     #[inline]
     pub(super) fn is_moved(&self) -> bool {
         self.packed & MOVED != 0
     }
 
-    /// How often the queue handed the message out; stands still at 2^26 - 1.
+    /// Deliveries by the current queue; saturates at 2^26 - 1.
     pub(super) fn attempts(&self) -> u32 {
         self.packed >> ATTEMPTS_SHIFT
     }
@@ -201,13 +200,13 @@ impl Wait {
         }
     }
 
-    /// Of a message that is restored.
+    /// Sets the count when restoring a snapshot.
     pub(super) fn set_attempts(&mut self, attempts: u32) {
         assert!(attempts <= ATTEMPTS_MAX);
         self.packed = self.packed & !(u32::MAX << ATTEMPTS_SHIFT) | attempts << ATTEMPTS_SHIFT;
     }
 
-    /// Whether nobody has received the message from this queue yet. Such messages are its end.
+    /// Whether this queue has never delivered the message. Fresh messages form the tail of the queue.
     pub(super) fn is_fresh(&self) -> bool {
         self.attempts() == 0
     }
@@ -216,9 +215,9 @@ impl Wait {
 /// What the latest message refers to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Latest {
-    /// An entry of this number.
+    /// The entry with this number.
     Entry(u32),
-    /// A run, as the only message of its entry so far; its own number.
+    /// A run: the message in this slot is so far the only one in its entry.
     Alone(SlotNo),
 }
 
@@ -227,18 +226,18 @@ enum Latest {
 pub(super) struct Messages {
     numbers: Numbers,
     known: Column<Known>,
-    /// Only chunks with a message that waits are there, and the latest.
+    /// Only the latest chunk and chunks with queued messages are allocated.
     waits: Column<Wait>,
-    /// Of dead letters; only chunks that have had one are there, as long as those of `known`.
+    /// A chunk is allocated for its first dead letter, and freed with the chunk of `known`.
     letters: Column<Letter>,
-    /// Messages of each chunk that wait.
+    /// The number of queued messages in each chunk.
     waiting: Vec<u16>,
-    /// The chunk of the latest message. It stays even if nothing is in it: a queue that is mostly empty
-    /// would otherwise take and give back memory with each message.
+    /// The chunk of the latest message. Kept even when empty: otherwise a mostly empty queue would allocate and free
+    /// memory for each message.
     chunk_latest: usize,
     entry_numbers: Numbers,
     entries: Column<Entry>,
-    /// Of messages whose body was moved.
+    /// The positions of relocated bodies.
     moved: Column<Moved>,
     /// The entry that brought the latest message or body, while it is in use.
     latest: Option<(LogIndex, Latest)>,
@@ -248,7 +247,7 @@ pub(super) struct Messages {
     /// and no id is left.
     terms: Vec<(LogIndex, Term)>,
     is_frozen: bool,
-    /// Not told yet.
+    /// Changes to the set of live entries that have not been collected yet.
     changes: BodyChanges,
 }
 
@@ -272,8 +271,8 @@ impl Messages {
         }
     }
 
-    /// Makes room for a message that `context`'s entry brings, `len` bytes from `offset` on, and that does
-    /// not wait yet: that is to follow at once.
+    /// Allocates a slot for the message of `len` bytes at `offset` in `context`'s entry. The caller must enqueue it
+    /// next.
     #[inline]
     pub(super) fn insert(
         &mut self,
@@ -296,7 +295,7 @@ impl Messages {
         number
     }
 
-    /// A message that was just inserted is in a queue from now on.
+    /// Marks a newly inserted message as queued.
     #[inline]
     pub(super) fn begin_waiting(&mut self, number: SlotNo, wait: Wait) {
         self.waits.put(number, wait);
@@ -326,7 +325,7 @@ impl Messages {
         self.moved.release(chunk);
     }
 
-    /// A message goes on waiting in another queue, of which it is the last.
+    /// Reassigns a message to `queue` as a dead letter. The caller links it there.
     pub(super) fn become_letter(&mut self, number: SlotNo, queue: u32, letter: Letter) {
         self.letters.put(number, letter);
         let wait = &mut self[number];
@@ -335,7 +334,7 @@ impl Messages {
         wait.packed = wait.packed & stays | LETTER | State::Available.bits();
     }
 
-    /// What is known of a dead letter besides, now or when the messages were frozen.
+    /// The dead-letter metadata of a message, now or when the messages were frozen.
     pub(super) fn letter_at(&self, at: At, number: SlotNo) -> Option<Letter> {
         self.wait_at(at, number).filter(|wait| wait.is_letter())?;
         let letter = match at {
@@ -345,23 +344,22 @@ impl Messages {
         letter.copied()
     }
 
-    /// What a message is known by.
+    /// The dedup key of a message.
     #[inline]
     pub(super) fn key(&self, number: SlotNo) -> Key {
         self.known[number].key
     }
 
-    /// The queue that a dead letter was sent to; none if it is known by its id alone.
+    /// The queue that a dead letter was sent to; `None` if its key is plain.
     pub(super) fn letter_sent_to(&self, number: SlotNo) -> Option<u32> {
         self.letters[number].sent_to()
     }
 
-    /// Where a message is in its life.
     pub(super) fn state(&self, number: SlotNo) -> State {
         self.waits.find(number).map_or(State::Gone, Wait::state)
     }
 
-    /// Lets the first message of `context`'s entry refer to a run, unless it is too far from any.
+    /// Adds the first message of `context`'s entry to the latest run or a new one, if it fits the packed form.
     fn join_run(&mut self, context: CommandContext, offset: u32) -> Option<(u32, u32)> {
         self.note_term(context);
         let latest = self.run_latest.map(|run| (run, self.entries[run].step_to(context, offset)));
@@ -380,14 +378,14 @@ impl Messages {
         Some((run, step))
     }
 
-    /// The message is not the only one of its entry any more: that is no part of a run then.
+    /// Takes a message's entry out of its run, because the entry gets a second message or body.
     fn leave_run(&mut self, number: SlotNo) -> u32 {
         let Known { entry: run, offset: step, .. } = self.known[number];
         let (position, stamp) = (self.entries[run].position(step), self.entries[run].stamp(step));
         let here = self.wait_at(At::Now, number).filter(|wait| !wait.is_moved());
         let len = here.map_or(0, |wait| wait.len);
         let mut entry = Entry::new(position.index, stamp);
-        assert!(entry.add(len), "it is the first one");
+        assert!(entry.add(len), "one body fits an empty entry");
         let entry = self.put_entry(entry);
         let known = &mut self.known[number];
         (known.entry, known.offset) = (entry, position.offset);
@@ -427,8 +425,7 @@ impl Messages {
         number
     }
 
-    /// One message more refers to an entry, with a body of so many bytes. Gives false if no entry can hold
-    /// so much.
+    /// Adds a reference and a live body of `len` bytes. Returns false if that exceeds the size of any entry.
     #[inline]
     fn refer_to(&mut self, entry_number: u32, len: u32) -> bool {
         let entry = &mut self.entries[entry_number];
@@ -441,9 +438,9 @@ impl Messages {
         is_possible
     }
 
-    /// A body of this entry may be asked for. One that is not new may have ceased to be such an entry a
-    /// moment ago: its messages were taken between two sends of the entry. Both cancel out then, as the
-    /// lists have no order between them; what is searched is what ended since, so this costs nothing.
+    /// Records that an entry has become live. An existing entry may just have been recorded as ended, if its messages
+    /// were taken between two of its sends. The two changes must then cancel, because the lists are not ordered
+    /// relative to each other. The search is cheap: it passes only entries that ended since.
     fn begin(&mut self, index: LogIndex, is_new: bool) {
         let ended = &mut self.changes.ended;
         let at = if is_new { None } else { ended.iter().rposition(|ended| *ended == index) };
@@ -453,8 +450,8 @@ impl Messages {
         }
     }
 
-    /// A message is in no queue any more. Gives what it was there, for those who are to take it off the
-    /// list, as its own place may be given back; and its position, which is at hand.
+    /// Marks a message as gone. Returns its position, and a copy of its record for unlinking, because the record's
+    /// chunk may be freed here.
     // For the reason given at `Queues::remove_withheld`.
     #[inline(always)]
     pub(super) fn on_gone(&mut self, number: SlotNo) -> (Wait, Position) {
@@ -466,7 +463,7 @@ impl Messages {
             self.leave_moved(number, before.len);
             self.entries[entry].position(offset)
         } else {
-            self.lighten(entry, offset, before.len)
+            self.release_body(entry, offset, before.len)
         };
         let chunk = chunk_of(number);
         self.waiting[chunk] -= 1;
@@ -476,40 +473,40 @@ impl Messages {
         (before, position)
     }
 
-    /// Nobody asks for a body any more that was so long, and of which this is kept. Gives where it is.
+    /// Subtracts a body of `len` bytes from its entry's live bytes, and returns the body's position.
     #[inline]
-    fn lighten(&mut self, entry_number: u32, offset: u32, len: u32) -> Position {
+    fn release_body(&mut self, entry_number: u32, offset: u32, len: u32) -> Position {
         let entry = &mut self.entries[entry_number];
         let position = entry.position(offset);
-        if entry.lighten(len) {
+        if entry.release_body(len) {
             self.changes.ended.push(position.index);
         }
         position
     }
 
-    /// Nobody asks for a moved body where it lies.
+    /// Releases a relocated body and its reference to the entry that holds it.
     fn leave_moved(&mut self, number: SlotNo, len: u32) {
         let Moved { entry, offset } = self.moved[number];
-        self.lighten(entry, offset, len);
+        self.release_body(entry, offset, len);
         self.release_entry(entry);
     }
 
-    /// The body of a message that waits lies in `context`'s entry from now on.
+    /// Records that the body of a queued message has moved to `context`'s entry.
     pub(super) fn relocate(&mut self, number: SlotNo, context: CommandContext) {
         let entry = self.entry_of(context);
         let is_possible = self.relocate_to(number, entry, context.offset);
         assert!(is_possible, "an entry is far shorter than 2 GiB");
     }
 
-    /// The same for a message that is restored. `entry` is the number of the entry if it was named before.
-    /// Gives false if no entry can hold so much.
+    /// Restores the position of a relocated body. `entry` caches the number of the target entry. Returns false if the
+    /// bodies exceed the size of any entry.
     pub(super) fn restore_body(
         &mut self,
         number: SlotNo,
         position: Position,
         entry: &mut Option<u32>,
     ) -> bool {
-        // Its stamp is nobody's, and its term is not asked for: entries come in any order here.
+        // Stamp and term of this entry are never read. The term is not noted: entries arrive in any order here.
         let entry =
             *entry.get_or_insert_with(|| self.put_entry(Entry::new(position.index, Hlc::ZERO)));
         self.relocate_to(number, entry, position.offset)
@@ -524,7 +521,7 @@ impl Messages {
             self.leave_moved(number, len);
         } else {
             let Known { entry, offset, .. } = self.known[number];
-            self.lighten(entry, offset, len);
+            self.release_body(entry, offset, len);
         }
         self.moved.put(number, Moved { entry: entry_number, offset });
         self[number].packed |= MOVED;
@@ -542,8 +539,7 @@ impl Messages {
         (0..).map_while(|at| self.weigh(at)).flatten().map(|(index, _)| index)
     }
 
-    /// Some of the entries of which a body may be asked, with the bytes of these bodies: those of one chunk,
-    /// which is the `at`th. None after the last.
+    /// The live entries of chunk `at`, each with the bytes of its live bodies. `None` past the last chunk.
     pub(super) fn weigh(&self, at: usize) -> Option<impl Iterator<Item = (LogIndex, u32)>> {
         let (entries, waits) = (self.entries.chunk(at), self.waits.chunk(at));
         if entries.is_none() && waits.is_none() {
@@ -566,27 +562,26 @@ impl Messages {
         self.release_entry(self.known[number].entry);
         self.latest.take_if(|(_, latest)| *latest == Latest::Alone(number));
         let chunk = chunk_of(number);
-        if self.numbers.give_back(number) && chunk != self.chunk_latest {
+        if self.numbers.free(number) && chunk != self.chunk_latest {
             self.known.release(chunk);
             self.letters.release(chunk);
         }
     }
 
-    /// One message less refers to the entry, which goes with the last.
+    /// Drops a reference to an entry, and frees the entry if it was the last.
     fn release_entry(&mut self, entry_number: u32) {
         let entry = &mut self.entries[entry_number];
         entry.known -= 1;
         if entry.known == 0 {
-            assert!(entry.is_run() || entry.live_bytes() == 0, "what waits is known");
+            assert!(entry.is_run() || entry.live_bytes() == 0, "a live entry is referenced");
             self.latest.take_if(|(_, latest)| *latest == Latest::Entry(entry_number));
             self.run_latest.take_if(|run| *run == entry_number);
-            if self.entry_numbers.give_back(entry_number) {
+            if self.entry_numbers.free(entry_number) {
                 self.entries.release(chunk_of(entry_number));
             }
         }
     }
 
-    /// Where a message is and when it came.
     pub(super) fn receipt(&self, number: SlotNo) -> Receipt {
         let known = &self.known[number];
         self.receipt_of(known, &self.entries[known.entry])
@@ -598,7 +593,7 @@ impl Messages {
     }
 
     fn term_of(&self, index: LogIndex) -> Term {
-        // Mostly it is the latest.
+        // Usually the latest term.
         if let Some((first, term)) = self.terms.last()
             && *first <= index
         {
@@ -608,13 +603,13 @@ impl Messages {
         after.checked_sub(1).map_or(Term::ZERO, |at| self.terms[at].1)
     }
 
-    /// Where a message is.
+    /// The log position at which a message was sent.
     pub(super) fn position(&self, number: SlotNo) -> Position {
         let Known { entry, offset, .. } = self.known[number];
         self.entries[entry].position(offset)
     }
 
-    /// Where the body of a message that waits lies, if it was moved.
+    /// The position of a queued message's body, if it was relocated.
     #[inline]
     pub(super) fn moved_to(&self, number: SlotNo) -> Option<Position> {
         self.waits[number].is_moved().then(|| {
@@ -623,22 +618,22 @@ impl Messages {
         })
     }
 
-    /// The same, now or when the messages were frozen.
+    /// Like [`moved_to`](Self::moved_to), now or when the messages were frozen.
     pub(super) fn moved_to_at(&self, at: At, number: SlotNo) -> Option<Position> {
         match at {
             At::Now => self.moved_to(number),
             At::Freeze => {
                 let is_moved = self.waits.frozen(number).is_some_and(Wait::is_moved);
                 is_moved.then(|| {
-                    let moved = self.moved.frozen(number).expect("it was moved");
-                    let entry = self.entries.frozen(moved.entry).expect("as was its entry's");
+                    let moved = self.moved.frozen(number).expect("a moved body has a position");
+                    let entry = self.entries.frozen(moved.entry).expect("the entry was in use");
                     entry.position(moved.offset)
                 })
             }
         }
     }
 
-    /// When a message came.
+    /// The log time of a message's send.
     pub(super) fn stamp(&self, number: SlotNo) -> Hlc {
         let Known { entry, offset, .. } = self.known[number];
         self.entries[entry].stamp(offset)
@@ -650,7 +645,7 @@ impl Messages {
         self.place_of(number, &self[number])
     }
 
-    /// The same of one that may be gone, and was `wait`.
+    /// Like [`place`](Self::place), for a message that may be gone; `wait` is its last record.
     pub(super) fn place_of(&self, number: SlotNo, wait: &Wait) -> Position {
         match wait.is_letter() {
             true => self.letters[number].place(),
@@ -658,7 +653,7 @@ impl Messages {
         }
     }
 
-    /// When a message came to the queue that it is in; rises with the places.
+    /// When a message entered its current queue; never decreases along the queue.
     pub(super) fn arrival(&self, number: SlotNo) -> Hlc {
         match self[number].is_letter() {
             true => self.letters[number].stamp,
@@ -666,35 +661,35 @@ impl Messages {
         }
     }
 
-    /// How often a message was handed out, by whatever queues.
+    /// Deliveries of a message by all its queues.
     pub(super) fn deliveries(&self, number: SlotNo) -> u32 {
         self.deliveries_before(number).saturating_add(self[number].attempts())
     }
 
-    /// How often the queues handed a message out that it was in before.
+    /// Deliveries of a message by its previous queues.
     pub(super) fn deliveries_before(&self, number: SlotNo) -> u32 {
         if self[number].is_letter() { self.letters[number].deliveries } else { 0 }
     }
 
-    /// Numbers that there are, in use or free.
+    /// The number of slots, used or free.
     #[cfg(test)]
     pub(super) fn capacity(&self) -> u32 {
         self.numbers.capacity()
     }
 
-    /// Chunks with room for messages that wait.
+    /// The number of allocated chunks of `waits`.
     #[cfg(test)]
     pub(super) fn waiting_chunks(&self) -> usize {
         (0..).map_while(|at| self.waits.chunk(at)).map(Iterator::count).sum::<usize>()
             / super::slab::CHUNK_LEN
     }
 
-    /// Messages in a queue and remembered ones.
+    /// The number of messages that are queued or remembered.
     pub(super) fn used(&self) -> u64 {
         u64::from(self.numbers.used())
     }
 
-    /// From now on the messages can be looked at as they are now.
+    /// Preserves the current state for reads with [`At::Freeze`].
     pub(super) fn freeze(&mut self) {
         self.is_frozen = true;
         self.known.freeze();
@@ -704,7 +699,7 @@ impl Messages {
         self.moved.freeze();
     }
 
-    /// Gives back some of what was kept for looking back; says whether all of it.
+    /// Frees up to `budget` chunks of the frozen state. Returns whether all are freed.
     pub(super) fn thaw(&mut self, budget: &mut usize) -> bool {
         self.is_frozen = false;
         let (known, waits) = (self.known.thaw(budget), self.waits.thaw(budget));
@@ -728,7 +723,7 @@ impl Messages {
             At::Now => self.position(number),
             At::Freeze => {
                 let known = self.known.frozen(number).expect("the number was in use");
-                let entry = self.entries.frozen(known.entry).expect("as was its entry's");
+                let entry = self.entries.frozen(known.entry).expect("the entry was in use");
                 entry.position(known.offset)
             }
         }
@@ -740,19 +735,19 @@ impl Messages {
             At::Now => (self.key(number), self.receipt(number)),
             At::Freeze => {
                 let known = self.known.frozen(number).expect("the number was in use");
-                let entry = self.entries.frozen(known.entry).expect("as was its entry's");
+                let entry = self.entries.frozen(known.entry).expect("the entry was in use");
                 (known.key, self.receipt_of(known, entry))
             }
         }
     }
 }
 
-/// As of when something is looked at.
+/// Which version of the state to read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum At {
-    /// As it is.
+    /// The current state.
     Now,
-    /// As it was when it was frozen.
+    /// The state when the messages were frozen.
     Freeze,
 }
 

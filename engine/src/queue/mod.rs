@@ -2,22 +2,22 @@
 //!
 //! Owns metadata only: a message's bytes stay in the log entry that brought them, and a queue holds
 //! positions. Time is log time. Never reads a clock, never holds a body.
-//! Next: `command` for what can be asked, `reply` for what is answered, `machine` for how.
+//! Next: `command` for requests, `reply` for replies, `machine` for how they are applied.
 
 mod codec;
 mod command;
+mod dead_letters;
 mod deadlines;
 mod dedup;
 mod entries;
+mod id_expiry;
 mod invariants;
 mod keys;
 mod leases;
-mod letters;
 mod line;
 mod machine;
 mod messages;
 mod order;
-mod remembered;
 mod reply;
 mod retention;
 mod rights;

@@ -1,13 +1,12 @@
-//! Queues that deliver in the order in which messages were sent, and not in that of the log.
+//! Queues that deliver in order of send time instead of log order.
 //!
-//! Such a queue has a *waiting room*: a queue of its own, which nobody sees, receives from or sends to by name. A message
-//! is delayed there for the window, less what it took to get here; then it goes on to the end of the queue proper, as a
-//! dead letter would. As delays end in the order of their ends, messages leave in the order in which they were sent. So
-//! there is no other state than that of queues, and no other format.
+//! Such a queue has a *waiting room*: a hidden queue that clients do not use by name. A message is delayed there for
+//! the window minus its transit time, then moves to the end of the real queue like a dead letter. Delays expire in
+//! deadline order, so messages leave in send order. No extra state or format is needed.
 //!
-//! A message that comes at log time `a` counts as sent at `k`, which is `sent_at` if that lies between `a - window` and
-//! `a`, and otherwise the nearer of both. It may be received from `k + window` on. So it waits no longer than the window,
-//! whatever the sender's clock says. Next: `letters` for the way out.
+//! A message that arrives at log time `a` counts as sent at `k`: its `sent_at`, clamped between `a - window` and `a`.
+//! It becomes available at `k + window`, so it waits no longer than the window, whatever the sender's clock says.
+//! Next: `dead_letters` for the move.
 
 use super::command::{Command, Retention};
 use super::leases::Hold;
@@ -22,15 +21,15 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Bound;
 
-/// What the name of a waiting room begins with; that of its queue follows.
+/// A waiting room's name is this prefix followed by its queue's name.
 const ROOM: &str = "\u{0}sent at\u{0}";
 /// The longest window, in log time.
 pub const ORDER_WINDOW_MILLIS_MAX: u64 = 60_000;
 /// A queue with a longer name cannot have a waiting room.
 pub const ORDERED_NAME_BYTES_MAX: usize = limits::NAME_BYTES_MAX - ROOM.len();
 
-/// The command that gives a queue this window, or takes it away. Messages that wait still come out in order. Has an effect
-/// once the members agree on [`LEVEL_TIME`].
+/// The command that sets or removes a queue's ordering window. Messages already waiting still leave in order. Takes
+/// effect once the members agree on [`LEVEL_TIME`].
 #[must_use]
 pub fn order_by_sent_at(queue: &str, window_millis: Option<u64>) -> Command {
     let retention = Retention {
@@ -42,13 +41,13 @@ pub fn order_by_sent_at(queue: &str, window_millis: Option<u64>) -> Command {
     Command::Configure { queue: [ROOM, queue].concat(), retention }
 }
 
-/// After this name the list of queues has the waiting rooms.
+/// The `after` value that makes a list of queues start with the waiting rooms.
 #[must_use]
 pub fn before_waiting_rooms() -> String {
     "\u{0}sent at".into()
 }
 
-/// The queue to which a waiting room belongs, and its window, if this is one that is in use.
+/// If `room` is an active waiting room: the name of its queue, and its window in milliseconds.
 #[must_use]
 pub fn ordered_queue(room: &QueueInfo) -> Option<(&str, u64)> {
     Some((room.name.strip_prefix(ROOM)?, room.retention.max_age_millis?))
@@ -58,13 +57,13 @@ pub(super) fn is_room(name: &str) -> bool {
     name.starts_with(ROOM)
 }
 
-/// The queue to which a waiting room of this name would belong; any other is its own.
-pub(super) fn behind_room(name: &str) -> &str {
+/// Maps a waiting room's name to its queue's name; other names are unchanged.
+pub(super) fn strip_room(name: &str) -> &str {
     name.strip_prefix(ROOM).unwrap_or(name)
 }
 
 impl Queues {
-    /// Waiting rooms are used from now on, if the members agree on that level.
+    /// Activates the configured waiting rooms, if the agreed level has them.
     pub(super) fn open_rooms(&mut self, agreement: &Agreement) {
         self.has_rooms = agreement.level >= LEVEL_TIME;
         let rooms = self
@@ -75,7 +74,7 @@ impl Queues {
         rooms.collect::<Vec<u32>>().into_iter().for_each(|line| self.open_room(line));
     }
 
-    /// A queue was configured: if it is a waiting room, sends to the queue behind it go there, or do so no more.
+    /// If `line` is a waiting room, starts or stops routing its queue's sends through it, as configured.
     pub(super) fn open_room(&mut self, line: u32) {
         let room = &self.lines[line as usize];
         let Some(queue) = room.dead_letter.filter(|_| self.has_rooms && is_room(&room.name)) else {
@@ -85,9 +84,16 @@ impl Queues {
         self.lines[queue as usize].room = is_open.then_some(line);
     }
 
-    /// A message that was just sent to an ordered queue waits for its turn.
+    /// Delays a newly sent message in the waiting room of its queue.
     #[cold]
-    pub(super) fn let_wait(&mut self, now: Hlc, number: SlotNo, room: u32, len: u32, sent_at: Hlc) {
+    pub(super) fn delay_in_room(
+        &mut self,
+        now: Hlc,
+        number: SlotNo,
+        room: u32,
+        len: u32,
+        sent_at: Hlc,
+    ) {
         let line = &mut self.lines[room as usize];
         let window = line.retention().max_age_millis.unwrap_or(0);
         line.push(&mut self.messages, number, room, len);
@@ -164,7 +170,7 @@ mod tests {
             }
         }
 
-        /// The positions of all messages that can be had now; each for the first time.
+        /// Takes all available messages, checks that each is a first delivery, and returns their positions.
         fn take_all(&mut self) -> Vec<Position> {
             let receive =
                 Command::Receive { queue: "q".into(), max: 1_000, mode: ReceiveMode::Take };
@@ -177,7 +183,7 @@ mod tests {
             }
         }
 
-        /// The same queues out of a snapshot.
+        /// A copy restored from a snapshot.
         fn restored(&self) -> Self {
             let mut bytes = Vec::new();
             self.machine.snapshot(&mut bytes);

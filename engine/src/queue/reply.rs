@@ -1,4 +1,4 @@
-//! What the queues answer.
+//! The replies to commands and queries.
 
 use super::command::Retention;
 use super::machine::Queues;
@@ -15,7 +15,7 @@ use bincode::{Decode, Encode};
 /// to the same queue within the dedup window.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Encode, Decode)]
 pub struct Receipt {
-    /// The one global order.
+    /// The message's position in the log, which orders it among the messages of all queues.
     pub position: Position,
     /// Term of the entry.
     pub term: Term,
@@ -23,10 +23,10 @@ pub struct Receipt {
     pub stamp: Hlc,
 }
 
-/// How one message of a send ended.
+/// The outcome for one message of a send.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Sent {
-    /// Where it is, or was first put.
+    /// The receipt; for a duplicate, that of the original send.
     pub receipt: Receipt,
     /// Whether the id had been sent before, so that this send had no effect.
     pub duplicate: bool,
@@ -51,7 +51,7 @@ pub enum Reply {
     /// To acknowledge, nack and extend: for each whether the lease was still held, and so whether
     /// anything was done.
     Settled(Vec<bool>),
-    /// To delete: for each id whether it was there.
+    /// To delete: for each id whether a message was removed.
     Deleted(Vec<bool>),
     /// To purge: how many were removed.
     Purged(u64),
@@ -63,22 +63,22 @@ pub enum Reply {
     Queues(Vec<QueueInfo>),
     /// To a watch that was asked as a query: whether a message is available.
     Available(bool),
-    /// The command or query makes no sense and had no effect.
+    /// The command or query is invalid and had no effect.
     Invalid(Invalid),
     /// To configure: the queue has these limits now.
     Configured,
-    /// An answer that names messages of which some bodies were moved: where all of its bodies lie, and the
-    /// answer itself. Only nodes see this; a client gets what is in it.
+    /// Wraps a reply that refers to relocated bodies, and gives the positions of all its bodies. Internal to nodes: a
+    /// client gets the inner reply.
     Moved {
         /// In the order in which the answer names their messages.
         bodies: Vec<BodyRef>,
-        /// Encoded, so that no reply is within another: what a stranger sends is then read in bounded depth.
+        /// The inner reply. Encoded so that the type is not recursive, which bounds the depth of untrusted input.
         reply: Vec<u8>,
     },
 }
 
 impl Reply {
-    /// Notes where bodies lie that were moved: each by its ordinal among those of this answer.
+    /// Attaches the positions of relocated bodies, each given with its index among this reply's bodies.
     #[inline]
     pub(super) fn with_moved(self, moved: &[(usize, Position)]) -> Self {
         if moved.is_empty() { self } else { self.wrapped(moved) }
@@ -91,7 +91,7 @@ impl Reply {
         Self::Moved { bodies, reply: wire::encode(&self) }
     }
 
-    /// Leaves the answer as its client gets it.
+    /// Unwraps [`Reply::Moved`] into the reply for the client.
     pub(super) fn forget_moved(&mut self) {
         if let Self::Moved { reply, .. } = self
             && let Ok(inner) = wire::decode("an answer", reply)
@@ -105,49 +105,49 @@ impl Reply {
 /// at `position` and are `len` long.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Delivered {
-    /// Where its bytes are; also its name in acknowledgements.
+    /// The message's position in the log; identifies it in acknowledgements.
     pub position: Position,
-    /// How many bytes.
+    /// Bytes of the encoded message.
     pub len: u32,
-    /// How often it was handed out, this time included; of a dead letter by all queues that it was in.
+    /// The number of deliveries, including this one and, for a dead letter, those by previous queues.
     pub attempt: u32,
 }
 
 /// A message seen without taking it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Browsed {
-    /// Where its bytes are.
+    /// The receipt of the message's send.
     pub receipt: Receipt,
-    /// How many bytes.
+    /// Bytes of the encoded message.
     pub len: u32,
-    /// How often it was handed out; of a dead letter by all queues that it was in.
+    /// The number of deliveries; for a dead letter, including those by previous queues.
     pub attempts: u32,
     /// Until when it is leased or delayed, if it is.
     pub unavailable_until: Option<Hlc>,
-    /// Where it stands in its queue: a browse may go on after it. Its position, unless it is a dead letter.
+    /// Its place in the queue; pass it as `after` to continue browsing. Equals its position, except for a dead letter.
     pub place: Position,
 }
 
-/// A queue.
+/// The counters and limits of a queue.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct QueueInfo {
-    /// Its name.
+    /// The queue's name, 1 to 255 bytes.
     pub name: String,
     /// Messages that a receive would get now.
     pub available: u64,
     /// Messages under a lease.
     pub leased: u64,
-    /// Messages that a nack put off.
+    /// Messages delayed by a nack or in the queue's waiting room.
     pub delayed: u64,
-    /// Messages that ever came to it, dead letters too.
+    /// All messages ever enqueued, including dead letters.
     pub sent_total: u64,
     /// Bytes of the messages that a receive would get now.
     pub bytes: u64,
-    /// Messages that it ever dropped because they exceeded its limits.
+    /// All messages ever dropped because of the queue's limits.
     pub dropped_total: u64,
-    /// Messages that ever went from it to a dead-letter queue.
+    /// All messages ever moved from this queue to a dead-letter queue.
     pub dead_lettered_total: u64,
-    /// Its limits.
+    /// The queue's current limits.
     pub retention: Retention,
 }
 
@@ -160,13 +160,13 @@ pub enum Invalid {
     /// A queue name that is empty or too long.
     #[error("queue name of {bytes} bytes; it must have 1 to 255 bytes of UTF-8")]
     QueueName {
-        /// Its length.
+        /// The length of the name.
         bytes: u64,
     },
     /// A sender's name that is too long.
     #[error("sender name of {bytes} bytes; it must have at most 255")]
     SenderName {
-        /// Its length.
+        /// The length of the name.
         bytes: u64,
     },
     /// A body that is too long.
@@ -174,42 +174,42 @@ pub enum Invalid {
         "body of message {id} has {bytes} bytes, the limit is {max}; split it or raise body_bytes_max"
     )]
     Body {
-        /// Whose.
+        /// The id of the offending message.
         id: MessageId,
-        /// Its length.
+        /// The length of the body.
         bytes: u64,
-        /// The limit.
+        /// The longest body allowed, in bytes.
         max: u64,
     },
     /// Too many headers, or one that is too long.
     #[error("message {id} has too many headers (at most 32) or one over 1024 bytes")]
     Headers {
-        /// Whose.
+        /// The id of the offending message.
         id: MessageId,
     },
     /// A count outside its range.
     #[error("{count} items in one command; it takes 1 to {max}")]
     Count {
-        /// As asked.
+        /// The requested count.
         count: u64,
-        /// At most.
+        /// The greatest count allowed.
         max: u64,
     },
-    /// A span outside its range.
+    /// A duration outside its range.
     #[error("a span of {millis} ms; it must be at most {max} ms, and at least 1 ms for a lease")]
     Span {
-        /// As asked.
+        /// The requested duration.
         millis: u64,
-        /// At most.
+        /// The longest duration allowed, in milliseconds.
         max: u64,
     },
-    /// A limit of a queue that would keep nothing.
+    /// A retention limit of 0, which would keep nothing.
     #[error("a limit of 0 would keep nothing; leave a limit out to have none, or purge the queue")]
     Retention,
     /// A queue that is its own dead-letter queue.
     #[error("a queue cannot be its own dead-letter queue; name another")]
     OwnDeadLetters,
-    /// A dead-letter queue, and no limit of deliveries.
+    /// A dead-letter queue without a delivery limit.
     #[error("no message becomes a dead letter without a limit of deliveries; set one of these too")]
     DeadLettersUnlimited,
 }

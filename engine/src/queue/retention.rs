@@ -1,14 +1,13 @@
-//! What queues drop of themselves: messages that are too old, and the oldest of those that are too many.
+//! Retention: queues drop messages that are too old, and their oldest messages when they are too full.
 //!
-//! Owns when something is to be dropped. The limits are of what is available: a message that is leased or
-//! delayed neither counts nor goes, until it comes back to its old place. The oldest available message is
-//! due at once while the queue has more than it may, and when it reaches its age otherwise; what is due
-//! goes in the order of these times, then of the log, over all queues. So it is settled by the log alone
-//! what goes, also when more is due than one entry may drop.
-//! Next: `machine` for what a removal is.
+//! Owns when messages are dropped. Limits apply to available messages: a leased or delayed message is neither counted
+//! nor dropped until it returns. The oldest available message is due at once while its queue is over a size limit, and
+//! otherwise when it reaches the age limit. Messages are dropped in order of due time, then of place, across all
+//! queues. So the log alone determines the drops, even when more are due than one entry may drop.
+//! Next: `machine` for the removal.
 //!
-//! Each queue with limits is in one ordered set under when it is due, or earlier: what is taken from the
-//! front of a queue is not looked for there, but found when its time has come.
+//! One ordered set holds the limited queues, each under a lower bound of its due time. Receives do not update the set:
+//! a stale bound is corrected when it is reached.
 
 use super::command::Retention;
 use super::machine::Queues;
@@ -17,14 +16,13 @@ use crate::hlc::Hlc;
 use crate::ids::Position;
 use alloc::collections::BTreeSet;
 
-/// Messages that queues drop of themselves in one entry: a millisecond's work. More than these go with the next
-/// entries.
+/// The maximum number of messages that retention drops per entry: a millisecond's work. Later entries drop the rest.
 pub const DROPS_PER_ENTRY_MAX: u32 = 4_096;
 
 /// When the oldest available message of a queue is to be dropped, and its place.
 pub(super) type Due = (Hlc, Position);
 
-/// The queues of which something is, or will be, to be dropped.
+/// The schedule of drops, with at most one item per queue.
 #[derive(Debug)]
 pub(super) struct Excess {
     due: BTreeSet<(Due, u32)>,
@@ -37,19 +35,19 @@ impl Excess {
         Self { due: BTreeSet::new(), budget: DROPS_PER_ENTRY_MAX }
     }
 
-    /// When something is to be dropped, or is to be looked at whether it is.
+    /// The earliest time at which a drop may be due.
     pub(super) fn next_deadline(&self) -> Option<Hlc> {
         self.due.first().map(|((at, _), _)| *at)
     }
 
-    /// The next entry begins.
+    /// Resets the budget at the start of an entry.
     pub(super) fn renew_budget(&mut self) {
         self.budget = DROPS_PER_ENTRY_MAX;
     }
 }
 
 impl Queues {
-    /// Gives a queue new limits; it comes into being if it is not there.
+    /// Sets a queue's limits, creating the queue if needed.
     pub(super) fn configure(&mut self, queue: &str, retention: Retention) -> Reply {
         let line = self.find_or_create_line(queue);
         let dead_letter =
@@ -84,15 +82,15 @@ impl Queues {
         }
     }
 
-    /// A message has become available: something may be due earlier than was thought.
+    /// Reschedules a queue after a message became available, which can make a drop due earlier.
     #[inline]
-    pub(super) fn watch_excess(&mut self, line: u32) {
+    pub(super) fn schedule_drop(&mut self, line: u32) {
         if self.lines[line as usize].is_limited() {
-            self.watch_excess_of(line);
+            self.schedule_drop_of(line);
         }
     }
 
-    fn watch_excess_of(&mut self, line: u32) {
+    fn schedule_drop_of(&mut self, line: u32) {
         let due = self.due(line);
         let known = self.lines[line as usize].due;
         if due.is_some_and(|due| known.is_none_or(|known| due < known)) {
@@ -100,7 +98,7 @@ impl Queues {
         }
     }
 
-    /// Drops what is due, as far as this entry may.
+    /// Drops due messages, within this entry's budget.
     #[inline]
     pub(super) fn drop_excess(&mut self, now: Hlc) {
         if self.excess.next_deadline().is_some_and(|at| at <= now) {
@@ -126,7 +124,7 @@ impl Queues {
         }
     }
 
-    /// Every queue of which something is due is known here, no later than it is.
+    /// Checks that every queue is scheduled no later than its next drop.
     pub(super) fn check_excess(&self) {
         for (number, line) in (0..).zip(&self.lines) {
             let is_noticed = match (self.due(number), line.due) {

@@ -1,19 +1,19 @@
-//! What a user needs to be allowed to for a command or a query.
+//! The rights that a user needs for each command and query.
 //!
-//! Looked at by leaders alone, before a command enters the log. Messages are read with [`MessageView`], as their receivers
-//! read them, so that there is no second opinion of who has sent one. Next: `crate::access` for users.
+//! Only leaders check them, before a command enters the log. Messages are parsed with [`MessageView`], so the check
+//! sees the same sender as receivers do. Next: `crate::access` for users.
 
 use super::codec::{CommandView, MessageView, Messages};
 use super::command::Query;
-use super::order::behind_room;
+use super::order::strip_room;
 use crate::access::{Denied, Right, User};
 use crate::limits;
 use alloc::format;
 
-/// Clients delete from this queue what never was, in the place of a command that is not to take effect any more.
+/// Clients replace a cancelled command with a no-op: a delete of a nonexistent message from this queue.
 const PLACEHOLDERS: &str = "-";
 
-/// Whether a user may give a command. What cannot be read is not judged: nobody may give it.
+/// Checks that a user may issue a command. An undecodable command passes here; validation rejects it.
 pub(super) fn check_command(user: &User, command: &[u8]) -> Result<(), Denied> {
     let Ok(view) = CommandView::parse(command, limits::BODY_BYTES_MAX) else { return Ok(()) };
     match view {
@@ -21,15 +21,15 @@ pub(super) fn check_command(user: &User, command: &[u8]) -> Result<(), Denied> {
         CommandView::Receive { queue, .. }
         | CommandView::Acknowledge { queue, .. }
         | CommandView::Nack { queue, .. }
-        | CommandView::Extend { queue, .. } => user.check(Right::Receive, behind_room(queue)),
+        | CommandView::Extend { queue, .. } => user.check(Right::Receive, strip_room(queue)),
         CommandView::Delete { queue: PLACEHOLDERS, .. } => Ok(()),
         CommandView::Delete { queue, .. } | CommandView::Purge { queue } => {
-            user.check(Right::Manage, behind_room(queue))
+            user.check(Right::Manage, strip_room(queue))
         }
         CommandView::Configure { queue, retention } => {
-            user.check(Right::Manage, behind_room(queue))?;
+            user.check(Right::Manage, strip_room(queue))?;
             let dead_letter = retention.dead_letter.as_deref();
-            dead_letter.map_or(Ok(()), |queue| user.check(Right::Manage, behind_room(queue)))
+            dead_letter.map_or(Ok(()), |queue| user.check(Right::Manage, strip_room(queue)))
         }
     }
 }
@@ -44,11 +44,11 @@ fn check_send(user: &User, command: &[u8], messages: &Messages<'_>) -> Result<()
         if checked != Some(addresses) {
             let [from, to] = [message.from, message.to].map(str::from_utf8);
             let (Ok(from), Ok(to)) = (from, to) else { return Ok(()) };
-            // Whoever may delete nothing else may delete from there.
+            // Every user may delete from this queue, so it must not hold messages.
             if to == PLACEHOLDERS {
                 return Err(user.denied(&format!("send to `{PLACEHOLDERS}`, nor may anybody else")));
             }
-            user.check(Right::Send, behind_room(to))?;
+            user.check(Right::Send, strip_room(to))?;
             user.check_sender(from)?;
             checked = Some(addresses);
         }
@@ -60,9 +60,9 @@ fn check_send(user: &User, command: &[u8], messages: &Messages<'_>) -> Result<()
 pub(super) fn check_query(user: &User, query: &[u8]) -> Result<(), Denied> {
     match Query::decode(query) {
         Ok(Query::Get { queue, .. } | Query::Browse { queue, .. }) => {
-            user.check(Right::Browse, behind_room(&queue))
+            user.check(Right::Browse, strip_room(&queue))
         }
-        Ok(Query::Available { queue }) => user.check(Right::Receive, behind_room(&queue)),
+        Ok(Query::Available { queue }) => user.check(Right::Receive, strip_room(&queue)),
         Ok(Query::List { .. }) => user.check_observe(),
         Err(_) => Ok(()),
     }
@@ -90,7 +90,7 @@ mod tests {
         Command::Send { messages }
     }
 
-    /// Whether somebody may do it who has one right to all queues that begin with `a`.
+    /// Whether a user with only `right`, on the queues `a*`, may issue the command.
     fn may(right: Right, command: &Command) -> bool {
         let mut rights = Rights::default();
         match right {

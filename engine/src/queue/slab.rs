@@ -1,10 +1,9 @@
-//! Values by number, in chunks that come, go, and can be looked at as they were.
+//! Values indexed by number, in copy-on-write chunks.
 //!
-//! Owns the chunks and which numbers are in use. Memory is taken a chunk at a time, so that nothing is
-//! ever moved and growing never makes anybody wait, and a chunk of which nothing is used is given
-//! back. While a snapshot is open, a chunk is copied before it is first changed: what the snapshot
-//! reads is the state as it was when it began, and each step pays for the chunks that it touches.
-//! Next: `messages`, which keeps all it knows here; `snapshot` for who reads the copies.
+//! Owns the chunks and the allocation of numbers. Memory is allocated a chunk at a time, so values never move and
+//! growth never stalls; unused chunks are freed. While a snapshot is open, a chunk is copied before its first change:
+//! the snapshot reads the state as of its start, and each step pays for the chunks that it touches.
+//! Next: `messages`, which stores its metadata here; `snapshot`, which reads the copies.
 
 use alloc::boxed::Box;
 use alloc::vec;
@@ -32,12 +31,12 @@ enum Kept<T> {
     Copy(Chunk<T>),
 }
 
-/// Values by number. What is looked at without the rest lies close together in a column of its own.
+/// Values indexed by number. Fields that are accessed separately get their own column, for locality.
 #[derive(Debug)]
 pub(super) struct Column<T> {
     chunks: Vec<Option<Chunk<T>>>,
     is_frozen: bool,
-    /// One for each chunk that there was when the column was frozen.
+    /// One item for each chunk that existed when the column was frozen.
     kept: Vec<Kept<T>>,
 }
 
@@ -46,7 +45,7 @@ impl<T: Clone + Default> Column<T> {
         Self { chunks: Vec::new(), is_frozen: false, kept: Vec::new() }
     }
 
-    /// Puts the value of a number, which need not have one.
+    /// Sets the value of a number, allocating its chunk if needed.
     #[inline]
     pub(super) fn put(&mut self, number: u32, value: T) {
         let chunk = chunk_of(number);
@@ -56,8 +55,8 @@ impl<T: Clone + Default> Column<T> {
         if self.chunks.get(chunk).is_none_or(Option::is_none) {
             self.add_chunk(chunk);
         }
-        // The value goes nowhere else: so it is made where it stays, and not on the stack first.
-        let chunk = self.chunks[chunk].as_mut().expect("it was there or was added");
+        // The only use of `value`, so the compiler builds it in place and not on the stack.
+        let chunk = self.chunks[chunk].as_mut().expect("the chunk is allocated");
         chunk[number as usize % CHUNK_LEN] = value;
     }
 
@@ -67,7 +66,7 @@ impl<T: Clone + Default> Column<T> {
             self.chunks.resize_with(chunk + 1, || None);
         }
         let values = vec![T::default(); CHUNK_LEN].into_boxed_slice();
-        self.chunks[chunk] = Some(values.try_into().ok().expect("it has this length"));
+        self.chunks[chunk] = Some(values.try_into().ok().expect("the length is CHUNK_LEN"));
     }
 
     /// The value of a number whose chunk may be gone.
@@ -77,7 +76,7 @@ impl<T: Clone + Default> Column<T> {
         Some(&chunk[number as usize % CHUNK_LEN])
     }
 
-    /// Gives back a chunk of which no value is used any more.
+    /// Frees a chunk that is no longer used.
     pub(super) fn release(&mut self, chunk: usize) {
         let values = self.chunks.get_mut(chunk).and_then(Option::take);
         if self.is_frozen
@@ -87,13 +86,12 @@ impl<T: Clone + Default> Column<T> {
         }
     }
 
-    /// The values of a chunk, also of numbers that are not in use; nothing of one that is given back, and
-    /// none after the last.
+    /// All values of a chunk, used or not. Empty for a freed chunk; `None` past the last.
     pub(super) fn chunk(&self, chunk: usize) -> Option<impl Iterator<Item = &T>> {
         Some(self.chunks.get(chunk)?.iter().flat_map(|chunk| chunk.iter()))
     }
 
-    /// From now on [`frozen`](Self::frozen) tells the values of now.
+    /// Preserves the current values for [`frozen`](Self::frozen).
     pub(super) fn freeze(&mut self) {
         let kept = |chunk: &Option<Chunk<T>>| match chunk {
             Some(_) => Kept::Unchanged,
@@ -114,8 +112,8 @@ impl<T: Clone + Default> Column<T> {
         }
     }
 
-    /// Gives back copies, as many as `budget` says: to free gigabytes takes long. Says whether that was
-    /// all; the column is not frozen any more.
+    /// Unfreezes the column and frees up to `budget` copies, as freeing gigabytes at once is slow. Returns whether all
+    /// are freed.
     pub(super) fn thaw(&mut self, budget: &mut usize) -> bool {
         self.is_frozen = false;
         while *budget > 0
@@ -132,7 +130,7 @@ impl<T: Clone + Default> Column<T> {
     #[cold]
     fn keep(&mut self, chunk: usize) {
         if let Some(kept @ Kept::Unchanged) = self.kept.get_mut(chunk) {
-            *kept = Kept::Copy(self.chunks[chunk].clone().expect("it was there and not released"));
+            *kept = Kept::Copy(self.chunks[chunk].clone().expect("an unchanged chunk exists"));
         }
     }
 }
@@ -171,8 +169,8 @@ struct Used {
     is_listed: bool,
 }
 
-/// Numbers that are used again. Those that are given out one after the other are mostly neighbours, and
-/// the fuller chunks are filled first, so that the others become empty.
+/// An allocator of reusable numbers. Consecutive allocations are mostly adjacent, and partly used chunks are filled
+/// before empty ones, so that those stay empty.
 #[derive(Debug)]
 pub(super) struct Numbers {
     chunks: Vec<Used>,
@@ -180,9 +178,9 @@ pub(super) struct Numbers {
     partial: Vec<u32>,
     /// Chunks of which no number is in use.
     empty: Vec<u32>,
-    /// Numbers that are set aside to be given out next: from this one on, and before the other.
+    /// The half-open range of numbers reserved for the next allocations.
     run: (u32, u32),
-    /// With those that are set aside.
+    /// Numbers in use, including the reserved range.
     used: u32,
 }
 
@@ -191,7 +189,7 @@ impl Numbers {
         Self { chunks: Vec::new(), partial: Vec::new(), empty: Vec::new(), run: (0, 0), used: 0 }
     }
 
-    /// A number that is not in use.
+    /// Allocates a number.
     #[inline]
     pub(super) fn take(&mut self) -> u32 {
         if self.run.0 == self.run.1 {
@@ -203,7 +201,7 @@ impl Numbers {
         number
     }
 
-    /// Neighbours that are not in use, up to 64 of them.
+    /// Reserves up to 64 consecutive free numbers.
     fn set_aside(&mut self) -> (u32, u32) {
         while let Some(&chunk) = self.partial.last() {
             let used = &mut self.chunks[chunk as usize];
@@ -221,7 +219,7 @@ impl Numbers {
             self.chunks.push(used);
             u32::try_from(self.chunks.len() - 1).expect("fewer chunks than numbers")
         });
-        assert!((chunk as usize) < NONE as usize / CHUNK_LEN, "4 billion messages fit no memory");
+        assert!((chunk as usize) < NONE as usize / CHUNK_LEN, "fewer than 2^32 messages");
         self.partial.push(chunk);
         let used = &mut self.chunks[chunk as usize];
         used.is_listed = true;
@@ -241,8 +239,8 @@ impl Numbers {
         (first, first + len)
     }
 
-    /// A number is not in use any more. Says whether no other of its chunk is either.
-    pub(super) fn give_back(&mut self, number: u32) -> bool {
+    /// Frees a number. Returns whether its chunk is now unused.
+    pub(super) fn free(&mut self, number: u32) -> bool {
         let chunk = chunk_of(number);
         let used = &mut self.chunks[chunk];
         let (word, bit) = (number / 64 % WORDS as u32, number % 64);
@@ -263,7 +261,7 @@ impl Numbers {
         self.used - (self.run.1 - self.run.0)
     }
 
-    /// Numbers that there are, in use or free.
+    /// The count of numbers, used or free.
     #[cfg(test)]
     pub(super) fn capacity(&self) -> u32 {
         (self.chunks.len() * CHUNK_LEN) as u32

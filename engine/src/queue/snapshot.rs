@@ -1,9 +1,8 @@
-//! The whole state in bytes, and back.
+//! Writes and restores snapshots of the queues.
 //!
-//! Owns the format. It holds what somebody may ask for and what later answers depend on, and nothing
-//! that follows from it: slots, tables, cursors and milestones are made anew. Of a message that is
-//! gone only id and receipt are left. Next: `state_machine` for who asks, `invariants` for what a
-//! restored machine satisfies.
+//! Owns the format. It holds all state that later replies depend on, but nothing derived: slots, tables, cursors and
+//! milestones are rebuilt. A removed message has only its id and receipt. Next: `state_machine` for the caller,
+//! `invariants` for what a restored machine satisfies.
 //!
 //! ```text
 //!  +-----+------------+----------------+--------+-----------------+----------+---------+
@@ -33,26 +32,25 @@
 //!  +-------------+--------------+-------+-------------------+---------+   +------------+-------------+
 //! ```
 //!
-//! Version 5 is that of level 2, on which ids count in each queue by itself. It begins with the secret and the entry
-//! of which keys are made, see `keys`, and tells of a dead letter that was sent after this entry to which queue that
-//! was. In version 4 a key is an id.
+//! Version 5 belongs to level 2, where ids are per queue. It begins with the secret and the entry that define the keys
+//! (see `keys`), and records the original queue of each dead letter sent after that entry. In version 4 a key is an id.
 //!
-//! Numbers without a size are bincode's varints. Of a queue there are those that came and are gone,
-//! those of them that it dropped and that became dead letters, and its limits, 0 or no name for none. Queues come in the order of their names and are
-//! numbered so; messages come in log order, and those whose id is remembered are the last of them.
-//! Index, term and stamp count from those of the entry before, an offset from that of the message
-//! before in the same entry, and the end of a hold, when and where a dead letter came, and where a moved body
-//! lies, from stamp and index. The flags tell what is left out
-//! because it is as with the message before, or because there is none.
+//! Numbers without a size are bincode's varints. A queue has the count of messages that have left it, how many of those
+//! were dropped and dead-lettered, and its limits (0 or an empty name for none). Queues are ordered and numbered by
+//! name. Messages are in log order, so those with remembered ids come last.
+//!
+//! Index, term and stamp are deltas from the previous entry; an offset is a delta from the previous message of the same
+//! entry. A hold's end, a dead letter's stamp and place index, and a moved body's index are deltas from the message's
+//! own stamp and index. The flags show which fields are omitted, as unchanged or absent.
 
 use super::command::Retention;
 use super::entries::ENTRY_BYTES_MAX;
+use super::id_expiry::Cursor;
 use super::keys::{Key, PerQueue};
 use super::leases::Hold;
 use super::line::Line;
 use super::machine::Queues;
 use super::messages::{ATTEMPTS_MAX, At, Letter, NO_SLOT, SlotNo, State, Wait};
-use super::remembered::Place;
 use super::reply::Receipt;
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, LogIndex, Position, Term};
@@ -66,35 +64,35 @@ use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::ops::Bound;
 
-/// While ids count over all queues.
+/// The format while ids are global.
 const VERSION: u8 = 4;
-/// Once they count in each queue by itself.
+/// The format once ids are per queue.
 const VERSION_PER_QUEUE: u8 = 5;
 /// Greater numbers take more than a byte.
 const VARINT_BYTE_MAX: u8 = 250;
 
-/// No counter gets here within the life of a cluster; in a snapshot it is damage, and so nothing
-/// that counts on can overflow.
+/// No counter reaches this in a cluster's lifetime. A greater value means a damaged snapshot, so restored counters
+/// cannot overflow.
 const COUNTER_MAX: u64 = 1 << 62;
-/// No clock gets here either, and whatever comes later has a greater stamp.
+/// No clock reaches this either; it leaves room for greater stamps after a restore.
 const STAMP_MAX: u64 = 1 << 62;
 
 /// The lowest two bits of the flags are the state, as [`State::bits`] has it.
 const STATE_MASK: u8 = 0b11;
 /// The id is within the dedup window.
 const REMEMBERED: u8 = 1 << 2;
-/// Another entry than that of the message before; the offset counts from 0 then.
+/// The entry differs from the previous message's; the offset is then absolute.
 const ENTRY: u8 = 1 << 3;
-/// Another queue.
+/// The queue differs from the previous message's.
 const QUEUE: u8 = 1 << 4;
-/// Another length.
+/// The length differs from the previous message's.
 const LEN: u8 = 1 << 5;
-/// Handed out before, a dead letter, or moved; without this flag, none of these.
+/// The attempts field is present: the message was delivered before, is a dead letter, or has a moved body.
 const ATTEMPTS: u8 = 1 << 6;
-/// Held otherwise than the last message that was held.
+/// Deadline or token differ from those of the previous held message.
 const HOLD: u8 = 1 << 7;
 
-/// What the messages so far leave for the next to refer to.
+/// The state carried from one message to the next: the base for deltas and omitted fields.
 #[derive(Default)]
 struct Last {
     receipt: Receipt,
@@ -102,9 +100,9 @@ struct Last {
     len: u32,
     hold: (Hlc, LeaseToken),
     is_remembered: bool,
-    /// Dead letters that were read, with queue and place: they are put there when the others are.
+    /// Dead letters read so far, with queue and place. They are linked after all other messages.
     letters: Vec<(u32, Position, SlotNo)>,
-    /// Where the last message that waits ends in its entry; only a reader keeps this and the next.
+    /// The end offset of the previous queued message in its entry. Only the reader uses this field and the next.
     end: u32,
     /// The numbers of entries that bodies were moved to.
     moved_to: BTreeMap<LogIndex, u32>,
@@ -121,7 +119,7 @@ fn put(number: u64, out: &mut Vec<u8>) {
     }
 }
 
-/// Puts a value, and raises its flag, if it is not the last one.
+/// Writes a value and sets its flag, unless it equals `last`.
 fn put_new(flag: u8, value: u32, last: &mut u32, flags: &mut u8, out: &mut Vec<u8>) {
     if value != *last {
         *flags |= flag;
@@ -130,7 +128,7 @@ fn put_new(flag: u8, value: u32, last: &mut u32, flags: &mut u8, out: &mut Vec<u
     }
 }
 
-/// What a queue adds to the head of a snapshot, as of when that began.
+/// A queue's header fields as of the start of the snapshot.
 struct LineHead {
     first: SlotNo,
     has_letters: bool,
@@ -159,23 +157,23 @@ enum Stage {
     Head,
     /// The queues after this one, which has this ordinal.
     Names(Option<(Box<str>, u32)>),
-    /// The first messages of the queues from this number on are looked at.
+    /// Collects the first message of each queue, starting at this queue number.
     Firsts(usize),
-    /// And of a queue with dead letters all messages, from this one on.
+    /// Collects all messages of a queue with dead letters, starting at this slot.
     Letters(usize, SlotNo),
-    /// The messages whose id is remembered only because they are in a queue, in log order. Ids are
-    /// forgotten in that order, so these are the first of their queues, but for dead letters.
+    /// Queued messages past the dedup window, in log order. Ids expire in that order, so these messages are at the
+    /// front of their queues, except for dead letters.
     PastWindow,
-    /// The others.
+    /// Messages within the dedup window.
     Remembered,
-    /// All is written; what was kept for it is given back.
+    /// Everything is written; the frozen copies can be freed.
     Done,
 }
 
 /// A snapshot that is being written.
 ///
-/// It reads the messages as they were when it began, and of the queues what it noted then: that takes
-/// about 20 ns for each queue, and nothing for a message.
+/// It reads the messages as of its start, and queue headers copied at that time. Starting costs about 20 ns per queue
+/// and nothing per message.
 pub(super) struct SnapshotWriter {
     at: At,
     stage: Stage,
@@ -184,12 +182,12 @@ pub(super) struct SnapshotWriter {
     sends_since_forgetting: u64,
     used: u64,
     lines: Vec<LineHead>,
-    /// By name: which queue was made first is not part of the state.
+    /// Each queue's rank by name: creation order is not part of the state.
     ordinals: Vec<u32>,
-    /// The next message of each queue that is past its window; of a queue with dead letters, in which they
-    /// are in no order, all of them.
+    /// Each queue's next message past the dedup window. A queue with dead letters is not in log order, so it
+    /// contributes all such messages at once.
     heads: BinaryHeap<Reverse<(Position, SlotNo)>>,
-    remembered: (Place, u64),
+    remembered: (Cursor, u64),
     last: Last,
 }
 
@@ -199,13 +197,13 @@ impl core::fmt::Debug for SnapshotWriter {
     }
 }
 
-/// Copies of chunks that are given back in one piece: a few megabytes.
+/// Frozen chunks freed per piece: a few megabytes.
 const THAWED_PER_PIECE: usize = 256;
 
-/// So many bytes are what a look at a message costs that is then not written.
+/// The cost charged per step, so that steps that write nothing also use up the byte budget.
 const BYTES_PER_STEP: usize = 4;
-/// As many messages are restored in a millisecond or two; then whoever waits may be told.
-const MESSAGES_UNTOLD_MAX: u64 = 4_096;
+/// Messages restored between calls of the progress callback: a millisecond or two.
+const MESSAGES_PER_PROGRESS_CALL: u64 = 4_096;
 
 impl SnapshotWriter {
     fn new(queues: &Queues, at: At) -> Self {
@@ -232,7 +230,7 @@ impl SnapshotWriter {
         }
     }
 
-    /// Writes until there are `bytes_max` more bytes, or what took as long; says whether that was all.
+    /// Writes about `bytes_max` bytes, or does equivalent work. Returns whether the snapshot is complete.
     fn write(&mut self, queues: &Queues, bytes_max: usize, out: &mut Vec<u8>) -> bool {
         let (start, mut steps) = (out.len(), 0);
         while out.len() - start + steps * BYTES_PER_STEP < bytes_max {
@@ -269,7 +267,7 @@ impl SnapshotWriter {
         Stage::Names(None)
     }
 
-    /// Writes queues, from the one behind `last` on, until `out` is `len_max` bytes long.
+    /// Writes the queues after `last` until `out` is `len_max` bytes long.
     fn write_names(
         &mut self,
         queues: &Queues,
@@ -305,22 +303,22 @@ impl SnapshotWriter {
     }
 
     fn next(&self, queues: &Queues, number: SlotNo) -> SlotNo {
-        queues.messages.wait_at(self.at, number).expect("it is in a queue").next
+        queues.messages.wait_at(self.at, number).expect("the message is queued").next
     }
 
-    /// A message's place among those that are past their window, if it is.
+    /// The heap item for a message, if it is past the dedup window.
     fn head(&self, queues: &Queues, number: SlotNo) -> Option<Reverse<(Position, SlotNo)>> {
         if number == NO_SLOT {
             return None;
         }
-        let wait = queues.messages.wait_at(self.at, number).expect("it is in a queue");
+        let wait = queues.messages.wait_at(self.at, number).expect("the message is queued");
         (!wait.is_remembered())
             .then(|| Reverse((queues.messages.position_at(self.at, number), number)))
     }
 
     fn write_past_window(&mut self, queues: &Queues, out: &mut Vec<u8>) -> Stage {
         let Some(Reverse((_, number))) = self.heads.pop() else { return Stage::Remembered };
-        let wait = queues.messages.wait_at(self.at, number).expect("it is in a queue");
+        let wait = queues.messages.wait_at(self.at, number).expect("the message is queued");
         if !self.lines[wait.queue as usize].has_letters {
             self.heads.extend(self.head(queues, wait.next));
         }
@@ -419,7 +417,7 @@ impl Queues {
 
     pub(super) fn write_snapshot_piece(&mut self, bytes_max: usize, out: &mut Vec<u8>) -> bool {
         if let Some(mut writer) = self.snapshot.take() {
-            // What is not zero ends.
+            // A budget of at least 1 guarantees progress.
             if !writer.write(self, bytes_max.max(1), out) {
                 self.snapshot = Some(writer);
                 return false;
@@ -434,13 +432,13 @@ impl Queues {
         self.messages.thaw(&mut chunks_max)
     }
 
-    /// Takes the state out of a snapshot; `tell` learns how many bytes have been read.
+    /// Restores the state from a snapshot, calling `on_progress` with the number of bytes read.
     pub(super) fn read_snapshot(
         &mut self,
         bytes: &[u8],
-        tell: &mut dyn FnMut(usize),
+        on_progress: &mut dyn FnMut(usize),
     ) -> Result<(), RestoreError> {
-        // What was there goes first, so that memory never holds both.
+        // Drop the old state first, so that memory never holds both.
         *self = self.emptied(None);
         let is_per_queue = bytes.first() == Some(&VERSION_PER_QUEUE);
         let version = if is_per_queue { VERSION_PER_QUEUE } else { VERSION };
@@ -461,14 +459,14 @@ impl Queues {
             name_last = name;
             let line = self.find_or_create_line(name);
             let line = &mut self.lines[line as usize];
-            // Its messages are still to be counted in.
+            // Queued messages are added to this total as they are restored.
             line.sent_total = reader.number(COUNTER_MAX, "a queue's total")?;
             line.dropped_total = reader.number(line.sent_total, "what a queue dropped")?;
             let left = line.sent_total - line.dropped_total;
             line.dead_lettered_total = reader.number(left, "a queue's dead letters")?;
             dead_letters.push(read_retention(&mut reader)?);
         }
-        // Only now all queues are known that may be named.
+        // Dead-letter queues can be resolved only after all queues are read.
         for (line, retention) in dead_letters.into_iter().enumerate() {
             let dead_letter = retention.dead_letter.as_deref().map(|name| self.find_line(name));
             reader.check(dead_letter != Some(None), "a dead-letter queue is not there")?;
@@ -476,16 +474,16 @@ impl Queues {
         }
         let mut last = Last::default();
         for at in 0..reader.number(u64::from(u32::MAX) - 1, "the number of messages")? {
-            if at % MESSAGES_UNTOLD_MAX == 0 {
-                tell(reader.position());
+            if at % MESSAGES_PER_PROGRESS_CALL == 0 {
+                on_progress(reader.position());
             }
             self.read_message(&mut reader, &mut last)?;
         }
-        reader.check(self.dedup.know_all(&self.messages), "two messages have one id")?;
+        reader.check(self.dedup.index_all(&self.messages), "two messages have one id")?;
         self.place_letters(&reader, last.letters)?;
         self.dedup.sends_since_forgetting = sends_since_forgetting;
-        (0..self.lines.len() as u32).for_each(|line| self.watch_excess(line));
-        // Nothing began or ended: whoever restores asks for all live entries.
+        (0..self.lines.len() as u32).for_each(|line| self.schedule_drop(line));
+        // Discard the changes: after a restore the caller asks for all live entries.
         self.messages.take_changes(&mut BodyChanges::default());
         reader.finish()
     }
@@ -529,7 +527,7 @@ impl Queues {
         let number = self.restore_slot(key, last.len, last);
         if let Some(letter) = letter {
             self.messages.become_letter(number, last.queue, letter);
-            self.know_letter(number);
+            self.index_letter(number);
             last.letters.push((last.queue, letter.place(), number));
         }
         if attempts & 0b10 != 0 {
@@ -560,7 +558,7 @@ impl Queues {
         Ok(())
     }
 
-    /// Puts dead letters where they are in their queues, when all other messages are there.
+    /// Merges dead letters into their queues, after all other messages are restored.
     fn place_letters(
         &mut self,
         reader: &SnapshotReader<'_>,
@@ -576,7 +574,7 @@ impl Queues {
         Ok(())
     }
 
-    /// Makes the slot of a message, to which its id does not lead yet.
+    /// Allocates a message's slot. Its key enters the dedup table later.
     fn restore_slot(&mut self, key: Key, len: u32, last: &Last) -> SlotNo {
         let Receipt { position: Position { index, offset }, term, stamp: log_time } = last.receipt;
         let context = CommandContext { term, index, log_time, offset };
@@ -591,7 +589,7 @@ impl Queues {
         number
     }
 
-    /// Notes where the body of a message lies that was moved.
+    /// Restores the position of a relocated body.
     fn restore_body(
         &mut self,
         reader: &mut SnapshotReader<'_>,
@@ -610,7 +608,7 @@ impl Queues {
         Ok(())
     }
 
-    /// What there is besides of a dead letter whose receipt was just read.
+    /// Reads the extra fields of a dead letter whose receipt was just read.
     fn read_letter(
         &self,
         reader: &mut SnapshotReader<'_>,
@@ -651,7 +649,7 @@ fn read_retention(reader: &mut SnapshotReader<'_>) -> Result<Retention, RestoreE
 }
 
 impl Last {
-    /// Moves on to the place of the next message.
+    /// Reads the next message's receipt.
     fn read_receipt(
         &mut self,
         reader: &mut SnapshotReader<'_>,
@@ -675,7 +673,7 @@ impl Last {
         Ok(())
     }
 
-    /// Moves on to the end of a message that waits.
+    /// Validates the byte range of a queued message and records its end.
     fn take_span(&mut self, reader: &SnapshotReader<'_>) -> Result<(), RestoreError> {
         let offset = self.receipt.position.offset;
         reader.check(self.len > 0, "a message is empty")?;

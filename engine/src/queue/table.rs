@@ -1,10 +1,9 @@
 //! A hash table that grows a part at a time.
 //!
-//! Owns the split into shards: when a table of millions grows, all at once, everybody waits; here a
-//! shard of a few thousand does. Shards are of different sizes, the last twice that of the first: a
-//! table doubles when it is full, and so they do it one after another, and what is free in all of them
-//! is always about the same. Never iterates, so nothing depends on the order in a table; hashes
-//! are fixed and the same on every node. Next: `dedup`, `keys` and `leases`, which keep theirs here.
+//! Owns the split into shards: rehashing millions of values at once stalls the node, while a shard has only a few
+//! thousand. Shards differ in size, the last being twice the first. So they double at different times, and the total
+//! share of free space stays about constant. Never iterates, so nothing depends on table order; hashes are the same on
+//! every node. Next: `dedup`, `keys` and `leases`, which use it.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -12,7 +11,7 @@ use hashbrown::HashTable;
 use hashbrown::hash_table::{Entry, OccupiedEntry};
 
 const SHARDS: usize = 256;
-/// So many values of a hash are spread over the shards.
+/// The number of uniform hash values that are mapped to shards.
 const EVEN: usize = 1 << 16;
 
 /// Values found by the hash of their key, which they contain or lead to.
@@ -26,7 +25,7 @@ impl<T> Table<T> {
         Self { shards: (0..SHARDS).map(|_| HashTable::new()).collect() }
     }
 
-    /// From bits that a shard uses neither for its buckets (the lowest) nor for its tags (the highest).
+    /// Picks the shard from bits that it uses neither for buckets (the lowest) nor for tags (the highest).
     fn shard(hash: u64) -> usize {
         let even = (hash >> 40) as usize % EVEN;
         // Close to the logarithm of 1 + even / EVEN, so that each shard gets a little more than the one before.
@@ -38,7 +37,7 @@ impl<T> Table<T> {
         self.shards[Self::shard(hash)].find(hash, is_it)
     }
 
-    /// All values with this hash. Their order depends on how they came: no answer may.
+    /// All values with this hash. Their order depends on insertion history, so no reply may depend on it.
     pub(super) fn find_all(&self, hash: u64) -> impl Iterator<Item = &T> {
         self.shards[Self::shard(hash)].iter_hash(hash)
     }
@@ -51,7 +50,7 @@ impl<T> Table<T> {
         self.shards[Self::shard(hash)].find_entry(hash, is_it).ok()
     }
 
-    /// The place of a value, whether or not it is there; `rehash` tells the hash of any value.
+    /// The occupied or vacant entry for a value; `rehash` computes the hash of any value.
     #[inline]
     pub(super) fn entry(
         &mut self,
@@ -62,7 +61,7 @@ impl<T> Table<T> {
         self.shards[Self::shard(hash)].entry(hash, is_it, rehash)
     }
 
-    /// Adds a value that is not there; `rehash` tells the hash of any value.
+    /// Adds a value that is not yet present; `rehash` computes the hash of any value.
     pub(super) fn insert(&mut self, hash: u64, value: T, rehash: impl Fn(&T) -> u64) {
         self.shards[Self::shard(hash)].insert_unique(hash, value, rehash);
     }
@@ -74,8 +73,8 @@ impl<T> Table<T> {
 }
 
 impl Table<u32> {
-    /// Fills an empty table with the numbers below `count`. It does so shard after shard, each of which is in
-    /// the processor's cache meanwhile and has its size from the start. Gives false if two are the same.
+    /// Fills an empty table with the numbers below `count`. Works shard by shard, so that each is allocated once and
+    /// stays in the CPU cache. Returns false on a duplicate.
     pub(super) fn fill(
         &mut self,
         count: u32,
@@ -94,7 +93,7 @@ impl Table<u32> {
             by_shard[*place] = number;
             *place += 1;
         }
-        // Each place has moved on to the end of its shard.
+        // Each item of `places` is now the end of its shard's range.
         let (mut start, mut hashed) = (0, Vec::new());
         for (shard, end) in self.shards.iter_mut().zip(places) {
             hashed.clear();

@@ -314,7 +314,7 @@ fn one_key_is_woken_for_each_message_that_becomes_available() {
     assert_eq!(fed.woken(), 0);
     fed.wait(100);
     assert_eq!(fed.woken(), 3);
-    // What was taken again before the watchers could be woken is nothing to wake them for.
+    // Messages that are taken before the wake-up do not wake watchers.
     fed.send(3..4);
     fed.receive(4, ReceiveMode::Take);
     assert_eq!(fed.woken(), 0);
@@ -596,10 +596,10 @@ fn what_is_held_neither_counts_nor_goes_until_it_comes_back() {
     let held = fed.lease(2);
     fed.send(2..4);
     assert_eq!((fed.info().available, fed.info().leased), (2, 2));
-    // One of the held is given back: it is the oldest, and one too many.
+    // The nacked message is the oldest and exceeds the limit, so it is dropped.
     fed.apply(&Command::Nack { queue: "q".into(), held: vec![held[0]], delay_millis: 0 });
     assert_eq!((fed.info().available, fed.info().dropped_total), (2, 1));
-    // The other is past its age, and still its receiver's to acknowledge.
+    // The other message is past the age limit, but can still be acknowledged.
     fed.wait(70);
     assert_eq!((fed.info().available, fed.info().leased), (0, 1));
     assert_eq!(fed.acknowledge(vec![held[1]]), [true]);
@@ -615,7 +615,7 @@ fn limits_that_come_late_take_effect_over_several_entries() {
     let left = |fed: &Fed| fed.info().available;
     assert_eq!(left(&fed), count - u64::from(DROPS_PER_ENTRY_MAX));
     assert!(fed.machine.next_deadline() <= Some(fed.context.log_time), "the next entry goes on");
-    // A machine without this history goes on in the same way.
+    // A machine restored from a snapshot continues identically.
     let mut bytes = Vec::new();
     fed.machine.snapshot(&mut bytes);
     let mut restored = Fed::new();
@@ -652,7 +652,7 @@ fn the_oldest_ids_are_forgotten_early_when_too_many_are_remembered() {
     fed.machine = Queues::new(&limits);
     fed.send(0..1);
     fed.send(1..31);
-    // All but the first, which somebody holds.
+    // Take all but the first message, which stays leased.
     let held = fed.lease(1);
     fed.receive(30, ReceiveMode::Take);
     fed.wait(1);
@@ -679,7 +679,7 @@ fn what_is_remembered_takes_a_part_of_what_waits() {
     assert_eq!(fed.machine.waiting_chunks(), 1, "only the latest chunk stays");
 }
 
-/// Where a send's id is looked for ahead of time is where it will be.
+/// The prefetch must use the same id and queue as the later lookup.
 #[test]
 fn the_id_of_a_send_is_found_without_decoding_the_rest() {
     let id = MessageId([9; 16]);

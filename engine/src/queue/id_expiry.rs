@@ -1,14 +1,13 @@
 //! The order in which ids are forgotten.
 //!
-//! Owns a queue of numbers, kept as runs: messages that come one after the other mostly have numbers
-//! that do, so that a thousand of them take eight bytes. While it is frozen, what is taken off its
-//! front stays, for a snapshot that has yet to read it.
-//! Next: `dedup` for what is in it.
+//! Owns a run-length encoded FIFO of slot numbers. Consecutive messages usually have consecutive numbers, so a thousand
+//! of them take eight bytes. While frozen, it keeps popped numbers for the snapshot that is reading them.
+//! Next: `dedup`, which fills it.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
-/// Runs in a part: memory is taken and given back by parts, and nothing is ever moved.
+/// Runs per part. Memory is allocated and freed by parts, so runs are never moved.
 const PART_RUNS: usize = 1_024;
 
 #[derive(Clone, Copy, Debug)]
@@ -17,49 +16,48 @@ struct Run {
     len: u32,
 }
 
-/// A place in the queue: so many numbers into a run, counted from the first that there ever was.
+/// A run, counted from the first ever pushed, and an offset into it.
 #[derive(Clone, Copy, Default, Debug)]
-pub(super) struct Place {
+pub(super) struct Cursor {
     run: u64,
     offset: u32,
 }
 
-/// Numbers in the order in which they came.
+/// Slot numbers in arrival order.
 #[derive(Debug)]
-pub(super) struct Remembered {
+pub(super) struct IdExpiry {
     /// Runs that have ended; all parts but the last are full.
     parts: VecDeque<Vec<Run>>,
-    /// The part that is the first of `parts`.
+    /// The absolute index of the first of `parts`.
     part_first: u64,
-    /// Runs that have ended, those that are gone as well.
+    /// The number of runs that have ended, including those already freed.
     ended: u64,
-    /// The run behind those, which may still grow.
+    /// The newest run, which may still grow.
     last: Run,
-    front: Place,
+    front: Cursor,
     len: u64,
     is_frozen: bool,
 }
 
-impl Remembered {
+impl IdExpiry {
     pub(super) const fn new() -> Self {
         Self {
             parts: VecDeque::new(),
             part_first: 0,
             ended: 0,
             last: Run { first: 0, len: 0 },
-            front: Place { run: 0, offset: 0 },
+            front: Cursor { run: 0, offset: 0 },
             len: 0,
             is_frozen: false,
         }
     }
 
-    /// How many.
     pub(super) fn len(&self) -> u64 {
         self.len
     }
 
-    /// Where [`pop`](Self::pop) goes on.
-    pub(super) fn front(&self) -> Place {
+    /// The cursor of the next [`pop`](Self::pop).
+    pub(super) fn front(&self) -> Cursor {
         self.front
     }
 
@@ -80,7 +78,7 @@ impl Remembered {
         if self.parts.back().is_none_or(|part| part.len() == PART_RUNS) {
             self.parts.push_back(Vec::with_capacity(PART_RUNS));
         }
-        self.parts.back_mut().expect("there is one now").push(ended);
+        self.parts.back_mut().expect("a part with room exists").push(ended);
         self.ended += 1;
     }
 
@@ -90,10 +88,10 @@ impl Remembered {
     }
 
     pub(super) fn pop(&mut self) -> Option<u32> {
-        let mut place = self.front;
-        let number = self.number_at(&mut place)?;
-        place.offset += 1;
-        self.front = place;
+        let mut cursor = self.front;
+        let number = self.number_at(&mut cursor)?;
+        cursor.offset += 1;
+        self.front = cursor;
         self.len -= 1;
         self.drop_parts();
         Some(number)
@@ -109,10 +107,10 @@ impl Remembered {
         self.drop_parts();
     }
 
-    /// The number at a place, which moves behind it.
-    pub(super) fn next(&self, place: &mut Place) -> Option<u32> {
-        let number = self.number_at(place)?;
-        place.offset += 1;
+    /// Returns the number at the cursor and advances the cursor.
+    pub(super) fn next(&self, cursor: &mut Cursor) -> Option<u32> {
+        let number = self.number_at(cursor)?;
+        cursor.offset += 1;
         Some(number)
     }
 
@@ -131,17 +129,17 @@ impl Remembered {
         self.parts[part][run as usize % PART_RUNS]
     }
 
-    /// The number at a place; a place behind a run that has ended becomes that of the next one.
-    fn number_at(&self, place: &mut Place) -> Option<u32> {
+    /// The number at the cursor. A cursor at the end of a finished run first moves to the next run.
+    fn number_at(&self, cursor: &mut Cursor) -> Option<u32> {
         loop {
-            let run = self.run_at(place.run);
-            if place.offset < run.len {
-                return Some(run.first + place.offset);
+            let run = self.run_at(cursor.run);
+            if cursor.offset < run.len {
+                return Some(run.first + cursor.offset);
             }
-            if place.run == self.ended {
+            if cursor.run == self.ended {
                 return None;
             }
-            *place = Place { run: place.run + 1, offset: 0 };
+            *cursor = Cursor { run: cursor.run + 1, offset: 0 };
         }
     }
 }

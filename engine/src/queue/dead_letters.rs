@@ -1,17 +1,16 @@
 //! Dead letters: messages that came back from their receivers too often.
 //!
-//! Owns what becomes of a message when it comes back. If its queue has handed it out as often as it may, it
-//! goes to the end of the dead-letter queue, or is dropped if there is none. It stays the same message:
-//! id, receipt and body are what they were, and so are the name of its leases and which sends repeat it. Only its place is new, and the queue counts its deliveries anew.
-//! Next: `line` for places, `retention` for limits that the dead-letter queue has itself.
+//! Owns what happens when a message returns from a receiver. After its last allowed delivery it moves to the end of the
+//! dead-letter queue, or is dropped if there is none. It keeps its id, receipt, body, dedup key and the position that
+//! names its leases. Only its place is new, and the new queue counts deliveries from zero.
+//! Next: `line` for places, `retention` for the dead-letter queue's own limits.
 //!
-//! A place is a [`Position`] that nothing else has. Of a message that was sent it is where the message lies
-//! in the log. A dead letter gets one among the bytes of the command that gave it back, which has more
-//! bytes than messages; one whose lease has ended gets one behind all bytes of the entry before, as leases
-//! end before the commands of an entry. So later messages have greater places, whatever they are.
+//! A place is a unique [`Position`]. For a sent message it is the position in the log. A nacked dead letter gets a
+//! position within the nack command, which has more bytes than messages. A dead letter whose lease expired gets a
+//! position past the end of the previous entry, because leases expire before an entry's commands run. So later arrivals
+//! always have greater places.
 //!
-//! A message moves at most once each time that it comes back, and back it comes only after a delivery. So
-//! queues that are each other's dead-letter queues do no harm.
+//! A message moves at most once per delivery, so a cycle of dead-letter queues is harmless.
 
 use super::machine::Queues;
 use super::messages::{Letter, SlotNo};
@@ -20,7 +19,7 @@ use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Position};
 use crate::limits;
 
-/// No payload of an entry is so long.
+/// An offset past the end of any entry's payload.
 const BEHIND_ALL_BYTES: u32 = 1 << 31;
 
 const _: () = assert!(limits::RECORD_PAYLOAD_BYTES_MAX < BEHIND_ALL_BYTES as usize);
@@ -32,7 +31,7 @@ pub(super) fn place_before(index: LogIndex) -> Position {
 
 impl Queues {
     /// Ends a delivery: the message becomes available again, or a dead letter.
-    pub(super) fn come_back(&mut self, now: Hlc, number: SlotNo) {
+    pub(super) fn end_delivery(&mut self, now: Hlc, number: SlotNo) {
         if self.is_spent(number) {
             self.give_up(now, number);
         } else {
@@ -40,7 +39,7 @@ impl Queues {
         }
     }
 
-    /// Whether a message's queue has handed it out as often as it may.
+    /// Whether a message has reached its queue's delivery limit.
     pub(super) fn is_spent(&self, number: SlotNo) -> bool {
         let wait = &self.messages[number];
         let max = self.lines[wait.queue as usize].retention().max_deliveries;
@@ -59,18 +58,18 @@ impl Queues {
         let is_room = is_room(&line.name);
         *line.count_mut(wait.state()) -= 1;
         line.unlink(&mut self.messages, number, &wait);
-        // Whoever waited for its turn was in nobody's hands, and was sent to the queue where it comes to now.
+        // A message from a waiting room was never delivered, and now enters the queue that it was sent to.
         let (deliveries, sent_to) = match is_room {
             true => (0, Some(dead_letter)),
             false => (self.messages.deliveries(number), self.sent_to(number, &wait)),
         };
         let letter = Letter::new(self.place_next, deliveries, now, sent_to);
         self.place_next.offset += 1;
-        self.leave_letters(number, &wait);
+        self.unindex_letter(number, &wait);
         self.messages.become_letter(number, dead_letter, letter);
-        self.know_letter(number);
+        self.index_letter(number);
         self.lines[dead_letter as usize].push_letter(&mut self.messages, number);
         self.wake(dead_letter);
-        self.watch_excess(dead_letter);
+        self.schedule_drop(dead_letter);
     }
 }
