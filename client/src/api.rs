@@ -1,12 +1,12 @@
 //! The calls: [`Client`], a cheap handle on the background task.
 //!
-//! Checks what needs no node, hands the call over, and gives the answer its type. Never talks to a
+//! Validates a call locally, hands it to the driver, and converts the reply to the call's result type. Never talks to a
 //! node itself. Next: `driver`.
 
-use crate::call::{Answered, Ask, BODIES_WEIGHT, Caller, CommandCall, Payload};
 use crate::driver::{Driver, Ports, Published};
 use crate::entropy::Entropy;
 use crate::error::{CallError, ConnectError, Rejected, Unknown};
+use crate::handover::{Answered, Ask, BODIES_WEIGHT, Caller, CommandCall, Payload};
 use crate::members::{Changed, Members};
 use crate::message::{
     Delivery, Handle, NewMessage, ReceiveOptions, Stored, check_count, check_queue,
@@ -34,16 +34,16 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-/// What a command takes in a block beyond its own names, messages and handles, bytes, at most.
+/// Maximum bytes of a command in a block, excluding its names, messages and handles.
 const COMMAND_FIXED_BYTES: usize = 64;
-/// What one handle or id in a command takes, bytes, at most.
+/// Maximum bytes of one handle or id in a command.
 const ITEM_BYTES_MAX: usize = 32;
-/// What the limits of a queue take in a command, bytes, at most.
+/// Maximum bytes of a queue's limits in a command.
 const RETENTION_BYTES_MAX: usize = 4 * 10 + 1 + 9;
 /// A waiting receive asks again after this long at the latest.
 const WATCH_MAX: Duration = Duration::from_secs(30);
 
-/// How long `connect` looks for a node, if nothing else is asked for.
+/// Default for how long `connect` looks for a node.
 pub(crate) const CONNECT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
 /// How much longer `connect` waits for the system's resolver.
 const RESOLVER_PATIENCE: Duration = Duration::from_secs(10);
@@ -51,16 +51,16 @@ const RESOLVER_PATIENCE: Duration = Duration::from_secs(10);
 /// A handle on a cluster. Clones share one background task, its connections and its session; the
 /// task ends when the last clone is dropped and every call is answered.
 ///
-/// A process that is copied with its memory (a snapshot of a virtual machine, CRIU) mints other message ids in each copy,
-/// but the copies share a session if one was open: a command of the one may be taken for that of the other. Let each
-/// copy connect anew, or copy before the first call that changes something.
+/// If a process is copied with its memory (a virtual machine snapshot, CRIU), each copy mints different message ids,
+/// but the copies share any open session: a command of one may be mistaken for a retry by the other. Reconnect in each
+/// copy, or copy before the first call that changes state.
 #[derive(Clone, Debug)]
 pub struct Client {
     ports: Ports,
     entropy: Arc<Entropy>,
     timeout: Duration,
     unfinished: Arc<Unfinished>,
-    /// As whom it has come in, where that matters.
+    /// The client's credentials, in a secured cluster.
     pass: Option<Arc<Pass>>,
 }
 
@@ -68,19 +68,19 @@ impl Client {
     /// Connects to a cluster of which at least one address (`host:port`) answers; the others are
     /// learned from it. Must be called within a tokio runtime with time and network.
     ///
-    /// It goes on for all of `options.connect_timeout`, also where every address answers that no node is there: a
-    /// cluster may be just starting. [`connect_to_running`](Self::connect_to_running) does not wait for that.
+    /// Retries for all of `options.connect_timeout`, even if every address refuses the connection: the cluster may be
+    /// starting. [`connect_to_running`](Self::connect_to_running) fails fast instead.
     ///
     /// # Errors
-    /// Nobody answered in that time; tells what went wrong at each address. The system's resolver is waited for beyond
-    /// it, for up to 10 s, as it may ask several name servers.
+    /// No node answered in time; the error lists the failure at each address. A pending name lookup gets up to 10 s
+    /// more, as the resolver may ask several name servers.
     pub async fn connect(addresses: &[String], options: Options) -> Result<Self, ConnectError> {
         let patience = options.connect_timeout;
         Self::connect_within(addresses, options, None, patience).await
     }
 
-    /// As [`connect`](Self::connect), to a cluster that should be running: once every address has answered that no node
-    /// is there, it says so at once.
+    /// As [`connect`](Self::connect), to a cluster that should be running: fails as soon as every address has refused
+    /// the connection or turned out not to be a node.
     ///
     /// # Errors
     /// As [`connect`](Self::connect).
@@ -108,7 +108,7 @@ impl Client {
         Self::connect_within(&pass.nodes.clone(), options, Some(pass), Duration::ZERO).await
     }
 
-    /// Connects; for as long as `patience` it goes on where nobody is there.
+    /// Connects. Retries for `patience` even if every address refuses.
     async fn connect_within(
         addresses: &[String],
         options: Options,
@@ -127,7 +127,7 @@ impl Client {
         let published = &ports.published;
         let is_up = tokio::select! {
             biased;
-            is_up = once(published, |news| news.cluster.cluster.is_some()) => is_up,
+            is_up = wait_for(published, |news| news.cluster.cluster.is_some()) => is_up,
             () = out_of_time(published, connect_timeout) => false,
             () = nobody_there(published, patience) => false,
         };
@@ -148,13 +148,13 @@ impl Client {
         Self { timeout, ..self.clone() }
     }
 
-    /// Drops this handle and waits until the background task has answered everything, closed its
-    /// session and ended; that takes all clones to be dropped, or `timeout`.
+    /// Drops this handle and waits, at most `timeout`, until the background task has answered every call, closed its
+    /// session and ended. The task ends only after all clones are dropped.
     pub async fn close(self, timeout: Duration) {
         let Ports { commands, asks, mut published } = self.ports;
         drop((commands, asks));
         let ended = async { while published.changed().await.is_ok() {} };
-        // Running out of time is as good an end as any: the session expires by itself.
+        // A timeout is harmless: the session expires by itself.
         let _in_time = tokio::time::timeout(timeout, ended).await;
     }
 
@@ -162,7 +162,7 @@ impl Client {
         self.pass.as_deref()
     }
 
-    /// The message as the queues take it. In a secured cluster it is from this client's user, unless it says more.
+    /// Validates and converts a message. In a secured cluster the sender defaults to this client's user.
     fn message(&self, message: NewMessage) -> Result<Message, CallError> {
         let mut message = message.into_message(|| self.mint_id()).map_err(invalid)?;
         if let Some(pass) = self.pass.as_ref().filter(|_| message.from.is_empty()) {
@@ -180,16 +180,16 @@ impl Client {
     /// Sends a message and waits until it is stored.
     ///
     /// # Errors
-    /// As every call: rejected or unknown.
+    /// Like every call, it may be rejected or have an unknown outcome; see [`CallError`].
     pub async fn send(&self, message: impl Into<NewMessage>) -> Result<Sent, CallError> {
         self.enqueue(message).await?.await
     }
 
-    /// Hands a message over and returns as soon as it has its place behind all earlier ones, which
-    /// is at once unless a window's worth already waits. The answer comes from [`Pending`].
+    /// Queues a message for sending, after all earlier ones. Returns at once unless a full window of commands is
+    /// already waiting. Await the [`Pending`] for the result.
     ///
     /// # Errors
-    /// The message is invalid, or found no place within the call's deadline.
+    /// The message is invalid, or could not be queued before the call's deadline.
     pub async fn enqueue(
         &self,
         message: impl Into<NewMessage>,
@@ -201,11 +201,11 @@ impl Client {
         Ok(Pending { answer, read: read_sent })
     }
 
-    /// Sends messages, to any queues, all or none of them. One result for each, in order.
+    /// Sends messages atomically, to any queues. Returns one result per message, in order.
     ///
     /// # Errors
-    /// As every call; also if there are none or more than 4,096, or together more than one block
-    /// takes (16 MiB).
+    /// See [`CallError`]. Rejected if there are no messages or more than 4,096, or if together they exceed one block
+    /// (16 MiB).
     pub async fn send_many(&self, messages: Vec<NewMessage>) -> Result<Vec<Sent>, CallError> {
         check_count(messages.len(), limits::MESSAGES_PER_SEND_MAX).map_err(invalid)?;
         let messages: Result<Vec<Message>, CallError> =
@@ -218,13 +218,12 @@ impl Client {
 
     /// Receives messages of a queue, oldest first; none if there are none within `options.wait`.
     ///
-    /// May be dropped at any time, as in a `select!`. Messages that were on their way go to the next receive
-    /// of this client or a clone, if it has the same mode and no smaller `max`, and comes within half their
-    /// lease. If none comes, leased ones are available again when their lease ends, and those that were taken
-    /// for good are lost.
+    /// The future may be dropped at any time, as in a `select!`. Messages in flight then go to the next receive of this
+    /// client or a clone, if that has the same mode, no smaller `max`, and starts within half their lease. Otherwise
+    /// leased messages become available again when their lease ends, and taken messages are lost.
     ///
     /// # Errors
-    /// As every call. After an unknown outcome messages may be leased, or taken, without having
+    /// See [`CallError`]. After an unknown outcome messages may be leased, or taken, without having
     /// arrived; leases end by themselves.
     pub async fn receive(
         &self,
@@ -262,7 +261,7 @@ impl Client {
             match receives.answer(asked).await.and_then(read_received) {
                 Ok(deliveries) if !deliveries.is_empty() => return Ok(deliveries),
                 Err(error) if !has_ended => return Err(error),
-                // Nothing was there then, or what went wrong is long ago.
+                // The dropped receive found nothing, or its error is stale.
                 Ok(_) | Err(_) => {}
             }
         }
@@ -271,7 +270,7 @@ impl Client {
         let answer = self.submit(command, queue.len()).await?;
         let until = match mode {
             ReceiveMode::Lease { millis } => {
-                // One that is longer is refused.
+                // The leader refuses a longer lease anyway.
                 let half = millis.min(limits::LEASE_MILLIS_MAX) / 2;
                 Some(now + Duration::from_millis(half))
             }
@@ -295,20 +294,20 @@ impl Client {
         watches.answer(Asked { queue, what: None, until: Some(until), deadline, answer }).await
     }
 
-    /// Acknowledges deliveries: the messages are removed. For each whether its lease was still held;
-    /// where it was not, the message may be delivered again, or was.
+    /// Acknowledges deliveries, which removes the messages. Returns for each whether its lease was still held; if not,
+    /// the message may be redelivered, or already has been.
     ///
     /// # Errors
-    /// As every call.
+    /// See [`CallError`].
     pub async fn ack(&self, queue: &str, handles: &[Handle]) -> Result<Vec<bool>, CallError> {
         self.settle(queue, handles, |queue, held| Command::Acknowledge { queue, held }).await
     }
 
-    /// Gives deliveries back, to be available again after `delay` (at most 12 h). For each whether
-    /// its lease was still held.
+    /// Gives deliveries back, to become available after `delay` (at most 12 h). Returns for each whether its lease was
+    /// still held.
     ///
     /// # Errors
-    /// As every call.
+    /// See [`CallError`].
     pub async fn nack(
         &self,
         queue: &str,
@@ -319,10 +318,10 @@ impl Client {
         self.settle(queue, handles, |queue, held| Command::Nack { queue, held, delay_millis }).await
     }
 
-    /// Lets leases end `lease` from now (1 ms to 12 h). For each whether it was still held.
+    /// Sets leases to end `lease` from now (1 ms to 12 h). Returns for each whether it was still held.
     ///
     /// # Errors
-    /// As every call.
+    /// See [`CallError`].
     pub async fn extend(
         &self,
         queue: &str,
@@ -348,10 +347,10 @@ impl Client {
         Pending { answer, read: read_settled }.await
     }
 
-    /// Removes messages by id, waiting or leased. For each whether it was there.
+    /// Removes messages by id, waiting or leased. Returns for each whether it was found.
     ///
     /// # Errors
-    /// As every call.
+    /// See [`CallError`].
     pub async fn delete(&self, queue: &str, ids: &[MessageId]) -> Result<Vec<bool>, CallError> {
         check_queue(queue).map_err(invalid)?;
         check_count(ids.len(), limits::MESSAGES_PER_RECEIVE_MAX).map_err(invalid)?;
@@ -361,10 +360,10 @@ impl Client {
         Pending { answer, read: read_deleted }.await
     }
 
-    /// Removes all messages of a queue, leased ones too, and says how many there were.
+    /// Removes all messages of a queue, including leased ones, and returns their number.
     ///
     /// # Errors
-    /// As every call.
+    /// See [`CallError`].
     pub async fn purge(&self, queue: &str) -> Result<u64, CallError> {
         check_queue(queue).map_err(invalid)?;
         let command = Command::Purge { queue: queue.to_owned() };
@@ -372,12 +371,11 @@ impl Client {
         Pending { answer, read: read_purged }.await
     }
 
-    /// Gives a queue these limits in place of those that it has; what exceeds them is dropped, the
-    /// oldest first, and what was delivered too often goes to the dead-letter queue. The queues come into
-    /// being if they are not there.
+    /// Replaces the limits of a queue. Excess messages are dropped, oldest first, and messages delivered too often move
+    /// to the dead-letter queue. Both queues are created if they do not exist.
     ///
     /// # Errors
-    /// As every call. A limit of 0, an age beyond 100 years, a queue that would be its own dead-letter
+    /// See [`CallError`]. A limit of 0, an age beyond 100 years, a queue that would be its own dead-letter
     /// queue, and a dead-letter queue without a limit of deliveries are rejected as invalid.
     pub async fn configure(&self, queue: &str, retention: Retention) -> Result<(), CallError> {
         check_queue(queue).map_err(invalid)?;
@@ -390,7 +388,7 @@ impl Client {
         Pending { answer, read: read_configured }.await
     }
 
-    /// Reads that are answered where `from` says, with how new the answer is.
+    /// A reader whose queries go to the nodes that `from` selects, and whose results report how fresh they are.
     #[must_use]
     pub fn reader(&self, from: ReadFrom) -> Reader {
         Reader::new(self.clone(), from)
@@ -399,13 +397,13 @@ impl Client {
     /// Looks a message up by id, if it is waiting or leased.
     ///
     /// # Errors
-    /// As every call; a read has no effect, so it is never unknown for want of an answer.
+    /// See [`CallError`]. A read has no effect, so a timeout is a rejection, never an unknown outcome.
     pub async fn get(&self, queue: &str, id: MessageId) -> Result<Option<Stored>, CallError> {
         Ok(self.reader(ReadFrom::Leader).get(queue, id).await?.value)
     }
 
-    /// Looks at messages of a queue in order, waiting and leased, without taking them: at most
-    /// `max` (1 to 4,096), and only later ones than `after`, a [`Stored::place`].
+    /// Returns up to `max` (1 to 4,096) messages of a queue in order, waiting and leased, without receiving them.
+    /// Starts after `after`, a [`Stored::place`].
     ///
     /// # Errors
     /// As [`get`](Self::get).
@@ -426,7 +424,7 @@ impl Client {
         Ok(self.reader(ReadFrom::Leader).list().await?.value)
     }
 
-    /// The members as their leader sees them, and what is under way.
+    /// The members as their leader sees them, and any change in progress.
     ///
     /// # Errors
     /// As [`get`](Self::get).
@@ -436,21 +434,21 @@ impl Client {
         Ok(Members::of(&status))
     }
 
-    /// Changes the membership, and waits until the change is committed. The same change again is the
-    /// same change: it is repeated until the deadline, whoever leads.
+    /// Changes the membership, and waits until the change is committed. Changes are idempotent, so the request is
+    /// retried until the deadline, also across leader changes.
     ///
     /// # Errors
-    /// As every call. A change that cannot be made, or not now, is rejected with
+    /// See [`CallError`]. A change that cannot be made, or not now, is rejected with
     /// [`Rejected::Change`].
     pub async fn change_membership(&self, change: ChangeRequest) -> Result<Changed, CallError> {
         let (caller, answer) = Caller::new(self.timeout);
         self.ask(Ask::Change { change, unanswered: 0, caller }, answer).await
     }
 
-    /// Lets another voter lead, `to` or the best, and says who leads then.
+    /// Transfers leadership to the voter `to`, or to the best voter, and returns the new leader.
     ///
     /// # Errors
-    /// As every call. Leadership that cannot be handed over is rejected with [`Rejected::Transfer`].
+    /// See [`CallError`]. Leadership that cannot be handed over is rejected with [`Rejected::Transfer`].
     pub async fn transfer(&self, to: Option<NodeId>) -> Result<NodeId, CallError> {
         let (caller, answer) = Caller::new(self.timeout);
         self.ask(Ask::Transfer { to, asked: None, unanswered: 0, caller }, answer).await
@@ -462,7 +460,7 @@ impl Client {
         self.ports.published.borrow().cluster.clone()
     }
 
-    /// Waits until something about the cluster differs from `known`, and returns how it is then.
+    /// Waits until the client's view of the cluster differs from `known`, and returns the new view.
     ///
     /// # Errors
     /// The client is closed.
@@ -472,7 +470,7 @@ impl Client {
         changed.map(|published| published.cluster.clone()).map_err(|_| Rejected::Closed.into())
     }
 
-    /// Asks one node how it is. It answers from its own knowledge, leader or not.
+    /// Asks one node for its status. The node answers from local state, leader or not.
     ///
     /// # Errors
     /// No such node is known, or it did not answer in time.
@@ -490,7 +488,7 @@ impl Client {
         self.timeout
     }
 
-    /// Hands something over that is outside the session, and waits for its answer.
+    /// Hands an unsequenced request to the driver, and waits for the answer.
     pub(crate) async fn ask<R>(
         &self,
         ask: Ask,
@@ -500,7 +498,7 @@ impl Client {
         answer.await.map_err(closed)?
     }
 
-    /// Hands a command over; `bytes_max` is what its names, messages and handles take at most.
+    /// Hands a command to the driver. `bytes_max` bounds the size of its names, messages and handles.
     async fn submit(&self, command: Command, bytes_max: usize) -> Result<Answer, CallError> {
         let bytes = BLOCK_HEADER_BYTES + LENGTH_BYTES + COMMAND_FIXED_BYTES + bytes_max;
         if bytes > limits::BLOCK_BYTES_MAX {
@@ -515,25 +513,26 @@ impl Client {
     }
 }
 
-/// Waits until the driver's news are such; false if the driver ended before.
-async fn once(news: &watch::Receiver<Published>, is_such: fn(&Published) -> bool) -> bool {
-    news.clone().wait_for(is_such).await.is_ok()
+/// Waits until the driver's published state meets the condition; false if the driver ends first.
+async fn wait_for(news: &watch::Receiver<Published>, condition: fn(&Published) -> bool) -> bool {
+    news.clone().wait_for(condition).await.is_ok()
 }
 
-/// The time to connect is over. Where the system's resolver takes most of it, the addresses that it finds are tried still.
+/// Completes at the connect timeout. A name lookup that is still pending gets extra time, and so does dialling its
+/// result.
 async fn out_of_time(news: &watch::Receiver<Published>, connect_timeout: Duration) {
     tokio::time::sleep(connect_timeout).await;
     if news.borrow().is_resolving {
-        let resolved = once(news, |news| !news.is_resolving);
+        let resolved = wait_for(news, |news| !news.is_resolving);
         let _in_time = tokio::time::timeout(RESOLVER_PATIENCE, resolved).await;
         tokio::time::sleep(DIAL_TIMEOUT).await;
     }
 }
 
-/// `patience` is over, and every address says that no node is there.
+/// Completes once `patience` has elapsed and every address has failed definitively.
 async fn nobody_there(news: &watch::Receiver<Published>, patience: Duration) {
     tokio::time::sleep(patience).await;
-    once(news, |news| news.is_nobody_there).await;
+    wait_for(news, |news| news.is_nobody_there).await;
 }
 
 fn reply_weight(command: &Command) -> usize {
@@ -566,8 +565,7 @@ async fn hand_over<T>(port: &mpsc::Sender<T>, call: T, timeout: Duration) -> Res
     }
 }
 
-/// The answer to a command that has its place and is on its way. Dropping it does not call the
-/// command back.
+/// The future result of a queued command. Dropping it does not cancel the command.
 #[derive(Debug)]
 pub struct Pending<T> {
     answer: Answer,

@@ -6,8 +6,8 @@
 //! whole file.
 
 use crate::api::Client;
-use crate::call::{Ask, Caller};
 use crate::error::CallError;
+use crate::handover::{Ask, Caller};
 use crate::reader::ReadFrom;
 use bytes::Bytes;
 use engine::api::{BackupAnswer, BackupRequest};
@@ -27,28 +27,28 @@ const READY_PAUSE: Duration = Duration::from_millis(50);
 /// How long a member may take to save its snapshot.
 const READY_MAX: Duration = Duration::from_secs(600);
 
-/// Why there is no backup.
+/// Why a backup failed.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// A step was not answered.
+    /// A request to the cluster failed.
     #[error("{0}")]
     Call(#[from] CallError),
-    /// The member does not get as far as the leader was when the backup began.
+    /// The member did not catch up to the index that the leader had applied when the backup began.
     #[error("node {node} has applied entries up to {applied}, the leader up to {wanted}")]
     Behind {
-        /// Which.
+        /// The member that lags.
         node: NodeId,
-        /// Up to where it came.
+        /// The member's applied index.
         applied: LogIndex,
-        /// What must be in the backup.
+        /// The last index that the backup must include.
         wanted: LogIndex,
     },
-    /// Its snapshot was not saved in time.
+    /// The member did not save its snapshot in time.
     #[error("node {node} did not save a snapshot within {} s", after.as_secs())]
     NotReady {
-        /// Which.
+        /// The member that was asked.
         node: NodeId,
-        /// How long it was asked.
+        /// How long the client waited.
         after: Duration,
     },
     /// The member was restarted, or got a snapshot from its leader.
@@ -56,34 +56,34 @@ pub enum BackupError {
         "node {node} has let go of what the backup was pulled from: it was restarted, or lagged"
     )]
     Gone {
-        /// Which.
+        /// The member that was serving the backup.
         node: NodeId,
     },
     /// The member lacks a record.
     #[error("node {node} does not have the record of entry {index} at this moment")]
     Absent {
-        /// Which.
+        /// The member that was serving the backup.
         node: NodeId,
-        /// Of which entry.
+        /// The index of the missing entry.
         index: LogIndex,
     },
-    /// Another backup is under way there.
+    /// The member is serving another backup.
     #[error(
         "another backup is being pulled from node {node}; it ends by itself {} s after its client is gone",
         left.0.div_ceil(1_000_000)
     )]
     Busy {
-        /// Which.
+        /// The busy member.
         node: NodeId,
-        /// How much of that time is left.
+        /// Time until the other backup expires, if its client stays silent.
         left: Micros,
     },
-    /// What came is not what was asked for.
+    /// The response is invalid or does not match the request.
     #[error("node {node} sent {what}; check that client and nodes are of compatible versions")]
     Wrong {
-        /// Which.
+        /// The member that responded.
         node: NodeId,
-        /// What is wrong.
+        /// A description of the response.
         what: String,
     },
     /// The bytes could not be written.
@@ -91,14 +91,14 @@ pub enum BackupError {
     Write(#[from] io::Error),
 }
 
-/// How far a backup is.
+/// The progress of a backup.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum BackupProgress {
-    /// The member saves a snapshot.
+    /// The member is saving a snapshot.
     Preparing,
-    /// So many bytes of the state are there, of so many.
+    /// Bytes of the state received so far, and their total.
     State(u64, u64),
-    /// So many records are there, of so many.
+    /// Records received so far, and their total.
     Records(u64, u64),
 }
 
@@ -110,12 +110,11 @@ struct Pull<'a> {
 }
 
 impl Client {
-    /// Pulls a backup off one member, and hands its bytes to `write`, from the first to the last. All
-    /// that was acknowledged before this call is in it, and of what is sent meanwhile, a beginning.
-    /// `tell` hears how far it is.
+    /// Pulls a backup from one member and passes its bytes to `write`, in order. The backup contains everything
+    /// acknowledged before this call, and a prefix of what is sent during it. `tell` is the progress callback.
     ///
     /// # Errors
-    /// Why there is none; what was written until then is of no use.
+    /// See [`BackupError`]. The bytes written so far are then unusable.
     pub async fn backup(
         &self,
         node: NodeId,
@@ -128,7 +127,7 @@ impl Client {
         let name = self.mint_id().0[..8].try_into().expect("eight bytes of sixteen");
         let pull = Pull { client: self, node, backup: u64::from_le_bytes(name) };
         let done = pull.run(wanted.at, &mut write, &mut tell).await;
-        // Should this not arrive, the member lets go by itself, a little later.
+        // If this request is lost, the member releases the backup after a timeout.
         let _ended = pull.ask(BackupRequest::End { backup: pull.backup }).await;
         done
     }
@@ -150,7 +149,7 @@ impl Pull<'_> {
         let state = State::restore(&header.meta, &state);
         let state = state.map_err(|error| self.wrong(error.to_string()))?;
         let live = state.live_entries();
-        // What is left of it is the list, while the records, which may be many, are pulled.
+        // Frees the state: pulling the records, which may be many, needs only the list.
         drop(state);
         self.pull_records(header.record_seed(), &live, &mut encoder, write, tell).await?;
         write(&encoder.finish())?;
@@ -202,7 +201,7 @@ impl Pull<'_> {
         while (state.len() as u64) < meta.bytes {
             tell(BackupProgress::State(state.len() as u64, meta.bytes));
             let (backup, offset) = (self.backup, state.len() as u64);
-            let len = u32::try_from(limits::SNAPSHOT_CHUNK_BYTES_MAX).expect("1 MiB");
+            let len = u32::try_from(limits::SNAPSHOT_CHUNK_BYTES_MAX).expect("1 MiB fits a u32");
             let (answer, bodies) = self.ask(BackupRequest::State { backup, offset, len }).await?;
             let (BackupAnswer::State, [piece]) = (&answer, &bodies[..]) else {
                 return Err(self.unexpected(answer));

@@ -20,11 +20,11 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// Bytes that one read asks for at least.
+/// Minimum free buffer space for one read.
 const READ_BYTES: usize = 256 * 1024;
 /// Reads before other connections and callers get their turn.
 const READS_PER_TURN: usize = 8;
-/// An outbound buffer that grew beyond this is given back once it is empty.
+/// An outbound buffer that grew beyond this is freed once it is empty.
 const KEPT_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// A connection after its handshake.
@@ -36,11 +36,12 @@ pub(crate) struct Connection<S = Wire> {
     is_flushed: bool,
 }
 
-/// Why there is no connection.
+/// Why a connection failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Trouble {
     pub(crate) words: String,
-    /// The machine has answered that no node is there, at this moment at least.
+    /// An immediate retry will not help: the name is unknown, the connection or access was refused, or the peer is not
+    /// a node.
     pub(crate) is_nobody_there: bool,
 }
 
@@ -56,33 +57,36 @@ impl From<String> for Trouble {
     }
 }
 
-/// Which cluster a client wants, and as who.
+/// The cluster that a client expects, and its credentials.
 #[derive(Clone, Debug)]
-pub(crate) struct Whom {
-    /// `None`: whichever answers.
+pub(crate) struct Handshake {
+    /// `None` accepts any cluster.
     pub(crate) cluster: Option<ClusterId>,
-    /// `None`: as anybody.
+    /// `None` connects anonymously, without TLS.
     pub(crate) pass: Option<Arc<Pass>>,
 }
 
-/// Connects and shakes hands.
+/// Connects and performs the handshake.
 ///
 /// # Errors
-/// What went wrong, in words.
-pub(crate) async fn dial(address: String, whom: Whom) -> Result<(Connection, Welcome), Trouble> {
+/// The TCP connection, TLS or the handshake failed.
+pub(crate) async fn dial(
+    address: String,
+    handshake: Handshake,
+) -> Result<(Connection, Welcome), Trouble> {
     let stream = TcpStream::connect(address.as_str()).await.map_err(|error| Trouble {
         words: format!("cannot connect: {error}"),
         is_nobody_there: error.kind() == io::ErrorKind::ConnectionRefused,
     })?;
     // Small frames must not wait for the acknowledgement of earlier ones.
     stream.set_nodelay(true).map_err(|error| format!("cannot set up the socket: {error}"))?;
-    let Whom { cluster, pass } = whom;
+    let Handshake { cluster, pass } = handshake;
     let Some(pass) = pass else { return greet(Wire::Plain(stream), cluster, Bytes::new()).await };
     let wire = pass.secure(&address, stream).await?;
     greet(wire, cluster, encode(&pass.credentials()).into()).await
 }
 
-/// Shakes hands on an open stream. `credentials` say who calls, if that matters there.
+/// Performs the handshake on an open stream. `credentials` are empty for an anonymous client.
 async fn greet<S: AsyncRead + AsyncWrite + Unpin>(
     mut stream: S,
     cluster: Option<ClusterId>,
@@ -113,7 +117,7 @@ async fn greet<S: AsyncRead + AsyncWrite + Unpin>(
         }
     };
     if let Some(denial) = read_denial(&frame) {
-        // Nor will it let this client in a moment later.
+        // A retry would be denied too.
         return Err(Trouble::nobody_there(denial.to_string()));
     }
     match wire::decode("a greeting", &frame.head).map_err(|error| error.to_string())? {
@@ -140,10 +144,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         self.outbound.len()
     }
 
-    /// Reads what has come, up to a turn's share, and appends the whole frames to `frames`.
+    /// Reads available bytes, at most `READS_PER_TURN` times, and appends the complete frames to `frames`.
     ///
     /// # Errors
-    /// The connection is over; the frames before that are in `frames`.
+    /// The connection has failed or closed; frames read before that are in `frames`.
     pub(crate) fn poll_frames(
         &mut self,
         cx: &mut Context<'_>,
@@ -176,7 +180,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     /// Writes and flushes as much as the stream takes.
     ///
     /// # Errors
-    /// The connection is over.
+    /// The connection has failed.
     pub(crate) fn poll_write(&mut self, cx: &mut Context<'_>) -> Result<(), String> {
         let failed = |error: io::Error| format!("cannot write: {error}");
         while !self.outbound.is_empty() {

@@ -1,24 +1,23 @@
-//! The background task of a client: one future that owns the connections, the session, what is
-//! asked outside it and the deadlines.
+//! The background task of a client: one future that owns the connections, the session, the unsequenced requests and the
+//! deadlines.
 //!
-//! Each turn takes what has come (frames, calls, time), works it off, and writes what follows, so a
-//! batch of any size costs one wake-up, one read and one write, and nothing is shared under a lock.
-//! What waits while earlier blocks are under way forms the next block; there is no linger timer.
-//! It stops when every handle is gone and every call is answered.
-//! Next: `session` for the window, `asks` for queries and whatever else is outside the session, `peers` for the connections.
+//! Each turn handles all pending input (frames, calls, timers) and then writes the output, so a batch of any size costs
+//! one wake-up, one read and one write, and needs no lock. Commands that queue up while earlier blocks are in flight
+//! form the next block; there is no linger timer. The task stops when every handle is dropped and every call is
+//! answered.
+//! Next: `session` for the window, `unsequenced` for requests outside the session, `peers` for the connections.
 
-mod asks;
+mod unsequenced;
 
-use crate::call::{Ask, BLOCK_WEIGHT_MAX, BODIES_WEIGHT, Caller, CommandCall, Payload, Route};
 use crate::entropy::Entropy;
 use crate::error::{Rejected, Unknown};
+use crate::handover::{Ask, BLOCK_WEIGHT_MAX, BODIES_WEIGHT, Caller, CommandCall, Payload, Route};
 use crate::leadership::{Leadership, REFUSED_PAUSE};
 use crate::options::{Cluster, Node, Options};
 use crate::pass::Pass;
 use crate::peers::{LinkId, PeerEvent, Peers};
 use crate::sending_clock::SendingClock;
 use crate::session::{Ended, Fate, Progress, Window};
-use asks::{Asks, Outgoing};
 use bytes::Bytes;
 use engine::access::Denied;
 use engine::api::{AskError, Rejection, Response};
@@ -39,6 +38,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, Sleep};
+use unsequenced::{Asks, Outgoing};
 
 /// A block takes no further command once it has this many bytes.
 const BLOCK_BYTES_TARGET: usize = 256 * 1024;
@@ -46,20 +46,20 @@ const BLOCK_BYTES_TARGET: usize = 256 * 1024;
 const BLOCKS_IN_FLIGHT_MAX: usize = 4;
 /// With no leader known for this long, any node is asked.
 const LEADERLESS: Duration = Duration::from_millis(60);
-/// How long the goodbye to a session may take.
+/// Timeout for closing the session.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
 
 const _: () = assert!(BLOCK_BYTES_TARGET <= limits::BLOCK_BYTES_MAX);
 
-/// What handles can see.
+/// The driver's state that handles can read.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Published {
     pub(crate) cluster: Cluster,
     /// Each address that fails, and how.
     pub(crate) troubles: Vec<(String, String)>,
-    /// Every address has answered that no node is there.
+    /// Every address has failed in a way that an immediate retry will not fix.
     pub(crate) is_nobody_there: bool,
-    /// The system's resolver is still thinking about a name.
+    /// A name lookup is pending.
     pub(crate) is_resolving: bool,
 }
 
@@ -72,18 +72,17 @@ pub(crate) struct Ports {
 }
 
 enum Session {
-    /// Not open; the number of the call that opens it, while one is under way.
+    /// Not open. `opening` is the number of the request to open it, while that is in flight.
     Closed {
         opening: Option<u64>,
     },
     Open(Window<Caller>),
-    /// Saying goodbye, at the latest until then.
+    /// The close request is being written; `until` is its deadline.
     Closing {
         until: Instant,
     },
 }
 
-/// The task.
 pub(crate) struct Driver {
     options: Options,
     entropy: Arc<Entropy>,
@@ -93,31 +92,31 @@ pub(crate) struct Driver {
     peers: Peers,
     view: ClusterView,
     leadership: Leadership,
-    /// The connection that the session's blocks and the leader's asks went to last.
+    /// The connection last used for the session's blocks and for requests to the leader.
     target: Option<LinkId>,
     /// Commands without a sequence yet.
     waiting: VecDeque<CommandCall>,
     session: Session,
     asks: Asks,
     clock: SendingClock,
-    /// The start of what the clock takes for monotonic time.
+    /// The origin of monotonic time for `clock`.
     started_at: Instant,
     requests: u64,
-    /// Nothing is sent before then.
+    /// End of the back-off after a refusal. Until then only requests for a specific node are sent.
     paused_until: Option<Instant>,
-    /// Why the last answer came without the bodies that belong to it, if it did and nothing was heard since.
+    /// Set if the latest response lacked message bodies: the reason, for timeout errors.
     body_trouble: Option<String>,
     /// When to ask any node, while no leader is known.
     guess_at: Option<Instant>,
     guesses: usize,
-    /// Counts what any node may answer.
-    turns: usize,
+    /// Round-robin counter for reads that any node may answer.
+    round_robin: usize,
     /// No caller's deadline is earlier.
     next_overdue: Option<Instant>,
     sleep: Option<Pin<Box<Sleep>>>,
     events: Vec<PeerEvent>,
     intake: Vec<CommandCall>,
-    is_news: bool,
+    needs_publish: bool,
     /// A node has answered since the start.
     has_answer: bool,
     handles_gone: bool,
@@ -154,12 +153,12 @@ impl Driver {
             body_trouble: None,
             guess_at: None,
             guesses: 0,
-            turns: 0,
+            round_robin: 0,
             next_overdue: None,
             sleep: None,
             events: Vec::new(),
             intake: Vec::new(),
-            is_news: false,
+            needs_publish: false,
             has_answer: false,
             handles_gone: false,
         };
@@ -196,7 +195,7 @@ impl Driver {
             }
             PeerEvent::Down { link } => self.on_down(now, link),
             PeerEvent::Frame { node, frame, .. } if operator::is_told(&frame) => {
-                // What cannot be read is asked again, until there is no time left.
+                // An unreadable answer is ignored; its request stays pending.
                 if let Ok((request, told)) = operator::read_told(&frame) {
                     let time = if let Told::Now(time) = &told { *time } else { None };
                     if self.clock.on_told(self.now(), request, time.map(|time| time.claim)) {
@@ -213,7 +212,7 @@ impl Driver {
                 let taken =
                     taken.and_then(|(frame, bodies)| self.on_frame(now, link, node, frame, bodies));
                 if let Err(trouble) = taken {
-                    self.peers.break_off(link, trouble, now, &self.entropy);
+                    self.peers.disconnect(link, trouble, now, &self.entropy);
                     self.on_down(now, link);
                 }
             }
@@ -221,7 +220,7 @@ impl Driver {
     }
 
     fn on_down(&mut self, now: Instant, link: LinkId) {
-        self.is_news = true;
+        self.needs_publish = true;
         self.body_trouble = None;
         self.asks.on_lost(link);
         if self.target == Some(link) {
@@ -234,7 +233,7 @@ impl Driver {
     }
 
     fn on_view(&mut self, now: Instant, view: ClusterView) {
-        self.is_news = true;
+        self.needs_publish = true;
         let before = self.leadership.leader();
         self.leadership.on_view(&view);
         if self.leadership.leader() != before {
@@ -249,7 +248,7 @@ impl Driver {
         }
     }
 
-    /// A node refuses something: that tells where and when to try again.
+    /// Updates the presumed leader and the retry pause after a rejection.
     fn on_rejection(&mut self, now: Instant, node: NodeId, rejection: &Rejection) {
         if let Some(pause) = self.leadership.on_rejection(node, rejection) {
             self.paused_until = Some(now + self.entropy.jittered(pause));
@@ -295,8 +294,7 @@ impl Driver {
         Ok(())
     }
 
-    /// The call took effect, and a body that goes with its answer cannot be read: it is asked for again,
-    /// until the call's time is over.
+    /// The call took effect, but a body in its answer cannot be read. The call is retried until its deadline.
     fn on_body_missing(&mut self, now: Instant, node: NodeId, entry: LogIndex, is_lost: bool) {
         self.body_trouble = Some(if is_lost {
             format!(
@@ -366,7 +364,7 @@ impl Driver {
         self.session = Session::Closed { opening: None };
         match response {
             Response::SessionOpened(session) if session != SessionId::ZERO => {
-                // Deletes a message that never was, from a queue that need not be.
+                // A no-op: deletes an unused id from a queue that need not exist.
                 let ids = vec![self.entropy.message_id()];
                 let mut placeholder = Vec::new();
                 Command::Delete { queue: "-".to_owned(), ids }.encode_into(&mut placeholder);
@@ -378,8 +376,8 @@ impl Driver {
         }
     }
 
-    /// A node cannot read a block: nothing in it had an effect by this transmission. Which of its
-    /// commands is at fault is not known, so its whole session goes.
+    /// A node cannot parse a block, so this transmission had no effect. The faulty command is unknown, so the whole
+    /// session is dropped.
     fn on_malformed(&mut self, request: u64, reason: &str) -> Result<(), String> {
         let Session::Open(window) = self.take_session() else { return Ok(()) };
         window.expire(Some(request), |caller, fate| match fate {
@@ -392,7 +390,7 @@ impl Driver {
         Ok(())
     }
 
-    /// Ends the session; what was certainly not applied goes into the next one.
+    /// Ends the session. Commands that were certainly not applied are queued for the next session.
     fn expire_session(&mut self, request: Option<u64>) {
         let Session::Open(window) = self.take_session() else { return };
         tracing::debug!(session = %window.session(), "session expired");
@@ -400,7 +398,7 @@ impl Driver {
         window.expire(request, |caller, fate| match fate {
             Fate::NeverApplied(command) => again.push(CommandCall {
                 bytes_max: LENGTH_BYTES + command.len(),
-                // Which command it is has been forgotten.
+                // The command's kind is no longer known, so assume the largest reply.
                 weight: BODIES_WEIGHT,
                 payload: Payload::Encoded(command),
                 caller,
@@ -447,7 +445,7 @@ impl Driver {
         self.handles_gone = commands_gone && asks_gone;
     }
 
-    /// Tells the callers whose time is up.
+    /// Fails the calls whose deadline has passed.
     fn end_overdue(&mut self, now: Instant) {
         if self.next_overdue.is_none_or(|at| at > now) {
             return;
@@ -477,11 +475,11 @@ impl Driver {
                 next.into_iter().chain(window.callers().map(|caller| caller.deadline).min()).min();
         }
         self.next_overdue = next;
-        // It has been told; what is still so will be heard again.
+        // Reported now; the next response sets it again if the body is still missing.
         self.body_trouble = None;
     }
 
-    /// Why there is no answer, as far as can be told.
+    /// The likely reason why calls are unanswered, for error messages.
     fn trouble(&self) -> String {
         let trouble = match &self.body_trouble {
             Some(body_trouble) => body_trouble.clone(),
@@ -503,7 +501,7 @@ impl Driver {
         self.peers.link_to(self.leadership.candidate()?)
     }
 
-    /// Turns to the leader, or, when none is known for a while, to anybody.
+    /// Switches to the leader's connection. If no leader is known for a while, tries the nodes in turn.
     fn follow_leader(&mut self, now: Instant) {
         let is_lost = self.leadership.leader().is_none() && self.leader_link().is_none();
         if is_lost && self.is_work_left() {
@@ -520,7 +518,7 @@ impl Driver {
         } else {
             self.guess_at = None;
         }
-        // While no leader can be reached, the last one may still answer what it has.
+        // Keep the old target until a leader is reachable: it may still answer requests in flight.
         if let Some(link) = self.leader_link()
             && self.target != Some(link)
         {
@@ -599,17 +597,17 @@ impl Driver {
     fn send_asks(&mut self, now: Instant) {
         let (candidate, leader) = (self.leadership.candidate(), self.leadership.leader());
         let ready = self.paused_until.is_none();
-        let (peers, turns) = (&mut self.peers, &mut self.turns);
+        let (peers, round_robin) = (&mut self.peers, &mut self.round_robin);
         let link_to = |peers: &Peers, node| Some((node, peers.link_to(node)?));
         self.asks.send(now, leader, &mut self.requests, |route| match route {
             Route::Node(node) => link_to(peers, node),
             Route::Leader => link_to(peers, candidate.filter(|_| ready)?),
             Route::Anybody if ready => {
-                // The leader has enough to do; the others take turns.
+                // Round-robin over the other nodes, to offload the leader.
                 let others: Vec<NodeId> =
                     peers.connected().filter(|node| Some(*node) != leader).collect();
-                *turns = turns.wrapping_add(1);
-                let node = others.get(*turns % others.len().max(1)).copied();
+                *round_robin = round_robin.wrapping_add(1);
+                let node = others.get(*round_robin % others.len().max(1)).copied();
                 link_to(peers, node.or(leader)?)
             }
             Route::Anybody => None,
@@ -626,7 +624,7 @@ impl Driver {
         }
     }
 
-    /// What the clocks of this machine say.
+    /// Reads this machine's clocks.
     fn now(&self) -> Now {
         let monotonic = u64::try_from(self.started_at.elapsed().as_micros()).unwrap_or(u64::MAX);
         Now {
@@ -636,7 +634,7 @@ impl Driver {
         }
     }
 
-    /// Asks a node for the time along with a call, if that is due. One that is too old is not asked.
+    /// Requests the cluster time along with a call, if a refresh is due and the node's build supports it.
     fn ask_for_time(&mut self, link: LinkId) {
         let now = self.now();
         if self.clock.is_due(now) {
@@ -668,7 +666,7 @@ impl Driver {
         }
         match &self.session {
             Session::Closed { .. } => true,
-            // Without a leader there is nobody to say goodbye to; the session will expire.
+            // Without a leader the session cannot be closed; it will expire.
             Session::Open(window) => {
                 window.callers().next().is_none() && self.leader_link().is_none()
             }
@@ -680,7 +678,7 @@ impl Driver {
 
     fn publish(&mut self) {
         let is_connecting = self.published.borrow().cluster.cluster.is_none();
-        if !std::mem::take(&mut self.is_news) && !is_connecting {
+        if !std::mem::take(&mut self.needs_publish) && !is_connecting {
             return;
         }
         let leader = self.leadership.leader();
@@ -700,7 +698,7 @@ impl Driver {
         let own = |(address, trouble): (&str, &str)| (address.to_owned(), trouble.to_owned());
         let news = Published {
             cluster: Cluster {
-                // One that the user named is known before anybody has answered.
+                // A configured cluster id is published only once a node has answered.
                 cluster: self.peers.cluster().filter(|_| self.has_answer),
                 leader,
                 term: self.leadership.term(),
@@ -729,12 +727,12 @@ impl Driver {
         own.into_iter().flatten().chain(self.peers.next_deadline()).min()
     }
 
-    /// Sees to it that the next turn comes in time.
+    /// Arms the timer for the next deadline.
     fn arm(&mut self, cx: &mut Context<'_>) {
         let Some(deadline) = self.next_deadline() else { return };
         let sleep = match &mut self.sleep {
-            // An armed timer keeps its waker; one that comes too early costs a turn now and then,
-            // moving it at every turn would cost more.
+            // An armed timer keeps its waker. An occasional early wake-up is cheaper than resetting the timer on every
+            // turn.
             Some(sleep) if sleep.deadline() <= deadline && !sleep.is_elapsed() => return,
             Some(sleep) => {
                 sleep.as_mut().reset(deadline);

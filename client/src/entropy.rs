@@ -4,9 +4,9 @@
 //! seed, equal calls give equal numbers, which is what a simulation replays. The generator is
 //! SplitMix64 (Steele, Lea, Flood 2014) in counter mode.
 //!
-//! Without a seed the keys are drawn anew all the time, because a process may be copied with its memory (snapshots of
-//! virtual machines, CRIU): the copies must not go on with the same ids, as the second of two messages under one id is
-//! taken for a repetition of the first. The system's own entropy is different in each copy.
+//! Without a seed the keys are refreshed continually, because a process may be copied with its memory (virtual machine
+//! snapshots, CRIU). The copies must not mint the same ids: the second message with an id is dropped as a duplicate.
+//! The operating system's entropy differs in each copy.
 
 use engine::ids::MessageId;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,9 +14,9 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 const GOLDEN_GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
-/// Keys from the operating system are used for this long. Asking it takes up to a microsecond, half of what a message
-/// costs a busy client; a client that is not busy asks for every id.
-const KEYS_LAST: Duration = Duration::from_millis(1);
+/// Lifetime of keys from the operating system. Fetching them takes up to a microsecond, half of what a message costs a
+/// busy client; a mostly idle client fetches them for every id.
+const KEYS_LIFETIME: Duration = Duration::from_millis(1);
 
 /// A source of ids and jitter. One per client.
 #[derive(Debug)]
@@ -43,10 +43,10 @@ impl Drawn {
         Ok(Self { keys: [getrandom::u64()?, getrandom::u64()?], at: Instant::now() })
     }
 
-    /// The keys, and how old they are in nanoseconds: what tells two copies apart until they draw again.
+    /// The keys and their age in nanoseconds. The age distinguishes two copies of a process until the next refresh.
     fn refreshed(&mut self) -> ([u64; 2], u64) {
-        if self.at.elapsed() >= KEYS_LAST {
-            // A system that had entropy once goes on having it; if not, the old keys and their age must do.
+        if self.at.elapsed() >= KEYS_LIFETIME {
+            // Should not fail after succeeding once; if it does, fall back to the old keys and their age.
             *self = Self::now().unwrap_or(*self);
         }
         (self.keys, u64::try_from(self.at.elapsed().as_nanos()).unwrap_or(u64::MAX))
@@ -66,7 +66,7 @@ impl Entropy {
         Ok(Self { source, counter: AtomicU64::new(0) })
     }
 
-    /// The keys of this moment, and a number that differs from one moment to the next unless there is a seed.
+    /// The current keys and their age in nanoseconds, which is always 0 with a seed.
     fn keys(&self) -> ([u64; 2], u64) {
         match &self.source {
             Source::Seeded(keys) => (*keys, 0),
@@ -89,8 +89,8 @@ impl Entropy {
         MessageId(uuid::Builder::from_random_bytes(bytes).into_uuid().into_bytes())
     }
 
-    /// A span drawn evenly from `span / 2` to `span`, so that clients that failed together do not
-    /// come back together.
+    /// A duration drawn uniformly from `span / 2` to `span`, so that clients that failed together do not retry
+    /// together.
     pub(crate) fn jittered(&self, span: Duration) -> Duration {
         let count = self.counter.fetch_add(1, Ordering::Relaxed);
         let ([_, key], _) = self.keys();
@@ -132,7 +132,7 @@ mod tests {
     #[test]
     fn keys_of_the_operating_system_do_not_last() {
         let mut drawn = Drawn::now().unwrap();
-        drawn.at = drawn.at.checked_sub(KEYS_LAST).unwrap();
+        drawn.at = drawn.at.checked_sub(KEYS_LIFETIME).unwrap();
         let before = drawn.keys;
         assert_ne!(drawn.refreshed().0, before);
     }

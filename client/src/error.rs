@@ -1,7 +1,7 @@
 //! How a call can end when it is not acknowledged.
 //!
-//! Two cases and no more, because a caller has two things to do: after [`Rejected`] nothing
-//! happened and nothing will, after [`Unknown`] the caller must look or repeat idempotently.
+//! There are two cases, because callers react in two ways: after [`Rejected`] nothing happened and nothing will; after
+//! [`Unknown`] the caller must check the outcome or retry idempotently.
 
 use engine::access::Denied;
 use engine::api::{Shortage, TransferError};
@@ -15,16 +15,16 @@ use thiserror::Error;
 /// A call that was not acknowledged.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum CallError {
-    /// It had no effect and never will.
+    /// The call had no effect and never will.
     #[error("rejected: {0}")]
     Rejected(#[from] Rejected),
-    /// It may or may not have taken effect, or may yet.
+    /// The call may have taken effect, or may still do so.
     #[error("outcome unknown: {0}")]
     Unknown(#[from] Unknown),
 }
 
 impl CallError {
-    /// Who may not do what, if that is why the call had no effect.
+    /// The reason for the denial, if the call was rejected for lack of rights.
     #[must_use]
     pub fn denied(&self) -> Option<String> {
         match self {
@@ -55,21 +55,21 @@ fn words_of_malformed(reason: &str) -> String {
 /// Why a call had no effect.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum Rejected {
-    /// It makes no sense to the queues.
+    /// The request is not a valid queue operation.
     #[error("{0}")]
     Invalid(Invalid),
-    /// It does not fit into one block.
+    /// The command does not fit into one block.
     #[error("the messages of this send take {bytes} bytes together, one send takes {max}")]
     TooLarge {
-        /// As asked.
+        /// Upper bound on the encoded size, in bytes.
         bytes: usize,
-        /// At most.
+        /// The size limit of a block, in bytes.
         max: usize,
     },
-    /// A node could not read it; or this client's user may not do that, which [`CallError::denied`] tells.
+    /// A node could not parse the request, or the user lacks the right; [`CallError::denied`] distinguishes the two.
     #[error("{}", words_of_malformed(reason))]
     Malformed {
-        /// What the node says.
+        /// The reason given by the node.
         reason: String,
     },
     /// Too many of the cluster's disks are nearly full for anything to be added.
@@ -79,25 +79,25 @@ pub enum Rejected {
     /// answered.
     #[error("no answer within {} ms: {trouble}", timeout.as_millis())]
     Deadline {
-        /// The call's time.
+        /// The call's timeout.
         timeout: Duration,
-        /// What stood in the way.
+        /// The likely cause.
         trouble: String,
     },
-    /// A message of the answer is on no node any more.
+    /// A message in the answer is lost: no node has its entry.
     #[error(
         "entry {entry} of the log, which holds a message of the answer, is on no node any more"
     )]
     BodyLost {
-        /// The entry.
+        /// The index of the lost entry.
         entry: LogIndex,
     },
     /// No node with this number is known.
     #[error("no node {node} is known; the cluster has nodes {known}")]
     NoSuchNode {
-        /// As asked.
+        /// The requested node number.
         node: u64,
-        /// Those that are known, separated by commas.
+        /// The known node numbers, separated by commas.
         known: String,
     },
     /// The membership cannot be changed as asked, or not now.
@@ -141,24 +141,24 @@ impl Rejected {
 /// Why the outcome of a call is unknown.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum Unknown {
-    /// A leader was given the call and its answer did not come in time.
+    /// The call was sent to a leader, and no answer arrived in time.
     #[error("handed to a leader, and no answer within {} ms: {trouble}", timeout.as_millis())]
     Deadline {
-        /// The call's time.
+        /// The call's timeout.
         timeout: Duration,
-        /// What stood in the way.
+        /// The likely cause.
         trouble: String,
     },
     /// The session expired while the call was being retried.
     #[error("the session expired while this call was being retried")]
     SessionExpired,
-    /// It was applied, and its reply is gone.
+    /// The command was applied, but its reply is no longer cached.
     #[error("the command was applied earlier and its reply is forgotten")]
     ReplyForgotten,
-    /// A reply came that this build cannot make sense of.
+    /// This build cannot interpret the reply.
     #[error("the reply does not fit the call: {reason}")]
     Reply {
-        /// What does not fit.
+        /// The decoding error, or a description of the reply.
         reason: String,
     },
     /// The background task ended before the answer came.
@@ -183,9 +183,9 @@ impl Unknown {
 /// No node could be reached.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConnectError {
-    /// How long was tried.
+    /// How long the client tried.
     pub waited: Duration,
-    /// Each address with the last thing that went wrong there.
+    /// Each address with its last error.
     pub attempts: Vec<(String, String)>,
 }
 

@@ -1,15 +1,15 @@
-//! Who leads, as far as a client can tell.
+//! The client's belief about which node leads.
 //!
-//! Pure: learns from the views that nodes push and from refusals, and holds one belief. A belief is
-//! only where to ask first; whether a node leads is decided by the node when it is asked.
+//! Pure: learns from the views that nodes push and from refusals. The belief only selects the node to ask first; that
+//! node checks for itself whether it leads.
 
 use engine::api::Rejection;
 use engine::ids::{NodeId, Term};
 use engine::wire::client::ClusterView;
 use std::time::Duration;
 
-/// Pause after a node said that it does not lead, so that two that point at each other are not asked
-/// in a circle without rest.
+/// Pause after a node answered that it is not the leader, so that two nodes that redirect to each other cause no busy
+/// loop.
 pub(crate) const REFUSED_PAUSE: Duration = Duration::from_millis(5);
 /// Pause after a leader said that it is full.
 const FULL_PAUSE: Duration = Duration::from_millis(20);
@@ -19,17 +19,17 @@ const FULL_PAUSE: Duration = Duration::from_millis(20);
 pub(crate) struct Leadership {
     leader: Option<NodeId>,
     term: Term,
-    /// Asked while no leader is known.
+    /// The node to try while no leader is known.
     guess: Option<NodeId>,
 }
 
 impl Leadership {
-    /// Who is said to lead.
+    /// The reported leader.
     pub(crate) fn leader(&self) -> Option<NodeId> {
         self.leader
     }
 
-    /// Whom to ask.
+    /// The node to ask: the leader, or else the guess.
     pub(crate) fn candidate(&self) -> Option<NodeId> {
         self.leader.or(self.guess)
     }
@@ -39,8 +39,8 @@ impl Leadership {
         self.term
     }
 
-    /// A node told what it knows. A term has at most one leader (§5.2), so within a term knowing
-    /// one beats knowing none, and a newer term beats all.
+    /// Merges a node's view. A term has at most one leader (§5.2), so within a term a view with a leader wins over a
+    /// view without, and a newer term always wins.
     pub(crate) fn on_view(&mut self, view: &ClusterView) {
         if view.term > self.term {
             *self = Self { leader: view.leader, term: view.term, guess: None };
@@ -49,8 +49,7 @@ impl Leadership {
         }
     }
 
-    /// `from` rejected a request. Says how long to pause before the same is asked again, of whoever leads then; `None`
-    /// if that is of no use.
+    /// Handles a rejection by `from`. Returns the pause before a retry, or `None` if a retry is pointless.
     pub(crate) fn on_rejection(&mut self, from: NodeId, rejection: &Rejection) -> Option<Duration> {
         match rejection {
             Rejection::NotLeader { leader } => self.on_refusal(from, *leader),
@@ -74,7 +73,7 @@ impl Leadership {
         self.guess = self.guess.filter(|guess| *guess != from);
     }
 
-    /// Nobody told anything for a while: ask `node`, which knows at least as much as we do.
+    /// Tries `node` while no leader is known; it knows at least as much as this client.
     pub(crate) fn guess(&mut self, node: NodeId) {
         self.guess = Some(node);
     }

@@ -1,10 +1,8 @@
 //! Posthaste's client: sessions, fail-over and streaming over one cheap handle.
 //!
-//! [`Client`] is the door. Behind it one background task (`driver`) owns every connection, the
-//! session and the deadlines, so that calls share system calls and wake-ups instead of locks.
-//! It never decides order and never repeats a command under another name: a command keeps its
-//! session and sequence through every retry, which is what makes it take effect once
-//! (Ongaro's thesis, §6.3).
+//! [`Client`] is the entry point. One background task (`driver`) owns every connection, the session and the deadlines,
+//! so that calls share system calls and wake-ups and need no locks. The task never reorders or renumbers commands: a
+//! command keeps its session and sequence through every retry, so it takes effect once (Ongaro's thesis, §6.3).
 //!
 //! Every call ends in one of three ways before its deadline: acknowledged (`Ok`), rejected
 //! ([`CallError::Rejected`]: no effect, now or later) or unknown ([`CallError::Unknown`]).
@@ -25,8 +23,8 @@
 //! # }
 //! ```
 //!
-//! Throughput comes from [`Client::enqueue`]: it returns as soon as the message has its place, and
-//! thousands may be on their way at once. Next: `api` for the calls, `session` for the window.
+//! For throughput use [`Client::enqueue`]: it returns as soon as the message is queued, and thousands may be in flight
+//! at once. Next: `api` for the calls, `session` for the window.
 
 #[cfg(feature = "sim")]
 extern crate madsim_tokio as tokio;
@@ -37,22 +35,22 @@ compile_error!(
 
 mod api;
 mod backup;
-mod call;
 mod connection;
 mod driver;
 mod entropy;
 mod error;
+mod handover;
 mod leadership;
 mod machine;
 mod members;
 mod message;
-mod names;
 mod operate;
 mod options;
 mod order;
 mod pass;
 mod peers;
 mod reader;
+mod resolver;
 mod sending_clock;
 mod session;
 #[doc(hidden)]

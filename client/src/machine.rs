@@ -1,8 +1,8 @@
-//! The client of a state machine that is not the queues: one call at a time, each command once.
+//! The client of a custom state machine: one call at a time, each command applied at most once.
 //!
-//! Owns the session. A command keeps its sequence through every retry; should the outcome stay unknown, the session is
-//! closed before the next command, so that nothing of it takes effect behind one. Next: `conversation` for how a
-//! question finds the leader, `engine::wire::machine` for how replies travel.
+//! Owns the session. A command keeps its sequence through every retry. If its outcome stays unknown, the session is
+//! closed, so that it cannot take effect after a later command. Next: `conversation` for how a request finds the
+//! leader, `engine::wire::machine` for how replies are encoded.
 
 mod conversation;
 
@@ -24,13 +24,13 @@ use std::marker::PhantomData;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// What a state machine answered.
+/// A state machine's answer to a command or query.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct MachineAnswer<R> {
-    /// Its reply.
+    /// The decoded reply.
     pub reply: R,
-    /// What the reply refers to ([`StateMachine::bodies`]), in order; most machines have none.
+    /// The bodies that the reply refers to ([`StateMachine::bodies`]), in order; most machines have none.
     pub bodies: Vec<Bytes>,
 }
 
@@ -41,9 +41,9 @@ pub enum MachineError<R: fmt::Debug> {
     /// The state machine refuses a command. None of the call's commands takes effect.
     #[error("the state machine refuses command {command} of the call: {reply:?}; correct it")]
     Refused {
-        /// Which, from 0.
+        /// The index of the command in the call, from 0.
         command: usize,
-        /// Why ([`StateMachine::validate`]).
+        /// The reason, from [`StateMachine::validate`].
         reply: R,
     },
     /// The commands do not fit into one call. Nothing was sent.
@@ -52,9 +52,9 @@ pub enum MachineError<R: fmt::Debug> {
          bytes: make several calls"
     )]
     TooLarge {
-        /// Commands.
+        /// The number of commands in the call.
         count: usize,
-        /// Bytes on the way.
+        /// Their encoded size, in bytes.
         bytes: usize,
     },
     /// Too many disks are nearly full for commands that add something. Nothing took effect.
@@ -69,7 +69,7 @@ pub enum MachineError<R: fmt::Debug> {
         "the leader refuses the call: {reason}; check that client and nodes are of compatible versions"
     )]
     Malformed {
-        /// What the node says.
+        /// The reason given by the node.
         reason: String,
     },
     /// No leader got the call in time. Nothing took effect.
@@ -78,34 +78,33 @@ pub enum MachineError<R: fmt::Debug> {
         timeout.as_millis()
     )]
     Unreached {
-        /// The call's time.
+        /// The call's timeout.
         timeout: Duration,
-        /// What stood in the way.
+        /// The likely cause.
         trouble: String,
     },
-    /// The commands may or may not have taken effect, or may yet. Once the next command of this client is answered,
-    /// they will not any more.
+    /// The commands may have taken effect, or may still do so until this client's next command is answered.
     #[error(
         "it is unknown whether the call took effect: {trouble}; ask the state machine before you repeat it"
     )]
     Unknown {
-        /// What stood in the way of an answer.
+        /// The likely reason why no answer arrived.
         trouble: String,
     },
     /// The answer is too large for the network, though a command took effect.
     #[error("the answer has {bytes} bytes, and {max} can be sent; ask for less at a time")]
     AnswerTooLarge {
-        /// Its bytes.
+        /// The size of the answer, in bytes.
         bytes: u64,
-        /// At most.
+        /// The size limit, in bytes.
         max: u64,
     },
-    /// No node has the entry any more to which the reply refers, though a command took effect.
+    /// The entry that the reply refers to is lost. A command still took effect.
     #[error(
         "no node has entry {entry} any more, to which the reply refers; see `posthaste nodes` for its disks"
     )]
     BodyLost {
-        /// Which.
+        /// The index of the lost entry.
         entry: LogIndex,
     },
     /// A reply that this build of the state machine cannot read, though a command took effect.
@@ -134,7 +133,6 @@ impl<R: fmt::Debug> MachineError<R> {
 type Outcome<M, T> = Result<T, MachineError<<M as StateMachine>::Reply>>;
 type AnswerOf<M> = MachineAnswer<<M as StateMachine>::Reply>;
 
-/// What is known of the session.
 #[derive(Clone, Copy, Debug)]
 enum Session {
     Closed,
@@ -142,18 +140,17 @@ enum Session {
         id: SessionId,
         next: Sequence,
     },
-    /// A command of it is on its way, or was when its call ended.
+    /// A command is in flight, or was when its call ended.
     Doubtful(SessionId),
 }
 
 /// A client of a cluster that replicates an `M`, as `node::run_machine` serves it.
 ///
-/// Makes one call after another, each with a deadline, [`Options::timeout`] at first. Whatever happens to nodes and
-/// connections, a command takes effect once or not at all. Who has much to do at a time puts many commands in one call,
-/// or uses several clients.
+/// Makes one call at a time, each with a timeout, initially [`Options::timeout`]. Whatever happens to nodes and
+/// connections, a command takes effect at most once. For throughput, batch commands in one call or use several clients.
 ///
-/// What concerns the nodes and not the machine is [`Client`](crate::Client)'s, which can be connected to the same
-/// cluster: its `nodes`, `members`, `status` and `transfer`.
+/// For cluster operations (`nodes`, `members`, `status` and `transfer`), connect a [`Client`](crate::Client) to the
+/// same cluster.
 pub struct MachineClient<M> {
     conversation: Conversation,
     session: Session,
@@ -178,22 +175,22 @@ impl<M: StateMachine> MachineClient<M> {
         Ok(Self { conversation, session, timeout, machine: PhantomData })
     }
 
-    /// Gives every later call this much time.
+    /// Sets the timeout of later calls.
     pub fn set_timeout(&mut self, timeout: Duration) {
         self.timeout = timeout;
     }
 
-    /// Has a command applied, and brings the reply.
+    /// Applies a command and returns its reply.
     ///
     /// # Errors
     /// See [`MachineError`]: [`has_no_effect`](MachineError::has_no_effect) tells whether it can be repeated.
     pub async fn command(&mut self, command: &[u8]) -> Outcome<M, AnswerOf<M>> {
         let answers = self.commands(&[command]).await?;
-        Ok(answers.into_iter().next().expect("one for each command"))
+        Ok(answers.into_iter().next().expect("there is one answer per command"))
     }
 
-    /// Has commands applied one after another with nothing between them, at most 4,096, and brings their replies in
-    /// order. If the state machine refuses one, none takes effect.
+    /// Applies up to 4,096 commands consecutively, with no others between them, and returns their replies in order. If
+    /// the state machine refuses one, none takes effect.
     ///
     /// # Errors
     /// As [`command`](Self::command).
@@ -212,7 +209,7 @@ impl<M: StateMachine> MachineClient<M> {
         let until = Instant::now() + self.timeout;
         loop {
             let (id, first) = self.open_session(until).await?;
-            // Should the caller drop this future, the next command must not pass for this one.
+            // If the caller drops this future, the next command must not be mistaken for a retry of this one.
             self.session = Session::Doubtful(id);
             let ended = self.propose(id, first, commands, until).await;
             match &ended {
@@ -232,7 +229,7 @@ impl<M: StateMachine> MachineClient<M> {
         }
     }
 
-    /// Answers a query from a state that has everything that was answered before, to whomever.
+    /// Runs a linearizable query: it sees every command already acknowledged to any client.
     ///
     /// # Errors
     /// See [`MachineError`]; a query never has an effect.
@@ -253,7 +250,7 @@ impl<M: StateMachine> MachineClient<M> {
         self.conversation.leader()
     }
 
-    /// Ends the session, which otherwise is forgotten after some minutes.
+    /// Closes the session, which would otherwise expire after some minutes.
     ///
     /// # Errors
     /// No leader answered in time.
@@ -277,7 +274,7 @@ impl<M: StateMachine> MachineClient<M> {
         if let Session::Open { id, next } = self.session {
             return Ok((id, next));
         }
-        // What is still on its way in a doubtful one has no effect from then on.
+        // Closing a doubtful session fences off its commands in flight.
         self.close_session(until).await?;
         match self.ask_for_session(BlockBuilder::open_session(), until).await {
             Some((Answer::SessionOpened(id), _)) => Ok((id, Sequence(1))),
@@ -285,7 +282,7 @@ impl<M: StateMachine> MachineClient<M> {
         }
     }
 
-    /// Opens or closes a session. Done twice it is as good as once, so that nothing about it is doubtful.
+    /// Opens or closes a session. Both are safe to repeat, so an unanswered attempt does not matter.
     async fn ask_for_session(
         &mut self,
         block: Vec<u8>,
@@ -330,7 +327,7 @@ impl<M: StateMachine> MachineClient<M> {
                     let MachineAnswer { reply, .. } = read::<M>(&reply, &mut bodies.into_iter())?;
                     return Err(MachineError::Refused { command: command as usize, reply });
                 }
-                // They are applied, and asked for again only for their replies.
+                // The commands are applied; resending them in smaller blocks only fetches their replies.
                 Some((Answer::TooLarge { .. }, _)) if part.len() > 1 => {
                     (at_a_time, is_doubtful) = (part.len() / 2, true);
                 }
@@ -340,7 +337,7 @@ impl<M: StateMachine> MachineClient<M> {
         Ok(Some(answers))
     }
 
-    /// The error that an answer is, or that there is none.
+    /// Converts an unsuccessful answer, or a timeout (`None`), to an error.
     fn failure(
         &self,
         answer: Option<(Answer, Vec<Bytes>)>,

@@ -1,7 +1,7 @@
 //! The members of a cluster as their leader sees them, for people and for programs.
 //!
-//! Pure: reads one status of a leader. Never asks anybody. Next: `engine::raft::Membership` for what
-//! the roles mean.
+//! Pure: interprets one status of a leader. Never sends a request. Next: `engine::raft::Membership` for what the roles
+//! mean.
 
 use engine::ids::{LogIndex, NodeId};
 use engine::raft::{Claim, FlowStatus, FollowerStatus, Leave, Member, Membership};
@@ -14,14 +14,14 @@ const IN_TOUCH: Duration = Duration::from_secs(1);
 /// A membership change that is done.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Changed {
-    /// The entry that ended it; for a repetition, the one that made the membership.
+    /// The entry that completed the change; for a repeated request, the entry that set the membership.
     pub index: LogIndex,
-    /// The membership since.
+    /// The resulting membership.
     pub membership: Membership,
 }
 
 impl Changed {
-    /// The member that took its place with this claim.
+    /// The member that joined with this claim.
     #[must_use]
     pub fn claimed_by(&self, claim: Claim) -> Option<&Member> {
         self.membership.members().iter().find(|member| member.claim == Some(claim))
@@ -37,57 +37,57 @@ impl Changed {
 /// The members, as their leader sees them.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Members {
-    /// The leader.
+    /// The leader that reported this view.
     pub leader: NodeId,
-    /// The last entry that it has.
+    /// The last index in the leader's log.
     pub last_index: LogIndex,
-    /// The last entry that it knows to be committed.
+    /// The leader's commit index.
     pub commit_index: LogIndex,
-    /// The newest membership in its log.
+    /// The newest membership in the leader's log.
     pub membership: Membership,
-    /// The entry that made it; 0 for the founding one.
+    /// The index of that membership's entry; 0 for the founding membership.
     pub membership_index: LogIndex,
-    /// To whom it is handing over.
+    /// The target of a leadership transfer in progress.
     pub transfer: Option<NodeId>,
     /// Each member, ordered by node.
     pub list: Vec<MemberStatus>,
 }
 
-/// What a member is.
+/// A member's role in the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum MemberRole {
-    /// It votes.
+    /// Counts for majorities.
     Voter,
-    /// It gets the log and does not vote.
+    /// Receives the log and does not vote.
     Learner,
     /// A learner that becomes a voter as soon as it has caught up.
     Joining,
-    /// It votes until the change under way is done.
+    /// Votes until the change in progress is done.
     Outgoing,
 }
 
 /// A member, as its leader sees it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MemberStatus {
-    /// Which.
+    /// The member's node number.
     pub node: NodeId,
-    /// Where it is reached; empty if the cluster was made without addresses.
+    /// The member's `host:port`; empty if the cluster was created without addresses.
     pub address: String,
-    /// What it is.
+    /// The member's role in the newest membership.
     pub role: MemberRole,
     /// Whether a node has taken this place; false for a place that was only reserved.
     pub is_taken: bool,
-    /// How long its leader has not heard of it; zero for the leader.
+    /// Time since the leader last heard from the member; zero for the leader.
     pub silent_for: Duration,
-    /// Its log equals the leader's up to here, durably.
+    /// The member's durable log matches the leader's up to this index.
     pub match_index: LogIndex,
-    /// How entries go to it; `None` for the leader.
+    /// The replication mode; `None` for the leader.
     pub flow: Option<FlowStatus>,
     /// Whether its disk, its clock and its state machine keep up, so that it may lead.
     pub is_fit: bool,
-    /// Whether it has every record that its state refers to, as far as any member has.
+    /// Whether the member has every record that its state refers to, except lost ones.
     pub is_complete: bool,
-    /// Leadership goes to the highest.
+    /// The member with the highest priority is preferred as leader.
     pub priority: u8,
     /// Whether its disk is short of space.
     pub is_short: bool,
@@ -136,13 +136,13 @@ impl Members {
         }
     }
 
-    /// A member.
+    /// Looks a member up by node number.
     #[must_use]
     pub fn member(&self, node: NodeId) -> Option<&MemberStatus> {
         self.list.iter().find(|member| member.node == node)
     }
 
-    /// What is under way and what it waits for, in words; none if nothing is.
+    /// Describes the change in progress, if any, and what it waits for.
     #[must_use]
     pub fn under_way(&self) -> Option<String> {
         let membership = &self.membership;
@@ -193,7 +193,7 @@ impl Members {
         matches!(member.role, MemberRole::Voter | MemberRole::Outgoing)
     }
 
-    /// How much of the log a member has, from 0 to 1, and in words.
+    /// The share of the log that a member has, from 0 to 1, and a description.
     #[must_use]
     pub fn progress_of(&self, node: NodeId) -> Option<(f64, String)> {
         let member = self.member(node)?;
@@ -206,7 +206,7 @@ impl Members {
             }
         };
         let share = if of == 0 { 1.0 } else { has as f64 / of as f64 };
-        // Not 100% before all is there.
+        // Rounded down, so that 100% means complete.
         let percent = (share * 100.0).floor();
         let mut words =
             format!("{percent}% of the log ({what} {} of {})", grouped(has), grouped(of));
@@ -245,7 +245,7 @@ impl MemberStatus {
         }
     }
 
-    /// Whether its leader has heard of it lately.
+    /// Whether the leader has heard from the member within the last second.
     #[must_use]
     pub fn is_in_touch(&self) -> bool {
         self.silent_for <= IN_TOUCH
@@ -264,7 +264,7 @@ fn nodes_are(nodes: &[NodeId]) -> String {
     }
 }
 
-/// A number with its thousands apart.
+/// Formats a number with thousands separators.
 fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::with_capacity(digits.len() * 4 / 3);

@@ -15,16 +15,16 @@ use std::time::Duration;
 /// A message to be sent.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct NewMessage {
-    /// `None`: the client mints one. Sending the same id again has no effect.
+    /// The message id; the client mints one if `None`. Sending the same id again has no effect.
     pub id: Option<MessageId>,
-    /// The sender's name, at most 255 bytes. In a secured cluster it is the user's, which is filled in, or one below it, as
-    /// `shop/till-3`.
+    /// The sender's name, at most 255 bytes. In a secured cluster it must be the user's name (the default) or a name
+    /// under it, such as `shop/till-3`.
     pub from: String,
     /// The queue, 1 to 255 bytes.
     pub to: String,
-    /// At most 32 of at most 1 KiB each.
+    /// Key-value pairs: at most 32, of at most 1 KiB each.
     pub headers: Vec<(String, String)>,
-    /// Up to the cluster's limit (1 MiB unless configured).
+    /// The payload, up to the cluster's size limit (1 MiB by default).
     pub body: Vec<u8>,
 }
 
@@ -63,8 +63,8 @@ impl NewMessage {
         self
     }
 
-    /// Checks what can be checked here and gives the message the queues' shape. The stamp is filled
-    /// in when the message is encoded.
+    /// Validates the message locally and converts it to the engine's type. The stamp is filled in when the message is
+    /// encoded.
     pub(crate) fn into_message(self, mint: impl FnOnce() -> MessageId) -> Result<Message, Invalid> {
         let id = self.id.unwrap_or_else(mint);
         check_queue(&self.to)?;
@@ -108,7 +108,7 @@ pub(crate) fn check_count(count: usize, max: usize) -> Result<(), Invalid> {
     Ok(())
 }
 
-/// At least as many bytes as a message's encoding takes.
+/// Upper bound on a message's encoded size.
 pub(crate) fn encoded_bytes_max(message: &Message) -> usize {
     // The id, the stamp, and at most nine bytes for each of the lengths.
     const FIXED_BYTES: usize = 16 + 9 + 4 * 9;
@@ -120,12 +120,11 @@ pub(crate) fn encoded_bytes_max(message: &Message) -> usize {
 /// How to receive.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ReceiveOptions {
-    /// At most this many, 1 to 4,096. Default 1.
+    /// Maximum number of messages, 1 to 4,096. Default 1.
     pub max: usize,
-    /// For a while (default, 30 s) or for good.
+    /// Whether messages are leased (the default, for 30 s) or removed on delivery.
     pub mode: ReceiveMode,
-    /// How long to wait for a message while there is none. Default: not at all. The call's own
-    /// deadline counts from the end of this.
+    /// How long to wait if no message is available. Default 0. The call's timeout starts after this wait.
     pub wait: Duration,
 }
 
@@ -144,16 +143,16 @@ impl Default for ReceiveOptions {
 pub struct Delivery {
     /// Names this delivery in ack, nack and extend.
     pub handle: Handle,
-    /// The message. The queue that a dead letter was sent to is still its `to`.
+    /// The message. For a dead letter, `to` still names the original queue.
     pub message: Message,
-    /// How often it was handed out, this time included; of a dead letter by all queues that it was in.
+    /// The number of deliveries, including this one. For a dead letter, summed over all its queues.
     pub attempt: u32,
     /// When the lease ends, in log time; of no meaning after a take.
     pub leased_until: Hlc,
 }
 
 impl Delivery {
-    /// Whether the message is surely from whom it says; see
+    /// Whether the message's sender was authenticated; see
     /// [`Client::verified_senders`](crate::Client::verified_senders).
     #[must_use]
     pub fn is_verified(&self, senders: &VerifiedSenders) -> bool {
@@ -166,13 +165,13 @@ impl Delivery {
 pub struct Stored {
     /// Where and when it was stored.
     pub receipt: Receipt,
-    /// The message. The queue that a dead letter was sent to is still its `to`.
+    /// The message. For a dead letter, `to` still names the original queue.
     pub message: Message,
-    /// How often it was handed out; of a dead letter by all queues that it was in.
+    /// The number of deliveries so far. For a dead letter, summed over all its queues.
     pub attempts: u32,
-    /// Until when it is leased or delayed, if it is.
+    /// When the lease or delay ends, if there is one.
     pub unavailable_until: Option<Hlc>,
-    /// Where it stands in its queue: a browse goes on after it.
+    /// The message's place in its queue. Pass it as `after` to continue browsing.
     pub place: Position,
 }
 
@@ -198,7 +197,7 @@ impl fmt::Display for Handle {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("`{text}` is not a handle; a handle looks like 42.0.7 and is printed by receive")]
 pub struct HandleError {
-    /// The text.
+    /// The text that failed to parse.
     pub text: String,
 }
 

@@ -1,10 +1,10 @@
-//! What operators can ask since later releases, of clusters that are new enough.
+//! Operator requests that later releases added. The cluster must be new enough to support them.
 //!
 //! Next: `engine::agreement` for what the members agree on.
 
 use crate::api::Client;
-use crate::call::{Ask as Call, Caller, Operated};
 use crate::error::{CallError, Unknown};
+use crate::handover::{Ask as Call, Caller, Operated};
 use crate::members::Changed;
 use crate::message::Delivery;
 use engine::agreement::{AgreementStatus, SettingsChange};
@@ -20,34 +20,34 @@ use std::time::Duration;
 use thiserror::Error;
 use tokio::time::{Instant, sleep};
 
-/// A pause before the time is asked for again.
+/// Longest pause between two requests for the cluster time.
 const LOOK_AGAIN_AFTER: Micros = Micros::from_millis(100);
 
-/// Why what an operator asked was not done.
+/// Why an operator request failed.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 #[non_exhaustive]
 pub enum OperateError {
-    /// As every call.
+    /// The call was rejected, or its outcome is unknown.
     #[error(transparent)]
     Call(#[from] CallError),
     /// The cluster cannot do it, or not now. Nothing has changed.
     #[error("{0}")]
     Refused(AskError),
-    /// Whoever was asked runs a release that does not know the question.
+    /// The node runs a release that does not support the request.
     #[error("node {node} runs release {release}, which cannot do this; upgrade the nodes")]
     TooOld {
-        /// Which node.
+        /// The node that was asked.
         node: NodeId,
-        /// Its release.
+        /// The version that the node runs.
         release: String,
     },
 }
 
 impl Client {
-    /// What the members agree on, and who keeps the cluster from the next level.
+    /// The agreed level and settings, and the members that hold back the next level.
     ///
     /// # Errors
-    /// As every call; and the leader's release may be too old.
+    /// See [`CallError`]. Also, the leader's release may be too old.
     pub async fn agreement(&self) -> Result<AgreementStatus, OperateError> {
         match self.told(Question::Agreement, None).await? {
             Told::Agreement(status) => Ok(*status),
@@ -55,10 +55,10 @@ impl Client {
         }
     }
 
-    /// What time it is, how surely, who says so, and how near to it the stamps of messages are.
+    /// The cluster time, its error bound, each member's claim, and the accuracy of message stamps.
     ///
     /// # Errors
-    /// As every call; and the leader's release may be too old.
+    /// See [`CallError`]. Also, the leader's release may be too old.
     pub async fn time(&self) -> Result<TimeStatus, OperateError> {
         match self.told(Question::Time, None).await? {
             Told::Time(status) => Ok(*status),
@@ -66,11 +66,11 @@ impl Client {
         }
     }
 
-    /// The stamps of received messages, in the same order: when each was stored, in the cluster's time. `None` of one that is
-    /// held no more, and of what was taken. For no more deliveries than one receive brings.
+    /// The stamps of received messages, in the same order: when each was stored, in cluster time. `None` for a message
+    /// that is no longer held or was taken. Accepts at most as many deliveries as one receive returns.
     ///
     /// # Errors
-    /// As every call; and the leader's release may be too old.
+    /// See [`CallError`]. Also, the leader's release may be too old.
     pub async fn stamps(&self, deliveries: &[Delivery]) -> Result<Vec<Option<Hlc>>, OperateError> {
         let positions = deliveries.iter().map(|delivery| delivery.handle.0.position).collect();
         match self.told(Question::Stamps(positions), None).await? {
@@ -79,11 +79,11 @@ impl Client {
         }
     }
 
-    /// Waits until the stamp of a message has surely passed, about twice as long as the cluster's time may be off. Whoever
-    /// hears of the message from then on, and has a right clock, finds the stamp in the past.
+    /// Waits until a message's stamp is certainly in the past, about twice the error bound of cluster time. After that,
+    /// every observer with a correct clock sees the stamp as past.
     ///
     /// # Errors
-    /// As every call. [`Unknown::Deadline`] if the cluster does not know the time: the message is stored all the same.
+    /// See [`CallError`]. [`Unknown::Deadline`] if the cluster does not know the time: the message is stored all the same.
     pub async fn wait_until_past(&self, receipt: &Receipt) -> Result<(), OperateError> {
         let (start, timeout) = (Instant::now(), self.timeout());
         let passed = Micros::from_millis(receipt.stamp.millis() + 1);
@@ -103,20 +103,20 @@ impl Client {
         Err(CallError::from(Unknown::Deadline { timeout, trouble }).into())
     }
 
-    /// Changes settings that decide what the replicated state does, on all nodes from one entry of the log on.
+    /// Changes the replicated settings. The change takes effect on all nodes at the same log index.
     ///
     /// # Errors
-    /// As every call; and [`OperateError::Refused`] while not all members run a build that can do this, or if a value
+    /// See [`CallError`]; also [`OperateError::Refused`] while not all members run a build that can do this, or if a value
     /// is outside its range.
     pub async fn change_settings(&self, change: SettingsChange) -> Result<Changed, OperateError> {
         self.done(Question::Ask(Ask::Settings(change))).await
     }
 
-    /// Says where a member is reached from now on. A node that is started with its new address says so itself; this is for
-    /// one that cannot, and to say it beforehand.
+    /// Sets a member's address. A node started with a new address announces it itself; use this if it cannot, or to set
+    /// the address in advance.
     ///
     /// # Errors
-    /// As every call; and [`OperateError::Refused`] if there is no such member, or another one has this address.
+    /// See [`CallError`]; also [`OperateError::Refused`] if there is no such member, or another one has this address.
     pub async fn move_member(
         &self,
         node: NodeId,
@@ -126,7 +126,7 @@ impl Client {
         self.done(Question::Ask(Ask::Move { node, address })).await
     }
 
-    /// What a node says, or the leader.
+    /// Sends a read-only request to `node`, or to the leader if `None`.
     pub(crate) async fn told(
         &self,
         question: Question,
@@ -138,7 +138,7 @@ impl Client {
         }
     }
 
-    /// What the leader has changed.
+    /// Asks the leader for a change and returns the result.
     pub(crate) async fn done(&self, question: Question) -> Result<Changed, OperateError> {
         match self.operate(question, None).await? {
             Operated::Done(changed) => Ok(changed),

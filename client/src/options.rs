@@ -1,4 +1,4 @@
-//! What a client can be told, and what it tells about the cluster.
+//! A client's options, and its view of the cluster.
 
 use crate::api::CONNECT_TIMEOUT_DEFAULT;
 use engine::ids::{ClusterId, NodeId, Term};
@@ -13,8 +13,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 pub struct Options {
     /// Deadline of every call that sets none of its own. Default 10 s.
     pub timeout: Duration,
-    /// How long [`Client::connect`](crate::Client::connect) looks for a node. Default 5 s. More than that is patience
-    /// with a cluster that is just starting: it is waited for even while every address answers that no node is there.
+    /// How long [`Client::connect`](crate::Client::connect) looks for a node. Default 5 s. Raise it to wait for a
+    /// cluster that is starting: `connect` retries even while every address refuses the connection.
     pub connect_timeout: Duration,
     /// Commands that may be unanswered at once, 1 to 4,096. Default 1,024. Further ones wait.
     pub window: usize,
@@ -23,8 +23,8 @@ pub struct Options {
     /// Seeds ids and jitter. `None`, the default, asks the operating system; only a simulation
     /// gives a seed, as two clients with one seed mint the same message ids.
     pub seed: Option<u64>,
-    /// The wall clock that stamps `sent_at` until a node has told the cluster's time, in milliseconds since 1970-01-01
-    /// UTC.
+    /// The wall clock, in milliseconds since 1970-01-01 UTC. Stamps `sent_at` until a node has reported the cluster
+    /// time.
     pub now_millis: Arc<dyn Fn() -> u64 + Send + Sync>,
 }
 
@@ -68,7 +68,7 @@ fn system_millis() -> u64 {
 /// The cluster as a client sees it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Cluster {
-    /// Which; `None` until a node has answered.
+    /// The cluster's id; `None` until a node has answered.
     pub cluster: Option<ClusterId>,
     /// The leader, if one is known.
     pub leader: Option<NodeId>,
@@ -81,14 +81,14 @@ pub struct Cluster {
 /// A member as a client sees it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Node {
-    /// Which.
+    /// The member's node number.
     pub node: NodeId,
-    /// Where it listens, `host:port`, as the cluster says.
+    /// The member's `host:port`, as reported by the cluster.
     pub address: String,
-    /// Whether it leads.
+    /// Whether this member is the leader.
     pub leader: bool,
     /// Whether this client has a working connection to it.
     pub connected: bool,
-    /// What the node that was heard last says of it.
+    /// The member's health, from the newest view that a node reported.
     pub health: Health,
 }

@@ -19,22 +19,22 @@ use std::time::Duration;
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 #[non_exhaustive]
 pub enum Order {
-    /// As messages came into the log.
+    /// The order in which messages entered the log.
     #[default]
     Log,
-    /// As messages were sent, by the cluster's time. Each waits for others that were sent earlier, until it was sent this
-    /// long ago.
+    /// The order of sending, in cluster time. Each message is held back until `window` after it was sent, so that
+    /// earlier messages can arrive.
     SentAt {
-        /// 1 ms to a minute: a little more than the slowest sender takes.
+        /// 1 ms to 1 minute. Choose a little more than the slowest sender's latency.
         window: Duration,
     },
 }
 
 impl Client {
-    /// Sets the order in which a queue delivers. It comes into being if it is not there.
+    /// Sets the delivery order of a queue, which is created if it does not exist.
     ///
     /// # Errors
-    /// As every call; a window outside its range and a name of more than 246 bytes are rejected as invalid.
+    /// See [`CallError`]; a window outside its range and a name of more than 246 bytes are rejected as invalid.
     /// [`OperateError::Refused`] while not all members run a build that can do this.
     pub async fn set_order(&self, queue: &str, order: Order) -> Result<(), OperateError> {
         let window = match order {
@@ -56,7 +56,7 @@ impl Client {
             return Err(OperateError::Refused(refusal));
         }
         let Command::Configure { queue: room, retention } = order_by_sent_at(queue, window) else {
-            unreachable!("a queue is configured")
+            unreachable!("`order_by_sent_at` returns a `Configure` command")
         };
         Ok(self.configure(&room, retention).await?)
     }
@@ -64,9 +64,9 @@ impl Client {
     /// The queues that deliver in the order of sending, each with its window.
     ///
     /// # Errors
-    /// As every call.
+    /// See [`CallError`].
     pub async fn ordered_queues(&self) -> Result<BTreeMap<String, Duration>, CallError> {
-        // Waiting rooms come before all others.
+        // The names of waiting rooms sort before those of all other queues.
         let queues = self.reader(ReadFrom::Leader).list_after(Some(before_waiting_rooms())).await?;
         let ordered = queues.value.iter().filter_map(ordered_queue);
         let window =

@@ -1,6 +1,6 @@
-//! What makes its holder a user of a secured cluster, in one file.
+//! The pass: one file with a user's credentials for a secured cluster.
 //!
-//! Owns the file's form and what follows from it for a connection. Next: `tls` for how the connection is encrypted.
+//! Owns the file format and the TLS configuration derived from it. Next: `tls` for how the connection is encrypted.
 
 use crate::connection::Trouble;
 use crate::tls::{self, Wire};
@@ -16,7 +16,7 @@ use std::{fmt, io};
 use tokio::net::TcpStream;
 use zeroize::Zeroizing;
 
-/// Who a client is, whom it trusts, and where the nodes are. Whoever has the file is that user.
+/// A user's credentials, the authority to trust, and the nodes' addresses. Anyone with the file can act as that user.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct Pass {
@@ -25,7 +25,7 @@ pub struct Pass {
     /// The user's name.
     pub user: String,
     token: Zeroizing<[u8; 32]>,
-    /// What the user shows instead of a token, if anything: a certificate and its key, as text.
+    /// A client certificate and its key, in PEM, if they replace the token.
     certificate: Option<(String, Zeroizing<String>)>,
     /// The certificate of the authority, as text.
     authority: String,
@@ -33,36 +33,36 @@ pub struct Pass {
     name: ServerName<'static>,
 }
 
-// Nothing in it changes once it is made, so a panic leaves none half changed. The configuration does not say that of itself.
+// `ClientConfig` lacks these traits, but it is never modified here, so a panic cannot leave it inconsistent.
 impl UnwindSafe for Pass {}
 impl RefUnwindSafe for Pass {}
 
-/// Why a file is no pass.
+/// Why a pass could not be loaded.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum PassError {
-    /// The system does not give it.
+    /// The file cannot be read.
     #[error("cannot read the pass {file}: {error}")]
     Io {
-        /// Which.
+        /// The path of the file.
         file: String,
-        /// What the system says.
+        /// The operating system's error.
         error: io::Error,
     },
-    /// It has another form.
+    /// The file is not a valid pass.
     #[error("{file} is no pass: {reason}; take the file as it was made")]
     Form {
-        /// Which.
+        /// The path of the file.
         file: String,
-        /// What is wrong with it.
+        /// The parse error.
         reason: String,
     },
 }
 
-/// The file.
+/// The file's TOML format.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Written {
+struct PassFile {
     nodes: Vec<String>,
     user: String,
     #[serde(default, skip_serializing_if = "is_empty")]
@@ -79,10 +79,10 @@ fn is_empty(text: &Zeroizing<String>) -> bool {
 }
 
 impl Pass {
-    /// A new one. `authority` is a certificate in PEM.
+    /// Creates a pass with a token. `authority` is a certificate in PEM.
     ///
     /// # Errors
-    /// It is none.
+    /// `authority` is not a valid CA certificate.
     pub fn new(
         nodes: Vec<String>,
         user: String,
@@ -98,10 +98,10 @@ impl Pass {
         Ok(Self { nodes, user, token, certificate, authority, config, name })
     }
 
-    /// The same, whose holder shows this certificate and no token; both texts are PEM.
+    /// Replaces the token with a client certificate and its key, both in PEM.
     ///
     /// # Errors
-    /// They are no certificate and its key.
+    /// The certificate or the key is invalid, or they do not match.
     pub fn with_certificate(
         self,
         certificate: String,
@@ -124,10 +124,10 @@ impl Pass {
         Ok(Self { token, certificate, config: tls::finished(config), ..self })
     }
 
-    /// That of a file.
+    /// Loads a pass from a file.
     ///
     /// # Errors
-    /// It cannot be read, or is no pass.
+    /// The file cannot be read, or is not a valid pass.
     pub fn read(file: &Path) -> Result<Self, PassError> {
         let name = || file.display().to_string();
         let bytes = std::fs::read(file).map_err(|error| PassError::Io { file: name(), error })?;
@@ -136,15 +136,15 @@ impl Pass {
     }
 
     fn parse(bytes: &[u8]) -> Result<Self, String> {
-        // Editors put it there, and nobody sees it.
+        // Some editors add an invisible byte order mark.
         let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
         let text = std::str::from_utf8(bytes).map_err(|_| "it is not UTF-8".to_owned())?;
-        // What the parser says shows the line, which may be the one with the token.
-        let written: Written =
+        // Only the message: the full error quotes the line, which may contain the token.
+        let written: PassFile =
             toml::from_str(text).map_err(|error| error.message().trim_end().to_owned())?;
-        // As editors on other systems save it.
+        // Editors on Windows save CRLF line endings.
         let authority = written.authority.replace("\r\n", "\n");
-        let Written { nodes, user, token: digits, certificate, key, .. } = written;
+        let PassFile { nodes, user, token: digits, certificate, key, .. } = written;
         let mut token = Zeroizing::new([0; 32]);
         match (certificate, key) {
             (Some(certificate), Some(key)) if digits.is_empty() => {
@@ -159,13 +159,13 @@ impl Pass {
         Self::new(nodes, user, token, authority)
     }
 
-    /// The text of its file.
+    /// Serialises the pass in its file format.
     ///
     /// # Panics
-    /// Never: everything in it can be written.
+    /// Never: every field can be serialised.
     #[must_use]
     pub fn to_text(&self) -> Zeroizing<String> {
-        let written = Written {
+        let written = PassFile {
             nodes: self.nodes.clone(),
             user: self.user.clone(),
             token: match self.certificate {
@@ -176,11 +176,12 @@ impl Pass {
             key: self.certificate.as_ref().map(|(_, key)| key.clone()),
             authority: self.authority.clone(),
         };
-        let text = toml::to_string(&written).expect("text and lists of text");
+        let text =
+            toml::to_string(&written).expect("strings and lists of strings serialise as TOML");
         Zeroizing::new(format!("# Whoever has this file is the user that it names.\n{text}"))
     }
 
-    /// One for another user of the same cluster.
+    /// A pass for another user of the same cluster.
     pub(crate) fn for_user(
         &self,
         nodes: Vec<String>,
@@ -189,16 +190,16 @@ impl Pass {
     ) -> Self {
         let certificate = CertificateDer::from_pem_slice(self.authority.as_bytes());
         let trusted = certificate.ok().and_then(|certificate| tls::trust(certificate).ok());
-        let (roots, _) = trusted.expect("it was read before");
+        let (roots, _) = trusted.expect("the authority was validated when this pass was made");
         let config = tls::calling().with_root_certificates(roots).with_no_client_auth();
         let config = tls::finished(config);
         Self { nodes, user, token, certificate: None, config, ..self.clone() }
     }
 
-    /// The same user, who trusts this authority and begins with these nodes.
+    /// A pass with the same credentials, and these nodes and this authority.
     ///
     /// # Errors
-    /// That is no authority's certificate.
+    /// `authority` is not a valid CA certificate.
     pub fn renewed(&self, nodes: Vec<String>, authority: String) -> Result<Self, String> {
         let pass = Self::new(nodes, self.user.clone(), self.token.clone(), authority)?;
         match self.certificate.clone() {
@@ -207,7 +208,7 @@ impl Pass {
         }
     }
 
-    /// What the user shows to come in, for other programs that do so.
+    /// The user's token in hexadecimal, for other programs that authenticate with it.
     #[must_use]
     pub fn token(&self) -> Zeroizing<String> {
         Zeroizing::new(hex::encode(*self.token))
@@ -255,7 +256,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// One that was made by a node of some cluster.
+    /// A pass generated by a node.
     const PASS: &str = include_str!("pass_example.toml");
 
     #[test]

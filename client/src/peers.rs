@@ -1,15 +1,14 @@
 //! The addresses of a cluster and the connection to each.
 //!
-//! Keeps one warm connection to every known node, so that the news of a new leader arrives by
-//! itself, and dials again, with a short back-off that grows, whatever breaks. A name with several
-//! addresses has each of them tried, one after another, with a limit for each. Notices a dead
-//! connection by pings. Never looks into calls. Next: `driver`, which owns this and all else.
+//! Keeps a connection open to every known node, so that leader changes are pushed to the client, and redials broken
+//! connections with exponential back-off. The addresses of a name are tried in turn, each with a timeout. Detects dead
+//! connections with pings. Never inspects calls. Next: `driver`, which owns this.
 
-use crate::connection::{Connection, Trouble, Whom, dial};
+use crate::connection::{Connection, Handshake, Trouble, dial};
 use crate::entropy::Entropy;
-use crate::names::Names;
 use crate::options::Options;
 use crate::pass::Pass;
+use crate::resolver::Resolver;
 use engine::ids::{ClusterId, NodeId};
 use engine::wire::Frame;
 use engine::wire::client::{ClientFrame, ClusterView, Welcome};
@@ -23,18 +22,18 @@ use tokio::time::Instant;
 
 /// First pause before an address is dialled again.
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
-/// Longest.
+/// Longest pause before an address is dialled again.
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 /// A second address of a node that is connected already is tried again after this.
 const ALIAS_PAUSE: Duration = Duration::from_secs(10);
 /// A node has this long to accept and to greet, at each of its addresses.
 pub(crate) const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
-/// A connection on which nothing came for this long is pinged.
+/// A connection is pinged after this much silence.
 const QUIET: Duration = Duration::from_millis(250);
-/// A pinged connection on which nothing comes for this long is dead.
+/// A connection is dead if it stays silent this long after a ping.
 const PING_TIMEOUT: Duration = Duration::from_millis(750);
 
-/// An established connection; never reused.
+/// Identifies an established connection; never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct LinkId(u64);
 
@@ -42,11 +41,18 @@ pub(crate) struct LinkId(u64);
 #[derive(Debug)]
 pub(crate) enum PeerEvent {
     /// A node welcomed us.
-    Up { welcome: Welcome },
-    /// A connection is over; what was sent on it may or may not have arrived.
-    Down { link: LinkId },
-    /// A frame came.
-    Frame { link: LinkId, node: NodeId, frame: Frame },
+    Up {
+        welcome: Welcome,
+    },
+    /// A connection has closed; frames sent on it may or may not have arrived.
+    Down {
+        link: LinkId,
+    },
+    Frame {
+        link: LinkId,
+        node: NodeId,
+        frame: Frame,
+    },
 }
 
 type Dialling = Pin<Box<dyn Future<Output = Result<(Connection, Welcome), Trouble>> + Send>>;
@@ -63,21 +69,21 @@ enum State {
     Up(Box<Link>),
 }
 
-/// One address after another, until a node answers.
+/// Dials the addresses of one name in turn, until a node answers.
 struct Attempt {
     address: String,
     dialling: Dialling,
     until: Instant,
-    /// Those still to try.
+    /// The addresses still to try.
     rest: std::vec::IntoIter<String>,
-    /// What went wrong at those before.
+    /// The errors at the addresses already tried.
     troubles: Vec<(String, Trouble)>,
 }
 
 struct Link {
     id: LinkId,
     connection: Connection,
-    /// Spoken on it.
+    /// The negotiated protocol version.
     protocol: u16,
     heard_at: Instant,
     pinged_at: Option<Instant>,
@@ -85,10 +91,10 @@ struct Link {
 
 struct Peer {
     address: String,
-    names: Names,
+    resolver: Resolver,
     /// Given by the user, so never forgotten.
     is_seed: bool,
-    /// Who was there last, or who the cluster says is there.
+    /// The node last seen at this address, or listed for it by the cluster.
     node: Option<NodeId>,
     state: State,
     backoff: Duration,
@@ -99,7 +105,7 @@ struct Peer {
 pub(crate) struct Peers {
     list: Vec<Peer>,
     /// The cluster that the user wants, or that answered first, and the pass for it.
-    whom: Whom,
+    handshake: Handshake,
     links_opened: u64,
     frames: Vec<Frame>,
 }
@@ -119,7 +125,7 @@ impl Peers {
         }
         Self {
             list,
-            whom: Whom { cluster: options.cluster, pass },
+            handshake: Handshake { cluster: options.cluster, pass },
             links_opened: 0,
             frames: Vec::new(),
         }
@@ -127,7 +133,7 @@ impl Peers {
 
     /// The cluster, once known.
     pub(crate) fn cluster(&self) -> Option<ClusterId> {
-        self.whom.cluster
+        self.handshake.cluster
     }
 
     /// The connection to a node, if it is up.
@@ -140,8 +146,7 @@ impl Peers {
         self.list.iter().filter(|peer| peer.link().is_some()).filter_map(|peer| peer.node)
     }
 
-    /// Queues a frame on a connection; nothing happens if it is down by now, as its `Down` is on
-    /// the way.
+    /// Queues a frame on a connection. Does nothing if the connection is down: its `Down` event follows.
     pub(crate) fn write(&mut self, link: LinkId, frame: &ClientFrame, tail: &[bytes::Bytes]) {
         let found = self.list.iter_mut().find(|peer| peer.link() == Some(link));
         if let Some(Peer { state: State::Up(link), .. }) = found {
@@ -173,14 +178,14 @@ impl Peers {
         })
     }
 
-    /// What goes wrong where.
+    /// Each failing address with its last error.
     pub(crate) fn troubles(&self) -> impl Iterator<Item = (&str, &str)> {
         self.list
             .iter()
             .filter_map(|peer| Some((peer.address.as_str(), peer.trouble.as_ref()?.words.as_str())))
     }
 
-    /// What stands between a client and the leader, as far as it knows one.
+    /// Describes why the leader has not answered.
     pub(crate) fn trouble_with_leader(&self, leader: Option<NodeId>) -> String {
         match leader {
             None => "no leader is known".to_owned(),
@@ -191,7 +196,7 @@ impl Peers {
         }
     }
 
-    /// What goes wrong where, to follow a sentence.
+    /// The failing addresses and their errors, as a suffix for an error message.
     pub(crate) fn list_troubles(&self) -> String {
         self.troubles().map(|(address, why)| format!("; {address}: {why}")).collect()
     }
@@ -211,13 +216,13 @@ impl Peers {
         words
     }
 
-    /// Every address has answered that no node is there.
+    /// Whether every address has failed in a way that an immediate retry will not fix.
     pub(crate) fn is_nobody_there(&self) -> bool {
         let is_empty = |peer: &Peer| peer.trouble.as_ref().is_some_and(|t| t.is_nobody_there);
         !self.list.is_empty() && self.list.iter().all(is_empty)
     }
 
-    /// The system's resolver is still thinking about a name.
+    /// Whether a name lookup is pending.
     pub(crate) fn is_resolving(&self) -> bool {
         self.list.iter().any(|peer| matches!(peer.state, State::Resolving { .. }))
     }
@@ -254,7 +259,7 @@ impl Peers {
             if matches!(&self.list[at].state, State::Down { retry_at } if *retry_at <= now) {
                 self.list[at].state = State::Resolving { since: now };
             }
-            self.list[at].poll_names(cx, now, entropy, &self.whom);
+            self.list[at].poll_resolver(cx, now, entropy, &self.handshake);
             self.poll_dialling(at, cx, now, entropy, events);
             self.poll_link(at, cx, now, entropy, events);
         }
@@ -277,13 +282,13 @@ impl Peers {
         }
     }
 
-    /// When [`poll`](Self::poll) must come at the latest.
+    /// The deadline for the next call of [`poll`](Self::poll).
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
         self.list.iter().filter_map(Peer::next_deadline).min()
     }
 
-    /// Ends a connection that talks nonsense.
-    pub(crate) fn break_off(
+    /// Closes a connection after a protocol violation.
+    pub(crate) fn disconnect(
         &mut self,
         link: LinkId,
         trouble: String,
@@ -304,11 +309,12 @@ impl Peers {
         events: &mut Vec<PeerEvent>,
     ) {
         let peer = &mut self.list[at];
-        let Some((connection, welcome)) = peer.poll_attempt(cx, now, entropy, &self.whom) else {
+        let Some((connection, welcome)) = peer.poll_attempt(cx, now, entropy, &self.handshake)
+        else {
             return;
         };
-        if *self.whom.cluster.get_or_insert(welcome.cluster) != welcome.cluster {
-            // Two first answers from two clusters: the second one loses.
+        if *self.handshake.cluster.get_or_insert(welcome.cluster) != welcome.cluster {
+            // Concurrent dials reached two clusters: the first to answer wins.
             let trouble = format!("belongs to another cluster, {}", welcome.cluster);
             return peer.fail(trouble.into(), now, entropy);
         }
@@ -355,7 +361,7 @@ impl Peers {
         }
     }
 
-    /// The connection to a node broke: another address of it may do.
+    /// Redials a node's other addresses sooner, after its connection broke.
     fn hurry_aliases(&mut self, node: NodeId, now: Instant) {
         for peer in self.list.iter_mut().filter(|peer| peer.node == Some(node)) {
             if let State::Down { retry_at } = &mut peer.state {
@@ -384,17 +390,23 @@ impl Link {
 impl Peer {
     fn new(address: String, is_seed: bool, node: Option<NodeId>, now: Instant) -> Self {
         let state = State::Down { retry_at: now };
-        let names = Names::new(address.clone());
-        Self { address, names, is_seed, node, state, backoff: BACKOFF_MIN, trouble: None }
+        let resolver = Resolver::new(address.clone());
+        Self { address, resolver, is_seed, node, state, backoff: BACKOFF_MIN, trouble: None }
     }
 
     /// Begins to dial once the addresses are known.
-    fn poll_names(&mut self, cx: &mut Context<'_>, now: Instant, entropy: &Entropy, whom: &Whom) {
+    fn poll_resolver(
+        &mut self,
+        cx: &mut Context<'_>,
+        now: Instant,
+        entropy: &Entropy,
+        handshake: &Handshake,
+    ) {
         let State::Resolving { since } = self.state else { return };
-        match self.names.poll(cx, now, since) {
+        match self.resolver.poll(cx, now, since) {
             Poll::Pending => {}
             Poll::Ready(Ok(addresses)) => {
-                match Attempt::first(addresses.into_iter(), Vec::new(), now, whom) {
+                match Attempt::first(addresses.into_iter(), Vec::new(), now, handshake) {
                     Ok(attempt) => self.state = State::Dialling(Box::new(attempt)),
                     Err(trouble) => self.fail(trouble, now, entropy),
                 }
@@ -406,19 +418,19 @@ impl Peer {
         }
     }
 
-    /// A node that has answered, at one of the addresses.
+    /// Drives the dial attempt; returns the connection once a node answers.
     fn poll_attempt(
         &mut self,
         cx: &mut Context<'_>,
         now: Instant,
         entropy: &Entropy,
-        whom: &Whom,
+        handshake: &Handshake,
     ) -> Option<(Connection, Welcome)> {
         loop {
             let State::Dialling(attempt) = &mut self.state else { return None };
             let trouble = match attempt.dialling.as_mut().poll(cx) {
                 Poll::Ready(Ok(dialled)) => {
-                    self.names.prefer(&attempt.address);
+                    self.resolver.prefer(&attempt.address);
                     return Some(dialled);
                 }
                 Poll::Ready(Err(trouble)) => trouble,
@@ -428,7 +440,7 @@ impl Peer {
             let Attempt { address, rest, troubles, .. } = &mut **attempt;
             let mut troubles = std::mem::take(troubles);
             troubles.push((std::mem::take(address), trouble));
-            match Attempt::first(std::mem::take(rest), troubles, now, whom) {
+            match Attempt::first(std::mem::take(rest), troubles, now, handshake) {
                 Ok(next) => **attempt = next,
                 Err(trouble) => {
                     self.fail(trouble, now, entropy);
@@ -455,7 +467,7 @@ impl Peer {
     fn next_deadline(&self) -> Option<Instant> {
         match &self.state {
             State::Down { retry_at } => Some(*retry_at),
-            State::Resolving { since } => self.names.next_deadline(*since),
+            State::Resolving { since } => self.resolver.next_deadline(*since),
             State::Dialling(attempt) => Some(attempt.until),
             State::Up(link) => Some(match link.pinged_at {
                 Some(pinged_at) => pinged_at + PING_TIMEOUT,
@@ -466,15 +478,15 @@ impl Peer {
 }
 
 impl Attempt {
-    /// Dials the first of `rest`; if there is none left, tells what went wrong at all of them.
+    /// Dials the first address of `rest`. If none is left, returns the combined errors.
     fn first(
         mut rest: std::vec::IntoIter<String>,
         troubles: Vec<(String, Trouble)>,
         now: Instant,
-        whom: &Whom,
+        handshake: &Handshake,
     ) -> Result<Self, Trouble> {
         let Some(address) = rest.next() else { return Err(sum_up(troubles)) };
-        let dialling = Box::pin(dial(address.clone(), whom.clone()));
+        let dialling = Box::pin(dial(address.clone(), handshake.clone()));
         Ok(Self { address, dialling, until: now + DIAL_TIMEOUT, rest, troubles })
     }
 }
@@ -499,7 +511,7 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
-    /// Greets the first who says hello.
+    /// Welcomes the first client.
     async fn greet(listener: TcpListener) {
         let (mut stream, _) = listener.accept().await.unwrap();
         stream.read_u8().await.unwrap();
@@ -521,7 +533,8 @@ mod tests {
         let entropy = Entropy::new(Some(1)).unwrap();
         let name = ["node-1:7400".to_owned()];
         let mut peers = Peers::new(&name, &Options::default(), None, Instant::now());
-        peers.list[0].names = Names::remembering(known.iter().map(ToString::to_string).collect());
+        peers.list[0].resolver =
+            Resolver::remembering(known.iter().map(ToString::to_string).collect());
         let mut events = Vec::new();
         while events.is_empty() {
             assert_eq!(peers.troubles().next(), None);

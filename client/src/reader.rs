@@ -1,11 +1,11 @@
-//! Looking at queues without changing them, as new as the caller wants it.
+//! Read-only queries on queues, with a choice of consistency.
 //!
-//! A [`Reader`] asks the leader, any node, or any node for whatever it happens to know. Never takes a
-//! message. Next: `api` for the calls that change something.
+//! A [`Reader`] reads linearizably from the leader or any node, or reads a node's possibly stale state. Never takes a
+//! message. Next: `api` for the calls that change state.
 
 use crate::api::{Client, decode, invalid, unexpected};
-use crate::call::{Answered, Ask, Caller};
 use crate::error::CallError;
+use crate::handover::{Answered, Ask, Caller};
 use crate::message::{Stored, check_count, check_queue};
 use bytes::Bytes;
 use engine::hlc::Hlc;
@@ -17,26 +17,26 @@ use engine::queue::{Browsed, Query, QueueInfo, Reply};
 const LIST_PAGE: u32 = 1_024;
 const _: () = assert!(LIST_PAGE as usize * 512 <= limits::FRAME_HEAD_BYTES_MAX);
 
-/// Who answers a read, and so how new the answer is.
+/// Which node answers a read, and how fresh the answer is.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 pub enum ReadFrom {
-    /// The leader; as new as whatever was acknowledged before the read began.
+    /// The leader. The read sees everything acknowledged before it began.
     #[default]
     Leader,
-    /// Any node, which asks the leader from where on; just as new, and the leader has less to do.
+    /// Any node, after it gets a read index from the leader. Equally fresh, with less load on the leader.
     Anywhere,
-    /// Any node, at once, from what it has applied, however old; also without a leader.
+    /// Any node, at once, from its applied state, however old. Works without a leader.
     Stale,
 }
 
 /// An answer, and when it was true.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Read<T> {
-    /// The answer.
+    /// The result of the query.
     pub value: T,
-    /// The log entry after which it was true.
+    /// The index of the last entry that the result reflects.
     pub at: LogIndex,
-    /// That entry's stamp, of a stale read: on a busy cluster, when the answer was true.
+    /// For a stale read, that entry's stamp. On a busy cluster it shows the age of the result.
     pub log_time: Option<Hlc>,
     /// The node that answered.
     pub node: NodeId,
@@ -49,7 +49,7 @@ impl<T> Read<T> {
     }
 }
 
-/// Reads, from where it was made for; see [`Client::reader`].
+/// Runs queries with one [`ReadFrom`] setting; see [`Client::reader`].
 #[derive(Clone, Debug)]
 pub struct Reader {
     client: Client,
@@ -64,7 +64,7 @@ impl Reader {
     /// Looks a message up by id, if it is waiting or leased.
     ///
     /// # Errors
-    /// As every call; a read has no effect, so it is never unknown for want of an answer.
+    /// See [`CallError`]. A read has no effect, so a timeout is a rejection, never an unknown outcome.
     pub async fn get(&self, queue: &str, id: MessageId) -> Result<Read<Option<Stored>>, CallError> {
         check_queue(queue).map_err(invalid)?;
         let read = self.query(Query::Get { queue: queue.to_owned(), id }).await?;
@@ -76,8 +76,8 @@ impl Reader {
         })
     }
 
-    /// Looks at messages of a queue in order, waiting and leased, without taking them: at most
-    /// `max` (1 to 4,096), and only later ones than `after`, a [`Stored::place`].
+    /// Returns up to `max` (1 to 4,096) messages of a queue in order, waiting and leased, without receiving them.
+    /// Starts after `after`, a [`Stored::place`].
     ///
     /// # Errors
     /// As [`get`](Self::get).
@@ -99,7 +99,7 @@ impl Reader {
         })
     }
 
-    /// All queues in the order of their names. Where they take several answers, the oldest counts.
+    /// All queues, ordered by name. If the list takes several pages, [`Read::at`] is that of the oldest page.
     ///
     /// # Errors
     /// As [`get`](Self::get).
@@ -107,7 +107,7 @@ impl Reader {
         self.list_after(None).await
     }
 
-    /// The same of those whose names come later.
+    /// Lists the queues whose names sort after `first`.
     pub(crate) async fn list_after(
         &self,
         first: Option<String>,

@@ -1,24 +1,24 @@
-//! When a message was sent: the time of the cluster, as far as a node has told it.
+//! The clock that stamps `sent_at`: cluster time, extrapolated from a node's last report.
 //!
-//! So senders agree to a few milliseconds, however their own clocks are kept. A node is asked along with the first call and
-//! then every half a minute in which something is sent. Until it answers, and where nodes are too old to, this machine's
-//! wall clock has to do. Next: `engine::timekeeping` for how nodes know.
+//! Senders thus agree within a few milliseconds, even if their own clocks are wrong. The time is requested with the
+//! first call, then every 30 s while commands are sent. Until a node answers, or if the nodes' builds are too old, the
+//! local wall clock is used. Next: `engine::timekeeping` for how nodes know the time.
 
 use engine::hlc::{Clock, Hlc};
 use engine::time::{Micros, Now};
 use engine::timekeeping::{Claim, Rate};
 
 const ASK_EVERY: Micros = Micros::from_secs(30);
-/// A node that has just started does not know it yet.
+/// Retry interval: a node that has just started does not know the time yet.
 const ASK_AGAIN_AFTER: Micros = Micros::from_secs(1);
-/// Daemons bend the clock that measures by so much.
+/// Bound on how much time daemons slew the monotonic clock.
 const RATE: Rate = Rate::unknown(1_000);
-/// When the two clocks here have gone apart by more, the machine was suspended or a clock was set.
+/// If the monotonic and wall clocks diverge by more, the machine was suspended or a clock was set.
 const APART_MAX: Micros = Micros::from_secs(1);
 
-/// What the cluster said, and what the clocks here said then.
+/// A reported cluster time, and the local clocks when it arrived.
 #[derive(Clone, Copy, Debug)]
-struct Told {
+struct Sample {
     claim: Claim,
     at: Now,
 }
@@ -26,15 +26,15 @@ struct Told {
 #[derive(Debug, Default)]
 pub(crate) struct SendingClock {
     own: Clock,
-    told: Option<Told>,
-    /// The question that is under way or was answered last, and when it was asked.
+    told: Option<Sample>,
+    /// The number of the latest time request, and when it was sent.
     asked: Option<(u64, Micros)>,
     ask_at: Micros,
     last: Hlc,
 }
 
 impl SendingClock {
-    /// Whether a node is to be asked now.
+    /// Whether to request the time now.
     pub(crate) fn is_due(&self, now: Now) -> bool {
         now.monotonic >= self.ask_at || self.told.is_some() && self.claim(now).is_none()
     }
@@ -45,7 +45,7 @@ impl SendingClock {
         self.told = self.told.filter(|_| self.claim(now).is_some());
     }
 
-    /// A node has answered this request; says whether it was about the time.
+    /// Handles the answer to `request`. Returns false if that is not the latest time request.
     pub(crate) fn on_told(&mut self, now: Now, request: u64, claim: Option<Claim>) -> bool {
         let Some((_, asked_at)) = self.asked.filter(|(asked, _)| *asked == request) else {
             return false;
@@ -53,17 +53,17 @@ impl SendingClock {
         if let Some(Claim { earliest, latest, .. }) = claim {
             let claim = Claim::between(earliest, latest + now.monotonic.since(asked_at));
             if self.told.is_none() {
-                // By this machine's clock it may have been tomorrow.
+                // Earlier stamps may have come from a local clock that is far ahead.
                 self.last = Hlc::ZERO;
             }
-            self.told = Some(Told { claim, at: now });
+            self.told = Some(Sample { claim, at: now });
             self.ask_at = now.monotonic + ASK_EVERY;
         }
         true
     }
 
     fn claim(&self, now: Now) -> Option<Claim> {
-        let Told { claim, at } = self.told?;
+        let Sample { claim, at } = self.told?;
         let (measured, by_wall) = (now.monotonic.since(at.monotonic), now.wall.since(at.wall));
         let is_sound = measured.0.abs_diff(by_wall.0) <= APART_MAX.0;
         is_sound.then(|| claim.aged(measured, &RATE))

@@ -11,9 +11,8 @@
 //!             acked below                 sent               next
 //! ```
 //!
-//! Blocks resolve as a whole. A command whose caller has gone keeps its sequence; should its block
-//! have to be sent again, a placeholder without effect takes the command's place, so that what
-//! follows is not held up and nothing is done for nobody.
+//! A block is answered as a whole. A command whose caller gave up keeps its sequence. If its block must be resent, a
+//! no-op placeholder replaces the command, so that later commands proceed and no unwanted work is done.
 
 use bytes::Bytes;
 use engine::access::Denied;
@@ -31,8 +30,8 @@ pub(crate) struct Window<T> {
     placeholder: Vec<u8>,
     next: Sequence,
     blocks: VecDeque<InFlight<T>>,
-    /// The first `sent` blocks are with the current leader, or answered; later ones may be
-    /// answered, too, if they were before the leader was lost.
+    /// The first `sent` blocks were sent to the current leader or are answered. Later blocks may have been answered by
+    /// a previous leader.
     sent: usize,
 }
 
@@ -74,9 +73,9 @@ pub(crate) enum Ended {
     Refused(Reply),
     /// Refused because disks are nearly full; it has no effect.
     NoSpace(Shortage),
-    /// Refused because this client may not; it has no effect.
+    /// Refused for lack of rights; it has no effect.
     Denied(Denied),
-    /// Applied, but nobody knows the reply.
+    /// Applied, but the reply is no longer cached.
     Forgotten,
     /// Applied, but the answer lacks bodies.
     BodiesMissing,
@@ -87,11 +86,11 @@ pub(crate) enum Ended {
 pub(crate) enum Progress {
     /// Commands were answered.
     Answered,
-    /// The leader misses earlier commands: they are to be sent again.
+    /// The window was rewound: commands must be resent.
     Rewound,
-    /// The session is gone: take the window apart with [`Window::expire`].
+    /// The session has expired: call [`Window::expire`].
     Expired,
-    /// The answer is to a transmission that counts no more.
+    /// The answer belongs to a superseded transmission.
     Stale,
     /// The answer contradicts the protocol.
     Contradiction,
@@ -104,7 +103,7 @@ pub(crate) enum Fate {
     NeverApplied(Bytes),
     /// It was refused, and never applied.
     Refused(Ended),
-    /// Nobody knows.
+    /// It may or may not have been applied.
     Unknown,
 }
 
@@ -115,7 +114,6 @@ impl<T> Window<T> {
         Self { session, placeholder, next, blocks: VecDeque::new(), sent: 0 }
     }
 
-    /// The session.
     pub(crate) fn session(&self) -> SessionId {
         self.session
     }
@@ -125,8 +123,8 @@ impl<T> Window<T> {
         self.blocks.front().map_or(self.next, |block| block.first)
     }
 
-    /// Sequences from the lowest unanswered one to the newest. The node remembers replies for this
-    /// span, so it is what the window bounds.
+    /// The number of sequences from the lowest unanswered to the newest. The window bounds this span, because the node
+    /// caches its replies.
     pub(crate) fn span(&self) -> usize {
         usize::try_from(self.next.0 - self.acked_below().0).expect("bounded by the window")
     }
@@ -136,7 +134,7 @@ impl<T> Window<T> {
         self.blocks.iter().filter(|block| !block.is_answered()).count()
     }
 
-    /// Whether every block is with the leader, so that a new one may follow.
+    /// Whether every block was sent to the leader, so that a new one may follow.
     pub(crate) fn is_all_sent(&self) -> bool {
         self.sent == self.blocks.len()
     }
@@ -184,7 +182,7 @@ impl<T> Window<T> {
         Some(block.bytes.clone())
     }
 
-    /// The results of a block came.
+    /// Handles the results of a block.
     pub(crate) fn on_applied(
         &mut self,
         request: u64,
@@ -237,8 +235,8 @@ impl<T> Window<T> {
     }
 
     fn on_gap(&mut self, at: usize, expected: Sequence) -> Progress {
-        // Everything below the window was answered, so a leader that asks for it, or for something
-        // after the block that it could not apply, is not talking about this session's history.
+        // A real gap lies between the start of the window and the failed block. Any other contradicts this session's
+        // history.
         if expected < self.acked_below() || expected >= self.blocks[at].first {
             return Progress::Contradiction;
         }
@@ -246,8 +244,8 @@ impl<T> Window<T> {
         Progress::Rewound
     }
 
-    /// A transmission was refused or lost without its outcome being known: everything from its
-    /// block on is to be sent again. Returns whether the transmission still counted.
+    /// Rewinds to the block of a transmission that was refused or has an unknown outcome. Returns false if the
+    /// transmission was already superseded.
     pub(crate) fn on_undone(&mut self, request: u64) -> bool {
         let Some(at) = self.position_of(request) else { return false };
         self.rewind_to(self.blocks[at].first);
@@ -259,15 +257,15 @@ impl<T> Window<T> {
         self.rewind_to(Sequence::ZERO);
     }
 
-    /// The leader refused the block of `request` because of its `command`th command. The command
-    /// gives way to the placeholder, and its caller is told once that has been applied: by then it
-    /// is certain that the command was not, even by an earlier leader.
+    /// The leader refused the block of `request` because of its `command`th command. The placeholder replaces that
+    /// command. The caller is answered once the placeholder is applied, which proves that no earlier leader applied the
+    /// command.
     pub(crate) fn on_invalid(&mut self, request: u64, command: usize, refusal: Reply) -> Progress {
         self.on_refused(request, command, Refusal::Invalid(refusal))
     }
 
-    /// The same, because this client may not give that command. It may have been allowed to when it first gave it, so that
-    /// the command has taken effect; then its caller is told so.
+    /// As `on_invalid`, for lack of rights. An earlier transmission may have been permitted and applied; then the
+    /// caller gets that reply.
     pub(crate) fn on_denied(&mut self, request: u64, denied: Denied) -> Progress {
         let command = denied.command.map_or(usize::MAX, |command| command as usize);
         self.on_refused(request, command, Refusal::Denied(denied))
@@ -287,9 +285,9 @@ impl<T> Window<T> {
         Progress::Rewound
     }
 
-    /// The leader refused the block of `request` because space is short. All commands in the window that
-    /// are `refused` give way to placeholders, as in [`on_invalid`](Self::on_invalid), so that those
-    /// behind them, which may well make space, are not held up.
+    /// The leader refused the block of `request` because space is short. From that block on, placeholders replace the
+    /// commands that match `refused`, as in [`on_invalid`](Self::on_invalid), so that later commands, which may free
+    /// space, can proceed.
     pub(crate) fn on_no_space(
         &mut self,
         request: u64,
@@ -314,7 +312,7 @@ impl<T> Window<T> {
         Progress::Rewound
     }
 
-    /// Takes the callers for whom `is_over` away. Their commands stay.
+    /// Removes the callers that match `is_over` and passes them to `ended`. Their commands stay.
     pub(crate) fn abandon(
         &mut self,
         mut is_over: impl FnMut(&T) -> bool,
@@ -332,9 +330,8 @@ impl<T> Window<T> {
         self.blocks.iter().flat_map(|block| &block.slots).filter_map(|slot| slot.caller.as_ref())
     }
 
-    /// Takes the window apart after the answer to `request` told that the session is gone. A
-    /// session never comes back, so what was sent once, and not before that block, was not applied;
-    /// of anything else nobody knows.
+    /// Resolves all commands after the answer to `request` reported the session expired. Expiry is final, so that block
+    /// and later ones were not applied if they were sent at most once. The fate of all others is unknown.
     pub(crate) fn expire(self, request: Option<u64>, mut ended: impl FnMut(T, Fate)) {
         let dead_from = request.and_then(|request| self.position_of(request)).unwrap_or(usize::MAX);
         for (at, block) in self.blocks.into_iter().enumerate() {
@@ -412,7 +409,7 @@ impl Refusal {
 impl<T> Slot<T> {
     fn end(self, how: Ended, ended: &mut impl FnMut(T, Ended)) {
         let Some(caller) = self.caller else { return };
-        // A placeholder deletes nothing; any other reply is the original's, from an earlier leader.
+        // A placeholder replies `Deleted`; any other reply is the original command's, from an earlier leader.
         let is_placeholders = matches!(how, Ended::Applied(Reply::Deleted(_), _));
         match self.refusal {
             Some(refusal) if is_placeholders => ended(caller, refusal.into_ended()),

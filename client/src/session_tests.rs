@@ -1,4 +1,4 @@
-//! The window against the engine's own session table, under every mishap that the wire knows.
+//! Tests the window against the engine's session table, with lost, refused and reordered messages.
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
 use super::*;
@@ -10,7 +10,7 @@ use proptest::prelude::*;
 
 const PLACEHOLDER: &[u8] = b"placeholder";
 
-/// What the log of a cluster does with blocks, whoever leads.
+/// A model of how a cluster applies blocks, across leaders.
 struct Log {
     sessions: Sessions<Reply>,
     /// The commands that took effect, in order.
@@ -96,13 +96,13 @@ enum Step {
     Push(u64),
     /// The next block goes out and waits in the leader's queue.
     Send,
-    /// The leader takes the next block off its queue, and its answer travels.
+    /// The leader applies the next queued block and sends the answer.
     Serve,
-    /// It refuses that block, for want of room or of leadership.
+    /// The leader refuses the next block, because it is full or deposed.
     Refuse,
-    /// The `n`th of the travelling answers arrives.
+    /// The `n`th answer in flight arrives.
     Arrive(usize),
-    /// The leader is lost with everything on the way; some of it was applied before.
+    /// The leader applies some queued blocks, then is lost with everything in flight.
     LoseLeader { served_first: usize },
     /// The callers of all commands divisible by this give up.
     Abandon(u64),
@@ -196,7 +196,7 @@ impl World {
         assert!(!matches!(progress, Progress::Expired | Progress::Contradiction), "{progress:?}");
     }
 
-    /// Without further mishaps, until everything is answered.
+    /// Runs without faults until every command is answered.
     fn settle(&mut self) {
         let mut turns = 0;
         while self.window.span() > 0 {

@@ -1,8 +1,8 @@
-//! TLS as nodes and clients speak it: version 1.3, on the port that was there before, with certificates that all follow
-//! from one secret.
+//! TLS for nodes and clients: version 1.3, on the same port as plain connections, with certificates derived from one
+//! secret.
 //!
-//! Owns the choice of algorithms, the names by which a caller knows whom it has reached, and the stream that is encrypted
-//! or not. Next: `pass` for whom a client trusts, and `node::security` for where certificates come from.
+//! Owns the choice of algorithms, the server names that callers verify, and the optionally encrypted stream. Next:
+//! `pass` for whom a client trusts, and `node::security` for where certificates come from.
 
 #[cfg(feature = "sim")]
 mod simulated;
@@ -22,14 +22,14 @@ use tokio::io::{AsyncRead, AsyncWrite, BufReader, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, TlsStream};
 
-/// Bytes asked of the network at once. `rustls` itself asks for 4 KiB.
+/// Size of the read buffer. `rustls` itself reads only 4 KiB at a time.
 const READ_BYTES: usize = 64 * 1024;
 /// Bytes that may wait to be encrypted or sent.
 const BUFFER_BYTES_MAX: usize = 256 * 1024;
-/// An Ed25519 key, which is the end of what a certificate says about it.
+/// Size of an Ed25519 public key, which is the tail of a certificate's SubjectPublicKeyInfo.
 const KEY_BYTES: usize = 32;
 
-/// The algorithms. Every cluster makes its own certificates, so there are no others to get along with.
+/// The algorithms. Every cluster issues its own certificates, so no others are needed for interoperability.
 #[must_use]
 #[allow(
     deprecated,
@@ -44,24 +44,24 @@ pub fn provider() -> Arc<CryptoProvider> {
         #[cfg(not(feature = "sim"))]
         kx_groups: vec![kx_group::X25519],
         #[cfg(feature = "sim")]
-        kx_groups: vec![&simulated::NoExchange],
+        kx_groups: vec![&simulated::FixedKeyExchange],
         #[cfg(feature = "sim")]
-        secure_random: &simulated::NoChance,
+        secure_random: &simulated::FixedRandom,
         ..rustls::crypto::ring::default_provider()
     })
 }
 
-/// The first half of a name that no other authority has, by its public key.
+/// A short hash of an authority's public key: the first label of its unique server name.
 #[must_use]
 pub fn fingerprint(public_key: &[u8]) -> String {
     let key = &public_key[public_key.len().saturating_sub(KEY_BYTES)..];
     hex::encode(&ring::digest::digest(&ring::digest::SHA256, key).as_ref()[..8])
 }
 
-/// What a caller trusts: certificates of this authority alone. Also the name that its nodes have for clients.
+/// A root store with only this authority, and the server name that its nodes present to clients.
 ///
 /// # Errors
-/// That is no certificate of an authority.
+/// `authority` is not a valid CA certificate.
 pub fn trust(
     authority: CertificateDer<'_>,
 ) -> Result<(Arc<RootCertStore>, ServerName<'static>), Error> {
@@ -71,48 +71,48 @@ pub fn trust(
     Ok((Arc::new(roots), name))
 }
 
-/// The name that the nodes of an authority have for clients.
+/// The server name that the nodes of an authority present to clients.
 #[must_use]
 pub fn client_facing_name(public_key: &[u8]) -> ServerName<'static> {
     let name = format!("{}.posthaste", fingerprint(public_key));
     ServerName::try_from(name).expect("hex digits make a name")
 }
 
-/// A caller's side, as it is used. Connections last, and nothing is remembered for the next.
+/// Completes a client configuration. Disables session resumption, as connections are long-lived.
 #[must_use]
 pub fn finished(mut config: ClientConfig) -> Arc<ClientConfig> {
     config.resumption = Resumption::disabled();
     Arc::new(config)
 }
 
-/// A caller's side, from what it trusts on.
+/// Starts a client configuration; the trusted roots come next.
 ///
 /// # Panics
 /// Never: the provider has TLS 1.3.
 pub fn calling() -> rustls::ConfigBuilder<ClientConfig, rustls::WantsVerifier> {
     let builder = ClientConfig::builder_with_provider(provider());
-    builder.with_protocol_versions(&[&version::TLS13]).expect("the provider has it")
+    builder.with_protocol_versions(&[&version::TLS13]).expect("the provider supports TLS 1.3")
 }
 
-/// A connection, encrypted or as it is.
+/// A connection, encrypted or plain.
 #[derive(Debug)]
 pub enum Wire {
-    /// As it is.
+    /// Plain TCP.
     Plain(TcpStream),
-    /// As it is too, with what was read to find that out.
+    /// Plain TCP, with the bytes buffered while checking for TLS.
     Looked(BufReader<TcpStream>),
-    /// Encrypted.
+    /// TLS over buffered TCP.
     Encrypted(Box<TlsStream<BufReader<TcpStream>>>),
 }
 
-/// The connection with the room that TLS needs to be quick.
+/// Adds the read buffer that TLS needs for throughput.
 #[must_use]
 pub fn buffered(stream: TcpStream) -> BufReader<TcpStream> {
     BufReader::with_capacity(READ_BYTES, stream)
 }
 
 impl Wire {
-    /// Begins to encrypt what was dialled, if whoever is there has a certificate for `name`.
+    /// Performs the client's TLS handshake; the server must have a certificate for `name`.
     ///
     /// # Errors
     /// See [`Trouble`].
@@ -125,7 +125,7 @@ impl Wire {
         Ok(Self::encrypted(stream.into()))
     }
 
-    /// What both sides have agreed to encrypt.
+    /// Wraps an established TLS stream and limits its send buffer.
     #[must_use]
     pub fn encrypted(mut stream: TlsStream<BufReader<TcpStream>>) -> Self {
         match &mut stream {
@@ -136,19 +136,19 @@ impl Wire {
     }
 }
 
-/// Why nobody can be talked to in confidence.
+/// Why a TLS handshake failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Trouble {
-    /// Whoever is there speaks no TLS.
+    /// The peer does not speak TLS.
     NoTls,
-    /// The other side has another authority.
+    /// The peer's certificate is from another authority.
     OtherAuthority,
-    /// Anything else.
+    /// Any other TLS or I/O error.
     Other,
 }
 
 impl Trouble {
-    /// What an error of [`Wire::connect`] comes to.
+    /// Classifies an error of [`Wire::connect`].
     #[must_use]
     pub fn of(error: &io::Error) -> Self {
         use CertificateError::{

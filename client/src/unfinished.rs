@@ -1,12 +1,11 @@
-//! What a `receive` had asked for when it was dropped, as by a `select!` whose other branch was faster.
+//! Requests left in flight by a dropped `receive`, as when another branch of a `select!` wins.
 //!
-//! The question is on its way and may be answered: with messages, that nobody would get until their lease
-//! ends, or with the news that there is one, which then is kept from others who wait. So the next `receive` of
-//! the same client goes on with it. Next: `api` for who asks.
+//! Such a request may still be answered: with messages, which would be stuck until their lease ends, or with a wake-up,
+//! which other waiters would miss. So the client's next `receive` resumes it. Next: `api` for `receive`.
 
 use crate::api::closed;
-use crate::call::Answered;
 use crate::error::CallError;
+use crate::handover::Answered;
 use engine::queue::ReceiveMode;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
@@ -14,27 +13,27 @@ use std::sync::{Mutex, PoisonError};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// Questions of each kind that are kept; the oldest go first.
+/// Maximum requests kept of each kind; the oldest is evicted first.
 const KEPT_MAX: usize = 64;
 
-/// A question of a receive that is on its way.
+/// A receive or watch request in flight.
 #[derive(Debug)]
 pub(crate) struct Asked<T> {
     pub(crate) queue: String,
-    /// How messages are taken, and how many at most; `None` for a watch.
+    /// The receive mode and maximum count; `None` for a watch.
     pub(crate) what: Option<(ReceiveMode, usize)>,
-    /// From then on the answer is of no use.
+    /// When the answer stops being useful.
     pub(crate) until: Option<Instant>,
-    /// By then there is an answer, if only that there was none in time.
+    /// By this time the request is answered or has timed out.
     pub(crate) deadline: Instant,
     pub(crate) answer: oneshot::Receiver<Result<T, CallError>>,
 }
 
-/// Questions whose receives were dropped.
+/// Requests whose receives were dropped.
 #[derive(Debug)]
 pub(crate) struct Shelf<T>(Mutex<Vec<Asked<T>>>);
 
-/// All that a client's receives left behind.
+/// All unfinished requests of a client and its clones.
 #[derive(Default, Debug)]
 pub(crate) struct Unfinished {
     pub(crate) receives: Shelf<Answered>,
@@ -48,7 +47,7 @@ impl<T> Default for Shelf<T> {
 }
 
 impl<T> Shelf<T> {
-    /// The oldest question that fits, if one was left here.
+    /// Removes and returns the oldest unexpired request that matches.
     pub(crate) fn take(&self, now: Instant, fits: impl Fn(&Asked<T>) -> bool) -> Option<Asked<T>> {
         let mut left = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         left.retain(|asked| asked.until.is_none_or(|until| until > now));
@@ -56,11 +55,11 @@ impl<T> Shelf<T> {
         Some(left.remove(at))
     }
 
-    /// Waits for the answer. If this is dropped before it comes, the question is left here.
+    /// Waits for the answer. If this future is dropped first, the request is shelved.
     pub(crate) async fn answer(&self, asked: Asked<T>) -> Result<T, CallError> {
         let mut waiting = Waiting { shelf: self, asked: Some(asked) };
         let answer = poll_fn(|cx| {
-            let asked = waiting.asked.as_mut().expect("taken out below, or when it is dropped");
+            let asked = waiting.asked.as_mut().expect("cleared only after the answer or on drop");
             Pin::new(&mut asked.answer).poll(cx)
         });
         let answer = answer.await;

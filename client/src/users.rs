@@ -1,7 +1,7 @@
-//! Users of a secured cluster: who they are, what each may do, and the passes that make them.
+//! Users of a secured cluster, their rights and their passes.
 //!
-//! A user's token is made here and given to nobody but whoever gets the pass: the cluster learns its hash. Next:
-//! `engine::access` for rights, `pass` for the file.
+//! A user's token is generated here and written only to the pass: the cluster stores its hash. Next: `engine::access`
+//! for rights, `pass` for the file.
 
 use crate::api::Client;
 use crate::members::Changed;
@@ -16,10 +16,10 @@ use ring::digest::{SHA256, digest};
 use zeroize::Zeroizing;
 
 impl Client {
-    /// Who this client is; `None` where nobody has to say so.
+    /// This client's user; `None` for an anonymous client.
     ///
     /// # Errors
-    /// As every call; and the leader's release may be too old.
+    /// See [`CallError`](crate::CallError). Also, the leader's release may be too old.
     pub async fn whoami(&self) -> Result<Option<User>, OperateError> {
         match self.told(Question::Me, None).await? {
             Told::Me(user) => Ok(user.map(|user| *user)),
@@ -27,10 +27,10 @@ impl Client {
         }
     }
 
-    /// All users. For administrators, as whatever follows but for [`security`](Self::security).
+    /// All users. Only administrators may list or change users.
     ///
     /// # Errors
-    /// As every call; and [`OperateError::Refused`] for others, and in open clusters.
+    /// See [`CallError`](crate::CallError); also [`OperateError::Refused`] for non-administrators and in open clusters.
     pub async fn users(&self) -> Result<Vec<User>, OperateError> {
         match self.told(Question::Users, None).await? {
             Told::Users(users) => Ok(users),
@@ -38,7 +38,7 @@ impl Client {
         }
     }
 
-    /// Makes a user, and the pass for whoever is to be that.
+    /// Creates a user and returns its pass.
     ///
     /// # Errors
     /// As [`users`](Self::users); and if there is a user with this name.
@@ -49,7 +49,8 @@ impl Client {
         self.pass_for(name, token)
     }
 
-    /// Makes another pass for a user. The one before counts until the next renewal, or no more: `is_at_once`.
+    /// Issues a new pass for a user. The previous pass stays valid until the next renewal, unless `is_at_once` revokes
+    /// it now.
     ///
     /// # Errors
     /// As [`users`](Self::users); and if there is no such user.
@@ -60,7 +61,7 @@ impl Client {
         self.pass_for(name, token)
     }
 
-    /// Gives a user these rights in the place of all that it has.
+    /// Replaces all rights of a user.
     ///
     /// # Errors
     /// As [`renew_user`](Self::renew_user).
@@ -68,7 +69,7 @@ impl Client {
         self.change_access(AccessChange::SetRights { name: name.to_owned(), rights }).await
     }
 
-    /// Takes a user away, and sends away whoever came in as that. Does nothing if there is none.
+    /// Removes a user and disconnects its clients. Does nothing if the user does not exist.
     ///
     /// # Errors
     /// As [`users`](Self::users).
@@ -76,7 +77,7 @@ impl Client {
         self.change_access(AccessChange::Remove { name: name.to_owned() }).await
     }
 
-    /// Says for all nodes whether those are let in who show nothing: clients without a pass, and nodes without the secret.
+    /// Sets for all nodes whether they admit clients without a pass and nodes without the secret.
     ///
     /// # Errors
     /// As [`users`](Self::users).
@@ -84,10 +85,10 @@ impl Client {
         self.change_access(AccessChange::AdmitStrangers(admits)).await
     }
 
-    /// Whom a node lets in.
+    /// A node's security status, including whether it admits unauthenticated callers.
     ///
     /// # Errors
-    /// As every call; and the node's release may be too old.
+    /// See [`CallError`](crate::CallError). Also, the node's release may be too old.
     pub async fn security(&self, node: NodeId) -> Result<SecurityStatus, OperateError> {
         match self.told(Question::Security, Some(node)).await? {
             Told::Security(status) => Ok(status),
@@ -95,11 +96,11 @@ impl Client {
         }
     }
 
-    /// Whose messages are from whom they say. Ask after receiving: of later messages the answer says nothing. Without a
-    /// pass there is no telling, and nobody is asked.
+    /// Which messages have an authenticated sender. Call this after receiving: the answer does not cover later
+    /// messages. Without a pass, no request is sent and no message counts as verified.
     ///
     /// # Errors
-    /// As every call; and the leader's release may be too old.
+    /// See [`CallError`](crate::CallError). Also, the leader's release may be too old.
     ///
     /// ```no_run
     /// # async fn work(client: client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -119,11 +120,10 @@ impl Client {
         }
     }
 
-    /// The certificate of the authority that clients are to trust now, in PEM, and where the nodes are: what a pass has of
-    /// its cluster.
+    /// The cluster's part of a pass: the current authority's certificate, in PEM, and the nodes' addresses.
     ///
     /// # Errors
-    /// As every call; and [`OperateError::Refused`] if the cluster is open.
+    /// See [`CallError`](crate::CallError); also [`OperateError::Refused`] if the cluster is open.
     pub async fn authority(&self) -> Result<(String, Vec<String>), OperateError> {
         match self.told(Question::Authority, None).await? {
             Told::Authority(Some(authority)) => Ok((authority, self.addresses())),
@@ -135,7 +135,6 @@ impl Client {
         }
     }
 
-    /// Where the nodes are.
     fn addresses(&self) -> Vec<String> {
         let known = self.nodes().nodes.into_iter().map(|node| node.address);
         known.filter(|address| !address.is_empty()).collect()
@@ -154,12 +153,13 @@ impl Client {
         let mut token = Zeroizing::new([0; 32]);
         getrandom::fill(&mut *token)
             .map_err(|error| refused(format!("the system has no entropy for a token: {error}")))?;
-        let hash = digest(&SHA256, &*token).as_ref().try_into().expect("it has 32 bytes");
+        let hash =
+            digest(&SHA256, &*token).as_ref().try_into().expect("a SHA-256 digest has 32 bytes");
         Ok((token, TokenHash(hash)))
     }
 
     fn pass_for(&self, name: &str, token: Zeroizing<[u8; 32]>) -> Result<Pass, OperateError> {
-        let own = self.pass().expect("a token was made");
+        let own = self.pass().expect("`mint_token` checked that there is a pass");
         let nodes = self.addresses();
         let nodes = if nodes.is_empty() { own.nodes.clone() } else { nodes };
         Ok(own.for_user(nodes, name.to_owned(), token))

@@ -1,6 +1,6 @@
-//! One question at a time, asked of whoever leads until it is answered.
+//! One request at a time, retried with the current leader until it is answered.
 //!
-//! Works only while somebody waits for an answer, and so needs no task of its own. Never looks into what is asked.
+//! Runs only while a caller awaits an answer, so it needs no task of its own. Never inspects the request.
 //! Next: `peers` for the connections, `leadership` for whom to ask.
 
 use crate::entropy::Entropy;
@@ -18,15 +18,15 @@ use std::task::Poll;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// How a question ended.
+/// The outcome of a request.
 pub(super) struct Asked {
     /// The answer, if one came in time, and its bodies.
     pub(super) answer: Option<(Answer, Vec<Bytes>)>,
-    /// A leader got it before and never said what became of it.
+    /// An attempt may have taken effect without its outcome being reported.
     pub(super) is_doubtful: bool,
 }
 
-/// A question on its way.
+/// A request in flight.
 #[derive(Clone, Copy)]
 struct Sent {
     link: LinkId,
@@ -71,12 +71,12 @@ impl Conversation {
                 return Err(ConnectError { waited: begun.elapsed(), attempts });
             }
             conversation.work(until).await;
-            conversation.take_news(&mut None);
+            conversation.handle_events(&mut None);
         }
         Ok(conversation)
     }
 
-    /// Asks until there is an answer, or until `until`. `tail` is the block or the query.
+    /// Retries until an answer arrives or `until` passes. `tail` is the block or the query.
     pub(super) async fn ask(&mut self, call: &Call, tail: &Bytes, until: Instant) -> Asked {
         let mut sent = None;
         let mut is_doubtful = false;
@@ -85,7 +85,7 @@ impl Conversation {
         self.work(paused_until).await;
         loop {
             let was_sent = sent.is_some();
-            let answer = self.take_news(&mut sent);
+            let answer = self.handle_events(&mut sent);
             is_doubtful |= was_sent && sent.is_none() && answer.is_none();
             let now = Instant::now();
             if let Some((node, answer, bodies)) = answer {
@@ -106,17 +106,17 @@ impl Conversation {
         }
     }
 
-    /// Who leads, as far as is known.
+    /// The leader, if known.
     pub(super) fn leader(&self) -> Option<NodeId> {
         self.leadership.leader()
     }
 
-    /// Why there is no answer, as far as can be told.
+    /// The likely reason why a request is unanswered, for error messages.
     pub(super) fn trouble(&self) -> String {
         self.peers.trouble_with_leader(self.leader()) + &self.peers.list_troubles()
     }
 
-    /// Sends to the leader; where none is known, to one node after another.
+    /// Sends to the leader, or to the nodes in turn if no leader is known.
     fn send(&mut self, call: &Call, tail: &Bytes) -> Option<Sent> {
         if self.leadership.candidate().is_none() {
             let connected: Vec<NodeId> = self.peers.connected().collect();
@@ -131,7 +131,7 @@ impl Conversation {
         Some(Sent { link, request })
     }
 
-    /// How long to wait before the same is asked again; `None` if this answer is the last.
+    /// The pause before a retry; `None` if this answer is final.
     fn pause_after(&mut self, node: NodeId, answer: &Answer) -> Option<Duration> {
         match answer {
             Answer::Rejected(rejection) => self.leadership.on_rejection(node, rejection),
@@ -144,7 +144,7 @@ impl Conversation {
         }
     }
 
-    /// Lets the connections work until something happens on them, at most until `until`.
+    /// Polls the connections until an event occurs, a timer is due or `until` passes.
     async fn work(&mut self, until: Instant) {
         let (peers, entropy, events) = (&mut self.peers, &self.entropy, &mut self.events);
         let wake_at = peers.next_deadline().map_or(until, |deadline| deadline.min(until));
@@ -152,7 +152,7 @@ impl Conversation {
             let now = Instant::now();
             peers.poll(cx, now, entropy, events);
             peers.poll_write(cx, now, entropy, events);
-            // The alarm would come too late for what has just begun.
+            // Polling may have set a deadline earlier than the timer below.
             let is_late = peers.next_deadline().is_some_and(|deadline| deadline < wake_at);
             if events.is_empty() && !is_late { Poll::Pending } else { Poll::Ready(()) }
         });
@@ -163,9 +163,9 @@ impl Conversation {
         }
     }
 
-    /// Takes note of what has happened. `sent` is nothing afterwards if its connection is lost or it is answered, and
-    /// then the answer is returned, with its bodies and who gave it.
-    fn take_news(&mut self, sent: &mut Option<Sent>) -> Option<(NodeId, Answer, Vec<Bytes>)> {
+    /// Handles pending events. Clears `sent` if it was answered or its connection was lost. Returns the answer, if any,
+    /// with its node and bodies.
+    fn handle_events(&mut self, sent: &mut Option<Sent>) -> Option<(NodeId, Answer, Vec<Bytes>)> {
         let mut found = None;
         for event in std::mem::take(&mut self.events) {
             match event {
@@ -181,7 +181,7 @@ impl Conversation {
                     Ok((ServerFrame::Status { .. } | ServerFrame::Pong(_), _)) => {}
                     Err(error) => {
                         let (trouble, now) = (error.to_string(), Instant::now());
-                        self.peers.break_off(link, trouble, now, &self.entropy);
+                        self.peers.disconnect(link, trouble, now, &self.entropy);
                         self.on_down(link, sent);
                     }
                 },
@@ -199,7 +199,7 @@ impl Conversation {
     fn on_view(&mut self, view: ClusterView) {
         self.leadership.on_view(&view);
         let age = |view: &ClusterView| (view.term, view.membership_index);
-        // Nodes that lag or were removed tell theirs as well.
+        // Nodes that lag or were removed push their views as well.
         if !view.nodes.is_empty() && age(&view) >= age(&self.view) {
             self.peers.learn(&view, Instant::now());
             self.view = view;

@@ -1,31 +1,31 @@
-//! What simulated nodes and clients take instead of chance, so that a seed gives the same bytes again. It keeps nothing
-//! secret, and is not there in any other build.
+//! Deterministic stand-ins for TLS randomness, so that a seed reproduces the same bytes. They provide no secrecy, and
+//! exist only in simulator builds.
 
 use rustls::crypto::{
     ActiveKeyExchange, GetRandomFailed, SecureRandom, SharedSecret, SupportedKxGroup,
 };
 use rustls::{Error, NamedGroup};
 
-/// Of a private range, so that nobody takes it for a real one.
+/// From the private-use range, so that it cannot be mistaken for a real group.
 const GROUP: NamedGroup = NamedGroup::Unknown(0xFE01);
 const PUBLIC_KEY: [u8; 32] = [1; 32];
 
-/// Always the same.
+/// A random source that returns constant bytes.
 #[derive(Debug)]
-pub(super) struct NoChance;
+pub(super) struct FixedRandom;
 
-impl SecureRandom for NoChance {
+impl SecureRandom for FixedRandom {
     fn fill(&self, bytes: &mut [u8]) -> Result<(), GetRandomFailed> {
         bytes.fill(7);
         Ok(())
     }
 }
 
-/// Both sides come to the same secret, which everybody knows.
+/// A key exchange that yields a constant, public secret.
 #[derive(Debug)]
-pub(super) struct NoExchange;
+pub(super) struct FixedKeyExchange;
 
-impl SupportedKxGroup for NoExchange {
+impl SupportedKxGroup for FixedKeyExchange {
     fn start(&self) -> Result<Box<dyn ActiveKeyExchange>, Error> {
         Ok(Box::new(Self))
     }
@@ -35,7 +35,7 @@ impl SupportedKxGroup for NoExchange {
     }
 }
 
-impl ActiveKeyExchange for NoExchange {
+impl ActiveKeyExchange for FixedKeyExchange {
     fn complete(self: Box<Self>, _: &[u8]) -> Result<SharedSecret, Error> {
         Ok(SharedSecret::from(&[9; 32][..]))
     }

@@ -1,4 +1,4 @@
-//! Posthaste for applications: everything that [`client`] has, under the name that people know.
+//! Posthaste for applications: re-exports all of [`client`] under the product's name.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {

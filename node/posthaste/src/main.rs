@@ -8,7 +8,7 @@ fn main() -> std::process::ExitCode {
     cli::main()
 }
 
-/// The simulator has a clock, a network and no terminal.
+/// A simulator build has no real clock or network, so it cannot run commands.
 #[cfg(feature = "sim")]
 fn main() -> std::process::ExitCode {
     eprintln!("this build of posthaste is for the simulator; build it without feature `sim`");

@@ -1,5 +1,4 @@
-//! `posthasted`, the server under the name that nothing else has: the same program as `node`, which is what
-//! Node.js is called on most machines.
+//! `posthasted`, the server. It is the same program as `node`, under a name that does not clash with Node.js.
 
 fn main() -> std::process::ExitCode {
     node::cli::main()

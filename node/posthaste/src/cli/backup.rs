@@ -1,7 +1,7 @@
-//! `posthaste backup`: everything in the cluster in one file, and the check of such a file.
+//! `posthaste backup`: writes the cluster's contents to one file, or verifies such a file.
 //!
-//! Owns the file: it is written under another name, made durable, and only then gets its own, so that
-//! a file under that name is whole. Next: `client::backup` for the pull, `posthasted restore` for the way back.
+//! Owns the file: it is written under a temporary name, synced and then renamed, so a file with the final name is
+//! complete. Next: `client::backup` for the pull, `posthasted restore` for restoring.
 
 use super::output::{Printer, time};
 use super::{Failure, Outcome};
@@ -21,16 +21,16 @@ use std::path::{Path, PathBuf};
 /// The name of standard output and input.
 const STANDARD: &str = "-";
 
-/// Writes everything that the cluster holds to one file, while it runs: what was acknowledged before is
-/// in it. Any member serves it, one after another is tried; `posthasted restore` makes a new cluster out of it.
+/// Writes a running cluster's contents to one file, including everything acknowledged so far. Members are tried in turn
+/// until one serves it; `posthasted restore` creates a new cluster from it.
 #[derive(Args, Debug)]
 pub(super) struct BackupArgs {
-    /// File to write; it appears when it is whole. With --verify, the file to check. `-` is standard output or input
+    /// File to write; it appears once complete. With --verify, the file to check. `-` is standard output or input
     file: PathBuf,
     /// Check all of the file, without a cluster, and show what is in it
     #[arg(long, conflicts_with = "from")]
     pub(super) verify: bool,
-    /// Node to take the backup from [default: one that does not lead, or any that can]
+    /// Node to take the backup from [default: any that can serve it, followers first]
     #[arg(long, value_name = "NODE")]
     from: Option<u64>,
 }
@@ -50,7 +50,7 @@ pub(super) async fn backup(client: &Client, args: &BackupArgs, printer: Printer)
     let header = match pulled {
         Ok(header) => header,
         Err(failure) => {
-            // Of no use to anybody; that it cannot be removed either is no news.
+            // Best effort: the partial file is useless, and the first error matters more.
             let _removed = fs::remove_file(&temporary);
             return Err(failure);
         }
@@ -73,8 +73,8 @@ pub(super) async fn backup(client: &Client, args: &BackupArgs, printer: Printer)
     Ok(printer.line(&value, &text)?)
 }
 
-/// Writes the backup to standard output. What is written cannot be taken back, so the next member is tried only as long as
-/// nothing is; who reads it can check it with `--verify -`.
+/// Writes the backup to standard output. Output cannot be undone, so the next member is tried only if nothing was
+/// written yet. The reader can check it with `--verify -`.
 async fn write_out(client: &Client, args: &BackupArgs, printer: Printer) -> Outcome {
     if io::stdout().is_terminal() {
         let what = "a backup is nothing for a terminal; give a file, or send `-` through a pipe";
@@ -102,7 +102,7 @@ async fn write_out(client: &Client, args: &BackupArgs, printer: Printer) -> Outc
     Err(Failure::Backup(format!("no member could give the backup; {}", troubles.join("; "))))
 }
 
-/// The members to ask, one after another; the leader, which has most to do, last.
+/// The members to try, in order: connected ones first, and among them the busy leader last.
 fn candidates(client: &Client, args: &BackupArgs) -> Vec<NodeId> {
     let mut candidates = client.nodes().nodes;
     candidates.sort_by_key(|node| (!node.connected, node.leader, node.node));

@@ -21,14 +21,14 @@ use tokio::time::Instant;
 
 /// Latencies are counted up to this; longer ones count as this.
 const LATENCY_MICROS_MAX: u64 = 600_000_000;
-/// The bar moves once for so many messages.
+/// Messages per update of the progress bar.
 const PROGRESS_STEP: usize = 1_024;
 
 #[derive(Subcommand, Debug)]
 pub(super) enum BenchCommand {
     /// Send messages
     Send(SendBench),
-    /// Receive and acknowledge messages that are there already, a window at a time
+    /// Receive and acknowledge previously sent messages, a window at a time
     Receive(ReceiveBench),
 }
 
@@ -49,13 +49,13 @@ pub(super) struct ReceiveBench {
 
 #[derive(Args, Clone, Debug)]
 struct Load {
-    /// Messages in all
+    /// Total number of messages
     #[arg(long, default_value_t = 100_000)]
     messages: usize,
     /// Connections, each with a session of its own
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1_024))]
     connections: u16,
-    /// Messages that each connection has under way at once
+    /// Messages in flight per connection
     #[arg(long, default_value_t = 1_024, value_parser = clap::value_parser!(u16).range(1..=4_096))]
     window: u16,
     /// Queues, over which the messages are spread
@@ -126,13 +126,13 @@ impl Report {
     }
 }
 
-/// What one connection, or all of them, counted.
+/// The counts of one connection, or their sum.
 struct Tally {
     latencies: Histogram<u64>,
     payload_bytes: usize,
     errors: u64,
     last_error: Option<CallError>,
-    /// The cluster has not answered a call in its time: a further one would only wait as long.
+    /// A call has timed out, so further calls would only time out too.
     is_stuck: bool,
 }
 
@@ -196,7 +196,7 @@ pub(super) async fn run(shared: &Shared, command: BenchCommand, printer: Printer
     }
 }
 
-/// Sent messages stay for `bench receive`, and a queue that was made stays in the list.
+/// Reports what the benchmark leaves behind: its queues, and sent messages for `bench receive`.
 fn tell_what_stays(load: &Load, messages: u64, printer: Printer) {
     if printer.is_json() {
         return;
@@ -298,7 +298,7 @@ async fn settle(pending: &mut VecDeque<(Instant, Pending<Sent>)>, tally: &mut Ta
     }
 }
 
-/// A benchmark of receiving consumes messages that somebody sent before.
+/// Checks that enough messages are available for the receive benchmark.
 async fn check_supply(client: &Client, load: &Load) -> Outcome {
     let wanted: Vec<String> = (0..usize::from(load.queues)).map(|at| load.queue(at)).collect();
     let queues = client.list().await?;
@@ -349,7 +349,7 @@ async fn receive(client: Client, load: Load, at: usize, count: usize, bar: Progr
             let handles = deliveries.iter().map(|delivery| delivery.handle).collect();
             unacked = Some((queue, handles, start));
         } else if empty_turns > usize::from(load.queues) {
-            // Other connections were faster with what is left.
+            // Other connections took the remaining messages.
             return tally;
         }
     }

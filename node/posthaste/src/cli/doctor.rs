@@ -1,11 +1,10 @@
-//! `posthaste doctor`: looks at a cluster from outside, and names what is wrong, the most urgent first, each with what mends
-//! it.
+//! `posthaste doctor`: checks a cluster from outside and lists its problems, most urgent first, each with a remedy.
 //!
-//! Owns the rules. Whatever cannot be seen is a finding as well. Next: `status`, `members`, `time` and `security` for all that
-//! there is to see.
+//! Owns the rules. A check that cannot run is a finding too. Next: `status`, `members`, `time` and `security` for the
+//! details.
 
 use super::failure::Failure;
-use super::look::settle_connections;
+use super::inspect::wait_for_connections;
 use super::output::Printer;
 use super::status::ask_all;
 use super::{Outcome, users};
@@ -21,9 +20,9 @@ use std::collections::BTreeSet;
 use std::net::ToSocketAddrs;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// A node that is well answers within this.
+/// A healthy node answers within this time.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// Entries that a member may lack of what its leader has. More than this are not on their way any more.
+/// How far a member may lag behind its leader. Entries in flight do not explain a larger lag.
 const LAG_ENTRIES_MAX: u64 = 10_000;
 const DAY_SECONDS: u64 = 86_400;
 
@@ -32,9 +31,9 @@ const DAY_SECONDS: u64 = 86_400;
 enum Urgency {
     /// Messages are lost or refused, or anybody can read them.
     Now,
-    /// One more mishap, and it is so.
+    /// One more failure would make it urgent.
     Soon,
-    /// Some day.
+    /// No immediate risk.
     Later,
 }
 
@@ -48,7 +47,6 @@ impl Urgency {
     }
 }
 
-/// Something that is wrong.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Finding {
     urgency: Urgency,
@@ -79,7 +77,7 @@ pub(super) async fn doctor(client: &Client, printer: Printer) -> Outcome {
 }
 
 async fn look(client: &Client) -> Vec<Finding> {
-    let cluster = settle_connections(client).await;
+    let cluster = wait_for_connections(client).await;
     let nodes: Vec<NodeId> = cluster.nodes.iter().map(|node| node.node).collect();
     let mut found = Vec::new();
     for row in ask_all(client, &cluster, nodes).await {
@@ -96,7 +94,7 @@ async fn look(client: &Client) -> Vec<Finding> {
         }
     }
     found.extend(of_security(
-        &users::look(client).await,
+        &users::security_statuses(client).await,
         |node| {
             let known = cluster.nodes.iter().find(|known| known.node == node);
             known.map_or(String::new(), |known| known.address.clone())
@@ -248,7 +246,7 @@ fn of_queue(queue: &QueueInfo) -> Option<Finding> {
     Some(finding(Urgency::Later, what, format!("see why: `posthaste browse {dead}`")))
 }
 
-/// Of each node who is let in, as far as it says so.
+/// Checks the security status of the nodes that reported one.
 fn of_security(
     nodes: &[(NodeId, Result<SecurityStatus, OperateError>)],
     address: impl Fn(NodeId) -> String,
@@ -296,7 +294,7 @@ fn since_epoch() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
-/// Of the certificate that operators have brought; both times are in seconds since 1970.
+/// Checks the expiry of an operator-supplied certificate. Both times are in seconds since 1970.
 fn of_certificate(node: NodeId, end: u64, now: u64) -> Option<Finding> {
     let days = end.saturating_sub(now) / DAY_SECONDS;
     let (urgency, when) = match days {

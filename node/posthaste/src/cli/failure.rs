@@ -1,4 +1,4 @@
-//! How a command can fail: what it says, what to do next, and the exit code that scripts go by.
+//! How a command can fail: the message, the remedy, and the exit code that scripts rely on.
 
 use client::{CallError, ConnectError, Rejected};
 use engine::ids::MessageId;
@@ -6,33 +6,33 @@ use engine::wire::access::Denial;
 use serde_json::{Value, json};
 use std::io;
 
-/// Exit code: it may or may not have happened.
+/// Exit code: the outcome is unknown.
 pub(super) const UNKNOWN: u8 = 3;
 /// Exit code: something could not be read or written.
 pub(super) const UNREADABLE: u8 = 6;
-/// Exit code: some of it happened.
+/// Exit code: partial success.
 pub(super) const IN_PART: u8 = 7;
 
 /// How a command can fail.
 #[derive(Debug)]
 pub(super) enum Failure {
     Call(CallError),
-    /// Of a send; the id makes it safe to send again.
+    /// A failed send; the id makes a retry safe.
     Send(CallError, MessageId),
     Connect(ConnectError),
-    /// The cluster cannot do it, or not now; the words say what to do.
+    /// The cluster refused, perhaps temporarily; the text includes the remedy.
     Refused(String),
-    /// Nothing was there.
+    /// Nothing was found.
     Nothing(String),
     Usage(String),
-    /// Something that was to be sent could not be read.
+    /// The input to send could not be read.
     Input(String),
-    /// Not all lines were stored; each has been told of by itself.
+    /// Not all lines were stored; the failures were already reported.
     Lines {
         what: String,
         exit_code: u8,
     },
-    /// A backup that could not be made, or is not whole.
+    /// A backup failed, or did not pass verification.
     Backup(String),
     Io(io::Error),
 }
@@ -97,7 +97,7 @@ impl Failure {
                 Some(format!("send it again with --id {id}, which is safe: it is stored once"))
             }
             Self::Call(error) | Self::Send(error, _) => Some(error.remedy().to_owned()),
-            // A node was found, and what it says is the way out.
+            // The node's denial already includes the remedy.
             Self::Connect(error) if is_denied(error) => None,
             Self::Connect(_) => Some(
                 "name your nodes with --nodes HOST:PORT,... or in POSTHASTE_NODES; `posthasted cluster` starts some on \
@@ -117,7 +117,6 @@ impl Failure {
         }
     }
 
-    /// For programs.
     pub(super) fn to_json(&self) -> Value {
         let mut value =
             json!({"error": self.what(), "remedy": self.remedy(), "exit_code": self.exit_code()});
@@ -141,7 +140,7 @@ impl Failure {
     }
 }
 
-/// Whether a node has answered that it serves only whom it knows.
+/// Whether a node rejected the client as unauthenticated.
 fn is_denied(error: &ConnectError) -> bool {
     let denial = Denial::Unknown.to_string();
     error.attempts.iter().any(|(_, trouble)| *trouble == denial)

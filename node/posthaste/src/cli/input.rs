@@ -1,14 +1,14 @@
-//! What people pipe in: one message, or a line of text for each.
+//! Reads input as one message, or as one message per line.
 //!
-//! A whole message is taken as its bytes are. Lines are text, and come from everywhere: what Windows adds to them (a mark at
-//! the beginning, `\r` at the ends) is no part of a message, and what only looks like lines is refused by name.
+//! A whole message is read verbatim. Lines are text from any system: a byte order mark and the `\r` of CRLF are
+//! stripped, and UTF-16 or UTF-32 is refused with an error that names the encoding.
 
 use engine::limits::BODY_BYTES_MAX;
 use std::io::{self, BufRead, Read};
 
-/// One byte more than any body may have: enough for the refusal, and an endless input ends.
+/// One byte over the body limit: enough to detect an oversized body, and a bound on endless input.
 const READ_BYTES_MAX: u64 = BODY_BYTES_MAX as u64 + 1;
-/// Bytes that tell a text of two bytes a character.
+/// Bytes examined to detect UTF-16 without a byte order mark.
 const LOOK_BYTES: usize = 64;
 
 /// All of the input as one body.
@@ -73,8 +73,7 @@ impl<R: BufRead> Iterator for Lines<R> {
     }
 }
 
-/// The name of an encoding that has several bytes for each character, if the beginning of a text shows one: by its mark,
-/// or by every other byte being zero.
+/// Detects UTF-16 or UTF-32 at the start of a text, by the byte order mark or by every other byte being zero.
 fn wide_encoding(text: &[u8]) -> Option<&'static str> {
     if text.starts_with(b"\xff\xfe\0\0") || text.starts_with(b"\0\0\xfe\xff") {
         return Some("UTF-32");

@@ -1,7 +1,7 @@
-//! Commands that operators run on the membership: `members` and what is below it, and `transfer`.
+//! Membership commands: `members` with its subcommands, and `transfer`.
 //!
-//! A change that waits shows for what. Owns no rule of what may be changed: the leader refuses with
-//! a reason, and only "has not caught up yet" is waited for.
+//! A pending change shows what it waits for. Never decides which changes are legal: the leader refuses with a reason,
+//! and only "has not caught up yet" is retried here.
 
 use super::output::{Printer, Waiting};
 use super::values::parse_address;
@@ -21,13 +21,13 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-/// How often a wait looks for the reason, and a node that lags is asked for again.
+/// Interval for polling progress, and for retrying a change while a node catches up.
 const LOOK_INTERVAL: Duration = Duration::from_millis(300);
-/// A look at the leader takes no longer than this.
+/// Timeout for one poll of the leader.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(2);
-/// A member that is well says within this what it runs.
+/// A healthy member reports its release within this time.
 const RELEASE_TIMEOUT: Duration = Duration::from_millis(400);
-/// A wait without `--timeout`.
+/// The limit of a wait without `--timeout`.
 const FOREVER: Duration = Duration::from_secs(365 * 86_400);
 
 #[derive(Args, Debug)]
@@ -38,9 +38,9 @@ pub(super) struct MembersArgs {
 
 #[derive(Subcommand, Debug)]
 enum MembersCommand {
-    /// Reserve the place of a further node, which takes it with `posthasted join`
+    /// Reserve a place for a new node, which takes it with `posthasted join`
     Add(AddArgs),
-    /// Remove a node; its number and its data are of no use any more
+    /// Remove a node; its number and its data cannot be used again
     Remove(ChangeArgs),
     /// Put another node in a voter's place, in one step, once it has caught up
     Replace(ReplaceArgs),
@@ -48,11 +48,11 @@ enum MembersCommand {
     Promote(ChangeArgs),
     /// Make a voter a learner
     Demote(ChangeArgs),
-    /// Say that a node is reached elsewhere; one that is started with its new address says so itself
+    /// Change a node's address; a node started with a new address announces it itself
     Move(MoveArgs),
-    /// End a change of the voters that was made with --stay-joint, with the new voters
+    /// Complete a change of voters that was made with --stay-joint
     Leave,
-    /// Take a change of the voters that is under way back
+    /// Cancel a change of voters that is in progress
     Cancel,
 }
 
@@ -61,7 +61,7 @@ struct AddArgs {
     /// Where the node will be reached, HOST:PORT
     #[arg(value_parser = parse_address)]
     address: String,
-    /// It gets the log and does not vote, until it is promoted
+    /// Add it as a learner, which gets the log but does not vote until promoted
     #[arg(long)]
     learner: bool,
 }
@@ -89,9 +89,9 @@ impl EndArgs {
 
 #[derive(Args, Debug)]
 struct ReplaceArgs {
-    /// Node that goes, by number
+    /// Node to remove, by number
     old: u64,
-    /// Node that comes: the number of a learner, or HOST:PORT of one that is still to join
+    /// Its replacement: the number of a learner, or HOST:PORT of a node that has yet to join
     new: Newcomer,
     #[command(flatten)]
     end: EndArgs,
@@ -108,7 +108,7 @@ struct MoveArgs {
 
 #[derive(Args, Debug)]
 pub(super) struct TransferArgs {
-    /// Voter that shall lead, by number; the best one if none is named
+    /// Voter to make leader, by number; the best one if omitted
     node: Option<u64>,
 }
 
@@ -132,11 +132,11 @@ impl FromStr for Newcomer {
     }
 }
 
-/// What a command works with.
-struct Desk<'a> {
+/// The context of a membership command.
+struct Context<'a> {
     client: &'a Client,
     printer: Printer,
-    /// When waiting ends, and how long that is after the start.
+    /// The deadline for waiting: the start plus `limit`.
     until: Instant,
     limit: Duration,
 }
@@ -148,17 +148,17 @@ pub(super) async fn members(
     printer: Printer,
 ) -> Outcome {
     let limit = timeout.unwrap_or(FOREVER);
-    let desk = Desk { client, printer, until: Instant::now() + limit, limit };
+    let context = Context { client, printer, until: Instant::now() + limit, limit };
     match args.command {
-        None => desk.show().await,
-        Some(MembersCommand::Add(args)) => desk.add(args).await,
-        Some(MembersCommand::Remove(args)) => desk.step(Step::Remove, &args).await,
-        Some(MembersCommand::Promote(args)) => desk.step(Step::Promote, &args).await,
-        Some(MembersCommand::Demote(args)) => desk.step(Step::Demote, &args).await,
-        Some(MembersCommand::Replace(args)) => desk.replace(args).await,
-        Some(MembersCommand::Move(args)) => desk.relocate(args).await,
-        Some(MembersCommand::Leave) => desk.change_and_tell(ChangeRequest::Leave).await,
-        Some(MembersCommand::Cancel) => desk.change_and_tell(ChangeRequest::Cancel).await,
+        None => context.show().await,
+        Some(MembersCommand::Add(args)) => context.add(args).await,
+        Some(MembersCommand::Remove(args)) => context.step(Step::Remove, &args).await,
+        Some(MembersCommand::Promote(args)) => context.step(Step::Promote, &args).await,
+        Some(MembersCommand::Demote(args)) => context.step(Step::Demote, &args).await,
+        Some(MembersCommand::Replace(args)) => context.replace(args).await,
+        Some(MembersCommand::Move(args)) => context.relocate(args).await,
+        Some(MembersCommand::Leave) => context.change_and_tell(ChangeRequest::Leave).await,
+        Some(MembersCommand::Cancel) => context.change_and_tell(ChangeRequest::Cancel).await,
     }
 }
 
@@ -167,7 +167,7 @@ pub(super) async fn transfer(client: &Client, args: TransferArgs, printer: Print
     Ok(printer.line(&json!({"leader": leader.0}), &format!("node {leader} leads"))?)
 }
 
-impl Desk<'_> {
+impl Context<'_> {
     async fn show(&self) -> Outcome {
         let members = self.client.members().await?;
         let releases = self.releases(&members).await;
@@ -201,7 +201,7 @@ impl Desk<'_> {
         Ok(())
     }
 
-    /// What each member runs, as far as it answers.
+    /// The release of each member that answers.
     async fn releases(&self, members: &Members) -> BTreeMap<NodeId, String> {
         let client = self.client.with_timeout(RELEASE_TIMEOUT);
         let mut asked = JoinSet::new();
@@ -213,7 +213,7 @@ impl Desk<'_> {
         answers.filter_map(|(node, status)| Some((node, status.ok()?.version))).collect()
     }
 
-    /// What the cluster speaks, and who keeps it from more.
+    /// The cluster's level, and the members that hold it back.
     async fn agreed(&self) -> Result<Agreed, Failure> {
         match self.client.agreement().await {
             Ok(status) => Ok(Agreed::of(status)),
@@ -237,7 +237,7 @@ impl Desk<'_> {
         Ok(self.printer.line(&value, &text)?)
     }
 
-    /// Reserves a place and says whose it is, and by which entry.
+    /// Reserves a place. Returns its node number and the index of the entry.
     async fn reserve(&self, address: &str, is_joining: bool) -> Result<(NodeId, u64), Failure> {
         let step = Step::Add { address: address.to_owned(), claim: None, is_joining };
         let change = Change { steps: vec![step], ..Change::default() };
@@ -271,7 +271,7 @@ impl Desk<'_> {
         self.change_and_tell(ChangeRequest::Change(change)).await
     }
 
-    /// The node whose place is at this address, which is reserved if there is none.
+    /// The member at this address; reserves a place there if there is none.
     async fn place_at(&self, address: &str) -> Result<NodeId, Failure> {
         let members = self.client.members().await?;
         if let Some(member) = members.list.iter().find(|member| member.address == address) {
@@ -338,7 +338,7 @@ impl Desk<'_> {
         Ok(self.printer.line(&value, &text)?)
     }
 
-    /// Makes a change, and shows why it waits while it does.
+    /// Makes a change, and shows its progress while waiting.
     async fn change(&self, request: ChangeRequest) -> Result<Changed, Failure> {
         let mut waiting = self.printer.waiting();
         let mut reason = "the leader was asked".to_owned();
@@ -368,7 +368,7 @@ impl Desk<'_> {
         }
     }
 
-    /// Shows what a change that was asked for waits for.
+    /// Keeps showing what a requested change waits for.
     async fn watch(&self, waiting: &mut Waiting) -> std::convert::Infallible {
         let client = self.client.with_timeout(LOOK_TIMEOUT);
         loop {
@@ -429,7 +429,7 @@ fn what_is_in_the_way(MemberLevel { node, level, is_there, .. }: &MemberLevel) -
     }
 }
 
-/// How many voters may fail at once, of the old ones and of the new while both count.
+/// How many voters may fail at once; in a joint membership, the minimum over both sets.
 fn failures_survived(voters: &[u64], outgoing: &[u64]) -> usize {
     let of = |voters: &[u64]| voters.len().saturating_sub(1) / 2;
     if outgoing.is_empty() { of(voters) } else { of(voters).min(of(outgoing)) }

@@ -8,9 +8,9 @@ mod bench;
 mod doctor;
 mod failure;
 mod input;
-mod known;
-mod look;
+mod inspect;
 mod members;
+mod metadata;
 mod outlet;
 mod output;
 mod pages;
@@ -37,19 +37,19 @@ use values::parse_duration;
 
 /// Deadline of a call, if none is given.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// Where a node is looked for, if nothing says where.
+/// The default node address.
 const NODE: &str = "127.0.0.1:7400";
-/// Pause before a cluster that is just starting is looked for again.
+/// Pause between attempts to connect to a cluster that is starting.
 const CONNECT_PAUSE: Duration = Duration::from_millis(100);
 
 const MORE: &str = "\
 What to look at:
-  doctor    the cluster: what is wrong with it, and what mends that
+  doctor    the cluster: what is wrong with it, and how to fix it
   list      queues: how many messages wait, are leased, are delayed
   queues    queues: their limits, their bytes, and what went over a limit
-  nodes     nodes: who leads and whom this client reaches
-  members   nodes: who votes and how far each has come, as the leader sees them
-  status    nodes: how each is, from its own knowledge; `status N` tells all of one
+  nodes     nodes: which one leads, and which ones this client reaches
+  members   nodes: their roles and progress, as the leader sees them
+  status    nodes: the status that each reports; `status N` shows one in full
   time      nodes: what time it is, and whose clock is wrong
   security  nodes: who is let in; `users` lists who may do what
 
@@ -60,7 +60,7 @@ Exit codes:
   3  outcome unknown: it may or may not have happened
   4  no node, or no leader, answered in time; nothing happened
   5  nothing found: an empty queue, an unknown id, a lease that is no longer held
-  6  input could not be read or output could not be written; a backup is not whole
+  6  input could not be read or output could not be written; a backup is incomplete or damaged
   7  done in part: standard error names the lines that are not stored";
 
 /// Sends to, receives from and looks into a Posthaste cluster.
@@ -85,17 +85,17 @@ struct Shared {
         global = true
     )]
     nodes: Vec<String>,
-    /// Who you are in a secured cluster
+    /// Pass file with your credentials for a secured cluster
     #[arg(long, env = "POSTHASTE_PASS", value_name = "FILE", global = true)]
     pass: Option<PathBuf>,
     /// Deadline of each call, like 500ms, 10s or 1m; for `members`, of the whole wait [default: 10s;
     /// none for `members`]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, global = true)]
     timeout: Option<Duration>,
-    /// Wait for a cluster that is just starting [default: where no node listens, say so at once]
+    /// Wait for a cluster that is just starting [default: fail at once if no node listens]
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, global = true)]
     connect_timeout: Option<Duration>,
-    /// Print one JSON object a line
+    /// Print one JSON object per line
     #[arg(long, global = true)]
     json: bool,
 }
@@ -113,42 +113,42 @@ enum Command {
     /// Hold received messages for longer
     Extend(settle::ExtendArgs),
     /// Show a message without receiving it
-    Get(look::GetArgs),
+    Get(inspect::GetArgs),
     /// Show the messages of a queue without receiving them
-    Browse(look::BrowseArgs),
+    Browse(inspect::BrowseArgs),
     /// List the queues and how many messages are in each
-    List(look::ListArgs),
+    List(inspect::ListArgs),
     /// List the queues with their limits and what they dropped
     Queues(queues::QueuesArgs),
-    /// Set what a queue keeps
+    /// Configure a queue's limits and delivery order
     #[command(subcommand)]
     Queue(queues::QueueCommand),
     /// Delete messages by id
-    Delete(look::DeleteArgs),
+    Delete(inspect::DeleteArgs),
     /// Delete all messages of a queue
-    Purge(look::QueueArg),
+    Purge(inspect::QueueArg),
     /// Show who leads, and which nodes this client reaches
-    Nodes(look::NodesArgs),
-    /// Show what is wrong with the cluster, and what mends it
+    Nodes(inspect::NodesArgs),
+    /// Show what is wrong with the cluster, and how to fix it
     Doctor,
-    /// Show how each node is, from its own knowledge
+    /// Show the status that each node reports
     Status(status::StatusArgs),
-    /// Show who votes and how far each has come, or change that
+    /// Show the members with their roles and progress, or change the membership
     Members(members::MembersArgs),
-    /// Show the settings that all nodes go by, or change them
+    /// Show or change the cluster-wide settings
     Settings(settings::SettingsArgs),
-    /// Show what time it is, how surely, and whose clock is wrong
+    /// Show the cluster time, its accuracy, and which clocks are wrong
     Time,
-    /// Let another node lead
+    /// Transfer leadership to another node
     Transfer(members::TransferArgs),
-    /// Make users of a secured cluster, or change what they may do
+    /// Manage the users of a secured cluster and their rights
     #[command(subcommand)]
     User(users::UserCommand),
     /// List the users of a secured cluster and what they may do
     Users,
     /// Show who you are in a secured cluster, and what you may do
     Whoami,
-    /// Show whom each node lets in, or change that
+    /// Show or change whether nodes admit clients without a pass
     Security(users::SecurityArgs),
     /// Print parts of a pass, for other programs
     #[command(subcommand)]
@@ -158,7 +158,7 @@ enum Command {
     /// Measure a running cluster
     #[command(subcommand)]
     Bench(bench::BenchCommand),
-    /// Print what a shell needs to complete commands, as in `source <(posthaste completions bash)`
+    /// Print a shell completion script, as in `source <(posthaste completions bash)`
     Completions(pages::CompletionsArgs),
     /// Print the manual page, as in `posthaste man | man -l -`
     Man(pages::ManArgs),
@@ -168,14 +168,15 @@ enum Command {
 
 type Outcome = Result<(), Failure>;
 
-/// The command line's definition. Scripts and containers pass on as an empty text what is not set for them.
+/// The command line's definition. An empty `POSTHASTE_NODES` counts as unset, as scripts and containers pass unset
+/// variables that way.
 fn definition() -> clap::Command {
     let is_empty = std::env::var_os("POSTHASTE_NODES").is_some_and(|nodes| nodes.is_empty());
     let definition = Cli::command();
     if is_empty { definition.mut_arg("nodes", |nodes| nodes.env(None)) } else { definition }
 }
 
-/// Parses the arguments, runs the command, tells how it went.
+/// Parses the arguments, runs the command and reports the outcome.
 pub(crate) fn main() -> ExitCode {
     let parsed = definition().try_get_matches();
     let cli = match parsed.and_then(|matches| Cli::from_arg_matches(&matches)) {
@@ -188,18 +189,18 @@ pub(crate) fn main() -> ExitCode {
         Err(error) => return report(printer, &Failure::Io(error)),
     };
     let outcome = runtime.block_on(run(&cli.shared, cli.command, printer));
-    // The system's resolver may be at work for half a minute, and nobody waits for it any more.
+    // Do not wait for an abandoned name lookup, which may block for half a minute.
     runtime.shutdown_background();
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
-        // Whoever read our output has seen enough. What was to be done is done: commands that have more to do than to show
-        // something go on without printing.
+        // The reader closed the pipe, which is not a failure: commands with side effects finish their work without
+        // printing.
         Err(Failure::Io(error)) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
         Err(failure) => report(printer, &failure),
     }
 }
 
-/// Tells of a command line that makes no sense, or what was asked of it: help, the version.
+/// Reports a usage error, or prints the requested help or version.
 fn refuse(error: &clap::Error) -> ExitCode {
     let is_json = std::env::args_os().any(|argument| argument == "--json");
     if !is_json || !error.use_stderr() {
@@ -216,7 +217,7 @@ fn report(printer: Printer, failure: &Failure) -> ExitCode {
     ExitCode::from(failure.exit_code())
 }
 
-/// What is done before, or without, a connection.
+/// Runs a command, and connects only when the command needs it.
 async fn run(shared: &Shared, command: Command, printer: Printer) -> Outcome {
     match command {
         Command::Bench(command) => bench::run(shared, command, printer).await,
@@ -241,7 +242,7 @@ async fn run(shared: &Shared, command: Command, printer: Printer) -> Outcome {
     }
 }
 
-/// A session is said goodbye to for this long.
+/// Timeout for closing the session.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 async fn ask(client: &Client, shared: &Shared, command: Command, printer: Printer) -> Outcome {
@@ -250,14 +251,14 @@ async fn ask(client: &Client, shared: &Shared, command: Command, printer: Printe
         Command::Ack(args) => settle::ack(client, args, printer).await,
         Command::Nack(args) => settle::nack(client, args, printer).await,
         Command::Extend(args) => settle::extend(client, args, printer).await,
-        Command::Get(args) => look::get(client, args, printer).await,
-        Command::Browse(args) => look::browse(client, args, printer).await,
-        Command::List(args) => look::list(client, args, printer).await,
+        Command::Get(args) => inspect::get(client, args, printer).await,
+        Command::Browse(args) => inspect::browse(client, args, printer).await,
+        Command::List(args) => inspect::list(client, args, printer).await,
         Command::Queues(args) => queues::queues(client, args, printer).await,
         Command::Queue(command) => queues::queue(client, command, printer).await,
-        Command::Delete(args) => look::delete(client, args, printer).await,
-        Command::Purge(args) => look::purge(client, args, printer).await,
-        Command::Nodes(args) => look::nodes(client, args, printer).await,
+        Command::Delete(args) => inspect::delete(client, args, printer).await,
+        Command::Purge(args) => inspect::purge(client, args, printer).await,
+        Command::Nodes(args) => inspect::nodes(client, args, printer).await,
         Command::Status(args) => status::status(client, args, shared.timeout, printer).await,
         Command::Members(args) => members::members(client, args, shared.timeout, printer).await,
         Command::Settings(args) => settings::settings(client, args, printer).await,
@@ -274,7 +275,7 @@ async fn ask(client: &Client, shared: &Shared, command: Command, printer: Printe
         | Command::Man(_)
         | Command::Pass(_)
         | Command::Send(_)
-        | Command::Version => unreachable!("done without this connection"),
+        | Command::Version => unreachable!("`run` handles these commands"),
     }
 }
 
@@ -283,15 +284,15 @@ impl Shared {
         let timeout = self.timeout.unwrap_or(CALL_TIMEOUT);
         let connect_timeout = options.connect_timeout.min(timeout);
         let options = Options { timeout, connect_timeout, ..options };
-        let way = self.way()?;
+        let target = self.target()?;
         let Some(patience) = self.connect_timeout else {
-            return Ok(way.connect(options).await?);
+            return Ok(target.connect(options).await?);
         };
         let until = Instant::now() + patience;
         loop {
             let connect_timeout = until.saturating_duration_since(Instant::now());
             let options = Options { connect_timeout, ..options.clone() };
-            match way.connect(options).await {
+            match target.connect(options).await {
                 Ok(client) => return Ok(client),
                 Err(error) if Instant::now() + CONNECT_PAUSE >= until => {
                     let ConnectError { attempts, .. } = error;
@@ -303,27 +304,27 @@ impl Shared {
     }
 }
 
-/// Where a cluster is, and who asks.
-enum Way {
+/// The cluster's addresses, with credentials if it is secured.
+enum Target {
     Open(Vec<String>),
     Secured(Pass),
 }
 
 impl Shared {
-    fn way(&self) -> Result<Way, Failure> {
+    fn target(&self) -> Result<Target, Failure> {
         let Some(file) = self.pass.as_ref().filter(|file| !file.as_os_str().is_empty()) else {
             let nodes = self.nodes.clone();
-            return Ok(Way::Open(if nodes.is_empty() { vec![NODE.to_owned()] } else { nodes }));
+            return Ok(Target::Open(if nodes.is_empty() { vec![NODE.to_owned()] } else { nodes }));
         };
         let mut pass = users::read_pass(file)?;
         if !self.nodes.is_empty() {
             pass.nodes.clone_from(&self.nodes);
         }
-        Ok(Way::Secured(pass))
+        Ok(Target::Secured(pass))
     }
 }
 
-impl Way {
+impl Target {
     async fn connect(&self, options: Options) -> Result<Client, ConnectError> {
         match self {
             Self::Open(nodes) => Client::connect_to_running(nodes, options).await,

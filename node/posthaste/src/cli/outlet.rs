@@ -1,6 +1,6 @@
-//! Whether somebody reads what is printed.
+//! Detects whether standard output has been read.
 //!
-//! What is written into a pipe waits there until its reader comes for it. For a file or a terminal, written is read.
+//! Bytes in a pipe stay buffered until the reader reads them. For a file or a terminal, written bytes count as read.
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{FileType, fstat};
@@ -9,14 +9,14 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::Duration;
 
-/// How long is waited before the pipe is looked at again: from this on, twice as long each time.
+/// First interval for polling the pipe; it doubles each time.
 const LOOK_MIN: Duration = Duration::from_millis(1);
-/// Longest.
+/// Longest interval for polling the pipe.
 const LOOK_MAX: Duration = Duration::from_millis(50);
 
 /// Standard output.
 pub(super) struct Outlet {
-    /// Only if it is one.
+    /// `None` unless standard output is a pipe.
     pipe: Option<OwnedFd>,
 }
 
@@ -44,12 +44,12 @@ impl Outlet {
     /// Waits until everything is read.
     ///
     /// # Errors
-    /// The reader is gone and has left something.
+    /// The reader closed the pipe with bytes unread.
     pub(super) async fn drained(&self) -> io::Result<()> {
         let Some(pipe) = &self.pipe else { return Ok(()) };
         let mut pause = LOOK_MIN;
         loop {
-            // In this order: what a reader took before it went is read.
+            // Check this before the unread bytes: a reader may drain the pipe and exit between the two checks.
             let is_abandoned = has_no_reader(pipe)?;
             match self.unread_bytes() {
                 0 => return Ok(()),

@@ -26,7 +26,6 @@ impl Printer {
         Self { json }
     }
 
-    /// Whether programs read what is printed.
     pub(super) fn is_json(self) -> bool {
         self.json
     }
@@ -82,7 +81,7 @@ impl Printer {
         out.flush()
     }
 
-    /// Bytes as they are.
+    /// Writes bytes verbatim.
     pub(super) fn raw(self, bytes: &[u8]) -> io::Result<()> {
         let mut out = io::stdout().lock();
         out.write_all(bytes)?;
@@ -116,15 +115,15 @@ impl Printer {
         format!("{dim}{handle}\t{id}{dim:#}\t{body}\n").into()
     }
 
-    /// Something besides, on standard error.
+    /// Prints a note on standard error.
     pub(super) fn note(self, value: &Value, text: &str) {
         let mut out = anstream::stderr().lock();
-        // There is nowhere left to complain about a standard error that is gone.
+        // A failure to write to standard error cannot be reported.
         let _written =
             if self.json { writeln!(out, "{value}") } else { writeln!(out, "{DIM}{text}{DIM:#}") };
     }
 
-    /// A wait that says why.
+    /// Starts a progress display for a wait.
     pub(super) fn waiting(self) -> Waiting {
         let is_drawn = !self.json && io::stderr().is_terminal();
         let bar = ProgressBar::new(WAITING_STEPS);
@@ -134,10 +133,10 @@ impl Printer {
         Waiting { printer: self, bar, is_drawn, told: None }
     }
 
-    /// What went wrong, on standard error.
+    /// Prints an error on standard error.
     pub(super) fn complain(self, value: &Value, text: &str) {
         let mut out = anstream::stderr().lock();
-        // There is nowhere left to complain about a standard error that is gone.
+        // A failure to write to standard error cannot be reported.
         let _written = if self.json {
             writeln!(out, "{value}")
         } else {
@@ -160,17 +159,17 @@ impl Printer {
     }
 }
 
-/// What becomes of a table's last column where there is no room for it.
+/// How a table's last column overflows.
 #[derive(Clone, Copy, Debug)]
 enum Last {
     Wraps,
     IsCut,
 }
 
-/// Columns that are left for it at least.
+/// Minimum width of the last column, in characters.
 const LAST_WIDTH_MIN: u16 = 12;
 
-/// A table for a terminal of this width, or as wide as it is.
+/// Lays a table out for a terminal of this width, or at its natural width if `None`.
 fn arrange(header: &[&str], rows: Vec<Vec<String>>, last: Last, width: Option<u16>) -> String {
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic);
@@ -193,10 +192,10 @@ fn arrange(header: &[&str], rows: Vec<Vec<String>>, last: Last, width: Option<u1
 
 /// Steps of a waiting bar.
 const WAITING_STEPS: u64 = 1_000;
-/// Without a terminal a wait is told of in lines, this far apart at least.
+/// Minimum interval between progress lines when there is no terminal.
 const WAITING_LINES_APART: Duration = Duration::from_secs(5);
 
-/// Somebody waits, and is told why: by a bar on a terminal, by a line now and then elsewhere.
+/// Shows the reason for a wait: as a bar on a terminal, otherwise as occasional lines.
 #[derive(Debug)]
 pub(super) struct Waiting {
     printer: Printer,
@@ -206,7 +205,7 @@ pub(super) struct Waiting {
 }
 
 impl Waiting {
-    /// Tells how far it is, if that is known, and why it is not done.
+    /// Shows the progress (0 to 1), if known, and the reason for waiting.
     pub(super) fn tell(&mut self, share: Option<f64>, why: &str) {
         if self.is_drawn {
             let template = if share.is_some() { "{bar:30} {msg}" } else { "{spinner} {msg}" };

@@ -1,7 +1,7 @@
-//! What shells and manuals know of this program: completions, manual pages, the version.
+//! Shell completions, manual pages and the version.
 //!
-//! All of it is made from the command line's own definition, so none of it can be out of date. Who packages the program has
-//! everything written into a folder: `posthaste man --folder DIR`.
+//! All are generated from the command line's definition, so they cannot be out of date. Packagers write them to a
+//! folder with `posthaste man --folder DIR`.
 
 use super::output::Printer;
 use super::{Cli, Outcome};
@@ -16,7 +16,7 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 #[derive(Args, Debug)]
 pub(super) struct CompletionsArgs {
-    /// Shell
+    /// Shell to generate completions for
     shell: Shell,
 }
 
@@ -28,7 +28,7 @@ pub(super) struct ManArgs {
 }
 
 pub(super) fn completions(args: &CompletionsArgs) -> Outcome {
-    // Made in memory: the generator panics where it cannot write.
+    // Generated in memory: the generator panics on a write error.
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut Cli::command(), NAME, &mut script);
     Ok(io::stdout().lock().write_all(&script)?)

@@ -1,4 +1,4 @@
-//! What queues keep: `queues`, `queue set`.
+//! Queue limits and delivery order: `queues`, `queue set`.
 
 use super::output::Printer;
 use super::values::{escape, parse_duration, parse_size};
@@ -16,10 +16,10 @@ pub(super) struct QueuesArgs {}
 
 #[derive(Subcommand, Debug)]
 pub(super) enum QueueCommand {
-    /// Give a queue new limits; one that is not named is taken away
+    /// Replace a queue's limits; a limit that is omitted is removed
     ///
-    /// Age, bytes and messages are limits of what a receive would get: what exceeds them is dropped, the
-    /// oldest first. A message that somebody holds neither counts nor is dropped until it comes back.
+    /// The limits on age, bytes and messages apply to available messages: the excess is dropped, oldest first. A held
+    /// message is neither counted nor dropped until it comes back.
     ///
     /// A message that was delivered --max-deliveries times under a lease and comes back goes to the end of
     /// the queue that --dead-letter names; without one it is dropped.
@@ -28,32 +28,32 @@ pub(super) enum QueueCommand {
 
 #[derive(Args, Debug)]
 pub(super) struct SetArgs {
-    /// Queue; made if it is not there
+    /// Queue to configure; created if it does not exist
     queue: String,
     /// Drop messages this long after they came to the queue, like 30s, 5m or 48h
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     max_age: Option<Duration>,
-    /// Drop messages while they have more bytes than this together, like 500k, 64M or 2G
+    /// Drop messages while their total size exceeds this, like 500k, 64M or 2G
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     max_bytes: Option<u64>,
     /// Drop messages while there are more than this
     #[arg(long, value_name = "COUNT")]
     max_messages: Option<u64>,
-    /// Deliver a message so often at most
+    /// Deliver a message at most this many times
     #[arg(long, value_name = "COUNT")]
     max_deliveries: Option<u32>,
-    /// Queue for messages that come back after their last delivery; made if it is not there
+    /// Queue for messages that come back after their last delivery; created if it does not exist
     #[arg(long, value_name = "QUEUE", requires = "max_deliveries")]
     dead_letter: Option<String>,
-    /// Deliver messages as they came into the log, or as they were sent
+    /// Deliver messages in log order, or in the order of sending
     #[arg(long, value_enum, default_value = "log", value_name = "ORDER")]
     order: OrderName,
-    /// With --order sent-at: wait so long for messages that were sent earlier, 1ms to 1m
+    /// With --order sent-at: wait this long for messages that were sent earlier, 1ms to 1m
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "200ms")]
     window: Duration,
 }
 
-/// An order as people name it.
+/// The values of `--order`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
 enum OrderName {
     Log,
@@ -68,7 +68,7 @@ pub(super) async fn queue(client: &Client, command: QueueCommand, printer: Print
     let retention =
         Retention { max_age_millis, max_bytes, max_messages, max_deliveries, dead_letter };
     client.configure(&queue, retention.clone()).await?;
-    // Older clusters have no such queues, and cannot be asked for them.
+    // Set the order only if needed: older clusters refuse `set_order`.
     if by_sent_at {
         client.set_order(&queue, Order::SentAt { window }).await?;
     } else if client.ordered_queues().await?.contains_key(&queue) {

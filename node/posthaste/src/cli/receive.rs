@@ -1,10 +1,10 @@
 //! `posthaste receive`.
 //!
-//! Holds no more than its reader takes. Behind a pipe, which has room for thousands of messages, a reader may be slow or
-//! gone: only what it has read counts as printed and is acknowledged, and the rest is given back. Next: `outlet` for how
-//! that is known, `settle` for what else can be done with messages.
+//! Holds only as many messages as its reader consumes. A pipe buffers thousands of messages, and its reader may be slow
+//! or gone: only messages that were read are acknowledged, and the rest are given back. Next: `outlet` for how reading
+//! is detected, `settle` for ack, nack and extend.
 
-use super::known::Known;
+use super::metadata::Metadata;
 use super::outlet::Outlet;
 use super::output::{Printer, message_json, time};
 use super::settle::all_held;
@@ -21,29 +21,29 @@ use std::io::{self, Write};
 use std::pin::pin;
 use std::time::Duration;
 
-/// How long a follower waits in one call; then it asks again.
+/// How long each receive call waits with `--follow`.
 const FOLLOW_WAIT: Duration = Duration::from_secs(30);
-/// A reader that has not taken something after this is slow, or reads only when this program has ended.
+/// A reader that has not drained the pipe within this time is slow, or reads only after this program exits.
 const QUICK: Duration = Duration::from_millis(100);
-/// Leases of what nobody has read yet are extended no more often than this.
+/// Minimum interval between lease extensions for unread messages.
 const EXTEND_MIN: Duration = Duration::from_millis(10);
-/// A quick reader gets this part of what it has taken so far at once, so that little is on its way when it goes.
-const TRUST: usize = 16;
+/// A fast reader's batch is its count so far divided by this, so that few messages are in flight when it exits.
+const BATCH_DIVISOR: usize = 16;
 
 #[derive(Args, Debug)]
 pub(super) struct ReceiveArgs {
     /// Queue to receive from
     queue: String,
-    /// Messages at most [default: 1; with --follow: no end]
+    /// Maximum number of messages [default: 1; with --follow: unlimited]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     max: Option<u32>,
-    /// Go on until --max messages came or until interrupted
+    /// Keep receiving until --max is reached or until interrupted
     #[arg(long)]
     follow: bool,
     /// Hold each message for this long; then others may receive it again
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
     lease: Duration,
-    /// Remove the messages at once instead of holding them: what is not printed then is lost
+    /// Remove the messages at once instead of holding them; any that cannot be printed are lost
     #[arg(long, conflicts_with_all = ["lease", "ack"])]
     take: bool,
     /// Acknowledge each message once it is printed, and read if the output is a pipe
@@ -52,7 +52,8 @@ pub(super) struct ReceiveArgs {
     /// Wait this long for a message if there is none
     #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = parse_duration)]
     wait: Duration,
-    /// With --follow, hold so many messages at once at most. Behind a pipe it is one at first, and more for a quick reader
+    /// With --follow, hold at most this many messages at once. For a pipe, start with one and grow if the reader is
+    /// fast
     #[arg(
         long,
         value_name = "COUNT",
@@ -61,7 +62,7 @@ pub(super) struct ReceiveArgs {
         value_parser = clap::value_parser!(u16).range(1..=limits::MESSAGES_PER_RECEIVE_MAX as i64)
     )]
     prefetch: u16,
-    /// Print the bodies alone, as their bytes are; with --max or --follow a line end after each
+    /// Print only the bodies, byte for byte; with --max or --follow, a newline after each
     #[arg(long, conflicts_with = "json")]
     raw: bool,
 }
@@ -85,24 +86,24 @@ impl ReceiveArgs {
 
 pub(super) async fn receive(client: &Client, args: ReceiveArgs, printer: Printer) -> Outcome {
     let (total, mode) = (args.total(), args.mode());
-    let mut counter = Counter::new(client, &args, printer);
+    let mut relay = Relay::new(client, &args, printer);
     let mut received = 0;
     while received < total {
-        // Whoever does not follow waits for the first message only.
+        // Without `--follow`, wait for the first message only.
         let wait = match (args.follow, received) {
             (true, _) => FOLLOW_WAIT,
             (false, 0) => args.wait,
             (false, _) => Duration::ZERO,
         };
-        let batch = if args.follow { counter.portion() } else { limits::MESSAGES_PER_RECEIVE_MAX };
+        let batch = if args.follow { relay.portion() } else { limits::MESSAGES_PER_RECEIVE_MAX };
         let options = ReceiveOptions { max: batch.min(total - received), mode, wait };
         let deliveries = client.receive(&args.queue, options).await?;
-        counter.pass_on(&deliveries).await?;
+        relay.pass_on(&deliveries).await?;
         received += deliveries.len();
         if deliveries.is_empty() && !args.follow {
             break;
         }
-        if counter.outlet.is_abandoned() {
+        if relay.outlet.is_abandoned() {
             return Ok(());
         }
     }
@@ -112,23 +113,23 @@ pub(super) async fn receive(client: &Client, args: ReceiveArgs, printer: Printer
     Ok(())
 }
 
-/// Where messages pass from the queue to whoever reads them.
-struct Counter<'a> {
+/// Passes messages from the queue to the reader of standard output.
+struct Relay<'a> {
     client: &'a Client,
     args: &'a ReceiveArgs,
     printer: Printer,
     outlet: Outlet,
     /// Messages that the reader took without delay, one after another.
     taken: usize,
-    /// The reader has taken something, so it does not wait for the end of this program.
+    /// The reader has read something, so it is not waiting for this program to exit.
     has_reader: bool,
-    /// The reader comes when this program has ended, so nothing is known of what it takes.
+    /// The reader may read only after this program exits, so its progress is not tracked.
     is_reader_late: bool,
     has_told_of_lease: bool,
-    known: Known,
+    metadata: Metadata,
 }
 
-impl<'a> Counter<'a> {
+impl<'a> Relay<'a> {
     fn new(client: &'a Client, args: &'a ReceiveArgs, printer: Printer) -> Self {
         let outlet = Outlet::new();
         Self {
@@ -140,7 +141,7 @@ impl<'a> Counter<'a> {
             has_reader: false,
             is_reader_late: false,
             has_told_of_lease: false,
-            known: Known::default(),
+            metadata: Metadata::default(),
         }
     }
 
@@ -150,14 +151,14 @@ impl<'a> Counter<'a> {
         if !self.outlet.is_pipe() || self.is_reader_late {
             return max;
         }
-        (self.taken / TRUST).clamp(1, max)
+        (self.taken / BATCH_DIVISOR).clamp(1, max)
     }
 
-    /// Prints messages and acknowledges them if that is asked for; gives back what nobody reads.
+    /// Prints messages, acknowledges them with `--ack`, and gives unread ones back.
     async fn pass_on(&mut self, deliveries: &[Delivery]) -> Outcome {
-        // Nobody else is told it, and it takes a question to the leader.
+        // Only JSON output shows the metadata, which costs requests to the leader.
         if self.printer.is_json() && !deliveries.is_empty() {
-            self.known = Known::ask_of(self.client, deliveries).await;
+            self.metadata = Metadata::ask_of(self.client, deliveries).await;
         }
         let mut rest = deliveries;
         while !rest.is_empty() {
@@ -185,7 +186,7 @@ impl<'a> Counter<'a> {
         Ok(())
     }
 
-    /// Waits until everything printed is read, and holds `held` for as long as that takes.
+    /// Waits until all output is read, and extends the leases of `held` meanwhile.
     async fn wait_for_reader(&mut self, held: &[Delivery]) -> io::Result<()> {
         if !self.outlet.is_pipe() || self.is_reader_late {
             return Ok(());
@@ -196,7 +197,7 @@ impl<'a> Counter<'a> {
             return drained;
         }
         self.taken = 0;
-        // A program that ends by itself may be read afterwards.
+        // If this program exits by itself, the reader may be waiting for that.
         self.is_reader_late = !self.args.follow || self.args.max.is_some() && !self.has_reader;
         if self.is_reader_late {
             return Ok(());
@@ -246,7 +247,7 @@ impl<'a> Counter<'a> {
         }
         let mut value = message_json(message);
         value["position"] = json!(handle.0.position.to_string());
-        self.known.tell(handle.0.position, &mut value);
+        self.metadata.annotate(handle.0.position, &mut value);
         value["attempt"] = json!(attempt);
         value["attempts"] = json!(attempt);
         // What was taken is gone from the queue, so there is nothing left to name.
@@ -260,7 +261,7 @@ impl<'a> Counter<'a> {
         self.printer.delivery(&value, &name, message)
     }
 
-    /// People are told once that a message that is only looked at comes again.
+    /// Notes once, in text output, that an unacknowledged message will be redelivered.
     fn tell_of_lease(&mut self, handle: Handle) {
         let is_settled = self.args.take || self.args.ack;
         if is_settled
@@ -278,8 +279,8 @@ impl<'a> Counter<'a> {
     }
 }
 
-/// Writes texts, one after another, and says how many. In a thread of its own: a slow reader stops whoever writes, and
-/// leases have to be extended meanwhile.
+/// Writes texts in order and returns how many were written. Uses its own thread: a slow reader blocks the writer, and
+/// leases must be extended meanwhile.
 async fn write(texts: Vec<Vec<u8>>) -> (usize, io::Result<()>) {
     let work = move || {
         let mut out = io::stdout().lock();
@@ -297,7 +298,7 @@ fn handles(deliveries: &[Delivery]) -> Vec<Handle> {
     deliveries.iter().map(|delivery| delivery.handle).collect()
 }
 
-/// How many of the messages printed last are read, given the bytes of each and those that are not.
+/// How many messages were read completely, given the size of each and the number of unread bytes.
 fn read_of(printed: &[usize], mut unread: usize) -> usize {
     let mut read = printed.len();
     while unread > 0 && read > 0 {

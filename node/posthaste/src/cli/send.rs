@@ -1,11 +1,11 @@
 //! `posthaste send`.
 //!
-//! One message, from the command line, a file or standard input, or one for each line. Of many lines each has an end of
-//! its own: whoever sends the rest again must know which those are. Next: `input` for how things are read.
+//! Sends one message, from the command line, a file or standard input, or one message per line. Each line has its own
+//! outcome, so that the user knows which lines to resend. Next: `input` for how input is read.
 
 use super::input::{Lines, read_whole, without_line_end};
 use super::output::{Printer, time};
-use super::time::{stamp_bounds, tell_bound};
+use super::time::{annotate_bound, stamp_bounds};
 use super::values::{parse_header, parse_id};
 use super::{Failure, IN_PART, Outcome, UNKNOWN, UNREADABLE};
 use clap::Args;
@@ -22,13 +22,13 @@ use tokio::sync::mpsc;
 
 /// Lines that are read ahead of what is sent.
 const LINES_AHEAD: usize = 1_024;
-/// Messages on their way at once.
+/// Maximum messages in flight.
 const PENDING_MAX: usize = 1_024;
 
-/// What people look for who know other systems.
+/// Help on features that users of other systems may expect.
 const NOT_THERE: &str = "\
 A message cannot be delayed, given a time to live or a priority of its own, or sent to several queues at once. A whole \
-queue has an age (`posthaste queue set QUEUE --max-age 48h`), and who has received a message can put it off (`posthaste \
+queue can have a maximum age (`posthaste queue set QUEUE --max-age 48h`), and a receiver can delay a message (`posthaste \
 nack --delay 5m`).";
 
 #[derive(Args, Debug)]
@@ -39,7 +39,7 @@ pub(super) struct SendArgs {
     /// Body of the message; `-` sends one message for each line of standard input. Without it, all of standard input is
     /// one message, less the line end that `echo` adds
     body: Option<String>,
-    /// File whose bytes are the body, as they are; `-` for standard input
+    /// File to send as the body, byte for byte; `-` for standard input
     #[arg(long, value_name = "FILE", conflicts_with = "body")]
     file: Option<PathBuf>,
     /// Id of the message, a UUID; sending the same id again has no effect
@@ -51,19 +51,19 @@ pub(super) struct SendArgs {
     /// Header as key=value; may be given several times
     #[arg(long = "header", value_name = "KEY=VALUE", value_parser = parse_header)]
     headers: Vec<(String, String)>,
-    /// Wait until the stamp has surely passed: whoever hears of the message then finds it in the past
+    /// Wait until the message's stamp is in the past on every correct clock
     #[arg(long)]
     settled: bool,
 }
 
-/// What there is to send.
+/// The input to send.
 pub(super) enum Load {
     One(Vec<u8>),
     Lines,
 }
 
 impl SendArgs {
-    /// Reads what is one message, before anybody is asked for a connection.
+    /// Reads the body of a single message, before connecting. Lines are read later.
     pub(super) fn load(&self) -> Result<Load, Failure> {
         let stdin = io::stdin();
         match (&self.file, self.body.as_deref()) {
@@ -120,7 +120,7 @@ pub(super) async fn send(client: &Client, args: SendArgs, load: Load, printer: P
     }
 }
 
-/// A receipt, with the number of its line if it has one.
+/// Prints a receipt, with its input line number if any.
 fn print(
     printer: Printer,
     id: MessageId,
@@ -134,7 +134,7 @@ fn print(
         "position": position.to_string(),
         "term": sent.receipt.term.0,
         "stamp": stamp.0,
-        // Beyond 2^53, where some languages round numbers.
+        // Also as text: stamps exceed 2^53, above which some languages round numbers.
         "stamp_text": stamp.0.to_string(),
         "stored_at": time(stamp),
         "stored_at_millis": stamp.millis(),
@@ -143,7 +143,7 @@ fn print(
     if let Some(line) = line {
         value["line"] = json!(line);
     } else {
-        tell_bound(bounds, position.index, &mut value);
+        annotate_bound(bounds, position.index, &mut value);
     }
     let again = if sent.duplicate { ", sent before" } else { "" };
     printer.line(&value, &format!("{id} stored at {position}{again}"))
@@ -180,10 +180,10 @@ async fn send_lines(client: &Client, args: SendArgs, printer: Printer) -> Outcom
     tally.finish(number)
 }
 
-/// A line's number, its message's id, and where its answer comes.
+/// A line's number, its message id, and its pending result.
 type Underway = (u64, MessageId, Pending<Sent>);
 
-/// The oldest answer; it stays in the queue until it is there.
+/// Awaits the oldest result. Cancel-safe: the entry is removed only once it is answered.
 async fn front(pending: &mut VecDeque<Underway>) -> (u64, MessageId, Result<Sent, CallError>) {
     let Some((number, id, answer)) = pending.front_mut() else {
         return std::future::pending().await;
@@ -193,21 +193,22 @@ async fn front(pending: &mut VecDeque<Underway>) -> (u64, MessageId, Result<Sent
     answered
 }
 
-/// What has become of the lines.
+/// The outcomes of the lines so far.
 struct Tally {
     printer: Printer,
     stored: u64,
-    /// Numbers of the lines that are not stored, or perhaps not.
+    /// Numbers of the lines that were rejected or have an unknown outcome.
     missing: Vec<u64>,
-    /// What the program would end with if there were only those.
+    /// The exit code if no line is stored.
     exit_code: Option<u8>,
     last_reason: Option<String>,
     input_error: Option<io::Error>,
-    /// Why no more receipts are printed. Sending goes on: whoever read them does not say whether the rest is wanted.
+    /// The error that stopped printing receipts. Sending continues: closed output does not mean that the remaining
+    /// lines are unwanted.
     output_error: Option<io::Error>,
     /// No further line is sent.
     is_over: bool,
-    /// For a failure that would be that of the next line as well.
+    /// Sending stopped at a failure that would hit later lines too.
     is_cut: bool,
 }
 
@@ -237,7 +238,7 @@ impl Tally {
             }
             Err(error) => error,
         };
-        // What is wrong with one line is not with the next; whatever else is would be.
+        // An invalid or oversized line fails alone; any other error would hit later lines too.
         let is_its_own =
             matches!(error, CallError::Rejected(Rejected::Invalid(_) | Rejected::TooLarge { .. }));
         self.is_over |= !is_its_own;
@@ -249,14 +250,14 @@ impl Tally {
         let mut value = failure.to_json();
         value["line"] = json!(line);
         let is_same = self.last_reason.as_ref() == Some(&reason);
-        // A thousand lines may fail for one reason. It is told once; the ids that may be needed all are.
+        // Many lines may fail for one reason. Print it once, but print every id that a retry may need.
         if !is_same {
             self.printer.complain(&value, &format!("line {line}: {}", failure.to_text()));
         } else if is_unknown || self.printer.is_json() {
             self.printer.complain(&value, &format!("line {line}: the same, with --id {id}"));
         }
         self.last_reason = Some(reason);
-        // What may have happened is worse than what has not.
+        // The exit code should report an unknown outcome rather than a rejection.
         self.exit_code =
             self.exit_code.max(Some(failure.exit_code()).filter(|code| *code == UNKNOWN));
         self.exit_code = self.exit_code.or(Some(failure.exit_code()));
@@ -267,7 +268,7 @@ impl Tally {
         self.input_error = Some(error);
     }
 
-    /// `read` lines were sent or refused.
+    /// The overall outcome, after `read` lines were sent or refused.
     fn finish(self, read: u64) -> Outcome {
         let Self { stored, mut missing, exit_code, input_error, output_error, is_cut, .. } = self;
         let input_code = input_error.as_ref().map(|_| UNREADABLE);
@@ -296,7 +297,7 @@ impl Tally {
     }
 }
 
-/// Rising numbers, as `2, 5 to 9`.
+/// Formats ascending numbers, as in `2, 5 to 9`.
 fn ranges(numbers: &[u64]) -> String {
     let runs = numbers.chunk_by(|one, next| one + 1 == *next).map(|run| match run {
         [first, .., last] => format!("{first} to {last}"),

@@ -1,6 +1,6 @@
-//! `posthaste settings`: what all nodes go by, and how to change it.
+//! `posthaste settings`: shows and changes the cluster-wide settings.
 //!
-//! Owns the names and the forms in which people write the values. Next: `engine::agreement` for the settings.
+//! Owns the settings' names and the syntax of their values. Next: `engine::agreement` for the settings.
 
 use super::output::Printer;
 use super::{Failure, Outcome};
@@ -22,7 +22,7 @@ pub(super) struct SettingsArgs {
 enum SettingsCommand {
     /// Change settings for all nodes, as in `set dedup_window=1h`
     Set {
-        /// What to change, and to what
+        /// Settings and their new values
         #[arg(required = true, value_name = "SETTING=VALUE")]
         changes: Vec<Assignment>,
     },

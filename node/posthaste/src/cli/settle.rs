@@ -1,4 +1,4 @@
-//! What can be done with messages that were received: `ack`, `nack`, `extend`.
+//! Commands on received messages: `ack`, `nack`, `extend`.
 
 use super::output::Printer;
 use super::values::parse_duration;
@@ -21,7 +21,7 @@ pub(super) struct SettleArgs {
 pub(super) struct NackArgs {
     #[command(flatten)]
     settle: SettleArgs,
-    /// Keep the messages from everybody for this long
+    /// Delay redelivery for this long
     #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = parse_duration)]
     delay: Duration,
 }
@@ -61,7 +61,7 @@ fn settled(printer: Printer, done: &str, handles: &[Handle], held: &[bool]) -> O
     all_held(handles, held)
 }
 
-/// Fails if any of them was not held any more.
+/// Fails if any lease was no longer held.
 pub(super) fn all_held(handles: &[Handle], held: &[bool]) -> Outcome {
     let lost: Vec<String> = handles
         .iter()

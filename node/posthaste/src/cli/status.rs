@@ -1,9 +1,9 @@
-//! `posthaste status`: how each node is, from its own knowledge.
+//! `posthaste status`: the status that each node reports.
 //!
-//! All nodes are asked at once, and one that does not answer is a row as well: when a node is down, its state is what
-//! somebody wants to see.
+//! All nodes are asked concurrently. A node that does not answer gets a row too, as that is what an operator most needs
+//! to see.
 
-use super::look::settle_connections;
+use super::inspect::wait_for_connections;
 use super::output::Printer;
 use super::{Failure, Outcome};
 use clap::Args;
@@ -17,12 +17,12 @@ use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// A node that is well answers within this, unless `--timeout` says otherwise.
+/// Default for `--timeout`: a healthy node answers within this time.
 const PATIENCE: Duration = Duration::from_millis(400);
 
 #[derive(Args, Debug)]
 pub(super) struct StatusArgs {
-    /// Nodes to ask, by number, and to tell all of; without it all nodes, in a table
+    /// Nodes to show in full, by number; if omitted, a table of all nodes
     #[arg(value_name = "NODE")]
     numbers: Vec<u64>,
     /// Show everything in the table
@@ -43,7 +43,7 @@ pub(super) async fn status(
     timeout: Option<Duration>,
     printer: Printer,
 ) -> Outcome {
-    let cluster = settle_connections(client).await;
+    let cluster = wait_for_connections(client).await;
     let nodes: Vec<NodeId> = if args.numbers.is_empty() {
         cluster.nodes.iter().map(|node| node.node).collect()
     } else {
@@ -58,7 +58,7 @@ pub(super) async fn status(
     if args.numbers.is_empty() {
         return Ok(());
     }
-    // Who names a node wants its answer.
+    // Fail if a node that was named explicitly did not answer.
     rows.into_iter().try_for_each(|row| row.answer.map(drop).map_err(Failure::from))
 }
 
@@ -76,7 +76,7 @@ pub(super) async fn ask_all(client: &Client, cluster: &Cluster, nodes: Vec<NodeI
     rows.into_iter().map(|(_, row)| row).collect()
 }
 
-/// What a table shows of a node, given the newest entry that any has applied.
+/// Builds a node's row, given the highest applied index of all nodes.
 type Cells = fn(&NodeStatus, u64) -> Vec<String>;
 
 fn print_table(rows: &[Row], is_wide: bool, printer: Printer) -> Outcome {
@@ -84,7 +84,8 @@ fn print_table(rows: &[Row], is_wide: bool, printer: Printer) -> Outcome {
     let newest = newest.unwrap_or_default();
     let (header, cells): (&[&str], Cells) =
         if is_wide { (&WIDE, wide_cells) } else { (&NARROW, narrow_cells) };
-    let state = header.iter().position(|title| *title == "state").expect("both have it");
+    let state =
+        header.iter().position(|title| *title == "state").expect("both tables have a state column");
     let row = |row: &Row| match &row.answer {
         Ok(status) => (row_json(row), cells(status, newest)),
         Err(_) => {
@@ -112,7 +113,7 @@ fn row_json(row: &Row) -> Value {
     value
 }
 
-/// Everything of each node, a line for each fact.
+/// Prints each node in full, one field per line.
 fn print_lists(rows: &[Row], printer: Printer) -> Outcome {
     for (at, row) in rows.iter().enumerate() {
         let Ok(status) = &row.answer else { continue };
@@ -127,7 +128,7 @@ fn print_lists(rows: &[Row], printer: Printer) -> Outcome {
     Ok(())
 }
 
-/// What fits into 80 columns.
+/// The columns that fit into 80 characters.
 const NARROW: [&str; 7] = ["node", "role", "term", "lag", "messages", "disk", "state"];
 
 fn narrow_cells(status: &NodeStatus, newest: u64) -> Vec<String> {
@@ -194,7 +195,7 @@ fn wide_cells(status: &NodeStatus, newest: u64) -> Vec<String> {
     ]
 }
 
-/// What a node is to its cluster.
+/// The text of a node's `state` column.
 fn state(status: &NodeStatus) -> &'static str {
     let (node, membership) = (status.node, &status.membership);
     let is_left_out = membership.was_given_out(node) && !membership.contains(node);

@@ -1,4 +1,4 @@
-//! `posthaste time`: what time it is, how surely, and whose clock is wrong.
+//! `posthaste time`: the cluster time, its accuracy, and which clocks are wrong.
 //!
 //! Next: `engine::timekeeping` for how that is known.
 
@@ -13,16 +13,16 @@ use node::cli::{describe_span, describe_time};
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// How long a command that has done its work waits to hear how near to true time a stamp is.
+/// Timeout for fetching the accuracy of stamps, which is optional output.
 const PATIENCE: Duration = Duration::from_millis(300);
 
-/// How near to true time the stamps of messages are, as far as the cluster is new enough to know it.
+/// The accuracy of message stamps; `None` if the cluster is too old or does not answer.
 pub(super) async fn stamp_bounds(client: &Client) -> Option<StampBounds> {
     client.with_timeout(PATIENCE).time().await.ok().map(|status| status.bounds)
 }
 
-/// Notes how near to true time the stamp of an entry is, and gives that in words.
-pub(super) fn tell_bound(
+/// Adds the accuracy of an entry's stamp to `value`, and returns it as text.
+pub(super) fn annotate_bound(
     bounds: Option<&StampBounds>,
     index: LogIndex,
     value: &mut Value,

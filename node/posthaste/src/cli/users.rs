@@ -17,66 +17,66 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// How long a message is kept back for what is known of its sender.
+/// Timeout for checking the sender before a message is printed.
 const PATIENCE: Duration = Duration::from_millis(300);
 
 #[derive(Subcommand, Debug)]
 pub(super) enum UserCommand {
-    /// Make a user, and a pass for whoever is to be that
+    /// Create a user and its pass
     Add {
-        /// 1 to 63 of a-z, 0-9 and -
+        /// Name of the user: 1 to 63 characters from a-z, 0-9 and -
         name: String,
         #[command(flatten)]
         rights: GivenRights,
         #[command(flatten)]
         out: Out,
     },
-    /// Give a user these rights, in the place of all that it has
+    /// Replace all rights of a user
     Set {
-        /// Which
+        /// Name of the user
         name: String,
         #[command(flatten)]
         rights: GivenRights,
     },
-    /// Make another pass for a user; the one before counts until the next renewal
+    /// Issue a new pass for a user; the previous pass stays valid until the next renewal
     Renew {
-        /// Which
+        /// Name of the user
         name: String,
-        /// The pass before counts no more
+        /// Revoke the previous pass now
         #[arg(long)]
         at_once: bool,
         #[command(flatten)]
         out: Out,
     },
-    /// Take a user away, and send away whoever came in as that
+    /// Remove a user and disconnect its clients
     Remove {
-        /// Which
+        /// Name of the user
         name: String,
     },
 }
 
-/// A pattern is a queue's name, or the beginning of some with a * behind it.
+/// A pattern is a queue name, or a prefix followed by *.
 #[derive(Args, Debug)]
 pub(super) struct GivenRights {
-    /// May send to these queues, as in 'orders.*'; may be repeated, as the next three
+    /// May send to these queues, as in 'orders.*'; repeatable, like the next three options
     #[arg(long, value_name = "PATTERN")]
     send: Vec<String>,
-    /// May receive from these, and settle what was received
+    /// May receive from these queues, and ack, nack and extend
     #[arg(long, value_name = "PATTERN")]
     receive: Vec<String>,
-    /// May look at messages in these and leave them
+    /// May read messages in these queues without receiving them
     #[arg(long, value_name = "PATTERN")]
     browse: Vec<String>,
-    /// May delete from these, purge and configure them
+    /// May delete from, purge and configure these queues
     #[arg(long, value_name = "PATTERN")]
     manage: Vec<String>,
-    /// May see names and figures of all queues, and how nodes are; no messages
+    /// May see the names and statistics of all queues and the status of nodes, but no messages
     #[arg(long)]
     observe: bool,
     /// May do everything
     #[arg(long)]
     administer: bool,
-    /// Is also who shows a certificate for this host name, by an authority of the nodes' tls_clients_authority
+    /// Also accept a client certificate for this host name, issued by an authority in the nodes' tls_clients_authority
     #[arg(long, value_name = "NAME")]
     certificate: Vec<String>,
 }
@@ -95,19 +95,19 @@ impl From<GivenRights> for Rights {
 
 #[derive(Args, Debug)]
 pub(super) struct Out {
-    /// File for the pass, which must not be there yet [default: NAME.pass]
+    /// File for the pass, which must not exist yet [default: NAME.pass]
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
 }
 
-/// A file that waits for a pass. It is made first, since nobody can tell a token again that could not be written.
-struct Place {
+/// The file for a new pass. It is created before the request, because a token that cannot be saved is gone for good.
+struct NewPassFile {
     path: PathBuf,
     file: File,
 }
 
 impl Out {
-    fn make(&self, name: &str) -> Result<Place, Failure> {
+    fn make(&self, name: &str) -> Result<NewPassFile, Failure> {
         let path = self.out.clone().unwrap_or_else(|| format!("{name}.pass").into());
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
         let refused = |error| {
@@ -116,19 +116,19 @@ impl Out {
                 "cannot make {path} for the pass: {error}; name another with --out"
             ))
         };
-        Ok(Place { file: file.map_err(refused)?, path })
+        Ok(NewPassFile { file: file.map_err(refused)?, path })
     }
 }
 
-impl Place {
-    /// Writes the pass, or takes the file away again if there is none.
+impl NewPassFile {
+    /// Writes the pass, or deletes the file on failure.
     fn fill(mut self, pass: Result<Pass, OperateError>, printer: Printer) -> Outcome {
         let written = pass.map_err(Failure::from).and_then(|pass| {
             self.file.write_all(pass.to_text().as_bytes()).and_then(|()| self.file.sync_all())?;
             Ok(pass)
         });
         if written.is_err() {
-            // It holds nothing that anybody needs.
+            // Best effort: the file holds no usable pass.
             let _ = std::fs::remove_file(&self.path);
         }
         let (pass, file) = (written?, self.path.display().to_string());
@@ -144,12 +144,12 @@ impl Place {
 pub(super) async fn user(client: &Client, command: UserCommand, printer: Printer) -> Outcome {
     match command {
         UserCommand::Add { name, rights, out } => {
-            let place = out.make(&name)?;
-            place.fill(client.add_user(&name, rights.into()).await, printer)
+            let file = out.make(&name)?;
+            file.fill(client.add_user(&name, rights.into()).await, printer)
         }
         UserCommand::Renew { name, at_once, out } => {
-            let place = out.make(&name)?;
-            place.fill(client.renew_user(&name, at_once).await, printer)
+            let file = out.make(&name)?;
+            file.fill(client.renew_user(&name, at_once).await, printer)
         }
         UserCommand::Set { name, rights } => {
             client.set_rights(&name, rights.into()).await?;
@@ -157,7 +157,7 @@ pub(super) async fn user(client: &Client, command: UserCommand, printer: Printer
             list(users.iter().filter(|user| user.name == name), printer)
         }
         UserCommand::Remove { name } => {
-            // Asked again after a lost answer, it is not there any more; so whether it is, is asked before.
+            // Check first: removal succeeds for an unknown user, so that it can be retried.
             if !client.users().await?.iter().any(|user| user.name == name) {
                 return Err(Failure::Nothing(format!(
                     "there is no user `{name}`; `posthaste users` lists them"
@@ -229,24 +229,24 @@ pub(super) struct SecurityArgs {
 
 #[derive(Subcommand, Debug)]
 enum SecurityCommand {
-    /// Let in nobody any more who shows nothing, on all nodes
+    /// Require authentication on all nodes
     Require {
-        /// Also if that keeps out somebody who is connected now, or a node
+        /// Even if that locks out a connected client or a node
         #[arg(long)]
         anyway: bool,
     },
-    /// Let in those again who show nothing
+    /// Admit unauthenticated clients and nodes again
     Relax,
 }
 
-/// Whose messages are from whom they say; `None`: that is not known, as in an open cluster.
+/// Which messages have a verified sender; `None` if unknown, as in an open cluster.
 pub(super) async fn verified_senders(client: &Client) -> Option<VerifiedSenders> {
     let senders = client.with_timeout(PATIENCE).verified_senders().await.ok()?;
     (senders.until > LogIndex::ZERO).then_some(senders)
 }
 
-/// Notes whether the sender of a message is who it says, and gives that in words.
-pub(super) fn tell_sender(
+/// Adds to `value` whether a message's sender is verified, and returns that as text.
+pub(super) fn annotate_sender(
     senders: Option<&VerifiedSenders>,
     position: Position,
     value: &mut Value,
@@ -260,7 +260,7 @@ pub(super) fn tell_sender(
 pub(super) async fn security(client: &Client, args: SecurityArgs, printer: Printer) -> Outcome {
     match args.command {
         Some(SecurityCommand::Require { anyway }) => {
-            if !anyway && let Some(obstacle) = obstacle(&look(client).await) {
+            if !anyway && let Some(obstacle) = obstacle(&security_statuses(client).await) {
                 return Err(Failure::Refused(format!(
                     "{obstacle}; --anyway turns them away nevertheless"
                 )));
@@ -270,14 +270,14 @@ pub(super) async fn security(client: &Client, args: SecurityArgs, printer: Print
         Some(SecurityCommand::Relax) => drop(client.admit_strangers(true).await?),
         None => {}
     }
-    let nodes = look(client).await;
+    let nodes = security_statuses(client).await;
     let rows = nodes.iter().map(|(node, status)| row(*node, status));
     Ok(printer.table(&["node", "secret", "lets in", "without a pass now"], rows)?)
 }
 
 type Seen = Result<SecurityStatus, OperateError>;
 
-pub(super) async fn look(client: &Client) -> Vec<(NodeId, Seen)> {
+pub(super) async fn security_statuses(client: &Client) -> Vec<(NodeId, Seen)> {
     let mut nodes = Vec::new();
     for node in client.nodes().nodes {
         nodes.push((node.node, client.security(node.node).await));
@@ -285,7 +285,7 @@ pub(super) async fn look(client: &Client) -> Vec<(NodeId, Seen)> {
     nodes
 }
 
-/// Who would be turned away if nobody were let in without showing something.
+/// Describes a node or clients that requiring authentication might lock out.
 fn obstacle(nodes: &[(NodeId, Seen)]) -> Option<String> {
     nodes.iter().find_map(|(node, status)| match status {
         Err(error) => Some(format!("node {node} does not say how it is: {error}")),
@@ -323,11 +323,11 @@ fn row(node: NodeId, status: &Seen) -> (Value, Vec<String>) {
 
 #[derive(Subcommand, Debug)]
 pub(super) enum PassCommand {
-    /// Print the token, for other programs that show it
+    /// Print the token, for other programs that authenticate with it
     Token,
     /// Print the certificate of the cluster's authority, for other programs that trust it
     Authority,
-    /// Write the pass anew, with the nodes and the authority that the cluster has now
+    /// Update the pass with the cluster's current nodes and authority
     Update,
 }
 

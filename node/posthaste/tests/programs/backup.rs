@@ -1,5 +1,4 @@
-//! A backup of a running cluster, under load and while the node that serves it dies, and a new cluster
-//! that is made of it.
+//! Backups of a running cluster, under load and while the serving node dies, and restores from them.
 
 use crate::support::{Cluster, PATIENCE, Process, complaint, free_addresses, posthaste, run};
 use crate::{Promised, QUEUE, block_on, enqueue, receive_all, settle};
@@ -45,7 +44,7 @@ async fn make_traffic(client: &Client) {
     }
 }
 
-/// Sends `count` messages and takes the first `taken` of them: what waits then, in order.
+/// Sends `count` messages and consumes the first `taken`. Returns the remaining ids, in order.
 async fn load(client: &Client, count: usize, taken: usize) -> Vec<MessageId> {
     let mut underway = enqueue(client, count).await;
     let waiting = underway.iter().skip(taken).map(|(id, _)| *id).collect();
@@ -68,7 +67,7 @@ async fn make_snapshots(client: &Client) {
     }
 }
 
-/// The cluster that `node restore` says it has made.
+/// The id of the new cluster, from the output of `posthasted restore`.
 fn restored_cluster(output: &Output) -> ClusterId {
     assert!(output.status.success(), "{}", complaint(output));
     let text = std::str::from_utf8(&output.stdout).unwrap();
@@ -76,7 +75,7 @@ fn restored_cluster(output: &Output) -> ClusterId {
     ClusterId(uuid::Uuid::parse_str(id).unwrap().into_bytes())
 }
 
-/// Snapshots are made all the time, and the log is cut short behind them.
+/// Flags for frequent snapshots and log truncation.
 const SMALL: &[&str] = &["--snapshot-log-bytes", "1MiB", "--segment-bytes-max", "19MiB"];
 
 #[test]
@@ -90,11 +89,11 @@ fn what_was_acknowledged_before_a_backup_is_in_the_cluster_that_is_made_of_it() 
         let traffic = cluster.connect().await;
         let file = tokio::select! {
             file = pull(&client, follower) => file.unwrap(),
-            () = make_traffic(&traffic) => unreachable!("it goes on"),
+            () = make_traffic(&traffic) => unreachable!("the traffic never ends"),
         };
         let there = contents(&file);
         assert_eq!((there.header.cluster, there.header.node), (cluster.id, follower));
-        // What happens after the backup has begun does not happen in the other cluster.
+        // Changes after the backup must not appear in the restored cluster.
         receive_all(&client).await;
 
         let home = tempfile::tempdir().unwrap();
@@ -125,7 +124,7 @@ fn a_backup_by_the_command_line_is_verified_and_restored_by_it() {
     block_on(async {
         let cluster = Cluster::start(3, SMALL);
         let client = cluster.connect().await;
-        // What is sent now is not in these.
+        // These snapshots predate the messages sent below.
         make_snapshots(&client).await;
         let waiting = load(&client, 300, 100).await;
         let home = tempfile::tempdir().unwrap();
@@ -190,7 +189,7 @@ fn a_node_that_dies_in_the_middle_of_a_backup_leaves_it_to_another() {
         assert!(matches!(failed, Err(BackupError::Call(_))), "{failed:?}");
         assert!(died.get(), "it died in the middle");
 
-        // Restarted, it knows nothing of the backup; and another member gives it.
+        // Another member can serve the backup, and so can the restarted node.
         cluster.start_node(first, SMALL);
         let there = contents(&pull(&client, second).await.unwrap());
         assert_eq!(there.messages, waiting.len() as u64);

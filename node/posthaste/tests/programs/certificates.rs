@@ -1,4 +1,4 @@
-//! Certificates in the place of tokens, and those that operators bring of an authority of their own.
+//! Client certificates instead of tokens, and certificates from an operator's own authority.
 
 use crate::secured::{as_user, curl, done, pass_file, refusal, secure, start_secured};
 use crate::support::{Cluster, complaint, free_addresses, run};
@@ -63,7 +63,7 @@ fn operators_show_browsers_a_certificate_of_their_own_and_renew_it_while_the_nod
         curl(&["--cacert", &trusted, &url]).ends_with(" 200")
     };
     assert!(is_trusted(&first) && !is_trusted(&second));
-    // Neither half of a pair counts, nor what is no certificate.
+    // A new certificate without its matching key is ignored.
     std::fs::write(&certificate, second.issue("localhost", 400).0).unwrap();
     node.wait_for_line("this node goes on with the certificates that it had");
     assert!(is_trusted(&first));
@@ -71,7 +71,7 @@ fn operators_show_browsers_a_certificate_of_their_own_and_renew_it_while_the_nod
     node.wait_for_line("this node goes by the certificates that were renewed");
     node.wait_for_line("the certificate for browsers and scrapers ends in 12 days");
     assert!(is_trusted(&second) && !is_trusted(&first));
-    // Clients have never looked at it.
+    // Clients are unaffected: they do not use this certificate.
     assert!(done(&pass_file(&cluster), &["doctor"]).contains("the cluster has 1 voting node"));
 }
 
@@ -109,10 +109,10 @@ fn a_certificate_ends_with_the_user_that_it_was_issued_for() {
     assert!(complaint(&certify()).contains("there is no user `shop`"));
     add(&token);
     assert!(certify().status.success());
-    assert!(complaint(&certify()).contains("cannot write the pass to"), "it is there");
+    assert!(complaint(&certify()).contains("cannot write the pass to"), "the file exists");
     done(&pass, &["send", "q", "boots"]);
     assert!(done(&admin, &["receive", "q", "--json", "--take"]).contains("\"from\":\"shop\""));
-    // Somebody else may have that name one day.
+    // The certificate must not work for a later user with the same name.
     done(&admin, &["user", "remove", "shop"]);
     add(&file(&home, "another.pass"));
     let told = refusal(&["--pass", &pass, "send", "q", "x"]);

@@ -1,7 +1,7 @@
 //! Files that decay under real nodes with clients: one member after the other is killed, its files are
 //! damaged, and it repairs itself from the others while they serve.
 //!
-//! `DAMAGE_ROUNDS` asks for more rounds, `DAMAGE_SEED` for others; a failure prints both.
+//! `DAMAGE_ROUNDS` sets the number of rounds and `DAMAGE_SEED` the seed; a failure prints both.
 
 use super::{QUEUE, block_on};
 use crate::support::{Cluster, PATIENCE};
@@ -17,23 +17,23 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// As small as they may be, so that a few seconds fill several, and snapshots replace them.
+/// Small segments, so that a few seconds fill several and snapshots replace them.
 const FLAGS: [&str; 2] = ["--segment-bytes-max=19MiB", "--snapshot-log-bytes=4MiB"];
-/// Rounds unless told otherwise: each member once.
+/// Default number of rounds: one per member.
 const ROUNDS: u64 = 3;
-/// Wounds of the log in a round.
+/// Places damaged in the log per round.
 const WOUNDS: usize = 3;
-/// What is written last looks like a torn write when it is damaged, and nothing vouches for it yet.
+/// The tail of the log that is spared: damage there cannot be distinguished from a torn write.
 const UNSEALED_BYTES: u64 = 128 * 1_024;
 const PAGE_BYTES: u64 = 4_096;
-/// Repair is allowed to take so long on a busy machine.
+/// Timeout for repair, generous for a busy machine.
 const REPAIR_PATIENCE: Duration = Duration::from_secs(90);
 
 fn setting(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
 }
 
-/// A body that only its id has.
+/// A body derived from its message id.
 fn body_of(id: MessageId, len: usize) -> Vec<u8> {
     id.0.iter().cycle().take(len).copied().collect()
 }
@@ -60,7 +60,7 @@ impl Seen {
         }
     }
 
-    /// Receives some, looks at every byte, and acknowledges them. Whether there were any.
+    /// Receives, verifies and acknowledges up to `max` messages. Returns whether there were any.
     async fn receive(&mut self, client: &Client, max: usize) -> bool {
         let options = ReceiveOptions { max, ..ReceiveOptions::default() };
         let deliveries = client.receive(QUEUE, options).await.unwrap();
@@ -109,7 +109,7 @@ fn files(data: &str) -> Vec<(PathBuf, u64)> {
     files.into_iter().map(|path| (path.clone(), len(&path))).collect()
 }
 
-/// Flips a bit of what the node knows the others by.
+/// Flips a bit in the node's `known` file, which holds its peers' claims.
 fn wound_known(data: &str, rng: &mut Xoshiro256PlusPlus) -> String {
     let path = Path::new(data).join("known");
     let mut bytes = std::fs::read(&path).unwrap();
@@ -153,7 +153,7 @@ fn wound(data: &str, rng: &mut Xoshiro256PlusPlus) -> String {
     format!("{}: {what} byte {at} of {end}", Path::new(&path).file_name().unwrap().display())
 }
 
-/// Waits until a node says that it lacks nothing and has applied whatever was committed by now.
+/// Waits until a node reports no missing entries and has applied everything committed so far.
 async fn is_whole(client: &Client, node: NodeId) {
     let committed = |statuses: &[NodeStatus]| statuses.iter().map(|one| one.commit_index).max();
     let mut others = Vec::new();
@@ -189,7 +189,7 @@ fn members_whose_files_decay_in_turn_repair_themselves_and_nothing_is_lost() {
         let client = cluster.connect().await;
         for round in 0..rounds {
             let node = NodeId(1 + (round + seed) % 3);
-            // What it alone has acknowledged with the leader, both others have before its files decay.
+            // Ensures that both other nodes have every committed entry before this node's files are damaged.
             write_some(&client).await;
             cluster.kill(node);
             write_some(&client).await;

@@ -13,10 +13,10 @@ use std::path::{Path, PathBuf};
 use std::process::Output;
 use std::time::{Duration, Instant};
 
-/// Elections take long, so that a busy machine does not make another node lead.
+/// A long election timeout, so that a busy machine causes no leader change.
 const CALM: &[&str] = &["--election-timeout", "3s"];
 
-/// Sends so many messages, and waits until the leader knows that every node has them.
+/// Sends `count` messages, and waits until the leader knows that every node has them.
 async fn send(client: &Client, leader: NodeId, count: usize) {
     settle(&mut enqueue(client, count).await, count, &mut Promised::new()).await;
     let deadline = Instant::now() + PATIENCE;
@@ -142,7 +142,7 @@ fn every_record_of_a_directory_is_on_a_line_and_a_damaged_one_says_so() {
             lines(&["--json"]).iter().map(|line| serde_json::from_str(line).unwrap()).collect()
         };
         let whole = list();
-        // Ticks may have come after it.
+        // Ticks may have been appended after `last_index`.
         assert!(whole.len() as u64 >= last_index.0, "{whole:#?}");
         assert!((1..).zip(&whole).all(|(index, record)| record["index"] == index), "{whole:#?}");
         assert!(whole.iter().all(|record| record["state"] == "appended"));
@@ -201,7 +201,7 @@ fn a_flipped_bit_in_what_nodes_know_each_other_by_is_found_and_takes_no_other_no
     });
 }
 
-/// A directory as it is now, which is put back over what it has become.
+/// A copy of a directory, to overwrite it with later.
 struct OlderCopy(Vec<(PathBuf, Vec<u8>)>);
 
 impl OlderCopy {
@@ -217,7 +217,7 @@ impl OlderCopy {
     }
 }
 
-/// Sends for as long as a leader may keep to itself what the others have vouched for.
+/// Keeps sending until the leader must have shared how far each member has acknowledged the log.
 async fn send_until_told(client: &Client, leader: NodeId) {
     let told_by = Instant::now() + 2 * Duration::from_micros(VOUCHED_INTERVAL.0);
     while Instant::now() < told_by {

@@ -1,7 +1,7 @@
-//! The commands that the README and docs/operations.md show do what they say: each block of `sh` is run as it stands
-//! there, in the order of the page, on real processes.
+//! Tests the commands in the README and docs/operations.md: each `sh` block is run as written, in page order, on real
+//! processes.
 //!
-//! Behind the `sh`, where readers do not see it, a block may say how it is run:
+//! Marks after the `sh`, which readers do not see, control how a block is run:
 //!
 //! | mark | the block is run |
 //! |---|---|
@@ -10,7 +10,7 @@
 //! | `4 stopped` | on machine 4, whose node is stopped before |
 //! | `untested` | not at all: it builds or installs something |
 //!
-//! What stands for something of the reader's own is replaced; see [`Story::fill_in`].
+//! Placeholders such as addresses and paths are replaced; see [`Story::fill_in`].
 
 use crate::support::{Process, free_addresses};
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ use std::os::unix::fs::symlink;
 use std::process::{Child, ChildStdout, Command, Stdio};
 use tempfile::TempDir;
 
-/// Machines that the pages speak of.
+/// The number of machines that the pages mention.
 const MACHINES: usize = 5;
 
 #[test]
@@ -42,9 +42,9 @@ fn follow(page: &str, text: &str) {
     }
 }
 
-/// Commands that belong together.
+/// One fenced block of commands.
 struct Block {
-    /// Where it begins, from 1.
+    /// The line of its opening fence, from 1.
     line: usize,
     marks: Vec<String>,
     commands: Vec<String>,
@@ -68,7 +68,7 @@ fn blocks(page: &str) -> Vec<Block> {
     blocks
 }
 
-/// A reader who does what a page says.
+/// The state of a reader who follows a page.
 struct Story {
     /// `posthasted cluster`, whose nodes end with it.
     toy: Option<Toy>,
@@ -76,7 +76,7 @@ struct Story {
     nodes: BTreeMap<usize, Process>,
     /// Machines whose nodes were just started, and what their logs say once they are up.
     starting: Vec<(usize, &'static str)>,
-    /// Of the machines, from 1 on.
+    /// The machines' addresses, starting with machine 1.
     addresses: Vec<String>,
     /// The cluster that was named last.
     cluster: String,
@@ -118,7 +118,7 @@ impl Story {
         }
     }
 
-    /// Puts something real in the place of what a page can only stand for.
+    /// Replaces a page's placeholders with real values.
     fn fill_in(&self, command: &str, machine: usize) -> String {
         let data = self.home.path().join(machine.to_string());
         let mut command = format!("{command} ")
@@ -149,7 +149,7 @@ impl Story {
         }
     }
 
-    /// Runs a command to its end, which has to be a good one.
+    /// Runs a command, which must succeed.
     fn shell(&mut self, command: &str) {
         let path = std::env::var("PATH").unwrap_or_default();
         let mut shell = Command::new("sh");
@@ -170,7 +170,7 @@ impl Story {
 /// A cluster to try things out with.
 struct Toy {
     process: Child,
-    /// It may go on talking.
+    /// Keeps the pipe open for further output.
     _said: Lines<BufReader<ChildStdout>>,
     /// `POSTHASTE_NODES=` and its addresses.
     nodes: String,
@@ -182,7 +182,7 @@ impl Toy {
         let mut process =
             command.arg("cluster").stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
         let mut said = BufReader::new(process.stdout.take().unwrap()).lines();
-        // Several addresses stand together only where all of them do.
+        // Only the full node list has several addresses in one word.
         let is_list = |word: &&str| word.matches("127.0.0.1:").count() > 1;
         let list = loop {
             let line = said.next().expect("the cluster says where its nodes are").unwrap();

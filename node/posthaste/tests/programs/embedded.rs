@@ -22,10 +22,10 @@ fn the_example_goes_on_without_its_leader_and_with_it_again() {
     assert_eq!(boots.as_deref(), Some("black"));
 }
 
-/// A reply of 4 MiB, for who asks for `LONG`.
+/// The command that gets a reply of 4 MiB.
 const LONG: &[u8] = b"long";
 
-/// Answers with the command itself, of which the log has the bytes, and with how many there were.
+/// Replies with the number of commands so far and a reference to the command's bytes in the log.
 #[derive(Default)]
 struct Echo(u64);
 
@@ -103,7 +103,7 @@ fn nodes_that_die_amid_commands_repeat_none_and_lose_none() {
             }
             let leader = client.leader().unwrap();
             let node = &mut nodes[usize::try_from(leader.0).unwrap() - 1];
-            // A moment later each time: before the command comes, on its way to the disk, before the answer goes.
+            // Dies later each time: before the command arrives, while it is written, before the answer is sent.
             let die = async {
                 for _ in 0..count / 20 {
                     yield_now().await;

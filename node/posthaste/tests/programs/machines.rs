@@ -1,4 +1,4 @@
-//! The machine as it really is: full disks and pipes, few descriptors, deleted files that somebody has open.
+//! Operating system limits: full disks and pipes, few descriptors, deleted files that are still open.
 
 use super::support::{Cluster, PATIENCE, command};
 use super::{QUEUE, block_on, say_hello};
@@ -26,7 +26,7 @@ impl Node {
         kill_process(Pid::from_child(&self.0), signal).unwrap();
     }
 
-    /// Files that the node has open though they have no name any more; their space is still taken.
+    /// Counts deleted files that the node still has open, and that therefore still take space.
     fn deleted_files(&self) -> usize {
         let files = std::fs::read_dir(format!("/proc/{}/fd", self.0.id())).unwrap();
         let links = files.filter_map(|file| std::fs::read_link(file.unwrap().path()).ok());
@@ -94,14 +94,14 @@ fn more_clients_than_descriptors_leave_the_disk_and_a_new_client_theirs() {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
     let cluster = Cluster::init(1);
-    // In a shell this is the hard limit too.
+    // The shell's `ulimit -n` sets the hard limit too.
     let mut shell = Command::new("sh");
     shell.args(["-c", "ulimit -n 1024 && exec \"$@\"", "sh", env!("CARGO_BIN_EXE_posthasted")]);
     shell.args(["start", "--segment-bytes-max=19MiB", "--data", &cluster.data(NodeId(1))]);
     let mut node = Node::start(&mut shell);
     block_on(async {
         drop(cluster.connect().await);
-        // They say hello and nothing more, like clients whose machine has gone.
+        // These connections go silent after the handshake, like clients whose machine has died.
         let idle: Vec<_> = (0..1_100).map(|_| say_hello(&cluster.addresses[0], None)).collect();
         let client = cluster.connect().await;
         for _ in 0..45 {

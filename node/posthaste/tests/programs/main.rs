@@ -1,5 +1,5 @@
-//! Real processes, real files, real sockets: what the simulator stands in for elsewhere. `fake_cluster` has the
-//! client library and the command line against nodes that do what a test tells them to.
+//! Tests with real processes, files and sockets, which the simulator replaces elsewhere. `fake_cluster` tests the
+//! client library and the command line against scripted nodes.
 //!
 //! Nothing here sleeps: tests wait for answers, for lines of a node's log, or for its end.
 #![cfg(not(feature = "sim"))]
@@ -47,12 +47,12 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
     runtime.block_on(future)
 }
 
-/// Sends on their way, oldest first.
+/// Sends in flight, oldest first.
 type Underway = VecDeque<(MessageId, Pending<Sent>)>;
-/// What was acknowledged, and how.
+/// The acknowledged messages and their receipts.
 type Promised = BTreeMap<MessageId, Receipt>;
 
-/// Puts `count` messages on their way, which must fit into the client's window.
+/// Enqueues `count` messages, which must fit into the client's window.
 async fn enqueue(client: &Client, count: usize) -> Underway {
     let mut underway = Underway::new();
     for number in 0..count {
@@ -182,7 +182,7 @@ fn a_client_too_many_is_refused_until_another_goes() {
     let (_, greeting) = say_hello(&cluster.addresses[0], None);
     assert_eq!(greeting, Greeting::Refused(Refusal::Full { max: 1 }));
     drop(first);
-    // The node learns of the end through its socket, a moment later.
+    // The node notices the closed connection a moment later.
     let hello = || say_hello(&cluster.addresses[0], Some(cluster.id)).1;
     block_on(until("there is room", async || matches!(hello(), Greeting::Welcome(_))));
 }

@@ -59,7 +59,7 @@ fn a_cluster_grows_from_one_to_three_under_load_and_survives_its_founder() {
         settle(&mut underway, 500, &mut promised).await;
         settle(&mut more, 100, &mut promised).await;
         cluster.start_node(NodeId(1), &[]);
-        // Those that joined know from their own logs whose members they are.
+        // Joined nodes recover their membership from their own logs.
         cluster.kill(NodeId(2));
         cluster.kill(NodeId(3));
         for node in [2, 3] {
@@ -83,7 +83,7 @@ fn a_removed_node_says_so_and_so_does_its_next_start() {
         let mut promised = Promised::new();
         settle(&mut enqueue(&client, 100).await, 100, &mut promised).await;
 
-        // Again is no error, and its number never comes back.
+        // Removal is idempotent, and the node's number is never reused.
         change(&client, &[Step::Remove(gone)]).await.unwrap();
         let error = change(&client, &[Step::Promote(gone)]).await.unwrap_err();
         assert_eq!(
@@ -166,7 +166,7 @@ fn a_wiped_node_cannot_come_back_as_itself_and_is_told_how_it_can() {
         assert!(complaint.contains("posthaste members remove 2"), "{complaint}");
 
         change(&client, &[Step::Remove(node)]).await.unwrap();
-        // As a new node: the directory is that of the attempt before, and of its claim.
+        // Joins as a new node, with the directory and claim of the failed attempt.
         let back = NodeId(third.0 + 1);
         cluster.join_as(node, back);
         let members = client.members().await.unwrap();
@@ -175,15 +175,15 @@ fn a_wiped_node_cannot_come_back_as_itself_and_is_told_how_it_can() {
     });
 }
 
-/// As an operator's script does that runs `node init` whenever a machine starts: the founder's directory is
-/// lost, and made anew by the command that made it first.
+/// Wipes a founder's directory and initialises it again, like a script that runs `posthasted init` at every boot. The
+/// node must be refused.
 fn refuse_wiped_founder(cluster: &mut Cluster, node: NodeId) {
     std::fs::remove_dir_all(cluster.data(node)).unwrap();
     cluster.init_node(node, &cluster.id.to_string());
     refuse_founder_made_anew(cluster, node);
 }
 
-/// It ends, and says why.
+/// Starts a re-initialised founder, which must exit and explain why.
 fn refuse_founder_made_anew(cluster: &mut Cluster, node: NodeId) {
     cluster.start_node(node, &[]);
     let told = cluster.process(node).wait_for_line("with another data directory");
@@ -204,8 +204,8 @@ fn a_founder_that_was_wiped_and_initialised_again_is_refused_and_can_come_back_a
         cluster.kill(wiped);
         refuse_wiped_founder(&mut cluster, wiped);
 
-        // Another leader, which has never heard of the node in its term, and members that remember it from
-        // earlier lives only.
+        // Again with a leader that has not heard from the node in its term, and members that know it only from before
+        // their restart.
         client.transfer(Some(next)).await.unwrap();
         for node in [first, next] {
             cluster.kill(node);
@@ -224,8 +224,8 @@ fn a_founder_that_was_wiped_and_initialised_again_is_refused_and_can_come_back_a
     });
 }
 
-/// Made anew it would be a cluster of its own, and call nobody. So `node init` does not make it; where it is
-/// there all the same, it is told by the others.
+/// Re-initialised, the founder would form a cluster of its own and contact nobody. So `posthasted init` refuses; if the
+/// directory exists anyway, the other members tell the node to stop.
 #[test]
 fn a_wiped_founder_that_was_alone_at_first_is_not_made_anew_and_is_told_by_those_who_joined_it() {
     block_on(async {
@@ -275,7 +275,7 @@ fn a_node_that_was_killed_while_it_joined_goes_on_under_the_same_number() {
         let client = cluster.connect().await;
         let address = free_addresses(1).remove(0);
         let node = cluster.make_room(address.clone());
-        // What it has done when it is killed before the place is its own: it has a claim, and has asked.
+        // The state of a node killed in mid-join: it has a claim and has requested its place.
         let data = cluster.data(node);
         std::fs::create_dir(&data).unwrap();
         let claim = Some(read_or_make_claim(Path::new(&data), &address).unwrap());
@@ -288,7 +288,7 @@ fn a_node_that_was_killed_while_it_joined_goes_on_under_the_same_number() {
     });
 }
 
-/// It reaches the cluster, and the cluster does not reach it: as a voter it would count and never answer.
+/// The node reaches the cluster, but not the reverse: as a voter it would count and never answer.
 #[test]
 fn a_joining_node_that_cannot_be_called_back_is_not_promoted_and_members_say_why() {
     block_on(async {
@@ -307,7 +307,7 @@ fn a_joining_node_that_cannot_be_called_back_is_not_promoted_and_members_say_why
         };
         assert_eq!(members.member(node).unwrap().role, MemberRole::Joining);
         assert_eq!(members.membership.incoming(), [NodeId(1)]);
-        // Nor by an operator's word.
+        // An operator cannot promote it either.
         let refused = change(&client, &[Step::Promote(node)]).await.unwrap_err();
         let is_behind = matches!(
             refused,
@@ -333,7 +333,7 @@ fn a_reserved_place_is_taken_by_the_first_node_that_comes() {
     });
 }
 
-/// Sends and receives until the node's log does not begin with its first entry any more.
+/// Sends and receives until the start of the node's log has been purged.
 async fn outgrow_the_log(client: &Client, node: NodeId) {
     let start = Instant::now();
     while client.status(node).await.unwrap().first_index <= LogIndex(1) {
@@ -349,7 +349,7 @@ async fn outgrow_the_log(client: &Client, node: NodeId) {
 #[test]
 fn a_node_that_joins_after_the_log_was_cut_gets_a_snapshot_and_votes_on() {
     block_on(async {
-        // Messages are forgotten, and log is cut, as soon as these allow it.
+        // Flags that expire message ids and purge the log early.
         let flags = ["--snapshot-log-bytes=1MiB", "--segment-bytes-max=20MiB", "--dedup-window=1s"];
         let mut cluster = Cluster::start(1, &flags);
         let client = cluster.connect().await;
@@ -438,7 +438,7 @@ fn two_lists_of_members_cannot_make_clusters_of_one_id() {
     assert!(complaint(&output).contains("was not made for the members"), "{}", complaint(&output));
 }
 
-/// Makes the directory of a founder that `node init` does not make.
+/// Creates a founder's directory that `posthasted init` would refuse to create.
 fn forge(data: &Path, cluster: &str, node: NodeId, addresses: Vec<String>) {
     let members = (1..).map(NodeId).zip(addresses).collect();
     let cluster = ClusterId(uuid::Uuid::parse_str(cluster).unwrap().into_bytes());
@@ -447,7 +447,7 @@ fn forge(data: &Path, cluster: &str, node: NodeId, addresses: Vec<String>) {
     Store::format(disk.recovery(), &identity).unwrap();
 }
 
-/// What a node says to an operator's question.
+/// Sends an operator request directly to one node.
 fn ask_node(address: &str, question: &Question) -> Told {
     let mut stream = TcpStream::connect(address).unwrap();
     let mut bytes = BytesMut::new();
@@ -469,7 +469,7 @@ fn ask_node(address: &str, question: &Question) -> Told {
     }
 }
 
-/// A follower hears from nobody but the leader, and would say that all others are away.
+/// A follower hears only from the leader, and would report all other members as absent.
 #[test]
 fn only_the_leader_tells_who_keeps_the_cluster_from_a_level() {
     block_on(async {

@@ -10,12 +10,12 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Instant;
 
-/// What `GET path` is answered: the head and the body.
+/// The head and body of the response to `GET path`.
 fn get(address: &str, path: &str) -> (String, String) {
     ask(address, "GET", path, "")
 }
 
-/// What a request with these further header lines is answered.
+/// The response to a request with these extra header lines.
 fn ask(address: &str, method: &str, path: &str, headers: &str) -> (String, String) {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
@@ -29,9 +29,9 @@ fn ask(address: &str, method: &str, path: &str, headers: &str) -> (String, Strin
 /// A page in the text format of OpenMetrics.
 #[derive(Default)]
 struct Page {
-    /// By the name of the sample: what it means.
+    /// The help text, by sample name.
     meanings: BTreeMap<String, String>,
-    /// By name and labels, as they are written.
+    /// The values, by name and labels as written.
     samples: BTreeMap<String, i64>,
 }
 
@@ -88,13 +88,13 @@ fn what_a_node_counts_can_be_scraped_with_its_meaning() {
         let risen = |key: &str| after.value(key) - before.value(key);
         assert_eq!(risen(r#"posthaste_queue_sent_total{queue="a \"queue\""}"#), 3);
         assert_eq!(risen("posthaste_messages"), 3);
-        // One after another, each had to be durable before its answer.
+        // The sends were sequential, so each needed its own flush.
         assert!(risen("posthaste_flushes_total") >= 3);
         assert!(after.value("posthaste_elections_total") > 0);
         assert_eq!(after.value("posthaste_is_leader"), 1);
         assert_eq!(after.value("posthaste_damaged_total"), 0);
         assert!(after.value("posthaste_clock_error_microseconds") > 0);
-        // The page explains itself, so that nobody has to look elsewhere.
+        // Every metric has a help text.
         assert!(after.meanings.values().all(|meaning| meaning.len() > 10), "{:?}", after.meanings);
     });
 }
@@ -110,8 +110,7 @@ fn whoever_asks_for_anything_but_metrics_is_told_where_they_are() {
     assert!(head.starts_with("HTTP/1.1 405 ") && head.contains("allow: GET, HEAD"), "{head}");
 }
 
-/// In the older format all that describes a metric bears the name of its samples, and a scraper that finds a counter
-/// without that takes it for untyped.
+/// In the older format, HELP and TYPE lines must use the sample's full name, or scrapers treat a counter as untyped.
 #[test]
 fn who_asks_for_plain_text_gets_the_older_format_and_describes_every_sample() {
     let address = free_addresses(1).remove(0);
@@ -140,7 +139,7 @@ fn who_asks_for_plain_text_gets_the_older_format_and_describes_every_sample() {
     assert_eq!(body, "");
 }
 
-/// Asks until the answer begins so, and returns its head.
+/// Polls until the body starts with `words`, and returns the head.
 fn wait_until_told(address: &str, path: &str, words: &str) -> String {
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -167,7 +166,7 @@ fn a_node_lives_from_its_start_on_and_is_ready_only_with_a_leader() {
         let client = cluster.connect().await;
         cluster.leader(&client).await;
         client.send(NewMessage::to("orders")).await.unwrap();
-        // It hears of the leader a moment later than the client may.
+        // The node may learn of the leader later than the client does.
         let head = wait_until_told(&metrics, "/readyz", "ready");
         assert!(head.starts_with("HTTP/1.1 200 "), "{head}");
         let step = Step::Remove(NodeId(1));

@@ -1,4 +1,4 @@
-//! Members whose address changes: one, all at once, by an operator's word, and what only looks like it.
+//! Address changes: of one member, of all at once, by an operator's command, and copies that only look like a move.
 
 use crate::support::{Cluster, PATIENCE, Process, complaint, free_addresses, posthaste, run};
 use crate::{Promised, assert_kept, block_on, enqueue, receive_all, settle};
@@ -39,7 +39,7 @@ fn a_member_under_another_address_goes_on_while_the_others_serve() {
         let leader = cluster.leader(&client).await;
         let mut promised = Promised::new();
         let mut underway = enqueue(&client, 900).await;
-        // First a follower, then who leads by then.
+        // First a follower, then the original leader.
         for node in [NodeId(leader.0 % 3 + 1), leader] {
             let at = usize::try_from(node.0).unwrap() - 1;
             settle(&mut underway, 200, &mut promised).await;
@@ -50,7 +50,7 @@ fn a_member_under_another_address_goes_on_while_the_others_serve() {
             settle(&mut underway, 200, &mut promised).await;
             wait_for_addresses(&client, &cluster.addresses).await;
 
-            // It remembers.
+            // The node remembers its new address.
             cluster.kill(node);
             cluster.start_node(node, &[]);
             cluster.process(node).wait_for_line(&format!("listening on {address}"));
@@ -79,7 +79,7 @@ fn three_that_have_all_moved_find_each_other_and_nothing_is_lost() {
         settle(&mut underway, 300, &mut promised).await;
         wait_for_addresses(&client, &second).await;
 
-        // With its own address, and that of the next.
+        // Each node is given only its own address and that of the next node.
         cluster.kill_all();
         for node in 1..=3 {
             let next = node % 3 + 1;
@@ -90,7 +90,7 @@ fn three_that_have_all_moved_find_each_other_and_nothing_is_lost() {
         settle(&mut underway, 300, &mut promised).await;
         wait_for_addresses(&client, &third).await;
 
-        // Each in the place of the next: what was one's address is another's now.
+        // Rotate: each node takes the former address of the next.
         cluster.kill_all();
         let turned = [&third[1..], &third[..1]].concat();
         (1..=3).for_each(|node| start(&mut cluster, node, &list(&turned)));
@@ -120,7 +120,7 @@ fn an_operator_can_say_where_a_member_is() {
         let moved = move_to(&new);
         assert!(moved.status.success(), "{}", complaint(&moved));
         cluster.addresses[at] = new.clone();
-        // It is told, still at its old address, and begins at the new one next time.
+        // The node learns of the move at its old address, and uses the new one after a restart.
         cluster.process(node).wait_for_line(&format!("the cluster has this node at {new} now"));
         cluster.kill(node);
         cluster.start_node(node, &[]);
@@ -144,7 +144,7 @@ fn a_copy_of_a_directory_does_not_take_the_place_of_the_node_that_runs() {
         let (data, copy) = (cluster.data(node), cluster.data(NodeId(9)));
         assert!(Command::new("cp").args(["-r", &data, &copy]).status().unwrap().success());
         cluster.start_node(node, &[]);
-        // Its log has both words twice: for the node's first life, too.
+        // Wait for the disconnect first, to skip the "connected" line from before the restart.
         cluster.process(leader).wait_for_line(&format!("disconnected peer={node} "));
         cluster.process(leader).wait_for_line(&format!(" connected peer={node} "));
         let elsewhere = free_addresses(1).remove(0);

@@ -71,7 +71,7 @@ fn clients_ask_what_stands_on_a_tape_and_nothing_else() {
         ),
         "{asked:?}"
     );
-    // A read is repeated until somebody leads; and who holds nothing has nothing to give back.
+    // The read is retried until there is a leader; the nack is skipped, as the client holds no message.
     let is_read = |action: &Action| matches!(action, Action::Query(Query::List { .. }));
     assert!(of(1).count() > 0 && of(1).all(is_read), "{:?}", of(1).collect::<Vec<_>>());
 }
@@ -97,7 +97,7 @@ fn a_delivery_that_the_log_does_not_give_breaks_linearizability() {
         let Outcome::Replied { reply: Reply::Received { deliveries, .. }, .. } =
             &mut operation.outcome
         else {
-            unreachable!("it was looked for")
+            unreachable!("`is_delivery` matched this operation")
         };
         deliveries[0].attempt += 1;
     });

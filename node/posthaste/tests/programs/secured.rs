@@ -1,4 +1,4 @@
-//! Secured clusters: who gets in, who does not, and what each is told.
+//! Secured clusters: which clients and nodes are admitted, and the errors that the others get.
 
 use crate::block_on;
 use crate::support::{Cluster, Process, command, complaint, free_addresses, posthaste, run, until};
@@ -23,7 +23,7 @@ pub(crate) fn pass_file(cluster: &Cluster) -> String {
     format!("{}/admin.pass", cluster.data(NodeId(1)))
 }
 
-/// Makes an open cluster a secured one; none of its nodes runs.
+/// Secures an open cluster whose nodes are all stopped.
 pub(crate) fn secure(cluster: &Cluster) {
     (1..=cluster.addresses.len() as u64).for_each(|node| secure_node(cluster, node, &[]));
 }
@@ -49,7 +49,7 @@ pub(crate) async fn connect(cluster: &Cluster) -> Client {
     Client::connect_as(pass, Options::default()).await.unwrap()
 }
 
-/// What `posthaste` says that cannot get in.
+/// Runs a `posthaste` that must be refused access, and returns its error text.
 pub(crate) fn refusal(arguments: &[&str]) -> String {
     let output = posthaste(arguments);
     assert_eq!(output.status.code(), Some(4), "{}", complaint(&output));
@@ -67,7 +67,7 @@ fn an_open_cluster_is_secured_and_keeps_what_it_has() {
         let client = connect(&cluster).await;
         client.send(NewMessage::to("q").body(vec![7; 1_000_000])).await.unwrap();
 
-        // A further node takes the log over the same encrypted connections, and comes in as what follows from the secret.
+        // A new node gets the log over encrypted connections, with credentials derived from the secret.
         let secret = secret_file(&cluster, 1);
         let node = cluster.begin_to_join(&["--secret-file", &secret]);
         cluster.process(node).wait_for_line("promoted: node 4 ");
@@ -201,7 +201,7 @@ fn an_open_node_that_other_machines_reach_says_so() {
         Process::start(&["start", "--data", &cluster.data(NodeId(1)), "--listen", &listen], &[]);
     node.wait_for_line("which other machines reach, and its cluster is open");
     drop(node);
-    // Whoever means it says so, and is left alone.
+    // `--insecure` suppresses the warning.
     let data = cluster.data(NodeId(1));
     let node = Process::start(&["start", "--data", &data, "--listen", &listen, "--insecure"], &[]);
     loop {
@@ -218,7 +218,7 @@ pub(crate) fn as_user(pass: &str, arguments: &[&str]) -> Output {
     posthaste(&[&["--pass", pass], arguments].concat())
 }
 
-/// What `posthaste` prints that does as it is told.
+/// Runs a `posthaste` that must succeed, and returns its output.
 pub(crate) fn done(pass: &str, arguments: &[&str]) -> String {
     let output = as_user(pass, arguments);
     assert!(output.status.success(), "{arguments:?}: {}", complaint(&output));
@@ -242,7 +242,7 @@ fn a_user_does_what_it_may_and_nothing_else() {
     let mode = std::fs::metadata(&shop).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
 
-    // On every node at once, also on those that have not applied it yet.
+    // The pass works on every node at once, even on nodes that have not applied the change yet.
     for address in &cluster.addresses {
         let told = done(&shop, &["--nodes", address, "whoami"]);
         assert!(told.contains("send to orders.*; receive from replies"), "{told}");
@@ -320,7 +320,7 @@ fn strangers_are_sent_away_by_all_nodes_at_once_and_by_none_while_one_would_be_l
         assert!(complaint(&stranger_asks).contains("only an administrator sees and changes users"));
         done(&admin, &["security", "require", "--anyway"]);
         assert!(stranger.with_timeout(Duration::from_millis(500)).members().await.is_err());
-        // It is remembered where nodes look before they know the log.
+        // The setting is also stored in the directory, where nodes read it before recovering the log.
         for node in 1..=3 {
             let plain = format!("{}/plain", cluster.data(NodeId(node)));
             assert!(!Path::new(&plain).exists());
@@ -344,7 +344,7 @@ fn another_secret_takes_the_place_of_a_clusters_and_no_call_is_lost() {
     let sending = std::thread::spawn(move || {
         block_on(async move {
             for sent in 0.. {
-                // A new connection each time: those that stand are left alone.
+                // Reconnect each time: established connections are not checked again.
                 match Client::connect_as(old_pass.clone(), Options::default()).await {
                     Ok(client) => match client.send(NewMessage::to("q")).await {
                         Ok(_) => {}
@@ -420,7 +420,7 @@ fn a_restored_cluster_has_the_users_of_its_backup_and_stays_secured() {
     }
 }
 
-/// What `curl` gets, and the status.
+/// Runs `curl`, and returns the body followed by the status code.
 pub(crate) fn curl(arguments: &[&str]) -> String {
     let mut command = std::process::Command::new("curl");
     let output =

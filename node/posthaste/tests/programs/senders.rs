@@ -1,4 +1,4 @@
-//! Whose messages are from whom they say, and what follows from a cluster that was secured from the start.
+//! Verified senders, in clusters that were secured later or from the start.
 
 use crate::block_on;
 use crate::secured::{
@@ -10,7 +10,7 @@ use engine::ids::NodeId;
 use serde_json::Value;
 use std::time::Duration;
 
-/// Of each message in `q`, the oldest first, whether its sender is who it says.
+/// Whether the sender of each message in `q` is verified, oldest first.
 fn verified(pass: &str) -> Vec<bool> {
     let told = done(pass, &["--json", "browse", "q", "--max", "500"]);
     let each = told.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
@@ -76,7 +76,7 @@ fn who_purges_and_configures_is_noted_and_who_has_no_pass_is_counted() {
     let node = cluster.process(NodeId(1));
     node.wait_for_line("admin configures \"q\" from 127.0.0.1:");
     node.wait_for_line("admin purges \"q\" from 127.0.0.1:");
-    // What is denied is not done, and not told as if it were.
+    // A denied command must not be logged as done.
     let home = tempfile::tempdir().unwrap();
     let shop = home.path().join("shop").display().to_string();
     done(&admin, &["user", "add", "shop", "--send", "q", "--out", &shop]);

@@ -37,7 +37,7 @@ pub(crate) fn run<S: AsRef<OsStr>>(arguments: &[S]) -> Output {
     output_of(command(arguments))
 }
 
-/// What a program writes, which is killed if it does not end.
+/// Runs a program and returns its output; kills it after a timeout.
 fn output_of(mut command: Command) -> Output {
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let (pid, (ended, is_ended)) = (Pid::from_child(&child), channel::<()>());
@@ -51,11 +51,11 @@ fn output_of(mut command: Command) -> Output {
     output
 }
 
-/// Looks again and again whether something has come about.
+/// Polls until the condition holds; panics after a timeout.
 pub(crate) async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
     let start = Instant::now();
     while !is_so().await {
-        assert!(start.elapsed() < 3 * PATIENCE, "still not: {what}");
+        assert!(start.elapsed() < 3 * PATIENCE, "timed out waiting until: {what}");
     }
 }
 
@@ -101,7 +101,7 @@ impl Process {
     pub(crate) fn wait_for_line(&self, what: &str) -> String {
         let start = Instant::now();
         loop {
-            // Others may come all the time.
+            // Bound the total wait too, as other lines may keep arriving.
             let left = (3 * PATIENCE).saturating_sub(start.elapsed());
             let line = self.lines.recv_timeout(left.min(PATIENCE));
             let line = line.unwrap_or_else(|_| panic!("no line with {what:?} in the node's log"));
@@ -116,7 +116,7 @@ impl Process {
         self.child.wait().unwrap();
     }
 
-    /// Waits for its end.
+    /// Waits for the process to exit.
     pub(crate) fn wait(&mut self) -> ExitStatus {
         self.child.wait().unwrap()
     }
@@ -140,7 +140,7 @@ pub(crate) struct Cluster {
     pub(crate) addresses: Vec<String>,
     /// The program of nodes that are started from now on.
     pub(crate) server: PathBuf,
-    /// How many of them the cluster began with.
+    /// The number of founding nodes.
     founders: usize,
     processes: Vec<Option<Process>>,
     home: TempDir,
@@ -172,7 +172,7 @@ impl Cluster {
         cluster
     }
 
-    /// Initialises a founder by the command line, and says of which cluster.
+    /// Initialises a founder by the command line, and returns the cluster's id.
     pub(crate) fn init_node(&self, node: NodeId, cluster: &str) -> String {
         let (data, node) = (self.data(node), node.to_string());
         let mut arguments = ["init", "--data", &data, "--cluster", cluster, "--node", &node]
@@ -213,7 +213,7 @@ impl Cluster {
         *self.place(node) = Some(process);
     }
 
-    /// A new node joins by the command line; waits for its place.
+    /// Starts `join` for a new node, and waits until it has its place.
     pub(crate) fn begin_to_join(&mut self, flags: &[&str]) -> NodeId {
         let node = self.make_room(free_addresses(1).remove(0));
         self.join_again(node, flags);
@@ -242,7 +242,7 @@ impl Cluster {
         *self.place(old) = Some(process);
     }
 
-    /// The same node again, with what is in its directory.
+    /// Runs `join` for this node, keeping its directory.
     pub(crate) fn join_again(&mut self, node: NodeId, flags: &[&str]) {
         let process = Process::start(&self.join_arguments(node), flags);
         process.wait_for_line(&format!("log recovered node={node} "));
@@ -254,7 +254,7 @@ impl Cluster {
         self.join_at(free_addresses(1).remove(0))
     }
 
-    /// `node join` for a node.
+    /// The arguments of `posthasted join` for a node.
     pub(crate) fn join_arguments(&self, node: NodeId) -> Vec<String> {
         let at = usize::try_from(node.0).unwrap() - 1;
         let mut arguments = ["join", "--data", &self.data(node), "--address", &self.addresses[at]]

@@ -1,4 +1,4 @@
-//! What time it is, on real nodes with time servers on this machine, some of which lie.
+//! Cluster time, on real nodes with local time servers, some of which are wrong.
 
 use crate::block_on;
 use crate::support::{Cluster, PATIENCE, complaint, posthaste};
@@ -21,8 +21,8 @@ fn now() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap()
 }
 
-/// A time server on this machine whose clock is ahead by so many milliseconds, for as long as the test's process lives.
-/// Its address.
+/// Starts a local time server whose clock is `ahead_ms` ahead, and returns its address. It runs until the process
+/// exits.
 pub(crate) fn time_server(ahead_ms: u64) -> String {
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     let address = socket.local_addr().unwrap().to_string();
@@ -33,7 +33,7 @@ pub(crate) fn time_server(ahead_ms: u64) -> String {
             let part = (u64::from(time.subsec_nanos()) << 32) / 1_000_000_000;
             let stamp = ((time.as_secs() << 32) + part).to_be_bytes();
             let mut answer = [0; 48];
-            // A server of stratum 2, a millisecond from its own source, and as sure of it.
+            // Stratum 2, with a root delay and a root dispersion of 1 ms each.
             answer[..12].copy_from_slice(&[0x24, 2, 6, 0xec, 0, 0, 0, 66, 0, 0, 0, 66]);
             answer[24..32].copy_from_slice(&question[40..]);
             answer[32..40].copy_from_slice(&stamp);
@@ -44,7 +44,7 @@ pub(crate) fn time_server(ahead_ms: u64) -> String {
     address
 }
 
-/// Waits until the leader knows so much of the time.
+/// Waits until the leader's time status satisfies `knows`.
 async fn until(client: &Client, knows: impl Fn(&TimeStatus) -> bool) -> TimeStatus {
     let began = Instant::now();
     loop {
@@ -80,7 +80,7 @@ fn liars_are_named_and_stamps_are_as_near_to_true_time_as_they_say() {
         assert_eq!(servers.collect::<Vec<_>>(), [0b10, 0b10, 0], "{status:?}");
         assert!(status.cluster.unwrap().is_known);
 
-        // Their own clocks may have led log time until now.
+        // Until now, log time may have followed the nodes' own clocks.
         let near = |status: &TimeStatus| status.stamps.within_millis.is_some();
         for number in 0..20 {
             let before = now();
@@ -118,7 +118,6 @@ fn without_time_servers_the_wall_clocks_vote_and_that_is_said() {
     assert!(text.contains("if their wall clocks are as good as assumed"), "{text}");
 }
 
-/// Each time that the clock is set, the cluster is asked for the time between two calls.
 #[test]
 fn a_message_comes_with_its_stamp_which_has_passed_once_the_send_is_settled() {
     block_on(async {
@@ -138,7 +137,7 @@ fn a_message_comes_with_its_stamp_which_has_passed_once_the_send_is_settled() {
             assert!(!received[known].is_null() && received[known] == sent[known], "{received}");
         }
 
-        // As sure as that: a receipt comes before its stamp has passed on every right clock.
+        // The wait is needed: some receipts arrive before their stamp has passed on every correct clock.
         let mut early = 0;
         for _ in 0..20 {
             let receipt = client.send(NewMessage::to("q")).await.unwrap().receipt;
@@ -169,7 +168,7 @@ fn a_client_whose_clock_is_wrong_and_is_set_stamps_by_the_clusters_time() {
         until(&client, |status| knows_all(status) && status.cluster.is_some()).await;
         for hours in 1..4 {
             ahead_ms.store(hours * 3_600_000, Ordering::Relaxed);
-            // The answer to the question comes before that to this call.
+            // Setting the clock triggers a time request, which is answered before this send.
             client.send(NewMessage::to("q").body("first")).await.unwrap();
             let sent = client.send(NewMessage::to("q").body("second")).await.unwrap();
             let stored = client.browse("q", None, 100).await.unwrap();
@@ -221,7 +220,7 @@ fn senders_whose_clocks_differ_fill_a_queue_in_the_order_in_which_they_sent() {
     });
 }
 
-/// Ends with the test.
+/// A process that is killed when the test ends.
 struct Daemon(Child);
 
 impl Drop for Daemon {
@@ -231,7 +230,7 @@ impl Drop for Daemon {
     }
 }
 
-/// It serves the time of this machine on a port of its own, without asking anybody and without touching the clock.
+/// chronyd serves this machine's time on its own port, without upstream servers and without adjusting the clock.
 #[test]
 fn a_real_time_server_is_understood() {
     let home = tempfile::tempdir().unwrap();
@@ -243,7 +242,7 @@ fn a_real_time_server_is_understood() {
     );
     std::fs::write(&config, lines).unwrap();
     let mut command = Command::new("chronyd");
-    // It need not have a user of its own.
+    // Run as the current user: chrony's own user may not exist.
     let user = Command::new("id").arg("-un").output().unwrap();
     let user = String::from_utf8(user.stdout).unwrap();
     command.args(["-x", "-U", "-d", "-u", user.trim(), "-f"]).arg(&config).stdin(Stdio::null());

@@ -1,4 +1,4 @@
-//! A cluster of the release is taken over node by node, while programs of both builds work with it.
+//! Rolling upgrades from the release, while clients of both builds use the cluster.
 
 mod builds;
 mod commands;
@@ -62,7 +62,7 @@ fn a_cluster_of_the_release_is_upgraded_under_load_and_can_go_back_until_its_las
     });
 }
 
-/// Once every node runs the new build, the cluster speaks its level, and the release cannot follow any more.
+/// Once every node runs the new build, the cluster raises its level, and the release can no longer start.
 async fn go_back_after_the_switch(cluster: &mut Cluster, client: &Client, released: &Build) {
     until("all members speak the new level", async || {
         client.agreement().await.unwrap().agreement.level == LEVEL_MAX

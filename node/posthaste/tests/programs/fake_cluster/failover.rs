@@ -1,4 +1,4 @@
-//! What a client makes of leaders that come, go, lie about nothing and lose answers.
+//! How a client handles leader changes, silent leaders and lost answers.
 
 use super::{FakeCluster, Mood};
 use client::{CallError, NewMessage, Options, ReceiveOptions, Rejected, Unknown};
@@ -155,7 +155,7 @@ async fn a_session_that_expired_while_idle_is_replaced_without_the_caller_notici
     let client = cluster.client(6, Options::default()).await;
     client.send(NewMessage::to("q").body("message 0")).await.unwrap();
     cluster.world().sessions = engine::session::Sessions::new(&Limits::default());
-    // The new table mints the same first id again, as a real one never does.
+    // Use up the first id: unlike a real table, the fresh one would issue it again.
     cluster.world().sessions.open(engine::hlc::Hlc::ZERO);
     cluster.world().sessions.close(engine::ids::SessionId(1));
     client.send(NewMessage::to("q").body("message 1")).await.unwrap();
@@ -200,7 +200,7 @@ async fn closing_a_client_closes_its_session() {
     client.send(NewMessage::to("q").body("x")).await.unwrap();
     assert_eq!(cluster.world().sessions.len(), 1);
     client.close(Duration::from_secs(10)).await;
-    // The goodbye is written by now; another client's call is read after it or soon enough.
+    // The close request is written by now; poll through another client until it is applied.
     let other = cluster.client(10, Options::default()).await;
     while !cluster.world().sessions.is_empty() {
         other.list().await.unwrap();

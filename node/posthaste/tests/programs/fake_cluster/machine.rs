@@ -1,5 +1,5 @@
-//! What the client of a state machine makes of leaders that die, say nothing or lose answers. The queues will do for
-//! any state machine.
+//! How a `MachineClient` handles leaders that die, stay silent or lose answers. The queues stand in for a custom state
+//! machine.
 
 use super::{FakeCluster, Mood};
 use client::{MachineClient, MachineError, Options};
@@ -36,7 +36,7 @@ fn send(body: &str) -> Vec<u8> {
     encode(&Command::Send { messages: vec![Message { id, from, to, sent_at, headers, body }] })
 }
 
-/// Done twice it takes two messages.
+/// Not idempotent: applied twice, it takes two messages.
 fn take_one() -> Vec<u8> {
     encode(&Command::Receive { queue: "q".to_owned(), max: 1, mode: ReceiveMode::Take })
 }
@@ -45,7 +45,7 @@ fn purge() -> Vec<u8> {
     encode(&Command::Purge { queue: "q".to_owned() })
 }
 
-/// Waits until the messages in the queue are so many.
+/// Waits until the queue holds `count` messages.
 async fn until_there_are(cluster: &FakeCluster, count: usize) {
     while cluster.world().bodies("q").len() != count {
         yield_now().await;

@@ -61,7 +61,7 @@ pub(crate) struct World {
     pub(crate) refusals: VecDeque<ChangeError>,
     /// Requests for a change or a transfer that reached a leader.
     pub(crate) operations: u64,
-    /// How answers travel: those of the queues as such, or as those of any state machine.
+    /// Encodes responses, in the format of the queues or of a generic state machine.
     write_response: fn(&mut BytesMut, u64, Response<Reply>),
     payloads: Vec<Bytes>,
     view: watch::Sender<ClusterView>,
@@ -124,7 +124,7 @@ impl FakeCluster {
         self.world.lock().unwrap()
     }
 
-    /// Speaks to clients of a state machine that happens to be the queues.
+    /// Serves the queues as a generic state machine, for a `MachineClient`.
     pub(crate) fn answer_as_a_machine(&self) {
         self.world().write_response = wire::machine::write_response::<Queues>;
     }
@@ -158,7 +158,7 @@ impl World {
         self.read_bodies(&reply).into_iter().map(body).collect()
     }
 
-    /// How a queue is.
+    /// The counts and limits of a queue.
     pub(crate) fn queue(&self, name: &str) -> QueueInfo {
         let query = engine::queue::Query::List { after: None, max: 100 };
         let Reply::Queues(queues) = self.queues.query(&query.encode()) else { panic!("no list") };
@@ -229,7 +229,7 @@ impl World {
         Response::Applied { index, results, bodies }
     }
 
-    /// What a leader makes of an operator's request; `None`: it is carried out and not answered.
+    /// Handles an operator's request; `None` if no answer is to be sent.
     fn operate(&mut self, node: NodeId, call: &Call) -> Option<Response<Reply>> {
         let leader = self.view.borrow().leader;
         if leader != Some(node) {
@@ -294,7 +294,7 @@ impl World {
             uptime: Micros::from_secs(1),
             version: String::new(),
             room: Default::default(),
-            // Each number another one, so that none is taken for another.
+            // Distinct values, so that tests notice swapped fields.
             wear: Wear { torn_bytes: 104, damaged_at_start: 3, damaged_since: 2, repaired: 77 },
         }
     }

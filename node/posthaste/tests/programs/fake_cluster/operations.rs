@@ -1,4 +1,4 @@
-//! What operators ask of a cluster, and reads that others than the leader answer.
+//! Operator requests, and reads that followers answer.
 
 use super::{FakeCluster, Mood, STALE_TIME};
 use client::{CallError, Client, MemberRole, NewMessage, Options, ReadFrom, Rejected, Unknown};
@@ -68,7 +68,7 @@ async fn a_change_under_way_is_waited_for_only_if_it_may_be_the_same() {
     cluster.world().refusals = [ChangeError::Joint].into();
     let error = client.change_membership(remove(3)).await.unwrap_err();
     assert_eq!(error, CallError::Rejected(Rejected::Change(ChangeError::Joint)));
-    // Whoever loses an answer cannot know who is at it.
+    // After a lost answer, the change in progress may be the client's own.
     cluster.world().mood = Mood::AppliesAndHangsUp;
     let request = client.clone();
     let changing = tokio::spawn(async move { request.change_membership(remove(3)).await });

@@ -1,4 +1,4 @@
-//! One command line for the first start and for all others, as a unit file or a container has it.
+//! The same command line for the first start and all later ones, as in a unit file or a container.
 
 use crate::block_on;
 use crate::support::{PATIENCE, Process, complaint, free_addresses, posthaste, run};
@@ -13,7 +13,7 @@ const QUEUE: &str = "orders";
 struct Machines {
     addresses: Vec<String>,
     home: TempDir,
-    /// What else they are all told.
+    /// Extra flags for all nodes.
     flags: Vec<String>,
 }
 
@@ -40,7 +40,8 @@ impl Machines {
         Process::start(&[self.arguments(node), self.flags.clone()].concat(), &[])
     }
 
-    /// All nodes, once they know each other: before that, none has promised anything that it could forget.
+    /// Starts all nodes and waits until they know each other: before that, none has promised anything that it could
+    /// forget.
     fn start_all(&self) -> Vec<Process> {
         let nodes: Vec<_> = (1..=3).map(|node| self.start(node)).collect();
         for node in &nodes {
@@ -60,7 +61,7 @@ impl Machines {
     }
 }
 
-/// Ends with a refusal to make the directory anew, and says what to do.
+/// Asserts that the node refuses to recreate its directory, names the remedy and exits.
 fn refuse(node: &mut Process) {
     node.wait_for_line("has lost its data directory");
     node.wait_for_line("members remove");
@@ -145,7 +146,7 @@ fn founders_that_lost_their_directories_together_wait_for_the_one_that_remembers
     wiped.iter_mut().for_each(refuse);
 }
 
-/// The claim is all that an interrupted first start leaves; and a claim that has been a node's is all that is left of it.
+/// Both cases leave only a claim file: an interrupted first start, and an established node that lost its other files.
 #[test]
 fn a_first_start_goes_on_where_it_was_interrupted_and_a_node_without_identity_is_not_made_anew() {
     let machines = Machines::new();
@@ -167,7 +168,7 @@ fn a_first_start_goes_on_where_it_was_interrupted_and_a_node_without_identity_is
     lost.wait_for_line("the node's identity is missing");
     assert_eq!(lost.wait().code(), Some(1));
 
-    // The third is down, and the second knows with whom it has agreed.
+    // Node 3 is down, but node 2 remembers this claim.
     put_back(&early);
     let _second = machines.start(2);
     machines.start(1).wait_for_line("log recovered node=1 ");

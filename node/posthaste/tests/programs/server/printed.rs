@@ -11,7 +11,7 @@ fn text(output: &Output) -> String {
     String::from_utf8(output.stdout.clone()).unwrap()
 }
 
-/// What `cluster` prints until it is up, and its exit after a signal.
+/// Runs `posthasted cluster` until it is up, stops it with a signal, and returns its output.
 fn play(arguments: &[&str]) -> Vec<String> {
     let mut command = command(&["cluster"]);
     let mut cluster = command.args(arguments).stdout(Stdio::piped()).spawn().unwrap();

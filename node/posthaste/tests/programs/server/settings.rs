@@ -62,7 +62,7 @@ fn an_address_that_nobody_can_call_is_refused_wherever_a_member_gets_one() {
         let members = members.iter().flat_map(|member| ["--member", member]);
         run(&start.into_iter().chain(members).collect::<Vec<_>>())
     };
-    // Nobody is there, if it should call all the same.
+    // An unused local port, in case the program connects anyway.
     let cluster = format!("--cluster-address={}", free_addresses(1)[0]);
     let join = run(&["join", "--data", &data, "--address", "0.0.0.0:7400", &cluster]);
     for output in [init(&["1=0.0.0.0:7400"]), init(&["1=[::]:7400"]), join] {
@@ -70,7 +70,7 @@ fn an_address_that_nobody_can_call_is_refused_wherever_a_member_gets_one() {
         assert!(complaint(&output).contains("is for --listen"), "{}", complaint(&output));
     }
     assert!(complaint(&init(&["1=a:0"])).contains("port 0"));
-    // An address of the documentation's (RFC 5737), which `init` calls as little as any other.
+    // An address reserved for documentation (RFC 5737); `init` connects to no member.
     let output = init(&["1=localhost:7400", "2=198.51.100.2:7400"]);
     assert!(complaint(&output).contains("would call itself there"), "{}", complaint(&output));
     assert!(!home.path().join("node").exists(), "nothing was made");

@@ -1,4 +1,4 @@
-//! What the program says of clusters, of itself, and of mistakes.
+//! The program's output about clusters, about itself, and on errors.
 
 use super::{run, said, sh};
 use crate::fake_cluster::{FakeCluster, Mood};

@@ -21,7 +21,7 @@ async fn sh(nodes: &[String], line: &str) -> Output {
     tokio::task::spawn_blocking(move || command.output()).await.unwrap().unwrap()
 }
 
-/// What a line of shell ended with and said.
+/// The exit code and output of a shell command.
 struct Said {
     code: Option<i32>,
     out: String,

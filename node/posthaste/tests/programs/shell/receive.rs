@@ -29,7 +29,7 @@ async fn a_slow_worker_leaves_the_rest_to_others() {
     let other = "posthaste receive q --max 200 --take";
     let line = format!("posthaste receive q --follow --ack | (read line; {other})");
     let received = run(&cluster, &line).await;
-    // The first worker has one, and the next may wait for it.
+    // The first worker has read one message, and another may wait in its pipe.
     let count = received.out.lines().count();
     assert!((98..=99).contains(&count), "{count} of 100: {}", received.err);
 }

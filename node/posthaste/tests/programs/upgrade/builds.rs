@@ -1,4 +1,4 @@
-//! The programs of two builds: the one that is tested, and the release, which is built of the repository's own history.
+//! The programs of two builds: the build under test, and the release, built from the repository's history.
 
 use crate::support::SERVER;
 use std::fs::File;
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::LazyLock;
 
-/// Users have clusters of this commit.
+/// The commit of the release that users run.
 const RELEASE: &str = "f8d09259db9b5d5299f0c11b1ace2b727e4e1e69";
 
 /// What a build consists of.
@@ -23,7 +23,7 @@ impl Build {
         Self { server: SERVER.into(), posthaste }
     }
 
-    /// The release; none, after a line that says so, where its commit is not there.
+    /// The release. If its commit is not in this checkout, prints a notice and returns `None`.
     pub(super) fn released() -> Option<Self> {
         static RELEASED: LazyLock<Option<Build>> = LazyLock::new(|| {
             let released = build_release();
@@ -36,12 +36,12 @@ impl Build {
     }
 }
 
-/// Also where the output of tests is captured.
+/// Prints a line, bypassing the test harness's output capture.
 fn tell(line: &str) {
     std::io::stderr().write_all(format!("{line}\n").as_bytes()).unwrap();
 }
 
-/// Builds the release in the profile of this build, unless that was done before, and keeps its programs alone.
+/// Builds the release in this build's profile, unless it is cached, and keeps only its programs.
 fn build_release() -> Option<Build> {
     let name = if cfg!(debug_assertions) { "debug" } else { "release" };
     let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().unwrap();

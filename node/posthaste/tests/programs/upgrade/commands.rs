@@ -28,7 +28,7 @@ struct Shell<'a> {
 }
 
 impl Shell<'_> {
-    /// Runs a command, and returns its exit code and the objects that it prints, of its complaint too.
+    /// Runs a command, and returns its exit code and the JSON objects on standard output and standard error.
     fn end(&self, line: &str) -> (i32, Vec<Value>) {
         let mut command = Command::new(self.posthaste);
         command.args(line.split(' ')).args(["--json", "--nodes", &self.nodes]);

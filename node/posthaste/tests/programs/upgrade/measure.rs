@@ -18,7 +18,7 @@ use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
 const ROUNDS: usize = 3;
-/// What a `bench` sends, and another receives while the next one sends.
+/// Messages per `bench` run. One batch is received while the next is sent.
 const BATCH: u64 = 200_000;
 /// Each node makes a snapshot after a second or so.
 const FLAGS: &[&str] = &["--snapshot-log-bytes=64MiB"];
@@ -67,12 +67,12 @@ async fn upgrade(released: &Build) -> Seen {
     is_over.store(true, Ordering::Relaxed);
     let (sent, received) = load.join().unwrap();
     let queues = client.list().await.unwrap();
-    // Of each message one was received.
+    // As many messages were received as sent, so any that remain are duplicates.
     let doubled = queues.iter().map(|queue| queue.available + queue.leased).sum();
     Seen { sent, lost: sent - received, doubled, gap_max, elapsed }
 }
 
-/// Sends with the first program, and receives with the second what is there already. Says how many messages each had.
+/// Sends batches with the first program and receives finished batches with the second. Returns both message counts.
 fn bench([sender, receiver]: &[PathBuf; 2], nodes: &str, is_over: &AtomicBool) -> (u64, u64) {
     let run = |program: &Path, what: &str, batch: u64, messages: u64| {
         let (prefix, messages) =

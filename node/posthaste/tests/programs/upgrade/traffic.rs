@@ -85,12 +85,12 @@ impl Traffic {
         Self { is_over, lanes }
     }
 
-    /// Ends it. Everything that was sent has been received once, in order, and without a gap in service; returns the
-    /// longest one.
+    /// Stops the traffic. Asserts that every message was received once and in order, with no gap in service over
+    /// `GAP_MAX`, and returns the longest gap.
     pub(super) async fn finish(self, client: &Client) -> Duration {
         self.is_over.store(true, Ordering::Relaxed);
         let mut gap_max = Duration::ZERO;
-        // All of them end before one that failed is looked at, so that no program goes on alone.
+        // Join all threads before unwrapping, so that a failure leaves no program running.
         let end = |lane: Lane| (lane.queue, lane.sender.join(), lane.receiver.join());
         let lanes: Vec<_> = self.lanes.into_iter().map(end).collect();
         for (queue, sent, received) in lanes {
@@ -228,7 +228,7 @@ impl Running {
     }
 
     fn next(&self) -> serde_json::Value {
-        let line = self.lines.recv_timeout(2 * GAP_MAX).expect("it goes on printing");
+        let line = self.lines.recv_timeout(2 * GAP_MAX).expect("`posthaste` prints another line");
         serde_json::from_str(&line).unwrap()
     }
 }

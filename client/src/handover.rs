@@ -1,4 +1,4 @@
-//! Calls between a handle and the driver: what is asked, until when, and where the answer goes.
+//! Calls that a handle passes to the driver: the request, its deadline, and the channel for its answer.
 
 use crate::error::{CallError, Rejected, Unknown};
 use crate::members::Changed;
@@ -19,7 +19,7 @@ use tokio::time::Instant;
 /// A reply with the bodies that it refers to.
 pub(crate) type Answered = (Reply, Vec<Bytes>);
 
-/// Who waits, and until when.
+/// A waiting caller: its answer channel and deadline.
 #[derive(Debug)]
 pub(crate) struct Caller<R = Answered> {
     done: oneshot::Sender<Result<R, CallError>>,
@@ -28,13 +28,13 @@ pub(crate) struct Caller<R = Answered> {
 }
 
 impl<R> Caller<R> {
-    /// A caller that gives up after `timeout`, and where its answer will come out.
+    /// A caller that gives up after `timeout`, and the receiver for its answer.
     pub(crate) fn new(timeout: Duration) -> (Self, oneshot::Receiver<Result<R, CallError>>) {
         let (done, answer) = oneshot::channel();
         (Self { done, deadline: Instant::now() + timeout, timeout }, answer)
     }
 
-    /// Answers. A caller that is gone misses nothing.
+    /// Sends the answer, which is discarded if the caller no longer waits.
     pub(crate) fn end(self, answer: Result<R, CallError>) {
         let _caller_gone = self.done.send(answer);
     }
@@ -56,9 +56,9 @@ impl<R> Caller<R> {
 #[derive(Debug)]
 pub(crate) struct CommandCall {
     pub(crate) payload: Payload,
-    /// At least as many bytes as the encoding takes.
+    /// Upper bound on the encoded size.
     pub(crate) bytes_max: usize,
-    /// How much of a block's answer this one's reply may take; see [`BLOCK_WEIGHT_MAX`].
+    /// This reply's share of the block's answer; see [`BLOCK_WEIGHT_MAX`].
     pub(crate) weight: usize,
     pub(crate) caller: Caller,
 }
@@ -67,7 +67,7 @@ pub(crate) struct CommandCall {
 /// bytes of the frame's head. A reply with bodies may take nearly all of the frame's tail, so no two
 /// of them go together.
 pub(crate) const BLOCK_WEIGHT_MAX: usize = 16_384;
-/// What a reply with bodies weighs.
+/// The weight of a reply with bodies.
 pub(crate) const BODIES_WEIGHT: usize = BLOCK_WEIGHT_MAX / 2 + 1;
 
 const _: () = {
@@ -84,22 +84,22 @@ pub(crate) enum Payload {
     Encoded(Bytes),
 }
 
-/// Something asked outside the session: asked again, it has no other effect than asked once.
+/// An idempotent request, which needs no session or sequence number.
 #[derive(Debug)]
 pub(crate) enum Ask {
-    /// Answered where `from` says.
+    /// Answered by a node that `from` selects.
     Query { query: Query, from: ReadFrom, caller: Caller<Read<Answered>> },
-    /// Answered by the leader when a message is available, or at `until`; tells whether one is.
+    /// Answered by the leader: true once a message is available, false at `until`.
     Watch { query: Query, until: Instant, caller: Caller<bool> },
-    /// Answered by one node from its own knowledge; without a name, by the leader.
+    /// Answered from local state by `node`, or by the leader if `None`.
     Status { node: Option<NodeId>, caller: Caller<NodeStatus> },
     /// A step of a backup, answered by this node.
     Backup { node: NodeId, request: BackupRequest, caller: Caller<(BackupAnswer, Vec<Bytes>)> },
-    /// Answered by the leader once it is committed. The same change again is the same change.
+    /// A membership change, answered by the leader once it is committed.
     Change { change: ChangeRequest, unanswered: u32, caller: Caller<Changed> },
-    /// What came with a later level than the first; for this node, or the leader.
+    /// An operator request that needs a level above the first. Goes to `node`, or to the leader if `None`.
     Operate { question: Question, node: Option<NodeId>, unanswered: u32, caller: Caller<Operated> },
-    /// Answered by the leader, or by the fact that another leads than the one that was `asked`.
+    /// Done when the leader answers, or when leadership is seen to have moved away from `asked`.
     Transfer { to: Option<NodeId>, asked: Option<NodeId>, unanswered: u32, caller: Caller<NodeId> },
 }
 
@@ -116,7 +116,7 @@ impl Ask {
         }
     }
 
-    /// Where it may be answered.
+    /// Which nodes may answer this request.
     pub(crate) fn route(&self) -> Route {
         match self {
             Self::Status { node: Some(node), .. }
@@ -132,7 +132,7 @@ impl Ask {
         }
     }
 
-    /// The deadline has passed.
+    /// Fails the request because its deadline has passed.
     pub(crate) fn end_overdue(self, trouble: &str) {
         match self {
             Self::Query { caller, .. } => caller.end_unreached(trouble),
@@ -148,7 +148,7 @@ impl Ask {
         }
     }
 
-    /// A node refused it for now: that transmission has no effect.
+    /// Records a retryable refusal: that transmission had no effect.
     pub(crate) fn on_refused(&mut self) {
         match self {
             Self::Query { .. } | Self::Watch { .. } | Self::Status { .. } | Self::Backup { .. } => {
@@ -176,17 +176,17 @@ impl Ask {
     }
 }
 
-/// What came of an operator's question.
+/// The outcome of an operator request.
 #[derive(Debug)]
 pub(crate) enum Operated {
     Told(Told),
     Done(Changed),
     Refused(AskError),
-    /// The leader's build does not know such questions.
+    /// This node's build does not support the request.
     TooOld(NodeId),
 }
 
-/// Who can answer.
+/// Which nodes may answer a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Route {
     Leader,
@@ -194,7 +194,7 @@ pub(crate) enum Route {
     Anybody,
 }
 
-/// A span as the protocol counts it.
+/// Converts to the protocol's unit, saturating.
 pub(crate) fn micros(span: Duration) -> Micros {
     Micros(u64::try_from(span.as_micros()).unwrap_or(u64::MAX))
 }

@@ -1,8 +1,8 @@
-//! The names of machines, and the addresses behind them.
+//! Name resolution.
 //!
-//! Owns what the system's resolver said last of one `host:port`. A resolver may take long: it waits 5 s for the first name
-//! server before it asks the second (resolv.conf(5)). So it is asked without a limit, beside everything else, and once
-//! it has answered, its last answer does while it is thinking or broken. Next: `peers`, which dials the addresses.
+//! Owns the cached addresses of one `host:port`. The system's resolver may be slow: it waits 5 s for the first name
+//! server before it asks the second (resolv.conf(5)). So lookups run concurrently and without a timeout, and the cached
+//! result is used while the resolver is slow or failing. Next: `peers`, which dials the addresses.
 
 use std::future::Future;
 use std::io;
@@ -11,23 +11,23 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A resolver that takes longer than this is not waited for if it has answered before.
+/// How long to wait for a lookup before falling back to the cached addresses.
 const FRESH_ANSWER_WAIT: Duration = Duration::from_millis(500);
 
 type Lookup = Pin<Box<dyn Future<Output = io::Result<Vec<String>>> + Send>>;
 
-/// The addresses of one name.
-pub(crate) struct Names {
+/// Resolves one name and caches its addresses.
+pub(crate) struct Resolver {
     look_up: fn(String) -> Lookup,
     name: String,
-    /// Goes on even when the last answer had to do, and serves the next time.
+    /// Keeps running after a fallback to the cache; the next attempt uses its result.
     under_way: Option<Lookup>,
-    /// The last answer, the address that worked last before the others.
+    /// The cached addresses; the one that worked last comes first.
     known: Vec<String>,
 }
 
-impl Names {
-    /// Of `host:port`, asked of the system.
+impl Resolver {
+    /// Resolves `name`, a `host:port`, with the system's resolver.
     pub(crate) fn new(name: String) -> Self {
         Self::with(name, system)
     }
@@ -36,7 +36,7 @@ impl Names {
         Self { look_up, name, under_way: None, known: Vec::new() }
     }
 
-    /// The addresses to dial, in this order, for somebody who waits for them since `since`.
+    /// The addresses to dial, in order. `since` is when the caller began to wait.
     pub(crate) fn poll(
         &mut self,
         cx: &mut Context<'_>,
@@ -62,7 +62,7 @@ impl Names {
         Poll::Ready(Ok(self.known.clone()))
     }
 
-    /// With an answer from before, and a resolver that is silent since.
+    /// A resolver with cached addresses whose lookups never complete.
     #[cfg(all(test, not(feature = "sim")))]
     pub(crate) fn remembering(known: Vec<String>) -> Self {
         let silent = |_| -> Lookup { Box::pin(std::future::pending()) };
@@ -84,7 +84,7 @@ impl Names {
         }
     }
 
-    /// When [`poll`](Self::poll) must come at the latest.
+    /// The deadline for the next call of [`poll`](Self::poll).
     pub(crate) fn next_deadline(&self, since: Instant) -> Option<Instant> {
         (!self.known.is_empty()).then(|| since + FRESH_ANSWER_WAIT)
     }
@@ -135,39 +135,43 @@ mod tests {
         Box::pin(std::future::ready(Err(io::Error::other("no name server"))))
     }
 
-    fn poll(names: &mut Names, waited: Duration) -> Poll<io::Result<Vec<String>>> {
+    fn poll(resolver: &mut Resolver, waited: Duration) -> Poll<io::Result<Vec<String>>> {
         let now = Instant::now();
-        names.poll(&mut Context::from_waker(Waker::noop()), now + waited, now)
+        resolver.poll(&mut Context::from_waker(Waker::noop()), now + waited, now)
     }
 
     #[test]
     fn the_resolver_has_all_the_time_it_takes_for_its_first_answer() {
-        let mut names = Names::with("node-1:1".to_owned(), silent);
-        assert!(poll(&mut names, Duration::from_secs(3_600)).is_pending());
-        assert_eq!(names.next_deadline(Instant::now()), None);
+        let mut resolver = Resolver::with("node-1:1".to_owned(), silent);
+        assert!(poll(&mut resolver, Duration::from_secs(3_600)).is_pending());
+        assert_eq!(resolver.next_deadline(Instant::now()), None);
     }
 
     #[test]
     fn the_last_answer_does_while_the_resolver_is_silent_or_broken() {
-        let mut names = Names::with("node-1:1".to_owned(), both);
-        let Poll::Ready(Ok(first)) = poll(&mut names, Duration::ZERO) else { panic!("no answer") };
+        let mut resolver = Resolver::with("node-1:1".to_owned(), both);
+        let Poll::Ready(Ok(first)) = poll(&mut resolver, Duration::ZERO) else {
+            panic!("no answer")
+        };
         assert_eq!(first, ["[::1]:1", "127.0.0.1:1"]);
-        names.look_up = broken;
+        resolver.look_up = broken;
         assert!(
-            matches!(poll(&mut names, Duration::ZERO), Poll::Ready(Ok(again)) if again == first)
+            matches!(poll(&mut resolver, Duration::ZERO), Poll::Ready(Ok(again)) if again == first)
         );
-        names.look_up = silent;
-        assert!(poll(&mut names, Duration::ZERO).is_pending());
-        let late = poll(&mut names, FRESH_ANSWER_WAIT);
+        resolver.look_up = silent;
+        assert!(poll(&mut resolver, Duration::ZERO).is_pending());
+        let late = poll(&mut resolver, FRESH_ANSWER_WAIT);
         assert!(matches!(late, Poll::Ready(Ok(again)) if again == first));
     }
 
     #[test]
     fn the_address_that_worked_last_is_tried_first() {
-        let mut names = Names::with("node-1:1".to_owned(), both);
-        assert!(poll(&mut names, Duration::ZERO).is_ready());
-        names.prefer("127.0.0.1:1");
-        let Poll::Ready(Ok(next)) = poll(&mut names, Duration::ZERO) else { panic!("no answer") };
+        let mut resolver = Resolver::with("node-1:1".to_owned(), both);
+        assert!(poll(&mut resolver, Duration::ZERO).is_ready());
+        resolver.prefer("127.0.0.1:1");
+        let Poll::Ready(Ok(next)) = poll(&mut resolver, Duration::ZERO) else {
+            panic!("no answer")
+        };
         assert_eq!(next, ["127.0.0.1:1", "[::1]:1"]);
     }
 }

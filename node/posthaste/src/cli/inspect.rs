@@ -1,7 +1,7 @@
-//! Commands that look at queues and nodes, and those that delete: `get`, `browse`, `list`, `delete`,
-//! `purge`, `nodes`. Next: `status` for all that one node knows of itself.
+//! Commands that inspect queues and nodes or delete messages: `get`, `browse`, `list`, `delete`, `purge`, `nodes`.
+//! Next: `status` for the details of one node.
 
-use super::known::{Known, Remarks};
+use super::metadata::{Metadata, Remarks};
 use super::output::{Printer, message_json, time};
 use super::values::{escape, parse_id};
 use super::{Failure, Outcome};
@@ -19,7 +19,7 @@ const PAGE: usize = 256;
 
 #[derive(Args, Debug)]
 pub(super) struct QueueArg {
-    /// Queue
+    /// Name of the queue
     queue: String,
 }
 
@@ -30,7 +30,7 @@ pub(super) struct GetArgs {
     /// Id of the message, a UUID
     #[arg(value_parser = parse_id)]
     id: MessageId,
-    /// Print the body alone, as its bytes are
+    /// Print only the body, byte for byte
     #[arg(long, conflicts_with = "json")]
     raw: bool,
     #[command(flatten)]
@@ -43,13 +43,13 @@ pub(super) struct ListArgs {
     read: ReadArgs,
 }
 
-/// Who answers.
+/// Which node answers a read.
 #[derive(Args, Debug)]
 struct ReadArgs {
-    /// Let any node answer, as new as the leader would
+    /// Let any node answer, with data as fresh as the leader's
     #[arg(long, conflicts_with = "stale")]
     here: bool,
-    /// Let any node answer at once from what it knows, however old, also without a leader
+    /// Let any node answer at once, with possibly stale data; works without a leader
     #[arg(long)]
     stale: bool,
 }
@@ -63,7 +63,7 @@ impl ReadArgs {
         })
     }
 
-    /// Says who answered and how old that is, if that was left open.
+    /// With `--here` or `--stale`, reports which node answered and how fresh the answer is.
     fn note<T>(&self, read: &Read<T>, printer: Printer) {
         if !self.here && !self.stale {
             return;
@@ -87,7 +87,7 @@ impl ReadArgs {
 pub(super) struct BrowseArgs {
     /// Queue to look into
     queue: String,
-    /// Messages at most
+    /// Maximum number of messages
     #[arg(long, default_value_t = 100)]
     max: usize,
     #[command(flatten)]
@@ -105,13 +105,13 @@ pub(super) struct DeleteArgs {
 
 #[derive(Args, Debug)]
 pub(super) struct NodesArgs {
-    /// Go on and print every change
+    /// Keep running and print every change
     #[arg(long)]
     follow: bool,
 }
 
-/// All of a message, and what is known of it besides.
-fn stored_json(stored: &Stored, known: &Known) -> (Value, Remarks) {
+/// A stored message and its metadata as JSON.
+fn stored_json(stored: &Stored, metadata: &Metadata) -> (Value, Remarks) {
     let mut value = message_json(&stored.message);
     value["position"] = json!(stored.receipt.position.to_string());
     value["attempts"] = json!(stored.attempts);
@@ -119,7 +119,7 @@ fn stored_json(stored: &Stored, known: &Known) -> (Value, Remarks) {
     value["unavailable_until"] = json!(stored.unavailable_until.map(time));
     value["unavailable_until_millis"] = json!(stored.unavailable_until.map(|until| until.millis()));
     let remarks =
-        known.tell_stamped(stored.receipt.position, Some(stored.receipt.stamp), &mut value);
+        metadata.annotate_stamped(stored.receipt.position, Some(stored.receipt.stamp), &mut value);
     (value, remarks)
 }
 
@@ -134,7 +134,7 @@ pub(super) async fn get(client: &Client, args: GetArgs, printer: Printer) -> Out
     if args.raw {
         return Ok(printer.raw(&message.body)?);
     }
-    let (value, Remarks { within, sender }) = stored_json(&stored, &Known::ask(client).await);
+    let (value, Remarks { within, sender }) = stored_json(&stored, &Metadata::ask(client).await);
     let mut lines = vec![
         format!("id           {}", message.id),
         format!("from         {}{sender}", escape(message.from.as_bytes())),
@@ -155,7 +155,7 @@ fn until(stamp: engine::hlc::Hlc) -> String {
     format!("until {}", time(stamp))
 }
 
-/// As short as a table needs it: nothing is out of reach for longer than 12 hours.
+/// Omits the date to fit a table: no lease or delay exceeds 12 hours.
 fn until_hour(stamp: engine::hlc::Hlc) -> String {
     let text = time(stamp);
     let hour = text.split_once('T').and_then(|(_, rest)| rest.split('.').next());
@@ -180,7 +180,8 @@ pub(super) async fn browse(client: &Client, args: BrowseArgs, printer: Printer) 
         return Err(Failure::Nothing(format!("`{}` holds no messages", args.queue)));
     }
     // The table has no room for stamps.
-    let known = if printer.is_json() { Known::ask(client).await } else { Known::default() };
+    let metadata =
+        if printer.is_json() { Metadata::ask(client).await } else { Metadata::default() };
     let rows = found.iter().map(|stored| {
         let cells = vec![
             stored.message.id.to_string(),
@@ -188,7 +189,7 @@ pub(super) async fn browse(client: &Client, args: BrowseArgs, printer: Printer) 
             stored.unavailable_until.map_or("available".to_owned(), until_hour),
             escape(&stored.message.body).chars().take(PREVIEW_CHARS).collect(),
         ];
-        (stored_json(stored, &known).0, cells)
+        (stored_json(stored, &metadata).0, cells)
     });
     Ok(printer.table_cut(&["id", "attempts", "state", "body"], rows)?)
 }
@@ -238,8 +239,8 @@ pub(super) async fn purge(client: &Client, args: QueueArg, printer: Printer) -> 
 }
 
 pub(super) async fn nodes(client: &Client, args: NodesArgs, printer: Printer) -> Outcome {
-    // The first node's word is here; the others are being dialled.
-    let mut cluster = settle_connections(client).await;
+    // Only the first node has answered so far; the others are being dialled.
+    let mut cluster = wait_for_connections(client).await;
     print_nodes(printer, &cluster)?;
     if !args.follow {
         return Ok(());
@@ -251,7 +252,7 @@ pub(super) async fn nodes(client: &Client, args: NodesArgs, printer: Printer) ->
 }
 
 /// Waits for the connections to all nodes, but not for long.
-pub(super) async fn settle_connections(client: &Client) -> Cluster {
+pub(super) async fn wait_for_connections(client: &Client) -> Cluster {
     const PATIENCE: Duration = Duration::from_millis(300);
     let mut cluster = client.nodes();
     let all_connected = async {
@@ -262,7 +263,7 @@ pub(super) async fn settle_connections(client: &Client) -> Cluster {
             }
         }
     };
-    // Whoever is not connected by then is shown as such.
+    // Nodes that miss the timeout are shown as not connected.
     let _settled = tokio::time::timeout(PATIENCE, all_connected).await;
     cluster
 }

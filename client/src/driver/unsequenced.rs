@@ -1,10 +1,10 @@
-//! Calls outside the session: queries, watches, status, and what operators ask of the membership.
+//! Requests outside the session: queries, watches, status, backups and operator requests.
 //!
-//! Each may be asked any number of times, so whatever happens to one on its way, it is asked again
-//! until its deadline. Next: `call` for what they are.
+//! All are idempotent, so after any transient failure they are retried until their deadline. Next: `handover` for their
+//! types.
 
-use crate::call::{Ask, Operated, Route, micros};
 use crate::error::Rejected;
+use crate::handover::{Ask, Operated, Route, micros};
 use crate::members::Changed;
 use crate::peers::LinkId;
 use crate::reader::{Read, ReadFrom};
@@ -19,16 +19,16 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Pause before a change is asked for again that cannot be made at this moment.
+/// Pause before retrying a change that was refused temporarily.
 const CHANGE_PAUSE: Duration = Duration::from_millis(50);
-/// Pause before the leader is looked for again, after a node said that it does not lead.
+/// Pause before retrying after a node answered that it is not the leader.
 const LEADER_PAUSE: Duration = Duration::from_millis(20);
 
-/// The unanswered ones.
+/// The unanswered requests.
 #[derive(Debug, Default)]
 pub(super) struct Asks {
     waiting: VecDeque<Ask>,
-    /// Not to be asked before then.
+    /// Requests in back-off, each with its retry time.
     held: Vec<(Instant, Ask)>,
     /// By request number.
     sent: BTreeMap<u64, (LinkId, Ask)>,
@@ -39,7 +39,7 @@ pub(super) struct Asks {
 #[derive(Debug)]
 pub(super) enum Outgoing {
     Frame(ClientFrame, Bytes),
-    /// To this node.
+    /// An operator request, with its destination and request number.
     Question(NodeId, u64, Question),
 }
 
@@ -60,7 +60,7 @@ impl Asks {
         self.sent.contains_key(&request)
     }
 
-    /// Sends every waiting one for which `connection` finds a node; `leader` is who is known to lead.
+    /// Sends every waiting request for which `connection` finds a node. `leader` is the known leader.
     pub(super) fn send(
         &mut self,
         now: Instant,
@@ -72,7 +72,7 @@ impl Asks {
         self.waiting.extend(due.map(|(_, ask)| ask));
         for _ in 0..self.waiting.len() {
             let Some(ask) = self.waiting.pop_front() else { return };
-            let Some(mut ask) = settle_by_leader(ask, leader) else { continue };
+            let Some(mut ask) = complete_if_transferred(ask, leader) else { continue };
             let Some((node, link)) = connection(ask.route()) else {
                 self.waiting.push_back(ask);
                 continue;
@@ -116,19 +116,19 @@ impl Asks {
         }
     }
 
-    /// The node that a question should go to does not understand it.
+    /// Fails an operator request that the destination's build does not support.
     pub(super) fn on_too_old(&mut self, node: NodeId, request: u64) {
         if let Some((_, Ask::Operate { caller, .. })) = self.sent.remove(&request) {
             caller.end(Ok(Operated::TooOld(node)));
         }
     }
 
-    /// What went to a lost connection is asked again.
+    /// Requeues the requests that were sent on a lost connection.
     pub(super) fn on_lost(&mut self, lost: LinkId) {
         self.requeue(|link, _| link == lost);
     }
 
-    /// What only a leader answers, and went to another connection than the leader's, is asked again.
+    /// Requeues the leader-only requests that were sent on any connection other than `leader`.
     pub(super) fn on_leader(&mut self, leader: LinkId) {
         self.requeue(|link, ask| link != leader && ask.route() == Route::Leader);
     }
@@ -144,7 +144,7 @@ impl Asks {
         wanted.map(|(request, _)| *request).collect()
     }
 
-    /// A node says how it is; false if the leader was asked and this node does not lead.
+    /// Handles a node's status. False if the request was for the leader and this node is not the leader.
     pub(super) fn on_status(&mut self, now: Instant, request: u64, status: NodeStatus) -> bool {
         match self.sent.remove(&request) {
             Some((_, ask @ Ask::Status { node: None, .. }))
@@ -198,7 +198,7 @@ impl Asks {
                 ask.reject(Rejected::Malformed { reason });
             }
             (mut ask, Response::Rejected(Rejection::Change(error))) => {
-                if is_passing(&ask, &error) {
+                if is_retryable(&ask, &error) {
                     ask.on_refused();
                     self.held.push((now + CHANGE_PAUSE, ask));
                 } else {
@@ -234,7 +234,7 @@ impl Asks {
         }
     }
 
-    /// Tells the callers whose time is up; `trouble` is why nobody has answered who could.
+    /// Fails the requests whose deadline has passed. `trouble` gives the reason for each route.
     pub(super) fn end_overdue(&mut self, now: Instant, trouble: impl Fn(Route) -> String) {
         let end = |ask: Ask| {
             let trouble = trouble(ask.route());
@@ -262,7 +262,7 @@ impl Asks {
         self.waiting.iter().map(Ask::deadline).chain(held).chain(sent)
     }
 
-    /// When something that is held is to be asked again.
+    /// The earliest retry time of a held request.
     pub(super) fn next_release(&self) -> Option<Instant> {
         self.held.iter().map(|(at, _)| *at).min()
     }
@@ -274,9 +274,9 @@ impl Asks {
     }
 }
 
-/// A transfer that was asked for is done when another leads: with what the old leader might have said
-/// it would have been the same. Otherwise `ask` is still to be asked.
-fn settle_by_leader(ask: Ask, leader: Option<NodeId>) -> Option<Ask> {
+/// Completes a sent transfer if leadership has moved as requested: the old leader's answer would add nothing. Otherwise
+/// returns `ask`, which must still be sent.
+fn complete_if_transferred(ask: Ask, leader: Option<NodeId>) -> Option<Ask> {
     match (ask, leader) {
         (Ask::Transfer { to, asked: Some(asked), caller, .. }, Some(leader))
             if leader != asked && to.is_none_or(|to| to == leader) =>
@@ -321,9 +321,9 @@ fn encode(ask: &mut Ask, node: NodeId, request: u64, now: Instant) -> Outgoing {
     Outgoing::Frame(ClientFrame::Call { request, call }, tail)
 }
 
-/// Whether a refused change is worth asking for again: the leader is new, or what is under way may be
-/// this very change, which was asked for before without an answer.
-fn is_passing(ask: &Ask, error: &ChangeError) -> bool {
+/// Whether a refused change should be retried: the leader is new, or the change in progress may be this one, from an
+/// earlier unanswered transmission.
+fn is_retryable(ask: &Ask, error: &ChangeError) -> bool {
     let Ask::Change { unanswered, .. } = ask else { return false };
     match error {
         ChangeError::LeaderTooNew => true,

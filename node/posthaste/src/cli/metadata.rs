@@ -1,9 +1,8 @@
-//! What the cluster knows of messages besides themselves: when each came, how near to true time that is, and whether its
-//! sender is who it says.
+//! Message metadata that takes extra requests: the stamp, its accuracy, and whether the sender is verified.
 
 use super::output::time;
-use super::time::{stamp_bounds, tell_bound};
-use super::users::{tell_sender, verified_senders};
+use super::time::{annotate_bound, stamp_bounds};
+use super::users::{annotate_sender, verified_senders};
 use client::{Client, Delivery};
 use engine::access::VerifiedSenders;
 use engine::hlc::Hlc;
@@ -13,48 +12,48 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A message is printed without a stamp rather than later than this.
+/// Timeout for fetching stamps; after it, messages are printed without them.
 const PATIENCE: Duration = Duration::from_millis(300);
 
 #[derive(Default)]
-pub(super) struct Known {
+pub(super) struct Metadata {
     bounds: Option<StampBounds>,
     senders: Option<VerifiedSenders>,
-    /// Of messages that come without them.
+    /// The stamps of deliveries, which do not carry their own.
     stamps: BTreeMap<Position, Hlc>,
 }
 
-/// What is known of one message, in words.
+/// The metadata of one message, as text.
 pub(super) struct Remarks {
     /// How near to true time its stamp is.
     pub(super) within: String,
-    /// Whether its sender is who it says.
+    /// Whether its sender is verified.
     pub(super) sender: &'static str,
 }
 
-impl Known {
+impl Metadata {
     pub(super) async fn ask(client: &Client) -> Self {
         let (bounds, senders) = tokio::join!(stamp_bounds(client), verified_senders(client));
         Self { bounds, senders, stamps: BTreeMap::new() }
     }
 
-    /// The same, and when these came.
+    /// As `ask`, and also fetches the stamps of these deliveries.
     pub(super) async fn ask_of(client: &Client, deliveries: &[Delivery]) -> Self {
         let patient = client.with_timeout(PATIENCE);
-        let (known, stamps) = tokio::join!(Self::ask(client), patient.stamps(deliveries));
+        let (metadata, stamps) = tokio::join!(Self::ask(client), patient.stamps(deliveries));
         let positions = deliveries.iter().map(|delivery| delivery.handle.0.position);
         let stamps = positions.zip(stamps.unwrap_or_default());
         let stamps = stamps.filter_map(|(position, stamp)| Some((position, stamp?))).collect();
-        Self { stamps, ..known }
+        Self { stamps, ..metadata }
     }
 
-    /// Notes what is known of a message that came without its stamp.
-    pub(super) fn tell(&self, position: Position, value: &mut Value) {
-        self.tell_stamped(position, self.stamps.get(&position).copied(), value);
+    /// Adds a delivery's metadata to `value`, using the fetched stamp.
+    pub(super) fn annotate(&self, position: Position, value: &mut Value) {
+        self.annotate_stamped(position, self.stamps.get(&position).copied(), value);
     }
 
-    /// Notes what is known of a message.
-    pub(super) fn tell_stamped(
+    /// Adds a message's metadata to `value`, and returns it as text.
+    pub(super) fn annotate_stamped(
         &self,
         position: Position,
         stamp: Option<Hlc>,
@@ -64,8 +63,8 @@ impl Known {
         if let Some(stamp) = stamp {
             value["stored_at"] = json!(time(stamp));
             value["stored_at_millis"] = json!(stamp.millis());
-            within = tell_bound(self.bounds.as_ref(), position.index, value);
+            within = annotate_bound(self.bounds.as_ref(), position.index, value);
         }
-        Remarks { within, sender: tell_sender(self.senders.as_ref(), position, value) }
+        Remarks { within, sender: annotate_sender(self.senders.as_ref(), position, value) }
     }
 }
