@@ -1,7 +1,7 @@
-//! What a disk does to bytes that were durable: decay, writes that land elsewhere, disks that vanish.
+//! Damage to durable bytes: decay, misdirected writes, and files that vanish.
 //!
-//! Owns the drawing of one piece of damage within a machine's files, and doing it. Never asks whether it
-//! may be done: that is the [`atlas`](crate::atlas)'s. The kinds are those that are seen in the field
+//! Owns choosing a place in a machine's files and damaging it. Never decides whether that is allowed;
+//! [`atlas`](crate::atlas) does. The kinds of damage are the ones observed in practice
 //! (Bairavasundaram et al., "An Analysis of Data Corruption in the Storage Stack", FAST 2008).
 
 use crate::disk::{SECTOR_BYTES, SimDisk};
@@ -19,20 +19,19 @@ const PAGE_BYTES: u64 = 4_096;
 pub enum Decay {
     /// A bit of a segment flips.
     Bit,
-    /// A page of a segment, or what there is of it, reads as zeros.
+    /// A page of a segment, possibly its partial last one, reads as zeros.
     Page,
-    /// A segment ends sooner than it did.
+    /// A segment is truncated.
     Truncation,
     /// A bit of a snapshot flips.
     SnapshotBit,
     /// A page of a snapshot reads as zeros.
     SnapshotPage,
-    /// A snapshot ends sooner than it did.
+    /// A snapshot is truncated.
     SnapshotTruncation,
     /// A segment or a snapshot is gone.
     File,
-    /// Sectors of a segment, its index or a snapshot cannot be read any more, until they are written anew or
-    /// the machine is repaired.
+    /// Sectors of any file but the identity become unreadable, until they are rewritten or the machine is repaired.
     Sectors,
     /// A bit of a segment's index flips.
     IndexBit,
@@ -43,7 +42,7 @@ pub enum Decay {
 }
 
 impl Decay {
-    /// What the log and the snapshots suffer without a sound.
+    /// The kinds that damage the log or snapshots without causing an I/O error.
     pub const SILENT: [Self; 7] = [
         Self::Bit,
         Self::Page,
@@ -56,7 +55,7 @@ impl Decay {
     /// The other kinds.
     pub const OTHERS: [Self; 4] = [Self::Sectors, Self::IndexBit, Self::IdentityBit, Self::VoteBit];
 
-    /// What scenario files call it.
+    /// The name used in scenario files.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -92,7 +91,7 @@ impl Decay {
 /// What a disk does to bytes at rest.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Harm {
-    /// They decay.
+    /// The bytes decay in place.
     Decay(Decay),
     /// A write that was meant for another place lands on them.
     Misdirect,
@@ -106,7 +105,7 @@ impl Harm {
         }
     }
 
-    /// What has to be said of it besides the byte, and how much that may be.
+    /// The name and maximum of the parameter that this damage needs besides an offset, if any.
     #[must_use]
     pub const fn detail(self) -> Option<(&'static str, u64)> {
         match self {
@@ -130,7 +129,7 @@ impl Harm {
     }
 }
 
-/// What files are, whichever number they have.
+/// The names of the kinds of file.
 pub const FILE_KINDS: [&str; 7] =
     ["identity", "identity.tmp", "vote", "segment", "index", "snapshot", "snapshot.tmp"];
 
@@ -147,22 +146,22 @@ fn kind_of(file: FileName) -> &'static str {
     FILE_KINDS[ordinal]
 }
 
-/// Where a disk is struck. It names a file by what is newer, which stays true when older ones go or when
-/// there are files of another kind.
+/// A place to damage. The file is identified by counting back from the newest of its kind, which stays valid when older
+/// files are deleted or files of other kinds appear.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Spot {
-    /// What the file is, one of [`FILE_KINDS`].
+    /// The kind of file, one of [`FILE_KINDS`].
     pub kind: &'static str,
     /// How many files of this kind are newer.
     pub newer: u64,
-    /// The byte, from the file's start; 0 if the file goes as a whole.
+    /// The byte offset; 0 if the whole file vanishes.
     pub at: u64,
-    /// Which bit of it, or how many sectors from there: see [`Harm::detail`]. 0 for all else.
+    /// The bit number or the sector count (see [`Harm::detail`]); otherwise 0.
     pub detail: u64,
 }
 
 impl Spot {
-    /// Draws one; nothing if there is no such file.
+    /// Draws a spot for `harm`; `None` if there is no suitable file.
     pub fn draw(disk: &mut SimDisk, harm: Harm, stream: &mut Stream) -> Option<Self> {
         let all = disk.list().expect("a simulated directory can be listed");
         let can_be_struck = |(file, len): &&(FileName, u64)| harm.may_strike(*file) && *len > 0;
@@ -184,7 +183,7 @@ impl Spot {
         Some(Self { kind, newer, at, detail })
     }
 
-    /// The file and its length, if it is there and reaches so far.
+    /// The file and its length, if it exists and contains the offset.
     fn find(&self, disk: &mut SimDisk, harm: Harm) -> Option<(FileName, u64)> {
         let mut files = disk.list().expect("a simulated directory can be listed");
         files.retain(|(file, _)| kind_of(*file) == self.kind && harm.may_strike(*file));
@@ -193,7 +192,7 @@ impl Spot {
         found.filter(|(_, len)| self.at < *len)
     }
 
-    /// Bytes decay here. Says where, for people; nothing if there are none.
+    /// Damages this spot and returns a description; `None` if the spot does not exist.
     pub fn decay(&self, disk: &mut SimDisk, how: Decay) -> Option<String> {
         let (file, len) = self.find(disk, Harm::Decay(how))?;
         let Self { at, detail, .. } = *self;
@@ -230,16 +229,15 @@ impl Spot {
         }
     }
 
-    /// A write lands here instead of in its own place, over whatever is there. Its own place stays as it was,
-    /// but for the file's length. Says where, for people.
+    /// Redirects a write to this spot, and returns a description. The intended range is filled with zeros.
     pub fn misdirect(&self, disk: &mut SimDisk, op: &DiskOp) -> Option<String> {
         let DiskOp::Write { file, offset, parts } = op else { return None };
         let (victim, victim_len) = self.find(disk, Harm::Misdirect)?;
         let (at, written) = (self.at, parts.concat());
-        // What the file system believes: the file has grown, though nothing came there.
+        // The file grows as if the write had succeeded, but gets none of the data.
         let hole = vec![0; written.len()];
         let grown = DiskOp::Write { file: *file, offset: *offset, parts: vec![Bytes::from(hole)] };
-        // A disk without space takes no write, and so none can go astray.
+        // A full disk rejects the write, so it cannot be misdirected.
         disk.perform(&grown).ok()?;
         disk.miss_write(*file);
         let end = (at as usize + written.len()).min(victim_len as usize);
@@ -251,12 +249,12 @@ impl Spot {
     }
 }
 
-/// Damages a file of the disk somewhere. Says where, for people; nothing if there is no such file.
+/// Damages a random spot and returns a description; `None` if there is no suitable file.
 pub fn decay(disk: &mut SimDisk, how: Decay, stream: &mut Stream) -> Option<String> {
     Spot::draw(disk, Harm::Decay(how), stream)?.decay(disk, how)
 }
 
-/// A write that lands elsewhere: in its own file or in another segment. Says where, for people.
+/// Redirects a write to a random spot in a segment, and returns a description.
 pub fn misdirect(disk: &mut SimDisk, op: &DiskOp, stream: &mut Stream) -> Option<String> {
     if !matches!(op, DiskOp::Write { .. }) {
         return None;

@@ -8,7 +8,7 @@
 //! 2014) and on what a failed fsync leaves (Rebello et al., "Can Applications Recover from fsync
 //! Failures?", ATC 2020). Next: `engine::storage` for what has to survive it.
 //!
-//! Files are held once: an operation that is not durable yet keeps only what it takes to undo it.
+//! Each file is stored once; an unsynced operation keeps only the data needed to undo it.
 
 mod contents;
 
@@ -20,11 +20,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The unit in which a write tears unless told otherwise, bytes.
+/// The default unit in which a write tears, bytes.
 pub const SECTOR_BYTES: u64 = 512;
 /// More states than this are refused by [`SimDisk::crash_states`].
 const CRASH_STATES_MAX: usize = 1 << 16;
-/// A write of more sectors is not torn into each set of them by [`SimDisk::crash_states`].
+/// [`SimDisk::crash_states`] tries every subset of a write's sectors only up to this many sectors.
 pub const SECTORS_OF_ALL_SETS: usize = 8;
 
 /// An operation that a power failure may still undo.
@@ -39,28 +39,28 @@ pub enum Pending {
         /// Bytes written.
         len: u64,
     },
-    /// A file was cut.
+    /// A file was truncated.
     Truncate {
         /// The file, by the name it had then.
         file: FileName,
-        /// Bytes that stayed.
+        /// The new length in bytes.
         len: u64,
     },
     /// A file was created.
     Create {
-        /// Its name.
+        /// The new file's name.
         file: FileName,
     },
     /// A file was renamed.
     Rename {
         /// The old name.
         from: FileName,
-        /// The new one.
+        /// The new name.
         to: FileName,
     },
     /// A file was removed.
     Delete {
-        /// Its name.
+        /// The removed file's name.
         file: FileName,
     },
 }
@@ -72,11 +72,11 @@ pub enum Fate {
     Lost,
     /// It happened wholly.
     Kept,
-    /// Of a write, only the first bytes happened; the file is no longer than they make it. Other
-    /// operations are lost.
+    /// Only this many leading bytes of a write survive, and the file grows only by them. Other kinds of operation are
+    /// lost.
     Prefix(u64),
-    /// Of a write, these of its sectors happened (see [`SimDisk::sectors`]); the file is as long as
-    /// the whole write makes it, and bytes that never existed read as zero. Other operations are lost.
+    /// Only these sectors of a write survive (see [`SimDisk::sectors`]). The file grows as for the whole write, and
+    /// unwritten bytes read as zero. Other kinds of operation are lost.
     Sectors(Vec<bool>),
 }
 
@@ -85,7 +85,7 @@ pub enum Fate {
 pub enum CrashMode {
     /// Whatever was not synced is gone.
     LoseAll,
-    /// Each operation that was not synced meets a fate of its own.
+    /// Each unsynced operation gets its own random [`Fate`].
     Random,
 }
 
@@ -118,18 +118,18 @@ impl Undo {
     }
 }
 
-/// An operation that is not durable: what it was done to, and how to take it back.
+/// An unsynced operation: its file, and how to undo it.
 #[derive(Clone, Debug)]
 struct Entry {
     inode: u64,
     file: FileName,
     undo: Undo,
-    /// A sync that covered it has failed: the cache calls it clean, so no later sync writes it.
+    /// A sync that covered it has failed. The page cache marks it clean, so no later sync writes it.
     is_dropped: bool,
 }
 
 impl Entry {
-    /// Whether taking it back may need this file.
+    /// Whether undoing the operation may need this file.
     fn leads_to(&self, inode: u64) -> bool {
         let replaced = match self.undo {
             Undo::Rename { replaced, .. } => replaced,
@@ -138,7 +138,7 @@ impl Entry {
         self.inode == inode || replaced == Some(inode)
     }
 
-    /// What it is to the files if it is taken back though somebody relied on it.
+    /// The damage that results if the operation is undone after it was reported durable.
     fn injuries(&self) -> Vec<(FileName, Injury)> {
         match self.undo {
             Undo::Write { .. } | Undo::Truncate { .. } => vec![(self.file, Injury::Bytes)],
@@ -167,12 +167,12 @@ struct Failure {
     is_full: bool,
 }
 
-/// What was done to a file that its process had reason to rely on.
+/// A kind of damage to a file that its process could assume to be durable.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Injury {
     /// Some of its bytes are not those that were written, or cannot be read.
     Bytes,
-    /// It is gone, or is back though it was removed.
+    /// The file has vanished, or has reappeared after its removal.
     Existence,
 }
 
@@ -180,19 +180,19 @@ pub enum Injury {
 #[derive(Clone, Debug)]
 pub struct SimDisk {
     names: BTreeMap<FileName, u64>,
-    /// Copied when they are written to while another disk shares them.
+    /// By inode; shared with clones of the disk and copied on write.
     files: BTreeMap<u64, Arc<Contents>>,
     next_inode: u64,
     pending: Vec<Entry>,
     sector_bytes: u64,
     failure: Option<Failure>,
     is_sync_lying: bool,
-    /// Bytes that all files may have together; `None`: there is no bound.
+    /// Limit on the total size of all files; `None` for unlimited.
     capacity_bytes: Option<u64>,
-    /// Bytes that no read brings any more, by the file that they are in.
+    /// Unreadable byte ranges, with their inodes.
     unreadable: Vec<(u64, Range<u64>)>,
     injuries: BTreeSet<(FileName, Injury)>,
-    /// The last failure that [`Self::fail_after`] has brought about.
+    /// The last error injected by [`Self::fail_after`].
     made_to_fail: Option<DiskError>,
 }
 
@@ -209,8 +209,8 @@ impl SimDisk {
         Self::with_sector_bytes(SECTOR_BYTES)
     }
 
-    /// An empty directory on a disk that tears writes in units of `sector_bytes`, at least 1. Small
-    /// ones make small tests meet every tear.
+    /// An empty directory on a disk that tears writes in units of `sector_bytes`, at least 1. Small sectors let small
+    /// tests cover every kind of torn write.
     #[must_use]
     pub fn with_sector_bytes(sector_bytes: u64) -> Self {
         assert!(sector_bytes > 0);
@@ -229,19 +229,19 @@ impl SimDisk {
         }
     }
 
-    /// Every injury since the disk was made, by file. Whatever mends a file leaves it in the list.
+    /// All damage since the disk was created, by file. Repaired files stay in the list.
     #[must_use]
     pub fn injuries(&self) -> &BTreeSet<(FileName, Injury)> {
         &self.injuries
     }
 
-    /// Whether an operation failed like this because it was made to.
+    /// Whether this is the last error injected by [`Self::fail_after`].
     #[must_use]
     pub fn was_made_to_fail(&self, error: &DiskError) -> bool {
         self.made_to_fail.as_ref() == Some(error)
     }
 
-    /// A write to this file went elsewhere, and nothing said so.
+    /// Records that a write to this file was silently misdirected.
     pub fn miss_write(&mut self, file: FileName) {
         self.injuries.insert((file, Injury::Bytes));
     }
@@ -258,7 +258,7 @@ impl SimDisk {
         self.names.get(&file).map(|inode| self.files[inode].len() as u64)
     }
 
-    /// The bytes of a file, which no other disk shares from now on. Names and operations always have theirs.
+    /// A file's contents, copied first if another disk shares them.
     fn contents_mut(&mut self, inode: u64) -> &mut Contents {
         Arc::make_mut(self.files.get_mut(&inode).expect("a file outlives its names and operations"))
     }
@@ -286,8 +286,8 @@ impl SimDisk {
         true
     }
 
-    /// Replaces bytes where they lie, durably and without the process's doing; what would come after the
-    /// file's end is left out. Writes that are not durable yet keep their fates.
+    /// Overwrites bytes durably, unknown to the process; bytes beyond the end of the file are dropped. Unsynced writes
+    /// stay pending.
     pub fn overwrite_at_rest(&mut self, file: FileName, offset: u64, bytes: &[u8]) {
         let Some(inode) = self.names.get(&file).copied() else { return };
         let held = self.contents_mut(inode);
@@ -297,19 +297,18 @@ impl SimDisk {
         self.injuries.insert((file, Injury::Bytes));
     }
 
-    /// Cuts a file to `len` bytes, durably and without the process's doing; with it goes whatever of
-    /// the file was not durable.
+    /// Truncates a file to `len` bytes durably, unknown to the process. Its unsynced operations are no longer pending.
     pub fn truncate_at_rest(&mut self, file: FileName, len: u64) {
         let Some(mut bytes) = self.contents(file) else { return };
         bytes.truncate(usize::try_from(len).unwrap_or(usize::MAX));
-        self.settle_file(file);
+        self.make_durable(file);
         self.set_contents(file, bytes);
         self.injuries.insert((file, Injury::Bytes));
     }
 
     /// A file is gone for good.
     pub fn lose_file(&mut self, file: FileName) {
-        self.settle_file(file);
+        self.make_durable(file);
         if let Some(inode) = self.names.remove(&file) {
             self.pending.retain(|entry| entry.inode != inode);
             self.forget_nameless_files();
@@ -336,7 +335,7 @@ impl SimDisk {
         self.unreadable.clear();
     }
 
-    /// Whether there are bytes that no read brings.
+    /// Whether any file has unreadable bytes.
     #[must_use]
     pub fn has_unreadable(&self) -> bool {
         let is_there = |inode| self.names.values().any(|named| *named == inode);
@@ -348,7 +347,7 @@ impl SimDisk {
         self.unreadable.iter().any(|(file, bad)| *file == inode && touches(bad))
     }
 
-    /// What is written anew can be read again, and so can what is cut off and grows again.
+    /// Makes a range readable again, after it was rewritten or truncated.
     fn make_readable(&mut self, inode: u64, bytes: &Range<u64>) {
         let mut left = Vec::new();
         for (file, bad) in std::mem::take(&mut self.unreadable) {
@@ -364,23 +363,22 @@ impl SimDisk {
         self.unreadable = left;
     }
 
-    /// Another disk takes this one's place, as empty as it came from the factory.
+    /// Replaces the disk with an empty one.
     pub fn vanish(&mut self) {
         let mut injuries = std::mem::take(&mut self.injuries);
         injuries.extend(self.names.keys().map(|file| (*file, Injury::Existence)));
         *self = Self { injuries, ..Self::with_sector_bytes(self.sector_bytes) };
     }
 
-    /// Whatever was done to a file so far is durable.
-    fn settle_file(&mut self, file: FileName) {
+    /// Makes all pending operations on a file durable.
+    fn make_durable(&mut self, file: FileName) {
         if let Some(inode) = self.names.get(&file).copied() {
             self.pending.retain(|entry| entry.inode != inode);
         }
     }
 
-    /// Makes one operation fail once `operations_before` more have succeeded. It does nothing, and a
-    /// sync that fails leaves the bytes readable, but no later sync of them makes them durable. A
-    /// power failure that comes before disarms it.
+    /// Makes one operation fail, without effect, after `operations_before` more have succeeded. A failed sync leaves
+    /// its bytes readable, but no later sync makes them durable. A power failure cancels the pending error.
     pub fn fail_after(&mut self, operations_before: u64, is_full: bool) {
         self.failure = Some(Failure { operations_before, is_full });
     }
@@ -390,8 +388,8 @@ impl SimDisk {
         self.is_sync_lying = is_lying;
     }
 
-    /// Leaves room for so many bytes more than there are now; `None` for any number. A write that
-    /// needs more writes what fits and fails; deleting and cutting files gives room back.
+    /// Sets the free space in bytes; `None` for unlimited. A write that needs more writes what fits and fails. Deleting
+    /// and truncating files frees space.
     pub fn set_room(&mut self, room_bytes: Option<u64>) {
         self.capacity_bytes = room_bytes.map(|room_bytes| self.used_bytes() + room_bytes);
     }
@@ -404,7 +402,7 @@ impl SimDisk {
         self.capacity_bytes.map_or(u64::MAX, |bytes| bytes.saturating_sub(self.used_bytes()))
     }
 
-    /// How many of the bytes of a write fit. Those that replace others always do.
+    /// How many bytes of a write fit. Overwrites always fit.
     fn fitting_bytes(&self, file: FileName, offset: u64, len: u64) -> u64 {
         if self.capacity_bytes.is_none() {
             return len;
@@ -414,7 +412,7 @@ impl SimDisk {
         end_max.saturating_sub(offset).min(len)
     }
 
-    /// What a power failure may undo, in the order in which it was done.
+    /// The operations that a power failure may undo, oldest first.
     #[must_use]
     pub fn pending(&self) -> Vec<Pending> {
         self.pending.iter().map(Entry::describe).collect()
@@ -426,7 +424,7 @@ impl SimDisk {
         self.pending.is_empty()
     }
 
-    /// In how many sectors a write lies; 0 for other operations.
+    /// The number of sectors that a write touches; 0 for other operations.
     #[must_use]
     pub fn sectors(&self, operation: &Pending) -> usize {
         match operation {
@@ -469,8 +467,7 @@ impl SimDisk {
         }
     }
 
-    /// The power fails, and `decide` chooses the fate of each pending operation, in order; it is also
-    /// told in how many sectors the operation lies.
+    /// The power fails. `decide` gets each pending operation in order, with its sector count, and chooses its fate.
     pub fn crash_with(&mut self, mut decide: impl FnMut(&Pending, usize) -> Fate) {
         self.failure = None;
         let entries = std::mem::take(&mut self.pending);
@@ -481,7 +478,7 @@ impl SimDisk {
                 decide(&operation, self.sectors(&operation))
             })
             .collect();
-        // Of these a sync had said, or a later one was believed to say, that they are durable.
+        // Operations that a lying sync, or a sync after a failed one, reported as durable.
         let is_believed = |entry: &Entry| self.is_sync_lying || entry.is_dropped;
         let broken = entries.iter().zip(&fates);
         let broken = broken.filter(|(entry, fate)| is_believed(entry) && **fate != Fate::Kept);
@@ -497,16 +494,16 @@ impl SimDisk {
         self.forget_nameless_files();
     }
 
-    /// Every disk that a power failure may leave now: each combination of each pending operation
-    /// lost, kept, cut at each sector's end, and torn into each set of sectors. Of a write of more than
-    /// [`SECTORS_OF_ALL_SETS`] only the sets with one sector, and those without one.
+    /// Every disk state that a power failure may leave now: all combinations of each pending operation lost, kept, cut
+    /// at each sector boundary, or torn into each subset of its sectors. Above [`SECTORS_OF_ALL_SETS`] sectors, only
+    /// the subsets that keep or lose exactly one sector are used.
     ///
     /// # Panics
     /// If there are more than 65,536 of them.
     #[must_use]
     pub fn crash_states(&self) -> Vec<Self> {
         let count = self.crash_state_count();
-        assert!(count <= CRASH_STATES_MAX, "{count} states are no small case");
+        assert!(count <= CRASH_STATES_MAX, "{count} crash states are too many to enumerate");
         (0..count).map(|number| self.crash_state(number)).collect()
     }
 
@@ -534,7 +531,7 @@ impl SimDisk {
             })
             .collect();
         let mut chosen = chosen.into_iter();
-        disk.crash_with(|_, _| chosen.next().expect("one choice an operation"));
+        disk.crash_with(|_, _| chosen.next().expect("one fate per operation"));
         disk
     }
 
@@ -561,12 +558,12 @@ impl SimDisk {
         fates
     }
 
-    /// Takes an operation back; the later ones must have been. Returns what a write had written.
+    /// Undoes an operation, after all later ones were undone. For a write, returns the written bytes.
     fn undo(&mut self, entry: &Entry) -> Contents {
         match &entry.undo {
             Undo::Write { offset, len, old_len, overwritten } => {
                 let contents = self.contents_mut(entry.inode);
-                // A later cut may have become durable where a failed sync had dropped this write.
+                // If a failed sync dropped this write, a later truncation may already be durable.
                 let written = contents.part(*offset..offset + len);
                 let restored = overwritten.part(0..written.len());
                 if restored.len() > 0 {
@@ -645,7 +642,7 @@ impl SimDisk {
         }
     }
 
-    /// Frees files that no name leads to and none can lead to again.
+    /// Frees the files that no name and no pending operation refers to.
     fn forget_nameless_files(&mut self) {
         let mut reachable: BTreeSet<u64> = self.names.values().copied().collect();
         for entry in &self.pending {
@@ -693,7 +690,7 @@ impl SimDisk {
         let overwritten = contents.part(offset..offset + len);
         let parts = parts.iter().cloned();
         if offset == old_len {
-            // As most writes are.
+            // Fast path: most writes append.
             contents.extend(parts);
         } else {
             contents.write(offset, parts.collect());
@@ -712,8 +709,7 @@ impl SimDisk {
         Ok(())
     }
 
-    /// Makes a file's operations durable, and with them earlier ones that a failed sync had dropped
-    /// and that they write anew.
+    /// Makes a file's operations durable. Operations dropped by a failed sync stay pending unless they are superseded.
     fn sync(&mut self, file: FileName) -> Result<(), DiskError> {
         let inode = self.inode("sync", file)?;
         if self.is_sync_lying {
@@ -781,7 +777,7 @@ impl SimDisk {
         }
     }
 
-    /// Whether this operation is the one that is to fail, and what a failing sync leaves behind.
+    /// Returns the injected error if it is due. A failing sync marks the file's pending operations as dropped.
     fn fail_if_due(&mut self, op: &DiskOp) -> Result<(), DiskError> {
         let Some(failure) = &mut self.failure else { return Ok(()) };
         if failure.operations_before > 0 {
@@ -802,7 +798,7 @@ impl SimDisk {
     }
 }
 
-/// The failure of an operation, for want of space or because it was to fail.
+/// The error for a full disk or an injected fault.
 fn refused(op: &DiskOp, is_full: bool) -> DiskError {
     let (operation, file) = match op {
         DiskOp::Read { file, .. } => ("read", Some(*file)),
@@ -1055,7 +1051,7 @@ mod tests {
         assert!(error.is_damage() && !error.may_be_repeated());
         assert_eq!(disk.perform(&read(0, 4)).unwrap().as_ref(), b"aaaa");
         assert_eq!(disk.perform(&read(8, 9)).unwrap().as_ref(), b"cccc");
-        // A power failure mends nothing, and part of it written is part of it mended.
+        // A power failure repairs nothing, and a write repairs only the bytes that it covers.
         disk.crash_with(|_, _| Fate::Lost);
         perform(&mut disk, &[write(FILE, 3, b"ddd")]);
         assert_eq!(disk.perform(&read(3, 3)).unwrap().as_ref(), b"ddd");

@@ -1,4 +1,4 @@
-//! What clients did and what they were told, with times: all that the oracles need of a world.
+//! The requests and results of clients, with times: all that the oracles need from a world.
 //!
 //! Both worlds write it, neither reads it. An [`Operation`] is one command or one read as its client
 //! sees it, retries included; an [`Answer`] is one reply to one block, and exists only in worlds that
@@ -19,9 +19,9 @@ use engine::wire;
 pub enum Action {
     /// To change the queues, in a session.
     Command(Command),
-    /// To read.
+    /// To read linearizably.
     Query(Query),
-    /// To read what one node has, however old.
+    /// To read one node's state, however old.
     StaleQuery(Query),
 }
 
@@ -31,21 +31,20 @@ pub enum Outcome {
     /// Nobody knows: never answered, or leadership or the session was lost. It may have taken effect,
     /// and may yet.
     Unknown,
-    /// Answered.
+    /// The client received a reply.
     Replied {
-        /// The entry that revealed the reply: of a command the one that held the answered block, of a
-        /// read the one after which it was true.
+        /// For a command, the entry that held the answered block; for a read, the last entry of the state that it saw.
         index: LogIndex,
-        /// The reply.
+        /// The state machine's reply.
         reply: Reply,
-        /// The messages that came along, by id, in the reply's order.
+        /// The ids of the returned messages, in the reply's order.
         messages: Vec<MessageId>,
     },
-    /// The log refused it for good; it has not taken effect by this try.
+    /// Permanently refused; this attempt had no effect.
     Failed {
         /// The entry that held the refused block.
         index: LogIndex,
-        /// Why.
+        /// The reason for the refusal.
         error: CommandError,
     },
 }
@@ -53,9 +52,9 @@ pub enum Outcome {
 /// One command or one read as its client sees it.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Operation {
-    /// Whose, from 0.
+    /// The client's number, from 0.
     pub client: u64,
-    /// Of a command: its name, the same for every try.
+    /// A command's session and sequence, the same for every attempt; `None` for a read.
     pub command: Option<(SessionId, Sequence)>,
     /// What was asked for.
     pub action: Action,
@@ -67,7 +66,7 @@ pub struct Operation {
     pub outcome: Outcome,
 }
 
-/// The name of an operation within a history: its ordinal.
+/// An index into [`History::operations`].
 pub type OperationId = usize;
 
 /// One reply to one block.
@@ -83,42 +82,42 @@ pub struct Answer {
     pub results: Vec<Result<Reply, CommandError>>,
 }
 
-/// A session that a client was told is open.
+/// A session whose opening was confirmed to its client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct OpenedSession {
-    /// Whose.
+    /// The client's number.
     pub client: u64,
-    /// When it was told, microseconds.
+    /// When the confirmation arrived, microseconds.
     pub at_us: u64,
-    /// Which.
+    /// The id that the cluster assigned.
     pub session: SessionId,
 }
 
 /// A stale read that was answered.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StaleRead {
-    /// Which read.
+    /// The read's operation in the history.
     pub operation: OperationId,
     /// By which node, in which life of its process.
     pub by: (NodeId, u64),
-    /// The stamp that was told.
+    /// The stamp in the answer.
     pub log_time: Hlc,
 }
 
-/// What an operator was told of a change.
+/// The answer to an operator's membership change.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ChangeAnswer {
-    /// When it was asked for first, microseconds.
+    /// When the change was first requested, microseconds.
     pub asked_us: u64,
-    /// When it was told, microseconds.
+    /// When the answer arrived, microseconds.
     pub at_us: u64,
     /// The entry that made the membership.
     pub index: LogIndex,
-    /// The membership.
+    /// The membership after the change.
     pub membership: Membership,
 }
 
-/// Everything that clients did and were told, in the order in which it began.
+/// All requests and results of the clients of a run.
 #[derive(Clone, Default, PartialEq, Debug)]
 pub struct History {
     /// Commands and reads in the order of their invocation.
@@ -157,10 +156,10 @@ impl History {
         self.operations.len() - 1
     }
 
-    /// What an operation commands.
+    /// The command of an operation.
     ///
     /// # Panics
-    /// It is a read.
+    /// If the operation is a read.
     #[must_use]
     pub fn command(&self, operation: OperationId) -> &Command {
         match &self.operations[operation].action {
@@ -190,7 +189,7 @@ impl Operation {
         }
     }
 
-    /// What a send was told of each of its messages.
+    /// The result for each message of an answered send; otherwise empty.
     #[must_use]
     pub fn sent(&self) -> &[Sent] {
         match self.reply() {
@@ -213,26 +212,26 @@ impl Operation {
 /// A committed entry, as the world saw it applied first.
 #[derive(Clone, PartialEq, Debug)]
 pub struct CommittedEntry {
-    /// Where.
+    /// Its index in the log.
     pub index: LogIndex,
-    /// Of whose term.
+    /// The term in which it was appended.
     pub term: Term,
-    /// Its stamp.
+    /// The log time that its leader gave it.
     pub stamp: Hlc,
-    /// What it means.
+    /// How to interpret the payload.
     pub kind: EntryKind,
-    /// Its payload.
+    /// The record's bytes after its header.
     pub payload: Bytes,
 }
 
-/// First byte of an entry about what the members know together, if it is an agreement.
+/// The first payload byte of a `Space` entry that holds an agreement.
 const AGREEMENT_VERSION: u8 = 2;
 
 impl CommittedEntry {
-    /// The level and the settings that the members agree on from this entry on, if it is about that.
+    /// The agreed level and settings, if this entry is an agreement.
     ///
     /// # Panics
-    /// If it is, and cannot be read: no node could go on then.
+    /// If the agreement does not decode, in which case no node could have applied it.
     #[must_use]
     pub fn agreement(&self) -> Option<Agreement> {
         match (self.kind, self.payload.split_first()) {
@@ -267,13 +266,13 @@ impl CommittedLog {
         LogIndex(self.entries.len() as u64)
     }
 
-    /// An entry.
+    /// The entry at `index`, if it is committed.
     #[must_use]
     pub fn entry(&self, index: LogIndex) -> Option<&CommittedEntry> {
         self.entries.get(usize::try_from(index.0.checked_sub(1)?).ok()?)
     }
 
-    /// All of them, in order.
+    /// All entries, in order.
     #[must_use]
     pub fn entries(&self) -> &[CommittedEntry] {
         &self.entries

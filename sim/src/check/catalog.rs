@@ -1,7 +1,7 @@
-//! Everything that was ever seen, once: members, messages, and what came of each input.
+//! Interns members and messages, and memoises the result of each input.
 //!
-//! Groups differ in few members and messages that are combined in many ways, so a state names them
-//! by number, and each step of the engine is computed once. Owns memory, and no rule.
+//! States combine a few distinct members and messages in many ways, so a state refers to them by number, and each step
+//! of the engine is computed once. Owns storage, and no rules.
 //! Next: `model` for the states that are made of these numbers.
 
 use super::form::{CLOCK_START, Digests, Frame, Renamings};
@@ -15,7 +15,7 @@ use std::hash::{BuildHasherDefault, Hash, Hasher};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError, RwLock};
 
-/// Numbers of the catalog are their own hash, once spread.
+/// A cheap hasher for catalog numbers, which only need mixing.
 #[derive(Default)]
 pub(super) struct NumberHasher(u64);
 
@@ -80,7 +80,7 @@ impl<T> Shelf<T> {
     }
 }
 
-/// Values by what makes them equal.
+/// Numbers values, deduplicated by digest.
 struct Index<T> {
     numbers: Mutex<NumberMap<u64, u32>>,
     shelf: Shelf<T>,
@@ -118,7 +118,7 @@ pub(super) struct MemberEntry {
     pub(super) member: Member,
     pub(super) summary: Summary,
     pub(super) digests: Digests,
-    /// Of all but the hard states on and under way to the disk, which only a crash brings back.
+    /// Digests without the stored and unsynced hard states, which matter only after a crash.
     pub(super) digests_without_disk: Digests,
 }
 
@@ -147,7 +147,7 @@ pub(super) enum Event {
     Crash(u8),
 }
 
-/// What came of it.
+/// The result of an event at a member.
 #[derive(Debug)]
 pub(super) struct Step {
     /// The member it became.
@@ -156,24 +156,24 @@ pub(super) struct Step {
     pub(super) sent: Vec<u32>,
     pub(super) is_truncated: bool,
     pub(super) is_fetched: bool,
-    /// What the engine said when it gave up.
+    /// The engine's panic message.
     pub(super) panic: Option<String>,
 }
 
 const SHARDS: usize = 64;
 
-/// All of it.
+/// All members, messages and steps seen so far.
 pub(super) struct Catalog {
     pub(super) renamings: Renamings,
     pub(super) setup: Setup,
-    /// What may be asked of the membership; empty where it never changes.
+    /// The possible membership requests; empty if the membership is fixed.
     pub(super) menu: Vec<ChangeRequest>,
     members: Index<MemberEntry>,
     messages: Index<MessageEntry>,
     step_numbers: Vec<RwLock<NumberMap<(u32, Event), u32>>>,
     steps: Shelf<Step>,
     steps_count: AtomicU32,
-    /// Members that were taken for known ones, if they are to be looked at again.
+    /// Members that were merged with known ones; kept only for an audit.
     aliases: Option<Mutex<NumberMap<u64, (u32, Member)>>>,
 }
 
@@ -270,7 +270,7 @@ impl Catalog {
         known.get(&(member, event)).copied()
     }
 
-    /// What becomes of a member by an event, by number.
+    /// The number of the step that `event` causes at `member`, computed on first use.
     pub(super) fn step_number(&self, member: u32, event: Event) -> u32 {
         let shard = self.shard(member, event);
         let known = shard.read().unwrap_or_else(PoisonError::into_inner);
@@ -278,7 +278,7 @@ impl Catalog {
             return *number;
         }
         drop(known);
-        // Another thread may be at it too; whoever is first hands out the number.
+        // Another thread may compute the same step; the first to finish assigns the number.
         let step = self.compute(member, event);
         let mut known = shard.write().unwrap_or_else(PoisonError::into_inner);
         *known.entry((member, event)).or_insert_with(|| {
@@ -316,12 +316,11 @@ impl Catalog {
         }
     }
 
-    /// Checks that members that were taken for known ones have the same future: whatever happens to
-    /// both, of all that was ever seen to happen, they say the same and become of one form again.
-    /// Returns how many were looked at.
+    /// Checks that merged members behave alike: for every known input they send the same messages and end in the same
+    /// form. Returns the number of members checked.
     ///
     /// # Panics
-    /// If the form leaves out what matters.
+    /// If the form omits a field that affects behaviour.
     pub(super) fn audit_members(&self) -> usize {
         let aliases = self.aliases.as_ref().expect("made to keep aliases");
         let aliases = aliases.lock().unwrap_or_else(PoisonError::into_inner);
@@ -331,11 +330,11 @@ impl Catalog {
         aliases.len()
     }
 
-    /// Checks that names decide nothing: wherever a step was seen that is another one renamed, it came to the
-    /// same, renamed. Returns how many such pairs were compared.
+    /// Checks symmetry: steps that are equal up to a renaming of members have results that are equal up to that
+    /// renaming. Returns the number of pairs compared.
     ///
     /// # Panics
-    /// If a name decides something: then states that are taken for one are not.
+    /// If behaviour depends on a node id, which makes symmetry reduction unsound.
     pub(super) fn audit_names(&self) -> usize {
         let frame = Frame { renamings: &self.renamings, now: CLOCK_START, durable_io: IoId(0) };
         let menu: Vec<Digests> = self.menu.iter().map(|request| frame.digest(request)).collect();
@@ -359,7 +358,7 @@ impl Catalog {
         compared
     }
 
-    /// The member and the event that these are under a renaming, if they were ever seen.
+    /// The renamed member and event, if the catalog has both.
     fn renamed(
         &self,
         member: u32,
@@ -383,7 +382,7 @@ impl Catalog {
         Some((member, event))
     }
 
-    /// What a step came to, under a renaming.
+    /// The digests of a step's result under a renaming.
     fn outcome_under(&self, step: u32, renaming: usize) -> (u64, Vec<u64>) {
         let step = self.step(step);
         let sent = step.sent.iter().map(|sent| self.message(*sent).digests.under(renaming));

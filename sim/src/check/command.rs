@@ -9,21 +9,20 @@ use serde_json::json;
 use std::io::{IsTerminal, Write};
 use std::time::{Duration, Instant};
 
-/// What `sim check` takes.
+/// The arguments of `sim check`.
 #[derive(Args, Debug)]
 pub struct Arguments {
     /// Which bounds to start from; all profiles, one after another, if not given.
     #[arg(long, value_enum)]
     profile: Option<Profile>,
-    /// Look no further than so many steps. Bounds that are not given are then wider, so that depth
-    /// is what ends the check.
+    /// Search at most this many steps deep. Bounds that are not given are widened, so that depth ends the check.
     #[arg(long, value_name = "N")]
     depth: Option<usize>,
-    /// Threads. If not given, as many as there are processors; with --depth one, as several may leave
-    /// out a few of the deepest states.
+    /// Number of threads. Default: one per processor, or 1 with --depth, because several threads may skip a few of the
+    /// deepest states.
     #[arg(long, value_name = "N")]
     threads: Option<usize>,
-    /// States at which to give up, about 100 bytes each.
+    /// Give up after this many states, of about 100 bytes each.
     #[arg(long, value_name = "N", default_value_t = Limits::default().states)]
     states_max: usize,
     /// End with a line of JSON.
@@ -38,7 +37,7 @@ pub struct Arguments {
     /// Entries appended besides the first of each term, at most 4.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(0..=4))]
     proposals: Option<u8>,
-    /// Crashes.
+    /// Most crashes in total.
     #[arg(long, value_name = "N")]
     crashes: Option<u8>,
     /// Requests to change the membership.
@@ -50,13 +49,13 @@ pub struct Arguments {
     /// Messages in flight at once, 1 to 6.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=6))]
     in_flight: Option<u8>,
-    /// Persists of one member under way at once; with 0, disks take no time.
+    /// Most unsynced persists per member; with 0, disks take no time.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(0..=4))]
     unsynced: Option<u8>,
-    /// Entries in a message and on the way to one follower, 1 to 4.
+    /// Most entries per message and in flight to one follower, 1 to 4.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=4))]
     window: Option<u8>,
-    /// Terms that are over at the start, each with a leader whose entries nobody else has.
+    /// Terms before the start, each with a leader whose entries no other member has.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(0..=4))]
     feuds: Option<u8>,
 }
@@ -86,7 +85,7 @@ impl Arguments {
     }
 }
 
-/// Checks what `arguments` ask for and prints what it finds. Says whether all is well.
+/// Runs the requested checks and prints the results. Returns true if there is no violation.
 #[must_use]
 pub fn check(arguments: &Arguments) -> bool {
     let began = Instant::now();
@@ -155,7 +154,7 @@ fn print_report(name: &str, report: &Report) {
     }
 }
 
-/// Prints a line; nobody may be reading any more.
+/// Prints a line, ignoring a closed pipe.
 fn print_line(line: &str) {
     let _ = writeln!(std::io::stdout(), "{line}");
 }

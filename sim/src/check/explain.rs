@@ -1,4 +1,4 @@
-//! A violation as its readers want it: one line for each thing that happened.
+//! Formats a counterexample, one line per step.
 //!
 //! Next: `command`, which prints it.
 
@@ -12,7 +12,7 @@ use engine::storage::Persist;
 use stateright::Checker;
 use std::fmt::{Debug, Write};
 
-/// What does not hold, each with a way to it.
+/// The violated properties, each with a counterexample.
 pub(super) fn violations(checker: &impl Checker<Group>) -> Vec<Violation> {
     let group = checker.model();
     let mut found: Vec<Violation> = checker
@@ -38,18 +38,18 @@ fn line(group: &Group, before: &State, action: &Action, after: &State) -> String
     let step = group.step(action.step);
     let mut line = format!("n{} {}", action.at + 1, cause(group, action));
     if let Some(panic) = &step.panic {
-        write!(line, "; {panic}").expect("strings take everything");
+        write!(line, "; {panic}").expect("writing to a string cannot fail");
         return line;
     }
     let unsynced = |state: &State| &group.entry(state.members[at]).member.unsynced;
     if let Some(persist) = unsynced(after).last().filter(|p| unsynced(before).last() != Some(p)) {
-        write!(line, "; writes {}", written(persist)).expect("strings take everything");
+        write!(line, "; writes {}", written(persist)).expect("writing to a string cannot fail");
     }
     for (bit, number) in step.sent.iter().enumerate() {
         let message = group.shared.catalog.message(*number);
         let fate = if action.kept >> bit & 1 == 1 { "sends" } else { "loses" };
         write!(line, "; {fate} to n{}: {}", message.to, told(&message.message))
-            .expect("strings take everything");
+            .expect("writing to a string cannot fail");
     }
     let summary = &group.entry(after.members[at]).summary;
     let role = group.entry(after.members[at]).member.raft.role();
@@ -62,7 +62,7 @@ fn line(group: &Group, before: &State, action: &Action, after: &State) -> String
         summary.disk.as_slice(),
         summary.commit
     )
-    .expect("strings take everything");
+    .expect("writing to a string cannot fail");
     line
 }
 
@@ -105,7 +105,7 @@ fn written(persist: &Persist) -> String {
     }
 }
 
-/// The `Debug` text without what only a compiler needs.
+/// The `Debug` text without record bytes and wrapper type names.
 fn brief(value: &impl Debug) -> String {
     let mut text = format!("{value:?}");
     while let Some(at) = text.find(", bytes: b\"") {

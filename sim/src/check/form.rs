@@ -1,14 +1,13 @@
-//! What two states must have in common to be the same: their form.
+//! Canonical forms: two states count as the same if their forms are equal.
 //!
-//! The form of a value is its derived `Debug` text, read back as a tree. The compiler writes that
-//! text, so no field of the engine can be forgotten, today's or next year's; an id, an instant and a
-//! count stand in it under their types. Three things are taken out, each because nothing can depend
-//! on it: where time began (instants count from now), how many persists there were before the ones
-//! under way, and the random state (the model leaves no choice to it). Every form is digested once
-//! for each renaming of the members, for symmetry.
+//! A value's form is its derived `Debug` text, parsed as a tree. The compiler generates that text, so no present or
+//! future field of the engine can be forgotten, and ids, instants and counts are recognisable by their types. Three
+//! things are removed because behaviour cannot depend on them: the origin of time (instants are relative to now), the
+//! number of completed persists, and the random state (every draw has one outcome here). Each form is digested once per
+//! renaming of the members, for symmetry reduction.
 //!
-//! Never decides what a state may do. That forms are honest is tested, not believed: see
-//! `Catalog::audit`. Next: `catalog` for what has been seen.
+//! Never decides what a state may do. `Catalog::audit_members` tests that forms omit nothing relevant. Next: `catalog`,
+//! which interns values by form.
 
 use engine::raft::Membership;
 use engine::record::RECORD_HEADER_BYTES;
@@ -20,16 +19,16 @@ use std::fmt::Debug;
 pub(super) const MEMBERS_MAX: usize = 4;
 /// Their renamings: 4!.
 const RENAMINGS_MAX: usize = 24;
-/// Where the members' clocks begin: far above every span, so that the two are told apart, and long before
-/// the end of an interval in which a leader tells what all have vouched for. A check is over by then.
+/// The members' initial clock reading. It is far above every duration, so that instants and durations can be
+/// distinguished, and long before a leader's next periodic `Vouched` message, which no check reaches.
 pub(super) const CLOCK_START: Micros = Micros(1 << 40);
-/// Instants further back are alike: nothing is waited for longer than a microsecond.
+/// Older instants are equivalent, because no timeout exceeds a microsecond.
 const PAST_MAX: u64 = 2;
 
 /// All ways to rename the members 1 to n among themselves.
 #[derive(Debug)]
 pub(super) struct Renamings {
-    /// The new name of each old one, at its number less one.
+    /// Per renaming, the new id of each member, indexed by its old id minus one.
     tables: Vec<[u8; MEMBERS_MAX]>,
 }
 
@@ -38,7 +37,7 @@ impl Renamings {
     pub(super) fn of(members: usize) -> Self {
         assert!((1..=MEMBERS_MAX).contains(&members));
         let mut tables = vec![[1, 2, 3, 4]];
-        // Each table gives rise to those that swap its place `at` with a later one.
+        // From each table, derive the tables that swap position `at` with a later one.
         for at in 0..members {
             for table in tables.clone() {
                 for other in at + 1..members {
@@ -55,7 +54,7 @@ impl Renamings {
         self.tables.len()
     }
 
-    /// The new name of `node`, which is not 0, in one of them.
+    /// The new id of `node`, which must not be 0, in one renaming.
     pub(super) fn name(&self, renaming: usize, node: u8) -> u8 {
         self.tables[renaming][usize::from(node) - 1]
     }
@@ -69,7 +68,7 @@ impl Renamings {
     }
 }
 
-/// One number for two, in order.
+/// Hashes an ordered pair.
 pub(super) fn mix(a: u64, b: u64) -> u64 {
     let product = u128::from(a ^ 0xa076_1d64_78bd_642f) * u128::from(b ^ 0xe703_7ed1_a0b4_28db);
     let folded = (product >> 64) as u64 ^ product as u64;
@@ -101,7 +100,7 @@ impl Digests {
         }
     }
 
-    /// Together with `other`, in whichever order.
+    /// Combines with `other`, independently of order.
     fn along(&mut self, other: &Self, renamings: usize) {
         for (digest, other) in self.0.iter_mut().zip(&other.0).take(renamings) {
             *digest = digest.wrapping_add(mix(*other, 0x5f35_6495));
@@ -109,7 +108,7 @@ impl Digests {
     }
 }
 
-/// What a form is taken against.
+/// The reference values to which a form is relative.
 #[derive(Clone, Copy)]
 pub(super) struct Frame<'a> {
     pub(super) renamings: &'a Renamings,
@@ -136,11 +135,11 @@ impl Frame<'_> {
 /// A part of a form.
 struct Item {
     digests: Digests,
-    /// Whether it begins with a member's id: a list of such is a set or a map of members, whose
-    /// order only repeats that of the ids.
+    /// Whether the item begins with a member's id. A list of such items is a set or map sorted by id, so its order is
+    /// ignored.
     is_by_member: bool,
-    /// Whether it is a message in waiting: those that wait for the same persist have no order, and
-    /// those that wait for different ones say so themselves.
+    /// Whether the item is a withheld message. Their order is ignored, because each names the persist that it waits
+    /// for.
     is_withheld: bool,
 }
 
@@ -157,7 +156,7 @@ fn digest_bytes(bytes: &[u8]) -> u64 {
 /// The membership in the bytes of a record, as `Debug` shows them.
 fn membership_in(text: &[u8]) -> Membership {
     let quoted = text.strip_prefix(b"b\"").and_then(|text| text.strip_suffix(b"\""));
-    let mut left = quoted.expect("bytes are shown so").iter().copied();
+    let mut left = quoted.expect("`Debug` quotes bytes").iter().copied();
     let mut bytes = Vec::new();
     while let Some(byte) = left.next() {
         let escaped = if byte == b'\\' { left.next() } else { None };
@@ -219,7 +218,7 @@ impl<'a> Reader<'a> {
         self.at += 1;
         while self.peek() != b'"' {
             self.at += if self.peek() == b'\\' { 2 } else { 1 };
-            assert!(self.at < self.text.len(), "strings end");
+            assert!(self.at < self.text.len(), "unterminated string");
         }
         self.at += 1;
         Item::leaf(digest_bytes(&self.text[start..self.at]))
@@ -229,12 +228,12 @@ impl<'a> Reader<'a> {
         let rest = &self.text[self.at..];
         let is_end = |byte: &u8| b",(){}[]: ".contains(byte);
         let len = rest.iter().position(is_end).unwrap_or(rest.len());
-        assert!(len > 0, "a word stands at {}", String::from_utf8_lossy(rest));
+        assert!(len > 0, "expected a word at {}", String::from_utf8_lossy(rest));
         self.at += len;
         &rest[..len]
     }
 
-    /// A number, a unit, or what stands in brackets after a name.
+    /// Parses a number, a unit variant, or a name followed by fields.
     fn named(&mut self) -> Item {
         let name = self.word();
         let is_structure = self.text[self.at..].starts_with(b" {");
@@ -272,7 +271,7 @@ impl<'a> Reader<'a> {
         item
     }
 
-    /// Instants count from now, forwards or, no further than anybody looks, backwards.
+    /// Digests an instant relative to now, at most `PAST_MAX` back, and a duration as it is.
     fn instant(&self, micros: u64) -> u64 {
         let (now, is_span) = (self.frame.now.0, micros < CLOCK_START.0 / 2 || micros == u64::MAX);
         if is_span {
@@ -307,16 +306,16 @@ impl<'a> Reader<'a> {
                     item.digests.then(&digests, self.frame.renamings.len());
                 }
             }
-            // How many ids were given out, in effect, and no member's name.
+            // In effect the number of ids assigned, so it is not renamed.
             if field == b"node_last" {
                 value.digests = Digests::same(value.digests.plain());
             }
             let is_left_out = match field {
-                // A record's bytes say again what its fields say, under a checksum.
+                // A record's bytes only repeat its fields, with a checksum.
                 b"bytes" => name == b"Record",
                 // Who has caught up matters to promotions alone, and nobody is promoted here.
                 b"catch_up" => true,
-                // A leader has followed the membership at the end of every turn.
+                // A leader is up to date with the membership at the end of every turn.
                 b"version" | b"membership_version" => true,
                 _ => is_random_state,
             };
@@ -353,8 +352,7 @@ impl<'a> Reader<'a> {
         list
     }
 
-    /// What stands between here and `end`, with commas; keys of maps count as items of their own
-    /// pair.
+    /// Parses comma-separated items up to `end`. A map's key and value form one item.
     fn items(&mut self, end: u8) -> Vec<Item> {
         self.at += 1;
         let mut items = Vec::new();

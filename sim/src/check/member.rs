@@ -1,4 +1,4 @@
-//! One member: the real [`Raft`], its disk, and what is on the way to it.
+//! One member: the real [`Raft`], its disk, and its unsynced persists.
 //!
 //! Owns what happens to one member at a time, the way `engine` drives it: an input, the first entry
 //! of a term if one is due, a turn. Never decides what happens next, and knows no other member.
@@ -16,7 +16,7 @@ use engine::time::Micros;
 /// Most entries of a log here. The bounds keep logs well below.
 pub(super) const ENTRIES_MAX: usize = 12;
 
-/// What a member's disk holds for certain.
+/// The durable contents of a member's disk.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Image {
     pub(super) hard_state: HardState,
@@ -52,7 +52,7 @@ impl Image {
     }
 }
 
-/// Puts `records` where they belong, and nothing after them.
+/// Replaces the log from the first record's index on.
 fn replace_tail(log: &mut Vec<Record>, records: &[Record]) {
     if let Some(first) = records.first() {
         let kept = usize::try_from(first.index().previous().0).expect("logs are short here");
@@ -65,22 +65,17 @@ fn replace_tail(log: &mut Vec<Record>, records: &[Record]) {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Input {
     /// A message arrives.
-    Deliver {
-        /// Whose.
-        from: NodeId,
-        /// What.
-        message: Message,
-    },
+    Deliver { from: NodeId, message: Message },
     /// The clock reaches the next deadline: an election, or on a leader a heartbeat.
     TimeOut,
     /// The leader appends an entry.
     Propose,
     /// The leader is asked to change the membership.
     Change(ChangeRequest),
-    /// The first so many persists under way are durable, and reported together.
+    /// This many of the oldest unsynced persists become durable, and are reported together.
     Flush(usize),
-    /// Power fails; of the persists under way the first so many are on the disk. The member is back
-    /// at once: one that is down and one that is not heard of cannot be told apart.
+    /// The power fails, and this many of the oldest unsynced persists survive. The member restarts at once: being down
+    /// is indistinguishable from being unreachable.
     Crash(usize),
 }
 
@@ -101,7 +96,6 @@ pub(super) struct Setup {
     pub(super) window: u64,
 }
 
-/// One member.
 #[derive(Clone, Debug)]
 pub(super) struct Member {
     pub(super) raft: Raft,
@@ -115,7 +109,7 @@ pub(super) struct Member {
     pub(super) durable_io: IoId,
 }
 
-/// What came of an input.
+/// The result of an input.
 pub(super) struct Outcome {
     pub(super) member: Member,
     pub(super) sent: Vec<Sent>,
@@ -138,8 +132,7 @@ fn settings(node: u64, setup: Setup) -> Settings {
     Settings {
         node: NodeId(node),
         founding: Membership::new((1..=setup.members as u64).map(NodeId).collect()),
-        // The shortest there are: a timeout is drawn from 1..2 and so is always 1, which leaves
-        // nothing to chance. When it passes, the model decides.
+        // The minimum: a timeout is drawn from 1..2, so it is always 1. The model decides when it expires.
         election_timeout: Micros(1),
         heartbeat_interval: Micros(1),
         priority: 0,
@@ -166,7 +159,7 @@ impl Member {
         }
     }
 
-    /// What becomes of this member by `input`. Panics where the engine does.
+    /// Applies `input` to a copy of this member. Panics if the engine does.
     pub(super) fn after(&self, input: &Input, setup: Setup) -> Outcome {
         let mut outcome = Outcome {
             member: self.clone(),
@@ -218,7 +211,7 @@ impl Member {
         self.raft.append(record(self.raft.next_index(), self.raft.term(), kind, payload));
     }
 
-    /// The log as it is read back, what is under way included: the store reads what it was given.
+    /// The log as the store would read it, including unsynced persists.
     fn stored(&self) -> Vec<Record> {
         let mut log = self.image.log.clone();
         self.unsynced.iter().for_each(|persist| replace_tail(&mut log, &persist.records));
@@ -227,7 +220,7 @@ impl Member {
 }
 
 impl Outcome {
-    /// What the engine's loop does after every input, and with what came of it.
+    /// Runs a turn as the engine's loop does after every input, and handles the outputs.
     fn turn(&mut self, mut out: Vec<Output>) {
         let member = &mut self.member;
         if member.raft.wants_first_entry() {
@@ -240,8 +233,8 @@ impl Outcome {
         out.into_iter().for_each(|output| self.take(output));
     }
 
-    /// A leader that leaves picks the best voter for its successor, and of equals one by name. Names must
-    /// decide nothing here, so it may be any voter.
+    /// A departing leader picks the best voter as its successor, and breaks ties by id. That would break symmetry, so
+    /// the model lets it pick any voter.
     fn tell_any_to_campaign(&mut self, picked: NodeId, message: &Message) {
         let voters = self.member.raft.membership().incoming();
         assert!(voters.contains(&picked), "only a voter can succeed");
@@ -343,9 +336,9 @@ pub(super) struct Summary {
     /// The term on the disk.
     pub(super) disk_term: u8,
     pub(super) unsynced: u8,
-    /// Who votes by the newest membership in its log.
+    /// The voters of the newest membership in its log.
     pub(super) voters: Voters,
-    /// Whether it knows that it is a member no more.
+    /// Whether it knows that it was removed.
     pub(super) is_removed: bool,
     /// Whether a persist has been under way for a timeout already. After another one the disk would
     /// count as stalled.

@@ -1,18 +1,17 @@
 //! Exhaustive check of small groups: every order of every delivery, loss, timeout, flush and crash,
 //! within [`Bounds`], with the engine itself as the model.
 //!
-//! A state is the members (each the real `Raft`, its disk and its persists under way), the messages
-//! in flight, and what has been promised so far. [stateright](https://docs.rs/stateright) walks the
-//! states, breadth first, so that a violation comes with a shortest way to it. What makes it small
-//! enough to end: equal members are kept once and stepped once (`catalog`), states that differ only
-//! in who is who are one (`state`), time counts from now (`form`).
+//! A state consists of the members (each the real `Raft`, its disk and its unsynced persists), the messages in flight,
+//! and the history of elections and commits. [stateright](https://docs.rs/stateright) searches breadth first, so a
+//! violation comes with a shortest counterexample. Three things keep the search small: equal members are stored and
+//! stepped once (`catalog`), states that differ only in node ids are merged (`state`), and time is relative to now
+//! (`form`).
 //!
-//! Deviates from the real cluster in what cannot matter to safety, or is left to the simulations: no commands
-//! and no state machine, a follower's entries are read back at once, and a crashed member is back at once
-//! (one that stays down looks like one that is slow). A leader that leaves may tell any other voter to
-//! campaign, as names must decide nothing. Also left to the simulations: snapshots, reads, members that join
-//! or are promoted, requests to hand leadership over, damaged and stalled disks, and members that heal from
-//! damage.
+//! Deviates from the real cluster where safety is unaffected or the simulations cover it: there are no commands and no
+//! state machine, entries for a follower are read back at once, and a crashed member restarts at once (being down looks
+//! like being slow). For symmetry, a departing leader may ask any other voter to campaign. Also left to the
+//! simulations: snapshots, reads, joins and promotions, requested leadership transfers, damaged and stalled disks, and
+//! repair.
 //!
 //! Next: `model` for the actions, `properties` for what must hold, `command` for the command line.
 
@@ -39,15 +38,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// How far a check goes besides its bounds.
+/// Limits on the search, in addition to the model's bounds.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Steps from the start, if not as many as there are. Exact with one thread; several share out
-    /// states out of order, and may leave out a few of the deepest.
+    /// The maximum number of steps from the start; `None` for unlimited. Exact with one thread; several threads visit
+    /// states out of order and may skip a few of the deepest.
     pub depth: Option<usize>,
-    /// States at which it gives up, about 100 bytes each.
+    /// The check gives up after this many states, of about 100 bytes each.
     pub states: usize,
-    /// Threads.
+    /// The number of search threads.
     pub threads: usize,
 }
 
@@ -58,12 +57,12 @@ impl Default for Limits {
     }
 }
 
-/// A broken promise.
+/// A violated property with its counterexample.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Violation {
-    /// Which.
+    /// The property's name.
     pub property: &'static str,
-    /// What happened, a line each.
+    /// The counterexample, one line per step.
     pub path: Vec<String>,
 }
 
@@ -72,24 +71,24 @@ pub struct Violation {
 pub enum End {
     /// Every state within the bounds was visited.
     Exhausted,
-    /// Every state within so many steps was visited.
+    /// Every state within the depth limit was visited.
     Depth,
-    /// The same, but for a few of the deepest that several threads may have left out.
+    /// Like `Depth`, but parallel threads may have skipped a few of the deepest states.
     AboutDepth,
-    /// There were more states than it may visit.
+    /// The limit on states was exceeded.
     GaveUp,
-    /// A promise was broken.
+    /// A property was violated.
     Violated,
 }
 
 /// What a check found.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// Its bounds.
+    /// The bounds that the check ran with.
     pub bounds: Bounds,
-    /// Different states that were visited: in which every promise was checked.
+    /// The number of distinct states in which all properties were checked.
     pub states: usize,
-    /// Steps that were taken to states, new ones or not.
+    /// The number of steps taken, including steps to known states.
     pub transitions: usize,
     /// Most steps from the start.
     pub depth: usize,
@@ -97,9 +96,9 @@ pub struct Report {
     pub members: usize,
     /// Why it ended.
     pub end: End,
-    /// What it came upon.
+    /// The notable situations that occurred.
     pub witnesses: Vec<Witness>,
-    /// What does not hold.
+    /// The violated properties; empty if all hold.
     pub violations: Vec<Violation>,
     /// Time it took.
     pub wall: Duration,
@@ -138,9 +137,8 @@ pub struct Progress {
     pub wall: Duration,
 }
 
-/// Checks the check: visits every state within `bounds`, and then compares all members that were taken
-/// for one another. Whatever ever happened to any member must make each such pair say the same and
-/// become of one form again. Returns how many were compared.
+/// Audits state merging: visits every state within `bounds`, then checks that merged members send the same messages and
+/// end in the same form for every known input. Returns the number compared.
 ///
 /// # Panics
 /// If two differ: then a check may miss states.
@@ -149,12 +147,11 @@ pub fn audit_members(bounds: Bounds) -> usize {
     visited(bounds, true).catalog.audit_members()
 }
 
-/// Checks the check: visits every state within `bounds`, and then compares all steps that are one and the
-/// same but for the members' names. They must come to the same but for the names. Returns how many pairs
-/// were compared.
+/// Audits symmetry reduction: visits every state within `bounds`, then checks that steps which differ only in node ids
+/// have results which differ only in node ids. Returns the number of pairs compared.
 ///
 /// # Panics
-/// If a name decides something: then a check may miss states.
+/// If behaviour depends on a node id: then a check may miss states.
 #[must_use]
 pub fn audit_names(bounds: Bounds) -> usize {
     visited(bounds, false).catalog.audit_names()
@@ -171,8 +168,7 @@ fn visited(bounds: Bounds, keeps_aliases: bool) -> Arc<Shared> {
 /// How often progress is reported.
 const PROGRESS_EVERY: Duration = Duration::from_millis(200);
 
-/// Visits every state within `bounds`, or as many as `limits` allow, and tells `on_progress` about
-/// it now and then.
+/// Visits every state within `bounds`, or as many as `limits` allow, and calls `on_progress` periodically.
 #[must_use]
 pub fn run(bounds: Bounds, limits: Limits, mut on_progress: impl FnMut(Progress)) -> Report {
     let began = Instant::now();

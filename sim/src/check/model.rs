@@ -1,8 +1,8 @@
 //! The model: which states follow one another.
 //!
-//! Everything that the network, the disks and the clocks may do is an action. A message that is lost
-//! is lost when it is sent, which looks no different to anybody from losing it later; so whatever is
-//! in flight is going to matter, and a bound on it is a bound on how much is going on at once.
+//! Everything that the network, the disks and the clocks may do is an action. Messages are lost only when they are
+//! sent, which is indistinguishable from losing them later. So every message in flight matters, and the bound on them
+//! bounds concurrency.
 //! Never looks into the engine: members are stepped by `catalog`.
 //! Next: `properties` for what must hold.
 
@@ -19,7 +19,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-/// What a check and those who watch it share.
+/// State shared between the search threads and their caller.
 pub(super) struct Shared {
     pub(super) catalog: Catalog,
     pub(super) witnesses: Witnesses,
@@ -29,28 +29,28 @@ pub(super) struct Shared {
     pub(super) is_stopped: AtomicBool,
 }
 
-/// Groups of members within bounds.
+/// The model of a group within bounds.
 pub(super) struct Group {
     pub(super) bounds: Bounds,
     pub(super) shared: Arc<Shared>,
 }
 
-/// One thing that happens.
+/// One transition.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(super) struct Action {
-    /// To which member, from 0.
+    /// The affected member, from 0.
     pub(super) at: u8,
     pub(super) event: Event,
-    /// The message that arrives is also still to arrive.
+    /// Whether a copy of the delivered message stays in flight.
     pub(super) is_duplicated: bool,
-    /// Which of the messages that are sent by it get through, a bit each.
+    /// One bit for each message that the step sends, set if it is not lost.
     pub(super) kept: u8,
-    /// What it does to the member.
+    /// The step's number in the catalog.
     pub(super) step: u32,
 }
 
-/// What may be asked of the membership: to take out any one or two members at once; and, where there
-/// may be a second request, to stay joint until it comes, and to end that either way.
+/// The possible membership requests: remove any one or two members. If a second request is allowed, also stay joint
+/// until it arrives, and then leave or cancel.
 fn menu(bounds: &Bounds) -> Vec<ChangeRequest> {
     if bounds.changes == 0 {
         return Vec::new();
@@ -117,19 +117,18 @@ impl Group {
         state
     }
 
-    /// `state` after `leader` was elected by `voter` alone, and was heard by nobody since: it is the
-    /// only one that has the entries of its term. If two messages may be in flight, the request for
-    /// the third member's vote still is.
+    /// `state` after `leader` was elected by `voter` alone and then isolated, so that only it has the entries of its
+    /// term. If two messages may be in flight, its vote request to the third member remains in flight.
     fn led_by(&self, state: &State, leader: u64, voter: u64) -> State {
         let mut state = state.clone();
         state.network = Network::default();
         while self.summary(&state, leader).is_leader {
             self.happens(&mut state, leader, Event::TimeOut);
         }
-        // The voter forgets the leader before; its own campaign is lost on the way.
+        // The voter forgets the previous leader; the messages of its own campaign are lost.
         self.happens(&mut state, voter, Event::TimeOut);
         let is_roomy = self.bounds.in_flight > 1;
-        // The first campaign may only be told that it is late.
+        // The first campaign may only reveal that the candidate's term is stale.
         for _ in 0..3 {
             let mut waiting = VecDeque::from([(leader, Event::TimeOut)]);
             while let Some((node, event)) = waiting.pop_front() {
@@ -151,7 +150,7 @@ impl Group {
                 }
             }
         }
-        panic!("a member that is voted for leads");
+        panic!("the candidate was not elected within three campaigns");
     }
 
     fn flush(&self, state: &mut State, node: u64) {
@@ -194,7 +193,7 @@ impl Group {
         members.iter().map(|number| &self.entry(*number).summary).collect()
     }
 
-    /// What may happen to a member by itself.
+    /// The events other than deliveries that are possible at a member.
     fn events(&self, state: &State, summary: &Summary) -> impl Iterator<Item = Event> + use<> {
         // Beyond the last term there are no campaigns, and disks that stall are left to simulations.
         let is_in_bounds = summary.is_leader || summary.term < self.bounds.terms;
@@ -214,7 +213,7 @@ impl Group {
             .chain(crashes.map(Event::Crash))
     }
 
-    /// Adds the actions that an event amounts to: one for each choice of what gets through.
+    /// Adds an event's actions: one for each subset of its messages that may get through.
     fn offer(
         &self,
         state: &State,
@@ -228,7 +227,7 @@ impl Group {
         let step = self.step(number);
         if step.panic.is_none() {
             let summary = &self.entry(step.member).summary;
-            // One that leadership is handed to campaigns without waiting.
+            // The target of a leadership transfer campaigns without a timeout, and so may exceed the bounds.
             if summary.unsynced > self.bounds.unsynced || summary.term > self.bounds.terms {
                 return;
             }
@@ -274,7 +273,7 @@ impl Group {
                     witnesses.note(Witness::TornApart);
                 }
             }
-            // The log ends before, or otherwise than, what is durable now.
+            // The log in memory is shorter than the durable log, or diverges from it.
             Event::Flush(_) if !after.log.as_slice().starts_with(after.disk.as_slice()) => {
                 witnesses.note(Witness::LateCompletion);
             }

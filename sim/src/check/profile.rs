@@ -1,11 +1,11 @@
 //! How much a check looks at: bounds, and named sets of them.
 //!
-//! One set of bounds that covers everything is too much for any machine, so each profile gives room
-//! to one kind of trouble. Next: `command`, which takes them from the command line.
+//! Bounds that cover everything at once are too large for any machine, so each profile explores one kind of failure.
+//! Next: `command`, which takes them from the command line.
 
 use serde_json::{Value, json};
 
-/// What the groups of a check may do at most.
+/// Bounds on the executions that a check explores.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Bounds {
     /// Members, 1 to 4.
@@ -26,14 +26,14 @@ pub struct Bounds {
     pub unsynced: u8,
     /// Most entries in a message, and on the way to one follower.
     pub window: u8,
-    /// Terms that have begun when the check does. Their leaders were members 1, 3, 3 and 1, elected
-    /// by member 2, and nobody heard of the entries that each appended: two in term 1, one in every
-    /// other. If two messages may be in flight, the last one's request for the third vote is.
+    /// Terms that have begun before the check starts. Their leaders were members 1, 3, 3 and 1, elected by member 2,
+    /// and none replicated its entries: two in term 1, one in every other. If two messages may be in flight, the last
+    /// leader's request for the third vote is still in flight.
     pub feuds: u8,
 }
 
 impl Bounds {
-    /// Wide enough for a limit of depth to be what ends the check.
+    /// Widens the bounds so that a depth limit ends the check first.
     #[must_use]
     pub const fn widened(self) -> Self {
         Self {
@@ -75,12 +75,11 @@ pub enum Profile {
     /// Two leaders left entries behind that nobody else has; two more terms decide which of them
     /// stay (Figure 8).
     Succession,
-    /// A leader replaces what others have, while persists are under way and the disks lose some.
+    /// A leader overwrites its followers' entries while crashes lose unsynced persists.
     Overwriting,
-    /// One or two members are taken out at once while leaders change.
+    /// One or two members are removed at once while leaders change.
     Membership,
-    /// A leader is asked twice: to take members out, to leave the joint phase, to cancel; and
-    /// somebody crashes in the middle.
+    /// Two membership requests (remove members, leave the joint phase, or cancel) with one crash.
     Cancellation,
 }
 

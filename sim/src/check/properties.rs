@@ -1,6 +1,6 @@
-//! What must hold in every state: the five properties of Figure 3, nothing that was acknowledged is
-//! lost, and the engine's own invariants. And what has to occur at least once, lest a check that
-//! finds nothing has looked at nothing.
+//! The properties of every state: the safety properties of Figure 3, no acknowledged entry is lost, and the engine's
+//! own invariants. Also the witnesses: situations that must occur at least once, to show that a passing check is not
+//! vacuous.
 //!
 //! Next: `model`, whose states these are about.
 
@@ -57,7 +57,7 @@ fn leader_completeness(group: &Group, state: &State) -> bool {
     })
 }
 
-/// A quorum of those who had to agree has it for good, whatever the membership has become since.
+/// Every committed entry is durable on a quorum of the voters that made the latest commit.
 fn nothing_lost(group: &Group, state: &State) -> bool {
     let summaries = group.summaries(state);
     state.history.committed.as_slice().iter().enumerate().all(|(at, term)| {
@@ -67,12 +67,12 @@ fn nothing_lost(group: &Group, state: &State) -> bool {
     })
 }
 
-/// What a thorough check comes upon.
+/// A situation that a thorough check should reach.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Witness {
     /// A leader of term 2 or later.
     LaterLeader,
-    /// A leader that gave up its office.
+    /// A leader stepped down.
     Deposed,
     /// Two members that both believe that they lead, in different terms.
     TwoLeaders,
@@ -82,7 +82,7 @@ pub enum Witness {
     CommittedLater,
     /// Entries were cut off a log and replaced.
     Overwritten,
-    /// A crash took entries that were not durable.
+    /// A crash lost entries that were not durable.
     TailLost,
     /// A crash kept some of several persists.
     TornApart,
@@ -98,12 +98,12 @@ pub enum Witness {
     JointUndone,
     /// A leader ended the joint phase.
     JointLeft,
-    /// A member learned that it is one no more.
+    /// A member learned of its removal.
     Removed,
 }
 
 impl Witness {
-    /// All of them.
+    /// Every witness, in order of declaration.
     pub const ALL: [Self; 15] = [
         Self::LaterLeader,
         Self::Deposed,
@@ -122,7 +122,7 @@ impl Witness {
         Self::Removed,
     ];
 
-    /// In words.
+    /// The description used in reports.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -145,14 +145,14 @@ impl Witness {
     }
 }
 
-/// Which have been seen.
+/// The witnesses seen so far.
 #[derive(Debug, Default)]
 pub(super) struct Witnesses([AtomicBool; Witness::ALL.len()]);
 
 impl Witnesses {
     pub(super) fn note(&self, witness: Witness) {
         let seen = &self.0[witness as usize];
-        // Read first: this is asked at every step by every thread, and changes once.
+        // Load before storing: every thread gets here at every step, and the flag changes only once.
         if !seen.load(Ordering::Relaxed) {
             seen.store(true, Ordering::Relaxed);
         }
@@ -163,7 +163,7 @@ impl Witnesses {
         Witness::ALL.into_iter().filter(is_seen).collect()
     }
 
-    /// Takes note of what a member's change shows.
+    /// Records the witnesses in one step of a member.
     pub(super) fn observe(&self, before: &Summary, after: &Summary) {
         if after.is_leader && after.term >= 2 {
             self.note(Witness::LaterLeader);

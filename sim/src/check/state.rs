@@ -1,9 +1,8 @@
 //! A group at one moment, and what it has promised so far.
 //!
-//! Owns the shape and the identity of states: a state is its fingerprint, the least over all
-//! renamings of its members, so that groups that differ only in who is who are one state (symmetry
-//! reduction), and a set of messages is the same in every order. Next: `model` for how states follow
-//! one another, `properties` for what must hold in each.
+//! Owns the layout and identity of states. A state is identified by its fingerprint, the minimum over all renamings of
+//! its members (symmetry reduction), which also ignores the order of messages. Next: `model` for the transitions,
+//! `properties` for what must hold in each state.
 
 use super::catalog::Catalog;
 use super::form::{MEMBERS_MAX, Renamings, mix};
@@ -42,32 +41,32 @@ impl Network {
     }
 }
 
-/// What must stay true for ever.
+/// Past elections and commits, which later states must respect.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct History {
     /// The terms that had a leader, a bit each.
     pub(super) terms_led: u8,
-    /// The terms of all entries that anybody ever held for committed.
+    /// The terms of all entries that any member ever considered committed.
     pub(super) committed: Terms,
-    /// The term in which each of them was first held so.
+    /// The term in which each was first considered committed.
     pub(super) committed_in: Terms,
-    /// Who had to agree to the newest of them.
+    /// The voters that committed the newest of them.
     pub(super) committed_by: Voters,
 }
 
-/// A promise that was broken by the step that led here. Those that a state shows are not among them.
+/// A property violated by the last step. Properties visible in the state itself are checked separately.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Broken {
     /// Two leaders in one term.
     ElectionSafety,
     /// Two entries committed at one index.
     StateMachineSafety,
-    /// The engine gave up.
+    /// The engine panicked.
     Invariant,
 }
 
 impl History {
-    /// Takes in what a member has become. Says what that breaks.
+    /// Records one step of a member, and returns the property that it violates, if any.
     pub(super) fn observe(&mut self, before: &Summary, after: &Summary) -> Result<(), Broken> {
         if after.is_leader && !(before.is_leader && before.term == after.term) {
             if self.terms_led >> after.term & 1 == 1 {
@@ -90,7 +89,7 @@ impl History {
         Ok(())
     }
 
-    /// Forgets who led the terms that every disk is past: nobody can lead them again.
+    /// Forgets the leaders of terms below every member's durable term: those terms cannot be led again.
     pub(super) fn forget_before(&mut self, term: u8) {
         self.terms_led &= u8::MAX << term;
     }
@@ -118,7 +117,7 @@ impl State {
         let members = numbers.iter().take(members_count).map(|number| catalog.member(*number));
         let oldest = members.clone().map(|entry| entry.summary.disk_term).min();
         self.history.forget_before(oldest.unwrap_or(0));
-        // Once nobody crashes any more, nobody reads what only a crash lets be read.
+        // With no crashes left, the hard state on disk is never read again.
         let is_disk_read = self.crashes_left > 0;
         let mut digests = [None; MEMBERS_MAX];
         for (slot, entry) in digests.iter_mut().zip(members) {
@@ -149,7 +148,7 @@ impl State {
         mix(u64::from(renamed(incoming)) << 8 | u64::from(renamed(outgoing)), 7)
     }
 
-    /// What no renaming changes.
+    /// The digest of the fields that are independent of node ids.
     fn digest_of_numbers(&self) -> u64 {
         let budgets =
             [self.crashes_left, self.duplicates_left, self.proposals_left, self.changes_left];

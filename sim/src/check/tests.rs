@@ -1,4 +1,4 @@
-//! That states which are taken for one are one, and that a check can fail.
+//! Tests that merged states are equivalent, and that a check reports why it ended.
 
 use super::form::{CLOCK_START, Digests, Frame, Renamings};
 use super::model::Group;
@@ -67,10 +67,10 @@ fn no_number_in_a_member_is_left_out_of_its_form() {
     let text = format!("{raft:?}");
     let renamings = Renamings::of(3);
     let plain = |text: &str| frame(&renamings).digest_text(text).plain();
-    // What no behaviour depends on, and the bytes of records, which say what their fields say.
+    // The random state affects no behaviour, and a record's bytes only repeat its fields.
     let mut left_out = spans(&text, "Xoshiro256PlusPlus", "}");
     left_out.extend(spans(&text, "bytes: b", "\" }"));
-    // What no group without changes of the membership depends on.
+    // These fields matter only if the membership changes.
     left_out.extend(spans(&text, "version: ", ","));
     left_out.extend(spans(&text, "catch_up: ", "}"));
     let (mut at, mut changed) = (0, 0);

@@ -1,17 +1,17 @@
 //! The bytes of a simulated file, in the pieces in which they were written.
 //!
-//! What a node writes is mostly in memory already, as records that others have too. A file keeps hold of that
-//! memory instead of copying it, which is what large messages would cost most.
+//! Most written bytes are records that are already in memory and shared between nodes. A file references that memory,
+//! because copying would be the main cost of large messages.
 
 use bytes::Bytes;
 use std::ops::Range;
 
-/// Bytes that go on from the piece before.
+/// Bytes that directly follow the previous piece.
 #[derive(Clone, Debug)]
 struct Piece {
-    /// Where they end.
+    /// The file offset of the piece's end.
     end: usize,
-    /// At least one.
+    /// Never empty.
     bytes: Bytes,
 }
 
@@ -33,7 +33,6 @@ impl Contents {
         }
     }
 
-    /// Forgets what comes after `len` bytes.
     pub(super) fn truncate(&mut self, len: usize) {
         let kept = self.pieces.partition_point(|piece| piece.end <= len);
         let cut = self.pieces.get(kept).map(|cut| {
@@ -44,7 +43,7 @@ impl Contents {
         self.push(cut.unwrap_or_default());
     }
 
-    /// The pieces that have some of these bytes, and which of theirs.
+    /// The pieces that overlap `range`, each with the overlap relative to its own start.
     fn within(&self, range: Range<usize>) -> impl Iterator<Item = (&Bytes, Range<usize>)> {
         let first = self.pieces.partition_point(|piece| piece.end <= range.start);
         let pieces = self.pieces[first..].iter();
@@ -55,12 +54,12 @@ impl Contents {
         })
     }
 
-    /// A part of them, as far as it is there.
+    /// The bytes in `range`, clipped to the end of the contents.
     pub(super) fn part(&self, range: Range<usize>) -> Self {
         self.within(range).map(|(bytes, part)| bytes.slice(part)).collect()
     }
 
-    /// The same in one piece.
+    /// Like `part`, as one contiguous buffer.
     pub(super) fn read(&self, range: Range<usize>) -> Bytes {
         let len = range.end.min(self.len()).saturating_sub(range.start);
         let mut pieces = self.within(range).peekable();
@@ -72,8 +71,7 @@ impl Contents {
         read.into()
     }
 
-    /// Puts `new` in the place of what is there from `offset` on. What would lie before it and was never
-    /// written reads as zero.
+    /// Overwrites the bytes from `offset` on with `new`. A gap before `offset` reads as zero.
     pub(super) fn write(&mut self, offset: usize, new: Self) {
         let after = self.part(offset + new.len()..self.len());
         self.truncate(offset);

@@ -1,6 +1,7 @@
-//! The operator in this world: asks whoever leads, follows redirects, asks again, and gives up.
+//! The simulated operator: sends requests to the leader, follows redirects, retries, and gives up.
 //!
-//! Owns one deed at a time. Sans-IO, like `client`. Next: `crate::admin` for what it asks.
+//! Owns one `Deed` (a membership change or a transfer) at a time. Sans-IO, like `client`. Next: `crate::admin` draws
+//! them.
 
 use super::client::{Call, Wish};
 use super::node::address;
@@ -15,10 +16,9 @@ use engine::queue::Reply;
 use engine::raft::{ChangeError, ChangeRequest, Leave, Membership};
 use std::collections::VecDeque;
 
-/// A question that was not answered is asked again after this, microseconds. Longer than changes
-/// take that nothing holds up.
-const PATIENCE_US: u64 = 1_000_000;
-/// A pause before a refused question is asked again, microseconds.
+/// An unanswered request is retried after this many microseconds. Longer than an unhindered change takes.
+const REQUEST_TIMEOUT_US: u64 = 1_000_000;
+/// The pause before a refused request is retried, microseconds.
 const PAUSE_US: u64 = 50_000;
 /// Tries after which a deed is given up.
 const TRIES_MAX: u32 = 12;
@@ -28,18 +28,17 @@ struct UnderWay {
     deed: Deed,
     began_us: u64,
     tries: u32,
-    /// The number of the question that is on its way, and when it was asked.
+    /// The number and send time of the request in flight.
     asked: Option<(u64, u64)>,
     /// When to ask again.
     again_us: u64,
 }
 
-/// An operator.
 #[derive(Debug)]
 pub(super) struct Admin {
     seed: u64,
     operator: Operator,
-    /// What is to be done, if that is not drawn.
+    /// The deeds from the tape; `None` if they are drawn.
     tape: Option<VecDeque<TimedDeed>>,
     recorder: Recorder,
     machines: u64,
@@ -73,7 +72,7 @@ impl Admin {
         admin
     }
 
-    /// When the next deed of the tape is due, if there is a tape.
+    /// Schedules the tape's next deed, if there is a tape.
     fn look_ahead(&mut self) {
         if let Some(tape) = &self.tape {
             self.is_active = !tape.is_empty();
@@ -91,12 +90,12 @@ impl Admin {
         self.operator.draw(membership)
     }
 
-    /// What is left to chance between two questions.
+    /// The random stream for decisions until the next request.
     fn chance(&self) -> Stream {
         Stream::decision(self.seed, "operator", [self.next_request])
     }
 
-    /// Begins nothing new but what ends a change that waits for it.
+    /// Starts no new deeds, except to end a joint phase that waits for the operator.
     pub(super) fn stop(&mut self) {
         self.is_active = false;
     }
@@ -111,13 +110,15 @@ impl Admin {
     #[must_use]
     pub(super) fn next_wake_us(&self) -> Option<u64> {
         match &self.under_way {
-            Some(UnderWay { asked: Some((_, asked_us)), .. }) => Some(asked_us + PATIENCE_US),
+            Some(UnderWay { asked: Some((_, asked_us)), .. }) => {
+                Some(asked_us + REQUEST_TIMEOUT_US)
+            }
             Some(UnderWay { again_us, .. }) => Some(*again_us),
             None => self.is_active.then_some(self.next_deed_us),
         }
     }
 
-    /// Time has come to do something. `membership` is the newest one that is committed.
+    /// Starts or retries a deed if one is due. `membership` is the newest committed one.
     pub(super) fn wake(&mut self, now_us: u64, membership: &Membership, wishes: &mut Vec<Wish>) {
         let is_due = self.under_way.is_none() && self.is_active && self.next_deed_us <= now_us;
         if is_due && let Some(deed) = self.next_deed(now_us, membership) {
@@ -128,7 +129,7 @@ impl Admin {
         let elsewhere = self.chance().between(1, self.machines);
         let Some(under_way) = &mut self.under_way else { return };
         if let Some((_, asked_us)) = under_way.asked
-            && asked_us + PATIENCE_US <= now_us
+            && asked_us + REQUEST_TIMEOUT_US <= now_us
         {
             under_way.asked = None;
             under_way.again_us = now_us;
@@ -172,7 +173,7 @@ impl Admin {
     /// An answer has arrived.
     ///
     /// # Errors
-    /// The answer is one that must never be given.
+    /// The response is not valid for an operator's request.
     pub(super) fn answer(
         &mut self,
         now_us: u64,
@@ -223,7 +224,7 @@ impl Admin {
         }
     }
 
-    /// What may pass is waited for, now and then it is cancelled, and all else is given up.
+    /// Mostly retries after a transient refusal; sometimes cancels the pending change; otherwise gives up.
     fn refused(&mut self, now_us: u64, error: &ChangeError) {
         let may_pass = matches!(
             error,

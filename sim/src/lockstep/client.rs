@@ -1,10 +1,9 @@
 //! A simulated client: sessions, pipelined blocks, retries, fail-over.
 //!
-//! Owns the client's side of the session protocol in the plainest way: commands get sequences, go out
-//! in blocks, and are sent again in the same session with the same sequences until each is answered.
-//! Sans-IO: it is told the time and answers, and says what to send. Writes the history. Deliberately
-//! not the real client library, whose retries would hide what nodes do wrong.
-//! Next: `workload` for what it asks, `world` for who drives it.
+//! Owns the client's side of the session protocol in its simplest form: commands get sequences, go out in blocks, and
+//! are resent with the same session and sequences until answered. Sans-IO: takes the time and responses, and returns
+//! what to send. Writes the history. Deliberately not the real client library, whose retries would hide bugs in nodes.
+//! Next: `workload` for its operations, `world` for its driver.
 
 use super::session::{Finished, Session};
 use crate::admin::Deed;
@@ -22,47 +21,41 @@ use engine::ids::{LogIndex, MessageId, NodeId, Sequence, SessionId, UserId};
 use engine::queue::{Command, MessageView, Query, Reply};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// What a client asks a node.
+/// A request from a client to a node.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Call {
     /// A block.
     Propose(Bytes),
     /// A read.
     Query(Bytes),
-    /// A read that the node asked answers itself, and linearizably.
+    /// A linearizable read that the receiving node answers itself.
     QueryHere(Bytes),
-    /// A read of what the node asked has.
+    /// A read of the receiving node's current state, possibly stale.
     QueryStale(Bytes),
-    /// Of the operator.
+    /// A request of the operator.
     Deed(Deed),
     /// A block of a user.
     OfUser(UserId, Bytes),
-    /// Of an administrator.
+    /// An administrator's change to users or rights.
     Access(AccessChange),
-    /// A watch.
-    Watch {
-        /// What for.
-        query: Bytes,
-        /// At most, microseconds.
-        timeout_us: u64,
-    },
+    /// Waits until a message is available.
+    Watch { query: Bytes, timeout_us: u64 },
 }
 
 /// What a client wants the world to do.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Wish {
-    /// Send this.
+    /// Send a request.
     Send {
-        /// To which node.
+        /// The destination node.
         to: u64,
         /// The client's number for it.
         request: u64,
-        /// What.
         call: Call,
     },
-    /// The connection to a node is closed: answers to all requests on it are wanted no more.
+    /// Close the connection to a node, abandoning all requests on it.
     Disconnect {
-        /// Which node.
+        /// The node's number.
         from: u64,
     },
 }
@@ -82,21 +75,20 @@ struct Request {
     to: u64,
     sent_us: u64,
     purpose: Purpose,
-    /// Given up; the answer may still come, and must still be right.
+    /// Timed out or superseded. An answer may still arrive, and must still be correct.
     is_late: bool,
 }
 
 /// Late requests that are remembered.
 const LATE_MAX: usize = 64;
 
-/// Blocks that may be on their way at the best of times.
+/// Limit on blocks in flight.
 const BLOCKS_MAX: usize = 64;
-/// A request that was lost is asked again after this at the latest, microseconds, unless clients
-/// are more patient from the start.
-const PATIENCE_US_MAX: u64 = 3_000_000;
-/// Whoever is sent on more often in a row waits longer each time, up to some 25 ms.
+/// Cap on the growing request timeout, microseconds, unless the initial timeout is longer.
+const REQUEST_TIMEOUT_US_MAX: u64 = 3_000_000;
+/// After this many consecutive redirects the pause doubles each time, up to about 25 ms.
 const REDIRECTIONS_AT_ONCE: u32 = 8;
-/// Patience is doubled at most so often.
+/// The request timeout doubles at most this many times.
 const DOUBLINGS_MAX: u32 = 5;
 
 #[derive(Clone, Debug)]
@@ -106,19 +98,18 @@ enum Link {
     Open(Session),
 }
 
-/// A client.
 #[derive(Debug)]
 pub(super) struct Client {
     id: u64,
     machines: u64,
     seed: u64,
-    /// What is left to chance until the next request, which begins another.
+    /// The random stream for decisions until the next request, which starts a new one.
     stream: Stream,
     generator: Generator,
-    /// What is to be done, if that is not drawn.
+    /// The operations from the tape; `None` if they are drawn.
     tape: Option<VecDeque<Operation>>,
     recorder: Recorder,
-    /// What is to be asked, in order, and of whom.
+    /// Requests not yet sent, in order, with their destinations.
     script: VecDeque<(Intent, Place)>,
     request_timeout_us: u64,
     window: usize,
@@ -128,21 +119,20 @@ pub(super) struct Client {
     next_request: u64,
     next_operation_us: Option<u64>,
     retry_at_us: Option<u64>,
-    /// Blocks that may be on their way: halved by each failure, so that impatient clients don't
-    /// drown a cluster that is merely slow.
+    /// Current limit on blocks in flight. Each failure halves it, so that retries do not overload a slow cluster.
     blocks_max: usize,
-    /// Failures since the last success; doubles patience, up to a point.
+    /// Failures since the last success; each doubles the request timeout, up to its cap.
     failures: u32,
     is_generating: bool,
 }
 
-/// A step's surroundings.
+/// The parts of the world that a client's step needs.
 pub(super) struct Surroundings<'a> {
     /// Simulated time, microseconds.
     pub(super) now_us: u64,
     /// Where operations are noted.
     pub(super) history: &'a mut History,
-    /// What follows.
+    /// The client's outputs.
     pub(super) wishes: &'a mut Vec<Wish>,
 }
 
@@ -181,24 +171,24 @@ impl Client {
         }
     }
 
-    /// A client that does only what it is told.
+    /// A client that only runs `script`.
     #[must_use]
     pub(super) fn scripted(scenario: &Scenario, id: u64, script: Vec<Intent>) -> Self {
         let mut client = Self::new(scenario, id, &Recorder::default());
         client.script = script.into_iter().map(|intent| (intent, Place::Leader)).collect();
         client.is_generating = false;
-        // The probe runs on a repaired cluster: patience would only hide a lost answer.
+        // The probe runs on a repaired cluster: a longer timeout would only hide a lost answer.
         client.request_timeout_us = 1_000_000;
         client
     }
 
-    /// Asks nothing new from now on; what is unanswered is still retried.
+    /// Starts no new operations; unanswered commands are still retried.
     pub(super) fn stop_generating(&mut self) {
         self.is_generating = false;
         self.script.clear();
     }
 
-    /// Commands that were invoked and not answered, and questions that were not yet asked.
+    /// The number of unanswered commands and unsent requests.
     #[must_use]
     pub(super) fn unanswered(&self) -> usize {
         let asked = match &self.link {
@@ -208,7 +198,7 @@ impl Client {
         asked + self.script.len()
     }
 
-    /// The read that a request is about, if it is one and is not given up.
+    /// The operation of a request, if it is a read that the client still remembers.
     #[must_use]
     pub(super) fn read(&self, request: u64) -> Option<OperationId> {
         match self.requests.get(&request)?.purpose {
@@ -222,17 +212,17 @@ impl Client {
     pub(super) fn next_wake_us(&self) -> Option<u64> {
         // Requests are numbered as they are sent.
         let oldest = self.requests.values().find(|request| !request.is_late);
-        let timeout = oldest.map(|request| request.sent_us + self.patience_us());
+        let timeout = oldest.map(|request| request.sent_us + self.timeout_us());
         let operation = self.next_operation_us.filter(|_| self.is_generating);
         [timeout, operation, self.retry_at_us].into_iter().flatten().min()
     }
 
-    fn patience_us(&self) -> u64 {
-        let longest_us = self.request_timeout_us.max(PATIENCE_US_MAX);
+    fn timeout_us(&self) -> u64 {
+        let longest_us = self.request_timeout_us.max(REQUEST_TIMEOUT_US_MAX);
         longest_us.min(self.request_timeout_us << self.failures.min(DOUBLINGS_MAX))
     }
 
-    /// Time has come to do something.
+    /// Handles the timeouts, operations and retries that are due.
     pub(super) fn wake(&mut self, around: &mut Surroundings<'_>) {
         self.give_up_late_requests(around);
         if self.is_generating && self.next_operation_us.is_some_and(|at_us| at_us <= around.now_us)
@@ -245,18 +235,18 @@ impl Client {
             if let Link::Open(session) = &mut self.link {
                 session.send_again();
             }
-            // What is sent again supersedes what is on its way; answers to that are still welcome.
+            // Resent blocks supersede the ones in flight, whose answers are still accepted.
             for request in self.requests.values_mut() {
                 request.is_late |= matches!(request.purpose, Purpose::Block { .. });
             }
         }
-        self.go_on(around);
+        self.send_pending(around);
     }
 
-    /// What is to be done now, from the tape or drawn.
+    /// The next operation, from the tape or drawn.
     fn next_operation(&mut self, now_us: u64) -> Operation {
         if let Some(tape) = &mut self.tape {
-            let operation = tape.pop_front().expect("there is a time for it");
+            let operation = tape.pop_front().expect("a scheduled operation is on the tape");
             self.next_operation_us = tape.front().map(|next| next.at_us);
             return operation;
         }
@@ -275,7 +265,7 @@ impl Client {
         if operation.ask == Ask::Leave {
             self.leave_session(around);
         } else if operation.ask == Ask::Resume {
-            self.come_back(around);
+            self.restart(around);
         } else if self.script.len() < self.window {
             let intent = self.generator.intent(&operation.ask);
             self.script.extend(intent.map(|intent| (intent, operation.place)));
@@ -283,8 +273,8 @@ impl Client {
         self.recorder.note(|tape| tape.operations.push(operation));
     }
 
-    /// Asks what is to be asked and sends what is to be sent.
-    fn go_on(&mut self, around: &mut Surroundings<'_>) {
+    /// Invokes queued requests and sends blocks, as far as the windows allow.
+    fn send_pending(&mut self, around: &mut Surroundings<'_>) {
         while let Some((intent, place)) = self.script.pop_front() {
             match intent {
                 Intent::Command(command) => {
@@ -356,8 +346,8 @@ impl Client {
         }
     }
 
-    /// Closes the session properly, or forgets it as a client does that dies. What was unanswered
-    /// stays unknown, and packets of the old session are still on their way.
+    /// Closes the session, or abandons it as a crashed client would. Unanswered commands stay unknown, and packets of
+    /// the old session remain in flight.
     fn leave_session(&mut self, around: &mut Surroundings<'_>) {
         let Link::Open(session) = std::mem::replace(&mut self.link, Link::Closed) else { return };
         if session.unanswered() == 0 || self.stream.one_in(2) {
@@ -366,9 +356,9 @@ impl Client {
         }
     }
 
-    /// The client's process dies and comes back at once. It has its session and what was not answered in it
-    /// from its disk; of what was on its way it knows nothing, nor of its leases.
-    fn come_back(&mut self, around: &mut Surroundings<'_>) {
+    /// The client crashes and restarts at once. Its session and unanswered commands survive on its disk; it forgets its
+    /// requests in flight and its leases.
+    fn restart(&mut self, around: &mut Surroundings<'_>) {
         let asked: BTreeSet<u64> = self.requests.values().map(|request| request.to).collect();
         around.wishes.extend(asked.into_iter().map(|from| Wish::Disconnect { from }));
         self.requests.clear();
@@ -387,9 +377,9 @@ impl Client {
 
     fn give_up_late_requests(&mut self, around: &mut Surroundings<'_>) {
         let mut gave_up_on = None;
-        let patience_us = self.patience_us();
+        let timeout_us = self.timeout_us();
         for request in self.requests.values_mut().filter(|request| !request.is_late) {
-            if request.sent_us + patience_us <= around.now_us {
+            if request.sent_us + timeout_us <= around.now_us {
                 request.is_late = true;
                 gave_up_on = Some(request.to);
             }
@@ -404,19 +394,19 @@ impl Client {
             if self.stream.one_in(2) {
                 around.wishes.push(Wish::Disconnect { from: node });
             }
-            // The next one: by chance it could meet none but the dead for as long as a run lasts.
+            // Try nodes in turn: a random choice could hit only dead nodes for the whole run.
             self.retry_with(Some(node % self.machines + 1), around.now_us);
         }
     }
 
-    /// Tries again soon, with the node that was named or any.
+    /// Schedules a retry with `leader`, or else with a random node.
     fn retry_with(&mut self, leader: Option<u64>, now_us: u64) {
         self.target = match leader {
             Some(leader) if (1..=self.machines).contains(&leader) => leader,
             Some(_) | None => self.stream.between(1, self.machines),
         };
         if self.retry_at_us.is_none() {
-            // While leadership is handed over, one node sends to the other, and that one back.
+            // During a leadership transfer, two nodes redirect to each other.
             let turns = self.failures.saturating_sub(REDIRECTIONS_AT_ONCE).min(8);
             let pause_us =
                 if leader.is_some() { 100 << turns } else { self.stream.between(1_000, 40_000) };
@@ -429,7 +419,7 @@ impl Client {
     /// An answer has arrived.
     ///
     /// # Errors
-    /// The answer is one that must never be given.
+    /// The response is not valid for its request.
     pub(super) fn answer(
         &mut self,
         number: u64,
@@ -444,7 +434,7 @@ impl Client {
                 | Response::Unknown { .. }
                 | Response::BodyMissing { is_lost: false, .. }
         );
-        // A read is asked once: nobody learns anything from its refusal.
+        // Reads are not retried: a refused read reveals nothing.
         let is_read = matches!(request.purpose, Purpose::Query { .. });
         if is_refusal && (request.is_late || is_read) {
             return Ok(());
@@ -472,13 +462,13 @@ impl Client {
             (Response::SessionClosed, Purpose::Close) => {}
             (Response::Answer { at, reply, bodies }, Purpose::Query { operation }) => {
                 let messages = decode(around.now_us, &reply, &mut bodies.into_iter())?;
-                self.read_on(&reply, Place::Here(request.to));
+                self.request_next_page(&reply, Place::Here(request.to));
                 let outcome = Outcome::Replied { index: at, reply, messages };
                 around.history.conclude(operation, around.now_us, outcome);
             }
             (Response::Stale { at, log_time, reply, bodies }, Purpose::Query { operation }) => {
                 let messages = decode(around.now_us, &reply, &mut bodies.into_iter())?;
-                self.read_on(&reply, Place::Stale(request.to));
+                self.request_next_page(&reply, Place::Stale(request.to));
                 let outcome = Outcome::Replied { index: at, reply, messages };
                 around.history.conclude(operation, around.now_us, outcome);
                 let by = (NodeId(request.to), life);
@@ -497,7 +487,7 @@ impl Client {
             (Response::Rejected(Rejection::Transferring { to }), _) => {
                 self.retry_with(Some(to.0), around.now_us);
             }
-            // Whoever has too much to do leads, and will have less.
+            // An overloaded node is still the leader, so retry there.
             (Response::Rejected(Rejection::Full { .. }), _) => {
                 self.retry_with(None, around.now_us);
                 self.target = request.to;
@@ -514,12 +504,12 @@ impl Client {
                 return Err(Violation::new(Rule::Integrity, around.now_us, explanation));
             }
         }
-        self.go_on(around);
+        self.send_pending(around);
         Ok(())
     }
 
-    /// Asks whoever gave a part of a list for the next.
-    fn read_on(&mut self, reply: &Reply, place: Place) {
+    /// Requests the next page of a list from the node that returned this one.
+    fn request_next_page(&mut self, reply: &Reply, place: Place) {
         if self.is_generating {
             self.script.extend(next_page(reply).map(|intent| (intent, place)));
         }
@@ -528,7 +518,7 @@ impl Client {
     fn on_opened(&mut self, session: SessionId, around: &mut Surroundings<'_>) {
         let (client, at_us) = (self.id, around.now_us);
         around.history.sessions.push(OpenedSession { client, at_us, session });
-        // An answer to an earlier try: that session is left to expire.
+        // If a session is already open, this answers another attempt; the extra session is left to expire.
         if matches!(self.link, Link::Closed) {
             self.link = Link::Open(Session::new(session));
         }
@@ -563,8 +553,9 @@ impl Client {
         match session.finish(at_us, first, index, decoded, around.history)? {
             Finished::Replies(replies) => {
                 for operation in replies {
-                    let (_, reply) =
-                        around.history.operations[operation].reply().expect("just now");
+                    let (_, reply) = around.history.operations[operation]
+                        .reply()
+                        .expect("`finish` recorded the reply");
                     self.generator.learn(around.history.command(operation), reply);
                 }
             }

@@ -1,10 +1,9 @@
 //! A node's clocks, as wrong as the scenario wants them.
 //!
-//! Owns the way from simulated time to what a node reads. The monotonic clock may run too fast or too
-//! slow, stands still while the machine sleeps, and never steps back within one life of a process; the wall clock may
-//! also jump and stand still. The steady clock is that of the machine, whatever becomes of its processes. Where the others go wrong because
-//! somebody corrects them, it does not; where the crystal is bad, it goes wrong with them. Never read by anything but
-//! `node`.
+//! Owns the mapping from simulated time to a node's clock readings. The monotonic clock may run fast or slow, stops
+//! while the machine sleeps, and never steps back within one life of a process. The wall clock may also jump and
+//! freeze. The steady clock belongs to the machine and survives restarts. Corrections to the other two do not affect
+//! it; a bad crystal affects all three.
 
 use crate::streams::Stream;
 use engine::time::{Micros, Now};
@@ -22,7 +21,7 @@ pub(crate) fn utc_us(at_us: u64, has_leap: bool) -> u64 {
 
 const MILLION: i64 = 1_000_000;
 
-/// What a clock measures that is too fast by so many parts in a million.
+/// The length of `span` on a clock that is fast by `ppm` parts per million.
 fn at_rate(span: u64, ppm: i64) -> u64 {
     if ppm == 0 {
         return span;
@@ -36,21 +35,21 @@ fn at_rate(span: u64, ppm: i64) -> u64 {
 pub(crate) struct Clock {
     /// Too fast by so many parts in a million; above -1,000,000.
     rate_ppm: i64,
-    /// Where the present rate began: simulated time, and both clocks then.
+    /// The start of the current rate: simulated time, and both clocks' readings then.
     since_us: u64,
     monotonic_us: u64,
     wall_us: i64,
     is_wall_frozen: bool,
-    /// Whether the whole machine sleeps when its processes stand still.
+    /// Whether a pause suspends the whole machine and not just the process.
     sleeps: bool,
     is_asleep: bool,
     wall_error_us: u64,
     steady_us: u64,
-    /// Of a sound steady clock.
+    /// The drift of the steady clock while it is healthy.
     drift_ppm: i64,
-    /// Whether the rate above is that of the crystal.
+    /// Whether `rate_ppm` comes from the crystal, and so also affects the steady clock.
     is_crystal_bad: bool,
-    /// Whether there is a leap second, and the machine knows of it.
+    /// Whether there is a leap second, and whether the machine knows of it.
     leaps: [bool; 2],
 }
 
@@ -79,14 +78,14 @@ impl Clock {
         }
     }
 
-    /// The same where there may be a leap second. Some machines are told of it, and their wall clocks make it.
+    /// Adds a leap second if `has_leap`. Only machines that are notified of it step their wall clocks.
     #[must_use]
     pub(crate) fn with_leap_second(mut self, has_leap: bool, seed: u64, node: u64) -> Self {
         self.leaps = [has_leap, has_leap && !Stream::of(seed, "leap second", node).one_in(4)];
         self
     }
 
-    /// The same clocks in a machine that knows, mostly, how far its wall clock may be off, and has a crystal of its own.
+    /// Draws the machine's traits: its crystal, whether it sleeps, and a wall clock error bound that is usually right.
     #[must_use]
     pub(crate) fn of_machine(mut self, seed: u64, node: u64) -> Self {
         let mut stream = Stream::of(seed, "crystal", node);
@@ -103,13 +102,13 @@ impl Clock {
         self.drift_ppm + if self.is_crystal_bad { self.rate_ppm } else { 0 }
     }
 
-    /// What the steady clock says at a simulated time.
+    /// The steady clock's reading at a simulated time.
     #[must_use]
     pub(crate) fn steady(&self, true_us: u64) -> Micros {
         Micros(self.steady_us + at_rate(true_us - self.since_us, self.steady_ppm()))
     }
 
-    /// Whether it is as good as any sound one.
+    /// Whether the steady clock's drift is within tolerance.
     #[must_use]
     pub(crate) fn is_steady_sound(&self) -> bool {
         self.steady_ppm().abs() <= DRIFT_PPM
@@ -119,7 +118,7 @@ impl Clock {
         at_rate(true_us - self.since_us, self.rate_ppm)
     }
 
-    /// What the clocks say at a simulated time.
+    /// The clock readings at a simulated time.
     #[must_use]
     pub(crate) fn now(&self, true_us: u64) -> Now {
         let elapsed = self.elapsed(true_us);
@@ -158,8 +157,8 @@ impl Clock {
         self.since_us.saturating_add(true_span).max(from_us)
     }
 
-    /// Starts a new piece at a simulated time, so that rates and offsets can change.
-    fn settle(&mut self, true_us: u64) {
+    /// Makes the current readings the new reference point, so that rates and offsets can change.
+    fn rebase(&mut self, true_us: u64) {
         let now = self.now(true_us);
         self.steady_us = self.steady(true_us).0;
         self.since_us = true_us;
@@ -169,42 +168,42 @@ impl Clock {
 
     /// Both clocks run too fast by `ppm` parts in a million from now on.
     pub(crate) fn set_rate(&mut self, true_us: u64, ppm: i64) {
-        self.settle(true_us);
+        self.rebase(true_us);
         self.rate_ppm = ppm.max(1 - MILLION);
     }
 
     /// The wall clock jumps.
     pub(crate) fn jump(&mut self, true_us: u64, by_us: i64) {
-        self.settle(true_us);
+        self.rebase(true_us);
         self.wall_us = self.wall_us.saturating_add(by_us).max(0);
     }
 
     /// The wall clock stands still.
     pub(crate) fn freeze(&mut self, true_us: u64) {
-        self.settle(true_us);
+        self.rebase(true_us);
         self.is_wall_frozen = true;
     }
 
-    /// The processes stand still, and on some machines that is because it falls asleep.
+    /// The process pauses; on some machines, because the whole machine sleeps.
     pub(crate) fn pause(&mut self, true_us: u64) {
-        self.settle(true_us);
+        self.rebase(true_us);
         self.is_asleep = self.sleeps;
     }
 
-    /// They go on.
+    /// Ends a pause.
     pub(crate) fn resume(&mut self, true_us: u64) {
-        self.settle(true_us);
+        self.rebase(true_us);
         self.is_asleep = false;
     }
 
-    /// The wall clock tells true time again.
+    /// Sets the wall clock to true time.
     pub(crate) fn repair(&mut self, true_us: u64) {
-        self.settle(true_us);
+        self.rebase(true_us);
         self.is_wall_frozen = false;
         self.wall_us = utc_us(true_us, self.leaps[0]).cast_signed();
     }
 
-    /// A process starts: its monotonic clock means nothing to the one before.
+    /// A process starts, with a monotonic clock unrelated to that of its predecessor.
     pub(crate) fn restart(&mut self, true_us: u64, monotonic_us: u64) {
         self.resume(true_us);
         self.monotonic_us = monotonic_us;

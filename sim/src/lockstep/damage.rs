@@ -1,4 +1,4 @@
-//! Damaging disks, within the bounds of the atlas.
+//! Damages disks, as far as the cluster can survive it.
 
 use super::node::{Node, Standstill, address};
 use super::world::World;
@@ -13,15 +13,15 @@ use engine::engine::{Config, RoleName};
 use engine::ids::NodeId;
 use engine::raft::{LogPosition, Membership};
 
-/// How many writes in a row are looked at for one that may land elsewhere.
+/// How many consecutive writes are tried for one that may be misdirected.
 const MISDIRECTIONS_TRIED_MAX: u32 = 20;
 
-/// Where the disk of a machine is struck: where the tape says, or else where the seed does.
+/// Chooses where a machine's disk is damaged: from the tape, or else from the seed.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Aim {
     node: u64,
     taped: Vec<Damage>,
-    /// What faults have done or tried to do, one after the other.
+    /// The damage attempted so far, in order.
     faults: Vec<Harm>,
     recorder: Recorder,
 }
@@ -34,13 +34,12 @@ impl Aim {
         Self { node: node.0, taped, faults: Vec::new(), recorder: recorder.clone() }
     }
 
-    /// Another fault comes. It counts whether it finds something to strike or not.
+    /// Counts a fault, whether or not it finds anything to damage.
     pub(super) fn begin(&mut self, harm: Harm) {
         self.faults.push(harm);
     }
 
-    /// What the latest such fault strikes. It is drawn also if the tape says it, so that whatever is drawn
-    /// after it stays the same.
+    /// The target of the latest fault of this kind. Draws even if the tape decides, so that later draws stay the same.
     pub(super) fn take(
         &self,
         disk: &mut SimDisk,
@@ -54,7 +53,7 @@ impl Aim {
         taped.or_else(|| drawn.map(|spot| Damage { node: self.node, harm, ordinal, spot }))
     }
 
-    /// It was struck.
+    /// Records damage on the tape.
     pub(super) fn note(&self, damage: Damage) {
         self.recorder.note(|tape| tape.damages.push(damage));
     }
@@ -76,7 +75,7 @@ impl Survey {
 }
 
 impl World<'_> {
-    /// Bytes at rest decay. Of a file that goes as a whole no process holds on to what is left.
+    /// Damages stored bytes. Losing a whole file also stops the process.
     pub(super) fn rot(&mut self, node: u64, how: Decay) {
         self.node(node).aim.begin(Harm::Decay(how));
         if !self.strike_softly(node, how) {
@@ -106,7 +105,7 @@ impl World<'_> {
         self.node(node).vanish();
     }
 
-    /// Before a write job is performed: it may be the one that lands elsewhere.
+    /// Decides whether to misdirect the write job that is about to be performed.
     pub(super) fn aim(&mut self, node: u64) {
         let machine = self.node(node);
         if machine.misdirects == 0 || !machine.is_about_to_write() {
@@ -134,15 +133,15 @@ impl World<'_> {
         may_strike
     }
 
-    /// The same for bytes that decay: of them the machine may know later that they are gone.
+    /// Like `strike`, for partial damage, after which the node may still know what it is missing.
     fn strike_softly(&mut self, node: u64, how: Decay) -> bool {
-        // A file that goes as a whole takes the process along, and with it what was under way.
+        // Losing a whole file also ends the process and its pending writes.
         if how == Decay::File {
             return self.strike(node);
         }
         let survey = self.survey(node);
         let verdict = survey.may_damage(true);
-        // Asked for last, as it takes several copies of the disk to find out.
+        // Checked last, because it takes several copies of the disk.
         if verdict.is_ok() && !self.will_remember(node, how) {
             return self.strike_as(node, &survey);
         }
@@ -187,7 +186,7 @@ impl World<'_> {
             RoleName::Follower | RoleName::Leader => false,
         };
         let place = |machine: &Node| {
-            // No other copy counts, so that none is opened.
+            // Only the disks of other voters count; opening the rest would be wasted.
             let counts = machine.id != NodeId(node) && membership.is_voter(machine.id);
             let open = || Copy::durable(machine.disk(), self.config(machine));
             let copy = counts.then(open).flatten();
@@ -206,32 +205,32 @@ impl World<'_> {
         self.scenario.engine_config(machine.id, address, 0)
     }
 
-    /// Whether a disk that was struck is not whole.
+    /// Whether injected damage is still detectable on a machine's disk.
     pub(super) fn is_damaged(&self, machine: &Node) -> bool {
         machine.is_struck && Copy::claimed(machine.disk(), self.config(machine)).is_none()
     }
 
-    /// A process that has not noticed what became of its disk is restarted, and so looks.
+    /// Stops a process whose disk is damaged, so that recovery finds the damage.
     pub(super) fn find_damage(&mut self, node: u64) {
         if self.is_damaged(&self.nodes[usize::try_from(node - 1).expect("nodes are few")]) {
             self.node(node).stop(Standstill::Crashed, false, false);
         }
     }
 
-    /// All is well, but struck nodes may carry damage that nothing has shown yet: a lost write looks like
-    /// one that never was, until another one follows. They are restarted once more. Says who is not whole.
-    pub(super) fn look_over_struck(&mut self) -> Result<Vec<String>, Violation> {
+    /// Restarts damaged nodes once more after convergence, and lists the ones that are not yet repaired. Damage can
+    /// stay hidden: a lost write looks as if it was never issued until another write follows it.
+    pub(super) fn recheck_damaged(&mut self) -> Result<Vec<String>, Violation> {
         let mut found = Vec::new();
         for node in 1..=self.scenario.machines() {
             let machine = &self.nodes[usize::try_from(node - 1).expect("nodes are few")];
-            // A copy of the disk that is opened has applied no more than its snapshot, and misses what was
-            // let go of since. Once the process itself has read the disk again, its word counts.
-            let has_looked = machine.is_looked_over && machine.finds_itself_whole();
+            // An opened copy of the disk has applied only its snapshot, so entries released since appear to be missing.
+            // Once the process itself has reread the disk, trust its status.
+            let has_looked = machine.is_rechecked && machine.finds_itself_whole();
             if machine.replica.is_none() || has_looked || !self.is_damaged(machine) {
                 continue;
             }
             found.push(format!("node {node} is not whole"));
-            if !std::mem::replace(&mut self.node(node).is_looked_over, true) {
+            if !std::mem::replace(&mut self.node(node).is_rechecked, true) {
                 self.find_damage(node);
                 self.start_node(node)?;
             }

@@ -11,18 +11,18 @@ use engine::storage::disk::JobId;
 use engine::timekeeping::{PACKET_BYTES, TimeMessage};
 use std::collections::VecDeque;
 
-/// What travels.
+/// The contents of a packet.
 #[derive(Clone, Debug)]
 pub(super) enum Payload {
     /// From node to node.
     Peer(Message),
-    /// The same, encoded, and of what kind it is.
+    /// From node to node, encoded, with the message's kind.
     PeerBytes(Kind, Bytes),
-    /// From client to node, with the client's number.
+    /// From client to node, with the request's number.
     Call(u64, Call),
     /// From client to node.
     Disconnect,
-    /// From node to client, with the client's number and the life of the node's process.
+    /// From node to client, with the request's number and the life of the node's process.
     Response(u64, u64, Response<Reply>),
 }
 
@@ -44,71 +44,39 @@ impl Payload {
 pub(super) enum Event {
     /// A message arrives.
     Packet {
-        /// From whom.
         from: Address,
-        /// At whom.
         to: Address,
-        /// What; boxed, because most events are small and all are moved.
+        /// Boxed, because most events are small and all are moved.
         payload: Box<Payload>,
     },
-    /// What one node tells another of the time arrives.
-    Time {
-        /// From which.
-        from: u64,
-        /// At which.
-        to: u64,
-        /// What.
-        message: TimeMessage,
-    },
-    /// What a time server has answered arrives.
+    /// A time message from another node arrives.
+    Time { from: u64, to: u64, message: TimeMessage },
+    /// A time server's reply arrives.
     ServerTime {
-        /// At which node, in which life.
+        /// The node, and the life of its process.
         to: (u64, u64),
-        /// From which server.
         server: usize,
-        /// What.
         packet: Box<[u8; PACKET_BYTES]>,
     },
     /// A node's loop turns.
-    Turn {
-        /// Which node, from 1.
-        node: u64,
-        /// In which life.
-        life: u64,
-    },
+    Turn { node: u64, life: u64 },
     /// A node's deadline may have come.
-    Deadline {
-        /// Which node.
-        node: u64,
-        /// In which life.
-        life: u64,
-    },
+    Deadline { node: u64, life: u64 },
     /// A disk job is done.
-    DiskDone {
-        /// Which node.
-        node: u64,
-        /// In which life.
-        life: u64,
-        /// Which job.
-        job: JobId,
-    },
+    DiskDone { node: u64, life: u64, job: JobId },
     /// A client has something to do.
-    Wake {
-        /// Which client.
-        client: u64,
-    },
+    Wake { client: u64 },
     /// The operator has something to do.
     WakeAdmin,
     /// The scenario's next fault is due.
     Fault(usize),
     /// A leader is cut off.
     Ambush {
-        /// Which node.
         leader: u64,
         /// Whether the followers lose power.
         blink: bool,
     },
-    /// What a fault has brought with it is due: its end.
+    /// A later step of a fault is due, usually its end.
     FollowUp(Fault),
     /// Everything is repaired.
     Repair,
@@ -116,19 +84,19 @@ pub(super) enum Event {
     Check,
 }
 
-/// Events in the order of time, and of their making within an instant.
+/// Events ordered by time, and by insertion within an instant.
 ///
-/// Time only goes forward, and so this is a radix heap (Ahuja et al., "Faster Algorithms for the Shortest Path
-/// Problem", JACM 1990): an event lies by the highest bit in which its time differs from now, and moves a few
-/// times, each time to a lower one, before it is due. Nothing is compared but the times of a few neighbours.
+/// Time only advances, so this is a radix heap (Ahuja et al., "Faster Algorithms for the Shortest Path Problem", JACM
+/// 1990). An event's bucket is the highest bit in which its time differs from now. It moves to lower buckets a few
+/// times before it is due. Times are compared only within one bucket.
 #[derive(Debug)]
 pub(super) struct EventQueue<E> {
     now_us: u64,
-    /// Those of this instant.
+    /// The events of the current instant.
     due: VecDeque<E>,
-    /// By that bit, each with its time.
+    /// The buckets of future events, each event with its time.
     later: [Vec<(u64, E)>; u64::BITS as usize],
-    /// The bits under which there are any.
+    /// One bit for each non-empty bucket.
     occupied: u64,
 }
 
@@ -143,7 +111,7 @@ impl<E> EventQueue<E> {
     /// Adds an event.
     ///
     /// # Panics
-    /// It is earlier than the one that was taken last.
+    /// If it is earlier than the last event popped.
     pub(super) fn push(&mut self, at_us: u64, event: E) {
         assert!(at_us >= self.now_us, "nothing happens in the past");
         match (at_us ^ self.now_us).checked_ilog2() {
@@ -158,13 +126,13 @@ impl<E> EventQueue<E> {
     /// Takes the next event and its time.
     pub(super) fn pop(&mut self) -> Option<(u64, E)> {
         if self.due.is_empty() {
-            self.go_on()?;
+            self.advance()?;
         }
         Some((self.now_us, self.due.pop_front()?))
     }
 
-    /// Time goes on to the next event.
-    fn go_on(&mut self) -> Option<()> {
+    /// Advances time to the next event.
+    fn advance(&mut self) -> Option<()> {
         if self.occupied == 0 {
             return None;
         }
@@ -172,15 +140,15 @@ impl<E> EventQueue<E> {
         self.occupied ^= 1 << bit;
         let mut next = core::mem::take(&mut self.later[bit as usize]);
         self.now_us = next.iter().map(|(at_us, _)| *at_us).min()?;
-        // In their order, so that those of one instant stay in it.
+        // Reinsert in order, so that events of one instant keep their order.
         next.drain(..).for_each(|(at_us, event)| self.push(at_us, event));
-        // Its memory is used again.
+        // Reuse the allocation.
         self.later[bit as usize] = next;
         Some(())
     }
 }
 
-/// Two numbers that tell a message from most others: for the trace's hash.
+/// Two numbers that distinguish a message from most others, for the trace's hash.
 #[must_use]
 pub(super) fn fingerprint(message: &Message) -> [u64; 2] {
     let term = message.term.0;

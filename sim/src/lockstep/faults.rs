@@ -1,4 +1,4 @@
-//! Breaking things on time, and repairing everything at the end of the fault phase.
+//! Injects faults on schedule, and ends them all when the fault phase is over.
 
 use super::client::Client;
 use super::event::Event;
@@ -21,8 +21,8 @@ impl World<'_> {
             self.tell(Party::World, What::Fault(phrase::fault(&fault)));
         }
         let now_us = self.now_us;
-        let does_links = self.links.suffer(&fault, self.scenario.machines());
-        if does_links || self.is_of_one_machine(&fault) {
+        let does_links = self.links.apply_fault(&fault, self.scenario.machines());
+        if does_links || self.apply_machine_fault(&fault) {
             return Ok(());
         }
         match fault {
@@ -57,12 +57,12 @@ impl World<'_> {
             Fault::DiskMisdirect { node } => self.misdirect(node),
             Fault::DiskLies { node, lies } => self.node(node).set_lying(lies),
             Fault::DiskVanish { node } => self.vanish(node),
-            other => unreachable!("a link or a machine has suffered {other:?}"),
+            other => unreachable!("already applied to a link or a machine: {other:?}"),
         }
         Ok(())
     }
 
-    /// A leader was elected, or has committed more: if an ambush waits for that, it is sprung.
+    /// Triggers the next ambush if it waits for this moment of a leader.
     pub(super) fn spring_ambush(&mut self, leader: u64, moment: Moment) {
         let (moments, blink) = &mut self.ambush;
         let is_caught = moment == Moment::Committed && self.ambushed == Some(leader);
@@ -109,7 +109,7 @@ impl World<'_> {
         self.events.push(at_us, Event::FollowUp(fault));
     }
 
-    /// A power failure of a machine whose syncs lie loses what it vouched for: only if others have it.
+    /// Stops a node. If its syncs lie, a power failure loses acknowledged data, and so happens only if others have it.
     pub(super) fn crash(&mut self, node: u64, is_power_lost: bool) {
         if is_power_lost {
             self.node(node).power.begin();
@@ -120,10 +120,10 @@ impl World<'_> {
         self.node(node).stop(Standstill::Crashed, is_power_lost, is_torn);
     }
 
-    /// Whether the fault concerns nothing but one machine, which has suffered it then.
-    fn is_of_one_machine(&mut self, fault: &Fault) -> bool {
+    /// Applies a fault that affects only one machine; false if it is not such a fault.
+    fn apply_machine_fault(&mut self, fault: &Fault) -> bool {
         let now_us = self.now_us;
-        matches!(fault.nodes()[..], [node] if self.node(node).suffer(now_us, fault))
+        matches!(fault.nodes()[..], [node] if self.node(node).apply_fault(now_us, fault))
     }
 
     fn resume(&mut self, node: u64) {
@@ -161,7 +161,7 @@ impl World<'_> {
     }
 
     /// A node whose build is too old for the cluster gets the new one.
-    pub(super) fn upgrade_the_late(&mut self) -> Result<(), Violation> {
+    pub(super) fn upgrade_old_builds(&mut self) -> Result<(), Violation> {
         let level = |machine: &Node| machine.replica.as_ref().map(|it| it.agreement().level);
         let Some(agreed) = self.nodes.iter().filter_map(level).max() else { return Ok(()) };
         for node in 1..=self.scenario.machines() {

@@ -1,9 +1,9 @@
-//! Holds against the reference model what nodes answer, while the run goes on.
+//! Checks the answers of nodes against the reference model during the run.
 //!
-//! Owns the model and how far it has followed the log. It takes each entry when the first node applies it. An
-//! answer to a block is judged when its client has it, and a read when a node answers it. Some reads tell of
-//! an earlier entry than the latest, which the model is past already: a second one follows behind the slowest
-//! node and judges these. What a node reads after it went back in a restart waits for the end of the run.
+//! Owns the model, which applies each entry when the first node does. An answer to a block is checked when it reaches
+//! its client, and a read when a node answers it. Reads of states that the model has already passed are checked by a
+//! second model, which trails the slowest node. Reads of still older states, after a restart, are checked at the end of
+//! the run.
 //! Next: `oracle::replay` for what is compared.
 
 use crate::history::{
@@ -17,7 +17,7 @@ use engine::ids::LogIndex;
 use engine::queue::Reply;
 use std::collections::BTreeMap;
 
-/// What a read was answered with.
+/// An answered read that waits to be checked.
 #[derive(Debug)]
 struct LateRead {
     read: OperationId,
@@ -25,10 +25,10 @@ struct LateRead {
     at_us: u64,
 }
 
-/// Reads by the entry that they tell of, and in the order in which they were answered.
+/// Reads by the index that they show, then in the order of their answers.
 type LateReads = BTreeMap<(LogIndex, u64), LateRead>;
 
-/// What has been judged so far.
+/// The state of the checks so far.
 #[derive(Debug)]
 pub(super) struct Judge {
     replay: Replay,
@@ -36,9 +36,9 @@ pub(super) struct Judge {
     sessions_max: usize,
     /// When each entry was first applied by any node, microseconds.
     applied_us: Vec<u64>,
-    /// Answers of the history that were judged.
+    /// How many answers of the history were checked.
     answers: usize,
-    /// The model once more, behind the slowest node.
+    /// A second model, which trails the slowest node.
     behind: State,
     /// Reads of an earlier state than the latest.
     late_reads: LateReads,
@@ -62,7 +62,7 @@ impl Judge {
         }
     }
 
-    /// Takes what is new in the log, and judges what clients were answered since.
+    /// Applies new entries, and checks new answers.
     ///
     /// # Errors
     /// As [`oracle::check_history`].
@@ -77,7 +77,7 @@ impl Judge {
         self.follow_to(now_us, history, log, (log.last_index(), answers))
     }
 
-    /// The same up to an entry, and for these answers.
+    /// Applies the entries up to `last`, and checks `answers`.
     fn follow_to(
         &mut self,
         now_us: u64,
@@ -93,14 +93,14 @@ impl Judge {
         judged.map_err(|violation| self.narrowest(now_us, history, violation))
     }
 
-    /// A rule about one promise says more than that an answer is not the model's.
+    /// Prefers the violation of a specific rule, which explains more than a mismatch with the model.
     fn narrowest(&self, now_us: u64, history: &History, violation: Violation) -> Violation {
         let narrower = oracle::check_told(history, self.dedup_window_millis).err();
         Violation { at_us: now_us, ..narrower.unwrap_or(violation) }
     }
 
-    /// A node answers a read with the state after an entry. What any node had applied when it was asked must
-    /// be in that, unless any state will do.
+    /// Checks a read of the state after entry `at`. Unless it is a stale read, it must include every entry that any
+    /// node had applied when it was invoked.
     ///
     /// # Errors
     /// [`Rule::Linearizability`].
@@ -132,8 +132,8 @@ impl Judge {
         Ok(())
     }
 
-    /// Judges the reads of earlier states that no node will tell of again, unless it restarts: `slowest` gives
-    /// the latest entry that all running nodes have applied.
+    /// Checks the waiting reads up to `slowest()`, the lowest applied index among running nodes. No node shows an
+    /// earlier state again unless it restarts.
     ///
     /// # Errors
     /// [`Rule::Linearizability`].
@@ -156,7 +156,7 @@ impl Judge {
         judge_late(&mut self.behind, &self.replay, history, log, &due)
     }
 
-    /// All that can be judged only now that the run is over.
+    /// Runs the checks that need the whole run.
     ///
     /// # Errors
     /// As [`oracle::check_history`].
@@ -175,14 +175,13 @@ impl Judge {
     }
 }
 
-/// Judges a finished run as if it went on: entry after entry, and with each what was answered from it.
-/// Leaves the answers in the order of their entries.
+/// Checks a finished run like a live one: entry by entry, each with its answers. Sorts the answers by index.
 pub(super) fn judge_again(
     engine: &EngineSettings,
     history: &mut History,
     log: &CommittedLog,
 ) -> Result<(), Violation> {
-    // When an entry was applied first is not kept, so none counts as applied before somebody asked.
+    // Apply times are not recorded, so no entry counts as applied before a read was invoked.
     let now_us = u64::MAX;
     history.answers.sort_by_key(|answer| answer.index);
     let history = &*history;
@@ -206,7 +205,7 @@ pub(super) fn judge_again(
     judge.finish(history, log).map(drop)
 }
 
-/// Leads `behind`, which is before the first of them, from read to read.
+/// Advances `behind` to each read and checks it. `behind` must not be past the first.
 fn judge_late(
     behind: &mut State,
     replay: &Replay,
@@ -246,7 +245,7 @@ mod tests {
         });
     }
 
-    /// A session is opened and purges a queue that is not there; then a client asks for what is in it.
+    /// A new session purges a queue that does not exist; then a client reads that queue.
     fn run() -> (Judge, History, CommittedLog, Answer, OperationId) {
         let (mut history, mut log) = (History::default(), CommittedLog::default());
         commit(&mut log, &BlockBuilder::open_session());

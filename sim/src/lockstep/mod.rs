@@ -2,8 +2,8 @@
 //!
 //! Replicas on lying disks, a faulty network, faulty clocks and impatient clients, all driven by one
 //! queue of events in the order of simulated time. Equal scenarios give equal runs, bit for bit.
-//! Next: `world` for the loop, `turn` for those of the nodes, `faults` for what breaks, `client` and
-//! `node` for the actors; [`state_machine`] for clusters that replicate something else than queues.
+//! Next: `world` for the event loop, `turn` for the nodes' loops, `faults` for what breaks, `client` and `node` for the
+//! actors; [`state_machine`] for clusters that replicate something other than queues.
 
 mod admin;
 mod client;
@@ -18,8 +18,8 @@ mod point;
 mod power;
 mod session;
 pub mod state_machine;
-mod telling;
 pub(crate) mod time_servers;
+mod tracing;
 mod turn;
 mod users;
 mod verify;
@@ -33,10 +33,10 @@ use crate::scenario::{EngineSettings, Scenario};
 use crate::sweep;
 use crate::trace::Trace;
 
-/// A run with all that it leaves behind.
+/// The results of a run.
 #[derive(Debug)]
 pub struct Run {
-    /// How it ended.
+    /// The verdict and statistics.
     pub outcome: Outcome,
     /// What clients saw.
     pub history: History,
@@ -62,8 +62,7 @@ pub fn run_traced(scenario: &Scenario, trace: Trace) -> Run {
     run(scenario, trace, &Recorder::default())
 }
 
-/// Judges a finished run once more, in the way in which this world judges one that goes on. Leaves the answers
-/// in the order of their entries.
+/// Checks a finished run again, as this world checks a live one. Sorts the answers by index.
 ///
 /// # Errors
 /// The first rule that does not hold.
@@ -75,8 +74,8 @@ pub fn judge_again(
     judge::judge_again(engine, history, log)
 }
 
-/// Runs a scenario and takes down what is left to chance in it. With this tape it runs the same way; and
-/// so it does if the run panics, which is an outcome here.
+/// Runs a scenario and records its random decisions on a tape that reproduces the run. A panic is caught and returned
+/// as an outcome, with its tape.
 #[must_use]
 pub fn record(scenario: &Scenario) -> (Outcome, Tape) {
     let recorder = Recorder::new();

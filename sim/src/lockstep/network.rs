@@ -1,9 +1,8 @@
 //! The simulated network: which messages arrive, how often and when.
 //!
-//! Owns link state and the fate of each message. Links are one-way, between nodes and between nodes
-//! and the clients as a whole. What becomes of a message follows from the seed and from its name: who
-//! sends it to whom, its kind, and how many of that kind went that way before. Never looks into a
-//! message. Next: `world` delivers.
+//! Owns link state and the fate of each message. Links are one-way, between nodes and between a node and all clients. A
+//! message's fate follows from the seed and its name: sender, receiver, kind, and its ordinal among such messages.
+//! Never looks into a message. Next: `world` delivers.
 
 use crate::fixed_hash::FixedHash;
 use crate::scenario::tape::{Address, Fate, Kind, MessageFate, MessageName, Recorder};
@@ -14,7 +13,7 @@ use std::collections::{BTreeMap, HashMap};
 /// Most nodes a simulated cluster has.
 const NODES_MAX: usize = engine::limits::MEMBERS_MAX;
 
-/// Longest way in a network that was repaired, microseconds.
+/// The highest latency after repair, microseconds.
 const HEALED_LATENCY_US_MAX: u64 = 2_000;
 
 /// Links and their quality.
@@ -22,12 +21,12 @@ const HEALED_LATENCY_US_MAX: u64 = 2_000;
 pub(super) struct Links {
     settings: Network,
     seed: u64,
-    /// What becomes of messages, if that is not drawn; all others are calm.
+    /// The fates from the tape, where unlisted messages arrive normally; `None` if fates are drawn.
     fates: Option<BTreeMap<MessageName, Fate>>,
     recorder: Recorder,
-    /// Messages of each kind on each way so far.
+    /// Message counts by link and kind.
     sent: HashMap<u64, u64, FixedHash>,
-    /// The same of what nodes tell each other of the time.
+    /// Counts of time messages by link.
     sent_of_time: HashMap<u64, u64, FixedHash>,
     /// `cut[from - 1][to - 1]`.
     cut: [[bool; NODES_MAX]; NODES_MAX],
@@ -36,7 +35,7 @@ pub(super) struct Links {
     is_healed: bool,
 }
 
-/// What a node hears comes late.
+/// An extra delay on messages to a node.
 #[derive(Clone, Copy, Debug)]
 struct Lag {
     since_us: u64,
@@ -44,8 +43,8 @@ struct Lag {
 }
 
 impl Lag {
-    /// Grows as fast as time passes, so that messages come half as often meanwhile and never stop:
-    /// a leader that heard nothing for so long would step down.
+    /// The delay grows as fast as time passes, so messages arrive at half their rate and never stop. A sudden silence
+    /// of that length would make a leader step down.
     fn at(self, now_us: u64) -> u64 {
         self.by_us.min(now_us.saturating_sub(self.since_us))
     }
@@ -79,8 +78,8 @@ impl Links {
         }
     }
 
-    /// What a fault does to the links among `nodes` nodes; says whether it does anything to links.
-    pub(super) fn suffer(&mut self, fault: &Fault, nodes: u64) -> bool {
+    /// Applies a fault to the links among `nodes` nodes; false if it is not a link fault.
+    pub(super) fn apply_fault(&mut self, fault: &Fault, nodes: u64) -> bool {
         match fault {
             Fault::Partition { group } => self.partition(group),
             Fault::OneWay { from, to } => self.cut(*from, *to),
@@ -129,7 +128,7 @@ impl Links {
         self.cut(other, one);
     }
 
-    /// Of `nodes` nodes all but `middle` fall into two halves that don't hear each other.
+    /// Splits all nodes except `middle` into two halves that cannot reach each other.
     pub(super) fn bridge(&mut self, middle: u64, nodes: u64) {
         let others: Vec<u64> = (1..=nodes).filter(|node| *node != middle).collect();
         let (left, right) = others.split_at(others.len() / 2);
@@ -143,7 +142,7 @@ impl Links {
         }
     }
 
-    /// `node` hears ever later, up to `by_us`; not late any more if that is 0.
+    /// Delays messages to `node` increasingly, up to `by_us`; 0 ends the delay.
     pub(super) fn lag(&mut self, node: u64, now_us: u64, by_us: u64) {
         self.lags[at(node)] = (by_us > 0).then_some(Lag { since_us: now_us, by_us });
     }
@@ -156,7 +155,7 @@ impl Links {
         self.lags[at(node)] = None;
     }
 
-    /// Clients don't reach `node`, nor it them.
+    /// Cuts the links between `node` and all clients.
     pub(super) fn hide(&mut self, node: u64) {
         self.hidden[at(node)] = true;
     }
@@ -168,14 +167,14 @@ impl Links {
         self.lags = [None; NODES_MAX];
     }
 
-    /// From now on nothing is lost, doubled, held up or overtaken, and every way is short.
+    /// From now on no message is lost, duplicated, delayed or reordered, and latency is low.
     pub(super) fn repair(&mut self) {
         self.heal();
         self.settings.poor_links.clear();
         self.is_healed = true;
     }
 
-    /// Whether a message on this way would arrive at all.
+    /// Whether this link delivers messages at all.
     #[must_use]
     pub(super) fn is_up(&self, from: Address, to: Address) -> bool {
         match (from, to) {
@@ -205,8 +204,8 @@ impl Links {
         let lag_us = lag.map_or(0, |lag| lag.at(now_us));
         let latency_us_min = self.settings.latency_us_min;
         if self.is_healed {
-            // No leader can be elected if a round trip takes longer than the election timeout. Always
-            // the same, so that pieces of a snapshot come in order, as on a connection.
+            // No leader can be elected if a round trip exceeds the election timeout. Latency is constant, so that
+            // snapshot chunks arrive in order, as on a connection.
             return [Some(latency_us_min.min(HEALED_LATENCY_US_MAX)), None];
         }
         let name = self.name(from, to, kind);
@@ -228,8 +227,8 @@ impl Links {
         [first, copy.map(|late_us| way_us() + late_us)]
     }
 
-    /// When something arrives that a node tells another of the time, as a span from now, if it does. That is always drawn,
-    /// and with the same luck: it is on no tape, and so stays what it was when a scenario is made short.
+    /// The latency of a time message; `None` if it is lost. Always drawn with fixed odds and never taped, so it stays
+    /// the same when a scenario is shrunk.
     pub(super) fn time_arrival(&mut self, now_us: u64, from: u64, to: u64) -> Option<u64> {
         let way = from << 8 | to;
         let ordinal = self.sent_of_time.entry(way).or_default();
@@ -245,8 +244,8 @@ impl Links {
         (!is_lost).then_some(way_us + late_us + lag_us)
     }
 
-    /// When a question reaches a time server, and when its answer is back, as spans from now. Partitions do not concern it,
-    /// and one way may be much longer than the other.
+    /// Microseconds until a request reaches a time server, and until its reply is back. Partitions do not apply, and
+    /// the two directions may differ widely.
     pub(super) fn server_ways(&mut self, node: u64, server: usize) -> Option<[u64; 2]> {
         let way = 1 << 32 | node << 8 | server as u64;
         let ordinal = self.sent_of_time.entry(way).or_default();

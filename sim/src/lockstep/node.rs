@@ -1,8 +1,8 @@
-//! A simulated machine: a replica on a lying disk, with its clocks, and what waits for its next turn.
+//! A simulated machine: a replica on a faulty disk, its clocks, and the inputs for its next turn.
 //!
-//! Owns one node through all the lives of its process. Performs disk jobs, mints tokens and turns the
-//! replica's loop as the real driver does. Knows nothing of the network or of time but what it is
-//! told. Next: `world` decides when all of this happens.
+//! Owns one node through all the lives of its process. Performs disk jobs, mints tokens and runs the replica's loop as
+//! the real driver does. Knows nothing of the network, and gets the time from its caller. Next: `world` decides when
+//! all of this happens.
 
 use super::client::Call;
 use super::clock::Clock;
@@ -38,24 +38,23 @@ use engine::timekeeping::{PACKET_BYTES, TimeMessage};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// One turn in this many is followed by a check of all invariants, the others by one that leaves out sums
-/// over all files.
+/// All invariants are checked after one turn in this many; other turns skip the sums over all files.
 const TURNS_PER_FULL_CHECK: u64 = 64;
 
-/// The operator among those who ask; no client has this number.
+/// The operator's client number, which no ordinary client has.
 pub(super) const ADMIN: u64 = u64::MAX;
 
 fn refused<R>(token: Token, rejection: Rejection) -> Effect<R> {
     Effect::Respond { token, response: Response::Rejected(rejection) }
 }
 
-/// Where a node is reached. Nobody looks for it: packets go by number here.
+/// A node's address. Never resolved: packets are routed by node number.
 #[must_use]
 pub(super) fn address(node: u64) -> String {
     format!("node{node}:7000")
 }
 
-/// What waits for a node's next turn.
+/// An input for a node's next turn.
 #[derive(Clone, Debug)]
 pub(super) enum Arrival {
     /// From another node.
@@ -64,7 +63,7 @@ pub(super) enum Arrival {
     Time(NodeId, TimeMessage),
     /// From a time server, by its number.
     ServerTime(usize, [u8; PACKET_BYTES]),
-    /// A client's request, under the client's number.
+    /// A request, with the client's number and the request's number.
     Call(u64, u64, Call),
     /// A client has closed its connection.
     Disconnected(u64),
@@ -79,24 +78,22 @@ pub(super) enum Standstill {
     Crashed,
     /// Its disk failed, and it stopped by itself.
     DiskFailed(String),
-    /// It refuses to run on what was done to its disk.
+    /// It refuses to run because of injected disk damage.
     Refuses(Excuse),
 }
 
 /// A machine, and what its process replicates.
 #[derive(Debug)]
 pub(super) struct Node<S: StateMachine = Queues> {
-    /// Which.
     pub(super) id: NodeId,
     /// Counts the lives of its process.
     pub(super) life: u64,
-    /// Its clocks.
     pub(super) clock: Clock,
     /// Its process, if it runs.
     pub(super) replica: Option<Replica<S>>,
-    /// The process before, if it does not: what was durable then still is.
+    /// The last replica while the process is down, which still shows what was durable.
     pub(super) remains: Option<Replica<S>>,
-    /// The membership that it went by until its latest turn, and since.
+    /// Its membership before and after its latest turn.
     pub(super) memberships: [Arc<Membership>; 2],
     /// Why it does not run, if it doesn't.
     pub(super) standstill: Standstill,
@@ -108,13 +105,13 @@ pub(super) struct Node<S: StateMachine = Queues> {
     pub(super) turns: u64,
     /// When the replica's deadline is scheduled.
     pub(super) deadline_us: Option<u64>,
-    /// Its latest role and term, as it said.
+    /// The role and term that it last reported.
     pub(super) role: (RoleName, Term),
     /// Its indices in this life.
     pub(super) indices: Indices,
-    /// The entries that it has stamped.
+    /// Checks the stamps of the entries that it appends.
     pub(super) pace: Pace,
-    /// Who waits here for messages, in this life.
+    /// Checks the watches of this life.
     pub(super) wake_ups: WakeUps,
     /// Disk jobs take this much longer.
     pub(super) disk_slow_us: u64,
@@ -122,24 +119,23 @@ pub(super) struct Node<S: StateMachine = Queues> {
     pub(super) turn_slow_us: u64,
     /// Its loop is busy with the last turn until then.
     pub(super) busy_until_us: u64,
-    /// Of its next job that writes so many operations are done; then the power goes, for so long in
-    /// milliseconds.
+    /// A pending power failure: after how many operations of the next write job, and for how many milliseconds.
     pub(super) crash_after: Option<(u64, u64)>,
-    /// Where rare branches get help.
+    /// Injection points, which make rare branches frequent.
     pub(super) points: Points,
-    /// How often it has come to one of those that are on.
+    /// How often an enabled injection point was reached.
     pub(super) points_met: u64,
     /// Whether the next write job fails.
     pub(super) fails_next_job: bool,
-    /// Whether it said in this life that it was removed.
+    /// Whether it has reported its own removal in this life.
     pub(super) is_removed: bool,
     /// Consecutive turns that came without any input and changed nothing.
     pub(super) idle_turns: u32,
-    /// So many of its next writes are looked at for one that may land elsewhere.
+    /// How many more writes are tried for one that may be misdirected.
     pub(super) misdirects: u32,
     /// Whether its next write lands elsewhere.
     pub(super) misdirects_next_job: bool,
-    /// Where its disk is struck.
+    /// Chooses where its disk is damaged.
     pub(super) aim: Aim,
     /// What its disk holds after a power failure.
     pub(super) power: Power,
@@ -147,14 +143,14 @@ pub(super) struct Node<S: StateMachine = Queues> {
     pub(super) is_lying: bool,
     /// Whether its disk was ever damaged.
     pub(super) is_struck: bool,
-    /// Whether it was restarted to find such damage when everything else was well.
-    pub(super) is_looked_over: bool,
+    /// Whether it was restarted after convergence to find hidden damage.
+    pub(super) is_rechecked: bool,
     disk: SimDisk,
-    /// What is there of its log.
+    /// The entries that are durable on its disk.
     durable: Durable,
-    /// The scenario's, for what is left to chance.
+    /// The scenario's seed.
     pub(super) seed: u64,
-    /// What is left to chance now: the beginning of a life has its own decisions, and so has its end.
+    /// The current random stream; each start and each stop begins a new one.
     stream: Stream,
     arrivals: Vec<Arrival>,
     /// Its disk jobs that are under way, in order.
@@ -220,7 +216,7 @@ impl<S: StateMachine> Node<S> {
             power: Power::default(),
             is_lying: false,
             is_struck: false,
-            is_looked_over: false,
+            is_rechecked: false,
             disk,
             durable: Durable::default(),
             seed: scenario.seed,
@@ -277,8 +273,7 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// The process is gone, and what it had in memory. If the power went as well, writes that no
-    /// sync covered may be lost, kept or torn.
+    /// Ends the process. If the power fails too, unsynced writes may be lost, kept or torn.
     pub(super) fn stop(&mut self, why: Standstill, is_power_lost: bool, is_torn: bool) {
         if let Some(replica) = self.replica.take() {
             if replica.failure().is_none() {
@@ -313,7 +308,7 @@ impl<S: StateMachine> Node<S> {
         self.forgotten.clear();
     }
 
-    /// A record is being written to its disk. Copies of what its log has passed are none of the log's.
+    /// Notes a record being written. Copies of entries up to the log's base are not part of the log.
     pub(super) fn writes(&mut self, now_us: u64, index: LogIndex, term: Term) {
         let is_in_log = |replica: &Replica<S>| replica.raft().base().index < index;
         if self.replica.as_ref().is_some_and(is_in_log) {
@@ -321,13 +316,13 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// For how long its disk has been at work on the same record, as its process sees it.
+    /// How long the oldest unsynced record has waited, by the process's clock.
     #[must_use]
     pub(super) fn disk_waits(&self, now_us: u64) -> Micros {
         self.durable.waits(self.clock.now(now_us).monotonic)
     }
 
-    /// Whether its disk holds an entry for certain. What a snapshot stands for was committed.
+    /// Whether an entry is durable on its disk. Entries covered by a snapshot are committed, so any term matches.
     #[must_use]
     pub(super) fn holds(&self, index: LogIndex, term: Term) -> bool {
         let Some(replica) = self.replica.as_ref().or(self.remains.as_ref()) else { return false };
@@ -335,7 +330,7 @@ impl<S: StateMachine> Node<S> {
         index <= raft.base().index.min(raft.durable_index()) || self.durable.holds(index, term)
     }
 
-    /// Whether the process lacks nothing that it needs, as far as it knows.
+    /// Whether the process reports no missing or lost entries and no repair in progress.
     #[must_use]
     pub(super) fn finds_itself_whole(&self) -> bool {
         self.replica.as_ref().is_some_and(|replica| {
@@ -350,14 +345,14 @@ impl<S: StateMachine> Node<S> {
         self.replica.is_some() && !self.is_paused
     }
 
-    /// Something arrived; it waits for the next turn. Nothing reaches a process that is not there.
+    /// Queues an input for the next turn, or drops it if the process is down.
     pub(super) fn arrive(&mut self, arrival: Arrival) {
         if self.replica.is_some() {
             self.arrivals.push(arrival);
         }
     }
 
-    /// Lets its loop turn soon, if it runs and nothing has asked for that before; says when.
+    /// The time for the next turn; `None` if one is already scheduled or the process is not running.
     pub(super) fn schedule_turn(&mut self, now_us: u64, delay_us_max: u64) -> Option<u64> {
         if self.has_turn || !self.is_running() {
             return None;
@@ -372,7 +367,7 @@ impl<S: StateMachine> Node<S> {
         Some((now_us + delay_us).max(self.busy_until_us))
     }
 
-    /// When its replica wants a turn, if that is earlier than it was known to.
+    /// The time of the replica's next deadline, if it is earlier than the scheduled one.
     pub(super) fn schedule_deadline(&mut self, now_us: u64) -> Option<u64> {
         let deadline = self.replica.as_ref()?.next_deadline()?;
         let at_us = self.clock.when(deadline, now_us + 1);
@@ -383,7 +378,7 @@ impl<S: StateMachine> Node<S> {
         Some(at_us)
     }
 
-    /// One turn of the driver's loop: hands in everything that waits, then [`Input::Turn`].
+    /// One turn of the driver's loop: passes in all queued inputs, then [`Input::Turn`].
     ///
     /// # Panics
     /// If the replica's invariants do not hold.
@@ -455,7 +450,7 @@ impl<S: StateMachine> Node<S> {
         }
         replica.step(now, Input::Turn, effects);
         self.checks += 1;
-        // One that has failed has stopped in the middle of something.
+        // A failed replica stopped mid-step, so its invariants need not hold.
         if replica.failure().is_none() {
             if self.checks.is_multiple_of(TURNS_PER_FULL_CHECK) {
                 replica.check_invariants();
@@ -467,12 +462,12 @@ impl<S: StateMachine> Node<S> {
         self.arrivals = arrivals;
     }
 
-    /// Whether something waits for the next turn, or that comes for nothing.
+    /// Whether inputs are queued, or an injection point asks for a spurious turn.
     pub(super) fn wants_turn(&mut self) -> bool {
         !self.arrivals.is_empty() || self.point(Point::TurnForNothing).is_some()
     }
 
-    /// Whose request this token stands for; it must be resolved only once.
+    /// The client and request number of a token, which must be resolved only once.
     ///
     /// # Errors
     /// [`Rule::ResolvedOnce`].
@@ -500,7 +495,7 @@ impl<S: StateMachine> Node<S> {
         self.tokens.len()
     }
 
-    /// Takes up a disk job and says when it will be done. Jobs of the write lane are done in order.
+    /// Queues a disk job and returns its completion time. Jobs of the write lane complete in order.
     pub(super) fn submit(&mut self, now_us: u64, latency_us: u64, job: Job) -> u64 {
         let latency_us = latency_us + self.disk_slow_us + self.others_jobs_us(job.lane);
         let done_us = match job.lane {
@@ -518,8 +513,8 @@ impl<S: StateMachine> Node<S> {
         self.jobs.iter().position(|job| job.id == id)
     }
 
-    /// Performs a job. Nothing was done of it before: only the disk can tell when a write happens,
-    /// and a crash in between is the same as one before or in its middle.
+    /// Performs a whole job at its completion time. The process cannot observe when a write happens, so an earlier
+    /// crash is equivalent to a crash before or during the job.
     pub(super) fn perform(&mut self, id: JobId) -> Option<JobDone> {
         let job = self.jobs.remove(self.place_of(id)?);
         let has_write = job.ops.iter().any(|op| matches!(op, DiskOp::Write { .. }));
@@ -537,8 +532,7 @@ impl<S: StateMachine> Node<S> {
         Some(done)
     }
 
-    /// If the power is to go within this job: does its first operations, and says for how long there is
-    /// none, milliseconds.
+    /// If the power is to fail during this job, performs its first operations and returns the outage in milliseconds.
     pub(super) fn break_off(&mut self, id: JobId) -> Option<u64> {
         let (count, for_ms) = self.crash_after?;
         let place = self.place_of(id).filter(|place| self.jobs[*place].lane == Lane::Write)?;
@@ -558,15 +552,15 @@ impl<S: StateMachine> Node<S> {
         JobDone { id: job.id, result: Ok(Vec::new()), rest: Vec::new() }
     }
 
-    /// Whether this write has landed elsewhere.
+    /// Tries to misdirect a write, and returns whether it did.
     fn misdirect(&mut self, op: &DiskOp) -> bool {
         let damage = self.aim.take(&mut self.disk, Harm::Misdirect, &mut self.stream);
         let struck = damage.filter(|it| it.spot.misdirect(&mut self.disk, op).is_some());
         struck.map(|damage| self.aim.note(damage)).is_some()
     }
 
-    /// What a fault does to this machine alone; says whether it is such a fault.
-    pub(super) fn suffer(&mut self, now_us: u64, fault: &Fault) -> bool {
+    /// Applies a fault that affects only this machine; false if it is not such a fault.
+    pub(super) fn apply_fault(&mut self, now_us: u64, fault: &Fault) -> bool {
         match *fault {
             Fault::CrashAtWrite { operations, for_ms, .. } => {
                 self.crash_after = Some((operations, for_ms));
@@ -588,19 +582,19 @@ impl<S: StateMachine> Node<S> {
         true
     }
 
-    /// Goes on after a pause. Whatever waited, and whatever deadline passed, is for the next turn to find.
+    /// Ends a pause. The next turn handles queued inputs and missed deadlines.
     pub(super) fn resume(&mut self, now_us: u64) {
         self.clock.resume(now_us);
         (self.is_paused, self.has_turn) = (false, false);
     }
 
-    /// Its clocks go at another rate; the deadline that was scheduled was reckoned at the old one.
+    /// Changes the clock rate, and drops the deadline that was computed with the old rate.
     pub(super) fn set_clock_rate(&mut self, now_us: u64, ppm: i64) {
         self.clock.set_rate(now_us, ppm);
         self.deadline_us = None;
     }
 
-    /// Nothing about it is slow, full, wrong or about to break any more.
+    /// Ends the machine's active and pending faults.
     pub(super) fn repair(&mut self, now_us: u64) {
         self.set_room(None);
         self.disk.mend();
@@ -618,7 +612,7 @@ impl<S: StateMachine> Node<S> {
         self.clock.repair(now_us);
     }
 
-    /// Leaves the disk so much room; `None` for any.
+    /// Sets the disk's free space; `None` for unlimited.
     pub(super) fn set_room(&mut self, room_bytes: Option<u64>) {
         self.disk.set_room(room_bytes);
     }
@@ -629,19 +623,19 @@ impl<S: StateMachine> Node<S> {
         self.has_broken_disk || self.is_struck
     }
 
-    /// Whether it refuses to run on what was done to its disk.
+    /// Whether it refuses to run because of injected disk damage.
     #[must_use]
     pub(super) fn is_excused(&self) -> bool {
         self.replica.is_none() && matches!(self.standstill, Standstill::Refuses(_))
     }
 
-    /// Its disk, with what is not durable yet.
+    /// Its disk, including unsynced writes.
     #[must_use]
     pub(super) fn disk(&self) -> &SimDisk {
         &self.disk
     }
 
-    /// Durable bytes decay somewhere; says where, if there are any of that kind.
+    /// Damages durable bytes and describes where; `None` if there is no suitable file.
     pub(super) fn decay(&mut self, how: Decay) -> Option<String> {
         let damage = self.aim.take(&mut self.disk, Harm::Decay(how), &mut self.stream)?;
         let what = damage.spot.decay(&mut self.disk, how)?;
@@ -658,7 +652,7 @@ impl<S: StateMachine> Node<S> {
         disk
     }
 
-    /// Another disk takes the place of its disk.
+    /// Replaces its disk with an empty one.
     pub(super) fn vanish(&mut self) {
         self.disk.vanish();
         self.disk.set_sync_lying(self.is_lying);
@@ -679,7 +673,7 @@ impl<S: StateMachine> Node<S> {
         self.jobs.iter().any(|job| job.lane == Lane::Write)
     }
 
-    /// What it is at the moment, for the question whether the cluster has converged.
+    /// Its state for the convergence check.
     #[must_use]
     pub(super) fn state(&self) -> NodeState {
         let Some(replica) = &self.replica else {
@@ -689,7 +683,7 @@ impl<S: StateMachine> Node<S> {
             };
         };
         let status = replica.status();
-        // One that is behind differs from the others anyway.
+        // A lagging node differs from the others anyway, so it needs no digest.
         let is_complete = status.applied_index == status.last_index;
         NodeState::Up {
             term: status.term,
@@ -701,7 +695,7 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// What it is at the moment, for people.
+    /// Its role as shown in traces.
     #[must_use]
     pub(super) fn role_now(&self) -> Role {
         match (&self.replica, self.is_paused, self.role.0) {

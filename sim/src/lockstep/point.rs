@@ -1,7 +1,7 @@
-//! What a node's driver is free to do and hardly ever does, done often.
+//! Injection points: legal but rare behaviour of a node's driver, made frequent.
 //!
-//! Owns what each injection point means here. A node whose scenario has none on goes past them without a
-//! draw. Next: [`crate::scenario::Point`] for their names, `node` for the driver.
+//! Owns the effect of each point in this world. A disabled point draws no random numbers. Next:
+//! [`crate::scenario::Point`] for their names, `node` for the driver.
 
 use super::node::{Arrival, Node};
 use crate::scenario::Point;
@@ -9,11 +9,11 @@ use crate::streams::Stream;
 use engine::state_machine::StateMachine;
 use engine::storage::disk::Lane;
 
-/// Longest that a job of the disk waits for others', microseconds.
+/// The longest wait of a disk job behind unrelated jobs, microseconds.
 const OTHERS_JOBS_US_MAX: u64 = 50_000;
 
 impl<S: StateMachine> Node<S> {
-    /// The decisions of an injection point that does something now; none if it does not.
+    /// A random stream if the injection point fires now.
     pub(super) fn point(&mut self, point: Point) -> Option<Stream> {
         let ppm = self.points.ppm(point);
         if ppm == 0 {
@@ -25,7 +25,7 @@ impl<S: StateMachine> Node<S> {
         stream.chance(ppm).then_some(stream)
     }
 
-    /// Takes out of a turn's inputs what waits for the next one.
+    /// Removes and returns the inputs that are deferred to the next turn.
     pub(super) fn hold_back(&mut self, arrivals: &mut Vec<Arrival>) -> Vec<Arrival> {
         if self.points.on.is_empty() || arrivals.is_empty() {
             return Vec::new();
@@ -46,7 +46,7 @@ impl<S: StateMachine> Node<S> {
         held
     }
 
-    /// How much longer a disk job takes for others' jobs, microseconds.
+    /// How long a disk job waits behind unrelated jobs, microseconds.
     pub(super) fn others_jobs_us(&mut self, lane: Lane) -> u64 {
         let point = match lane {
             Lane::Write => Point::WriteLaneFull,

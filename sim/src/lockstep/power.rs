@@ -1,8 +1,7 @@
-//! The end of a process as its disk sees it: how far jobs come that are under way, and what a power failure
-//! leaves of writes that no sync covered.
+//! The effect of a crash on the disk: how far running jobs get, and which unsynced writes survive a power failure.
 //!
-//! Owns the count of a machine's power failures, and whether the tape or the seed says what they leave. Never
-//! decides that the power fails: that is the faults'. Next: [`SimDisk::crash_with`] for what becomes of files.
+//! Owns the count of a machine's power failures, and takes their outcomes from the tape or the seed. Never decides that
+//! the power fails; `faults` does. Next: [`SimDisk::crash_with`] for the effect on files.
 
 use crate::disk::{CrashMode, SimDisk};
 use crate::scenario::Scenario;
@@ -16,7 +15,6 @@ use engine::storage::disk::{Disk, Job};
 pub(super) struct Power {
     node: u64,
     taped: Vec<Crash>,
-    /// How many there were.
     failures: u64,
     recorder: Recorder,
 }
@@ -29,7 +27,7 @@ impl Power {
         Self { node: node.0, taped, failures: 0, recorder: recorder.clone() }
     }
 
-    /// The power is to fail. It counts also if the machine is spared then.
+    /// Counts a power failure, even if the machine is then spared.
     pub(super) fn begin(&mut self) {
         self.failures += 1;
     }
@@ -44,7 +42,7 @@ impl Power {
     ) {
         let mut crash = match self.taped.iter().find(|line| line.ordinal == self.failures) {
             Some(line) => {
-                // It is drawn also if the tape says it, so that whatever is drawn after it stays the same.
+                // Draw even though the tape decides, so that later draws stay the same.
                 self.draw(&mut disk.clone(), jobs, is_torn, stream);
                 self.follow(line, disk, jobs)
             }
@@ -60,7 +58,7 @@ impl Power {
         }
     }
 
-    /// Ends the jobs as the seed says, and says what it leaves of each operation.
+    /// Performs a random prefix of each job, and draws the fate of each unsynced operation.
     fn draw(&self, disk: &mut SimDisk, jobs: &[Job], is_torn: bool, stream: &mut Stream) -> Crash {
         let done = end_jobs(disk, jobs, stream);
         let is_random = is_torn && !stream.one_in(4);
@@ -69,7 +67,7 @@ impl Power {
         Crash { node: self.node, ordinal: self.failures, done, fates }
     }
 
-    /// Ends the jobs as a line says, and says what it leaves of each operation.
+    /// Like `draw`, with the decisions from a line of the tape.
     fn follow(&self, line: &Crash, disk: &mut SimDisk, jobs: &[Job]) -> Crash {
         let counts = line.done.iter().copied().chain(std::iter::repeat(0));
         let done = jobs.iter().zip(counts);
@@ -79,15 +77,15 @@ impl Power {
     }
 }
 
-/// Write jobs that are under way when a process ends are done in part. Says how many operations of each.
+/// Performs a random prefix of each interrupted write job, and returns the lengths of the prefixes.
 pub(super) fn end_jobs(disk: &mut SimDisk, jobs: &[Job], stream: &mut Stream) -> Vec<u64> {
     let count = |job: &Job| stream.below(job.ops.len() + 1) as u64;
     let counts: Vec<u64> = jobs.iter().map(count).collect();
     jobs.iter().zip(counts).map(|(job, count)| perform_first(disk, job, count)).collect()
 }
 
-/// Does the first operations of a job, at most so many as it has, and says how many those are. What fails ends
-/// the job; nobody is left to hear of it.
+/// Performs up to `count` operations of a job, and returns `count` capped at the job's length. An error ends the job
+/// silently, because the process is gone.
 pub(super) fn perform_first(disk: &mut SimDisk, job: &Job, count: u64) -> u64 {
     let count = usize::try_from(count).unwrap_or(usize::MAX).min(job.ops.len());
     let _ = job.ops[..count].iter().try_for_each(|op| disk.perform(op).map(drop));

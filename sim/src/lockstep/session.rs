@@ -1,7 +1,7 @@
 //! A client's side of one open session: which commands are unanswered, and what to send next.
 //!
-//! Owns the sequences. A command keeps its sequence for ever; whatever is unanswered may be sent
-//! again, from the oldest on. Next: `client` for when.
+//! Owns the sequences. A command never changes its sequence; unanswered commands may be resent, oldest first. Next:
+//! `client` decides when.
 
 use crate::history::{Action, History, OperationId, Outcome};
 use crate::oracle::{Rule, Violation};
@@ -12,7 +12,7 @@ use engine::ids::{LogIndex, MessageId, Sequence, SessionId};
 use engine::queue::{Command, Reply};
 use std::collections::VecDeque;
 
-/// A command that was taken up. What it commands is in the history.
+/// An invoked command; its contents are in the history.
 #[derive(Clone, Copy, Debug)]
 struct Pending {
     operation: OperationId,
@@ -52,7 +52,6 @@ impl Session {
         Self { id, first: Sequence(1), pending: VecDeque::new(), sent: 0 }
     }
 
-    /// Its name.
     #[must_use]
     pub(super) fn id(&self) -> SessionId {
         self.id
@@ -64,7 +63,7 @@ impl Session {
         self.pending.len()
     }
 
-    /// Takes up a command.
+    /// Invokes a command with the next sequence.
     pub(super) fn invoke(
         &mut self,
         client: u64,
@@ -83,7 +82,7 @@ impl Session {
         self.sent = 0;
     }
 
-    /// The next block of at most so many commands, if any is to be sent.
+    /// The next block of up to `commands_max` unsent commands, if there are any.
     pub(super) fn next_block(
         &mut self,
         commands_max: usize,
@@ -105,7 +104,7 @@ impl Session {
     /// The results of a block whose first command has the sequence `first`.
     ///
     /// # Errors
-    /// [`Rule::ExactlyOnce`]: a reply was forgotten that was never acknowledged.
+    /// [`Rule::ExactlyOnce`] if the cluster forgot a reply that the client had not acknowledged.
     pub(super) fn finish(
         &mut self,
         now_us: u64,
@@ -155,7 +154,7 @@ impl Session {
             let lost = self.pending.drain(..).filter(|pending| !pending.is_answered);
             return Ok(Finished::Expired(lost.map(|pending| pending.operation).collect()));
         }
-        // A gap that has been answered or sent again meanwhile needs nothing more than that.
+        // A gap needs no further retry if it was answered or resent in the meantime.
         Ok(if has_gap && replies.is_empty() { Finished::Gap } else { Finished::Replies(replies) })
     }
 }

@@ -1,7 +1,7 @@
-//! Time servers: what each says of the time, as wrong as the seed wants it.
+//! Simulated time servers, correct or faulty.
 //!
-//! Owns what they are like in a scenario, which follows from its seed alone. In every second one nodes ask some. Next:
-//! `turn` for the way there and back.
+//! Owns their behaviour, which follows from the seed alone. Half of all scenarios have time servers. Next: `turn`
+//! delivers requests and replies.
 
 use super::clock::{LEAP_US, utc_us};
 use crate::streams::Stream;
@@ -10,24 +10,23 @@ use engine::timekeeping::PACKET_BYTES;
 
 /// From 1900, where NTP begins, to 1970, microseconds.
 const NTP_EPOCH_US: u64 = 2_208_988_800_000_000;
-/// Nodes ask so often here; real ones would take longer than most runs.
+/// The polling interval; a realistic one would be longer than most runs.
 const ASKED_EVERY: Micros = Micros::from_millis(700);
 
 /// The month's last minute has 61 seconds.
 const LEAP_INSERTED: u8 = 0x40;
 
-/// What a server is like.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Manner {
-    /// As far off as it says, or less.
+enum Behaviour {
+    /// Its error is within the bound that it states.
     Right {
         ahead_us: i64,
     },
-    /// Further off than it says.
+    /// Its error exceeds the bound that it states.
     Lying {
         ahead_us: i64,
     },
-    /// It lies, and now and then tells the truth.
+    /// Alternates between wrong and true time.
     Jumping {
         ahead_us: i64,
         every_us: u64,
@@ -39,7 +38,7 @@ enum Manner {
 /// The time servers that each node of a cluster asks.
 #[derive(Clone, Debug)]
 pub(crate) struct TimeServers {
-    servers: Vec<Manner>,
+    servers: Vec<Behaviour>,
     /// They announce a leap second.
     pub(super) has_leap: bool,
 }
@@ -48,14 +47,13 @@ impl TimeServers {
     pub(crate) fn of(seed: u64) -> Self {
         let mut stream = Stream::new(seed, "time servers");
         let count = if stream.one_in(2) { stream.between(1, 5) } else { 0 };
-        let servers: Vec<Manner> = (0..count).map(|_| draw(&mut stream)).collect();
-        let right = servers.iter().filter(|it| matches!(it, Manner::Right { .. })).count();
-        // Where nobody announces it, everybody is a second off after it.
+        let servers: Vec<Behaviour> = (0..count).map(|_| draw(&mut stream)).collect();
+        let right = servers.iter().filter(|it| matches!(it, Behaviour::Right { .. })).count();
+        // An unannounced leap second would leave every node a second off.
         let has_leap = 2 * right > servers.len() && Stream::new(seed, "leap second").one_in(3);
         Self { servers, has_leap }
     }
 
-    /// The same in a year that ends as most do.
     #[cfg(feature = "sim")]
     pub(crate) fn without_leap_second(self) -> Self {
         Self { has_leap: false, ..self }
@@ -66,19 +64,20 @@ impl TimeServers {
         self.servers.len()
     }
 
-    /// From one question to each server to the next.
+    /// The polling interval of each server.
     pub(super) fn intervals(&self) -> impl Iterator<Item = Micros> {
         self.servers.iter().map(|_| ASKED_EVERY)
     }
 
-    /// Whether a node can find out the time from them.
+    /// Whether fewer than half of the servers lie.
     pub(crate) fn are_sound(&self) -> bool {
-        let is_lying = |it: &&Manner| matches!(it, Manner::Lying { .. } | Manner::Jumping { .. });
+        let is_lying =
+            |it: &&Behaviour| matches!(it, Behaviour::Lying { .. } | Behaviour::Jumping { .. });
         let lying = self.servers.iter().filter(is_lying).count();
         lying <= self.servers.len().saturating_sub(1) / 2
     }
 
-    /// What a server says to a question that reaches it at a simulated time.
+    /// A server's reply to a request that arrives at `at_us`.
     pub(crate) fn answer(
         &self,
         server: usize,
@@ -86,11 +85,11 @@ impl TimeServers {
         at_us: u64,
     ) -> Option<[u8; PACKET_BYTES]> {
         let ahead_us = match *self.servers.get(server)? {
-            Manner::Right { ahead_us } | Manner::Lying { ahead_us } => ahead_us,
-            Manner::Jumping { every_us, .. } if at_us / every_us % 2 == 1 => 0,
-            Manner::Jumping { ahead_us, .. } => ahead_us,
-            Manner::Silent => return None,
-            Manner::Refusing => {
+            Behaviour::Right { ahead_us } | Behaviour::Lying { ahead_us } => ahead_us,
+            Behaviour::Jumping { every_us, .. } if at_us / every_us % 2 == 1 => 0,
+            Behaviour::Jumping { ahead_us, .. } => ahead_us,
+            Behaviour::Silent => return None,
+            Behaviour::Refusing => {
                 let mut refusal = self.reply(question, at_us, 0);
                 refusal[1] = 0;
                 refusal[12..16].copy_from_slice(b"RATE");
@@ -101,7 +100,7 @@ impl TimeServers {
     }
 }
 
-fn draw(stream: &mut Stream) -> Manner {
+fn draw(stream: &mut Stream) -> Behaviour {
     let mut off_us = |least, most| {
         let off_us = i64::try_from(stream.skewed(least, most)).expect("it is small");
         if stream.one_in(2) { off_us } else { -off_us }
@@ -110,11 +109,11 @@ fn draw(stream: &mut Stream) -> Manner {
         (off_us(0, 3_900), off_us(8_000, 60_000), off_us(60_000, 3_600_000_000));
     let lie = if stream.one_in(2) { little } else { much };
     match stream.weighted(&[12, 3, 2, 1, 1]) {
-        0 => Manner::Right { ahead_us: right },
-        1 => Manner::Lying { ahead_us: lie },
-        2 => Manner::Jumping { ahead_us: lie, every_us: stream.between(500_000, 4_000_000) },
-        3 => Manner::Silent,
-        _ => Manner::Refusing,
+        0 => Behaviour::Right { ahead_us: right },
+        1 => Behaviour::Lying { ahead_us: lie },
+        2 => Behaviour::Jumping { ahead_us: lie, every_us: stream.between(500_000, 4_000_000) },
+        3 => Behaviour::Silent,
+        _ => Behaviour::Refusing,
     }
 }
 

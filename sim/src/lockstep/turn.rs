@@ -1,7 +1,7 @@
-//! The loops of the nodes: when they turn, and what becomes of all that they put out.
+//! The nodes' loops: schedules their turns and performs their effects.
 //!
-//! Owns turns, deadlines and disk jobs. What a node tells anybody is held against it before it is under way.
-//! Next: `node` for what a machine is, `world` for how things arrive.
+//! Owns turns, deadlines and disk jobs. The oracles check a node's messages before they are sent.
+//! Next: `node` for the machine, `world` for delivery.
 
 use super::event::{Event, Payload};
 use super::node::{ADMIN, Standstill};
@@ -24,16 +24,16 @@ use engine::storage::disk::{DiskOp, Job};
 use engine::timekeeping::{PACKET_BYTES, TimeEffect};
 use engine::wire::peer;
 
-/// Turns in a row that come by deadline alone, a microsecond apart, before a node is said to spin. A snapshot
-/// that is written in small slices takes a few thousand.
+/// A node counts as spinning after this many consecutive turns without input or effect. Writing a snapshot in small
+/// slices takes a few thousand.
 const SPIN_TURNS_MAX: u32 = 10_000;
-/// What most messages between nodes take without their records.
+/// Enough bytes for most peer messages, excluding their records.
 const HEAD_BYTES: usize = 128;
 /// Longest disk job on a repaired disk, microseconds.
 const HEALED_DISK_LATENCY_US_MAX: u64 = 500;
 
 impl World<'_> {
-    /// Lets a node's loop turn soon, if nothing has asked for that before.
+    /// Schedules a turn of a node, unless one is already scheduled.
     pub(super) fn schedule_turn(&mut self, node: u64) {
         let delay_us_max = if self.is_healed { 0 } else { self.scenario.turns.delay_us_max };
         let now_us = self.now_us;
@@ -44,7 +44,7 @@ impl World<'_> {
         }
     }
 
-    /// Lets a node's loop turn when its replica wants it.
+    /// Schedules the next deadline of a node's replica.
     pub(super) fn schedule_deadline(&mut self, node: u64) {
         let now_us = self.now_us;
         let machine = self.node(node);
@@ -79,7 +79,7 @@ impl World<'_> {
 
     pub(super) fn on_turn(&mut self, node: u64, life: u64) -> Result<(), Violation> {
         let machine = self.node(node);
-        // A pause holds the turn back; going on schedules another.
+        // A paused node skips the turn; resuming schedules another.
         if machine.life != life || !std::mem::take(&mut machine.has_turn) || !machine.is_running() {
             return Ok(());
         }
@@ -99,7 +99,7 @@ impl World<'_> {
             return Err(Violation::new(Rule::Progress, now_us, explanation));
         }
         let mut fatal = None;
-        // A turn is one instant: what was applied in it was applied before what was answered in it.
+        // A turn is one instant: handle its applied entries before its responses.
         for effect in &effects {
             if let Effect::Event(event) = effect {
                 self.on_event(node, event, &mut fatal)?;
@@ -107,7 +107,7 @@ impl World<'_> {
         }
         for effect in effects.drain(..) {
             match effect {
-                // An id that was given out and has no machine: the address of a node that never came.
+                // A member that was added but has no machine.
                 Effect::Send { to, .. } if to.0 > self.scenario.machines() => {}
                 Effect::Send { to, message } => self.send_message(node, to.0, message)?,
                 Effect::Disk(job) => self.submit(node, job)?,
@@ -116,7 +116,7 @@ impl World<'_> {
             }
         }
         self.effects = effects;
-        self.tell_time(node);
+        self.send_time_messages(node);
         if let Some(reason) = fatal {
             return self.on_fatal(node, reason);
         }
@@ -128,8 +128,8 @@ impl World<'_> {
         Ok(())
     }
 
-    /// Sends what a node tells others of the time.
-    fn tell_time(&mut self, node: u64) {
+    /// Sends a node's messages to peers and servers about the time.
+    fn send_time_messages(&mut self, node: u64) {
         let life = self.node(node).life;
         let Some(replica) = &mut self.node(node).replica else { return };
         for effect in replica.take_time_effects() {
@@ -159,7 +159,7 @@ impl World<'_> {
         }
     }
 
-    /// The disk has failed, and so the process ends; that is right if we made it fail.
+    /// The process stops itself, which is allowed only after an injected disk fault.
     fn on_fatal(&mut self, node: u64, reason: String) -> Result<(), Violation> {
         let now_us = self.now_us;
         let is_healed = self.is_healed;
@@ -169,7 +169,7 @@ impl World<'_> {
             return Err(Violation::new(Rule::Recovery, now_us, explanation));
         }
         if is_healed && machine.is_struck {
-            // Once more on what is left of its disk, and then it is right to refuse.
+            // Restart once on the damaged disk; a second stop for the same reason is excused.
             let stopped_before = machine.standstill == Standstill::DiskFailed(reason.clone());
             let why = match stopped_before {
                 true => Standstill::Refuses(Excuse::StopsAgain),
@@ -183,7 +183,7 @@ impl World<'_> {
     }
 
     fn send_message(&mut self, from: u64, to: u64, message: Message) -> Result<(), Violation> {
-        self.overhear(from, to, &message)?;
+        self.check_message(from, to, &message)?;
         let payload = if self.scenario.network.encode {
             let mut bytes = BytesMut::with_capacity(HEAD_BYTES);
             peer::write_message(&mut bytes, GROUP, &message);
@@ -195,8 +195,8 @@ impl World<'_> {
         Ok(())
     }
 
-    /// What a message says, the oracles may hold against its sender.
-    fn overhear(&mut self, from: u64, to: u64, message: &Message) -> Result<(), Violation> {
+    /// Shows an outgoing message to the oracles.
+    fn check_message(&mut self, from: u64, to: u64, message: &Message) -> Result<(), Violation> {
         let (now_us, sender, term) = (self.now_us, NodeId(from), message.term);
         match &message.body {
             Body::Append { records, .. } | Body::Records { records, .. } => {
@@ -262,7 +262,7 @@ impl World<'_> {
         Ok(())
     }
 
-    /// An older build is not made to store what it does not know.
+    /// Checks that an older build stores no record above its level.
     fn check_levels(&self, node: u64, job: &Job) -> Result<(), Violation> {
         let machine = &self.nodes[usize::try_from(node - 1).expect("nodes are few")];
         let spoken = self.scenario.level(machine.id, machine.life);
@@ -283,7 +283,7 @@ impl World<'_> {
         Ok(())
     }
 
-    /// How long a disk job takes; its name is the node, the life of its process and the job's number.
+    /// The latency of a disk job, identified by node, life and job number.
     fn disk_latency_us(&self, job: [u64; 3]) -> u64 {
         let (seed, disk) = (self.scenario.seed, &self.scenario.disk);
         let mut stream = Stream::decision(seed, "disk job", job);
@@ -302,7 +302,7 @@ impl World<'_> {
         latency_us + by_us
     }
 
-    /// A read is of the state that there is now, or of one that is past.
+    /// Checks a response against the model, if it answers a read.
     fn judge_read(
         &mut self,
         client: u64,
@@ -314,7 +314,7 @@ impl World<'_> {
             return Ok(());
         };
         let client = usize::try_from(client).ok().and_then(|client| self.clients.get(client));
-        // Nobody learns what its client has given up on.
+        // The client has forgotten this request, so nobody sees the answer.
         let Some(read) = client.and_then(|client| client.read(number)) else { return Ok(()) };
         self.judge.read(self.now_us, &self.history, read, (*at, reply))
     }

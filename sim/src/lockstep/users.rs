@@ -1,8 +1,8 @@
-//! A user of the cluster, and an administrator who lets it do something and takes that back.
+//! A user of the cluster, and an administrator who grants and revokes its rights.
 //!
-//! Nothing that the user asks for takes effect if its right had gone before, and nothing is refused as long as it has the
-//! right, whoever leads. One user follows the other: what is said twice, or late, of an earlier one means nothing for the
-//! next. Owns both, and the rule. What they ask for changes nothing, so nobody else notices them. Sans-IO, like `client`.
+//! Owns both, and their rule: whichever node leads, no command invoked after a revocation takes effect, and none is
+//! refused while the right is held. Each round has a new user, so that duplicate or late requests cannot affect the
+//! next round. The commands change no queue, so other clients do not notice them. Sans-IO, like `client`.
 
 use super::client::{Call, Wish};
 use crate::history::{Action, History, OpenedSession};
@@ -16,29 +16,29 @@ use engine::block::BlockBuilder;
 use engine::ids::{MessageId, Sequence, SessionId, UserId};
 use engine::queue::{Command, Reply};
 
-/// Both of them among those who ask; no client has this number.
+/// The client number that both share, which no ordinary client has.
 pub(super) const USERS: u64 = u64::MAX - 1;
-/// A question that was not answered is asked again after this, microseconds.
-const PATIENCE_US: u64 = 300_000;
-/// The longest pause before anything else is asked, microseconds.
+/// An unanswered request is retried after this many microseconds.
+const REQUEST_TIMEOUT_US: u64 = 300_000;
+/// The longest pause between requests, microseconds.
 const PAUSE_US_MAX: u64 = 40_000;
-/// The queue that users may manage, or not. There is none.
+/// The queue that the right applies to. It is never created.
 const QUEUE: &str = "guarded";
 
 /// What the present user may do, and since when.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Standing {
-    /// It is not there yet.
+    /// The user does not exist yet.
     Coming,
-    /// It may do it.
+    /// The user has the right.
     May(UserId),
-    /// The administrator is taking that back.
+    /// The administrator is revoking the right.
     Losing(UserId),
-    /// It may not do it any more, as the administrator was told at this time.
+    /// The revocation was confirmed at this time.
     MayNot(UserId, u64),
 }
 
-/// A question that is on its way.
+/// A request in flight.
 #[derive(Clone, Copy, Debug)]
 struct Asked {
     request: u64,
@@ -55,22 +55,22 @@ pub(super) struct Users {
     number: u64,
     standing: Standing,
     next_request: u64,
-    /// Of the administrator.
+    /// The administrator's request in flight.
     change: Option<Asked>,
     change_us: u64,
-    /// Of the user.
+    /// The user's request in flight.
     call: Option<Asked>,
     call_us: u64,
     session: Option<SessionId>,
     /// The last command of that session, and when it was first asked for.
     command: (Sequence, u64),
     block: Bytes,
-    /// Whom each of the two asks.
+    /// The target nodes of the administrator and of the user.
     targets: [u64; 2],
 }
 
 impl Users {
-    /// Those of a scenario; in two of three there are none.
+    /// Active in one scenario out of three.
     #[must_use]
     pub(super) fn new(scenario: &Scenario) -> Self {
         Self {
@@ -91,7 +91,7 @@ impl Users {
         }
     }
 
-    /// They ask for nothing any more.
+    /// Stops sending requests.
     pub(super) fn stop(&mut self) {
         self.is_active = false;
     }
@@ -100,7 +100,7 @@ impl Users {
     #[must_use]
     pub(super) fn next_wake_us(&self) -> Option<u64> {
         let due = |asked: Option<Asked>, next_us: u64| match asked {
-            Some(asked) => asked.sent_us + PATIENCE_US,
+            Some(asked) => asked.sent_us + REQUEST_TIMEOUT_US,
             None => next_us,
         };
         let user = due(self.call, self.call_us);
@@ -119,7 +119,7 @@ impl Users {
         format!("user-{}", self.number)
     }
 
-    /// What the administrator wants now.
+    /// The administrator's next change.
     fn change(&self) -> AccessChange {
         let name = self.name();
         let mut rights = Rights::default();
@@ -133,12 +133,12 @@ impl Users {
         AccessChange::SetRights { name, rights }
     }
 
-    /// Time has come to do something.
+    /// Sends the requests and retries that are due.
     pub(super) fn wake(&mut self, now_us: u64, history: &mut History, wishes: &mut Vec<Wish>) {
         if !self.is_active {
             return;
         }
-        if self.change.is_some_and(|asked| asked.sent_us + PATIENCE_US <= now_us) {
+        if self.change.is_some_and(|asked| asked.sent_us + REQUEST_TIMEOUT_US <= now_us) {
             (self.change, self.targets[0]) = (None, self.chance().between(1, self.machines));
         }
         if self.change.is_none() && self.change_us <= now_us {
@@ -161,7 +161,7 @@ impl Users {
         else {
             return;
         };
-        if self.call.is_some_and(|asked| asked.sent_us + PATIENCE_US <= now_us) {
+        if self.call.is_some_and(|asked| asked.sent_us + REQUEST_TIMEOUT_US <= now_us) {
             (self.call, self.targets[1]) = (None, self.chance().between(1, self.machines));
         }
         if self.call.is_some() || self.call_us > now_us {
@@ -195,7 +195,7 @@ impl Users {
         Asked { request, sent_us: now_us }
     }
 
-    /// An answer has come from a node that knows these users.
+    /// Handles a response. `access` holds the users known to the responding node, if it still runs.
     ///
     /// # Errors
     /// [`Rule::Linearizability`].
@@ -254,7 +254,7 @@ impl Users {
         self.standing = match self.standing {
             Standing::Coming => match access.and_then(|access| access.named(&self.name())) {
                 Some(user) => Standing::May(user.id),
-                // The node that has said so is gone.
+                // The node that confirmed the change has stopped since.
                 None => Standing::Coming,
             },
             Standing::May(id) | Standing::Losing(id) | Standing::MayNot(id, _) => {
@@ -286,7 +286,7 @@ impl Users {
         Err(Violation::new(Rule::Linearizability, now_us, explanation))
     }
 
-    /// Whom to ask after this answer.
+    /// The node to try after this response.
     fn other_node(&self, from: u64, response: &Response<Reply>) -> u64 {
         match response {
             Response::Rejected(Rejection::NotLeader { leader: Some(leader) })
@@ -294,7 +294,7 @@ impl Users {
             {
                 leader.0
             }
-            // Whoever has too much to do leads.
+            // An overloaded node is still the leader.
             Response::Rejected(Rejection::Full { .. }) => from,
             _ => self.chance().between(1, self.machines),
         }

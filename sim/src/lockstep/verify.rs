@@ -1,4 +1,4 @@
-//! Lets the oracles watch: after each turn, while the cluster heals, and over the whole run.
+//! Runs the oracles: after each turn, while the cluster heals, and over the whole run.
 
 use super::clock::utc_us;
 use super::node::Node;
@@ -21,7 +21,7 @@ use engine::time::Micros;
 use std::sync::Arc;
 
 impl World<'_> {
-    /// A node told something.
+    /// Checks and traces an event that a node reported.
     pub(super) fn on_event(
         &mut self,
         node: u64,
@@ -164,7 +164,7 @@ impl World<'_> {
         self.true_time.turned(&moment, replica)
     }
 
-    /// A leader whose disk stands still must know that it is not fit: this is why it hands over.
+    /// A leader whose disk is stalled must consider itself unfit, so that it transfers leadership.
     fn check_fitness(&mut self, node: u64) -> Result<(), Violation> {
         let patience = Micros::from_millis(2 * self.scenario.engine.election_timeout_ms);
         let now_us = self.now_us;
@@ -172,7 +172,7 @@ impl World<'_> {
         let waits = machine.disk_waits(now_us);
         let takes_itself_for_fit =
             machine.replica.as_ref().is_some_and(|replica| replica.raft().is_fit());
-        // A disk that was struck also has copies to write, which no leader waits for.
+        // A damaged disk also writes repaired records, which a leader does not wait for.
         if waits < patience || !takes_itself_for_fit || machine.is_struck {
             return Ok(());
         }
@@ -182,7 +182,7 @@ impl World<'_> {
         Err(Violation::new(Rule::Progress, now_us, explanation))
     }
 
-    /// Disks that lie are excused from having anything.
+    /// Checks that a committed entry is durable on a quorum, unless the scenario's syncs lie.
     fn check_commit(&mut self, node: u64, commit: LogIndex) -> Result<(), Violation> {
         if self.scenario.disk.lying_sync {
             return Ok(());
@@ -196,15 +196,14 @@ impl World<'_> {
         let [before, now] = machine.memberships.clone();
         let holds = |voter: NodeId| {
             let mut machines = self.nodes.iter();
-            // A struck disk may have lost what it was made to vouch for; the atlas has seen to it that
-            // it is the only one.
+            // A damaged disk may lack entries that it acknowledged; the damage budget ensures that it is the only one.
             let has_it = |machine: &Node| machine.is_struck || machine.holds(commit, term);
             machines.any(|machine| machine.id == voter && has_it(machine))
         };
         quorums::check_commit(now_us, NodeId(node), commit, [&before, &now], holds)
     }
 
-    /// A follower has told its leader in this term how far their logs are equal and its own is durable.
+    /// Checks that the match index that a follower reports in `term` is durable on its disk.
     pub(super) fn check_vouched(
         &self,
         node: u64,
@@ -213,7 +212,7 @@ impl World<'_> {
     ) -> Result<(), Violation> {
         let machine = &self.nodes[usize::try_from(node - 1).expect("nodes are few")];
         let Some(replica) = &machine.replica else { return Ok(()) };
-        // An answer that waited for the disk may be of a log that was replaced since.
+        // A response that waited for the disk may refer to entries that were replaced since.
         let is_late = replica.raft().term() != term;
         if is_late || machine.is_struck || self.scenario.disk.lying_sync {
             return Ok(());
@@ -245,7 +244,7 @@ impl World<'_> {
         Err(Violation::new(Rule::Membership, now_us, explanation))
     }
 
-    /// Those who are members by now: the others are excused.
+    /// The states of the current members; other nodes need not converge.
     fn states(&self) -> Vec<(NodeId, NodeState)> {
         let (_, membership) = self.committed.memberships().newest();
         let members = self.nodes.iter().filter(|machine| membership.contains(machine.id));
@@ -266,7 +265,7 @@ impl World<'_> {
         let is_answered = self.is_probe_answered();
         let probe = self.clients.len() - 1;
         if !is_answered && self.clients[probe].unanswered() == 0 {
-            // Its session was expired by others, as may happen when there are very few.
+            // Other clients evicted the probe's session, which can happen with a low session limit.
             self.send_probe();
         }
         let clients: Vec<ClientState> = (0..)
@@ -290,9 +289,9 @@ impl World<'_> {
                 machine.unresolved()
             ));
         }
-        found.extend(self.who_does_not_know_the_time());
+        found.extend(self.members_without_time());
         if found.is_empty() {
-            found = self.look_over_struck()?;
+            found = self.recheck_damaged()?;
         }
         if found.is_empty() {
             self.has_converged = true;
@@ -301,13 +300,13 @@ impl World<'_> {
         if self.now_us < self.scenario.end_us() {
             return Ok(());
         }
-        // What is unsafe matters more than what is slow.
+        // Report a safety violation in preference to a liveness violation.
         self.judge.finish(&self.history, self.committed.log())?;
         Err(stuck(self.now_us, self.scenario.healed_us(), &found))
     }
 
-    /// Members that have agreed to talk of time, and have not agreed on any. If too many time servers lie, they need not.
-    fn who_does_not_know_the_time(&self) -> Vec<String> {
+    /// Lists the members at `LEVEL_TIME` or above that have no cluster time. Empty if too many time servers lie.
+    fn members_without_time(&self) -> Vec<String> {
         let (_, membership) = self.committed.memberships().newest();
         let members = self.nodes.iter().filter(|machine| membership.contains(machine.id));
         let knows = |machine: &Node, replica: &Replica<Queues>| {

@@ -1,7 +1,7 @@
-//! The event loop: delivers, and lets the oracles watch.
+//! The event loop: delivers events and runs the oracles.
 //!
-//! Owns simulated time and everything in it. One event at a time, in the order of time and of its
-//! making; every random decision follows from the scenario's seed and the decision's name.
+//! Owns simulated time and everything in it. Handles one event at a time, ordered by time and then by creation. Every
+//! random decision follows from the scenario's seed and the decision's name.
 //! Next: `turn` for the loops of the nodes, `faults` for the events that break things, `verify` for the rules.
 
 use super::admin::Admin;
@@ -12,8 +12,8 @@ use super::judge::Judge;
 use super::network::Links;
 use super::node::{ADMIN, Arrival, Node, address};
 use super::power::Power;
-use super::telling::Told;
 use super::time_servers::TimeServers;
+use super::tracing::Told;
 use super::users::{USERS, Users};
 use crate::coverage::{Coverage, State};
 use crate::history::{CommittedLog, History};
@@ -39,7 +39,7 @@ use engine::replica::Effect;
 use engine::wire::{peer, take_frame};
 use std::collections::{BTreeMap, VecDeque};
 
-/// A pause between two looks at whether the cluster has converged, microseconds.
+/// The interval between convergence checks, microseconds.
 const CHECK_EVERY_US: u64 = 50_000;
 /// Messages among nodes that the network can repeat.
 const SENT_LATELY_MAX: usize = 32;
@@ -61,11 +61,11 @@ pub(super) struct World<'s> {
     users_wake_us: Option<u64>,
     /// When each client's wake-up is scheduled.
     pub(super) wakes: Vec<Option<u64>>,
-    /// What the next leaders are caught at, and whether their followers blink.
+    /// The moments at which the next leaders are cut off, and whether their followers briefly lose power.
     pub(super) ambush: (VecDeque<Moment>, bool),
-    /// The last leader that was caught.
+    /// The last leader that was ambushed.
     pub(super) ambushed: Option<u64>,
-    /// What nodes sent to nodes last.
+    /// The most recent peer messages.
     sent_lately: VecDeque<(Address, Address, Payload)>,
     pub(super) is_healed: bool,
     pub(super) has_converged: bool,
@@ -79,12 +79,12 @@ pub(super) struct World<'s> {
     pub(super) true_time: TrueTime,
     pub(super) time_servers: TimeServers,
     pub(super) digests: Digests,
-    /// How often a disk was struck, and how often the atlas did not allow it.
+    /// How often disk damage was allowed, and how often refused.
     pub(super) damages: (u64, u64),
     pub(super) trace: Trace,
     coverage: Coverage,
     pub(super) told: Told,
-    /// Disk jobs that take longer and by how much, if that is not drawn.
+    /// The extra latency of disk jobs from the tape; `None` if it is drawn.
     pub(super) stalls: Option<BTreeMap<[u64; 3], u64>>,
     pub(super) recorder: Recorder,
     pub(super) record_seed: ChecksumSeed,
@@ -242,7 +242,7 @@ impl<'s> World<'s> {
             }
             Event::Time { from, to, message } => {
                 self.trace.event(self.now_us, kind::TIME, from << 8 | to, [0, 0]);
-                if self.introduce(NodeId(from), to) {
+                if self.handshake(NodeId(from), to) {
                     self.arrive(to, Arrival::Time(NodeId(from), message));
                 }
                 Ok(())
@@ -294,7 +294,7 @@ impl<'s> World<'s> {
                 let fault = self.scenario.faults[ordinal].fault.clone();
                 self.on_fault(fault)
             }
-            // The repair has ended whatever was to end, and nothing breaks any more.
+            // The repair has ended all faults, and no new ones begin.
             Event::FollowUp(_) if self.is_healed => Ok(()),
             Event::FollowUp(fault) => {
                 self.trace.event(self.now_us, kind::FAULT, 1, [0, 0]);
@@ -308,7 +308,7 @@ impl<'s> World<'s> {
                 Ok(())
             }
             Event::Check => {
-                self.upgrade_the_late()?;
+                self.upgrade_old_builds()?;
                 self.check_convergence()?;
                 self.events.push(self.now_us + CHECK_EVERY_US, Event::Check);
                 Ok(())
@@ -370,14 +370,14 @@ impl<'s> World<'s> {
     fn on_message(&mut self, from: NodeId, node: u64, message: Message) {
         self.trace.event(self.now_us, kind::PEER, from.0 << 8 | node, fingerprint(&message));
         self.observe(from, node, &message);
-        if self.introduce(from, node) {
+        if self.handshake(from, node) {
             self.arrive(node, Arrival::Peer(from, message));
         }
     }
 
-    /// Whoever says anything has said before what it speaks, as each does when a connection begins; and there is none
-    /// between a node that is too old for the cluster and one that knows of that.
-    fn introduce(&mut self, from: NodeId, node: u64) -> bool {
+    /// Stands in for the handshake: gives the receiver the sender's level. Returns false, as if there were no
+    /// connection, if either build is older than an agreed level that either node knows.
+    fn handshake(&mut self, from: NodeId, node: u64) -> bool {
         let agreed = |machine: &Node| {
             let replica = machine.replica.as_ref().or(machine.remains.as_ref());
             replica.map_or(LEVEL_MIN, |replica| replica.agreement().level)
@@ -394,14 +394,14 @@ impl<'s> World<'s> {
         true
     }
 
-    /// Notes in what state of the protocol a message meets a node.
+    /// Records, for coverage, the protocol state in which a message reaches a node.
     fn observe(&mut self, from: NodeId, node: u64, message: &Message) {
         let machine = |node: u64| &self.nodes[usize::try_from(node - 1).expect("nodes are few")];
         let (hears, speaks) = (machine(node), machine(from.0));
         let sender = speaks.replica.as_ref().or(speaks.remains.as_ref());
         let (Some(receiver), Some(sender)) = (&hears.replica, sender) else { return };
         let state = State::of(receiver.raft(), sender.raft(), message);
-        // A disk that forgets what it has vouched for leads where no other way does.
+        // A disk that loses acknowledged data can cause otherwise impossible states.
         let may_have_forgotten = hears.has_broken_disk() || speaks.has_broken_disk();
         if !may_have_forgotten || state.is_impossible().is_none() {
             self.coverage.add(state);
@@ -463,7 +463,7 @@ impl<'s> World<'s> {
         self.schedule_admin();
     }
 
-    /// Lets the operator wake when it wants to.
+    /// Schedules the operator's next wake-up.
     pub(super) fn schedule_admin(&mut self) {
         let Some(at_us) = self.admin.next_wake_us() else { return };
         let at_us = at_us.max(self.now_us + 1);
@@ -507,7 +507,7 @@ impl<'s> World<'s> {
         }
     }
 
-    /// Lets a client begin, or go on with what is left.
+    /// Wakes a client at once, to start or to finish its remaining work.
     pub(super) fn start_client(&mut self, client: u64) {
         let ordinal = usize::try_from(client).expect("clients are few");
         self.wakes[ordinal] = Some(self.now_us + 1);
@@ -534,7 +534,7 @@ impl<'s> World<'s> {
         self.wishes = wishes;
     }
 
-    /// The network repeats what nodes sent to one another last, as far as the links allow.
+    /// Resends the most recent peer messages, as far as the links allow.
     pub(super) fn repeat_lately_sent(&mut self) {
         for (from, to, payload) in self.sent_lately.clone() {
             self.send(from, to, payload);
@@ -586,7 +586,7 @@ impl<'s> World<'s> {
         self.trace.event(self.now_us, kind::TURN, node, [0, 0]);
     }
 
-    /// Hashes what a node told, for `verify`.
+    /// Hashes an applied entry.
     pub(super) fn trace_applied(&mut self, node: u64, numbers: [u64; 2]) {
         self.trace.event(self.now_us, kind::APPLIED, node, numbers);
     }

@@ -1,8 +1,8 @@
-//! A client of a user's state machine: asks one thing at a time, again and again until it is answered.
+//! A client of a user's state machine: one operation at a time, retried until it is answered.
 //!
-//! Owns its session, so that a command that is sent twice takes effect once. Is told when to ask, and says
-//! whom and what. Deliberately plainer than the queues' clients: what it asks is the user's, and the engine
-//! is put to the test elsewhere. Next: `reference` for whether an answer is right.
+//! Owns its session, so that a resent command takes effect once. The caller decides when to send; the client chooses
+//! the node and the request. Deliberately simpler than the queues' clients, because the engine is tested elsewhere.
+//! Next: `reference` checks the answers.
 
 use super::reference::Reference;
 use crate::lockstep::client::Call;
@@ -26,30 +26,28 @@ pub enum Operation {
 /// What a client does after an answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Next {
-    /// It asks at once: that was only the session.
+    /// The session is open: send the command now.
     Ask,
-    /// It asks the same again after a pause.
+    /// Retry after a pause.
     Retry,
-    /// It has what it wanted.
+    /// The operation is finished.
     Rest,
 }
 
-/// A client.
 pub(super) struct Client {
     id: u64,
     nodes: u64,
-    /// Whom it asks.
+    /// The node that gets its requests.
     target: u64,
     /// Its session, and the sequence of its next command.
     session: Option<(SessionId, Sequence)>,
-    /// What it wants, until it has it.
+    /// The current operation.
     pub(super) operation: Option<Operation>,
-    /// Counts what it has asked: answers to anything but the last are late, and so are wake-ups.
+    /// The number of the latest request. Answers and wake-ups with another number are obsolete.
     pub(super) asked: u64,
     pub(super) is_waiting: bool,
-    /// So many operations are still to be asked; `None`: any number.
+    /// Remaining operations; `None` for unlimited.
     pub(super) left: Option<u64>,
-    /// What is left to chance.
     pub(super) stream: Stream,
 }
 
@@ -68,32 +66,33 @@ impl Client {
         }
     }
 
-    /// Whom to ask what. Whoever did not answer is not asked again at once.
+    /// The next request and its destination. After a timeout the destination is drawn again.
     ///
     /// # Panics
-    /// If it wants nothing.
+    /// If there is no current operation.
     pub(super) fn ask(&mut self) -> (u64, Call) {
         if self.is_waiting {
             self.target = self.stream.between(1, self.nodes);
         }
         self.is_waiting = true;
         self.asked += 1;
-        let call = match (self.operation.as_ref().expect("it wants something"), self.session) {
-            (Operation::Query(query), _) => Call::QueryHere(query.clone().into()),
-            (Operation::Command(_), None) => Call::Propose(BlockBuilder::open_session().into()),
-            (Operation::Command(command), Some((session, sequence))) => {
-                let mut block = BlockBuilder::commands(session, sequence, sequence);
-                block.push(command);
-                Call::Propose(block.finish().into())
-            }
-        };
+        let call =
+            match (self.operation.as_ref().expect("the client has an operation"), self.session) {
+                (Operation::Query(query), _) => Call::QueryHere(query.clone().into()),
+                (Operation::Command(_), None) => Call::Propose(BlockBuilder::open_session().into()),
+                (Operation::Command(command), Some((session, sequence))) => {
+                    let mut block = BlockBuilder::commands(session, sequence, sequence);
+                    block.push(command);
+                    Call::Propose(block.finish().into())
+                }
+            };
         (self.target, call)
     }
 
-    /// Takes the answer to what it asked last.
+    /// Handles the answer to the latest request.
     ///
     /// # Errors
-    /// It is not what the log gives, or it says that nobody can ask such a thing.
+    /// The answer contradicts the log, or rejects the request as malformed.
     pub(super) fn hear<S: StateMachine>(
         &mut self,
         now_us: u64,
@@ -110,7 +109,7 @@ impl Client {
                 let (session, sequence) = self.session.expect("it has sent a command");
                 match results.first().expect("one command, one result") {
                     Ok(reply) => reference.check_reply(now_us, (session, sequence), reply)?,
-                    // Whether it took effect before nobody can tell any more.
+                    // Whether the command took effect can no longer be known.
                     Err(CommandError::SessionExpired) => return Ok(self.give_up()),
                     Err(error) => {
                         let explanation =
@@ -143,7 +142,7 @@ impl Client {
             | Response::Transferred { .. }
             | Response::Backup { .. }
             | Response::Ready
-            | Response::TimedOut => unreachable!("nobody has asked for that"),
+            | Response::TimedOut => unreachable!("this client sends no such request"),
         }
         Ok(self.rest())
     }

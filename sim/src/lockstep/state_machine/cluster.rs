@@ -1,8 +1,8 @@
 //! The event loop of a cluster that replicates a user's state machine.
 //!
-//! Owns simulated time, and shares machines, links, clocks and disks with the world of the queues. That one
-//! puts the engine to the test, with rules for each of its promises; this one puts to the test what the
-//! engine replicates. Next: `faults` for what breaks, `reference` for what is right.
+//! Owns simulated time, and shares machines, links, clocks and disks with the world of the queues. That world tests the
+//! engine; this one tests the replicated state machine. Next: `faults` for what breaks, `reference` for the expected
+//! results.
 
 use super::Simulation;
 use super::client::{Client, Next, Operation};
@@ -31,11 +31,11 @@ use engine::replica::{self, Effect};
 use engine::state_machine::StateMachine;
 use engine::storage::disk::{Job, JobId};
 
-/// The copy that never fails, among the nodes.
+/// The node id of the reference copy, which never fails.
 const REFERENCE: NodeId = NodeId(0);
 /// A client that was refused asks again after this, microseconds.
 const RETRY_US: u64 = 5_000;
-/// A pause between two looks at whether the cluster has converged, microseconds.
+/// The interval between convergence checks, microseconds.
 const CHECK_EVERY_US: u64 = 50_000;
 /// Turns of nodes after which a run is given up.
 const TURNS_PER_RUN_MAX: u64 = 10_000_000;
@@ -45,7 +45,7 @@ const TURNS_PER_RUN_MAX: u64 = 10_000_000;
 pub(super) enum Event<R> {
     /// Something reaches a node.
     AtNode { node: u64, arrival: Arrival },
-    /// An answer reaches a client, with the number of what it asked.
+    /// An answer reaches a client, with the request's number.
     AtClient { client: u64, asked: u64, response: Response<R> },
     /// A node's loop turns.
     Turn { node: u64, life: u64 },
@@ -53,9 +53,9 @@ pub(super) enum Event<R> {
     Deadline { node: u64, life: u64 },
     /// A disk job is done.
     DiskDone { node: u64, life: u64, job: JobId },
-    /// A client asks, unless it has asked something else since.
+    /// A client sends or retries a request, unless `asked` is obsolete.
     Wake { client: u64, asked: u64 },
-    /// Something breaks, or ends.
+    /// A fault begins or ends.
     Fault(Fault),
     /// Everything is repaired.
     Repair,
@@ -156,7 +156,7 @@ impl<'r, S: StateMachine> Cluster<'r, S> {
         }
     }
 
-    /// Tells a step, if anybody reads the trace.
+    /// Adds a step to the trace, if the trace has a reader.
     pub(super) fn tell(&mut self, who: Party, what: impl FnOnce() -> What) {
         if self.trace.is_read() {
             self.trace.tell(Step { at_us: self.now_us, who, role: ' ', what: what() });
@@ -171,7 +171,7 @@ impl<'r, S: StateMachine> Cluster<'r, S> {
             }
             Event::Turn { node, life } => {
                 let machine = self.node(node);
-                // A pause holds the turn back; going on schedules another.
+                // A paused node skips the turn; resuming schedules another.
                 if machine.life == life
                     && std::mem::take(&mut machine.has_turn)
                     && machine.is_running()
@@ -189,7 +189,7 @@ impl<'r, S: StateMachine> Cluster<'r, S> {
             }
             Event::DiskDone { node, life, job } => self.on_disk_done(node, life, job),
             Event::Wake { client, asked } => self.on_wake(client, asked),
-            // The repair has ended whatever was to end, and nothing breaks any more.
+            // The repair has ended all faults, and no new ones begin.
             Event::Fault(_) if self.is_healed => {}
             Event::Fault(fault) => self.on_fault(fault)?,
             Event::Repair => {
@@ -237,7 +237,7 @@ impl<'r, S: StateMachine> Cluster<'r, S> {
         self.schedule_turn(node);
     }
 
-    /// Sends what comes of it on its way, as often as the network lets it arrive.
+    /// Schedules `event` once for each copy of the message that the network delivers.
     fn send(&mut self, from: Address, to: Address, kind: Kind, event: &Event<S::Reply>) {
         let arrivals = self.links.arrivals(self.now_us, from, to, kind);
         for span_us in arrivals.into_iter().flatten() {
@@ -250,7 +250,7 @@ impl<'r, S: StateMachine> Cluster<'r, S> {
         self.trace.event(now_us, kind::TURN, node, [0, 0]);
         let mut effects = Vec::new();
         self.node(node).turn(now_us, &mut effects);
-        // A turn is one instant: what was applied in it was applied before what was answered in it.
+        // A turn is one instant: handle its applied entries before its responses.
         for effect in &effects {
             if let Effect::Event(event) = effect {
                 self.on_event(node, event)?;
@@ -269,7 +269,7 @@ impl<'r, S: StateMachine> Cluster<'r, S> {
                 Effect::Event(_) => {}
             }
         }
-        // One that has failed has stopped in the middle of something.
+        // A failed replica stopped mid-step, so its state is not compared.
         if let Some(reason) = self.failure(node) {
             return self.on_failure(node, reason);
         }
@@ -317,7 +317,7 @@ impl<'r, S: StateMachine> Cluster<'r, S> {
         Ok(())
     }
 
-    /// Holds a node's state to that of all others, if it has changed.
+    /// Compares a node's state with that of the others, if it has changed.
     fn compare_state(&mut self, node: u64) -> Result<(), Violation> {
         let now_us = self.now_us;
         let machine = self.node(node);
@@ -338,7 +338,7 @@ impl<'r, S: StateMachine> Cluster<'r, S> {
         })
     }
 
-    /// Where a user may look for what made a state differ that was right after entry `before`.
+    /// A hint at why a state diverged that was still correct after entry `before`.
     fn circumstances(&self, before: LogIndex, applied: LogIndex) -> String {
         let entry = self.committed.log().entry(applied);
         let entry = entry.filter(|entry| entry.kind == EntryKind::Commands);
@@ -357,7 +357,7 @@ impl<'r, S: StateMachine> Cluster<'r, S> {
         self.node(node).replica.as_ref()?.failure().map(str::to_owned)
     }
 
-    /// The process ends by itself; that is right if its disk has failed.
+    /// The process stops itself, which is allowed only if its disk has failed.
     fn on_failure(&mut self, node: u64, reason: String) -> Result<(), Violation> {
         let now_us = self.now_us;
         let machine = self.node(node);
@@ -427,8 +427,8 @@ impl<'r, S: StateMachine> Cluster<'r, S> {
         }
         let (node, call) = it.ask();
         let asked = it.asked;
-        let patience_us = self.scenario.workload.request_timeout_ms * 1_000;
-        self.events.push(self.now_us + patience_us, Event::Wake { client, asked });
+        let timeout_us = self.scenario.workload.request_timeout_ms * 1_000;
+        self.events.push(self.now_us + timeout_us, Event::Wake { client, asked });
         let event = Event::AtNode { node, arrival: Arrival::Call(client, asked, call) };
         self.send(Address::Client(client), Address::Node(node), Kind::Request, &event);
     }
@@ -458,7 +458,7 @@ impl<'r, S: StateMachine> Cluster<'r, S> {
                 it.stream.between(0, 2 * pause_us)
             }
         };
-        // The wake-up that came with the question is too late now.
+        // Invalidates the request's timeout.
         it.asked += 1;
         let asked = it.asked;
         self.events.push(now_us + after_us, Event::Wake { client, asked });
@@ -468,7 +468,7 @@ impl<'r, S: StateMachine> Cluster<'r, S> {
     /// Whether all nodes are in the same state and all clients are served.
     ///
     /// # Errors
-    /// [`Rule::Progress`]: the time for that is over.
+    /// [`Rule::Progress`] if the time limit has passed.
     fn has_converged(&mut self) -> Result<bool, Violation> {
         let nodes: Vec<_> =
             self.nodes.iter().map(|machine| (machine.id, machine.state())).collect();

@@ -1,7 +1,7 @@
 //! What a scenario's faults do to a cluster that replicates a user's state machine.
 //!
-//! Leaves out what damages disks for good, which needs the atlas of the other world, and its ambushes: they
-//! find faults in the engine, not in what it replicates. Next: `cluster` for when they come.
+//! Omits ambushes and permanent disk damage, which needs the other world's damage budget. Both find bugs in the engine,
+//! not in the state machine. Next: `cluster` schedules the faults.
 
 use super::cluster::{Cluster, Event};
 use crate::lockstep::node::Standstill;
@@ -15,8 +15,8 @@ impl<S: StateMachine> Cluster<'_, S> {
     pub(super) fn on_fault(&mut self, fault: Fault) -> Result<(), Violation> {
         let now_us = self.now_us;
         self.tell(Party::World, || What::Fault(phrase::fault(&fault)));
-        let does_links = self.links.suffer(&fault, self.scenario.nodes);
-        if does_links || self.is_of_one_machine(&fault) {
+        let does_links = self.links.apply_fault(&fault, self.scenario.nodes);
+        if does_links || self.apply_machine_fault(&fault) {
             return Ok(());
         }
         match fault {
@@ -48,7 +48,7 @@ impl<S: StateMachine> Cluster<'_, S> {
             | Fault::DiskMisdirect { .. }
             | Fault::DiskLies { .. }
             | Fault::DiskVanish { .. } => {}
-            other => unreachable!("a link or a machine has suffered {other:?}"),
+            other => unreachable!("already applied to a link or a machine: {other:?}"),
         }
         Ok(())
     }
@@ -63,10 +63,10 @@ impl<S: StateMachine> Cluster<'_, S> {
         self.node(node).stop(Standstill::Crashed, is_power_lost, is_torn);
     }
 
-    /// Whether the fault concerns nothing but one machine, which has suffered it then.
-    fn is_of_one_machine(&mut self, fault: &Fault) -> bool {
+    /// Applies a fault that affects only one machine; false if it is not such a fault.
+    fn apply_machine_fault(&mut self, fault: &Fault) -> bool {
         let now_us = self.now_us;
-        matches!(fault.nodes()[..], [node] if self.node(node).suffer(now_us, fault))
+        matches!(fault.nodes()[..], [node] if self.node(node).apply_fault(now_us, fault))
     }
 
     fn resume(&mut self, node: u64) {
@@ -81,7 +81,7 @@ impl<S: StateMachine> Cluster<'_, S> {
         self.schedule_deadline(node);
     }
 
-    /// Nothing breaks any more. Each client asks for one thing more, so that all of them are served.
+    /// Ends all faults. Each client completes one more operation, to show that all are served.
     pub(super) fn repair(&mut self) -> Result<(), Violation> {
         self.is_healed = true;
         self.links.repair();

@@ -1,8 +1,8 @@
 //! Your own state machine on a simulated cluster, in a plain `cargo test`.
 //!
-//! [`Simulation`] replicates whatever implements [`StateMachine`] with real engines on the network, the
-//! disks and the clocks of the lockstep world. Faults, settings and chance follow from a seed. Clients
-//! ask what you draw for them, and ask again until they are answered.
+//! [`Simulation`] replicates any [`StateMachine`] with real engines on the network, disks and clocks of the lockstep
+//! world. Faults, settings and random decisions follow from a seed. Clients send the operations that you draw, and
+//! retry until they are answered.
 //!
 //! ```
 //! use engine::state_machine::{
@@ -70,21 +70,21 @@
 //!
 //! # What is checked
 //!
-//! One more copy of the state machine, that of node 0, never fails: every committed command is applied to
-//! it once, in order. It says what is right, and these rules are held to it:
+//! A reference copy of the state machine, node 0, never fails: every committed command is applied to it once, in order.
+//! These rules are checked against it:
 //!
-//! - `equal-state`: nodes that have applied the same entries have the same
-//!   [`digest`](StateMachine::digest), whatever crashes and snapshots are behind them.
+//! - `equal-state`: nodes that have applied the same entries have the same [`digest`](StateMachine::digest), regardless
+//!   of crashes and snapshots.
 //! - `linearizability`: every answer is the one that this copy gives at that place in the log; a query
 //!   sees all that was committed when it was asked.
 //! - `nothing-lost`: a command that was answered is in the log.
 //! - `application`: your own [`invariant`](Simulation::invariant) holds after every entry.
-//! - `recovery`: a node opens what it wrote, your snapshots too.
-//! - `progress`: once everything is repaired, all nodes come to the same state and every client is served,
-//!   in the time that there [is](Simulation::limit).
+//! - `recovery`: a node can reopen its own data, including your snapshots.
+//! - `progress`: once all faults have ended, all nodes reach the same state and every client is served, within the time
+//!   [`limit`](Simulation::limit).
 //!
-//! The first rule that does not hold ends the run. [`each_seed`] tells which it is, and the seed that has it
-//! again. Next: `cluster` for the event loop, `reference` for the copy that never fails.
+//! The first broken rule ends the run. [`each_seed`] reports the rule and the seed that reproduces the failure. Next:
+//! `cluster` for the event loop, `reference` for the reference copy.
 
 mod client;
 mod cluster;
@@ -105,7 +105,7 @@ use engine::ids::NodeId;
 use engine::state_machine::StateMachine;
 use std::time::Duration;
 
-/// As long as the healing phase of a scenario may be.
+/// The longest healing phase that a scenario allows.
 const LIMIT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// A run of a state machine, before it begins.
@@ -119,8 +119,8 @@ impl<S: StateMachine> Simulation<S> {
     /// A cluster of 1 to 5 nodes whose network, disks, clocks and machines fail as the seed draws it; then
     /// everything is repaired.
     ///
-    /// `make` gives an empty state machine to a node whenever its process starts, and to node 0 once. What
-    /// it had before is applied to it again, or restored.
+    /// `make` creates an empty state machine whenever a node's process starts, and once for node 0. The node then
+    /// rebuilds its state from a snapshot and the log.
     #[must_use]
     pub fn from_seed(seed: u64, make: impl Fn(NodeId) -> S + 'static) -> Self {
         Self::of(Scenario::from_seed(seed), make)
@@ -133,11 +133,11 @@ impl<S: StateMachine> Simulation<S> {
     #[must_use]
     pub fn calm(seed: u64, make: impl Fn(NodeId) -> S + 'static) -> Self {
         let text = format!("seed = {seed}\nnodes = 3\nfaults_ms = 3000\nhealing_ms = 20000\n");
-        Self::of(Scenario::parse(&text).expect("it is sound"), make)
+        Self::of(Scenario::parse(&text).expect("the scenario is valid"), make)
     }
 
-    /// The nodes, settings, network, disks and faults of a scenario, and as many clients as it has, which
-    /// ask as often. Its operator and spare machines stay away; disks do not rot, lie or vanish.
+    /// Uses a scenario's nodes, settings, network, disks and faults, and its number and pace of clients. Its operator
+    /// and spare machines are omitted; disks do not rot, lie or vanish.
     #[must_use]
     pub fn of(mut scenario: Scenario, make: impl Fn(NodeId) -> S + 'static) -> Self {
         let nodes = scenario.nodes;
@@ -146,23 +146,23 @@ impl<S: StateMachine> Simulation<S> {
         Self { scenario, make: Box::new(make), invariant: Box::new(|_| {}) }
     }
 
-    /// What must be true of the state after every entry: `check` panics if it is not.
+    /// Sets the invariant that is checked after every entry. `check` must panic if it does not hold.
     #[must_use]
     pub fn invariant(mut self, check: impl Fn(&S) + 'static) -> Self {
         self.invariant = Box::new(check);
         self
     }
 
-    /// Gives the cluster so much simulated time to converge, from the moment when everything is repaired,
-    /// and a day at most; if it is not called, what the scenario says, which is 20 s and more.
+    /// Sets the simulated time that the cluster has to converge after all faults end, at most a day. The default is the
+    /// scenario's, 20 s or more.
     #[must_use]
     pub fn limit(mut self, limit: Duration) -> Self {
         self.scenario.healing_ms = limit.min(LIMIT_MAX).as_millis() as u64;
         self
     }
 
-    /// Runs until the cluster has converged or a rule does not hold. `draw` says what a client asks next;
-    /// whatever it leaves to chance must come from the stream that it is given.
+    /// Runs until the cluster has converged or a rule is broken. `draw` returns a client's next operation, and must
+    /// take all its randomness from the given stream.
     #[must_use]
     pub fn run(self, mut draw: impl FnMut(&mut Stream) -> Operation) -> Outcome {
         let run = || {

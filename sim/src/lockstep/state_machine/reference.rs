@@ -1,7 +1,7 @@
-//! The copy that never fails: what the committed log gives if it is applied once and in order.
+//! The reference copy: the result of applying the committed log once and in order.
 //!
-//! Owns a state machine that is never restarted and never restored, and what it replied to whom. Every
-//! other copy, and every answer, is held to it. Knows nothing of nodes. Next: `cluster` feeds it.
+//! Owns a state machine that is never restarted or restored, and its replies. Every other copy and every answer is
+//! compared with it. Knows nothing of nodes. Next: `cluster` feeds it.
 
 use crate::history::CommittedEntry;
 use crate::oracle::{Rule, Violation};
@@ -19,17 +19,17 @@ struct Read<R> {
     query: Vec<u8>,
     /// The last entry that was applied anywhere when it was asked.
     since: LogIndex,
-    /// What was right after that entry, and after each one that followed.
+    /// The expected reply after that entry, and after each later one.
     replies: Vec<R>,
 }
 
-/// A state machine that nothing befalls.
+/// A state machine that no fault affects.
 pub(super) struct Reference<'r, S: StateMachine> {
     machine: S,
     invariant: &'r dyn Fn(&S),
     sessions: Sessions<S::Reply>,
     applied: LogIndex,
-    /// Of every command that took effect.
+    /// The reply to every command that took effect.
     replies: BTreeMap<(SessionId, Sequence), S::Reply>,
     /// By client; each waits for one at most.
     reads: BTreeMap<u64, Read<S::Reply>>,
@@ -52,7 +52,7 @@ impl<'r, S: StateMachine> Reference<'r, S> {
         self.applied
     }
 
-    /// Its state, as nodes have to have it after the same entry.
+    /// The digest that nodes must have after the same entry.
     pub(super) fn digest(&self) -> u64 {
         self.machine.digest()
     }
@@ -63,7 +63,7 @@ impl<'r, S: StateMachine> Reference<'r, S> {
     /// [`Rule::Application`]: the user's invariant does not hold after it.
     ///
     /// # Panics
-    /// If it moves bodies, which the engine alone knows how to read.
+    /// If the entry is a relocation, which only the engine can decode.
     pub(super) fn apply(&mut self, now_us: u64, entry: &CommittedEntry) -> Result<(), Violation> {
         assert_eq!(entry.index, self.applied.next());
         self.machine.advance(entry.index, entry.stamp);
@@ -109,7 +109,7 @@ impl<'r, S: StateMachine> Reference<'r, S> {
                     (block.first_sequence.0..).zip(block.commands())
                 {
                     let sequence = Sequence(sequence);
-                    // All others are repetitions, or come too early.
+                    // Skip duplicates and commands after a gap.
                     if session.check(sequence) != Verdict::Apply {
                         continue;
                     }
@@ -127,7 +127,7 @@ impl<'r, S: StateMachine> Reference<'r, S> {
         }
     }
 
-    /// A client begins to ask something.
+    /// Registers a client's new query.
     pub(super) fn expect_read(&mut self, client: u64, query: &[u8]) {
         let (query, replies) = (query.to_vec(), vec![self.machine.query(query)]);
         self.reads.insert(client, Read { query, since: self.applied, replies });
@@ -144,7 +144,7 @@ impl<'r, S: StateMachine> Reference<'r, S> {
         at: LogIndex,
         reply: &S::Reply,
     ) -> Result<(), Violation> {
-        let read = self.reads.remove(&client).expect("it has asked");
+        let read = self.reads.remove(&client).expect("the query was registered");
         let place = at.0.checked_sub(read.since.0).and_then(|place| usize::try_from(place).ok());
         let explanation = match place.and_then(|place| read.replies.get(place)) {
             Some(expected) if expected == reply => return Ok(()),

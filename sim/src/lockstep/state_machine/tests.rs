@@ -1,4 +1,4 @@
-//! A state machine that is right passes; each mistake that people make with one is found.
+//! A correct state machine passes, and each common mistake is found.
 
 use super::{Operation, Simulation, each_seed, find_failure};
 use crate::oracle::Rule;
@@ -20,22 +20,21 @@ const KEYS_MAX: usize = 4;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Mistake {
     None,
-    /// Which key goes depends on the order of a hash map.
+    /// Eviction depends on the order of a hash map.
     OrderOfHashes,
-    /// Which key goes depends on the system's clock.
+    /// Eviction depends on the system clock.
     SystemClock,
-    /// The snapshot lacks how many keys have gone.
+    /// The snapshot omits the eviction count.
     HalfASnapshot,
-    /// The snapshot has a version that nobody reads.
+    /// The snapshot has an unsupported version.
     OtherVersion,
 }
 
-/// How often each key was named, of at most four: for a new one another goes. A command is a key, and so is
-/// a query.
+/// Counts the uses of up to four keys; a new key evicts another. Each command and query is one key.
 #[derive(Clone)]
 struct Cache {
     mistake: Mistake,
-    /// Shared with whoever made it: a store of its own, as some keep one beside the log.
+    /// Shared with the creator, to imitate a separate store beside the log.
     counts: Rc<RefCell<BTreeMap<u8, u64>>>,
     gone: u64,
 }
@@ -65,7 +64,7 @@ impl Cache {
 }
 
 impl StateMachine for Cache {
-    /// How often the key was named, and how many have gone.
+    /// The key's count, and the number of evictions.
     type Reply = (u64, u64);
 
     fn validate(&self, command: &[u8]) -> Result<(), (u64, u64)> {

@@ -1,8 +1,7 @@
-//! Tells whoever reads the trace what happens: what is sent and heard, what nodes come to, what clients
-//! ask and are told.
+//! Writes the readable trace: messages, changes of node state, and client operations with their results.
 //!
-//! Owns what was told last, so that only changes are. Costs nothing and changes nothing while nobody
-//! reads. Next: `trace::step` for what is told, `trace::phrase` for the words.
+//! Owns the last reported state, so that only changes are reported. Does nothing unless the trace has a reader. Next:
+//! `crate::trace` for the steps and their wording.
 
 use super::client::Call;
 use super::event::Payload;
@@ -13,7 +12,7 @@ use crate::history::{OperationId, Outcome};
 use crate::scenario::tape::Address;
 use crate::trace::{NodeState, Party, Role, Sign, Step, Topic, What, phrase};
 
-/// What was told last.
+/// The state last reported to the trace.
 #[derive(Default, Debug)]
 pub(super) struct Told {
     nodes: Vec<NodeState>,
@@ -32,7 +31,7 @@ impl From<Address> for Party {
 }
 
 impl World<'_> {
-    /// Tells a step. Callers that have to make words for it ask first whether anybody reads.
+    /// Adds a step to the trace. Callers that must format text first check that the trace has a reader.
     pub(super) fn tell(&mut self, who: Party, what: What) {
         if !self.trace.is_read() {
             return;
@@ -44,14 +43,14 @@ impl World<'_> {
         self.trace.tell(Step { at_us: self.now_us, who, role, what });
     }
 
-    /// Tells something of a node that has only words.
+    /// Adds a free-text step of a node.
     pub(super) fn tell_words(&mut self, node: u64, what: std::fmt::Arguments<'_>) {
         if self.trace.is_read() {
             self.tell(Party::Node(node), What::Words(what.to_string()));
         }
     }
 
-    /// A message is sent, and this is what the network makes of it.
+    /// Traces a sent message with its arrival times.
     pub(super) fn tell_sent(
         &mut self,
         from: Address,
@@ -90,7 +89,7 @@ impl World<'_> {
         }
     }
 
-    /// After each event: nodes whose numbers are others now, and operations that began or ended.
+    /// Traces, after each event, the nodes whose state changed and the operations that began or ended.
     pub(super) fn tell_changes(&mut self) {
         if !self.trace.is_read() {
             return;
@@ -165,14 +164,14 @@ fn read(query: &[u8]) -> String {
     query.map_or_else(|_| "a bad query".to_owned(), |query| phrase::query(&query))
 }
 
-/// The numbers of a machine. One that is down has those that it had.
+/// A machine's state for the trace. A stopped node keeps its last values.
 fn state(machine: &Node, before: NodeState, now_us: u64) -> NodeState {
     let clock_ms = machine.clock.wall_ahead_us(now_us) / 1_000;
     let state = NodeState { role: machine.role_now(), life: machine.life, clock_ms, ..before };
     machine.replica.as_ref().map_or(state, |replica| state.with_numbers_of(replica))
 }
 
-/// Turning points that a node does not tell itself.
+/// Transitions that a node does not report itself.
 fn turns(before: &NodeState, after: &NodeState) -> Vec<(Sign, String)> {
     let mut found = Vec::new();
     let (is_up, was_up) = (after.role != Role::Down, before.role != Role::Down);
