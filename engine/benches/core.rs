@@ -1,5 +1,5 @@
-//! The core alone: three engines in one thread, messages by function call, and a disk that is done
-//! at once. What is left is the cost of consensus, sessions, dedup and queues.
+//! The core alone: three engines in one thread, messages by function call, and a disk without latency. This measures
+//! the cost of consensus, sessions, dedup and queues.
 //!
 //! `cargo bench -p engine --bench core` prints, for 1, 64 and 1,024 commands in flight, how many
 //! 256-byte messages a second are committed and applied on all three, and the time for each.
@@ -60,7 +60,8 @@ impl Group {
             leader: 0,
         };
         let deadline = |at: &usize| group.engines[*at].next_deadline();
-        group.leader = (0..group.engines.len()).min_by_key(deadline).expect("three of them");
+        group.leader =
+            (0..group.engines.len()).min_by_key(deadline).expect("there are three engines");
         group.now.monotonic = deadline(&group.leader).expect("an election");
         group.now.wall = Micros::from_secs(1_700_000_000);
         group.step(group.leader, Input::Turn);
@@ -83,7 +84,7 @@ impl Group {
                 }
                 Effect::Respond { response, .. } => self.answered.push(response),
                 Effect::Fetch(fetch) => panic!("{fetch:?} is in the cache"),
-                // An empty machine, at first, and a short run: never in here.
+                // A short run from an empty state needs none of these.
                 Effect::SaveSnapshot(_)
                 | Effect::ReadSnapshot(_)
                 | Effect::Purge { .. }
@@ -96,7 +97,7 @@ impl Group {
         self.effects = effects;
     }
 
-    /// Until nothing moves.
+    /// Delivers inputs until none is left.
     fn run(&mut self) {
         while let Some((at, input)) = self.inputs.pop_front() {
             self.step(at, input);
@@ -113,10 +114,10 @@ impl Group {
         );
         self.step(self.leader, Input::Turn);
         self.run();
-        self.answered.pop().expect("answered when nothing moves")
+        self.answered.pop().expect("an idle group has answered")
     }
 
-    /// Time passes and the followers hear of what is committed.
+    /// Advances time by one heartbeat, so that the followers learn the commit index.
     fn heartbeat(&mut self) {
         self.now.monotonic = self.now.monotonic + Micros::from_millis(30);
         self.now.wall = self.now.wall + Micros::from_millis(30);

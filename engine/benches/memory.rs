@@ -1,8 +1,8 @@
-//! What a message costs in memory, and what a snapshot costs whoever waits for the loop meanwhile:
-//! `cargo bench -p engine --bench memory`. A million messages; with `MESSAGES` in the environment as many.
+//! Memory per message, and how long a snapshot stalls the event loop: `cargo bench -p engine --bench memory`. Uses a
+//! million messages, or the number in the environment variable `MESSAGES`.
 //!
-//! An allocator counts. The bound is checked: less than 64 bytes for a message that waits, with what the
-//! store keeps to find it, whether it comes alone or with others.
+//! A counting allocator measures the memory. Asserts that a queued message takes less than 64 bytes, including the
+//! store's map, for each batch size.
 
 use engine::agreement::Agreement;
 use engine::hlc::Hlc;
@@ -17,15 +17,15 @@ use std::time::{Duration, Instant};
 #[global_allocator]
 static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
-/// What the store keeps of an entry that the log has left behind, as the tests of `storage::archive` have it.
+/// The store's memory per archived entry, as checked by the tests of `storage::archive`.
 const STORE_BYTES_PER_ENTRY: f64 = 9.0;
 const BYTES_PER_MESSAGE_MAX: f64 = 64.0;
-/// Entries that come in a millisecond.
+/// Entries per millisecond of log time.
 const ENTRIES_PER_MILLI: u64 = 8;
-/// As in the engine.
+/// The size of a snapshot slice, as in the engine.
 const SLICE_BYTES: usize = 128 * 1024;
 
-/// A machine that is fed with entries of so many messages.
+/// A queue machine that applies each command as an entry of its own.
 struct Fed {
     machine: Queues,
     context: CommandContext,
@@ -120,7 +120,7 @@ fn measure_memory(messages: usize, each: usize) {
     assert!(gone < waiting, "an id costs {gone:.1} bytes");
 }
 
-/// Sends of 64 and receives of 64, one of each a turn, and with each a slice of the snapshot.
+/// Each turn sends 64 messages, receives 64, and writes one slice of the snapshot.
 fn measure_snapshot(messages: usize) {
     let mut fed = Fed::new();
     (0..messages.div_ceil(64)).for_each(|_| fed.send(64));
@@ -149,7 +149,7 @@ fn measure_snapshot(messages: usize) {
         slices.push(start.elapsed());
         beside.push(turn(&mut fed));
     }
-    assert!(written == expected, "the slices are the snapshot of when they began");
+    assert!(written == expected, "the slices equal the state when the snapshot began");
     slices.sort_unstable();
     alone.sort_unstable();
     beside.sort_unstable();

@@ -34,7 +34,7 @@ impl Fed {
         Self { machine, context, commands_in_entry: 0 }
     }
 
-    /// Applies a command in an entry of its own, or in the entry of the one before, 64 to an entry.
+    /// Applies a command, starting a new entry after every 64 commands.
     fn apply(&mut self, command: &[u8]) -> Reply {
         if self.commands_in_entry == 64 {
             self.commands_in_entry = 0;
@@ -56,7 +56,7 @@ fn encoded(command: &Command) -> Vec<u8> {
     bytes
 }
 
-/// A stranger's id: every bit depends on the number.
+/// A message with a random-looking id derived from `number`.
 fn message(number: usize) -> Message {
     let id = (number as u128 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835);
     Message {
@@ -69,8 +69,7 @@ fn message(number: usize) -> Message {
     }
 }
 
-/// Commands that lie one after another, as they do in blocks: apart from each other, where an allocator left
-/// them, the gaps decide what is measured.
+/// Commands stored contiguously, as in blocks. With separate allocations, memory layout would dominate the result.
 struct Commands {
     bytes: Vec<u8>,
     ends: Vec<usize>,
@@ -83,7 +82,7 @@ impl Commands {
     }
 }
 
-/// All messages, so many to a command.
+/// Send commands for all messages, `each` per command.
 fn sends(each: usize) -> Commands {
     let mut commands = Commands { bytes: Vec::new(), ends: Vec::new() };
     for first in (0..MESSAGES).step_by(each) {
@@ -179,7 +178,7 @@ fn apply_lease_with_many_outstanding(bencher: Bencher<'_, '_>, max: u32) {
     );
 }
 
-/// Messages in a snapshot: so many that wait, and so many that are gone and remembered.
+/// The snapshot cases: (queued messages, remembered ids of removed messages).
 const IN_SNAPSHOT: [(usize, usize); 2] = [(100_000, 0), (0, 100_000)];
 
 fn filled_with((waiting, gone): (usize, usize)) -> (Queues, Vec<u8>) {

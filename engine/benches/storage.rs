@@ -1,4 +1,4 @@
-//! How long a log takes to open, and what a flush costs beside the disk.
+//! How long a log takes to open, and the CPU cost of a flush.
 //!
 //! Over a disk in memory, so that only our own work counts: reading, checksums, and the map of
 //! entries. `cargo bench -p engine --bench storage`.
@@ -64,8 +64,8 @@ impl Disk for MemoryDisk {
     }
 }
 
-/// Takes what is written into the same memory again and again, as a page cache does that is not short of
-/// pages: growing files would cost more than all that is measured.
+/// Copies every write into the same buffer, like a page cache with free pages. Growing files would cost more than the
+/// work being measured.
 #[derive(Default)]
 struct PageCache {
     page: Vec<u8>,
@@ -116,8 +116,7 @@ fn flush(store: &mut Store, disk: &mut impl Disk, io: u64, records: Vec<Record>)
     store.write_done();
 }
 
-/// A log of a million messages, `batch` to an entry and an entry to a flush: the most headers there
-/// can be.
+/// A log of a million messages, `batch` per entry and one entry per flush: the worst case for headers.
 fn log_of_a_million(batch: usize) -> MemoryDisk {
     let mut disk = empty();
     let mut store = open(&mut disk);
@@ -135,8 +134,8 @@ fn open_a_million_messages(bencher: divan::Bencher<'_, '_>, batch: usize) {
     bencher.counter(BytesCount::new(bytes)).bench_local(|| open(&mut disk));
 }
 
-/// Flushes batches, without a disk's own time: what the writer's thread and the engine's pay for
-/// headers, the map and the copy into the page cache.
+/// Flushes batches without disk latency: the cost of headers, the map and the copy into the page cache, on the writer's
+/// and the engine's threads.
 #[divan::bench(args = [1, 100, 4_000])]
 fn flush_a_batch(bencher: divan::Bencher<'_, '_>, messages: usize) {
     let mut disk = empty();

@@ -1,5 +1,5 @@
 //! A block: what one client call proposes. Its bytes are made by the client and copied unchanged
-//! into the payload of a record, so a position within the payload stays true for ever.
+//! into the payload of a record, so an offset within the payload never changes.
 //!
 //! ```text
 //!  0     1     2       4          12               20            28
@@ -9,7 +9,7 @@
 //!  +-----+-----+-------+----------+----------------+-------------+----------------------------+
 //! ```
 //!
-//! Command `i` of a block has the sequence `first + i` in its session. `acked below` tells that the
+//! Command `i` of a block has the sequence `first + i` in its session. `acked below` means that the
 //! client has the replies of all lower sequences, so they may be forgotten (Ongaro's thesis, §6.3).
 //! In a record's payload each block is preceded by its length as a `u32`.
 
@@ -21,7 +21,7 @@ use alloc::vec::Vec;
 pub const BLOCK_HEADER_BYTES: usize = 28;
 /// Bytes before each block in a payload, and before each command in a block.
 pub const LENGTH_BYTES: usize = 4;
-/// The layout above.
+/// The version of the layout in the module's diagram.
 pub const BLOCK_VERSION: u8 = 1;
 
 /// What a block asks for.
@@ -29,8 +29,8 @@ pub const BLOCK_VERSION: u8 = 1;
 pub enum BlockKind {
     /// Commands of a session.
     Commands = 1,
-    /// A new session; no commands, and sequence and acknowledgement are 0. Where the session would stand is the user whose it
-    /// is to be, or 0.
+    /// A new session; no commands, and sequence and acknowledgement are 0. The session field holds the id of the user
+    /// who will own the session, or 0.
     OpenSession = 2,
     /// The end of a session; no commands.
     CloseSession = 3,
@@ -42,13 +42,13 @@ pub enum BlockError {
     /// Fewer bytes than the layout needs.
     #[error("block cut short at byte {at}")]
     Short {
-        /// Where bytes were missing.
+        /// The offset at which more bytes were expected.
         at: usize,
     },
     /// Bytes after the last command.
     #[error("block has {extra} bytes after its last command")]
     Trailing {
-        /// How many.
+        /// The number of trailing bytes.
         extra: usize,
     },
     /// Too long, or too many commands.
@@ -58,9 +58,9 @@ pub enum BlockError {
         limits::COMMANDS_PER_BLOCK_MAX
     )]
     TooLarge {
-        /// Its bytes.
+        /// The block's size, bytes.
         bytes: usize,
-        /// Its commands.
+        /// The number of commands in the block.
         count: usize,
     },
     /// A version or kind that this build does not know, or fields that contradict the kind.
@@ -68,9 +68,9 @@ pub enum BlockError {
         "block of version {version} and kind {kind} is unknown to this build or contradicts itself"
     )]
     Unknown {
-        /// Version byte.
+        /// The version byte in the block's header.
         version: u8,
-        /// Kind byte.
+        /// The kind byte in the block's header.
         kind: u8,
     },
 }
@@ -78,9 +78,9 @@ pub enum BlockError {
 /// A verified view of a block.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Block<'a> {
-    /// What it asks for.
+    /// Whether the block carries commands, opens a session or closes one.
     pub kind: BlockKind,
-    /// Whose commands; for [`BlockKind::OpenSession`] see [`owner`](Self::owner).
+    /// The session that the block belongs to; for [`BlockKind::OpenSession`] see [`owner`](Self::owner).
     pub session: SessionId,
     /// The sequence of the first command.
     pub first_sequence: Sequence,
@@ -94,7 +94,7 @@ impl<'a> Block<'a> {
     /// Checks the structure of the whole of `bytes` (not the commands' own content).
     ///
     /// # Errors
-    /// Says what is wrong with them.
+    /// The block is truncated, too large, inconsistent, or of an unknown version or kind.
     pub fn parse(bytes: &'a [u8]) -> Result<Self, BlockError> {
         if bytes.len() < BLOCK_HEADER_BYTES {
             return Err(BlockError::Short { at: bytes.len() });
@@ -155,19 +155,19 @@ impl<'a> Block<'a> {
         }
     }
 
-    /// Whose the session is to be that this block opens.
+    /// The user who will own the session that this block opens.
     #[must_use]
     pub fn owner(&self) -> UserId {
         UserId(self.session.0)
     }
 
-    /// How many commands.
+    /// The number of commands in the block.
     #[must_use]
     pub fn len(&self) -> usize {
         self.count
     }
 
-    /// Whether there are none.
+    /// Whether the block has no commands.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.count == 0
@@ -279,7 +279,7 @@ impl BlockBuilder {
         usize::from(self.count)
     }
 
-    /// Whether there are none yet.
+    /// Whether no command has been added yet.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.count == 0

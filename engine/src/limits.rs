@@ -1,7 +1,7 @@
 //! Every bound of the system, decided once, with the relations between them checked at compile time.
 //!
-//! Each constant says what happens when it is reached. Those that a deployment may lower are fields
-//! of [`Limits`] with the constant as their default.
+//! Each constant documents what happens when it is reached. The limits that a deployment may lower are fields of
+//! [`Limits`], with the constant as their default.
 
 use crate::time::Micros;
 
@@ -21,7 +21,7 @@ pub const MESSAGES_PER_SEND_MAX: usize = 4_096;
 pub const MESSAGES_PER_RECEIVE_MAX: usize = 4_096;
 /// Most commands in one block, and so in one client's call.
 pub const COMMANDS_PER_BLOCK_MAX: usize = 4_096;
-/// Largest block of commands, bytes: one body of the largest size with everything around it.
+/// Largest block of commands, bytes: one body of the largest size plus its overhead.
 pub const BLOCK_BYTES_MAX: usize = BODY_BYTES_MAX as usize + 64 * 1024;
 /// A batch takes no further block once it has this many payload bytes.
 pub const BATCH_BYTES_TARGET: usize = 1024 * 1024;
@@ -31,8 +31,8 @@ pub const RECORD_PAYLOAD_BYTES_MAX: usize = BATCH_BYTES_TARGET + BLOCK_BYTES_MAX
 pub const DELIVERY_BYTES_TARGET: usize = 4 * 1024 * 1024;
 /// Largest frame head (the part that is decoded into structures), bytes.
 pub const FRAME_HEAD_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// Most body bytes in one answer: at least one message of any size fits. A block whose replies have
-/// more together takes effect, and its client is told to ask for the replies in smaller parts.
+/// Most body bytes in one answer: at least one message of any size fits. A block whose replies exceed this still takes
+/// effect, and its client must request the replies in smaller parts.
 pub const ANSWER_BODIES_BYTES_MAX: usize = RECORD_PAYLOAD_BYTES_MAX;
 /// Largest frame on a connection, head and tail together, bytes. A larger one closes it.
 pub const FRAME_BYTES_MAX: usize = ANSWER_BODIES_BYTES_MAX + FRAME_HEAD_BYTES_MAX;
@@ -40,21 +40,21 @@ pub const FRAME_BYTES_MAX: usize = ANSWER_BODIES_BYTES_MAX + FRAME_HEAD_BYTES_MA
 pub const APPEND_RECORDS_MAX: usize = 256;
 /// An append message takes no further record once it has this many bytes.
 pub const APPEND_BYTES_TARGET: usize = 2 * 1024 * 1024;
-/// Most records that one message may ask for, when a member repairs what it lacks.
+/// Most records in one repair request.
 pub const RECORDS_REQUEST_MAX: usize = 256;
-/// Append messages in flight to one follower before the leader waits, by entries.
+/// Most entries in flight to one follower; then the leader waits.
 pub const INFLIGHT_ENTRIES_MAX: u64 = 256;
-/// The same by bytes.
+/// Most bytes in flight to one follower; then the leader waits.
 pub const INFLIGHT_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Uncommitted bytes at which a leader refuses further commands as full.
 pub const UNCOMMITTED_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Records that may be neither durable on the leader nor committed before small batches wait and grow.
+/// Once this many records are neither durable on the leader nor committed, small batches wait and grow.
 pub const UNSETTLED_RECORDS_MAX: u64 = 2;
 /// Recent records kept in memory for replication and delivery, bytes.
 pub const LOG_CACHE_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Voters of a cluster. A change that would make more is refused.
 pub const VOTERS_MAX: usize = 7;
-/// Members of a cluster: voters, those that were voters until a change is done, and learners.
+/// Members of a cluster: voters, outgoing voters during a change, and learners.
 pub const MEMBERS_MAX: usize = 2 * VOTERS_MAX;
 /// Sessions; when one more opens, the one that was idle longest (in log time) is expired.
 pub const SESSIONS_MAX: usize = 100_000;
@@ -66,8 +66,8 @@ pub const WAITING_REQUESTS_MAX: usize = 65_536;
 pub const CONNECTION_OUTBOUND_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Connections of clients to one node; further ones are refused.
 pub const CLIENT_CONNECTIONS_MAX: usize = 10_000;
-/// Bytes of entries since the last snapshot at which the next is made, or as many as that snapshot
-/// has, if these are more: so that snapshots never cost more than the log itself.
+/// Bytes of new entries that trigger the next snapshot. If the last snapshot is larger, its size applies instead, so
+/// that snapshots never cost more than the log itself.
 pub const SNAPSHOT_LOG_BYTES: u64 = 64 * 1024 * 1024;
 /// Most bytes of a snapshot in one message, and in one piece of the job that writes it.
 pub const SNAPSHOT_CHUNK_BYTES_MAX: usize = 1024 * 1024;
@@ -76,58 +76,57 @@ pub const SNAPSHOT_BYTES_MAX: u64 = 4 * 1024 * 1024 * 1024;
 /// Bytes of queries, and of answers whose bodies are read from the disk, that wait on a member. Further
 /// requests are refused as full, and no further entry is applied meanwhile.
 pub const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// A node asks how much room its disk has this often, and as often it tries again what the disk refused
-/// for want of it.
+/// How often a node checks its free disk space, and retries operations that failed for lack of space.
 pub const SPACE_CHECK_INTERVAL: Micros = Micros::from_millis(200);
-/// A node with less room than this, and twice its newest snapshot on top, is short of space. What still
-/// goes on when a quorum is short must fit: the tail segment and one that is being rewritten or begun,
-/// as much log as comes between two snapshots, and as much again; and with the bytes on top, a snapshot
-/// that is written beside the two that are kept, and the log that a large one waits for.
+/// A node is short of space if it has less free than this plus twice its newest snapshot. The reserve must hold the
+/// writes that continue while a quorum is short: the tail segment, one segment being cleaned or begun, and twice the
+/// log between two snapshots. The snapshot's share covers a third snapshot while it is written, and the longer log
+/// between large snapshots.
 pub const RESERVE_BYTES_DEFAULT: u64 = 2 * SEGMENT_BYTES_MAX + 2 * SNAPSHOT_LOG_BYTES;
 /// Largest segment file, bytes; a record that does not fit opens the next segment.
 pub const SEGMENT_BYTES_MAX: u64 = 64 * 1024 * 1024;
-/// Bytes that segments may hold beyond the log and twice the archived ones. Above this, live records are copied
-/// out of the oldest segment and its file is deleted. If old entries hold an eighth of it in dead bodies, their
-/// live ones are collected in new entries.
+/// Bytes that segments may hold beyond the log plus twice the archive. Above this, live records are copied out of the
+/// oldest segment and its file is deleted. Once dead bodies in old entries reach an eighth of this, the live bodies of
+/// those entries are relocated to new entries.
 pub const SLACK_BYTES: u64 = 4 * SEGMENT_BYTES_MAX;
 
-/// A leader tells all members this often up to where each has vouched for the log. What a node has acknowledged
-/// since is not known to the next leader, should the node come back on an older copy of its directory.
+/// How often a leader broadcasts how far each member has acknowledged the log. If a node restarts from an older copy of
+/// its directory, the next leader does not know of its acknowledgements since the last broadcast.
 pub const VOUCHED_INTERVAL: Micros = Micros::from_secs(1);
 
-/// When nothing was written for so long after a flush, a flush of the hard state alone follows: what
-/// is damaged before a valid flush is told from what was never wholly written.
+/// After this long without a write, an empty flush is appended. It lets recovery distinguish damage in the previous
+/// flush from a torn write.
 pub const SEAL_AFTER: Micros = Micros::from_secs(1);
 
-/// Most bytes that are read again in a second, to find what the disk has damaged; 0 turns that off. All of
-/// a store is looked at once in [`SCRUB_ROUND`], unless that would take more.
+/// Highest scrub rate, bytes per second; 0 turns scrubbing off. The whole store is checked once per [`SCRUB_ROUND`],
+/// unless that would exceed this rate.
 pub const SCRUB_BYTES_PER_SECOND: u64 = 16 * 1024 * 1024;
-/// How long a look at the whole store takes.
+/// The target duration of one scrub of the whole store.
 pub const SCRUB_ROUND: Micros = Micros::from_secs(24 * 60 * 60);
-/// Bytes that are read again at once.
+/// Bytes that one scrub job reads.
 pub const SCRUB_PIECE_BYTES: usize = 256 * 1024;
 
 /// Default lease of a received message.
 pub const LEASE_MILLIS_DEFAULT: u64 = 30_000;
 /// Longest lease, and longest delay of a nack.
 pub const LEASE_MILLIS_MAX: u64 = 12 * 60 * 60 * 1_000;
-/// Greatest age that a queue's limits can name: 100 years.
+/// Longest retention that a queue can have: 100 years.
 pub const RETENTION_MILLIS_MAX: u64 = 100 * 366 * 24 * 60 * 60 * 1_000;
 /// Default window, in log time, within which a message id or a retried command is recognised.
 pub const DEDUP_WINDOW_MILLIS_DEFAULT: u64 = 10 * 60 * 1_000;
 
-/// Default most ids that are remembered of messages that are in no queue any more. Beyond it the oldest
-/// are forgotten before their window is over: about 36 bytes each, and 24 for each entry.
+/// Default limit on the remembered ids of messages that have left their queues. Beyond it the oldest are forgotten
+/// before their window ends. Each id takes about 36 bytes, plus 24 per entry.
 pub const REMEMBERED_IDS_DEFAULT: u64 = 50_000_000;
 
 /// Default shortest election timeout; each is drawn from this to twice this.
 pub const ELECTION_TIMEOUT_DEFAULT: Micros = Micros::from_millis(150);
 /// Default heartbeat interval.
 pub const HEARTBEAT_INTERVAL_DEFAULT: Micros = Micros::from_millis(30);
-/// Whoever is told that something can be had, and waited for it the longest, has this long to fetch it before
-/// the next in line are told.
+/// When a message becomes available, the longest-waiting watcher has this long to fetch it before the next watchers are
+/// woken.
 pub const WAKE_UP_TERM: Micros = Micros::from_millis(200);
-/// A member keeps what a backup needs for this long after the backup's client last asked for anything.
+/// A member keeps a backup's data for this long after the client's last request.
 pub const BACKUP_PATIENCE: Micros = Micros::from_secs(60);
 /// Records that a backup asks for at once.
 pub const BACKUP_RECORDS_MAX: usize = 4_096;
@@ -154,9 +153,9 @@ pub struct Limits {
     pub body_bytes_max: u32,
     /// A batch takes no further block once it has this many payload bytes.
     pub batch_bytes_target: usize,
-    /// Append messages in flight to one follower, by entries.
+    /// Most entries in flight to one follower.
     pub inflight_entries_max: u64,
-    /// The same by bytes.
+    /// Most bytes in flight to one follower.
     pub inflight_bytes_max: usize,
     /// Uncommitted bytes at which a leader refuses further commands.
     pub uncommitted_bytes_max: usize,
@@ -169,24 +168,24 @@ pub struct Limits {
     /// Window in log time within which ids and retries are recognised. Every node of a cluster must
     /// have the same: it is replicated behaviour.
     pub dedup_window_millis: u64,
-    /// Ids remembered of messages that are in no queue any more; beyond it the oldest are forgotten early.
+    /// Most remembered ids of messages that have left their queues; beyond it the oldest are forgotten early.
     /// Every node of a cluster must have the same: it is replicated behaviour.
     pub remembered_ids_max: u64,
     /// Largest segment file, bytes.
     pub segment_bytes_max: u64,
-    /// Bytes that segments may hold beyond the log and twice the archived ones.
+    /// Bytes that segments may hold beyond the log plus twice the archive.
     pub slack_bytes: u64,
-    /// Bytes that are read again in a second at most, to find what the disk has damaged; 0: none.
+    /// Highest scrub rate, bytes per second; 0 turns scrubbing off.
     pub scrub_bytes_per_second: u64,
-    /// Bytes of entries since the last snapshot at which the next is made.
+    /// Bytes of new entries that trigger the next snapshot.
     pub snapshot_log_bytes: u64,
     /// Most bytes of a snapshot in one message.
     pub snapshot_chunk_bytes_max: usize,
     /// Bytes of queries, and of answers that wait for the disk.
     pub waiting_bytes_max: usize,
-    /// A node with less room, apart from its snapshots' share, is short of space; 0: never.
+    /// A node is short of space if it has less free than this plus its snapshots' share; 0 turns the check off.
     pub reserve_bytes: u64,
-    /// The room of a node ends, whatever its disk says, when its files have so many bytes.
+    /// Quota for a node's files, bytes: at this size it has no space left, whatever its disk reports.
     pub data_bytes_max: u64,
 }
 

@@ -27,10 +27,10 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// Bytes before the payload.
 pub const RECORD_HEADER_BYTES: usize = 48;
-/// The layout above.
+/// The version of the layout in the module's diagram.
 pub const RECORD_VERSION: u8 = 1;
 
-/// Binds checksums to where their bytes belong.
+/// Binds checksums to a cluster and group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ChecksumSeed(pub u64);
 
@@ -60,12 +60,12 @@ pub enum EntryKind {
     Commands = 2,
     /// Moves log time on, so that leases and windows expire without traffic; no payload.
     Tick = 3,
-    /// Another membership: all of it; see `raft::Membership`.
+    /// A complete new membership; see `raft::Membership`.
     Membership = 4,
-    /// What the members know together: whether space is short, so that nothing may be added, and what they
-    /// agree on; see `engine::space` and `engine::agreement`.
+    /// Cluster-wide state: whether space is short, so that nothing may be added, or the members' agreement; see
+    /// `engine::space` and `engine::agreement`.
     Space = 5,
-    /// Bodies out of old entries of which little was left; see `engine::relocation`.
+    /// Live bodies moved out of mostly dead entries; see `engine::relocation`.
     Relocation = 6,
 }
 
@@ -82,8 +82,8 @@ impl EntryKind {
         }
     }
 
-    /// What the payload of an entry of this kind says that begins with `version`: entries of the kind
-    /// [`Space`](Self::Space) are told apart so. `None`: it says something else.
+    /// Decodes the payload of a [`Space`](Self::Space) entry whose first byte, the tag of its contents, is `version`.
+    /// `None` for any other kind or tag.
     pub(crate) fn read<'a, T: BorrowDecode<'a, ()>>(
         self,
         version: u8,
@@ -105,37 +105,37 @@ pub enum RecordError {
     /// Fewer bytes than a header, or than the header promises.
     #[error("record cut short: {have} bytes of {need}")]
     Short {
-        /// Bytes at hand.
+        /// The number of bytes available.
         have: usize,
-        /// Bytes needed.
+        /// The number of bytes that the header or record needs.
         need: usize,
     },
     /// The payload's length exceeds the limit.
     #[error("record payload of {bytes} bytes exceeds {max}", max = limits::RECORD_PAYLOAD_BYTES_MAX)]
     TooLong {
-        /// The promised length.
+        /// The payload length in the header.
         bytes: usize,
     },
     /// The bytes are damaged, or belong to another cluster or group.
     #[error("record checksum is {found:#018x}, its bytes give {computed:#018x}")]
     Checksum {
-        /// In the header.
+        /// The checksum stored in the header.
         found: u64,
-        /// Of the bytes.
+        /// The checksum computed from the bytes.
         computed: u64,
     },
     /// A valid checksum over a version or kind that this build does not know.
     #[error("record of version {version} and kind {kind} is unknown to this build; upgrade it")]
     Unknown {
-        /// Version byte.
+        /// The version byte in the record's header.
         version: u8,
-        /// Kind byte.
+        /// The kind byte in the record's header.
         kind: u8,
     },
 }
 
 /// A whole, verified record. Cloning it shares the bytes.
-// Nothing of the header is held twice: a log keeps many of these, and moves them when it grows.
+// Header fields are not cached, to keep this small: a log holds many records, and moves them when it grows.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Record {
     bytes: Bytes,
@@ -153,18 +153,18 @@ impl fmt::Debug for Record {
     }
 }
 
-/// What the header of a verified record says.
+/// The header fields of a verified record.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct RecordHead {
     /// See [`Record::checksum`].
     pub checksum: u64,
-    /// Where in the log.
+    /// The entry's index in the log.
     pub index: LogIndex,
     /// The term of the leader that made it.
     pub term: Term,
     /// The leader's stamp.
     pub hlc: Hlc,
-    /// What it means.
+    /// The kind of entry, which determines the payload's format.
     pub kind: EntryKind,
     /// Bytes of the record, header included.
     pub len: usize,
@@ -179,8 +179,8 @@ fn u64_at(bytes: &[u8], at: usize) -> u64 {
 }
 
 impl Record {
-    /// The length of the record that begins at the start of `bytes`, header included, as far as its
-    /// unverified header says; `None` while there is no whole header.
+    /// The length of the record at the start of `bytes`, header included, according to its unverified header; `None` if
+    /// the header is incomplete.
     ///
     /// # Errors
     /// [`RecordError::TooLong`] if no valid record can be this long.
@@ -195,27 +195,27 @@ impl Record {
         Ok(Some(RECORD_HEADER_BYTES + payload_len))
     }
 
-    /// Which entry the record at the start of `bytes` is, as far as its unverified header says; `None` while
-    /// there is no whole header.
+    /// The index and term of the record at the start of `bytes`, according to its unverified header; `None` if the
+    /// header is incomplete.
     #[must_use]
     pub fn peek_entry(bytes: &[u8]) -> Option<(LogIndex, Term)> {
         let is_whole = bytes.len() >= RECORD_HEADER_BYTES;
         is_whole.then(|| (LogIndex(u64_at(bytes, 16)), Term(u64_at(bytes, 24))))
     }
 
-    /// Verifies the record that begins at the start of `bytes` and takes it off, sharing the memory.
+    /// Verifies the record at the start of `bytes` and splits it off, sharing the memory.
     ///
     /// # Errors
-    /// Says what is wrong with the bytes; they are left untouched.
+    /// As [`verify`](Self::verify); `bytes` is left unchanged.
     pub fn take(seed: ChecksumSeed, bytes: &mut Bytes) -> Result<Self, RecordError> {
         let RecordHead { len, .. } = Self::verify(seed, bytes)?;
         Ok(Self { bytes: bytes.split_to(len) })
     }
 
-    /// Verifies the record that begins at the start of `bytes`, without taking hold of them.
+    /// Verifies the record at the start of `bytes` and returns its header fields.
     ///
     /// # Errors
-    /// Says what is wrong with the bytes.
+    /// The record is truncated, too long, damaged, or of an unknown version or kind.
     pub fn verify(seed: ChecksumSeed, bytes: &[u8]) -> Result<RecordHead, RecordError> {
         let len = Self::peek_len(bytes)?.unwrap_or(RECORD_HEADER_BYTES);
         if bytes.len() < len {
@@ -240,13 +240,13 @@ impl Record {
         })
     }
 
-    /// Its checksum, which stands for all its bytes.
+    /// The checksum, which covers all other bytes of the record.
     #[must_use]
     pub fn checksum(&self) -> u64 {
         u64_at(&self.bytes, 0)
     }
 
-    /// Where in the log.
+    /// The entry's index in the log.
     #[must_use]
     pub fn index(&self) -> LogIndex {
         LogIndex(u64_at(&self.bytes, 16))
@@ -264,7 +264,7 @@ impl Record {
         Hlc(u64_at(&self.bytes, 32))
     }
 
-    /// What it means.
+    /// The kind of entry, which determines the payload's format.
     #[must_use]
     pub fn kind(&self) -> EntryKind {
         EntryKind::of(self.bytes[13]).expect("it was verified")
@@ -284,13 +284,13 @@ impl Record {
         (end <= self.bytes.len()).then(|| self.bytes.slice(start..end))
     }
 
-    /// The whole record as it stands on disk and on the wire.
+    /// The whole record as it is stored and sent.
     #[must_use]
     pub fn bytes(&self) -> &Bytes {
         &self.bytes
     }
 
-    /// The same, of a record that is needed no more.
+    /// Consumes the record and returns its bytes.
     #[must_use]
     pub fn into_bytes(self) -> Bytes {
         self.bytes
@@ -324,7 +324,7 @@ impl RecordBuilder {
         self.bytes.len() - RECORD_HEADER_BYTES
     }
 
-    /// The buffer to append payload to; what is in it already must stay.
+    /// The buffer to append payload to. Its existing contents must not be changed.
     pub fn payload_mut(&mut self) -> &mut Vec<u8> {
         &mut self.bytes
     }

@@ -1,7 +1,7 @@
 //! What must be in a backup: a state that this build can restore, and the records that it refers to.
 //!
-//! Owns the check of a whole file. Never keeps a record: they pass by, in order, while the indices that
-//! the state names are counted off. Next: `state_machine` for `live_entries`.
+//! Owns the check of a whole file. Never keeps a record: records are streamed and matched, in order, against the
+//! indices that the state refers to. Next: `state_machine` for `live_entries`.
 
 use super::format::{FormatError, Header, ReadError, Reader, Section};
 use crate::engine::{Parts, split_state};
@@ -17,7 +17,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Queues that are asked for at a time.
+/// Page size for listing the queues.
 const QUEUES_PAGE: u32 = 1_024;
 
 /// The state in a backup, restored.
@@ -32,7 +32,7 @@ impl State {
     /// Restores the state from the bytes of the snapshot that `meta` describes.
     ///
     /// # Errors
-    /// They are not such a state, or one of a newer build.
+    /// The bytes are damaged, or were written by a newer build.
     pub fn restore(meta: &SnapshotMeta, bytes: &[u8]) -> Result<Self, RestoreError> {
         if bytes.len() as u64 != meta.bytes || xxh3_64(bytes) != meta.checksum {
             let what = "it does not have the checksum that its description says";
@@ -47,14 +47,14 @@ impl State {
         Ok(Self { queues, sessions, has_users })
     }
 
-    /// Whether its cluster has been one with users, which lets in nobody else.
+    /// Whether the cluster had users or an access policy configured.
     #[must_use]
     pub fn has_users(&self) -> bool {
         self.has_users
     }
 
-    /// The entries of which a body may still be asked, in order: by a message that waits, or by the
-    /// repetition of a command whose reply a session remembers.
+    /// The entries whose bodies are still needed, in order: for a queued message, or for the retry of a command whose
+    /// reply a session remembers.
     #[must_use]
     pub fn live_entries(&self) -> Vec<LogIndex> {
         let mut live = Vec::new();
@@ -84,18 +84,18 @@ impl State {
     }
 }
 
-/// What is in a backup that was found whole.
+/// A summary of a verified backup.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Contents {
-    /// Whose it is, and of which moment.
+    /// The backup's origin and log position.
     pub header: Header,
     /// The queues, in the order of their names.
     pub queues: Vec<QueueInfo>,
     /// Messages in all queues.
     pub messages: u64,
-    /// Open sessions.
+    /// The number of open sessions.
     pub sessions: u64,
-    /// Records.
+    /// The number of records in the file.
     pub records: u64,
     /// Bytes of the records.
     pub record_bytes: u64,
@@ -103,11 +103,11 @@ pub struct Contents {
     pub file_bytes: u64,
 }
 
-/// Reads a whole backup and checks everything about it; `read` gives the next so many bytes, and fewer
-/// only where the file ends, and `tell` hears how many were read.
+/// Reads and verifies a whole backup. `read(n)` returns the next `n` bytes, fewer only at the end of the file. The
+/// progress callback `tell` gets the number of bytes read so far.
 ///
 /// # Errors
-/// What is wrong, and where.
+/// `read` failed, or the file is not an intact backup of a known version.
 pub fn check<E: core::error::Error + 'static>(
     read: impl FnMut(usize) -> Result<Bytes, E>,
     tell: impl FnMut(u64),
@@ -115,7 +115,7 @@ pub fn check<E: core::error::Error + 'static>(
     check_with_state(read, tell).map(|(contents, _)| contents)
 }
 
-/// The same, which returns the state as well.
+/// Like [`check`], but also returns the restored state.
 ///
 /// # Errors
 /// As [`check`].
@@ -169,7 +169,7 @@ pub fn check_with_state<E: core::error::Error + 'static>(
     }
 }
 
-/// The records that the state wants, and how many of them were there.
+/// The records that the state refers to, and how many of them were found so far.
 struct Expected {
     state: State,
     live: Vec<LogIndex>,

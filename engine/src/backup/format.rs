@@ -14,10 +14,10 @@
 //! +--------+----------+----+------+----------+--------------+
 //! ```
 //!
-//! Little-endian. A checksum is XXH3-64 over everything after itself; a section's is seeded with the
-//! header's, and sections are numbered from 1, so that none can be missing, doubled, in another place
-//! or out of another backup. First come the sections of the state, then those of the records, in the
-//! order of their indices; a trailer with the counts ends the file. So a cut is found wherever it is.
+//! Little-endian. A checksum is XXH3-64 over everything after itself. A section's checksum is seeded with the header's,
+//! and sections are numbered from 1, which detects missing, duplicated, reordered and foreign sections. The state's
+//! sections come first, then the records in index order. A trailer with the counts ends the file, so truncation at any
+//! point is detected.
 //!
 //! Next: `contents` for what the sections must add up to.
 
@@ -36,28 +36,27 @@ const VERSION: u8 = 1;
 const FILE_HEAD_BYTES: usize = 16;
 const SECTION_HEAD_BYTES: usize = 24;
 const CHECKSUM_BYTES: usize = 8;
-/// Members and runs of terms are all that grows in a header.
+/// Generous: only the members and the term runs vary in size.
 const HEADER_BYTES_MAX: usize = 1024 * 1024;
-/// A section of records ends with the record that reaches the target of a pull.
+/// A section of records may exceed the target size of one pull by one record.
 const SECTION_BYTES_MAX: usize =
     limits::DELIVERY_BYTES_TARGET + limits::RECORD_PAYLOAD_BYTES_MAX + RECORD_HEADER_BYTES;
 
-/// Whose backup, and of which moment.
+/// A backup's origin and log position.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Header {
-    /// The cluster that it is of.
+    /// The cluster that was backed up.
     pub cluster: ClusterId,
-    /// Its group.
+    /// The Raft group within that cluster.
     pub group: GroupId,
     /// The member that it was pulled from.
     pub node: NodeId,
-    /// The last entry in it, with its term and its stamp, the members at that entry, and what the
-    /// bytes of the state must be.
+    /// The last entry with its term and stamp, the members at that entry, and the length and checksum of the state.
     pub meta: SnapshotMeta,
 }
 
 impl Header {
-    /// What the checksums of the cluster's records are bound to.
+    /// The checksum seed of the backup's records.
     #[must_use]
     pub fn record_seed(&self) -> ChecksumSeed {
         ChecksumSeed::of(self.cluster, self.group)
@@ -86,7 +85,7 @@ impl SectionKind {
     }
 }
 
-/// What the sections before must have added up to.
+/// Totals over all sections, stored in the trailer.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Encode, Decode)]
 struct Counts {
     state_bytes: u64,
@@ -94,10 +93,10 @@ struct Counts {
     record_bytes: u64,
 }
 
-/// Why bytes are no backup.
+/// Why a file is not a valid backup.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum FormatError {
-    /// It does not begin like one.
+    /// The file does not have a backup's magic bytes.
     #[error("this is not a backup; give a file that `posthaste backup` wrote")]
     NotABackup,
     /// A newer build wrote it.
@@ -106,16 +105,16 @@ pub enum FormatError {
         /// Its version byte.
         version: u8,
     },
-    /// It ends too early.
+    /// The file is truncated.
     #[error("the backup is cut off at byte {at}; use another copy of it")]
     Cut {
         /// The file's length.
         at: u64,
     },
-    /// Its bytes are not those that were written.
+    /// A checksum or consistency check failed.
     #[error("the backup is damaged at byte {at}: {what}; use another copy of it")]
     Damaged {
-        /// Where what is wrong begins.
+        /// The offset of the damaged part, bytes.
         at: u64,
         /// What is wrong.
         what: &'static str,
@@ -125,10 +124,10 @@ pub enum FormatError {
 /// Why a backup could not be read.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ReadError<E: core::error::Error + 'static> {
-    /// Its bytes are wrong.
+    /// The file's contents are invalid.
     #[error(transparent)]
     Format(#[from] FormatError),
-    /// Its bytes cannot be had.
+    /// The `read` callback failed.
     #[error("{0}")]
     Source(E),
 }
@@ -142,7 +141,7 @@ pub struct Encoder {
 }
 
 impl Encoder {
-    /// Begins with the header, whose bytes come first.
+    /// Returns an encoder and the encoded header, which must be written first.
     #[must_use]
     pub fn new(header: &Header) -> (Self, Vec<u8>) {
         let mut bytes = alloc::vec![0; FILE_HEAD_BYTES];
@@ -185,7 +184,7 @@ impl Encoder {
     fn section(&mut self, kind: SectionKind, parts: &[Bytes]) -> [u8; SECTION_HEAD_BYTES] {
         self.number += 1;
         let len = parts.iter().map(Bytes::len).sum::<usize>();
-        assert!(len <= SECTION_BYTES_MAX, "a pull brings no more");
+        assert!(len <= SECTION_BYTES_MAX, "one pull fits into a section");
         let mut head = [0; SECTION_HEAD_BYTES];
         head[8..12].copy_from_slice(&u32::try_from(len).expect("bounded above").to_le_bytes());
         head[12] = kind as u8;
@@ -212,8 +211,7 @@ pub enum Section {
     Records(Vec<Record>),
 }
 
-/// Reads a backup from front to back. `read` gives the next so many bytes, and fewer only where the
-/// file ends.
+/// Reads a backup sequentially. `read(n)` returns the next `n` bytes, fewer only at the end of the file.
 #[derive(Debug)]
 pub struct Reader<F> {
     read: F,
@@ -230,7 +228,7 @@ impl<E: core::error::Error + 'static, F: FnMut(usize) -> Result<Bytes, E>> Reade
     /// Reads the header.
     ///
     /// # Errors
-    /// It is not one, or cannot be had.
+    /// `read` failed, or the file has no valid header.
     pub fn open(mut read: F) -> Result<(Self, Header), ReadError<E>> {
         let head = read(FILE_HEAD_BYTES).map_err(ReadError::Source)?;
         let cut = |have: usize| FormatError::Cut { at: have as u64 };
@@ -270,16 +268,16 @@ impl<E: core::error::Error + 'static, F: FnMut(usize) -> Result<Bytes, E>> Reade
         Ok((Self { read, at, seed, record_seed, number, counts, is_ended }, header))
     }
 
-    /// How far it has come, bytes from the start of the file.
+    /// The number of bytes read so far.
     #[must_use]
     pub fn at(&self) -> u64 {
         self.at
     }
 
-    /// The next section; none once the trailer was there and all counts are right.
+    /// The next section; `None` once the trailer was read and its counts match.
     ///
     /// # Errors
-    /// What is wrong, and where.
+    /// `read` failed, or the file is truncated or damaged.
     pub fn next_section(&mut self) -> Result<Option<Section>, ReadError<E>> {
         if self.is_ended {
             return Ok(None);

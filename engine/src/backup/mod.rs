@@ -1,9 +1,9 @@
 //! Backups: everything that a cluster holds at one moment of its log, in one file that can be checked.
 //!
-//! A backup is a snapshot of one member and the records that the snapshot's state still refers to. The
-//! client pulls both from any member ([`BackupRequest`](crate::api::BackupRequest)), in pieces of which
-//! one is on its way at a time; so a slow disk at the client slows the pull, and nothing piles up at the
-//! member. It restores the state from the bytes that it got to learn which records belong to it.
+//! A backup is a snapshot of one member and the records that the snapshot's state still refers to. The client pulls
+//! both from any member ([`BackupRequest`](crate::api::BackupRequest)), with one piece in flight at a time. So a slow
+//! disk at the client slows the pull, and nothing piles up at the member. The client restores the state to learn which
+//! records to pull.
 //!
 //! Owns the format and the check of a whole file. Reads and writes nothing: bytes come from a function
 //! that the caller gives. Next: `format` for the layout, `contents` for what must be in a file,

@@ -1,4 +1,4 @@
-//! What the members had agreed on, as far as a data directory knows.
+//! Reads the members' newest agreement from a data directory.
 //!
 //! Never writes. Next: `crate::agreement` for the values, `listing` for the records.
 
@@ -49,7 +49,7 @@ pub fn read_agreement(disk: &mut impl Disk) -> Result<Agreement, StorageError> {
     Ok(newest)
 }
 
-/// Where a record is that may hold an agreement.
+/// Index, segment, offset and length of the record, if it may hold an agreement.
 fn place_of(record: &ListedRecord) -> Option<(LogIndex, u64, u64, usize)> {
     let (head, standing) = record.content.ok()?;
     let is_one = head.kind == EntryKind::Space && standing == Standing::Appended;

@@ -1,12 +1,11 @@
-//! Where the entries lie that outlive the log proper: 8 bytes an entry, or 16.
+//! The disk locations of entries that are kept outside the log: 8 or 16 bytes per entry.
 //!
-//! Owns the sparse map from index to place of the entries that the log has no place for: those before
-//! its first, and copies that make good for damaged ones; and how many bytes of them each segment holds.
-//! Never knows which entries are still wanted: the engine says so. Next: `clean`, which moves them.
+//! Owns the sparse map from index to slot for entries before the log's first and for copies that repair damaged
+//! entries, and counts their bytes per segment. Never knows which entries are live: the engine decides that. Next:
+//! `clean`, which moves them.
 //!
-//! The map is a sequence of chunks of items in the order of their indices. A chunk knows a segment
-//! before which none of its items lies, so that what the oldest segment still holds is found without
-//! a look at every item.
+//! The map is a sequence of chunks, sorted by index. Each chunk keeps a lower bound on the segments of its items, so
+//! the entries of the oldest segment are found without visiting every item.
 
 use super::entries::{Entries, Slot};
 use super::items::{Item, Items};
@@ -14,7 +13,7 @@ use crate::ids::LogIndex;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-/// Items of a chunk; a full one is split.
+/// Most items in a chunk; a full chunk is split.
 const CHUNK_ITEMS_MAX: usize = 512;
 
 /// Entries that are neighbours in the order of their indices.
@@ -24,7 +23,7 @@ struct Chunk {
     first: LogIndex,
     /// No item lies in an earlier segment.
     segment_min: u64,
-    /// At least one.
+    /// Never empty.
     items: Items,
 }
 
@@ -54,7 +53,7 @@ impl Chunk {
         self.items.iter().map(|item| (self.index(item), item.slot))
     }
 
-    /// The later half, as a chunk of its own.
+    /// Splits off the upper half as a new chunk.
     fn split(&mut self) -> Self {
         let middle = self.items.len() / 2;
         let shift = self.items.get(middle).delta;
@@ -70,33 +69,32 @@ impl Chunk {
     }
 }
 
-/// The places of archived entries.
+/// The slots of archived entries.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Archive {
     chunks: Vec<Chunk>,
     len: u64,
     bytes: u64,
-    /// Bytes of the items, by the segment that they lie in; none of zero.
+    /// Bytes of archived records per segment. Segments without any are left out.
     by_segment: BTreeMap<u64, u64>,
 }
 
 impl Archive {
-    /// How many entries.
     pub(super) fn len(&self) -> u64 {
         self.len
     }
 
-    /// Bytes of their records.
+    /// Total bytes of the archived records.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// The oldest segment that holds any.
+    /// The oldest segment that holds an archived entry.
     pub(super) fn first_segment(&self) -> Option<u64> {
         self.by_segment.keys().next().copied()
     }
 
-    /// The segments that hold any, in order, and how many bytes.
+    /// Number and archived bytes of each segment that holds archived entries, in order.
     pub(super) fn by_segment(&self) -> impl Iterator<Item = (u64, u64)> {
         self.by_segment.iter().map(|(segment, bytes)| (*segment, *bytes))
     }
@@ -132,14 +130,15 @@ impl Archive {
     fn count_out(&mut self, slot: Slot) {
         self.len -= 1;
         self.bytes -= slot.len() as u64;
-        let bytes = self.by_segment.get_mut(&slot.segment()).expect("it was counted in");
+        let bytes =
+            self.by_segment.get_mut(&slot.segment()).expect("the slot was counted on insertion");
         *bytes -= slot.len() as u64;
         if *bytes == 0 {
             self.by_segment.remove(&slot.segment());
         }
     }
 
-    /// Puts an entry in, or in another place.
+    /// Inserts an entry, or replaces its slot.
     pub(super) fn insert(&mut self, index: LogIndex, slot: Slot) {
         self.count_in(slot);
         let Some(at) = self.chunk_at(index) else {
@@ -159,7 +158,7 @@ impl Archive {
                 chunk.items.insert(place, Item { delta, slot });
                 chunk.segment_min = chunk.segment_min.min(slot.segment());
             }
-            // What comes in order leaves full chunks behind.
+            // No split at the end, so that inserting in order leaves full chunks.
             Err(CHUNK_ITEMS_MAX) => self.chunks.insert(at + 1, Chunk::of(index, slot)),
             Err(_) => {
                 let later = chunk.split();
@@ -170,8 +169,8 @@ impl Archive {
         }
     }
 
-    /// Takes in, of a log that is given up, what is committed and before `end`: it stays true. Places
-    /// that are known already are newer.
+    /// Archives the committed entries before `end` of a discarded log: they stay valid. A slot that is already in the
+    /// archive is newer, and is kept.
     pub(super) fn take_committed(&mut self, given_up: &Entries, commit: LogIndex, end: LogIndex) {
         let end = end.min(commit.next()).min(given_up.end());
         for index in (given_up.first().0..end.0).map(LogIndex) {
@@ -183,7 +182,6 @@ impl Archive {
         }
     }
 
-    /// Takes an entry out.
     pub(super) fn remove(&mut self, index: LogIndex) -> Option<Slot> {
         let at = self.chunk_at(index)?;
         let found = self.chunks[at].find(index)?;
@@ -193,8 +191,7 @@ impl Archive {
         Some(item.slot)
     }
 
-    /// Keeps, of the entries from `first` on and before `end`, those that `is_kept` says, which is
-    /// asked in their order.
+    /// Removes the entries in `first..end` for which `is_kept` returns false. Calls it in index order.
     pub(super) fn retain(
         &mut self,
         first: LogIndex,
@@ -216,14 +213,15 @@ impl Archive {
             for slot in gone.drain(..) {
                 self.count_out(slot);
             }
-            // The next one has moved up if this one is gone or has taken it in.
+            // If this chunk is removed or merged, the next one moves to `at`.
             let chunks = self.chunks.len();
             self.tidy(at);
             at += usize::from(self.chunks.len() == chunks);
         }
     }
 
-    /// Gives back the memory of a chunk that has lost items: it goes, is joined to its neighbour, or shrinks.
+    /// Frees memory after items were removed from a chunk: drops the chunk, merges it into the previous one, or shrinks
+    /// it.
     fn tidy(&mut self, at: usize) {
         let len = self.chunks[at].items.len();
         if len == 0 {
@@ -241,7 +239,7 @@ impl Archive {
                 let chunk = &mut self.chunks[at - 1];
                 chunk.segment_min = chunk.segment_min.min(later.segment_min);
                 for (index, slot) in later.iter() {
-                    let delta = chunk.delta(index).expect("that of the last one fits");
+                    let delta = chunk.delta(index).expect("the largest delta fits");
                     chunk.items.insert(chunk.items.len(), Item { delta, slot });
                 }
                 return;
@@ -254,7 +252,7 @@ impl Archive {
     /// `bytes_max` bytes of records.
     ///
     /// # Panics
-    /// If an earlier segment holds any.
+    /// If an earlier segment holds an archived entry.
     pub(super) fn in_segment(
         &mut self,
         segment: u64,
@@ -281,7 +279,7 @@ impl Archive {
                 }
             }
             chunk.segment_min = segment_min;
-            // What has been moved out of old segments lies close together again.
+            // Entries that were moved out of old segments are close together again, so they may fit the packed form.
             chunk.items.narrow();
         }
         found

@@ -1,13 +1,13 @@
-//! What becomes of entries that the log needs no more: archived, moved out of the way, or forgotten.
+//! Entries that leave the log: they are archived, moved by cleaning, or dropped.
 //!
-//! Owns the copies that wait to be written: records that other members sent, and live ones that stand
-//! in the way of the oldest segment's end. Never decides what is live: the engine says so. Next:
-//! `archive` for the map, `store` for the flushes that copies ride along with.
+//! Owns the copies that wait to be written: repairs (records that other members sent) and moves (live records that keep
+//! the oldest segment from being deleted). Never decides what is live: the engine does. Next: `archive` for the map,
+//! `store` for the flushes that carry the copies.
 //!
-//! Segments go from the front only, as in a log-structured file system whose log is a ring (Rosenblum
-//! and Ousterhout, "The Design and Implementation of a Log-Structured File System", SOSP 1991). A live
-//! record is read, verified, and written again at the log's end; the old place counts until the new one
-//! is durable. Both hold the same bytes, so a crash in between does no harm.
+//! Only the oldest segment is ever deleted, as in a log-structured file system whose log is a ring (Rosenblum and
+//! Ousterhout, "The Design and Implementation of a Log-Structured File System", SOSP 1991). A live record is read,
+//! verified, and rewritten at the log's end; the old slot is used until the new one is durable. Both hold the same
+//! bytes, so a crash in between does no harm.
 //!
 //! A copy says nothing about where the log ends and replaces no entry. A record that turns out to be damaged is left
 //! out, and the engine is told that its entry is missing.
@@ -24,69 +24,68 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// A flush takes along so many bytes of moved records for each of its own: while segments are cleaned, two
-/// thirds of what is written are copies.
+/// Bytes of moved records that a flush carries per byte of new entries: during cleaning, copies make up two thirds of
+/// the writes.
 const MOVED_PER_OWN_BYTE: u64 = 2;
-/// It takes at least so many, so that cleaning goes on when there is nothing else to do.
+/// A flush may always carry this many moved bytes, so that cleaning also progresses on an idle node.
 const MOVED_BYTES_MIN: u64 = 64 * 1024;
-/// Of records that make good for lost ones it takes as many bytes as it has of its own, and at least so many.
+/// A flush carries repairs up to this many bytes, or up to the size of its new entries if that is more.
 const REPAIRED_BYTES_MIN: u64 = 1024 * 1024;
 /// Bytes of live records that one read for cleaning fetches.
 const READ_BYTES_MAX: u64 = 1024 * 1024;
-/// No other read is begun while so many wait: enough for a large flush.
+/// Cleaning starts no read while this many bytes wait to be written: enough for a large flush.
 const WAITING_BYTES_MAX: u64 = 4 * READ_BYTES_MAX;
-/// Separate places that one read for cleaning fetches.
+/// Most read operations in one cleaning job.
 const READ_OPS_MAX: usize = 64;
 
-/// Bytes of a record that brings a single message and nothing else, but for the message. Moving it would
-/// win nothing.
+/// Overhead of a record that holds a single message, bytes. It counts as live, since relocation would not free it.
 const BYTES_AROUND_A_BODY: u64 = 96;
 
 /// A record that is to be written again.
 #[derive(Debug)]
-pub(super) struct Copy {
+pub(super) struct PendingCopy {
     pub(super) record: Record,
-    /// Where the archive has it now; none if another member sent it.
+    /// Its current slot in the archive; `None` for a repair.
     pub(super) from: Option<Slot>,
 }
 
 /// A copy that is being written.
 #[derive(Clone, Copy, Debug)]
-struct Copied {
+struct CopyInFlight {
     index: LogIndex,
     from: Option<Slot>,
     to: Slot,
 }
 
-/// The copies that wait, and how far the oldest segment has been read for more.
+/// The queued copies, and the read position of cleaning in the oldest segment.
 #[derive(Debug, Default)]
 pub(super) struct Copies {
     repairs: VecDeque<Record>,
     moves: VecDeque<(Record, Slot)>,
     moves_bytes: u64,
-    /// Those in the flush under way.
-    under_way: Vec<Copied>,
-    /// Repairs that were given up: reported with those that were written.
+    /// The copies in the flush under way.
+    under_way: Vec<CopyInFlight>,
+    /// Cancelled repairs. They are reported together with the written ones.
     forgotten: Vec<LogIndex>,
     is_reading: bool,
     /// The segment that is being cleaned, and up to where its entries have been read.
     segment: u64,
     next: LogIndex,
-    /// Most entries of the next read, where the disk does not bring more at once.
+    /// Limit on the entries of the next read, set after a larger read failed.
     entries_max: Option<usize>,
-    /// Whether cleaning was due when these were the first and the last segment.
+    /// Cached result of the peak estimate, valid while `judged` holds the first and the last segment's numbers.
     was_due: bool,
     judged: (u64, u64),
 }
 
 impl Copies {
-    fn next(&mut self) -> Option<Copy> {
+    fn next(&mut self) -> Option<PendingCopy> {
         if let Some(record) = self.repairs.pop_front() {
-            return Some(Copy { record, from: None });
+            return Some(PendingCopy { record, from: None });
         }
         let (record, from) = self.moves.pop_front()?;
         self.moves_bytes -= record.bytes().len() as u64;
-        Some(Copy { record, from: Some(from) })
+        Some(PendingCopy { record, from: Some(from) })
     }
 
     fn peek(&self) -> Option<(&Record, Option<Slot>)> {
@@ -103,7 +102,7 @@ pub struct CleaningPlan {
     entries: Vec<(LogIndex, Slot)>,
 }
 
-/// One read, and how many entries it brings.
+/// The byte range of one read, and the number of entries in it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct CleaningRead {
     offset: u64,
@@ -112,7 +111,7 @@ struct CleaningRead {
 }
 
 impl CleaningPlan {
-    /// Entries that lie close together are read at once. Takes as many as one job may.
+    /// Merges nearby entries into one read. Leaves out the entries that exceed the limits of a job.
     fn of(segment: u64, entries: Vec<(LogIndex, Slot)>) -> Self {
         let mut plan = Self { segment, reads: Vec::new(), entries };
         let mut bytes = 0;
@@ -157,15 +156,15 @@ impl CleaningPlan {
 }
 
 impl Store {
-    /// Entries before `first` are no part of the log any more. Of those that fall behind it only `keep`,
-    /// in rising order, are archived and can still be read; `release`, in order too, leave the archive.
+    /// Removes the entries before `first` from the log. The removed entries that are listed in `keep` are archived and
+    /// stay readable. The entries in `release` leave the archive.
     ///
-    /// No more falls behind than the older of the saved snapshots stands for, and nothing before the log
-    /// has reached the newer one: until then it needs the segment that it began anew with, or is to
-    /// begin anew with. What stays for that reason is to be named again.
+    /// Removes only entries that the older saved snapshot covers. Removes none while a reset is pending or the log has
+    /// not reached the newer snapshot: until then the segment of the reset is needed. Entries that stay in the log for
+    /// these reasons must be listed again in a later call.
     ///
     /// # Panics
-    /// If either is not in order.
+    /// If `keep` or `release` is not in ascending order.
     pub fn purge(&mut self, first: LogIndex, keep: &[LogIndex], release: &[LogIndex]) {
         assert!(keep.is_sorted(), "entries to keep come in order");
         assert!(release.is_sorted(), "entries to release come in order");
@@ -173,7 +172,7 @@ impl Store {
             self.archive.remove(*index);
         }
         self.forget_repairs(|index| release.binary_search(&index).is_ok());
-        if self.is_holding_on() {
+        if self.is_purge_blocked() {
             return;
         }
         let log_first = self.entries.first();
@@ -183,19 +182,19 @@ impl Store {
                 self.archive.insert(index, slot);
             }
         }
-        // A copy that made good for a damaged entry stays only if the entry does.
+        // The copy that repaired a damaged entry is kept only if the entry is.
         self.archive.retain(log_first, first, |index| keep.binary_search(&index).is_ok());
         self.entries.forget_before(first);
         self.segments.purge(self.entries.first());
     }
 
-    /// Tells the entries that can still be asked for, in rising order and at least all before the log's
-    /// first: after the store was opened, and after the persist with which the log begins anew. Others
-    /// leave the archive. Returns those that are not there, and those of the log that are damaged, in order.
-    /// Nothing is cleaned before this.
+    /// Drops the archived entries before the log's first that are not in `live`. Returns, in order, the entries that
+    /// need repair: live ones that the archive lacks, and damaged ones in the log.
+    ///
+    /// Call this after opening the store and after a persist that resets the log. Cleaning waits for the first call.
     ///
     /// # Panics
-    /// If they are not in order.
+    /// If `live` is not in ascending order.
     pub fn settle(&mut self, live: &[LogIndex]) -> Vec<LogIndex> {
         assert!(live.is_sorted(), "live entries come in order");
         self.is_settled = true;
@@ -207,7 +206,7 @@ impl Store {
             rest.peek() == Some(&index)
         });
         self.forget_repairs(|index| index < log_first && live.binary_search(&index).is_err());
-        if !self.is_holding_on() {
+        if !self.is_purge_blocked() {
             self.segments.purge(log_first);
         }
         let mut missing: Vec<LogIndex> =
@@ -216,25 +215,25 @@ impl Store {
         missing
     }
 
-    /// Queues records of committed entries that are not there, before the log's first or damaged. A later
-    /// [`Written`](super::Written) names each, once it is durable or was released.
+    /// Queues repairs: records of committed entries that are missing, before the log's first entry or in the log. A
+    /// later [`Written`](super::Written) reports each, once it is durable or was released.
     pub fn archive(&mut self, records: Vec<Record>) {
         self.copies.repairs.extend(records);
     }
 
-    /// An entry cannot be read back: from now on it is not there.
+    /// Marks an entry that cannot be read back as missing.
     pub fn mark_damaged(&mut self, index: LogIndex) {
         let is_in_log = self.entries.slot(index).is_some();
         if is_in_log {
-            self.entries.lose(index);
+            self.entries.make_hole(index);
         }
         if is_in_log || self.archive.remove(index).is_some() {
             self.damaged += 1;
         }
     }
 
-    /// Marks an entry that a plan's read did not bring, unless it lies elsewhere by now. Whether it is
-    /// not there.
+    /// Marks an entry that `plan` failed to read as missing, unless it has moved since. Returns whether the entry is
+    /// missing now.
     pub fn mark_unreadable(&mut self, plan: &ReadPlan, index: LogIndex) -> bool {
         if self.slot(index).is_some() && self.slot(index) == plan.slot(index) {
             self.mark_damaged(index);
@@ -242,7 +241,7 @@ impl Store {
         self.slot(index).is_none()
     }
 
-    /// Records, and indices of segments, that were found damaged since the store was opened.
+    /// Number of records, headers and files, other than snapshots, found damaged since the store was opened.
     #[must_use]
     pub fn damaged(&self) -> u64 {
         self.damaged
@@ -259,14 +258,14 @@ impl Store {
         self.archive.iter().map(|(index, _)| index)
     }
 
-    /// Bytes of the records that can still be asked for: those of the log, and archived ones.
+    /// Bytes of the records in the log and in the archive.
     #[must_use]
     pub fn live_bytes(&self) -> u64 {
         self.entries.bytes() + self.archive.bytes()
     }
 
-    /// Of archived entries, each given with the bytes of it that are live, those of which less than one in
-    /// `parts` is; and how many bytes of each are dead.
+    /// Takes archived entries with their live bytes. Returns the entries of which less than `1 / parts` is live, each
+    /// with its dead bytes.
     #[must_use]
     pub fn sparse(&self, entries: &[(LogIndex, u32)], parts: u64) -> Vec<(LogIndex, u64)> {
         let weigh = |(index, live): &(LogIndex, u32)| {
@@ -285,7 +284,7 @@ impl Store {
         self.entries.slot(index).or_else(|| self.archive.slot(index))
     }
 
-    /// Forgets records that other members sent and nobody wants any more.
+    /// Cancels the repairs of entries that are no longer needed.
     fn forget_repairs(&mut self, is_gone: impl Fn(LogIndex) -> bool) {
         let mut forgotten = core::mem::take(&mut self.copies.forgotten);
         self.copies.repairs.retain(|record| {
@@ -295,20 +294,20 @@ impl Store {
             }
             stays
         });
-        let is_gone = |copy: &mut Copied| copy.from.is_none() && is_gone(copy.index);
+        let is_gone = |copy: &mut CopyInFlight| copy.from.is_none() && is_gone(copy.index);
         let gone = self.copies.under_way.extract_if(.., is_gone);
         forgotten.extend(gone.map(|copy| copy.index));
         self.copies.forgotten = forgotten;
     }
 
-    /// Copies for a flush that has `records_bytes` of its own.
+    /// Dequeues the copies for a flush that has `records_bytes` of new entries.
     #[inline]
-    pub(super) fn copies_that_fit(&mut self, records_bytes: u64) -> Vec<Copy> {
+    pub(super) fn copies_that_fit(&mut self, records_bytes: u64) -> Vec<PendingCopy> {
         if self.copies.peek().is_none() { Vec::new() } else { self.next_copies(records_bytes) }
     }
 
     #[inline(never)]
-    fn next_copies(&mut self, records_bytes: u64) -> Vec<Copy> {
+    fn next_copies(&mut self, records_bytes: u64) -> Vec<PendingCopy> {
         let mut copies = Vec::new();
         let own_bytes = format::RESET_HEADER_BYTES as u64
             + format::flush_bytes(records_bytes)
@@ -326,7 +325,7 @@ impl Store {
                 break;
             }
             let is_wanted = from.is_none() || self.archive.slot(record.index()) == from;
-            let copy = self.copies.next().expect("one was seen");
+            let copy = self.copies.next().expect("peek returned a copy");
             if is_wanted {
                 bytes = with_this;
                 copies.push(copy);
@@ -337,20 +336,21 @@ impl Store {
 
     /// Adds copies to a flush.
     #[inline(never)]
-    pub(super) fn write_copies(&mut self, copies: Vec<Copy>, flush: &mut Draft) {
-        for Copy { record, from } in copies {
+    pub(super) fn write_copies(&mut self, copies: Vec<PendingCopy>, flush: &mut Draft) {
+        for PendingCopy { record, from } in copies {
             self.index.push_record(&record, true);
-            let copied = Copied { index: record.index(), from, to: flush.push(record) };
+            let copied = CopyInFlight { index: record.index(), from, to: flush.push(record) };
             self.copies.under_way.push(copied);
         }
     }
 
-    /// The copies under way are durable. Returns the entries that other members sent.
+    /// Puts the copies under way into the archive, now that they are durable. Returns the finished and cancelled
+    /// repairs.
     pub(super) fn take_copied(&mut self) -> Vec<LogIndex> {
         let mut archived = core::mem::take(&mut self.copies.forgotten);
         for copy in core::mem::take(&mut self.copies.under_way) {
             match copy.from {
-                // It may have been released or found damaged meanwhile.
+                // The entry may have been released or found damaged meanwhile.
                 Some(from) if self.archive.slot(copy.index) == Some(from) => {
                     self.archive.insert(copy.index, copy.to);
                 }
@@ -369,16 +369,16 @@ impl Store {
     /// Deletes the oldest segment if nothing in it is needed.
     pub(super) fn delete_oldest(&mut self, ops: &mut Vec<DiskOp>) {
         let oldest = self.segments.first();
-        if self.segments.may_go(oldest)
+        if self.segments.is_deletable(oldest)
             && self.archive.first_segment() != Some(oldest)
-            && !self.is_beginning_anew()
+            && !self.is_reset_pending()
         {
             self.segments.delete_oldest(ops);
         }
     }
 
-    /// Whether live records must move now, so that the disk never holds more than the log, twice what is
-    /// archived, and the slack. Looks at all segments only when one has begun or gone.
+    /// Whether cleaning must run now to keep disk usage within the log, plus twice the archive, plus the slack.
+    /// Iterates over the segments only after one was created or deleted.
     fn is_cleaning_due(&mut self) -> bool {
         let archived = self.archive.bytes();
         let bytes_max = self.live_bytes() + archived + self.slack_bytes;
@@ -396,24 +396,24 @@ impl Store {
         self.copies.was_due
     }
 
-    /// The most that the disk will hold if cleaning begins now and does not pause.
+    /// Peak disk usage if cleaning starts now and does not pause.
     ///
-    /// By the time that the oldest segments up to one are gone, what is live in them was written again, and
-    /// beside it, at a pace of two to one, half as many bytes of others:
+    /// By the time a segment is deleted, the live records in it and in all older segments have been rewritten, along
+    /// with half as many bytes of new entries (the pace is two to one):
     ///
     /// ```text
     /// peak(segment) = bytes after it + live bytes up to it * (1 + 1/2)
     /// ```
     ///
-    /// Cleaning changes none of these sums: three bytes written, two of them copies, take three off the
-    /// second term. Without it each grows with what is written. So it is soon enough to begin when the
-    /// greatest comes to the bound, and sparse segments wait for longer than a front that is all live, which
-    /// has to move from one and a half times its size on. A segment that falls behind the log later has little
-    /// but the log after it, and stays below the bound.
+    /// During cleaning these sums are constant: writing three bytes, two of them copies, takes three off the second
+    /// term. Without cleaning they grow with every write. So it is enough to start when the largest sum reaches the
+    /// bound. Sparse segments can therefore wait longer than fully live ones, which must start moving when disk usage
+    /// is 1.5 times their size. A segment that leaves the log later is followed by little more than the log, and stays
+    /// below the bound.
     fn peak_bytes(&self) -> u64 {
         let (mut bytes, mut peak) = (self.bytes(), 0);
         let mut archived = self.archive.by_segment().peekable();
-        for (segment, segment_bytes) in self.segments.that_may_go() {
+        for (segment, segment_bytes) in self.segments.deletable() {
             let live = archived.next_if(|(other, _)| *other == segment).map_or(0, |(_, live)| live);
             bytes = bytes - segment_bytes + live + live / MOVED_PER_OWN_BYTE;
             peak = peak.max(bytes);
@@ -421,17 +421,16 @@ impl Store {
         peak
     }
 
-    /// A job for the read lane that fetches live records of the oldest segment, so that they can be
-    /// written elsewhere; none while that is not worth it, cannot be, or was begun already.
-    /// [`take_cleaned`](Self::take_cleaned) must follow.
+    /// Plans a job that reads live records from the oldest segment, so that they can be moved. `None` if cleaning is
+    /// not due, not possible, or already reading. [`take_cleaned`](Self::take_cleaned) must follow.
     pub fn plan_cleaning(&mut self, id: JobId) -> Option<(Job, CleaningPlan)> {
         let segment = self.segments.first();
         if self.copies.is_reading
             || self.copies.moves_bytes >= WAITING_BYTES_MAX
             || !self.is_settled
-            || !self.segments.may_go(segment)
+            || !self.segments.is_deletable(segment)
             || self.archive.first_segment() != Some(segment)
-            || self.is_beginning_anew()
+            || self.is_reset_pending()
             || !self.is_cleaning_due()
         {
             return None;
@@ -442,7 +441,7 @@ impl Store {
         }
         let mut found = self.archive.in_segment(segment, self.copies.next, READ_BYTES_MAX);
         if found.is_empty() && self.copies.moves.is_empty() && self.under_way.is_none() {
-            // What was read has left, so that what is there was archived behind it.
+            // All records that were read have moved, so the remaining ones were archived behind the read position.
             found = self.archive.in_segment(segment, LogIndex::ZERO, READ_BYTES_MAX);
         }
         found.truncate(self.copies.entries_max.take().unwrap_or(usize::MAX));
@@ -453,9 +452,8 @@ impl Store {
         Some((Job { id, lane: Lane::Read, ops: plan.ops() }, plan))
     }
 
-    /// The job of [`plan_cleaning`](Self::plan_cleaning) is done; nothing was read if the file was gone.
-    /// Queues what it brought, and returns the entries that it found damaged: they are not there from
-    /// now on.
+    /// Handles the result of a [`plan_cleaning`](Self::plan_cleaning) job; `reads` is empty if the file was deleted.
+    /// Queues the intact records. Marks the damaged entries as missing and returns them.
     pub fn take_cleaned(&mut self, plan: &CleaningPlan, reads: &[Bytes]) -> Vec<LogIndex> {
         self.copies.is_reading = false;
         let mut damaged = Vec::new();
@@ -484,9 +482,8 @@ impl Store {
         damaged
     }
 
-    /// The disk does not bring what [`plan_cleaning`](Self::plan_cleaning) asked for. Of several records
-    /// the first ones come next, until it is known which of them is lost: that one is returned, and is
-    /// not there from now on.
+    /// Handles a failed read of a [`plan_cleaning`](Self::plan_cleaning) job. A plan of several records is retried with
+    /// its first half, to isolate the damaged one. A single record is marked as missing and returned.
     pub fn take_uncleaned(&mut self, plan: &CleaningPlan) -> Vec<LogIndex> {
         if plan.entries.len() == 1 {
             return self.take_cleaned(plan, &[Bytes::new()]);

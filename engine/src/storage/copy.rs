@@ -1,14 +1,13 @@
-//! The log of one cluster, written for another: what `rescue` and `restore` have in common.
+//! Writes one cluster's log into the directory of a new cluster: the part that `rescue` and `restore` share.
 //!
-//! Owns the order of the writing. Every record is sealed under the checksum of the new cluster, and the
-//! last entry makes its one node the only member; the identity is written at the very end, so that what an
-//! interrupted copy leaves is no node's directory. Never reads the source. Next: `recovery` for what a
-//! start makes of it.
+//! Owns the order of the writes. Every record is resealed with the new cluster's checksum seed, and the last entry
+//! makes the new node the only member. The identity is written last, so that no node starts from an interrupted copy.
+//! Never reads the source. Next: `recovery` for how the result is opened.
 
 use super::disk::{Disk, DiskOp, FileName, JobId};
 use super::error::StorageError;
 use super::format::Owner;
-use super::recovery::{list_nothing_but, make_first_segment, write_identity};
+use super::recovery::{make_first_segment, require_empty, write_identity};
 use super::store::Store;
 use super::{HardState, Identity, IoId, Persist};
 use crate::hlc::Hlc;
@@ -19,8 +18,8 @@ use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;
 
-/// A log that is being written, all of it at once.
-pub(super) struct Copy<'a, D: Disk> {
+/// Writes a whole log for a new cluster, with blocking calls.
+pub(super) struct LogWriter<'a, D: Disk> {
     store: Store,
     target: &'a mut D,
     identity: &'a Identity,
@@ -28,14 +27,14 @@ pub(super) struct Copy<'a, D: Disk> {
     hard_state: HardState,
 }
 
-impl<'a, D: Disk> Copy<'a, D> {
+impl<'a, D: Disk> LogWriter<'a, D> {
     /// Begins in an empty directory.
     pub(super) fn begin(
         target: &'a mut D,
         identity: &'a Identity,
         hard_state: HardState,
     ) -> Result<Self, StorageError> {
-        list_nothing_but(target, |_| false)?;
+        require_empty(target, |_| false)?;
         make_first_segment(target, identity)?;
         target.perform(&DiskOp::SyncDirectory)?;
         let owner = Owner::new(identity.cluster, identity.group, identity.node);
@@ -44,7 +43,7 @@ impl<'a, D: Disk> Copy<'a, D> {
         Ok(Self { store, target, identity, io: IoId(0), hard_state })
     }
 
-    /// Lets the log begin after `base`, with a snapshot that stands for what is before.
+    /// Writes the snapshot and resets the log to begin after `base`.
     pub(super) fn write_snapshot(
         &mut self,
         snapshot: Snapshot,
@@ -57,18 +56,18 @@ impl<'a, D: Disk> Copy<'a, D> {
 
     /// Writes the next entries of the log.
     pub(super) fn write(&mut self, records: &[Record]) -> Result<(), StorageError> {
-        let records = records.iter().map(|record| self.seal_anew(record)).collect();
+        let records = records.iter().map(|record| self.reseal(record)).collect();
         self.persist(None, records)
     }
 
     /// Writes entries from before the log's first.
     pub(super) fn archive(&mut self, records: &[Record]) -> Result<(), StorageError> {
-        self.store.archive(records.iter().map(|record| self.seal_anew(record)).collect());
+        self.store.archive(records.iter().map(|record| self.reseal(record)).collect());
         self.perform_all()
     }
 
-    /// Makes the new node the only member, in a term and at a time after all others; then the snapshot,
-    /// if the log did not begin with it, and the identity.
+    /// Appends the entry that makes the new node the only member, with a later term and stamp than all others. Then
+    /// writes the snapshot, unless it is already saved, and the identity.
     pub(super) fn finish(
         mut self,
         snapshot: Option<Snapshot>,
@@ -111,7 +110,7 @@ impl<'a, D: Disk> Copy<'a, D> {
         Ok(())
     }
 
-    fn seal_anew(&self, record: &Record) -> Record {
+    fn reseal(&self, record: &Record) -> Record {
         let payload = record.payload();
         let mut builder = RecordBuilder::with_capacity(payload.len());
         builder.payload_mut().extend_from_slice(payload);

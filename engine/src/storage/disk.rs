@@ -1,7 +1,7 @@
 //! The disk port: the few operations that the store needs of a directory of files.
 //!
-//! The real one is files and `fdatasync`; the simulated one lies in every way a disk can. Nothing
-//! else in the system touches a disk. Next: `storage` for who issues these.
+//! The real implementation uses files and `fdatasync`; the simulated one injects disk faults. Nothing else in the
+//! system touches a disk. Next: `storage`, which issues the operations.
 
 use crate::ids::LogIndex;
 use alloc::string::String;
@@ -43,7 +43,7 @@ impl fmt::Display for FileName {
 }
 
 impl FileName {
-    /// The file that is called `name`, if any is.
+    /// Parses a file name; `None` if it is not one of the store's.
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
         match name {
@@ -71,7 +71,7 @@ impl FileName {
 pub enum DiskOp {
     /// Read `len` bytes at `offset`; fewer only at the end of the file.
     Read {
-        /// Where from.
+        /// The file to read.
         file: FileName,
         /// Bytes from its start.
         offset: u64,
@@ -80,37 +80,37 @@ pub enum DiskOp {
     },
     /// Write the parts one after another at `offset`, creating the file if there is none.
     Write {
-        /// Where to.
+        /// The file to write.
         file: FileName,
         /// Bytes from its start.
         offset: u64,
-        /// What.
+        /// The data, written without gaps.
         parts: Vec<Bytes>,
     },
     /// Cut the file to `len` bytes.
     Truncate {
-        /// Which.
+        /// The file to shorten.
         file: FileName,
-        /// Bytes that stay.
+        /// Its new length, bytes.
         len: u64,
     },
     /// Make the file's bytes and length durable.
     Sync {
-        /// Which.
+        /// The file to sync.
         file: FileName,
     },
     /// Make the directory's entries durable: creations, renames and deletions.
     SyncDirectory,
-    /// Give a file another's name, replacing it.
+    /// Rename a file, replacing any file that has the new name.
     Rename {
         /// The old name.
         from: FileName,
-        /// The new one.
+        /// The new name.
         to: FileName,
     },
     /// Remove a file; not an error if there is none.
     Delete {
-        /// Which.
+        /// The file to remove.
         file: FileName,
     },
     /// Ask how many bytes may still be written: see [`free_bytes_in`].
@@ -118,7 +118,7 @@ pub enum DiskOp {
 }
 
 impl DiskOp {
-    /// Whether it answers with bytes.
+    /// Whether the operation returns data.
     #[must_use]
     pub fn brings_bytes(&self) -> bool {
         match self {
@@ -153,26 +153,24 @@ pub struct DiskError {
     pub operation: &'static str,
     /// The file, or the directory.
     pub file: String,
-    /// What the system says.
+    /// The operating system's error message.
     pub reason: String,
-    /// Whether space was the trouble.
+    /// Whether the disk is out of space.
     pub is_full: bool,
-    /// Whether the disk itself does not bring these bytes, as it happens where a sector has gone bad.
-    /// Other bytes may still be read.
+    /// Whether this is a medium error, such as a bad sector. Other bytes may still be readable.
     pub is_medium: bool,
 }
 
 impl DiskError {
-    /// Whether the operation was refused for want of space and may be performed again, from its
-    /// beginning, once there is some. Never a sync, whatever it failed of: what it was to make durable
-    /// may be gone, and another one that succeeds would vouch for it.
+    /// Whether the operation failed for lack of space and may be retried from its start once there is space. A sync is
+    /// never retried: its data may have been dropped, and a successful retry would report that data as durable.
     #[must_use]
     pub fn may_be_repeated(&self) -> bool {
         self.is_full && self.operation != "sync"
     }
 
-    /// Whether a read failed because its bytes are lost on the disk: to the store that is what any other
-    /// damage is. A write or a sync that fails of the same says that more than these bytes may be lost.
+    /// Whether a read failed with a medium error, which the store treats like any other damage. The same error in a
+    /// write or sync may affect more than the bytes of that operation.
     #[must_use]
     pub fn is_damage(&self) -> bool {
         self.is_medium && self.operation == "read"
@@ -181,18 +179,17 @@ impl DiskError {
 
 /// A directory of files. Calls block until they are done.
 pub trait Disk {
-    /// The files there, in any order, with their lengths in bytes. Files with foreign names are left out.
+    /// Lists the files in any order, with their lengths in bytes. Files with unknown names are left out.
     ///
     /// # Errors
-    /// What the system says.
+    /// The operating system's error.
     fn list(&mut self) -> Result<Vec<(FileName, u64)>, DiskError>;
 
-    /// Performs one operation; the bytes are those of a [`DiskOp::Read`] or the answer to a
-    /// [`DiskOp::Space`], and empty otherwise. A write that is refused for want of space may have
-    /// written some of its bytes.
+    /// Performs one operation. Returns the data of a [`DiskOp::Read`], the answer to a [`DiskOp::Space`], or empty
+    /// bytes. A write that fails for lack of space may be partly done.
     ///
     /// # Errors
-    /// What the system says. After a failed sync nothing may be assumed of the file's bytes.
+    /// The operating system's error. After a failed sync the file's contents are undefined.
     fn perform(&mut self, op: &DiskOp) -> Result<Bytes, DiskError>;
 }
 
@@ -212,28 +209,27 @@ pub enum Lane {
 /// Operations to be performed in order, and reported once when all are done or one has failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Job {
-    /// Its number.
+    /// Matches the job to its [`JobDone`].
     pub id: JobId,
-    /// Its queue.
+    /// The queue that the job waits in.
     pub lane: Lane,
-    /// What to do.
+    /// The operations, in order.
     pub ops: Vec<DiskOp>,
 }
 
-/// The report.
+/// The outcome of a [`Job`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct JobDone {
-    /// Which.
+    /// The id of the finished job.
     pub id: JobId,
-    /// What each operation that [brings bytes](DiskOp::brings_bytes) brought, in order, or the first
-    /// failure.
+    /// The data of each operation that [returns any](DiskOp::brings_bytes), in order, or the first failure.
     pub result: Result<Vec<Bytes>, DiskError>,
-    /// After a failure, what is not done: the operation that failed, and those after it.
+    /// After a failure: the failed operation and all later ones.
     pub rest: Vec<DiskOp>,
 }
 
 impl Job {
-    /// Performs the whole job on `disk`: what every driver does with it, sooner or later.
+    /// Performs the operations on `disk` in order, stopping at the first failure.
     pub fn perform(&self, disk: &mut impl Disk) -> JobDone {
         let mut reads = Vec::new();
         for (at, op) in self.ops.iter().enumerate() {
@@ -246,7 +242,7 @@ impl Job {
         JobDone { id: self.id, result: Ok(reads), rest: Vec::new() }
     }
 
-    /// The report that the operation of this ordinal has failed.
+    /// The outcome of this job if `ops[at]` fails.
     #[must_use]
     pub fn failed_at(&self, at: usize, error: DiskError) -> JobDone {
         JobDone { id: self.id, result: Err(error), rest: self.ops[at..].to_vec() }

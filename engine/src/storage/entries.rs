@@ -1,7 +1,7 @@
 //! Where each entry of the log lies on disk: twelve bytes an entry.
 //!
-//! Owns the map from index to place, truncated and appended to exactly as the log is. Never knows
-//! what an entry says. Next: `store` for who keeps it.
+//! Owns the map from index to slot, truncated and appended to exactly as the log is. Never knows an entry's contents.
+//! Next: `store`, which holds the map.
 
 use crate::ids::LogIndex;
 use alloc::collections::VecDeque;
@@ -39,7 +39,7 @@ impl Slot {
         self.offset() + u64::from(self.len)
     }
 
-    /// In the place of a record that is damaged. No record is empty.
+    /// Marks a missing entry. No real record has length 0.
     const HOLE: Self = Self { segment: 0, offset: 0, len: 0 };
 
     fn is_hole(self) -> bool {
@@ -47,7 +47,7 @@ impl Slot {
     }
 }
 
-/// The slots of consecutive entries from `first` on. An entry may have lost its place: a hole.
+/// The slots of consecutive entries from `first` on. A missing entry leaves a hole.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Entries {
     first: LogIndex,
@@ -57,12 +57,12 @@ pub(super) struct Entries {
 }
 
 impl Entries {
-    /// None, in a log that begins at `first`.
+    /// An empty log that begins at `first`.
     pub(super) fn beginning_at(first: LogIndex) -> Self {
         Self { first, slots: VecDeque::new(), bytes: 0 }
     }
 
-    /// The first index that can be there.
+    /// The index at which the log begins.
     pub(super) fn first(&self) -> LogIndex {
         self.first
     }
@@ -86,26 +86,26 @@ impl Entries {
     }
 
     /// Makes a hole where an entry was.
-    pub(super) fn lose(&mut self, index: LogIndex) {
+    pub(super) fn make_hole(&mut self, index: LogIndex) {
         let at = self.at(index).expect("it is not before the first");
         let lost = core::mem::replace(&mut self.slots[at], Slot::HOLE);
         self.bytes -= lost.len() as u64;
     }
 
-    /// The entries that lost their place, in order.
+    /// The indices of the holes, in order.
     pub(super) fn holes(&self) -> impl Iterator<Item = LogIndex> + '_ {
         let indexed = (self.first.0..).map(LogIndex).zip(&self.slots);
         indexed.filter(|(_, slot)| slot.is_hole()).map(|(index, _)| index)
     }
 
-    /// Makes holes up to the entry before `end`, where the log ends before it.
-    pub(super) fn lose_until(&mut self, end: LogIndex) {
+    /// Appends holes until the log reaches `end`, exclusive.
+    pub(super) fn append_holes(&mut self, end: LogIndex) {
         while self.end() < end {
             self.slots.push_back(Slot::HOLE);
         }
     }
 
-    /// Fills a hole; says whether there was one at `index`.
+    /// Fills the hole at `index`. Returns false if there is none.
     pub(super) fn fill(&mut self, index: LogIndex, slot: Slot) -> bool {
         let hole = self.at(index).and_then(|at| self.slots.get_mut(at));
         let Some(hole) = hole.filter(|hole| hole.is_hole()) else { return false };
@@ -135,12 +135,13 @@ impl Entries {
     pub(super) fn forget_before(&mut self, first: LogIndex) {
         assert!(first <= self.end());
         let gone = first.0.saturating_sub(self.first.0);
-        let gone = self.slots.drain(..usize::try_from(gone).expect("no more than there are"));
+        let gone =
+            self.slots.drain(..usize::try_from(gone).expect("bounded by the number of slots"));
         self.bytes -= gone.map(|slot| slot.len() as u64).sum::<u64>();
         self.first = self.first.max(first);
     }
 
-    /// The same, but `first` may be anything: if nothing leads up to it, nothing is there any more.
+    /// Like `forget_before`, but a `first` outside the log leaves an empty log that begins there.
     pub(super) fn forget_until(&mut self, first: LogIndex) {
         if (self.first..=self.end()).contains(&first) {
             self.forget_before(first);
@@ -149,7 +150,7 @@ impl Entries {
         }
     }
 
-    /// Puts an entry at `index`, which is there or is the next: what was there from it on is gone.
+    /// Truncates the log at `index` and appends the entry. `index` is in the log or directly after it.
     #[inline]
     pub(super) fn put(&mut self, index: LogIndex, slot: Slot) {
         assert!(index >= self.first);
@@ -159,7 +160,7 @@ impl Entries {
         self.bytes += slot.len() as u64;
     }
 
-    /// Those that are there, holes left out.
+    /// The slots in order, without the holes.
     pub(super) fn slots(&self) -> impl DoubleEndedIterator<Item = Slot> + '_ {
         self.slots.iter().copied().filter(|slot| !slot.is_hole())
     }

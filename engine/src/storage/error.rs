@@ -1,6 +1,6 @@
 //! Why a log cannot be used, and what to do about it.
 //!
-//! Owns the words. Never decides: `scan` and `recovery` do. Next: `recovery`.
+//! Owns the error types and their messages. Never detects an error: `scan` and `recovery` do. Next: `recovery`.
 
 use super::disk::{DiskError, FileName};
 use crate::ids::{ClusterId, GroupId, LogIndex, NodeId};
@@ -8,14 +8,14 @@ use crate::record::RecordError;
 use alloc::boxed::Box;
 use core::fmt;
 
-/// Whose bytes these are.
+/// The owner of a file or directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Whose {
-    /// The cluster.
+    /// The owner's cluster.
     pub cluster: ClusterId,
-    /// The group.
+    /// The Raft group within that cluster.
     pub group: GroupId,
-    /// The node.
+    /// The node that writes the files.
     pub node: NodeId,
 }
 
@@ -25,10 +25,10 @@ impl fmt::Display for Whose {
     }
 }
 
-/// Where something is wrong.
+/// The location and kind of one piece of damage.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Damaged {
-    /// The file.
+    /// The damaged file.
     pub file: FileName,
     /// Bytes from its start.
     pub offset: u64,
@@ -42,30 +42,30 @@ impl fmt::Display for Damaged {
     }
 }
 
-/// What is wrong at a place of a segment.
+/// A kind of damage in a data directory.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
 pub enum Damage {
-    /// The file is not there, though later ones are.
+    /// The segment's file does not exist, though later ones do.
     #[error("the segment is missing")]
     MissingSegment,
-    /// A snapshot is damaged, and another took its place.
+    /// A snapshot is damaged and is not used.
     #[error("the snapshot is damaged: {0}")]
     Snapshot(SnapshotDamage),
-    /// The index of a segment is broken, or says what the segment does not.
+    /// The index of a segment is damaged, or disagrees with the segment.
     #[error("the index of the segment is broken: the segment itself is read instead")]
     Index,
-    /// The identity file is broken, while the node runs.
+    /// The identity file was damaged while the node was running.
     #[error("it does not say any more whose directory this is, and the node will not start again")]
     Identity,
-    /// The file of the vote is broken.
+    /// The vote file is damaged.
     #[error(
         "it does not say any more whom this node voted for; the log does, and it is written anew"
     )]
     Vote,
-    /// The segment's header is broken.
+    /// The segment's header is damaged.
     #[error("the segment's header is broken")]
     SegmentHeader,
-    /// The segment's header is whole but does not continue the segment before.
+    /// The segment's header is intact but does not continue the previous segment.
     #[error(
         "the segment continues at entry {index} and flush {sequence}, but the log before it ends earlier or later"
     )]
@@ -75,27 +75,27 @@ pub enum Damage {
         /// The header's first flush.
         sequence: u64,
     },
-    /// A flush's header is broken.
+    /// A flush's header is damaged.
     #[error("the header of flush {sequence} is broken")]
     FlushHeader {
-        /// The flush that was due there.
+        /// The sequence of the flush that was expected there.
         sequence: u64,
     },
-    /// A flush's header is whole, but another flush was due.
+    /// A flush's header is intact, but has the wrong sequence.
     #[error("flush {found} stands where flush {expected} was due")]
     FlushSequence {
-        /// What is there.
+        /// The sequence in the header.
         found: u64,
-        /// What was due.
+        /// The sequence that should come next.
         expected: u64,
     },
     /// A flush is longer than what is left of the file.
     #[error("flush {sequence} is cut short")]
     FlushShort {
-        /// The flush.
+        /// The flush's sequence number.
         sequence: u64,
     },
-    /// A record is broken.
+    /// A record is damaged.
     #[error("a record of flush {sequence} is broken: {error}")]
     Record {
         /// The flush it is in.
@@ -103,16 +103,16 @@ pub enum Damage {
         /// What is wrong with it.
         error: RecordError,
     },
-    /// The records are valid, but not those that the flush's header speaks of.
+    /// The records are valid, but do not match the digest in the flush's header.
     #[error("flush {sequence} holds other records than were written")]
     Digest {
-        /// The flush.
+        /// The flush's sequence number.
         sequence: u64,
     },
     /// The padding of a flush is not zero.
     #[error("the padding of flush {sequence} is not zero")]
     Padding {
-        /// The flush.
+        /// The flush's sequence number.
         sequence: u64,
     },
     /// A valid record does not continue the log.
@@ -128,24 +128,24 @@ pub enum Damage {
 /// What is wrong with a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
 pub enum SnapshotDamage {
-    /// Its header is broken.
+    /// The header is damaged.
     #[error("its header is broken")]
     Header,
-    /// It is whole, but has the name of another.
+    /// The file's name does not match the last entry in its header.
     #[error("it holds the entries up to {found}: somebody renamed it")]
     Name {
         /// The last entry in it.
         found: LogIndex,
     },
-    /// Its description is broken.
+    /// The description is damaged.
     #[error("its description is broken")]
     Description,
-    /// It is longer or shorter than it was.
+    /// The state has the wrong length.
     #[error("its state has {found} bytes instead of {expected}")]
     Length {
-        /// As the description says.
+        /// The length in the description, bytes.
         expected: u64,
-        /// What there is.
+        /// The length in the file, bytes.
         found: u64,
     },
     /// The state's checksum is wrong.
@@ -164,7 +164,7 @@ pub enum StorageError {
         "the data directory already holds {file}: it belongs to a node; choose an empty directory"
     )]
     NotEmpty {
-        /// What was found.
+        /// A file that is already in the directory.
         file: FileName,
     },
     /// No identity file.
@@ -179,14 +179,14 @@ pub enum StorageError {
          another node id"
     )]
     IdentityDamaged,
-    /// The directory is another's.
+    /// The directory belongs to another cluster, group or node.
     #[error("{file} belongs to {found}, not to {expected}; start the node with its own directory")]
     Foreign {
-        /// Where that stands.
+        /// The file that names the other owner.
         file: FileName,
-        /// Whose it is.
+        /// The owner named in the file.
         found: Box<Whose>,
-        /// Whose it should be.
+        /// The owner that tried to open it.
         expected: Box<Whose>,
     },
     /// Written by a build with another disk format.
@@ -195,14 +195,14 @@ pub enum StorageError {
          build that wrote it; to leave that one for this, take a backup with it and restore it here"
     )]
     UnknownVersion {
-        /// The file.
+        /// The file with the unknown version.
         file: FileName,
         /// Bytes from its start.
         offset: u64,
         /// The version found.
         version: u8,
     },
-    /// A segment is not there.
+    /// A segment's file does not exist.
     #[error(
         "{file} is missing: the log has a hole, and the node could forget what it promised; put \
          the file back, or let the node join anew under another node id"
@@ -211,33 +211,32 @@ pub enum StorageError {
         /// The file that should be there.
         file: FileName,
     },
-    /// A membership entry that this build cannot read. To go on without it would be to count the
-    /// wrong votes.
+    /// A membership entry that this build cannot read. Skipping it would make the node count the wrong votes.
     #[error(
         "entry {index} in {file} is a membership that this build cannot read; start the build that \
          wrote it, or a newer one"
     )]
     UnknownMembership {
-        /// The entry.
+        /// The index of the membership entry.
         index: LogIndex,
-        /// The file.
+        /// The segment that holds it.
         file: FileName,
     },
-    /// The snapshot that stands for the log's beginning is damaged, and no other will do.
+    /// The snapshot that covers the entries before the log is damaged, and no other is usable.
     #[error(
         "{file} is damaged: {damage}; the log begins after entry {base}, and no other snapshot \
          stands for what was before; put the file back from a copy, or let the node join anew under \
          another node id"
     )]
     SnapshotDamaged {
-        /// The file.
+        /// The damaged snapshot.
         file: FileName,
         /// What is wrong.
         damage: SnapshotDamage,
         /// The last entry that is missing from the log.
         base: LogIndex,
     },
-    /// No snapshot stands for the log's beginning.
+    /// No snapshot covers the entries before the log.
     #[error(
         "the log begins after entry {base}, and no snapshot stands for what was before; put the \
          newest .snap file back, or let the node join anew under another node id"
@@ -246,28 +245,28 @@ pub enum StorageError {
         /// The last entry that is missing from the log.
         base: LogIndex,
     },
-    /// Bytes that were once durable are damaged: no torn tail, so nothing is cut.
+    /// Durable bytes are damaged. This is not a torn tail, so nothing is truncated.
     #[error(
         "{file} is damaged at byte {offset}: {damage}; this was durable once, so nothing was cut; \
          put the file back from a backup, or let the node join anew under another node id"
     )]
     Damaged {
-        /// The file.
+        /// The damaged file.
         file: FileName,
         /// Bytes from its start to where the damage was noticed.
         offset: u64,
         /// What is wrong.
         damage: Damage,
     },
-    /// An entry that was whole at the start of the node reads back wrong now.
+    /// An entry's record fails verification when it is read back.
     #[error(
         "entry {index} cannot be read back from byte {offset} of {file}; the disk has damaged it: \
          stop the node and check the disk"
     )]
     Unreadable {
-        /// The entry.
+        /// The index of the damaged entry.
         index: LogIndex,
-        /// The file.
+        /// The segment that holds it.
         file: FileName,
         /// Bytes from its start.
         offset: u64,

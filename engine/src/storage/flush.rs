@@ -1,4 +1,4 @@
-//! One flush in the making: its records, one after another, and the header that vouches for them.
+//! Builds one flush: its records, and the header that covers them.
 //!
 //! Owns offsets, digest and padding. Never decides what goes into a flush: `store` does. Next:
 //! `format` for the bytes.
@@ -19,22 +19,22 @@ pub(super) struct Draft {
     offset: u64,
     record_count: u32,
     digest: u64,
-    /// The header's place, then the records.
+    /// A placeholder for the header, then the records.
     parts: Vec<Bytes>,
 }
 
 impl Draft {
-    /// A flush at `place`, with room for so many records.
+    /// An empty flush at `place`, with capacity for `records` records.
     #[inline]
     pub(super) fn at(place: Place, records: usize) -> Self {
-        // And one for the header, one for the padding.
+        // Two more parts: the header and the padding.
         let mut parts = Vec::with_capacity(records + 2);
         parts.push(Bytes::new());
         let offset = place.offset + FLUSH_HEADER_BYTES as u64;
         Self { place, offset, record_count: 0, digest: 0, parts }
     }
 
-    /// Adds a record; says where it will be.
+    /// Adds a record and returns its slot.
     #[inline]
     pub(super) fn push(&mut self, record: Record) -> Slot {
         let len = record.bytes().len();
@@ -46,7 +46,7 @@ impl Draft {
         slot
     }
 
-    /// What the header says of the records.
+    /// A header with only the size, count and digest of the records filled in.
     #[inline]
     pub(super) fn header(&self) -> FlushHeader {
         let records_bytes = self.offset - self.place.offset - FLUSH_HEADER_BYTES as u64;
@@ -63,7 +63,7 @@ impl Draft {
     pub(super) fn finish(mut self, owner: &Owner, header: &FlushHeader, ops: &mut Vec<DiskOp>) {
         let place = self.place;
         let header_bytes = Bytes::copy_from_slice(&header.encode(owner, place));
-        // What stood in its place owns nothing, and to drop it is a call.
+        // The placeholder owns no memory, and dropping it would cost a call.
         core::mem::forget(core::mem::replace(&mut self.parts[0], header_bytes));
         let padding = place.offset + header.flush_bytes() - self.offset;
         if padding > 0 {

@@ -1,7 +1,7 @@
 //! The bytes of a data directory: the headers of segments and flushes, snapshots, and the identity.
 //!
-//! Owns the layouts and their checks, as pure functions over bytes. Never reads a file, and never
-//! decides what a failed check means: that is `scan`'s. Next: `scan`.
+//! Owns the layouts and their checks, as pure functions over bytes. Never reads a file, and never decides what a failed
+//! check means. Next: `scan`, which does.
 //!
 //! A segment is a header, then flushes one after another:
 //!
@@ -21,12 +21,11 @@
 //!
 //! `first index` is one more than the log's last entry when the segment was begun, and `first
 //! sequence` that of its first flush: segments chain, so none can go missing unnoticed. The checksum
-//! is plain XXH3-64, so that a foreign segment is told from a damaged one.
+//! is unseeded XXH3-64, so that a foreign segment can be distinguished from a damaged one.
 //!
-//! A segment that begins the log anew has "PHR" in the place of "PHS", and a longer header. Whatever
-//! came before counts no more once its first flush is whole: the snapshot up to entry `snapshot`
-//! stands for it. `base term` is that of the entry before `first index`, and the second checksum is
-//! seeded with the first:
+//! A segment that resets the log has "PHR" instead of "PHS", and a longer header. Once its first flush is complete, the
+//! snapshot up to entry `snapshot` replaces the earlier log. `base term` is the term of the entry before `first index`,
+//! and the second checksum is seeded with the first:
 //!
 //! ```text
 //!  64       72         80          88     128
@@ -62,14 +61,14 @@
 //! exactly what was once written and no mixture. `count` is of all records, and the last `archived
 //! count` of them are the archived ones.
 //!
-//! `first index` and `entries` are the [`EntrySpan`] that the flush leaves at the end of the log. That
-//! of the flush before is repeated, so that the next header tells what a destroyed flush held. `vouched`
-//! is the place up to which the node has promised its log to others: its end, or where it ended before
-//! damage shortened it, until it is back there.
+//! `first index` and `entries` are the [`EntrySpan`] that the flush leaves at the end of the log. The previous flush's
+//! span is repeated, so that the entries of a destroyed flush are known from the next header. `vouched` is the position
+//! up to which the node may have acknowledged entries: the log's end or, if damage shortened the log, its former end
+//! until the log has grown back.
 //!
-//! A snapshot is in a file of its own, which is named after the last entry in it. `last entry` is the
-//! same number, and the owner stands in the header too: no foreign and no renamed file passes. The
-//! description holds length and checksum of the state, and has its own in the header:
+//! Each snapshot has its own file, named after its last entry. The header repeats that index and names the owner, so a
+//! renamed or foreign file is rejected. The description holds the length and checksum of the state; the header holds
+//! those of the description:
 //!
 //! ```text
 //!  snapshot
@@ -88,8 +87,8 @@
 //!  +--------+-----+---+---------------------------+
 //! ```
 //!
-//! Little-endian throughout. Versions to come keep the first twelve bytes of each, so that an old
-//! build can say "upgrade" where it would otherwise see damage.
+//! Little-endian throughout. Future versions keep the first twelve bytes of each layout, so that an old build reports
+//! an unknown version rather than damage.
 
 use super::error::SnapshotDamage;
 use super::{HardState, Identity};
@@ -104,16 +103,16 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// Bytes of a segment's header.
 pub const SEGMENT_HEADER_BYTES: usize = 64;
-/// Bytes of the header of a segment that begins the log anew.
+/// Bytes of the header of a segment that resets the log.
 pub const RESET_HEADER_BYTES: usize = SEGMENT_HEADER_BYTES + 64;
 /// Bytes of a snapshot's header, without the description.
 pub const SNAPSHOT_HEADER_BYTES: usize = 64;
 /// Bytes of a flush's header.
 pub const FLUSH_HEADER_BYTES: usize = 128;
-/// Where its fields end, and the zeros begin that bring the records to the next cache line.
+/// End of the fields in a flush's header. Zeros pad the rest, to align the records to a cache line.
 const FLUSH_FIELDS_END: usize = 104;
-/// Flushes begin at multiples of this, bytes, and so do their records: lines of the processor's cache are
-/// copied whole, and a search for the next flush has few places to try.
+/// Alignment of a flush and of its first record, bytes. Copies then move whole cache lines, and a search for the next
+/// flush has few offsets to try.
 pub const FLUSH_ALIGNMENT: usize = 64;
 /// The version of the layouts of segments, flushes and snapshots; 3 has flushes that begin at cache lines.
 pub const FORMAT_VERSION: u8 = 3;
@@ -125,7 +124,7 @@ const RESET_MAGIC: [u8; 3] = *b"PHR";
 const FLUSH_MAGIC: [u8; 3] = *b"PHF";
 const SNAPSHOT_MAGIC: [u8; 3] = *b"PHN";
 const IDENTITY_MAGIC: [u8; 3] = *b"PHI";
-/// Checksum, magic and version: what every version has.
+/// Checksum, magic and version: the prefix that all versions share.
 const PREFIX_BYTES: usize = 12;
 
 const _: () = {
@@ -142,14 +141,14 @@ pub(super) fn u64_at(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"))
 }
 
-/// What a log's bytes are bound to: whose they are, and the seeds that follow from it.
+/// The owner of a log, and the checksum seeds derived from it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Owner {
-    /// The cluster.
+    /// The owner's cluster.
     pub cluster: ClusterId,
-    /// The group.
+    /// The Raft group within that cluster.
     pub group: GroupId,
-    /// The node.
+    /// The node that writes the log.
     pub node: NodeId,
     record_seed: ChecksumSeed,
     flush_seed: u64,
@@ -164,7 +163,7 @@ impl Owner {
         Self { cluster, group, node, record_seed, flush_seed }
     }
 
-    /// The checksum of bytes that only this node has.
+    /// A checksum seeded with cluster, group and node, for data that is not replicated.
     #[must_use]
     pub fn checksum(&self, bytes: &[u8]) -> u64 {
         xxh3_64_with_seed(bytes, self.flush_seed)
@@ -177,19 +176,19 @@ impl Owner {
     }
 }
 
-/// Why bytes are not the header that they should be.
+/// Why a header cannot be decoded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum HeaderError {
-    /// Too short, or checksum, magic or zeros are wrong: damaged or never wholly written.
+    /// Damaged or torn: too short, or the checksum, magic or padding is wrong.
     Broken,
-    /// Whole, but of a version that this build does not know.
+    /// Intact, but of a version that this build does not know.
     Version(u8),
 }
 
-/// Says that the log begins anew with a segment.
+/// Marks a segment that resets the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ResetMark {
-    /// The last entry in the snapshot that stands for everything before.
+    /// The last entry in the snapshot that replaces the earlier log.
     pub snapshot: LogIndex,
     /// The term of the entry before the log's first.
     pub base_term: Term,
@@ -198,19 +197,19 @@ pub struct ResetMark {
 /// The header of a segment; see the module's diagram.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SegmentHeader {
-    /// The cluster whose it is.
+    /// The owner's cluster.
     pub cluster: ClusterId,
-    /// The group whose it is.
+    /// The owner's group.
     pub group: GroupId,
-    /// The node whose it is.
+    /// The node that wrote the segment.
     pub node: NodeId,
     /// Its number, as in the file's name.
     pub segment: u64,
-    /// The log's last index when it was begun, plus one; the log's first if it begins anew.
+    /// One more than the log's last index when the segment was created; after a reset, the log's first index.
     pub first_index: LogIndex,
     /// The sequence of its first flush.
     pub first_sequence: u64,
-    /// Whether the log begins anew here.
+    /// Set if this segment resets the log.
     pub reset: Option<ResetMark>,
 }
 
@@ -249,7 +248,7 @@ impl SegmentHeader {
     /// The header at the start of `bytes`.
     ///
     /// # Errors
-    /// Says whether it is broken or too new.
+    /// The header is damaged, torn, or of an unknown version.
     pub fn decode(bytes: &[u8]) -> Result<Self, HeaderError> {
         let head = bytes.get(..SEGMENT_HEADER_BYTES).ok_or(HeaderError::Broken)?;
         let is_reset = head[8..11] == RESET_MAGIC;
@@ -283,11 +282,11 @@ fn decode_reset_mark(bytes: &[u8]) -> Result<ResetMark, HeaderError> {
 /// The header of a snapshot; see the module's diagram.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SnapshotHeader {
-    /// The cluster whose it is.
+    /// The owner's cluster.
     pub cluster: ClusterId,
-    /// The group whose it is.
+    /// The owner's group.
     pub group: GroupId,
-    /// The node whose it is.
+    /// The node that wrote the file.
     pub node: NodeId,
     /// The last entry in it, as in the file's name.
     pub last_index: LogIndex,
@@ -316,7 +315,7 @@ impl SnapshotHeader {
     /// The header at the start of `bytes`.
     ///
     /// # Errors
-    /// Says whether it is broken or too new.
+    /// The header is damaged, torn, or of an unknown version.
     pub fn decode(bytes: &[u8]) -> Result<Self, HeaderError> {
         let bytes = bytes.get(..SNAPSHOT_HEADER_BYTES).ok_or(HeaderError::Broken)?;
         if bytes[8..11] != SNAPSHOT_MAGIC || u64_at(bytes, 0) != xxh3_64(&bytes[8..]) {
@@ -342,7 +341,7 @@ impl SnapshotHeader {
     }
 }
 
-/// What stands before the state in the file of a snapshot of `owner`.
+/// Encodes the header and the description, which precede the state in a snapshot file.
 #[must_use]
 pub fn encode_snapshot_head(owner: &Owner, meta: &SnapshotMeta) -> Vec<u8> {
     let description = wire::encode(meta);
@@ -360,7 +359,7 @@ pub fn encode_snapshot_head(owner: &Owner, meta: &SnapshotMeta) -> Vec<u8> {
     bytes
 }
 
-/// Whether this stands before the state in the file of `owner`'s snapshot up to `index`.
+/// Whether `bytes` are the intact header and description of `owner`'s snapshot up to `index`.
 pub(super) fn is_snapshot_head(owner: &Owner, index: LogIndex, bytes: &[u8]) -> bool {
     SnapshotHeader::decode(bytes).is_ok_and(|header| {
         (header.cluster, header.group, header.node) == (owner.cluster, owner.group, owner.node)
@@ -372,7 +371,7 @@ pub(super) fn is_snapshot_head(owner: &Owner, index: LogIndex, bytes: &[u8]) -> 
 /// The description and the state in the file of a snapshot with this `header`, sharing its memory.
 ///
 /// # Errors
-/// Says what of it is damaged.
+/// The description or the state is damaged.
 pub fn decode_snapshot(header: &SnapshotHeader, file: &Bytes) -> Result<Snapshot, SnapshotDamage> {
     let state_offset = usize::try_from(header.state_offset()).unwrap_or(usize::MAX);
     let description = file.get(SNAPSHOT_HEADER_BYTES..state_offset);
@@ -395,7 +394,7 @@ pub fn decode_snapshot(header: &SnapshotHeader, file: &Bytes) -> Result<Snapshot
     Ok(Snapshot { meta, bytes })
 }
 
-/// Where a flush's header stands: a part of what its checksum covers.
+/// The location of a flush's header. The header's checksum covers it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Place {
     /// The segment's number.
@@ -407,14 +406,14 @@ pub struct Place {
 /// The entries that a flush leaves at the end of the log.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct EntrySpan {
-    /// The first of them; without any, the one after the log's last.
+    /// The first entry; for an empty span, the index after the log's last.
     pub first: LogIndex,
-    /// How many there are.
+    /// The number of entries; may be 0.
     pub count: u32,
 }
 
 impl EntrySpan {
-    /// None, in a log that ends before `end`.
+    /// The empty span of a log that ends before `end`.
     #[must_use]
     pub fn none_before(end: LogIndex) -> Self {
         Self { first: end, count: 0 }
@@ -432,9 +431,9 @@ impl EntrySpan {
 pub struct FlushHeader {
     /// Bytes of the records, without the padding.
     pub records_bytes: u32,
-    /// How many records.
+    /// The number of records, including archived ones.
     pub record_count: u32,
-    /// How many of them, the last ones, are copies of older entries.
+    /// The number of records at the end of the flush that are copies of older entries.
     pub archived_count: u32,
     /// The flush's number, from 1 and without gaps over all segments.
     pub sequence: u64,
@@ -442,16 +441,16 @@ pub struct FlushHeader {
     pub hard_state: HardState,
     /// See [`chain_digest`].
     pub record_digest: u64,
-    /// The log's last entries with this flush: those that it brought.
+    /// The entries that this flush leaves at the end of the log.
     pub entries: EntrySpan,
-    /// The same of the flush before; that of the log's beginning for the first.
+    /// The previous flush's `entries`; in the first flush, the empty span at the log's beginning.
     pub previous: EntrySpan,
     /// What this node vouches for: see [`Recovered::vouched`](super::Recovered::vouched).
     pub vouched: LogPosition,
 }
 
 impl FlushHeader {
-    /// What holds of every header that was written here.
+    /// Whether the fields are consistent, as they are in every header that the store writes.
     #[must_use]
     pub fn is_sound(&self) -> bool {
         let log_count = self.record_count.checked_sub(self.archived_count);
@@ -489,10 +488,10 @@ impl FlushHeader {
         bytes
     }
 
-    /// The header at the start of `bytes`, which stand at `place` of `owner`'s log.
+    /// Decodes the header at the start of `bytes`, which were read at `place` of `owner`'s log.
     ///
     /// # Errors
-    /// Says whether it is broken or too new.
+    /// The header is damaged, torn, or of an unknown version.
     pub fn decode(owner: &Owner, place: Place, bytes: &[u8]) -> Result<Self, HeaderError> {
         let bytes = bytes.get(..FLUSH_HEADER_BYTES).ok_or(HeaderError::Broken)?;
         let bytes: &[u8; FLUSH_HEADER_BYTES] = bytes.try_into().expect("sliced to this length");
@@ -540,8 +539,7 @@ pub fn flush_bytes(records_bytes: u64) -> u64 {
     (FLUSH_HEADER_BYTES as u64 + records_bytes).next_multiple_of(FLUSH_ALIGNMENT as u64)
 }
 
-/// The digest of a flush's records so far and one more, whose own checksum stands for all its bytes. It
-/// starts from 0.
+/// Adds a record's checksum to the digest of a flush's records. The initial digest is 0.
 #[must_use]
 pub fn chain_digest(digest: u64, checksum: u64) -> u64 {
     xxh3_64_with_seed(&checksum.to_le_bytes(), digest)
@@ -571,7 +569,7 @@ pub fn encode_identity(identity: &Identity) -> Vec<u8> {
 /// The identity in the bytes of its file.
 ///
 /// # Errors
-/// Says whether they are broken or too new.
+/// The file is damaged or of an unknown version.
 pub fn decode_identity(bytes: &[u8]) -> Result<Identity, HeaderError> {
     if bytes.len() < PREFIX_BYTES
         || bytes[8..11] != IDENTITY_MAGIC

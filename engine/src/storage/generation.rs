@@ -1,23 +1,23 @@
-//! Which snapshot a recovery takes, and where the log goes on from it.
+//! Chooses the snapshot that recovery starts from, and the part of the log that is used with it.
 //!
-//! Owns the rule. The newest snapshot is taken that the log goes on from. Never trusts a file: header,
-//! name, description and state are all checked.
+//! Owns the rule: take the newest snapshot that the log continues. Never trusts a file: header, name, description and
+//! state are all checked.
 //!
 //! ```text
-//!                  log   |-----------------------|      will do
-//!                  log   |----------|                   only if the log began anew for this one
+//!                  log   |-----------------------|      usable
+//!                  log   |----------|                   only if the log was reset for this snapshot
 //!                  log               |-----------|      only if the first entry is the next or before
 //!  state ----------------------------|
 //! ```
 //!
-//! The second line is a snapshot that a leader sent: it was durable before the log was reset for it.
-//! If the power failed in between, the old log is still the log, and the snapshot is none of its own.
+//! The second line shows a snapshot from a leader, which is made durable before the log is reset for it. If the power
+//! fails in between, the old log stays valid and the snapshot is ignored.
 //!
-//! Where the disk has lost records, the log begins after the snapshot, as far as it lost any up to
-//! there: the others are read from the archive. After the snapshot the log ends before the first that
-//! is missing. If nothing goes on from anything any more, the newest whole snapshot is taken alone, or
-//! none: what this node has vouched for is known from the last flush, and it waits for the others to
-//! bring it back there.
+//! If records that the snapshot covers are missing, the log begins after the snapshot, and the intact earlier records
+//! are read from the archive. After the snapshot, the log ends before the first missing record. If the log neither
+//! continues a snapshot nor begins at entry 1, recovery takes the newest intact snapshot alone, or starts empty. The
+//! last flush records how far this node has vouched, and the node waits for the other members to repair its log up to
+//! there.
 //! Next: `raft::snapshot` for what the log before a snapshot's end is kept for.
 
 use super::disk::{Disk, FileName};
@@ -35,10 +35,10 @@ use alloc::vec::Vec;
 pub(super) struct Chosen {
     pub(super) snapshot: Option<Snapshot>,
     pub(super) saved: Option<Saved>,
-    /// The other files of snapshots.
+    /// The snapshot files that were not chosen.
     pub(super) others: Vec<LogIndex>,
     pub(super) base: LogPosition,
-    /// From the run that `base` is in.
+    /// Starts with the run that contains `base`.
     pub(super) term_runs: Vec<(LogIndex, Term)>,
     /// The log ends here; after it, records are missing.
     pub(super) last_index: LogIndex,
@@ -46,9 +46,9 @@ pub(super) struct Chosen {
     pub(super) damaged: Vec<Damaged>,
 }
 
-/// The snapshots of a directory, of which the newest whole one has been read.
+/// The snapshots of a directory, with the newest intact one loaded.
 pub(super) struct Generations {
-    /// All of them, oldest first, with the bytes of their files.
+    /// Last index and file size of each snapshot, oldest first.
     all: Vec<(LogIndex, u64)>,
     /// How many of them have not been read.
     unread: usize,
@@ -57,7 +57,7 @@ pub(super) struct Generations {
 }
 
 impl Generations {
-    /// Reads the newest whole one.
+    /// Lists the snapshots and reads the newest intact one.
     pub(super) fn read(
         disk: &mut impl Disk,
         owner: &Owner,
@@ -82,7 +82,7 @@ impl Generations {
         Ok(generations)
     }
 
-    /// Reads the next older one that is whole.
+    /// Reads the next older intact snapshot.
     fn read_next(
         &mut self,
         disk: &mut impl Disk,
@@ -107,12 +107,12 @@ impl Generations {
         self.newest.as_ref().map(|(_, saved)| saved.index)
     }
 
-    /// Whether the log goes on from the newest whole snapshot.
-    pub(super) fn newest_will_do(&self, replay: &Replay) -> bool {
-        self.newest.as_ref().is_some_and(|(snapshot, _)| will_do(&snapshot.meta, replay))
+    /// Whether the log continues the newest intact snapshot.
+    pub(super) fn log_continues_newest(&self, replay: &Replay) -> bool {
+        self.newest.as_ref().is_some_and(|(snapshot, _)| log_continues(&snapshot.meta, replay))
     }
 
-    /// Chooses the newest snapshot that will do.
+    /// Chooses the newest snapshot that the log continues.
     pub(super) fn choose(
         mut self,
         disk: &mut impl Disk,
@@ -122,7 +122,7 @@ impl Generations {
         let mut chosen = self.newest.take();
         let mut newest = None;
         while let Some((snapshot, saved)) = chosen {
-            if will_do(&snapshot.meta, replay) {
+            if log_continues(&snapshot.meta, replay) {
                 chosen = Some((snapshot, saved));
                 break;
             }
@@ -148,7 +148,7 @@ impl Generations {
     }
 }
 
-/// Reads a snapshot and checks all of it; the inner error is damage, which another may make good.
+/// Reads and verifies a snapshot. The inner error is damage, after which the caller can try another snapshot.
 #[allow(clippy::type_complexity, reason = "two kinds of failure, told apart by the only caller")]
 pub(super) fn read_snapshot(
     disk: &mut impl Disk,
@@ -184,15 +184,15 @@ pub(super) fn read_snapshot(
     }))
 }
 
-/// Whether the log goes on from this snapshot.
-fn will_do(meta: &SnapshotMeta, replay: &Replay) -> bool {
+/// Whether the log continues this snapshot.
+fn log_continues(meta: &SnapshotMeta, replay: &Replay) -> bool {
     let last = meta.last;
     let first = replay.entries.first();
     let began_with = replay.reset.map(|mark| mark.snapshot);
     let is_lost = (first..=replay.last_index()).contains(&last.index)
         && replay.entries.slot(last.index).is_none();
     // `last` itself may be gone from the log already, but only if nothing after it is.
-    // Terms never fall: what comes with an earlier one is of a log that has been replaced.
+    // Terms never decrease: a next entry with a lower term belongs to a log that was replaced.
     let is_next = first == last.index.next()
         && replay.term_at(first).is_none_or(|first_term| first_term >= last.term);
     let has_last = match replay.term_at(last.index) {
@@ -200,7 +200,7 @@ fn will_do(meta: &SnapshotMeta, replay: &Replay) -> bool {
         None => is_next || is_lost,
     };
     let is_connected = first <= last.index.next();
-    // The log that was given up for a snapshot vouched for entries up to that one.
+    // After a reset the node vouches for the entries up to the reset's snapshot, so it must reach that index.
     let reaches = last.index.max(replay.last_index());
     is_connected
         && (has_last || began_with == Some(last.index))
@@ -257,10 +257,10 @@ fn join(
     (base, runs_from(begins, index, last_index, replay), last_index)
 }
 
-/// The log after `base`, up to which records are missing. If that of `base` itself is, those after it
-/// may be of another log, which was to be replaced by the one of the snapshot; not so if they begin in the
-/// term of `base`, whose one leader wrote them after it, nor if this log was known to be committed up to
-/// `base`: then it had the same entry there.
+/// The log after `base`, when records up to `base` are missing. If the record of `base` itself is missing, the later
+/// ones may belong to a diverged log that the snapshot was to replace. They are kept only if they begin in the term of
+/// `base` (its one leader wrote them after `base`), or if this log was known to be committed up to `base` (so it had
+/// the same entry there).
 fn after(base: LogPosition, replay: &Replay) -> (LogPosition, Vec<(LogIndex, Term)>, LogIndex) {
     let found = replay.term_at(base.index);
     let is_committed = found.is_none() && replay.hard_state.commit >= base.index;
@@ -273,7 +273,7 @@ fn after(base: LogPosition, replay: &Replay) -> (LogPosition, Vec<(LogIndex, Ter
     (base, runs_from(begins, base.index, last_index, replay), last_index)
 }
 
-/// No log but what comes after `base`.
+/// An empty log that begins after `base`.
 fn alone(base: LogPosition) -> (LogPosition, Vec<(LogIndex, Term)>, LogIndex) {
     let run = (base.index, base.term);
     let runs = if base.index > LogIndex::ZERO { Vec::from([run]) } else { Vec::new() };

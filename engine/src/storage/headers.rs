@@ -1,11 +1,11 @@
-//! Looking at the headers of segments and flushes, which the running node never reads: they hold term and
-//! vote, and say what the next start finds.
+//! Scrubs the headers of segments and flushes. Only recovery needs them: they hold term and vote, and determine which
+//! records it finds.
 //!
-//! Owns where the look has come to, and what it has told. A flush without its header is no flush to a
-//! recovery, however whole its records are. While the node runs they can still be read, so they are written
-//! again as copies beside the log, and with them term and vote: what a start would miss it then finds there.
-//! Never rewrites a header in its place: a power failure then would cost what lies around it.
-//! Next: `scrub` for the rest of the look, `replay` for how copies fill holes.
+//! Owns the position of this scrub and the damage it has reported. Recovery skips a flush whose header is damaged, even
+//! if the records are intact. The running node can still read these records, so it rewrites them as copies, along with
+//! term and vote, for the next recovery to find. Never rewrites a header in place: a power failure could then damage
+//! the bytes around it.
+//! Next: `scrub` for the rest of the scrub, `replay` for how copies fill holes.
 
 use super::disk::{DiskOp, FileName, Job, JobId, Lane};
 use super::entries::Slot;
@@ -21,32 +21,32 @@ use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec;
 use bytes::Bytes;
 
-/// After a flush of at least so many bytes only the header of the next one is read.
+/// After a flush of at least this many bytes, only the header of the next one is read.
 const FLUSH_BYTES_LARGE: u64 = 64 * 1024;
-/// Most damaged places that are remembered, so that each is told once. More are not told.
+/// Most damaged locations that are remembered, so that each is reported once. Further ones are not reported.
 const KNOWN_MAX: usize = 1_000;
 
-/// How far the look at headers has come.
+/// The progress of the header scrub.
 #[derive(Debug, Default)]
 pub(super) struct Headers {
-    /// The segment that is looked at, and where in it the next header is due.
+    /// The segment being scrubbed, and the offset at which the next header is expected.
     segment: u64,
     offset: u64,
-    /// The sequence of the flush that is due there, if that is known.
+    /// The sequence expected in that header, if known.
     due: Option<u64>,
     /// Whether only that header is to be read.
     is_short: bool,
-    /// Where a header is damaged, while the next whole one is being searched; and whether that is news.
-    lost_at: Option<u64>,
-    is_news: bool,
+    /// The offset of a damaged header, during the search for the next intact one; and whether the damage is new.
+    damaged_at: Option<u64>,
+    is_new_damage: bool,
     /// Entries of the log and of the archive that the next start would miss.
     exposed: VecDeque<LogIndex>,
-    /// Damage that was told, by segment and offset.
+    /// Damage already reported, by segment and offset.
     known: BTreeSet<(u64, u64)>,
 }
 
 impl Headers {
-    /// Begins after a recovery, which has told of this damage.
+    /// Starts with the damage that recovery has already reported.
     pub(super) fn knowing(damaged: &[Damaged]) -> Self {
         let place = |damaged: &Damaged| match damaged.file {
             FileName::Segment(number) => Some((number, damaged.offset)),
@@ -69,16 +69,17 @@ impl Headers {
 
     fn begin(&mut self, segment: u64) {
         (self.segment, self.offset, self.due) = (segment, 0, None);
-        (self.is_short, self.lost_at) = (false, None);
+        (self.is_short, self.damaged_at) = (false, None);
     }
 
-    /// Whether damage at this place is news.
+    /// Remembers damage at `offset`. Returns whether to report it.
     fn note(&mut self, offset: u64) -> bool {
-        self.is_news = self.known.len() < KNOWN_MAX && self.known.insert((self.segment, offset));
-        self.is_news
+        self.is_new_damage =
+            self.known.len() < KNOWN_MAX && self.known.insert((self.segment, offset));
+        self.is_new_damage
     }
 
-    /// Goes on behind a whole flush.
+    /// Advances past a flush whose header is intact.
     fn pass(&mut self, header: &FlushHeader) {
         self.offset += header.flush_bytes();
         self.due = Some(header.sequence + 1);
@@ -87,7 +88,7 @@ impl Headers {
 }
 
 impl Store {
-    /// A job that reads an entry whose flush has lost its header, so that it is written again.
+    /// Plans the read of an entry whose flush header is damaged, so that the entry can be rewritten.
     pub(super) fn plan_exposed(&mut self, id: JobId) -> Option<(Job, ScrubPlan)> {
         while let Some(index) = self.scrub.headers.exposed.pop_front() {
             if let Some((job, plan)) = self.plan_read_one(index, id) {
@@ -112,14 +113,14 @@ impl Store {
         Some((job, ScrubPlan::Headers { segment, offset, len: len as u64, bytes }))
     }
 
-    /// Takes the headers in a piece of `segment`, which has `bytes` in all, up to the first that is damaged.
+    /// Checks the headers in `read`, up to the first damaged one. `bytes` is the length of the whole segment.
     pub(super) fn take_headers(&mut self, segment: u64, bytes: u64, read: &Bytes) -> Scrubbed {
         let start = self.scrub.headers.offset;
-        if start == 0 && self.scrub.headers.lost_at.is_none() {
+        if start == 0 && self.scrub.headers.damaged_at.is_none() {
             let Some(header) = self.segment_header(segment, read) else {
                 self.scrub.headers.offset = SEGMENT_HEADER_BYTES as u64;
-                self.scrub.headers.lost_at = Some(0);
-                return self.tell_header(0, Damage::SegmentHeader);
+                self.scrub.headers.damaged_at = Some(0);
+                return self.report_header(0, Damage::SegmentHeader);
             };
             self.scrub.headers.offset = header.header_bytes() as u64;
             self.scrub.headers.due = Some(header.first_sequence);
@@ -127,52 +128,52 @@ impl Store {
         loop {
             let offset = self.scrub.headers.offset;
             if offset + FLUSH_HEADER_BYTES as u64 > bytes {
-                self.expose_lost(bytes);
+                self.queue_exposed(bytes);
                 self.scrub.headers.begin(segment + 1);
                 return Scrubbed::Whole;
             }
             let at = usize::try_from(offset - start).unwrap_or(usize::MAX);
             let Some(rest) = read.get(at..).filter(|rest| rest.len() >= FLUSH_HEADER_BYTES) else {
-                // The next piece begins there. A piece that brought nothing was cut off since it was written.
+                // The next read starts at this header. If not even one header was read, the file has been truncated.
                 let is_cut = offset == start && read.len() < FLUSH_HEADER_BYTES;
                 return if is_cut { self.take_no_headers(segment, bytes) } else { Scrubbed::Whole };
             };
             let header = FlushHeader::decode(&self.owner, Place { segment, offset }, rest);
             let header = header.ok().filter(FlushHeader::is_sound);
-            match (header, self.scrub.headers.lost_at) {
+            match (header, self.scrub.headers.damaged_at) {
                 (Some(header), None) if Some(header.sequence) == self.scrub.headers.due => {
                     self.scrub.headers.pass(&header);
                 }
                 (Some(header), Some(_)) => {
-                    self.expose_lost(offset);
+                    self.queue_exposed(offset);
                     self.scrub.headers.pass(&header);
                 }
                 (None, Some(_)) => self.scrub.headers.offset += FLUSH_ALIGNMENT as u64,
                 (Some(_) | None, None) => {
-                    self.scrub.headers.lost_at = Some(offset);
+                    self.scrub.headers.damaged_at = Some(offset);
                     self.scrub.headers.offset += FLUSH_ALIGNMENT as u64;
                     self.scrub.headers.is_short = false;
                     let sequence = self.scrub.headers.due.unwrap_or_default();
-                    return self.tell_header(offset, Damage::FlushHeader { sequence });
+                    return self.report_header(offset, Damage::FlushHeader { sequence });
                 }
             }
         }
     }
 
-    /// The disk does not bring the headers that come next. If it does not bring the first of them by itself
-    /// either, that one is lost, and where the others are is not known.
+    /// Handles a failed read of headers by retrying the first header alone. If that fails too, the header is damaged,
+    /// and the later headers of the segment cannot be located.
     pub(super) fn take_no_headers(&mut self, segment: u64, bytes: u64) -> Scrubbed {
         let headers = &mut self.scrub.headers;
-        if !headers.is_short && headers.lost_at.is_none() {
+        if !headers.is_short && headers.damaged_at.is_none() {
             headers.is_short = true;
             return Scrubbed::Whole;
         }
-        let offset = headers.lost_at.unwrap_or(headers.offset);
+        let offset = headers.damaged_at.unwrap_or(headers.offset);
         let sequence = headers.due.unwrap_or_default();
-        let is_known = headers.lost_at.replace(offset).is_some();
+        let is_known = headers.damaged_at.replace(offset).is_some();
         let damage = Damage::FlushHeader { sequence };
-        let told = if is_known { Scrubbed::Whole } else { self.tell_header(offset, damage) };
-        self.expose_lost(bytes);
+        let told = if is_known { Scrubbed::Whole } else { self.report_header(offset, damage) };
+        self.queue_exposed(bytes);
         self.scrub.headers.begin(segment + 1);
         told
     }
@@ -184,9 +185,8 @@ impl Store {
         (is_own && header.segment == segment).then_some(header)
     }
 
-    /// A header is damaged. If that is news, term and vote are written again: nobody knows whether the
-    /// flushes around it are any better.
-    fn tell_header(&mut self, offset: u64, damage: Damage) -> Scrubbed {
+    /// Reports a damaged header, once. Also has term and vote rewritten, since nearby flushes may be damaged too.
+    fn report_header(&mut self, offset: u64, damage: Damage) -> Scrubbed {
         if !self.scrub.headers.note(offset) {
             return Scrubbed::Whole;
         }
@@ -196,12 +196,12 @@ impl Store {
         Scrubbed::File(Damaged { file, offset, damage })
     }
 
-    /// No header vouches for what lies between the one that was lost and `end`. Only what is committed may
-    /// be copied beside the log; the leader sends the rest again.
-    fn expose_lost(&mut self, end: u64) {
+    /// Queues the entries between the damaged header and `end` for rewriting, as no header covers them. Only committed
+    /// entries may be archived; the leader resends the rest.
+    fn queue_exposed(&mut self, end: u64) {
         let segment = self.scrub.headers.segment;
-        let lost_at = self.scrub.headers.lost_at.take();
-        let Some(start) = lost_at.filter(|_| self.scrub.headers.is_news) else { return };
+        let damaged_at = self.scrub.headers.damaged_at.take();
+        let Some(start) = damaged_at.filter(|_| self.scrub.headers.is_new_damage) else { return };
         let is_exposed =
             |slot: Slot| slot.segment() == segment && slot.offset() >= start && slot.offset() < end;
         let in_log = (self.entries.first().0..self.entries.end().0).map(LogIndex);

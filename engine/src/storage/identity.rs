@@ -18,11 +18,11 @@ const RANDOM_BYTES: usize = 8;
 /// Written once by `init` or `join`, checked at every start.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Identity {
-    /// The cluster.
+    /// The cluster that the directory belongs to.
     pub cluster: ClusterId,
-    /// The group.
+    /// The Raft group whose log it holds.
     pub group: GroupId,
-    /// The node.
+    /// The node that owns it.
     pub node: NodeId,
     /// Where the others and the clients reach this node, `host:port`.
     pub address: String,
@@ -38,14 +38,14 @@ pub struct Identity {
      as on the node where its id was made, or make a cluster of its own with `--cluster new`"
 )]
 pub struct FoundersError {
-    /// The id.
+    /// The cluster id that was given.
     pub cluster: ClusterId,
     /// The founders that were given, as `1=host:port`, separated by commas.
     pub founders: String,
 }
 
 impl Identity {
-    /// The identity of a founder; its address is that in the list, and empty if it is not there.
+    /// The identity of a founder. Its address is taken from `members`, and is empty if the node is not listed.
     #[must_use]
     pub fn founder(
         cluster: ClusterId,
@@ -58,7 +58,7 @@ impl Identity {
         Self { cluster, group, node, address, members }
     }
 
-    /// Whether this node was there from the beginning.
+    /// Whether this node is one of the cluster's initial members.
     #[must_use]
     pub fn is_founder(&self) -> bool {
         !self.members.is_empty()
@@ -67,7 +67,7 @@ impl Identity {
     /// Checks that the cluster's id was made for these founders. A node that joined has none to check.
     ///
     /// # Errors
-    /// It was made for others.
+    /// The id was made for other founders.
     pub fn check_founders(&self) -> Result<(), FoundersError> {
         if !self.is_founder() || self.cluster.is_of(self.group, &self.members) {
             return Ok(());
@@ -82,7 +82,7 @@ impl Identity {
 }
 
 impl ClusterId {
-    /// A new cluster's id, bound to those who found it. `random` must never repeat.
+    /// A new cluster's id, bound to its founders. `random` must never repeat.
     #[must_use]
     pub fn mint(random: [u8; RANDOM_BYTES], group: GroupId, founders: &[(NodeId, String)]) -> Self {
         let mut id = [0; 16];

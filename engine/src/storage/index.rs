@@ -1,11 +1,11 @@
 //! The index of a closed segment: what a scan of it would find, so that it need not be read.
 //!
-//! Owns the layout of its file, which is written before the next segment begins. Holds nothing that the
-//! segment does not say itself: without it, or with one that is damaged, the segment is read. Never
-//! decides which segments are taken from their indices. Next: `replay`, which does.
+//! Owns the layout of the index file, which is written before the next segment begins. The index is redundant: if it is
+//! absent or damaged, the segment is scanned. Never decides which segments are loaded from their indices. Next:
+//! `replay`, which does.
 //!
-//! An index counts only if its checksum holds, if length, header and last flush of the segment are those that it
-//! names, if the next segment goes on with the following flush, and if nothing before it is missing or damaged.
+//! An index is used only if its checksum is valid, it matches the segment's length, header and last flush, the next
+//! segment continues with the following flush, and nothing before it is missing or damaged.
 //! Otherwise the segment is read, and its index written again. An index is durable before the next segment has a
 //! header, so a damaged one is reported as damage. The last segment has none: one that a power failure left there is
 //! deleted before anything is appended.
@@ -24,9 +24,9 @@
 //! `offset of last` and `checksum of last` those of its last flush, whose header must be found there.
 //! `end of the log` is one more than the greatest index that the segment appends to the log.
 //!
-//! The tokens are LEB128 numbers, one group for each record and one for the end of each flush. Bits say
-//! which numbers follow; one that is left out is what the record or flush before makes likely, and one
-//! that is there is the zigzag difference from that.
+//! The tokens are LEB128 numbers, one group for each record and one for the end of each flush. Flag bits select the
+//! numbers that follow. An omitted number has the value predicted from the previous record or flush. A stored number is
+//! the zigzag difference from that prediction, except that flush bits 4, 16, 32 and 64 store plain values.
 //!
 //! ```text
 //!  record         32 x bytes + bits; [1: index] [2: term] [4: it is archived] [8: payload of a membership]
@@ -53,7 +53,7 @@ const HAS_INDEX: u64 = 1;
 const HAS_TERM: u64 = 2;
 const IS_ARCHIVED: u64 = 4;
 const IS_MEMBERSHIP: u64 = 8;
-/// A record's token is its length times this, and the bits.
+/// A record's token is its length times this, plus its flag bits.
 const RECORD_BITS: u64 = 32;
 
 const HAS_COMMIT: u64 = 1;
@@ -66,21 +66,21 @@ const HAS_VOUCHED: u64 = 64;
 // The bits of a flush's end are one byte of LEB128.
 const _: () = assert!(HAS_VOUCHED << 1 <= 0x80);
 
-/// What the tokens so far make likely of the next ones.
+/// Predicts the next record and flush header from the previous ones. Each array is `[log, archived]`.
 #[derive(Clone, Debug)]
-struct Course {
+struct Predictor {
     last: FlushHeader,
-    /// The index after that of the last record, of the log and archived.
+    /// The index after that of the last record.
     next: [u64; 2],
-    /// The term of the last record, of the log and archived.
+    /// The term of the last record.
     term: [u64; 2],
-    /// Of the flush under way: its first record of the log, and how many there are of both kinds.
+    /// The current flush's first log entry, record counts and record bytes.
     first: Option<LogIndex>,
     counts: [u32; 2],
     records_bytes: u64,
 }
 
-impl Course {
+impl Predictor {
     fn begin(first_index: LogIndex, first_sequence: u64) -> Self {
         Self {
             last: FlushHeader { sequence: first_sequence - 1, ..FlushHeader::default() },
@@ -102,7 +102,7 @@ impl Course {
         }
     }
 
-    /// The header of the flush that ends here, if it is as the ones before were; without its digest.
+    /// The predicted header of the current flush, without its digest.
     fn likely_flush(&self) -> FlushHeader {
         let [log_count, archived_count] = self.counts;
         FlushHeader {
@@ -121,7 +121,7 @@ impl Course {
         }
     }
 
-    /// What a flush with these entries vouches for, if nothing is missing.
+    /// The predicted `vouched` of a flush: its value if no entry is missing.
     fn likely_vouched(&self, header: &FlushHeader) -> LogPosition {
         match self.counts[0] {
             0 => self.last.vouched,
@@ -146,19 +146,19 @@ fn put(tokens: &mut Vec<u8>, mut number: u64) {
     tokens.push(number as u8);
 }
 
-/// How far `number` is from `likely`, small for both signs.
+/// Appends `number - likely` in zigzag encoding, which is short for small differences of either sign.
 fn put_difference(tokens: &mut Vec<u8>, likely: u64, number: u64) {
     let difference = number.wrapping_sub(likely) as i64;
     put(tokens, ((difference << 1) ^ (difference >> 63)) as u64);
 }
 
-/// The index of a segment that is being written, or read.
+/// An index that is built while its segment is written or scanned.
 #[derive(Clone, Debug)]
 pub(super) struct Draft {
     first_index: LogIndex,
     first_sequence: u64,
     tokens: Vec<u8>,
-    course: Course,
+    predictor: Predictor,
     /// Where the last flush begins; 0 if there is none.
     last_offset: u64,
     log_end: LogIndex,
@@ -167,20 +167,20 @@ pub(super) struct Draft {
 }
 
 impl Draft {
-    /// That of a segment with this header.
+    /// An empty index for the segment whose header has these values.
     pub(super) fn begin(first_index: LogIndex, first_sequence: u64) -> Self {
         Self {
             first_index,
             first_sequence,
             tokens: Vec::new(),
-            course: Course::begin(first_index, first_sequence),
+            predictor: Predictor::begin(first_index, first_sequence),
             last_offset: 0,
             log_end: LogIndex::ZERO,
             is_whole: true,
         }
     }
 
-    /// That of a segment which gets no index.
+    /// A draft that ignores its input and yields no index.
     pub(super) fn none() -> Self {
         Self { is_whole: false, ..Self::begin(LogIndex(1), 1) }
     }
@@ -209,7 +209,7 @@ impl Draft {
             return;
         }
         let kind = usize::from(is_archived);
-        let (likely_index, likely_term) = (self.course.next[kind], self.course.term[kind]);
+        let (likely_index, likely_term) = (self.predictor.next[kind], self.predictor.term[kind]);
         let mut bits = if is_archived { IS_ARCHIVED } else { 0 };
         bits |= if index.0 == likely_index { 0 } else { HAS_INDEX };
         bits |= if term.0 == likely_term { 0 } else { HAS_TERM };
@@ -226,7 +226,7 @@ impl Draft {
         if !is_archived {
             self.log_end = self.log_end.max(index.next());
         }
-        self.course.take_record(index.0, term.0, len as u64, is_archived);
+        self.predictor.take_record(index.0, term.0, len as u64, is_archived);
     }
 
     /// One more than the greatest index that was appended to the log.
@@ -234,14 +234,14 @@ impl Draft {
         self.log_end
     }
 
-    /// Ends a flush, whose records were added, at `offset` of the segment.
+    /// Ends the flush that begins at `offset`, after its records were added.
     pub(super) fn end_flush(&mut self, header: &FlushHeader, offset: u64) {
         if !self.is_whole {
             return;
         }
-        let likely = self.course.likely_flush();
+        let likely = self.predictor.likely_flush();
         let (now, before) = (&header.hard_state, &likely.hard_state);
-        let vouched = self.course.likely_vouched(header);
+        let vouched = self.predictor.likely_vouched(header);
         let bit = |is_likely: bool, bit: u64| if is_likely { 0 } else { bit };
         let bits = bit(now.commit == before.commit, HAS_COMMIT)
             | bit(now.term == before.term, HAS_HARD_TERM)
@@ -276,10 +276,10 @@ impl Draft {
             put(tokens, header.vouched.index.0);
         }
         self.last_offset = offset;
-        self.course.take_flush(*header);
+        self.predictor.take_flush(*header);
     }
 
-    /// Adds a flush that was found whole.
+    /// Adds a scanned flush.
     pub(super) fn take(&mut self, flush: &ScannedFlush) {
         for record in &flush.records {
             let membership = flush.membership_in(record).map(|payload| &payload[..]);
@@ -289,12 +289,12 @@ impl Draft {
         self.end_flush(&flush.header, flush.offset);
     }
 
-    /// The bytes of the index, if it could be made: not of a segment without flushes.
+    /// Encodes the index; `None` if the draft was given up or the segment has no flush.
     pub(super) fn finish(&self, owner: &Owner, segment: u64) -> Option<Bytes> {
         if !self.is_whole || self.last_offset == 0 {
             return None;
         }
-        let last = &self.course.last;
+        let last = &self.predictor.last;
         let place = Place { segment, offset: self.last_offset };
         let mut bytes = Vec::with_capacity(INDEX_HEADER_BYTES + self.tokens.len());
         bytes.resize(8, 0);
@@ -321,7 +321,7 @@ impl Draft {
     }
 }
 
-/// The whole index of a segment.
+/// The index of a segment, with its checksum verified.
 #[derive(Clone, Debug)]
 pub(super) struct Index {
     /// The segment's number.
@@ -341,7 +341,7 @@ pub(super) struct Index {
 }
 
 impl Index {
-    /// The index of this segment of `owner`'s log; `None` if the bytes are no such, or are damaged.
+    /// Decodes the index of this segment of `owner`'s log; `None` if the bytes are damaged or are not that index.
     pub(super) fn decode(owner: &Owner, segment: u64, bytes: Bytes) -> Option<Self> {
         let head = bytes.get(..INDEX_HEADER_BYTES)?;
         let number = |at: usize| format::u64_at(head, 16 + 8 * at);
@@ -363,8 +363,7 @@ impl Index {
         (is_ours && index.first_sequence > 0).then_some(index)
     }
 
-    /// Whether `bytes`, which stand at the place of the segment's last flush, are the header that they
-    /// were when the index was written.
+    /// Whether `bytes`, read at `last_offset`, are still the flush header that the index was written for.
     pub(super) fn ends_with(&self, owner: &Owner, bytes: &[u8]) -> bool {
         let place = Place { segment: self.segment, offset: self.last_offset };
         FlushHeader::decode(owner, place, bytes).is_ok_and(|header| {
@@ -379,23 +378,23 @@ impl Index {
         Flushes {
             index: self,
             tokens: &self.bytes[INDEX_HEADER_BYTES..],
-            course: Course::begin(self.first_index, self.first_sequence),
+            predictor: Predictor::begin(self.first_index, self.first_sequence),
             offset,
             flush: ScannedFlush::empty(),
         }
     }
 }
 
-/// An index says what cannot be.
+/// An index is malformed or inconsistent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Contradiction;
 
-/// The flushes that an index speaks of, as a scan would find them, but without stamps and digests.
+/// The flushes in an index, as a scan would find them, but without stamps and digests.
 pub(super) struct Flushes<'a> {
     index: &'a Index,
-    /// What has not been read.
+    /// The tokens not yet decoded.
     tokens: &'a [u8],
-    course: Course,
+    predictor: Predictor,
     offset: u64,
     flush: ScannedFlush,
 }
@@ -404,7 +403,7 @@ impl Flushes<'_> {
     /// The next flush; `None` after the last.
     pub(super) fn next_flush(&mut self) -> Result<Option<&ScannedFlush>, Contradiction> {
         if self.tokens.is_empty() {
-            let is_all = self.course.last.sequence == self.index.last_sequence
+            let is_all = self.predictor.last.sequence == self.index.last_sequence
                 && self.offset == self.index.segment_bytes;
             return if is_all { Ok(None) } else { Err(Contradiction) };
         }
@@ -426,7 +425,7 @@ impl Flushes<'_> {
         Ok(Some(&self.flush))
     }
 
-    /// Says where the next record begins.
+    /// Decodes one record. Returns the offset of the next.
     fn take_record(&mut self, token: u64, offset: u64) -> Result<u64, Contradiction> {
         let (len, bits) = (token / RECORD_BITS, token % RECORD_BITS);
         let end = offset.checked_add(len).filter(|end| *end <= self.index.segment_bytes);
@@ -434,14 +433,14 @@ impl Flushes<'_> {
         let payload_len = len.checked_sub(RECORD_HEADER_BYTES as u64).ok_or(Contradiction)?;
         let is_archived = bits & IS_ARCHIVED > 0;
         let kind = usize::from(is_archived);
-        let index = self.likely_or(bits & HAS_INDEX > 0, self.course.next[kind])?;
-        let term = self.likely_or(bits & HAS_TERM > 0, self.course.term[kind])?;
+        let index = self.likely_or(bits & HAS_INDEX > 0, self.predictor.next[kind])?;
+        let term = self.likely_or(bits & HAS_TERM > 0, self.predictor.term[kind])?;
         if bits & IS_MEMBERSHIP > 0 {
             let payload_len = usize::try_from(payload_len).map_err(|_| Contradiction)?;
             let payload = self.tokens.split_off(..payload_len).ok_or(Contradiction)?;
             self.flush.memberships.push((offset, Bytes::copy_from_slice(payload)));
         }
-        self.course.take_record(index, term, len, is_archived);
+        self.predictor.take_record(index, term, len, is_archived);
         self.flush.records.push(ScannedRecord {
             index: LogIndex(index),
             term: Term(term),
@@ -455,7 +454,7 @@ impl Flushes<'_> {
 
     fn end_flush(&mut self) -> Result<(), Contradiction> {
         let bits = self.number()?;
-        let mut header = self.course.likely_flush();
+        let mut header = self.predictor.likely_flush();
         let hard_state = &mut header.hard_state;
         let (commit, term) = (hard_state.commit.0, hard_state.term.0);
         hard_state.commit = LogIndex(self.likely_or(bits & HAS_COMMIT > 0, commit)?);
@@ -472,7 +471,7 @@ impl Flushes<'_> {
         if bits & HAS_PREVIOUS > 0 {
             header.previous = EntrySpan { first: LogIndex(self.number()?), count: self.count()? };
         }
-        header.vouched = self.course.likely_vouched(&header);
+        header.vouched = self.predictor.likely_vouched(&header);
         if bits & HAS_VOUCHED > 0 {
             let (term, index) = (Term(self.number()?), LogIndex(self.number()?));
             header.vouched = LogPosition { term, index };
@@ -480,7 +479,7 @@ impl Flushes<'_> {
         if !header.is_sound() {
             return Err(Contradiction);
         }
-        self.course.take_flush(header);
+        self.predictor.take_flush(header);
         self.flush.header = header;
         Ok(())
     }

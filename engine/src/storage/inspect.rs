@@ -1,8 +1,7 @@
-//! What is in a data directory, whatever state it is in.
+//! Reports the contents of a data directory, even a damaged one.
 //!
-//! Owns the looking. Never writes, and never refuses to show what can be shown: where a node would
-//! refuse to start, that is one of the findings. Reads and checks every byte. Next: `scan` and
-//! `generation` for how it is judged.
+//! Owns the inspection, which reads and checks every byte. Never writes, and never stops at damage: if a node would
+//! refuse to start, that is one of the findings. Next: `scan` and `generation` for the checks.
 
 use super::disk::{Disk, FileName};
 use super::error::{Damage, Damaged, StorageError};
@@ -21,14 +20,14 @@ use crate::limits::Limits;
 use crate::raft::LogPosition;
 use alloc::vec::Vec;
 
-/// A segment, as it is.
+/// The findings about one segment.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SegmentFindings {
-    /// Its number.
+    /// The segment's number, as in its file name.
     pub segment: u64,
     /// Bytes of the file.
     pub bytes: u64,
-    /// Whether the log begins anew with it.
+    /// Whether the segment resets the log.
     pub is_reset: bool,
     /// Flushes with a whole header.
     pub flushes: u64,
@@ -59,14 +58,14 @@ impl SegmentFindings {
     }
 }
 
-/// A snapshot, as it is.
+/// The findings about one snapshot.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SnapshotFindings {
-    /// The last entry in it, by its name.
+    /// The snapshot's last entry, according to its file name.
     pub index: LogIndex,
     /// Bytes of the file.
     pub bytes: u64,
-    /// Whether all of it is whole.
+    /// Whether the snapshot passes all checks.
     pub is_whole: bool,
 }
 
@@ -75,13 +74,13 @@ pub struct SnapshotFindings {
 pub struct Start {
     /// Term, vote and known commit index.
     pub hard_state: HardState,
-    /// The last entry in the snapshot that it takes; 0 without one.
+    /// The last entry in the snapshot that recovery chooses; 0 without one.
     pub snapshot: LogIndex,
     /// The log begins after this.
     pub base: LogIndex,
     /// The log ends here, before the first entry that is missing.
     pub last_index: LogIndex,
-    /// What it has vouched for and must have back before it may lead; 0 if it lacks nothing.
+    /// The position up to which the log must be repaired before the node may lead; 0 if nothing is missing.
     pub vouched: LogPosition,
     /// Bytes of records in the log, and of older ones that may still be needed.
     pub live_bytes: u64,
@@ -105,7 +104,7 @@ pub struct Inspection {
 }
 
 impl Inspection {
-    /// Looks at a directory.
+    /// Inspects a directory.
     ///
     /// # Errors
     /// The disk failed.
@@ -141,7 +140,7 @@ impl Inspection {
             match file {
                 FileName::Segment(segment) => {
                     let is_last = Some(segment) == segment_last;
-                    inspection.look_at_segment(
+                    inspection.inspect_segment(
                         &mut disk,
                         &owner,
                         (segment, is_last),
@@ -150,9 +149,9 @@ impl Inspection {
                     )?;
                 }
                 FileName::Snapshot(index) => {
-                    inspection.look_at_snapshot(&mut disk, &owner, index, bytes)?;
+                    inspection.inspect_snapshot(&mut disk, &owner, index, bytes)?;
                 }
-                FileName::Vote => inspection.look_at_vote(&mut disk, &owner)?,
+                FileName::Vote => inspection.inspect_vote(&mut disk, &owner)?,
                 FileName::Identity
                 | FileName::IdentityTemporary
                 | FileName::Index(_)
@@ -162,7 +161,7 @@ impl Inspection {
         Ok(inspection)
     }
 
-    /// Whether there is anything that a healthy node's directory does not have.
+    /// Whether the inspection found any problem.
     #[must_use]
     pub fn is_damaged(&self) -> bool {
         self.identity.is_err()
@@ -171,7 +170,7 @@ impl Inspection {
             || !self.unreadable.is_empty()
     }
 
-    fn look_at_segment(
+    fn inspect_segment(
         &mut self,
         disk: &mut impl Disk,
         owner: &Owner,
@@ -188,7 +187,7 @@ impl Inspection {
         let mut findings = SegmentFindings {
             segment,
             bytes: bytes_of(FileName::Segment(segment)).unwrap_or_default(),
-            // That of the last one is a leftover, which goes with the next start.
+            // An index of the last segment is a leftover, which the next recovery deletes.
             index_bytes: bytes_of(FileName::Index(segment)).filter(|_| !is_last),
             is_reset: false,
             flushes: 0,
@@ -197,9 +196,9 @@ impl Inspection {
             archived: 0,
             torn_bytes: 0,
         };
-        // Whether the node would start without it, `start` tells.
+        // `start` reports whether the node could start without this segment.
         let expected = Expected { segment, sequence, is_last, may_be_lost: false };
-        match self.look_at_flushes(disk, owner, expected, &mut findings) {
+        match self.inspect_flushes(disk, owner, expected, &mut findings) {
             Ok(next) => *due = next.or(*due),
             Err(StorageError::Disk(error)) => return Err(error.into()),
             Err(StorageError::Damaged { file, offset, damage }) => {
@@ -232,8 +231,8 @@ impl Inspection {
         self.damaged.push(Damaged { file, offset: 0, damage: Damage::Index });
     }
 
-    /// Counts what a segment holds. Says which flush is due after it, if it has any.
-    fn look_at_flushes(
+    /// Counts a segment's contents. Returns the sequence expected after its last flush, if it has a flush.
+    fn inspect_flushes(
         &mut self,
         disk: &mut impl Disk,
         owner: &Owner,
@@ -245,20 +244,20 @@ impl Inspection {
         let mut scan = Scan::begin(disk, owner, expected, findings.bytes)?;
         findings.is_reset = scan.header().is_some_and(|header| header.reset.is_some());
         let header_bytes = scan.header().map_or(0, |header| header.header_bytes() as u64);
-        let mut told = index.as_ref().map(|index| index.flushes(header_bytes));
-        let (mut due, mut is_told) = (None, true);
+        let mut indexed = index.as_ref().map(|index| index.flushes(header_bytes));
+        let (mut due, mut matches_index) = (None, true);
         while let Some(found) = scan.next_found()? {
             let damage = match found {
                 Found::Gap { offset, damage } => {
-                    // Of what is lost there is nothing to compare the index with.
-                    told = None;
+                    // The index cannot be compared across a gap.
+                    indexed = None;
                     Some((offset, damage))
                 }
                 Found::Flush(flush) => {
                     findings.take(flush);
-                    if let Some(told) = &mut told {
-                        let told = told.next_flush().ok().flatten();
-                        is_told &= told.is_some_and(|told| is_same(told, flush));
+                    if let Some(indexed) = &mut indexed {
+                        let indexed = indexed.next_flush().ok().flatten();
+                        matches_index &= indexed.is_some_and(|indexed| is_same(indexed, flush));
                     }
                     due = Some(flush.header.sequence + 1);
                     flush.damage
@@ -268,14 +267,14 @@ impl Inspection {
             self.damaged.extend(damaged);
         }
         findings.torn_bytes = findings.bytes - scan.durable_bytes();
-        is_told &= told.is_none_or(|mut told| matches!(told.next_flush(), Ok(None)));
-        if !is_told {
+        matches_index &= indexed.is_none_or(|mut indexed| matches!(indexed.next_flush(), Ok(None)));
+        if !matches_index {
             self.note_damaged_index(expected.segment);
         }
         Ok(due)
     }
 
-    fn look_at_vote(&mut self, disk: &mut impl Disk, owner: &Owner) -> Result<(), StorageError> {
+    fn inspect_vote(&mut self, disk: &mut impl Disk, owner: &Owner) -> Result<(), StorageError> {
         match Vote::read(disk, owner) {
             Ok(Some(_)) => {}
             Ok(None) => {
@@ -291,7 +290,7 @@ impl Inspection {
         Ok(())
     }
 
-    fn look_at_snapshot(
+    fn inspect_snapshot(
         &mut self,
         disk: &mut impl Disk,
         owner: &Owner,
@@ -316,7 +315,7 @@ impl Inspection {
     }
 }
 
-/// Whose files these are: as the identity says, or else the first segment that can be read.
+/// The owner of the files, from the identity or else from the first intact segment header.
 pub(super) fn find_owner(
     disk: &mut impl Disk,
     identity: &Result<Identity, StorageError>,
@@ -334,15 +333,16 @@ pub(super) fn find_owner(
     Ok(None)
 }
 
-/// Whether an index tells of a flush as it was found, as far as that is whole.
-fn is_same(told: &ScannedFlush, found: &ScannedFlush) -> bool {
+/// Whether a flush from an index matches the scanned one. The records of a damaged flush are not compared.
+fn is_same(indexed: &ScannedFlush, found: &ScannedFlush) -> bool {
     let header = FlushHeader { record_digest: 0, ..found.header };
-    let told_records = told.records.iter();
+    let indexed_records = indexed.records.iter();
     let found_records = found.records.iter();
     let found_records = found_records.map(|record| ScannedRecord { hlc: Hlc::ZERO, ..*record });
-    (told.header, told.offset) == (header, found.offset)
+    (indexed.header, indexed.offset) == (header, found.offset)
         && (found.damage.is_some()
-            || told.memberships == found.memberships && told_records.copied().eq(found_records))
+            || indexed.memberships == found.memberships
+                && indexed_records.copied().eq(found_records))
 }
 
 fn open(

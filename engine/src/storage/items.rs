@@ -1,7 +1,7 @@
-//! Where neighbours among the archived entries lie: in eight bytes each where that is enough.
+//! The slots of one chunk of the archive, packed into eight bytes each where possible.
 //!
-//! Owns how they are kept. Neighbours mostly lie close to each other, and are short; whatever is not has its
-//! neighbours kept in 16 bytes, until that is not so any more. Next: `archive`, for which entries these are.
+//! Owns the packing. Neighbouring entries are usually short and close together on disk. While any item does not fit the
+//! layout below, all items of its chunk take 16 bytes. Next: `archive`, which holds the chunks.
 //!
 //! ```text
 //!  63      52 51     46 45        20 19     0
@@ -13,10 +13,10 @@
 use super::entries::Slot;
 use alloc::vec::Vec;
 
-/// One entry.
+/// An archived entry and its slot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Item {
-    /// Index, from the chunk's first on.
+    /// The entry's index, relative to the chunk's first.
     pub(super) delta: u32,
     pub(super) slot: Slot,
 }
@@ -30,12 +30,12 @@ const _: () = assert!(LEN_BITS + OFFSET_BITS + SEGMENT_BITS + DELTA_BITS == u64:
 /// Items in the order of their deltas.
 #[derive(Clone, Debug)]
 pub(super) enum Items {
-    /// Their segments count from this one on.
+    /// A base segment, and packed items whose segments are relative to it.
     Narrow(u64, Vec<u64>),
     Wide(Vec<Item>),
 }
 
-/// An item in a word, if it fits.
+/// Packs an item into a word, if it fits.
 fn pack(oldest: u64, Item { delta, slot }: Item) -> Option<u64> {
     let segment = slot.segment().checked_sub(oldest)?;
     let parts = [
@@ -71,7 +71,7 @@ impl Items {
         items
     }
 
-    /// Takes less memory, if that is possible now.
+    /// Switches to the packed form if all items fit it.
     pub(super) fn narrow(&mut self) {
         let Self::Wide(items) = self else { return };
         let oldest = items.iter().map(|item| item.slot.segment()).min().unwrap_or(0);
@@ -128,7 +128,7 @@ impl Items {
         self.widen().insert(at, item);
     }
 
-    /// Puts an entry in another place. Gives the one before.
+    /// Replaces an item's slot and returns the old one.
     pub(super) fn replace(&mut self, at: usize, slot: Slot) -> Slot {
         let Item { delta, slot: before } = self.remove(at);
         self.insert(at, Item { delta, slot });
@@ -151,7 +151,7 @@ impl Items {
         }
     }
 
-    /// Gives memory back of which less than a quarter is used.
+    /// Frees spare capacity if less than a quarter is used.
     pub(super) fn shrink(&mut self) {
         let len = self.len();
         match self {

@@ -1,7 +1,7 @@
-//! The records in a data directory, one after another, whatever state they are in.
+//! Lists the records in a data directory, including damaged ones.
 //!
-//! Owns the walk through them. Never writes, and never gathers more than the piece of a file that is read
-//! at a time. Next: `inspect` for the directory as a whole, `scan` for how it is judged.
+//! Owns the iteration. Never writes, and never holds more than one read buffer in memory. Next: `inspect` for the
+//! directory as a whole, `scan` for the checks.
 
 use super::disk::{Disk, FileName};
 use super::error::{Damage, StorageError};
@@ -13,27 +13,27 @@ use super::scan::{Expected, Found, Scan, ScannedFlush};
 use super::store::Store;
 use crate::record::{Record, RecordHead};
 
-/// What a whole record is to the log.
+/// The role of an intact record in the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Standing {
     /// An entry, as it was appended; a later one may have replaced it.
     Appended,
     /// A copy of an older entry.
     Archived,
-    /// Its flush is damaged, so that it may be either, and it is not used.
+    /// The record's flush is damaged, so its role is unknown and it is not used.
     Doubtful,
 }
 
-/// What stands where a record is, or was.
+/// A record, or damage where a record was expected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ListedRecord {
     /// The segment's number.
     pub segment: u64,
     /// Bytes from the segment's start.
     pub offset: u64,
-    /// Bytes, header included. Those of a damaged record are what its header says, if there is one.
+    /// Bytes, header included. For a damaged record, the length in its unverified header, if it has one.
     pub len: Option<usize>,
-    /// What it is, or what is wrong there.
+    /// The record's header and role, or the damage.
     pub content: Result<(RecordHead, Standing), Damage>,
 }
 
@@ -43,12 +43,12 @@ impl ListedRecord {
     }
 }
 
-/// Tells the records of all segments or of one, and all damage among them, in the order of the files. A torn
-/// tail has none.
+/// Calls `tell` for each record and each piece of damage, in file order, in all segments or in `only`. A torn tail is
+/// skipped.
 ///
 /// # Errors
-/// There is no such segment, it is not known whose the directory is, a file is foreign or of an unknown version,
-/// or the disk failed; or whatever `tell` returns, after which nothing more is told.
+/// The segment does not exist, the directory's owner is unknown, a file is foreign or of an unknown version, or the
+/// disk failed. An error from `tell` ends the listing and is returned.
 pub fn list_records<E: From<StorageError>>(
     disk: &mut impl Disk,
     only: Option<u64>,
@@ -72,7 +72,7 @@ pub fn list_records<E: From<StorageError>>(
         is_there = true;
         let is_last = Some(file) == last;
         if is_last && bytes <= RESET_HEADER_BYTES as u64 {
-            // It was only just begun.
+            // The segment was just created and has no flush.
             continue;
         }
         let sequence = (segment == SEGMENT_FIRST).then_some(1);
@@ -122,7 +122,7 @@ fn list_flush<E>(
     bytes: &[u8],
     tell: &mut impl FnMut(ListedRecord) -> Result<(), E>,
 ) -> Result<(), E> {
-    // Damaged records are told where they are, and the scan names only the first.
+    // The loop below reports every damaged record; the scan names only the first.
     let of_flush = flush.damage.filter(|(_, damage)| !matches!(damage, Damage::Record { .. }));
     if let Some(damage) = of_flush {
         tell(ListedRecord::damaged(segment, damage))?;
@@ -146,7 +146,7 @@ fn list_flush<E>(
             Err(error) => Err(Damage::Record { sequence, error }),
         };
         tell(ListedRecord { segment, offset, len, content })?;
-        // The next record is where the length says, and nowhere else.
+        // Only the length can locate the next record.
         let Some(len) = len else { break };
         at += len;
     }

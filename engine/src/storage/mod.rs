@@ -8,16 +8,16 @@
 //!  persist -> queue -> next_write -> job -> (disk) -> write_done -> votes, acknowledgements, replies
 //! ```
 //!
-//! The log is only ever appended to. A record whose index is not above the last one replaces
-//! everything from there on, so Raft's truncation costs no operation (Raft §5.3). The hard state
-//! stands in every flush, atomically with the entries it belongs to; term and vote stand beside the log, too.
-//! Opening a log tells a torn tail, which is cut, from a hole in what was durable, which the others fill.
+//! The log is append-only. A record whose index is not above the last one replaces everything from there on, so Raft's
+//! truncation costs no operation (Raft §5.3). Every flush holds the hard state, atomically with its entries; term and
+//! vote are also kept in a separate file. Recovery distinguishes a torn tail, which it truncates, from damage to
+//! durable data, which is repaired from other members.
 //!
-//! A snapshot is a file of its own; one that came from a leader begins the log anew, with a segment that
-//! says so (§7). Entries that a snapshot stands for leave the log; those that can still be asked for are
-//! archived. Segments go from the front, once what is live in them has been written again at the end.
+//! Each snapshot has its own file. A snapshot from a leader resets the log, with a specially marked segment (§7).
+//! Entries that a snapshot covers leave the log; the live ones are archived. The oldest segment is deleted once its
+//! live records have been rewritten at the end.
 //!
-//! An index beside each segment that is closed spares the next start the reading.
+//! Each closed segment has an index file, so that recovery need not read the segment.
 //!
 //! Next: [`format`] for the bytes, `store` for group commit, `clean` for what outlives the log, [`scan`]
 //! for the recovery scan, `generation` for which snapshot a recovery takes.
@@ -88,13 +88,13 @@ pub struct IoId(pub u64);
 /// the first of them on. Whole persists become durable in the order of their ids.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Persist {
-    /// Its name.
+    /// The id under which completion is reported.
     pub io: IoId,
     /// The hard state from here on.
     pub hard_state: HardState,
-    /// Forget the whole log before the records are taken; a snapshot stands for it (§7).
+    /// If set, the whole log is discarded before the records are appended; a snapshot replaces it (§7).
     pub reset: Option<Box<Reset>>,
-    /// Consecutive records; the first follows an entry that is there and may replace later ones.
+    /// Consecutive records; the first follows an existing entry and may replace later ones.
     pub records: Vec<Record>,
 }
 
@@ -103,7 +103,7 @@ pub struct Persist {
 pub struct Recovered {
     /// The last durable hard state.
     pub hard_state: HardState,
-    /// The newest snapshot that is whole and that the log goes on from.
+    /// The newest intact snapshot that the log continues.
     pub snapshot: Option<Snapshot>,
     /// The log's first entry is the one after this.
     pub base: LogPosition,
@@ -114,15 +114,14 @@ pub struct Recovered {
     pub memberships: Vec<(LogIndex, Membership)>,
     /// Last entry; that of `base` if none.
     pub last_index: LogIndex,
-    /// The greatest place that this node may have vouched for, if damage has shortened the log since;
-    /// 0 if it has not. Until the log reaches it again, this node must not lead nor elect one that does
-    /// not reach it.
+    /// The highest position that this node may have acknowledged, if damage has since shortened the log; otherwise 0.
+    /// Until the log reaches it again, this node must not lead, nor vote for a candidate whose log ends before it.
     pub vouched: LogPosition,
     /// The last entry's stamp; 0 if there is none, or if it is before a snapshot's end and was not sent.
     pub last_stamp: Hlc,
-    /// Bytes of a torn tail that were cut off, for the log.
+    /// Bytes of a torn tail that were truncated, for logging.
     pub torn_bytes: u64,
-    /// Damage that was found, of which nothing was cut off: in the order of the log, then snapshots. At
-    /// most a thousand places.
+    /// The damage found, none of which was truncated: first in segments, in log order and at most a thousand locations,
+    /// then in other files.
     pub damaged: Vec<Damaged>,
 }

@@ -11,10 +11,10 @@ use crate::record::{ChecksumSeed, Record};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// Bytes between two entries of one read: headers of flushes, and few entries that were replaced.
+/// Largest gap between two entries of one read, bytes: room for flush headers and a few replaced entries.
 pub(super) const GAP_BYTES_MAX: u64 = 4_096;
 
-/// What a read job will bring.
+/// The entries that a read job fetches, and their locations.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ReadPlan {
     first: LogIndex,
@@ -34,7 +34,7 @@ impl ReadPlan {
     pub(super) fn extend(&mut self, slot: Slot, bytes_max: usize) -> bool {
         let last = self.last_slot();
         let fits = slot.segment() == last.segment()
-            // An archived entry may lie before those that precede it.
+            // An archived entry may have a lower offset than its predecessor.
             && slot.offset() >= last.end()
             && slot.offset() <= last.end() + GAP_BYTES_MAX
             && slot.end() - self.slots[0].offset() <= bytes_max as u64;
@@ -62,7 +62,7 @@ impl ReadPlan {
         self.first
     }
 
-    /// Where an entry that is asked for lies.
+    /// The slot of an entry, if the plan includes it.
     pub(super) fn slot(&self, index: LogIndex) -> Option<Slot> {
         let at = index.0.checked_sub(self.first.0)?;
         self.slots.get(usize::try_from(at).ok()?).copied()
@@ -73,8 +73,7 @@ impl ReadPlan {
         self.slots.iter().map(|slot| slot.len() as u64).sum()
     }
 
-    /// Where half of it ends, rounded down: what is left to try when all of it at once fails. None if it
-    /// is of one entry.
+    /// The end of the plan's first half, rounded down, for a retry after a failed read. `None` for a single entry.
     pub(crate) fn half(&self) -> Option<LogIndex> {
         let entries = self.slots.len() as u64 / 2;
         (entries > 0).then_some(LogIndex(self.first.0 + entries))
@@ -100,8 +99,8 @@ impl ReadPlan {
         }
     }
 
-    /// The same up to the first record that is not whole, or that `is_outdated` knows to be an earlier one
-    /// than was written there; and which entry that is.
+    /// Like [`decode`](Self::decode), but stops at the first record that is damaged, or that `is_outdated` recognises
+    /// as stale data from an earlier write. Returns the records before it, and its index.
     #[must_use]
     pub fn decode_whole(
         &self,
@@ -124,7 +123,7 @@ impl ReadPlan {
     }
 }
 
-/// The record of entry `index`, if it is whole in `slot` of a segment of which `read` begins at `start`.
+/// The record of entry `index` in `slot`, if it is intact. `read` holds the segment's bytes from offset `start` on.
 pub(super) fn record_at(
     seed: ChecksumSeed,
     read: &Bytes,

@@ -1,25 +1,25 @@
 //! Making and opening a data directory.
 //!
-//! Owns the order of operations that makes each step safe to be interrupted at any point. Never cuts what was
-//! once durable: where records are damaged the log ends in memory, and the files stay as they are until other
-//! flushes have taken their place. Next: `replay` for the log's segments, `generation` for its snapshot.
+//! Owns the order of operations that makes each step safe to interrupt. Never truncates durable data: at damaged
+//! records the log is shortened only in memory, and the files stay as they are until later flushes supersede them.
+//! Next: `replay` for the log's segments, `generation` for its snapshot.
 //!
-//! A segment is read and verified if it holds entries of the log after the newest whole snapshot, because what is
-//! missing there decides for whom the node may vote. Of all others only the index is read.
+//! A segment is read and verified if it holds log entries after the newest intact snapshot, because entries missing
+//! there limit whom the node may vote for. For all other segments only the index is read.
 //!
 //! | a start finds | this means | it does |
 //! |---|---|---|
 //! | whole flushes to the end | a clean log | starts |
-//! | a bad flush at the end of the last segment, and no valid one behind it | torn: the power failed during a write | cuts the flush off as a whole, starts |
-//! | a last segment without a valid header, not longer than one, and not the first | torn: the power failed while the segment was created | creates it anew, starts |
-//! | a bad flush with a valid one behind it or in an earlier segment; a bad header of a segment; a segment missing between others | damaged: these bytes were durable | starts without the entries in it, and gets them from other members |
-//! | a last segment that begins the log anew and has no whole flush | the power failed while a leader's snapshot was installed | goes on with the old log and its snapshot |
-//! | a snapshot from which the log does not go on | the same, a little earlier | leaves the snapshot alone; it is deleted with the next one |
-//! | a damaged or renamed snapshot, and an older one from which the log goes on, or a log from its first entry | nothing is lost | starts from the older one |
-//! | a damaged or missing snapshot, and no other that will do | what stood for the log's beginning is gone | starts with another whole snapshot alone, or with nothing, and is sent what it lacks |
-//! | nothing whole in a last segment that is longer than its header, or no flush in any segment | the log's end is gone, with its term and vote | starts with what is left and with what `vote` says; without a whole `vote` it refuses, as it could vote twice |
+//! | a bad flush at the end of the last segment, and no valid one after it | torn: the power failed during a write | cuts the flush off as a whole, starts |
+//! | a last segment without a valid header, not longer than one, and not the first | torn: the power failed while the segment was created | recreates it, starts |
+//! | a bad flush with a valid one after it or in an earlier segment; a bad header of a segment; a segment missing between others | damaged: these bytes were durable | starts without the entries in it, and gets them from other members |
+//! | a last segment that resets the log and has no whole flush | the power failed while a leader's snapshot was installed | continues with the old log and its snapshot |
+//! | a snapshot that the log does not continue | the same, a little earlier | leaves the snapshot alone; it is deleted with the next one |
+//! | a damaged or renamed snapshot, and an older one that the log continues, or a log from its first entry | nothing is lost | starts from the older one |
+//! | a damaged or missing snapshot, and no other usable one | the state before the log is missing | starts with another whole snapshot alone, or with nothing, and is sent what it lacks |
+//! | nothing intact in a last segment that is longer than its header, or no flush in any segment | the log's end is gone, with its term and vote | starts with what is left and with what `vote` says; without a whole `vote` it refuses, as it could vote twice |
 //! | no valid flush after damage in an earlier segment | the log's end is gone, and how far this node had vouched for entries | refuses to start |
-//! | a damaged or missing `vote` | the log has the same | writes the file again, starts |
+//! | a damaged or missing `vote` | the log holds term and vote too | writes the file again, starts |
 //! | a membership entry or a version that this build cannot read | the data of a newer build | refuses to start |
 //! | no identity, or that of another cluster, group or node | the wrong directory | refuses to start |
 
@@ -33,7 +33,7 @@ use super::format::{
 };
 use super::generation::Generations;
 use super::index;
-use super::replay::{Beside, Replay, Tail};
+use super::replay::{Replay, SideFiles, Tail};
 use super::scrub::Scrub;
 use super::segments::Segments;
 use super::snapshots::Snapshots;
@@ -53,20 +53,19 @@ use bytes::Bytes;
 
 /// The number of the first segment, which [`Store::format`] makes.
 pub(super) const SEGMENT_FIRST: u64 = 1;
-/// Most segments that are missing in a row, in a directory that is taken for one log.
+/// Most consecutive missing segments. A directory with a larger gap is refused.
 const SEGMENTS_MISSING_MAX: u64 = 1 << 16;
 
 impl Store {
     /// Makes an empty log that belongs to `identity`'s node.
     ///
-    /// The first segment is durable before the identity appears under its name: a directory with an
-    /// identity and no segment has lost something. What an interrupted call leaves behind has no
-    /// identity, and the next call goes on from there.
+    /// The first segment is durable before the identity is renamed into place, so an identity without a segment means
+    /// damage. An interrupted call leaves no identity, and can be repeated.
     ///
     /// # Errors
     /// [`StorageError::NotEmpty`] if there is an identity or a log; [`StorageError::Disk`].
     pub fn format(disk: &mut impl Disk, identity: &Identity) -> Result<(), StorageError> {
-        list_nothing_but(disk, |(file, len)| match file {
+        require_empty(disk, |(file, len)| match file {
             FileName::Identity
             | FileName::Index(_)
             | FileName::Snapshot(_)
@@ -80,7 +79,7 @@ impl Store {
         write_identity(disk, identity)
     }
 
-    /// A log without entries, of which only the first segment is there.
+    /// An empty log that consists of the first segment's header.
     pub(super) fn empty(owner: Owner, limits: &Limits) -> Self {
         let header_bytes = SEGMENT_HEADER_BYTES as u64;
         Self {
@@ -115,7 +114,7 @@ impl Store {
         }
     }
 
-    /// Whose directory this is.
+    /// Reads the directory's identity file.
     ///
     /// # Errors
     /// [`StorageError::NoIdentity`], [`StorageError::IdentityDamaged`],
@@ -133,13 +132,12 @@ impl Store {
         })
     }
 
-    /// Opens the log of `node`, cuts a torn tail off, and makes durable whatever it found. Reads the
-    /// newest snapshot, the indices of the segments that it stands for, and the whole of all others. Of `limits` it heeds the size of a
-    /// segment and of a piece of a snapshot.
+    /// Opens the log of `node`, truncates a torn tail, and makes the rest durable. Reads the newest snapshot, the
+    /// indices of the segments that it covers, and all other segments in full. Uses the segment size, the slack and the
+    /// snapshot chunk size from `limits`.
     ///
     /// # Errors
-    /// The directory is empty, another's, damaged, of a newer version, or the disk failed; each says
-    /// what to do.
+    /// The directory is empty, foreign, damaged or of a newer version, or the disk failed. Each error names the remedy.
     pub fn open(
         disk: &mut impl Disk,
         cluster: ClusterId,
@@ -160,21 +158,21 @@ impl Store {
         sort_out_indices(disk, &log_files, &mut replay)?;
         let torn_bytes = replay.torn_bytes;
         if replay.is_tail_damaged {
-            prove_tail(disk, &owner, &mut replay, chosen.last_index)?;
+            close_damaged_tail(disk, &owner, &mut replay, chosen.last_index)?;
         } else {
-            repair_tail(disk, &replay.tail, replay.segment_last, replay.torn_bytes)?;
+            cut_and_sync_tail(disk, &replay.tail, replay.segment_last, replay.torn_bytes)?;
         }
-        // Left unfinished. A longer one would stick out behind the next.
+        // An unfinished snapshot. If the next one were shorter, old bytes would remain at the end of its file.
         if files.iter().any(|(file, _)| *file == FileName::SnapshotTemporary) {
             disk.perform(&DiskOp::Delete { file: FileName::SnapshotTemporary })?;
         }
         let base = chosen.base;
         let (mut entries, mut archive) = (replay.entries, replay.archive);
         archive.take_committed(&entries, base.index, base.index.next());
-        // Where records are missing the log ends, until the leader has sent them again.
+        // The log ends before the first missing record, until the leader resends it.
         entries.truncate(chosen.last_index.next());
         entries.forget_until(base.index.next());
-        // A copy counts only where the log has no place of its own for the entry.
+        // Within the log's range, keep only the copies that fill a hole.
         let is_filled = |(index, slot): &(LogIndex, Slot)| entries.slot(*index) == Some(*slot);
         let filled: Vec<(LogIndex, Slot)> = archive
             .iter()
@@ -183,7 +181,7 @@ impl Store {
             .collect();
         archive.retain(entries.first(), LogIndex(u64::MAX), |_| false);
         for (index, slot) in filled {
-            entries.lose(index);
+            entries.make_hole(index);
             archive.insert(index, slot);
         }
         let in_log =
@@ -252,9 +250,9 @@ impl Store {
     }
 }
 
-/// The hard state in the term of the last entry that is known at least. It is of an earlier one if the disk
-/// lost the log's tail and not the snapshot. Nobody knows for whom this node voted in the later term, so it
-/// votes for nobody else.
+/// Raises the hard state to `term`, the term of the last known entry. The hard state is behind if damage destroyed the
+/// log's tail but not the snapshot. The vote in the later term is then unknown, so the node records a vote for itself
+/// and grants no other.
 fn not_before(hard_state: HardState, term: Term, node: NodeId) -> HardState {
     if hard_state.term >= term {
         return hard_state;
@@ -292,7 +290,7 @@ impl Files {
         bytes_of(&self.indices, number)
     }
 
-    /// The header of a segment, if that is there and whole.
+    /// The header of a segment, if the segment exists and the header is intact.
     pub(super) fn read_header(
         &self,
         disk: &mut impl Disk,
@@ -317,8 +315,8 @@ fn bytes_of(files: &[(u64, u64)], number: u64) -> Option<u64> {
     Some(files[at].1)
 }
 
-/// Reads the log. What the newest snapshot stands for is taken from indices; but if that leads nowhere,
-/// or to another snapshot, everything is read.
+/// Reads the log, using indices for the segments that the newest snapshot covers. Falls back to a full scan if that
+/// fails, or if the log does not continue that snapshot.
 fn read_log(
     disk: &mut impl Disk,
     owner: &Owner,
@@ -326,17 +324,19 @@ fn read_log(
     generations: &Generations,
     has_vote: bool,
 ) -> Result<Replay, StorageError> {
-    let beside = Beside { has_vote, snapshot: generations.newest_last() };
-    let end = beside.snapshot.map(LogIndex::next);
-    match Replay::of(disk, owner, files, beside, end) {
-        Ok(replay) if !replay.has_indexed || generations.newest_will_do(&replay) => Ok(replay),
+    let side_files = SideFiles { has_vote, snapshot: generations.newest_last() };
+    let end = side_files.snapshot.map(LogIndex::next);
+    match Replay::of(disk, owner, files, side_files, end) {
+        Ok(replay) if !replay.has_indexed || generations.log_continues_newest(&replay) => {
+            Ok(replay)
+        }
         Err(error) if end.is_none() || matches!(error, StorageError::Disk(_)) => Err(error),
-        Ok(_) | Err(_) => Replay::of(disk, owner, files, beside, None),
+        Ok(_) | Err(_) => Replay::of(disk, owner, files, side_files, None),
     }
 }
 
-/// Writes the vote down again if its file says another, or nothing, and makes it durable. Returns what the
-/// file says then: where there is no room for it, the log alone has it for now.
+/// Rewrites the vote file if it is outdated, damaged or absent, and syncs it. Returns the vote in the file, or `None`
+/// if the disk is full: then only the log holds the vote for now.
 fn renew_vote(
     disk: &mut impl Disk,
     owner: &Owner,
@@ -357,7 +357,7 @@ fn renew_vote(
     }
 }
 
-/// Deletes the indices of segments that are not closed, before anything is appended to these.
+/// Registers the indices of closed segments and deletes all others, before anything is appended.
 fn sort_out_indices(
     disk: &mut impl Disk,
     files: &Files,
@@ -390,7 +390,7 @@ fn stamp_of(
 }
 
 /// Refuses a directory in which there is anything but leftovers.
-pub(super) fn list_nothing_but(
+pub(super) fn require_empty(
     disk: &mut impl Disk,
     is_leftover: impl Fn((FileName, u64)) -> bool,
 ) -> Result<(), StorageError> {
@@ -432,7 +432,7 @@ pub(super) fn write_identity(
     perform_all(
         disk,
         &[
-            // A longer leftover would stick out behind the new bytes.
+            // Otherwise the end of a longer leftover would remain after the new bytes.
             DiskOp::Delete { file },
             DiskOp::Write { file, offset: 0, parts },
             DiskOp::Sync { file },
@@ -468,8 +468,8 @@ fn check_identity(identity: &Identity, expected: Whose) -> Result<(), StorageErr
     Err(StorageError::Foreign { file: FileName::Identity, found, expected })
 }
 
-/// The numbers and lengths of the segments, in order. The first ones may be gone, if a snapshot stands
-/// for them. Where others are missing, it is for the log to say what was in them.
+/// The numbers and lengths of the segments, in order. The first ones may have been deleted after a snapshot. For other
+/// missing segments, replay works out which entries they held.
 fn list_segments(files: &[(FileName, u64)]) -> Result<Vec<(u64, u64)>, StorageError> {
     let mut segments: Vec<(u64, u64)> = files
         .iter()
@@ -498,9 +498,10 @@ fn list_segments(files: &[(FileName, u64)]) -> Result<Vec<(u64, u64)>, StorageEr
     Ok(segments)
 }
 
-/// A damaged flush is told from a torn one by what comes after it. If that is torn and about to go,
-/// another segment takes its place first. So it is with a segment of which nothing is whole.
-fn prove_tail(
+/// Starts a new segment after a damaged tail. Only the data after a bad flush proves that it is damaged rather than
+/// torn, so the new segment must exist before that data is truncated. Also replaces a last segment in which nothing is
+/// intact.
+fn close_damaged_tail(
     disk: &mut impl Disk,
     owner: &Owner,
     replay: &mut Replay,
@@ -522,7 +523,7 @@ fn prove_tail(
         &[
             DiskOp::Write { file, offset: 0, parts: vec![Bytes::from(header.encode())] },
             DiskOp::Sync { file },
-            // What was there may have been longer, and tells of damage until the header does.
+            // The old file may be longer. Its length is the evidence of damage until the new header is durable.
             DiskOp::Truncate { file, len: bytes },
             DiskOp::Sync { file },
             DiskOp::SyncDirectory,
@@ -544,19 +545,18 @@ fn prove_tail(
 
 /// Cuts the torn tail off and makes what is left durable.
 ///
-/// What a process that was killed had written may be in the system's cache only, and we are about to
-/// act on it as on a promise. If the last sync failed, the cache may even call those bytes clean, so
-/// that another sync does nothing (Rebello et al., ATC 2020); so the last flush is written once more.
-/// Earlier ones need no such care: a flush is begun only after the one before was synced.
-fn repair_tail(
+/// The writes of a killed process may be only in the page cache, yet the node is about to rely on them. After a failed
+/// sync the cache may even mark those pages clean, so that another sync does nothing (Rebello et al., ATC 2020). The
+/// last flush is therefore rewritten. Earlier flushes are safe: a flush starts only after the previous one was synced.
+fn cut_and_sync_tail(
     disk: &mut impl Disk,
     tail: &Tail,
     segment_last: u64,
     torn_bytes: u64,
 ) -> Result<(), StorageError> {
     if tail.segment < segment_last {
-        // Created but without a header. The directory must forget it before the segment before it
-        // grows, or the next recovery would take that one's torn end for a hole.
+        // The last segment has no header. Its deletion must be durable before the previous segment grows, or the next
+        // recovery would mistake a torn tail there for damage.
         disk.perform(&DiskOp::Delete { file: FileName::Segment(segment_last) })?;
     }
     let file = FileName::Segment(tail.segment);

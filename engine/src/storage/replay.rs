@@ -1,13 +1,12 @@
-//! The log as its segments tell it, one after another.
+//! Rebuilds the log from its segments, in order.
 //!
-//! Owns what the records add up to: places, terms, memberships, the last hard state; and where entries
-//! are missing; and which segments are taken from their indices instead of a scan. Never judges bytes: that
-//! is `scan`'s. Next: `generation`, which joins it to a snapshot.
+//! Owns the result (slots, terms, memberships, the last hard state, holes) and the choice of the segments that are
+//! loaded from their indices instead of scanned. Never judges bytes: `scan` does. Next: `generation`, which joins the
+//! log to a snapshot.
 //!
-//! Each flush says which entries it left at the log's end, and which the flush before it did. So one
-//! flush that is destroyed leaves holes at known indices. Of several in a row only the last is known;
-//! then nothing counts that is not known to have been committed before them, since they may have
-//! replaced it.
+//! Each flush records its own span of entries and that of the previous flush. So one destroyed flush leaves holes at
+//! known indices. If several in a row are destroyed, only the last one's span is known. They may have replaced any
+//! entry that was not known to be committed before them, so all such entries are dropped.
 
 use super::HardState;
 use super::archive::Archive;
@@ -25,15 +24,15 @@ use crate::raft::{LogPosition, Membership};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// Most entries that are missing in a row and still have their places kept.
+/// Most consecutive missing entries that are kept as holes. After a larger gap the log restarts.
 const HOLE_ENTRIES_MAX: u64 = 1 << 20;
 /// Most places of damage that are remembered.
 const DAMAGED_MAX: usize = 1_000;
 
 /// What the vote file and the snapshots say.
 #[derive(Clone, Copy)]
-pub(super) struct Beside {
-    /// Whether term and vote are there, so that nothing is promised twice if the log's end is lost.
+pub(super) struct SideFiles {
+    /// Whether the vote file is intact, so that the node cannot vote twice if the log's end is destroyed.
     pub(super) has_vote: bool,
     /// The last entry in the newest whole snapshot.
     pub(super) snapshot: Option<LogIndex>,
@@ -52,7 +51,7 @@ pub(super) struct Tail {
 pub(super) struct Replay {
     /// With holes where records are missing.
     pub(super) entries: Entries,
-    /// Copies, and what was committed of a log that was given up.
+    /// Copies, and the committed entries of discarded logs.
     pub(super) archive: Archive,
     pub(super) segments: Segments,
     pub(super) hard_state: HardState,
@@ -63,70 +62,70 @@ pub(super) struct Replay {
     /// The last entry's stamp, if it was read.
     pub(super) last_stamp: Option<Hlc>,
     pub(super) next_sequence: u64,
-    /// What the last flush left at the log's end.
+    /// The last flush's span of entries.
     pub(super) last_span: EntrySpan,
-    /// What the last flush says that this node vouches for.
+    /// The `vouched` position in the last flush.
     pub(super) vouched: LogPosition,
     pub(super) torn_bytes: u64,
     pub(super) tail: Tail,
     /// The last segment's file, which may have no header.
     pub(super) segment_last: u64,
-    /// Where the log last began anew.
+    /// The mark of the log's last reset.
     pub(super) reset: Option<ResetMark>,
     /// Where damage was found, in the order of the log.
     pub(super) damaged: Vec<Damaged>,
-    /// Indices that are damaged: nothing is missing for that.
+    /// Damaged index files. They cause no missing entries.
     pub(super) damaged_indices: Vec<Damaged>,
-    /// Whether the last flush of the last segment is damaged: it is known to have been durable only by
-    /// what is about to be cut off.
+    /// Whether the last flush of the last segment is damaged. The only proof that it was durable may be the torn data
+    /// that is about to be truncated.
     pub(super) is_tail_damaged: bool,
     /// The index of the last segment, as far as that was read.
     pub(super) index: index::Draft,
-    /// Whether the segment that is being read may need its index.
+    /// Whether to build an index while the current segment is scanned.
     wants_index: bool,
-    /// The indices that were written because there were none, with their bytes.
+    /// Segment number and size of each index that this replay rebuilt.
     pub(super) written_indices: Vec<(u64, u64)>,
     /// Whether any segment was taken from its index, and not read.
     pub(super) has_indexed: bool,
-    /// Whether it is known which flush is the next.
-    is_placed: bool,
+    /// Whether `next_sequence` is known to be right.
+    knows_next_sequence: bool,
     /// Whether flushes may be missing before the next one.
-    is_astray: bool,
-    /// Whether a segment's header is missing before the next flush: the log may have begun anew.
-    is_header_lost: bool,
-    /// The sequence that was due after the last whole header of a segment.
+    may_miss_flushes: bool,
+    /// Whether a segment header before the next flush is damaged or missing: it may have reset the log.
+    is_header_missing: bool,
+    /// The first sequence in the last intact segment header.
     header_sequence: u64,
 }
 
-impl Beside {
-    /// Whether the log may lose its last segment altogether. If it is the `first` too, something must stand for
-    /// what was before it.
+impl SideFiles {
+    /// Whether recovery can continue without its last segment. If that is also the `first` one, a snapshot must cover
+    /// any deleted earlier segments.
     fn may_lose(self, segment: u64, first: u64) -> bool {
         self.has_vote && (segment > first || first == SEGMENT_FIRST || self.snapshot.is_some())
     }
 }
 
 impl Replay {
-    /// Reads the segments of `files`. Those with no entries of the log but such as are before `end` are taken
-    /// from their indices, if these are whole; without one that could be, it is written.
+    /// Replays the segments of `files`. A segment whose log entries are all before `end` is loaded from its index, if
+    /// that is intact. Closed segments that turn out to lack a usable index get a new one.
     pub(super) fn of(
         disk: &mut impl Disk,
         owner: &Owner,
         files: &Files,
-        beside: Beside,
+        side_files: SideFiles,
         end: Option<LogIndex>,
     ) -> Result<Self, StorageError> {
         let (first, _) = *files.segments.first().expect("there is a segment");
         let (segment_last, _) = *files.segments.last().expect("there is a segment");
         let mut replay = Self::new(first, segment_last);
         let mut end = end;
-        let mut was_astray = false;
+        let mut had_gap = false;
         for (number, len) in &files.segments {
             let (number, len) = (*number, *len);
             while replay.tail.segment + 1 < number {
                 replay.miss_segment();
             }
-            was_astray = replay.is_astray;
+            had_gap = replay.may_miss_flushes;
             let mut lacks_index = number < segment_last && files.index_bytes(number).is_none();
             if let Some(before) = end.filter(|_| number < segment_last) {
                 match replay.find_index(disk, owner, files, number)? {
@@ -134,48 +133,49 @@ impl Replay {
                         replay.take_index(number, &header, &index)?;
                         continue;
                     }
-                    // Later ones hold later entries.
+                    // Later segments hold later entries, so they are scanned too.
                     Some(_) => end = None,
                     None => lacks_index = true,
                 }
             }
-            // The last but one may turn out to be the last that was begun.
+            // The second to last segment becomes the tail if the last one is torn.
             replay.wants_index = lacks_index || number + 1 >= segment_last;
             let expected = Expected {
                 segment: number,
-                sequence: replay.is_placed.then_some(replay.next_sequence),
+                sequence: replay.knows_next_sequence.then_some(replay.next_sequence),
                 is_last: number == segment_last,
-                may_be_lost: beside.may_lose(number, first),
+                may_be_lost: side_files.may_lose(number, first),
             };
             let scan = Scan::begin(disk, owner, expected, len)?;
             if scan.is_lost() {
-                replay.lose_segment(number, beside.snapshot);
+                replay.discard_segment(number, side_files.snapshot);
                 continue;
             }
             let durable_bytes = replay.take_segment(number, scan)?;
             replay.torn_bytes += len - durable_bytes;
             if lacks_index {
                 replay.write_index(disk, owner, number)?;
-                // The next start goes by what the index says then, and is to find the same.
+                // Decide as the next recovery will with this index, so that both get the same result.
                 end = end.filter(|before| replay.index.log_end() <= *before);
             }
         }
-        // Segments go only after a later one holds the log's last term and vote.
+        // A segment is deleted only after a later one holds the log's last term and vote.
         let has_lost_vote = first > SEGMENT_FIRST && !replay.has_flush;
-        if replay.is_astray || has_lost_vote {
-            replay.judge_end(beside, was_astray)?;
+        if replay.may_miss_flushes || has_lost_vote {
+            replay.judge_end(side_files, had_gap)?;
         }
         Ok(replay)
     }
 
-    /// No flush says what the damage at the log's end has taken. That is made good only where it is a last
-    /// segment's, in whose place an earlier start has begun another.
-    fn judge_end(&mut self, beside: Beside, was_astray: bool) -> Result<(), StorageError> {
-        let is_given_up = !was_astray && self.ends_anew();
-        let is_refused = !beside.has_vote || (self.is_astray && !is_given_up);
-        self.lose_end();
+    /// Handles damage at the log's end, where no later flush shows what is missing. Recovery continues only with an
+    /// intact vote file, and only if the damage is confined to a last segment that is replaced, now or earlier.
+    fn judge_end(&mut self, side_files: SideFiles, had_gap: bool) -> Result<(), StorageError> {
+        let is_given_up = !had_gap && self.ends_with_replacement();
+        let is_refused = !side_files.has_vote || (self.may_miss_flushes && !is_given_up);
+        self.accept_damaged_end();
         if is_refused {
-            let Damaged { file, offset, damage } = *self.damaged.last().expect("it lost some");
+            let Damaged { file, offset, damage } =
+                *self.damaged.last().expect("damage was recorded");
             return Err(StorageError::Damaged { file, offset, damage });
         }
         Ok(())
@@ -205,9 +205,9 @@ impl Replay {
             wants_index: false,
             written_indices: Vec::new(),
             has_indexed: false,
-            is_placed: first == SEGMENT_FIRST,
-            is_astray: false,
-            is_header_lost: false,
+            knows_next_sequence: first == SEGMENT_FIRST,
+            may_miss_flushes: false,
+            is_header_missing: false,
             header_sequence: 1,
         }
     }
@@ -219,10 +219,9 @@ impl Replay {
         }
     }
 
-    /// Nothing of the last segment is whole. What it held counts as if it had never been written, until
-    /// another member says that it was. The one that takes its place leaves a sequence out, so that later
-    /// starts still find something missing there.
-    fn lose_segment(&mut self, number: u64, snapshot: Option<LogIndex>) {
+    /// Discards a last segment in which nothing is intact. Its contents count as never written, until another member
+    /// reports otherwise. The replacement segment skips a sequence, so that later recoveries still see the gap.
+    fn discard_segment(&mut self, number: u64, snapshot: Option<LogIndex>) {
         self.note_damage(number, 0, Damage::SegmentHeader);
         self.is_tail_damaged = true;
         self.next_sequence += 1;
@@ -231,30 +230,30 @@ impl Replay {
         }
     }
 
-    /// Whether the last segment is one that took a lost one's place, which leaves a sequence out: see
-    /// `lose_segment`. Its first flush may be torn.
-    fn ends_anew(&self) -> bool {
+    /// Whether the last segment replaced a discarded one, and so skips a sequence: see `discard_segment`. Its first
+    /// flush may be torn.
+    fn ends_with_replacement(&self) -> bool {
         let last = self.damaged.last().map(|damaged| damaged.damage);
         matches!(last, Some(Damage::Chain { sequence, .. }) if sequence >= self.next_sequence)
     }
 
-    /// No flush comes after what is damaged, to say what was there. The next one will go on from what is known.
-    fn lose_end(&mut self) {
+    /// Accepts damage that no flush follows. The next flush will continue from the known end of the log.
+    fn accept_damaged_end(&mut self) {
         if self.damaged.is_empty() {
             let damage = Damage::FlushHeader { sequence: self.next_sequence };
             self.note_damage(self.tail.segment, self.tail.bytes, damage);
         }
-        self.is_astray = false;
+        self.may_miss_flushes = false;
         self.last_span = EntrySpan::none_before(self.entries.end());
         self.next_sequence = self.next_sequence.max(self.header_sequence);
     }
 
-    /// A segment between others is not there.
+    /// Records a missing segment between two others.
     fn miss_segment(&mut self) {
         let number = self.tail.segment + 1;
         self.note_damage(number, 0, Damage::MissingSegment);
         self.begin_segment(number, self.entries.end(), 0);
-        (self.is_astray, self.is_header_lost) = (true, true);
+        (self.may_miss_flushes, self.is_header_missing) = (true, true);
     }
 
     fn begin_segment(&mut self, number: u64, first_index: LogIndex, header_bytes: u64) {
@@ -267,8 +266,8 @@ impl Replay {
         self.is_tail_damaged = false;
     }
 
-    /// The index of a segment, and the segment's header, if the one can be taken for the other: nothing is
-    /// missing or damaged before it, and the next segment goes on where it ends.
+    /// The header and index of a segment, if the index can replace a scan: nothing is missing or damaged before the
+    /// segment, and the next segment continues where it ends.
     fn find_index(
         &mut self,
         disk: &mut impl Disk,
@@ -280,7 +279,7 @@ impl Replay {
         let Some(segment_bytes) = files.segment_bytes(segment) else { return Ok(None) };
         let Some(next) = files.read_header(disk, owner, segment + 1)? else { return Ok(None) };
         let read = match read_file(disk, FileName::Index(segment), bytes) {
-            // Bytes that the disk does not bring are as good as damaged ones.
+            // A medium error counts as damage.
             Err(StorageError::Disk(error)) if error.is_damage() => Bytes::new(),
             read => read?,
         };
@@ -292,17 +291,17 @@ impl Replay {
         let Some(header) = files.read_header(disk, owner, segment)? else { return Ok(None) };
         let (file, offset) = (FileName::Segment(segment), index.last_offset);
         let last = disk.perform(&DiskOp::Read { file, offset, len: FLUSH_HEADER_BYTES })?;
-        let is_due = !self.is_placed || header.first_sequence == self.next_sequence;
+        let is_due = !self.knows_next_sequence || header.first_sequence == self.next_sequence;
         let is_of_segment = index.segment_bytes == segment_bytes
             && (index.first_index, index.first_sequence)
                 == (header.first_index, header.first_sequence)
             && index.ends_with(owner, &last);
         let goes_on = next.first_sequence == index.last_sequence + 1;
-        let is_usable = is_due && is_of_segment && goes_on && !self.is_astray;
+        let is_usable = is_due && is_of_segment && goes_on && !self.may_miss_flushes;
         Ok(is_usable.then_some((header, index)))
     }
 
-    /// Takes a segment from its index.
+    /// Replays a segment from its index.
     fn take_index(
         &mut self,
         segment: u64,
@@ -320,7 +319,7 @@ impl Replay {
         {
             self.take_flush(segment, flush)?;
         }
-        // An index has none.
+        // An index holds no stamps.
         self.last_stamp = None;
         self.segments.grow(index.segment_bytes - header_bytes);
         self.tail =
@@ -340,14 +339,14 @@ impl Replay {
         let (file, len) = (FileName::Index(segment), index.len() as u64);
         let ops = [
             DiskOp::Write { file, offset: 0, parts: Vec::from([index]) },
-            // A damaged one may have been longer.
+            // A damaged index may have been longer.
             DiskOp::Truncate { file, len },
             DiskOp::Sync { file },
         ];
         for op in &ops {
             match disk.perform(op) {
                 Ok(_) => {}
-                // It takes more than an index costs to go without one.
+                // An index is optional, so a full disk must not fail the recovery.
                 Err(error) if error.is_full => return Ok(()),
                 Err(error) => return Err(error.into()),
             }
@@ -356,26 +355,25 @@ impl Replay {
         Ok(())
     }
 
-    /// Says how many bytes of the segment belong to the log.
+    /// Replays a segment from a scan. Returns how many of its bytes belong to the log.
     fn take_segment(
         &mut self,
         number: u64,
         mut scan: Scan<'_, impl Disk>,
     ) -> Result<u64, StorageError> {
         let header = scan.header().copied();
-        // It would begin the log anew, but for the first flush.
+        // A reset takes effect only with the segment's first flush.
         let is_reset = header.is_some_and(|header| header.reset.is_some());
         let is_empty_reset = is_reset && scan.is_at_end()?;
         let is_unwritten = scan.is_torn() || (number == self.segment_last && is_empty_reset);
         if is_unwritten && number > self.segments.first() {
-            // Created but without a header, or about to begin the log anew, which it does with the
-            // first flush: the log goes on in the segment before.
+            // The segment has no header, or is a reset without a flush: the log continues in the previous segment.
             return Ok(0);
         }
         let header_bytes = header.map_or(0, |header| header.header_bytes() as u64);
         let first_index = match header {
             Some(header) => header.first_index,
-            // Without its header, a segment's first flush says how far the log had come.
+            // Without the header, the segment's first flush shows where the log ended before it.
             None => {
                 let told = scan.peek_flush()?.map(|flush| flush.previous.end());
                 told.unwrap_or(self.entries.end()).max(self.entries.end())
@@ -384,7 +382,7 @@ impl Replay {
         self.begin_segment(number, first_index, header_bytes);
         match &header {
             Some(header) => self.take_header(header),
-            None => self.is_header_lost = true,
+            None => self.is_header_missing = true,
         }
         self.index = match header.filter(|_| self.wants_index) {
             Some(header) => index::Draft::begin(header.first_index, header.first_sequence),
@@ -394,7 +392,7 @@ impl Replay {
             match found {
                 Found::Gap { offset, damage } => {
                     self.note_damage(number, offset, damage);
-                    self.is_astray = true;
+                    self.may_miss_flushes = true;
                 }
                 Found::Flush(flush) => {
                     self.index.take(flush);
@@ -403,10 +401,10 @@ impl Replay {
             }
         }
         if is_empty_reset {
-            // What it began anew with was durable before there was a later segment.
+            // The reset's first flush was durable before a later segment was created, so it is damaged, not torn.
             let damage = Damage::FlushHeader { sequence: self.next_sequence };
             self.note_damage(number, header_bytes, damage);
-            self.is_astray = true;
+            self.may_miss_flushes = true;
         }
         let (bytes, last_flush_offset) = (scan.durable_bytes(), scan.last_flush_offset());
         self.segments.grow(bytes - header_bytes);
@@ -425,12 +423,12 @@ impl Replay {
             self.begin_entries(header.first_index);
         }
         if is_beginning {
-            (self.next_sequence, self.is_placed) = (header.first_sequence, true);
+            (self.next_sequence, self.knows_next_sequence) = (header.first_sequence, true);
             self.last_span = EntrySpan::none_before(header.first_index);
         }
     }
 
-    /// The log begins anew with `first`. What was committed before stays true.
+    /// Restarts the log at `first`. Earlier committed entries stay valid and move to the archive.
     fn begin_entries(&mut self, first: LogIndex) {
         let given_up = core::mem::replace(&mut self.entries, Entries::beginning_at(first));
         self.archive.take_committed(&given_up, self.hard_state.commit, first);
@@ -442,19 +440,18 @@ impl Replay {
 
     fn take_flush(&mut self, segment: u64, flush: &ScannedFlush) -> Result<(), StorageError> {
         let header = &flush.header;
-        if self.is_astray {
-            self.find_the_way(header.previous, header.sequence);
+        if self.may_miss_flushes {
+            self.resume_after_gap(header.previous, header.sequence);
         }
         let first = flush.records.iter().find(|record| !record.is_archived);
         let first = first.map_or(header.entries.first, |first| first.index);
         if first > self.entries.end() {
-            // A start of this node before found that records were missing up to here, of which it has
-            // a snapshot.
+            // An earlier recovery found records missing up to here, and continued from a snapshot that covers them.
             self.begin_entries(first);
         }
         if let Some((offset, damage)) = flush.damage {
             self.note_damage(segment, offset, damage);
-            self.lose(header.entries);
+            self.end_with_holes(header.entries);
         }
         for record in &flush.records {
             let slot = Slot::new(segment, record.offset, record.len);
@@ -470,12 +467,12 @@ impl Replay {
             }
         }
         if header.entries.count == 0 {
-            // A start of this node before may have found the log to end here, because of damage.
-            self.lose(header.entries);
+            // An earlier recovery may have ended the log here because of damage.
+            self.end_with_holes(header.entries);
         }
         self.hard_state = header.hard_state;
         self.vouched = header.vouched;
-        (self.has_flush, self.is_placed) = (true, true);
+        (self.has_flush, self.knows_next_sequence) = (true, true);
         self.is_tail_damaged = flush.damage.is_some();
         self.segments.flushed(segment);
         self.last_span = header.entries;
@@ -483,22 +480,22 @@ impl Replay {
         Ok(())
     }
 
-    /// The first flush that is known after some that are not, of which the last left `previous`.
-    fn find_the_way(&mut self, previous: EntrySpan, sequence: u64) {
-        self.is_astray = false;
+    /// Resumes at flush `sequence` after a gap. `previous` is the span of the flush before it.
+    fn resume_after_gap(&mut self, previous: EntrySpan, sequence: u64) {
+        self.may_miss_flushes = false;
         let missing = sequence.saturating_sub(self.next_sequence);
-        let is_known = self.is_placed && !core::mem::take(&mut self.is_header_lost);
+        let is_known = self.knows_next_sequence && !core::mem::take(&mut self.is_header_missing);
         if is_known && missing == 0 {
             return;
         }
         if !is_known || missing > 1 {
             self.truncate(self.hard_state.commit.next().max(self.entries.first()));
         }
-        self.lose(previous);
+        self.end_with_holes(previous);
     }
 
-    /// A flush left these entries, and they are damaged.
-    fn lose(&mut self, span: EntrySpan) {
+    /// Ends the log with `span`, whose entries become holes.
+    fn end_with_holes(&mut self, span: EntrySpan) {
         self.truncate(span.first);
         if span.first < self.entries.first()
             || span.end().0 > self.entries.end().0 + HOLE_ENTRIES_MAX
@@ -506,10 +503,10 @@ impl Replay {
             self.begin_entries(span.first);
         }
         if self.entries.end() < span.end() {
-            // A copy may fill the last hole, and the stamp that is known is that of an entry before it.
+            // The known stamp is of an earlier entry, and would be wrong if a copy filled the last hole.
             self.last_stamp = None;
         }
-        self.entries.lose_until(span.end());
+        self.entries.append_holes(span.end());
     }
 
     fn truncate(&mut self, from: LogIndex) {
@@ -548,7 +545,7 @@ impl Replay {
             self.memberships.push((index, membership));
         }
         if is_before_first {
-            // The segments with the entries before it are gone, and it replaces all that came since.
+            // The segments with the earlier entries were deleted, and this record replaces all entries read so far.
             self.entries = Entries::beginning_at(index);
         }
         if index > self.entries.end() {
@@ -561,20 +558,19 @@ impl Replay {
         Ok(())
     }
 
-    /// Whether the entry's hole is filled already by an earlier copy: then the newest takes its place, since the
-    /// segment with the other may go.
+    /// If an earlier copy already fills the entry's hole, replaces it and returns true. The newest copy wins because
+    /// the segment with the older one may be deleted.
     fn fill_again(&mut self, record: &ScannedRecord, slot: Slot) -> bool {
         let before = self.archive.slot(record.index).filter(|_| record.is_archived);
         let is_filled = before.is_some() && self.entries.slot(record.index) == before;
         if is_filled {
-            self.entries.lose(record.index);
+            self.entries.make_hole(record.index);
             self.entries.fill(record.index, slot);
         }
         is_filled
     }
 
-    /// Fills a hole, if there is one: its term and what it says of the members belong between those
-    /// around it.
+    /// Fills the record's hole, if there is one, and inserts its term and membership in index order.
     fn fill(
         &mut self,
         segment: u64,
@@ -603,12 +599,12 @@ impl Replay {
         Ok(())
     }
 
-    /// The log's last index, whether its record is there or not.
+    /// The log's last index, even if that entry is missing.
     pub(super) fn last_index(&self) -> LogIndex {
         self.entries.end().previous()
     }
 
-    /// The term of an entry whose record is there.
+    /// The term of an entry; `None` if the entry is missing.
     pub(super) fn term_at(&self, index: LogIndex) -> Option<Term> {
         self.entries.slot(index)?;
         self.term_runs.iter().rfind(|(first, _)| *first <= index).map(|(_, term)| *term)

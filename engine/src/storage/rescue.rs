@@ -1,11 +1,10 @@
-//! A cluster of one, out of what one member of a lost cluster has.
+//! Rescue: makes a new one-node cluster from one member's directory, after a quorum was lost.
 //!
-//! Owns the reading: the whole log, what it has left behind, and the newest snapshot. Never
-//! writes to the source, and never decides that a quorum is lost: that is a person's to say. Every
-//! record's checksum is bound to its cluster, so nothing of the old members ever passes in the new one,
-//! and two clusters never grow from one. Next: `recovery` for what an interrupted copy leaves.
+//! Owns the reading of the log, the archive and the newest snapshot. Never writes to the source, and never decides that
+//! a quorum is lost: the operator does. Every record's checksum is bound to its cluster, so the new cluster rejects the
+//! old members' records, and one cluster id never has two histories. Next: `copy` for the writing.
 
-use super::copy::Copy;
+use super::copy::LogWriter;
 use super::disk::{Disk, DiskError, DiskOp, FileName, JobId};
 use super::error::StorageError;
 use super::store::Store;
@@ -46,10 +45,10 @@ pub enum RescueError {
          choose another member's directory"
     )]
     Missing {
-        /// Which.
+        /// The index of the missing entry.
         index: LogIndex,
     },
-    /// The disk has lost entries that the node had.
+    /// Damage has shortened the node's log.
     #[error(
         "the disk of this node has damaged entries after {last}, of which it had {vouched}: messages \
          would be missing; choose another member's directory"
@@ -57,7 +56,7 @@ pub enum RescueError {
     Damaged {
         /// The last entry before the damage.
         last: LogIndex,
-        /// The last that it had.
+        /// The last entry that the node may have acknowledged.
         vouched: LogIndex,
     },
 }
@@ -68,10 +67,10 @@ impl From<DiskError> for RescueError {
     }
 }
 
-/// What a directory has, for whoever decides.
+/// A summary of a directory, by which the operator chooses the member to rescue from.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Findings {
-    /// Whose it is.
+    /// The directory's owner.
     pub identity: Identity,
     /// Term, vote and known commit index.
     pub hard_state: HardState,
@@ -79,7 +78,7 @@ pub struct Findings {
     pub last: LogPosition,
     /// The last entry's stamp; that of the snapshot if it is later.
     pub last_stamp: Hlc,
-    /// The last entry that only the snapshot stands for.
+    /// The entry before the log's first.
     pub base: LogIndex,
     /// The last entry in the newest snapshot; 0 without one.
     pub snapshot: LogIndex,
@@ -88,7 +87,7 @@ pub struct Findings {
 }
 
 impl Findings {
-    /// Where the node was reached, as far as it knows.
+    /// The node's address in the newest membership, or else in its identity.
     #[must_use]
     pub fn address(&self) -> String {
         let own = self.membership.member(self.identity.node);
@@ -109,7 +108,7 @@ impl<'a, D: Disk> Rescue<'a, D> {
     /// Reads a directory: its log, with every check of an ordinary start. A torn tail is left out.
     ///
     /// # Errors
-    /// As an ordinary start of the node.
+    /// The same as [`Store::open`].
     pub fn open(disk: &'a mut D) -> Result<Self, StorageError> {
         let mut disk = ReadOnly(disk);
         let identity = Store::read_identity(&mut disk)?;
@@ -134,22 +133,22 @@ impl<'a, D: Disk> Rescue<'a, D> {
         Ok(Self { disk, store, recovered, findings })
     }
 
-    /// What was found.
+    /// The summary of the directory.
     #[must_use]
     pub fn findings(&self) -> &Findings {
         &self.findings
     }
 
-    /// The id of the one member of the new cluster: none that the old one ever gave out.
+    /// The id of the new cluster's only member: higher than every id that the old cluster is known to have used.
     #[must_use]
     pub fn next_node(&self) -> NodeId {
         self.findings.membership.node_last().max(self.findings.identity.node).next()
     }
 
-    /// Copies everything to an empty directory under a new identity, whose node becomes the only
-    /// member with one last entry. `tell` hears of each entry up to which the copy has come.
+    /// Copies everything to an empty directory under a new identity, and appends an entry that makes the new node the
+    /// only member. The progress callback `tell` gets the last index copied.
     ///
-    /// The identity is written last: what an interrupted copy leaves is no node's directory.
+    /// The identity is written last, so that no node starts from an interrupted copy.
     ///
     /// # Errors
     /// [`RescueError::Unfinished`]; [`RescueError::Missing`]; [`StorageError::NotEmpty`]; [`StorageError::Unreadable`]; a disk
@@ -163,7 +162,7 @@ impl<'a, D: Disk> Rescue<'a, D> {
         identity: &Identity,
         mut tell: impl FnMut(LogIndex),
     ) -> Result<(), RescueError> {
-        assert_ne!(identity.cluster, self.findings.identity.cluster, "a cluster of its own");
+        assert_ne!(identity.cluster, self.findings.identity.cluster, "the cluster id must be new");
         let (snapshot, last) = (self.findings.snapshot, self.findings.last.index);
         if snapshot > last {
             return Err(RescueError::Unfinished { snapshot, last });
@@ -171,7 +170,7 @@ impl<'a, D: Disk> Rescue<'a, D> {
         if self.recovered.vouched > LogPosition::default() {
             return Err(RescueError::Damaged { last, vouched: self.recovered.vouched.index });
         }
-        let mut copy = Copy::begin(target, identity, self.findings.hard_state)?;
+        let mut copy = LogWriter::begin(target, identity, self.findings.hard_state)?;
         match &self.recovered.snapshot {
             // Where the old log does not begin with the first entry, the new one begins with the snapshot.
             Some(snapshot) if self.recovered.base.index > LogIndex::ZERO => {
@@ -193,11 +192,10 @@ impl<'a, D: Disk> Rescue<'a, D> {
         Ok(())
     }
 
-    /// What lies before the log's first entry: which of it is still wanted, the new node knows once it
-    /// has the state.
+    /// Copies all archived entries. The new node finds out which are live once it has restored the state.
     fn copy_archive<T: Disk>(
         &mut self,
-        copy: &mut Copy<'_, T>,
+        copy: &mut LogWriter<'_, T>,
         tell: &mut impl FnMut(LogIndex),
     ) -> Result<(), RescueError> {
         let archived: Vec<LogIndex> = self.store.archived().collect();
@@ -224,7 +222,7 @@ impl<'a, D: Disk> Rescue<'a, D> {
     }
 }
 
-/// A disk whose files stay as they are, whatever is asked.
+/// A disk that performs reads and silently ignores all changes.
 #[derive(Debug)]
 pub(super) struct ReadOnly<'a, D>(pub(super) &'a mut D);
 

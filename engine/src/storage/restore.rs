@@ -1,11 +1,11 @@
-//! A cluster of one, out of a backup.
+//! Restore: makes a new one-node cluster from a backup.
 //!
-//! Owns the copying: the backup's snapshot, with which the new log begins, and its records, which lie
-//! before it. Sessions are in the snapshot and stay: session ids are never given out twice, and whatever an
-//! old client repeats is answered as it was then, if it was before the backup, and otherwise refused or
-//! applied for the first time. Next: `copy` for the writing, `crate::backup` for the file.
+//! Owns the copying: the new log begins after the backup's snapshot, and the backup's records are archived. The
+//! sessions in the snapshot stay open, and session ids are never reused. If an old client retries a command from before
+//! the backup, it gets the original reply; a later command is refused or applied for the first time. Next: `copy` for
+//! the writing, `crate::backup` for the file.
 
-use super::copy::Copy;
+use super::copy::LogWriter;
 use super::disk::Disk;
 use super::error::StorageError;
 use super::{HardState, Identity};
@@ -34,19 +34,18 @@ impl<E: core::error::Error + 'static> From<ReadError<E>> for RestoreFileError<E>
     }
 }
 
-/// The id of the one member of the new cluster: none that the old one had given out by then.
+/// The id of the new cluster's only member: higher than every id that was used before the backup.
 #[must_use]
 pub fn restored_node(header: &Header) -> NodeId {
     header.meta.membership.1.node_last().max(header.node).next()
 }
 
-/// Writes what is in a backup to an empty directory under a new identity, whose node becomes the only
-/// member with one last entry. `read` gives the backup's bytes as [`check`](crate::backup::check) wants
-/// them, which should have found it whole before: here only the bytes are verified once more. `tell` hears
-/// how many were read.
+/// Writes a backup's contents to an empty directory under a new identity, and appends an entry that makes the new node
+/// the only member. Run [`check`](crate::backup::check) first: this function verifies only framing and checksums.
+/// `read` and the progress callback `tell` work as they do there.
 ///
 /// # Errors
-/// The backup's, [`StorageError::NotEmpty`], or a disk failed. What is in the directory then is no node's.
+/// The backup cannot be read, [`StorageError::NotEmpty`], or a disk failed. No node starts from a partial restore.
 ///
 /// # Panics
 /// If the new identity has the old cluster's id.
@@ -57,10 +56,10 @@ pub fn restore<E: core::error::Error + 'static>(
     mut tell: impl FnMut(u64),
 ) -> Result<(), RestoreFileError<E>> {
     let (mut reader, header) = Reader::open(read)?;
-    assert_ne!(identity.cluster, header.cluster, "a cluster of its own");
+    assert_ne!(identity.cluster, header.cluster, "the cluster id must be new");
     let SnapshotMeta { last, stamp, .. } = header.meta;
     let hard_state = HardState { term: last.term, commit: last.index, ..HardState::default() };
-    let mut copy = Copy::begin(target, identity, hard_state)?;
+    let mut copy = LogWriter::begin(target, identity, hard_state)?;
     let (mut state, mut is_begun) = (Vec::new(), false);
     loop {
         tell(reader.at());

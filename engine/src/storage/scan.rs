@@ -1,18 +1,17 @@
-//! The recovery scan: what a segment's bytes hold, and what of them is torn or damaged.
+//! The recovery scan: finds the flushes in a segment, and which of them are torn or damaged.
 //!
-//! Owns the one judgement on which durability rests. Pure functions over bytes: never reads, cuts or
-//! repairs anything. Next: `replay`, which adds up what the segments hold.
+//! Owns the decision between torn and damaged, on which durability rests. Never truncates or repairs anything. Next:
+//! `replay`, which builds the log from the results.
 //!
-//! A flush is begun only after the one before was synced. So a bad flush with a valid one anywhere
-//! after it was durable once and is damaged now: it is a *hole*, which must not be cut, since that
-//! would forget what was acknowledged. A bad flush with nothing after it was never acknowledged, or is
-//! the last one and damaged. A write that a power failure has cut short lacks sectors, which end the file or
-//! read as zeros. So a flush that is there from end to end is damaged, and a hole. Where sectors may be missing
-//! the two cannot be told apart from one log (Alagappan et al., "Protocol-Aware Recovery for Consensus-Based
-//! Storage", FAST 2018), and it is cut, as a whole: its header vouches for all of it or for nothing.
+//! A flush starts only after the previous one was synced. So a bad flush with a valid one anywhere after it was once
+//! durable and is now damaged: it is a *hole*, and truncating it would forget acknowledged entries. A bad flush with
+//! nothing after it is either torn (never acknowledged) or damaged. A torn write lacks sectors: the file ends early, or
+//! they read as zeros. So a bad flush that has all its sectors is damaged, and a hole. If sectors may be absent, one
+//! log alone cannot distinguish the two cases (Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage",
+//! FAST 2018), and the whole flush is truncated, since a flush is atomic.
 //!
-//! After a hole the scan goes on with the next valid flush. Headers are bound to their place, so none
-//! is taken for another. The next header repeats what the flush before it held.
+//! After a hole the scan resumes at the next valid flush. A header's checksum covers its location, so no header is
+//! mistaken for another. Each header repeats the previous flush's span of entries.
 
 use super::disk::{Disk, DiskOp, FileName};
 use super::error::{Damage, StorageError, Whose};
@@ -30,8 +29,7 @@ use bytes::Bytes;
 
 /// Bytes that are read at a time.
 const WINDOW_BYTES: usize = 4 * 1024 * 1024;
-/// So many zeros in a row, from a multiple of this on, may be what is missing of a torn flush. Sectors are
-/// multiples of it.
+/// An aligned run of this many zeros may be an unwritten part of a torn flush. Sector sizes are multiples of it.
 const BLANK_BYTES: usize = 32;
 
 /// What is known of a segment before it is read.
@@ -43,19 +41,19 @@ pub struct Expected {
     pub sequence: Option<u64>,
     /// Whether no later segment exists: only then can its end be torn.
     pub is_last: bool,
-    /// Whether the log can go on without it, if it is the last and nothing in it is whole: what it held of term
-    /// and vote is known from elsewhere.
+    /// Whether recovery can continue if this is the last segment and nothing in it is intact. That requires term and
+    /// vote to be known from the vote file.
     pub may_be_lost: bool,
 }
 
-/// A record found whole.
+/// An intact record found by a scan.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ScannedRecord {
     /// Its index; unless it is archived, it replaces whatever the log holds from there on.
     pub index: LogIndex,
-    /// Its term.
+    /// The term of the leader that created the entry.
     pub term: Term,
-    /// Its stamp.
+    /// The leader's stamp on the entry.
     pub hlc: Hlc,
     /// Whether it is a copy of a committed entry: it says nothing about where the log ends.
     pub is_archived: bool,
@@ -65,23 +63,22 @@ pub struct ScannedRecord {
     pub len: usize,
 }
 
-/// A flush with a whole header.
+/// A flush with an intact header.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ScannedFlush {
-    /// The header.
+    /// The verified header.
     pub header: FlushHeader,
     /// Bytes from the segment's start to the header.
     pub offset: u64,
-    /// Its records, in the order of the file; without those that are damaged.
+    /// Its intact records, in file order.
     pub records: Vec<ScannedRecord>,
-    /// The payloads of those that are memberships, each with the offset of its record.
+    /// The offset and payload of each membership record.
     pub memberships: Vec<(u64, Bytes)>,
     /// Where and how it is damaged, if it is.
     pub damage: Option<(u64, Damage)>,
 }
 
 impl ScannedFlush {
-    /// One without records.
     pub(super) fn empty() -> Self {
         Self {
             header: FlushHeader::default(),
@@ -92,26 +89,26 @@ impl ScannedFlush {
         }
     }
 
-    /// Begins another in the same memory.
+    /// Clears this value for the next flush, reusing its memory.
     pub(super) fn begin(&mut self, header: FlushHeader, offset: u64) {
         (self.header, self.offset, self.damage) = (header, offset, None);
         self.records.clear();
         self.memberships.clear();
     }
 
-    /// The payload of a record of its own, if that is a membership.
+    /// The payload of `record`, if it is a membership entry of this flush.
     pub(super) fn membership_in(&self, record: &ScannedRecord) -> Option<&Bytes> {
         let of_record = |(offset, _): &&(u64, Bytes)| *offset == record.offset;
         self.memberships.iter().find(of_record).map(|(_, payload)| payload)
     }
 }
 
-/// What stands at a place of a segment.
+/// One result of a scan.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Found<'a> {
-    /// A flush.
+    /// A flush with an intact header; its records may be damaged.
     Flush(&'a ScannedFlush),
-    /// Flushes that cannot even be counted: from here to the next one, or to the segment's end.
+    /// An unknown number of damaged flushes, up to the next valid one or the segment's end.
     Gap {
         /// Bytes from the segment's start.
         offset: u64,
@@ -120,8 +117,8 @@ pub enum Found<'a> {
     },
 }
 
-/// The part of a file that was read last. A window that is read over and over costs less than one of the
-/// size of the file: the memory is the same, and it stays in the processor's cache.
+/// The part of a file that was read last. A sliding window is cheaper than reading the whole file: its memory is
+/// reused, and stays in the processor's cache.
 #[derive(Debug)]
 struct Window<'a, D: Disk> {
     disk: &'a mut D,
@@ -144,7 +141,7 @@ impl<'a, D: Disk> Window<'a, D> {
         let end = start.saturating_add(len).min(self.len);
         let start = start.min(end);
         if start < self.offset || end > self.offset + self.bytes.len() {
-            // The next one takes its memory.
+            // Free the buffer first, so that the read can reuse its memory.
             self.bytes = Bytes::new();
             let len = (end - start).max(WINDOW_BYTES).min(self.len - start);
             let op = DiskOp::Read { file: self.file, offset: start as u64, len };
@@ -156,7 +153,7 @@ impl<'a, D: Disk> Window<'a, D> {
     }
 }
 
-/// What has been found and not been handed out.
+/// A result that has not been returned yet.
 #[derive(Clone, Copy, Debug)]
 enum Next {
     /// The flush that was scanned last.
@@ -164,8 +161,7 @@ enum Next {
     Gap(u64, Damage),
 }
 
-/// A scan of a segment, which hands out what it finds in the order of the file, a piece at a time and in
-/// the same memory.
+/// A scan of a segment. Yields flushes and gaps one at a time, in file order, reusing its memory.
 #[derive(Debug)]
 pub struct Scan<'a, D: Disk> {
     owner: &'a Owner,
@@ -177,10 +173,10 @@ pub struct Scan<'a, D: Disk> {
     flush: ScannedFlush,
     next: VecDeque<Next>,
     is_after_gap: bool,
-    /// Where the next flush is looked for, and which is due there.
+    /// The offset and sequence at which the next flush is expected.
     start: usize,
     due: u64,
-    /// What is behind this is torn.
+    /// Bytes from this offset on are torn.
     end: usize,
     last_flush_offset: u64,
 }
@@ -189,9 +185,9 @@ impl<'a, D: Disk> Scan<'a, D> {
     /// Begins to scan a segment whose file has `len` bytes.
     ///
     /// # Errors
-    /// [`StorageError::Disk`], [`StorageError::Foreign`] or [`StorageError::UnknownVersion`]; [`StorageError::Damaged`] if the
-    /// last segment has nothing that is whole but was more than just created, and may not be lost. Any other
-    /// damage is found, and no error.
+    /// [`StorageError::Disk`], [`StorageError::Foreign`] or [`StorageError::UnknownVersion`]. [`StorageError::Damaged`]
+    /// if the last segment had durable contents, none of them is intact, and [`Expected::may_be_lost`] is false. Other
+    /// damage is a result of the scan, not an error.
     pub fn begin(
         disk: &'a mut D,
         owner: &'a Owner,
@@ -217,7 +213,7 @@ impl<'a, D: Disk> Scan<'a, D> {
             last_flush_offset: 0,
         };
         match header {
-            Ok(header) => scan.go_on_from(header),
+            Ok(header) => scan.start_after(header),
             Err(damage) => {
                 scan.due = expected.sequence.unwrap_or(0);
                 match scan.next_flush(SEGMENT_HEADER_BYTES, scan.due)? {
@@ -231,7 +227,7 @@ impl<'a, D: Disk> Scan<'a, D> {
         Ok(scan)
     }
 
-    fn go_on_from(&mut self, header: SegmentHeader) {
+    fn start_after(&mut self, header: SegmentHeader) {
         let (index, sequence) = (header.first_index, header.first_sequence);
         self.header = Some(header);
         self.start = header.header_bytes();
@@ -268,13 +264,13 @@ impl<'a, D: Disk> Scan<'a, D> {
         self.is_torn
     }
 
-    /// Whether nothing in it is whole, though it had been more than created.
+    /// Whether the segment had durable contents and none of them is intact.
     #[must_use]
     pub fn is_lost(&self) -> bool {
         self.is_lost
     }
 
-    /// What comes next after the header; `None` at the end of what was durable.
+    /// The next flush or gap; `None` at the end of the durable bytes.
     ///
     /// # Errors
     /// [`StorageError::UnknownVersion`].
@@ -286,7 +282,7 @@ impl<'a, D: Disk> Scan<'a, D> {
         }))
     }
 
-    /// Whether nothing is left to be handed out.
+    /// Whether the scan has no further results.
     ///
     /// # Errors
     /// As [`next_found`](Self::next_found).
@@ -295,7 +291,7 @@ impl<'a, D: Disk> Scan<'a, D> {
         Ok(self.next.is_empty())
     }
 
-    /// The header of the flush that comes next, behind a gap or at once.
+    /// The header of the next flush, even if a gap precedes it.
     ///
     /// # Errors
     /// As [`next_found`](Self::next_found).
@@ -307,7 +303,7 @@ impl<'a, D: Disk> Scan<'a, D> {
         Ok(is_there.then_some(&self.flush.header))
     }
 
-    /// The flush that was handed out last, and the bytes of its records, as far as the file has them.
+    /// The flush that was returned last, and the bytes of its records, up to the end of the file.
     ///
     /// # Errors
     /// The disk failed.
@@ -324,8 +320,8 @@ impl<'a, D: Disk> Scan<'a, D> {
         self.last_flush_offset
     }
 
-    /// Where what was durable ends, once everything was handed out. Bytes after it are a torn tail; 0 if
-    /// the header is torn.
+    /// The end of the durable bytes, valid once the scan is finished; 0 if the header is torn. Any bytes after it are a
+    /// torn tail.
     #[must_use]
     pub fn durable_bytes(&self) -> u64 {
         self.end as u64
@@ -335,7 +331,7 @@ impl<'a, D: Disk> Scan<'a, D> {
         if self.next.is_empty() { self.find_next() } else { Ok(()) }
     }
 
-    /// Finds the next flush, or that there is none, and what is wrong around it.
+    /// Scans the next flush, if any, and queues it with the gaps around it.
     fn find_next(&mut self) -> Result<(), StorageError> {
         if self.start >= self.end {
             return Ok(());
@@ -354,7 +350,7 @@ impl<'a, D: Disk> Scan<'a, D> {
         let next = if is_whole { Some(from) } else { self.next_flush(from, sequence)? };
         if next.is_none() && self.expected.is_last {
             if flush.is_err() || self.may_be_torn()? {
-                // So it was never acknowledged.
+                // Treat the flush as torn, and so as never acknowledged.
                 self.end = start;
                 return Ok(());
             }
@@ -372,8 +368,7 @@ impl<'a, D: Disk> Scan<'a, D> {
         Ok(())
     }
 
-    /// Whether a power failure can have left the damaged flush as it is: then sectors are missing, at the end of
-    /// the file or as zeros.
+    /// Whether the bad flush may be torn: the file ends within it, or it has zeros that may be unwritten sectors.
     fn may_be_torn(&mut self) -> Result<bool, StorageError> {
         let (header, start) = (&self.flush.header, self.flush.offset as usize);
         if self.window.len - start < header.flush_bytes() as usize {
@@ -401,8 +396,8 @@ impl<'a, D: Disk> Scan<'a, D> {
         self.is_after_gap = false;
     }
 
-    /// Takes the flush at `start`, whose sequence is `due` or later, with what is damaged of it; or says why
-    /// there is none.
+    /// Reads the flush at `start` into `self.flush`, noting any damage. The inner error means that there is no valid
+    /// header with a sequence of at least `due`.
     #[allow(
         clippy::type_complexity,
         reason = "two kinds of failure, told apart by the only caller"
@@ -446,7 +441,7 @@ impl<'a, D: Disk> Scan<'a, D> {
         }
     }
 
-    /// Where the next flush of `sequence` or a later one begins, at `from` or after it.
+    /// The offset of the first flush at or after `from` whose sequence is at least `sequence`.
     fn next_flush(&mut self, from: usize, sequence: u64) -> Result<Option<usize>, StorageError> {
         let first = from.next_multiple_of(FLUSH_ALIGNMENT);
         for start in (first..self.window.len).step_by(FLUSH_ALIGNMENT) {
@@ -458,8 +453,8 @@ impl<'a, D: Disk> Scan<'a, D> {
     }
 }
 
-/// Takes the records of a flush, which should be all of `bytes`. If not all are there, keeps those whose
-/// part in the flush is beyond doubt.
+/// Verifies the records in `bytes` and adds them to `flush`. If the flush is damaged, keeps only the records whose role
+/// is certain.
 fn take_records(
     owner: &Owner,
     segment: u64,
@@ -481,7 +476,7 @@ fn take_records(
             Err(error) => {
                 let damage = Damage::Record { sequence, error };
                 flush.damage = flush.damage.or(Some((offset, damage)));
-                // Its length may be sound, and the next record is where that says.
+                // The length field may be intact, so try it to find the next record.
                 let Ok(Some(len)) = Record::peek_len(rest) else { break };
                 at += len.max(RECORD_HEADER_BYTES);
                 count += 1;
@@ -506,7 +501,7 @@ fn take_records(
     }
     if flush.damage.is_none() && (digest != header.record_digest || at != bytes.len()) {
         flush.damage = Some((flush.offset, Damage::Digest { sequence }));
-        // Whichever of them it is that was never written so.
+        // The wrong record cannot be identified, so none is trusted.
         flush.records.clear();
     }
     if flush.damage.is_some() {
@@ -515,8 +510,8 @@ fn take_records(
     Ok(())
 }
 
-/// Of a damaged flush, keeps the records of which it is known what they are to the log. Where a later
-/// persist replaced what an earlier one of the same flush brought, a record may be one of either.
+/// Keeps the records of a damaged flush whose role (log entry or copy) is certain. Keeps none if one persist replaced
+/// entries of another within the flush, since a record could belong to either.
 fn keep_certain(flush: &mut ScannedFlush) {
     let span = flush.header.entries;
     let log_count = flush.header.record_count.saturating_sub(flush.header.archived_count);

@@ -1,12 +1,9 @@
-//! Looking at what is kept, before it is asked for: bytes that decay unseen are found while other
-//! members still have them.
+//! Scrubbing: rereads stored data in the background, to find damage while other members still have intact copies
+//! (Schwarz et al., "Disk Scrubbing in Large Archival Storage Systems", MASCOTS 2004).
 //!
-//! Owns where the look has come to: the entries in the order of their indices, then the indices of the
-//! segments, then headers, the identity and the vote, then the snapshots. Never
-//! repairs: a damaged record is not there any more, and the engine gets it elsewhere. Whatever is not
-//! needed any more is not looked at. (Schwarz et al., "Disk Scrubbing in Large Archival Storage
-//! Systems", MASCOTS 2004.) Next: `headers` for those of segments and flushes, `replica`, which sets
-//! the pace.
+//! Owns the position in a round: the live entries in index order, then segment indices, headers, the identity, the vote
+//! and the snapshots. Never repairs a record: it marks the entry as missing, and the engine fetches it from another
+//! member. Next: `headers` for segment and flush headers, `replica`, which sets the pace.
 
 use super::disk::{DiskOp, FileName, Job, JobId, Lane};
 use super::error::{Damage, Damaged};
@@ -28,17 +25,17 @@ use xxhash_rust::xxh3::Xxh3;
 /// More than any identity file has: a few members, each with an address.
 const IDENTITY_BYTES_MAX: usize = 64 * 1024;
 
-/// How far the look has come.
+/// The progress of the current round.
 #[derive(Default)]
 pub(super) struct Scrub {
-    /// The next entry; after the last one the indices of the segments come.
+    /// The next entry to check.
     next: LogIndex,
-    /// The next piece ends before this entry: the disk does not bring a longer one.
+    /// The next read ends before this entry. Set after a longer read failed.
     end: Option<LogIndex>,
-    /// The next segment whose index is read; after the last one the snapshots come.
+    /// The next segment whose index is checked.
     segment: u64,
     pub(super) headers: Headers,
-    /// Whether the identity was looked at in this round, and was ever found damaged.
+    /// Whether this round has checked the identity and the vote, and whether any round found the identity damaged.
     has_identity: bool,
     has_vote: bool,
     is_identity_damaged: bool,
@@ -50,7 +47,7 @@ pub(super) struct Scrub {
 }
 
 impl Scrub {
-    /// Begins after a recovery, which has told of this damage.
+    /// Starts with the damage that recovery has already reported.
     pub(super) fn knowing(damaged: &[Damaged]) -> Self {
         Self { headers: Headers::knowing(damaged), ..Self::default() }
     }
@@ -72,10 +69,10 @@ impl fmt::Debug for Scrub {
     }
 }
 
-/// What a job reads again.
+/// The data that a scrub job reads.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ScrubPlan {
-    /// Records.
+    /// The records of consecutive entries.
     Entries(ReadPlan),
     /// The index of a segment.
     Index {
@@ -95,15 +92,15 @@ pub enum ScrubPlan {
         /// Bytes of the segment.
         bytes: u64,
     },
-    /// A record whose flush has lost its header: it is written again.
+    /// A record whose flush header is damaged. It is read in order to be rewritten.
     Exposed(ReadPlan),
     /// The identity file.
     Identity,
-    /// The file of the vote.
+    /// The vote file.
     Vote,
-    /// A piece of the state of a snapshot up to this entry; with the first one all that stands before it.
+    /// A piece of a snapshot's state. The first piece is read together with the header and the description.
     Snapshot {
-        /// Which.
+        /// The snapshot's last entry.
         index: LogIndex,
         /// Bytes from the beginning of its state.
         offset: u64,
@@ -127,7 +124,7 @@ impl ScrubPlan {
         }
     }
 
-    /// Bytes of what is looked at, without those in between; 0 for what cannot wait for its turn.
+    /// Bytes that count towards the scrub's pace, without gaps between records; 0 for reads that are not paced.
     #[must_use]
     pub fn kept_bytes(&self) -> u64 {
         match self {
@@ -140,24 +137,23 @@ impl ScrubPlan {
     }
 }
 
-/// What a look has found.
+/// The result of a scrub job.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Scrubbed {
-    /// Nothing wrong.
+    /// No new damage was found.
     Whole,
-    /// This entry's record is damaged: from now on it is not there.
+    /// This entry's record is damaged, and the entry is now missing.
     Record(LogIndex),
-    /// The index of the segment of this number is damaged: the next start reads the segment, and writes
-    /// another.
+    /// This segment's index is damaged. The next recovery scans the segment and rebuilds the index.
     Index(u64),
-    /// Something is damaged that the running node does not need, but the next start does.
+    /// A header, the identity or the vote file is damaged. Only the next recovery needs it.
     File(Damaged),
     /// The snapshot up to this entry is damaged.
     Snapshot(LogIndex),
 }
 
 impl Store {
-    /// A job for the read lane that reads the next piece again; none if there is nothing.
+    /// Plans the next scrub job for the read lane; `None` if there is nothing to read.
     /// [`take_scrubbed`](Self::take_scrubbed) must follow.
     pub fn plan_scrub(&mut self, id: JobId) -> Option<(Job, ScrubPlan)> {
         if let Some(planned) = self.plan_exposed(id) {
@@ -177,7 +173,7 @@ impl Store {
             let job = Job { id, lane: Lane::Read, ops: vec![op] };
             return Some((job, ScrubPlan::Index { segment, len }));
         }
-        // A new log has nothing to look at. Its one header would be the whole round, and take a day.
+        // Skip an empty log: its one header would make up the whole round, and be paced to take a day.
         if self.live_bytes() > 0 {
             let planned = self.plan_headers(id).or_else(|| self.plan_identity(id));
             let planned = planned.or_else(|| self.plan_vote(id));
@@ -188,7 +184,7 @@ impl Store {
         self.plan_snapshot(id)
     }
 
-    /// Once a round.
+    /// Plans the read of the identity file, once per round.
     fn plan_identity(&mut self, id: JobId) -> Option<(Job, ScrubPlan)> {
         if core::mem::replace(&mut self.scrub.has_identity, true) {
             return None;
@@ -197,10 +193,11 @@ impl Store {
         Some((Job { id, lane: Lane::Read, ops: vec![op] }, ScrubPlan::Identity))
     }
 
-    /// Once a round.
+    /// Plans the read of the vote file, once per round.
     fn plan_vote(&mut self, id: JobId) -> Option<(Job, ScrubPlan)> {
         let is_done = core::mem::replace(&mut self.scrub.has_vote, true);
-        (!is_done).then(|| (Job { id, lane: Lane::Read, ops: vec![Vote::look()] }, ScrubPlan::Vote))
+        (!is_done)
+            .then(|| (Job { id, lane: Lane::Read, ops: vec![Vote::read_op()] }, ScrubPlan::Vote))
     }
 
     /// The next piece of a snapshot; none if all have been read.
@@ -231,7 +228,7 @@ impl Store {
     /// Bytes that a round reads.
     #[must_use]
     pub fn scrubbed_bytes(&self) -> u64 {
-        // Where flushes are small, looking at their headers takes reading the segments.
+        // With small flushes, checking the headers means reading the whole segments.
         self.live_bytes() + self.bytes() + self.segments.index_bytes() + self.snapshots.bytes()
     }
 
@@ -243,8 +240,8 @@ impl Store {
         [in_log, archived].into_iter().flatten().min()
     }
 
-    /// The job of [`plan_scrub`](Self::plan_scrub) is done; nothing was read if the file was gone.
-    /// `is_outdated` is that of [`ReadPlan::decode_whole`].
+    /// Handles the result of a [`plan_scrub`](Self::plan_scrub) job; `reads` is empty if the file was deleted. For
+    /// `is_outdated` see [`ReadPlan::decode_whole`].
     pub fn take_scrubbed(
         &mut self,
         plan: &ScrubPlan,
@@ -256,15 +253,15 @@ impl Store {
             ScrubPlan::Entries(plan) => {
                 let (_, unreadable) = plan.decode_whole(self.record_seed(), reads, is_outdated);
                 let Some(index) = unreadable else { return Scrubbed::Whole };
-                // What lies behind it has not been looked at.
+                // The entries after the damaged one have not been checked.
                 self.scrub.next = self.scrub.next.min(index.next());
-                // It may have been let go of meanwhile.
-                let is_news = self.slot(index).is_some() && self.mark_unreadable(plan, index);
-                if is_news { Scrubbed::Record(index) } else { Scrubbed::Whole }
+                // The entry may have been released meanwhile.
+                let is_new_damage = self.slot(index).is_some() && self.mark_unreadable(plan, index);
+                if is_new_damage { Scrubbed::Record(index) } else { Scrubbed::Whole }
             }
             ScrubPlan::Index { .. } if reads.is_empty() => Scrubbed::Whole,
             ScrubPlan::Index { segment, .. } => self.take_index(*segment, reads),
-            // The file went meanwhile; the segments after it come next.
+            // The file was deleted meanwhile; continue with the later segments.
             ScrubPlan::Headers { .. } | ScrubPlan::Exposed(_) if reads.is_empty() => {
                 Scrubbed::Whole
             }
@@ -275,8 +272,9 @@ impl Store {
                 let (records, unreadable) =
                     plan.decode_whole(self.record_seed(), reads, is_outdated);
                 self.archive(records);
-                let is_news = unreadable.is_some_and(|index| self.mark_unreadable(plan, index));
-                if is_news { Scrubbed::Record(plan.first()) } else { Scrubbed::Whole }
+                let is_new_damage =
+                    unreadable.is_some_and(|index| self.mark_unreadable(plan, index));
+                if is_new_damage { Scrubbed::Record(plan.first()) } else { Scrubbed::Whole }
             }
             ScrubPlan::Identity => self.take_identity(reads.first()),
             ScrubPlan::Vote => self.take_vote(reads.first()),
@@ -286,15 +284,15 @@ impl Store {
                     reads => (reads.first().cloned().unwrap_or_default(), None),
                 };
                 let is_whole = |head: &Bytes| format::is_snapshot_head(&self.owner, *index, head);
-                // Without what stands before it the state is of no use.
+                // The state is useless without an intact header and description.
                 let piece = if head.is_none_or(is_whole) { piece } else { Bytes::new() };
                 self.take_piece(*index, *offset, *len, &piece)
             }
         }
     }
 
-    /// The disk does not bring what [`plan_scrub`](Self::plan_scrub) asked for. Of several records the
-    /// first ones come next, until it is known which of them is lost.
+    /// Handles a failed read of a [`plan_scrub`](Self::plan_scrub) job. A plan of several records is retried with its
+    /// first half, to isolate the damaged one.
     pub fn take_unscrubbed(&mut self, plan: &ScrubPlan) -> Scrubbed {
         match plan {
             ScrubPlan::Entries(entries) => match entries.half() {
@@ -316,7 +314,7 @@ impl Store {
         }
     }
 
-    /// It is told once: the running node cannot mend it, since a part of it only the operator knows.
+    /// Reports a damaged identity only once. The node cannot repair it, since only the operator knows all its contents.
     fn take_identity(&mut self, read: Option<&Bytes>) -> Scrubbed {
         let identity = format::decode_identity(read.map_or(&[], |bytes| &bytes[..]));
         let is_own = identity.is_ok_and(|it| {
@@ -345,7 +343,7 @@ impl Store {
     fn take_piece(&mut self, index: LogIndex, offset: u64, len: u64, piece: &Bytes) -> Scrubbed {
         let state_bytes = self.snapshots.next_after(index.previous());
         let Some((_, state_bytes)) = state_bytes.filter(|(found, _)| *found == index) else {
-            // A newer one has taken its place meanwhile.
+            // A newer snapshot has replaced this one meanwhile.
             self.scrub.digest = None;
             return Scrubbed::Whole;
         };

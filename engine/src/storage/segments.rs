@@ -1,8 +1,8 @@
-//! Which segment files there are, and which of them may go.
+//! Tracks the segment files, and which of them may be deleted.
 //!
-//! Owns the numbers, sizes and first indices of the segments. Never looks into one. The oldest goes
-//! first, one to a job and with a sync of the directory, so that what is left never has a gap; and
-//! none goes that holds the last durable hard state. Next: `clean`, for what archived entries add.
+//! Owns the numbers, sizes and first indices of the segments. Never reads one. Segments are deleted oldest first, one
+//! per job and with a directory sync, so that the rest never has a gap. The segment with the last durable hard state is
+//! never deleted. Next: `clean`, for how archived entries delay a deletion.
 
 use super::disk::{DiskOp, FileName};
 use super::format::SEGMENT_HEADER_BYTES;
@@ -27,19 +27,19 @@ pub(super) struct Segments {
     closed: VecDeque<Closed>,
     closed_bytes: u64,
     index_bytes: u64,
-    /// The number of the one that takes the next flush, if it fits.
+    /// The open segment, which takes the next flush if it fits.
     last: u64,
     last_first_index: LogIndex,
-    /// Bytes of the last one, with the flush under way.
+    /// Bytes of the open segment, including the flush under way.
     tail_bytes: u64,
-    /// The one with the last durable flush.
+    /// The segment with the last durable flush.
     durable: u64,
-    /// Nothing before this one is a part of the log.
+    /// Segments before this one hold no part of the log.
     needed: u64,
 }
 
 impl Segments {
-    /// The one segment of `number`, whose header takes `bytes`.
+    /// A log with the single segment `number`, whose header takes `bytes`.
     pub(super) fn one(number: u64, first_index: LogIndex, bytes: u64) -> Self {
         Self {
             first: number,
@@ -65,7 +65,7 @@ impl Segments {
         self.tail_bytes = header_bytes;
     }
 
-    /// A closed segment has an index of so many bytes.
+    /// Records the size of a closed segment's index.
     pub(super) fn note_index(&mut self, number: u64, bytes: u64) {
         let at = number.checked_sub(self.first).and_then(|at| usize::try_from(at).ok());
         if let Some(closed) = at.and_then(|at| self.closed.get_mut(at)) {
@@ -74,16 +74,16 @@ impl Segments {
         }
     }
 
-    /// The first segment from `number` on that has an index on the disk, and the bytes of that. An index
-    /// is written before the first flush of the segment after it; until that is durable it may not be there.
+    /// The first segment from `number` on that has an index on disk, and the size of that index. An index is only
+    /// certain to exist once the first flush of the next segment is durable.
     pub(super) fn next_index(&self, number: u64) -> Option<(u64, u64)> {
         let with_index = (self.first..self.durable).zip(&self.closed);
         let mut found = with_index.map(|(number, closed)| (number, closed.index_bytes));
         found.find(|(at, bytes)| *at >= number && *bytes > 0)
     }
 
-    /// The first segment from `number` on that is durable up to its end and has any bytes, and how many. The last
-    /// one is, while nothing is being written.
+    /// The number and size of the first segment from `number` on that is fully durable and not empty. The open segment
+    /// qualifies only while no write is under way.
     pub(super) fn next_durable(&self, number: u64, is_idle: bool) -> Option<(u64, u64)> {
         let closed = (self.first..=self.durable).zip(self.closed.iter().map(|closed| closed.bytes));
         let is_last_durable = is_idle && self.durable == self.last;
@@ -96,7 +96,7 @@ impl Segments {
         self.index_bytes
     }
 
-    /// The last segment takes so many bytes more.
+    /// Adds `bytes` to the size of the open segment.
     pub(super) fn grow(&mut self, bytes: u64) {
         self.tail_bytes += bytes;
     }
@@ -107,14 +107,14 @@ impl Segments {
         self.durable = number;
     }
 
-    /// What the segments before `number` hold is no part of the log any more.
+    /// Notes that the segments before `number` no longer hold any part of the log.
     pub(super) fn need_from(&mut self, number: u64) {
         assert!(number <= self.last);
         self.needed = self.needed.max(number);
     }
 
-    /// Entries before `first` are no part of the log any more. A segment's first index is one more than the last
-    /// entry before it, so whatever still counts of earlier segments is below that.
+    /// Notes that the entries before `first` have left the log. All valid entries in earlier segments are below a
+    /// segment's first index, so those segments are not needed once `first` reaches it.
     pub(super) fn purge(&mut self, first: LogIndex) {
         while self.needed < self.last && self.first_index(self.needed + 1) <= first {
             self.needed += 1;
@@ -127,19 +127,19 @@ impl Segments {
     }
 
     /// Whether a segment holds neither a part of the log nor the last durable hard state.
-    pub(super) fn may_go(&self, number: u64) -> bool {
+    pub(super) fn is_deletable(&self, number: u64) -> bool {
         number < self.needed.min(self.durable)
     }
 
-    /// The numbers and bytes of the segments that [may go](Self::may_go), the oldest first.
-    pub(super) fn that_may_go(&self) -> impl Iterator<Item = (u64, u64)> + '_ {
+    /// The numbers and sizes of the [deletable](Self::is_deletable) segments, oldest first.
+    pub(super) fn deletable(&self) -> impl Iterator<Item = (u64, u64)> + '_ {
         let numbers = self.first..self.needed.min(self.durable);
         numbers.zip(self.closed.iter().map(|closed| closed.bytes))
     }
 
-    /// Takes the oldest segment away, which may go.
+    /// Deletes the oldest segment, which must be deletable.
     pub(super) fn delete_oldest(&mut self, ops: &mut Vec<DiskOp>) {
-        assert!(self.may_go(self.first));
+        assert!(self.is_deletable(self.first));
         let closed = self.closed.pop_front().expect("the last one is never deleted");
         self.closed_bytes -= closed.bytes;
         self.index_bytes -= closed.index_bytes;

@@ -1,10 +1,9 @@
 //! Snapshots on disk: how one is written beside the log, and which are kept.
 //!
-//! Owns the generations and the one that is being written. Never decides when one is made. A
-//! snapshot goes to a temporary file in pieces, each synced, so that no commit waits for more than
-//! one of them; then it gets its name, once everything that was handed over before it is durable:
-//! so the log is never shorter than a snapshot that was made from it. Two generations are kept,
-//! in case the newer one rots. Next: `generation` for which one a recovery takes.
+//! Owns the saved snapshots and the one being written. Never decides when a snapshot is made. A snapshot is written to
+//! a temporary file in pieces, each synced, so that no commit waits for more than one piece. The file is renamed once
+//! all persists queued before it are durable, so the log is never shorter than a snapshot made from it. Two generations
+//! are kept, in case the newer one is damaged. Next: `generation` for which one recovery chooses.
 
 use super::IoId;
 use super::disk::{DiskOp, FileName};
@@ -27,7 +26,7 @@ pub(super) struct Saved {
     pub(super) state_offset: u64,
     /// Bytes of the state.
     pub(super) state_bytes: u64,
-    /// XXH3-64 of these.
+    /// XXH3-64 of the state.
     pub(super) checksum: u64,
 }
 
@@ -56,7 +55,7 @@ pub(super) struct Snapshots {
     piece_bytes_max: usize,
     /// Oldest first; at most two.
     saved: Vec<Saved>,
-    /// Other files, which go with the next generation: damaged ones, and such as a crash kept.
+    /// Damaged snapshots and leftovers of a crash. They are deleted when the next snapshot is saved.
     others: Vec<LogIndex>,
     waiting: VecDeque<Waiting>,
     writing: Option<Writing>,
@@ -73,8 +72,8 @@ impl Snapshots {
         }
     }
 
-    /// Queues a snapshot, to become durable after the persist `after`. It takes the place of one that
-    /// waits, unless somebody counts on that one.
+    /// Queues a snapshot, to become durable after the persist `after`. It replaces the last queued snapshot, unless
+    /// `is_counted_on` returns true for that one.
     pub(super) fn save(
         &mut self,
         snapshot: Snapshot,
@@ -90,14 +89,14 @@ impl Snapshots {
         self.waiting.push_back(Waiting { snapshot, after });
     }
 
-    /// The newest that was handed over, durable or not.
+    /// The last index of the newest snapshot, durable or not.
     fn newest(&self) -> Option<LogIndex> {
         let waiting = self.waiting.back().map(|waiting| waiting.snapshot.meta.last.index);
         let writing = self.writing.as_ref().map(|writing| writing.saved.index);
         waiting.or(writing).or(self.saved.last().map(|saved| saved.index))
     }
 
-    /// Whether this one is durable or will be.
+    /// Whether the snapshot up to `index` is durable, being written or queued.
     pub(super) fn is_known(&self, index: LogIndex) -> bool {
         let is_waiting = |waiting: &Waiting| waiting.snapshot.meta.last.index == index;
         self.is_saved(index)
@@ -105,18 +104,18 @@ impl Snapshots {
             || self.waiting.iter().any(is_waiting)
     }
 
-    /// Whether this one is durable.
+    /// Whether the snapshot up to `index` is durable.
     pub(super) fn is_saved(&self, index: LogIndex) -> bool {
         self.saved.iter().any(|saved| saved.index == index)
     }
 
-    /// The place of the last entry in a durable one.
+    /// The position of the last entry in a durable snapshot.
     pub(super) fn position(&self, index: LogIndex) -> Option<LogPosition> {
         let saved = self.saved.iter().find(|saved| saved.index == index)?;
         Some(LogPosition { term: saved.term, index })
     }
 
-    /// The last entry that even the older of the snapshots stands for.
+    /// The last entry that all saved snapshots cover.
     pub(super) fn covered(&self) -> LogIndex {
         self.saved.first().map_or(LogIndex::ZERO, |saved| saved.index)
     }
@@ -126,8 +125,8 @@ impl Snapshots {
         self.saved.last().map_or(LogIndex::ZERO, |saved| saved.index)
     }
 
-    /// Adds the next piece to a job. `durable` is the last persist that will be so by then. Says which
-    /// snapshot will be durable with the job.
+    /// Adds the next piece to a job. `durable` is the last persist that is durable when the piece is written. Returns
+    /// the snapshot that the job makes durable, if any.
     #[inline]
     pub(super) fn next_piece(
         &mut self,
@@ -165,10 +164,10 @@ impl Snapshots {
         Some(index)
     }
 
-    /// Deletes all but the newest and the one that is about to be it. Should one come back with a
-    /// power failure, it does no harm and goes with the next generation.
+    /// Deletes all snapshots except `newest` and the last one saved before it. A file that reappears after a power
+    /// failure does no harm, and is deleted with the next generation.
     fn delete_outdated(&mut self, newest: LogIndex, ops: &mut Vec<DiskOp>) {
-        // The same one again replaces its own file.
+        // A snapshot that is saved again replaces its own file.
         self.saved.retain(|saved| saved.index != newest);
         let kept = self.saved.len().saturating_sub(1);
         self.others.extend(self.saved.drain(..kept).map(|saved| saved.index));
@@ -177,13 +176,13 @@ impl Snapshots {
         }
     }
 
-    /// The job that [`next_piece`](Self::next_piece) said would make a snapshot durable is done.
+    /// Marks the snapshot that [`next_piece`](Self::next_piece) returned as durable, after its job is done.
     pub(super) fn saved(&mut self) {
         let writing = self.writing.take().expect("a snapshot was being written");
         self.saved.push(writing.saved);
     }
 
-    /// The oldest durable snapshot after the one up to `index`: it, and the bytes of its state.
+    /// The last index and state size of the oldest durable snapshot that ends after `index`.
     pub(super) fn next_after(&self, index: LogIndex) -> Option<(LogIndex, u64)> {
         let next = self.saved.iter().find(|saved| saved.index > index)?;
         Some((next.index, next.state_bytes))
@@ -203,20 +202,20 @@ impl Snapshots {
         Some(DiskOp::Read { file, offset: saved.state_offset + offset, len: len.min(rest) })
     }
 
-    /// A read of all that stands before a snapshot's state; none if it is gone.
+    /// A read of a snapshot's header and description; `None` if the snapshot was deleted.
     pub(super) fn read_head(&self, index: LogIndex) -> Option<DiskOp> {
         let saved = self.saved.iter().find(|saved| saved.index == index)?;
         let len = usize::try_from(saved.state_offset).expect("it was in memory");
         Some(DiskOp::Read { file: FileName::Snapshot(index), offset: 0, len })
     }
 
-    /// Bytes of the saved ones and of what is written of the next.
+    /// Bytes of the saved snapshots and of the temporary file.
     pub(super) fn bytes(&self) -> u64 {
         let saved = self.saved.iter().map(|saved| saved.state_offset + saved.state_bytes);
         saved.sum::<u64>() + self.writing.as_ref().map_or(0, |writing| writing.written)
     }
 
-    /// Whether a snapshot is durable, or will be before anything rests on it.
+    /// Whether any snapshot is durable, or will be before anything depends on it.
     pub(super) fn has_any(&self) -> bool {
         self.newest().is_some()
     }

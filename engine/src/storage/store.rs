@@ -1,12 +1,12 @@
 //! The store: turns persists into flushes, one under way at a time, and reads back what is durable.
 //!
-//! Owns the places of the log's entries and the queue of persists; `segments` and `snapshots` are its
-//! parts. Never performs an operation: jobs go out, and their ends come back in. Group commit: whatever was
-//! queued while one fdatasync ran goes out with the next (Hagmann, "Reimplementing the Cedar File
-//! System Using Logging and Group Commit", SOSP 1987). Next: `read` for what a read plan is.
+//! Owns the slots of the log's entries and the queue of persists; `segments` and `snapshots` are its parts. Never
+//! performs an operation: it issues jobs and handles their results. Group commit: everything queued during one
+//! fdatasync is written with the next (Hagmann, "Reimplementing the Cedar File System Using Logging and Group Commit",
+//! SOSP 1987). Next: `read` for read plans.
 
 use super::archive::Archive;
-use super::clean::{Copies, Copy};
+use super::clean::{Copies, PendingCopy};
 use super::disk::{DiskOp, FileName, Job, JobId, Lane};
 use super::entries::{Entries, Slot};
 use super::flush::Draft;
@@ -28,39 +28,39 @@ use alloc::vec;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// Disk operations of a flush that begins a segment, and closes one.
+/// Disk operations of an ordinary flush, a write and a sync: the initial capacity of a job.
 const FLUSH_OPS_MAX: usize = 2;
 /// Entries looked at by [`Store::check_latest`], so that it can run after every step: more than most steps add.
 const ENTRIES_CHECKED_MAX: usize = 16;
-/// Memory for more places than this is given back once their flush is done.
+/// Capacity for more slots than this is freed after each flush.
 const SLOTS_KEPT_MAX: usize = 1_024;
 
 /// The log of one group on one node.
 ///
-/// [`persist`](Self::persist) queues a change; [`next_write`](Self::next_write) makes a job of all
-/// that is queued whenever none is under way; [`write_done`](Self::write_done) tells which changes the
-/// job made durable. A job that fails ends the store's life: nothing may be assumed of the bytes.
+/// [`persist`](Self::persist) queues a change; [`next_write`](Self::next_write) turns the queue into a job if none is
+/// under way; [`write_done`](Self::write_done) returns the changes that the job made durable. After a failed job the
+/// store must not be used: the files' contents are undefined.
 ///
-/// An entry can be read back once it is durable. Until then, and for as long as it is wanted without
-/// a disk read, whoever queued it keeps it.
+/// An entry can be read back once it is durable. The store has no cache: the caller keeps the entry until then, and for
+/// as long as it wants to avoid a disk read.
 #[derive(Debug)]
 pub struct Store {
     pub(super) owner: Owner,
     pub(super) segment_bytes_max: u64,
-    /// Bytes that segments may hold beyond the log and twice the archived ones.
+    /// Bytes that segments may hold beyond the log plus twice the archive.
     pub(super) slack_bytes: u64,
     /// Durable entries that no queued persist replaces.
     pub(super) entries: Entries,
-    /// Durable entries that the log has no place for.
+    /// Durable entries before the log's first, and copies that repair holes in the log.
     pub(super) archive: Archive,
     pub(super) copies: Copies,
-    /// Whether the archive holds nothing but what can be asked for.
+    /// Whether `settle` has reduced the archive to the live entries.
     pub(super) is_settled: bool,
     pub(super) scrub: Scrub,
     /// True if the last flush is empty: losing it loses nothing.
     pub(super) is_sealed: bool,
     pub(super) wants_seal: bool,
-    /// Records and indices that were found damaged.
+    /// Number of records, headers and files found damaged.
     pub(super) damaged: u64,
     pub(super) segments: Segments,
     /// The index of the last segment, as far as that is written.
@@ -69,15 +69,15 @@ pub struct Store {
     pub(super) next_sequence: u64,
     /// The hard state of the last flush that was begun.
     pub(super) hard_state: HardState,
-    /// What is in the file of the vote, or was last written there; none if that is damaged.
+    /// The vote last written to the vote file; `None` if the file must be rewritten.
     pub(super) vote_written: Option<Vote>,
-    /// What that flush left at the log's end.
+    /// The span of entries of the last flush that was begun.
     pub(super) last_span: EntrySpan,
     /// The log's last index as of that flush.
     pub(super) flushed_last_index: LogIndex,
     /// That entry's term.
     pub(super) flushed_last_term: Term,
-    /// What this node has vouched for, while the log does not reach it; see
+    /// The position that this node has vouched for, while the log ends before it; see
     /// [`Recovered::vouched`](super::Recovered::vouched).
     pub(super) vouched: LogPosition,
     /// The commit index of the last persist.
@@ -112,7 +112,7 @@ struct Flush {
     /// Its last persist, if it has any.
     io: Option<IoId>,
     segment: u64,
-    /// Whether the log begins anew with it.
+    /// Whether the flush resets the log.
     is_reset: bool,
 }
 
@@ -123,7 +123,7 @@ pub struct Written {
     pub io: Option<IoId>,
     /// The snapshot up to this entry.
     pub snapshot: Option<LogIndex>,
-    /// Entries whose records other members sent, and such as were released meanwhile.
+    /// Entries whose repair is durable, or was cancelled because they were released.
     pub archived: Vec<LogIndex>,
 }
 
@@ -132,8 +132,8 @@ fn records_bytes(records: &[Record]) -> u64 {
 }
 
 impl Store {
-    /// Queues a change. Records replace everything from the first of them on, and are not read back
-    /// from then on until they are durable. A reset waits for its snapshot to be durable first.
+    /// Queues a change. Its records replace all entries from the first record's index on, and cannot be read back until
+    /// they are durable. A reset waits until its snapshot is durable.
     ///
     /// # Panics
     /// If the persist is not newer than the last, its records are not consecutive or leave a gap, or
@@ -163,9 +163,8 @@ impl Store {
         self.queue.push_back(persist);
     }
 
-    /// Queues a snapshot, which is written in pieces beside the log, and becomes durable after every
-    /// persist that was queued before it. A newer one takes the place of one that was not begun,
-    /// unless a queued reset names that one.
+    /// Queues a snapshot. It is written in pieces between flushes, and becomes durable after every persist queued
+    /// before it. It replaces a snapshot that is still queued, unless a queued reset refers to that one.
     ///
     /// # Panics
     /// If it is older than the last one, or its length is not what its description says.
@@ -178,16 +177,16 @@ impl Store {
         self.snapshots.save(snapshot, self.last_io, is_named);
     }
 
-    /// Whether the log is to begin anew, and what it says now may still be what counts after a crash.
-    pub(super) fn is_beginning_anew(&self) -> bool {
+    /// Whether a reset is queued or being written, so that a crash could still bring back the old log.
+    pub(super) fn is_reset_pending(&self) -> bool {
         self.under_way.as_ref().is_some_and(UnderWay::is_reset)
             || self.queue.iter().any(|persist| persist.reset.is_some())
     }
 
-    /// Whether the log has yet to reach its newest snapshot: until then it needs the segment that it
-    /// began anew with, or is to begin anew with.
-    pub(super) fn is_holding_on(&self) -> bool {
-        self.is_beginning_anew() || self.entries.end() <= self.snapshots.newest_saved()
+    /// Whether a reset is pending or the log has not reached its newest snapshot. Until then the segment of the reset
+    /// is needed, and nothing may be purged.
+    pub(super) fn is_purge_blocked(&self) -> bool {
+        self.is_reset_pending() || self.entries.end() <= self.snapshots.newest_saved()
     }
 
     /// A job for the write lane; none if there is nothing to do, or while one is under way. It makes
@@ -198,7 +197,7 @@ impl Store {
             return None;
         }
         let mut ops = Vec::with_capacity(if self.queue.is_empty() { 0 } else { FLUSH_OPS_MAX });
-        // First, because on a full disk it makes the room that the rest needs.
+        // Delete first: on a full disk this frees the space that the writes need.
         self.delete_oldest(&mut ops);
         let flush = self.begin_flush(&mut ops);
         let flushed_io = flush.as_ref().and_then(|flush| flush.io);
@@ -211,8 +210,8 @@ impl Store {
         Some(Job { id, lane: Lane::Write, ops })
     }
 
-    /// Makes one flush of what is queued, if anything is. A reset waits for its snapshot, and what comes
-    /// after waits with it; copies do not.
+    /// Builds one flush from the queue, if there is anything to write. A reset and all later persists wait for the
+    /// reset's snapshot; copies do not wait.
     fn begin_flush(&mut self, ops: &mut Vec<DiskOp>) -> Option<Flush> {
         let reset = self.queue.front().and_then(|persist| persist.reset.as_deref().copied());
         let is_waiting = reset.is_some_and(|reset| !self.snapshots.is_saved(reset.snapshot));
@@ -237,7 +236,7 @@ impl Store {
     fn write_flush(
         &mut self,
         persists: usize,
-        copies: Vec<Copy>,
+        copies: Vec<PendingCopy>,
         is_reset: bool,
         ops: &mut Vec<DiskOp>,
     ) -> Flush {
@@ -249,12 +248,12 @@ impl Store {
         self.slots.reserve(records_max);
         let mut io = None;
         for _ in 0..persists {
-            let persist = self.queue.pop_front().expect("so many are queued");
+            let persist = self.queue.pop_front().expect("the persists were counted in the queue");
             io = Some(persist.io);
             self.hard_state = persist.hard_state;
             for record in persist.records {
                 let (index, term) = (record.index(), record.term());
-                // A later persist may replace what an earlier one of the same flush brought.
+                // A persist may replace entries of an earlier persist in the same flush.
                 while self.slots.last().is_some_and(|(last, _)| *last >= index) {
                     self.slots.pop();
                 }
@@ -292,7 +291,7 @@ impl Store {
         Flush { io, segment: place.segment, is_reset }
     }
 
-    /// What this node vouches for with the flush that is being written: where the log ends, or more.
+    /// The `vouched` position for the current flush: the log's end, or a higher position that the log has yet to reach.
     fn note_vouched(&mut self) -> LogPosition {
         let last = LogPosition { term: self.flushed_last_term, index: self.flushed_last_index };
         if last >= self.vouched {
@@ -317,15 +316,15 @@ impl Store {
         (self.queue.len(), total)
     }
 
-    /// Closes the last segment, which the previous flush has synced, and begins another. The index of
-    /// the one is durable before the header of the other is written, and that before the first flush: so
-    /// a header proves that there was an index, and a valid flush that there was a header.
+    /// Closes the last segment, which the previous flush has synced, and begins another. The old segment's index, the
+    /// new header and the first flush become durable in that order. So a header proves that there was an index, and a
+    /// valid flush proves that there was a header.
     #[cold]
     fn begin_segment(&mut self, reset: Option<Reset>, ops: &mut Vec<DiskOp>) {
         if let Some(reset) = reset {
             self.flushed_last_index = reset.base.index;
             self.flushed_last_term = reset.base.term;
-            // The snapshot stands for entries that the log has yet to grow up to.
+            // The snapshot may cover entries that the log has not reached yet.
             let position = self.snapshots.position(reset.snapshot);
             self.vouched = self.vouched.max(position.expect("a reset waits for its snapshot"));
         }
@@ -354,14 +353,13 @@ impl Store {
         ops.push(DiskOp::SyncDirectory);
     }
 
-    /// Has the next job write a flush of the hard state alone, if nothing else is queued and the last
-    /// flush was another. It vouches for that one: if the disk damages that one later, recovery knows
-    /// that it was durable, and does not take it for torn.
+    /// Requests a flush even if nothing is queued, unless the last flush was already empty. The new flush proves that
+    /// the previous one was durable, so recovery will not mistake later damage there for a torn write.
     pub fn seal(&mut self) {
         self.wants_seal = !self.is_sealed;
     }
 
-    /// Whether the last flush needs no other to vouch for it.
+    /// Whether the last flush is empty, and so needs no [`seal`](Self::seal).
     #[must_use]
     pub fn is_sealed(&self) -> bool {
         self.is_sealed
@@ -387,7 +385,7 @@ impl Store {
         if flush.is_reset {
             self.segments.need_from(flush.segment);
         }
-        // Whatever waits replaces entries from some index on, or all of them.
+        // Skip the entries that queued persists replace; a queued reset replaces all.
         let replaced = self.queue.iter().filter_map(|persist| match persist.reset {
             Some(_) => Some(LogIndex::ZERO),
             None => persist.records.first().map(Record::index),
@@ -401,13 +399,11 @@ impl Store {
         self.take_copied()
     }
 
-    /// A job for the read lane that fetches entries from `first` on, below `limit_index`, up to
-    /// `bytes_max` bytes but at least one, as far as they lie close together; the plan decodes what
-    /// the job brings. `None` if `first` is not durable, has a replacement that is not, or is not there:
-    /// forgotten or damaged.
+    /// Plans a job that reads entries in `first..limit_index`: at least one, then up to `bytes_max` bytes while they
+    /// are close together on disk. The plan decodes the job's result. `None` if `first` is not durable, is being
+    /// replaced, was purged, or is missing.
     ///
-    /// A job that is under way while the log is truncated brings the old entries: whoever asked
-    /// compares terms.
+    /// If the log is truncated while the job runs, the job returns the old entries: the caller must compare terms.
     #[must_use]
     pub fn plan_read(
         &self,
@@ -437,7 +433,7 @@ impl Store {
     }
 
     /// A job for the read lane that fetches `len` bytes of a snapshot's state at `offset`, fewer at
-    /// its end; `None` if that snapshot is not saved, or no more.
+    /// its end; `None` if that snapshot is not saved yet or was deleted.
     #[must_use]
     pub fn plan_snapshot_read(
         &self,
@@ -450,8 +446,7 @@ impl Store {
         Some(Job { id, lane: Lane::Read, ops: vec![op] })
     }
 
-    /// Whether a file is still kept. A read that fails because its file went meanwhile is no failure
-    /// of the disk.
+    /// Whether a file is still kept. A read that fails because its file was deleted meanwhile is not a disk failure.
     #[must_use]
     pub fn keeps(&self, file: FileName) -> bool {
         match file {
@@ -464,7 +459,7 @@ impl Store {
         }
     }
 
-    /// The log's first entry; whether it is there is another matter. Earlier ones may be archived.
+    /// The index at which the log begins, even if that entry is missing. Earlier entries may be archived.
     #[must_use]
     pub fn first_index(&self) -> LogIndex {
         self.entries.first()
@@ -482,7 +477,7 @@ impl Store {
         self.under_way.is_some()
     }
 
-    /// Segment files.
+    /// The number of segment files.
     #[must_use]
     pub fn segments(&self) -> u64 {
         self.segments.count()
@@ -500,8 +495,8 @@ impl Store {
         self.bytes() + self.segments.index_bytes() + self.snapshots.bytes()
     }
 
-    /// Deletes all segments at once that are needed no more, for a disk that has no room. Has nothing to
-    /// do with a job that is under way: nothing of what goes has been needed since before it.
+    /// Deletes all unneeded segments at once, to free space on a full disk. Safe while a job is under way: these
+    /// segments are not needed, whether or not that job completes.
     pub fn delete_all_that_may_go(&mut self, ops: &mut Vec<DiskOp>) {
         loop {
             let count = ops.len();
@@ -522,7 +517,7 @@ impl Store {
         self.check_latest();
     }
 
-    /// Checks what does not take longer the more is stored.
+    /// Checks the invariants whose cost does not grow with the size of the store.
     ///
     /// # Panics
     /// With the name of the invariant that does not hold.
@@ -537,18 +532,18 @@ impl Store {
             self.entries.first() == LogIndex(1) || self.snapshots.has_any(),
             "snapshot_stands_for_what_is_gone"
         );
-        // Places as one number each, as this is done after each turn of a simulated node.
+        // Segment and offset are packed into one number for speed: the simulator runs this after every turn.
         let place = |segment: u64, offset: u64| segment << 32 | offset;
         let mut next_place = place(self.segments.last(), tail_bytes);
         self.entries.slots().rev().take(ENTRIES_CHECKED_MAX).for_each(|slot| {
-            // Of the last one: within the bytes that were written.
+            // For the last entry, this checks that it is within the written bytes.
             assert!(
                 place(slot.segment(), slot.end()) <= next_place,
                 "later_entries_lie_later_on_disk"
             );
             next_place = place(slot.segment(), slot.offset());
         });
-        // Of the earliest of them, and so of all.
+        // If this holds for the earliest checked entry, it holds for the later ones.
         assert!(next_place >> 32 >= self.segments.first(), "entries_in_existing_segments");
         let flush = self.under_way.as_ref().and_then(|job| job.flush.as_ref());
         let mut io = flush.and_then(|flush| flush.io).unwrap_or(self.durable_io);

@@ -1,10 +1,9 @@
-//! Term and vote a second time, in a file beside the log.
+//! A second copy of term and vote, in a file beside the log.
 //!
-//! Owns the file. Every flush holds both, and the last one counts. But a page that the disk loses may take
-//! every flush of a young segment with it, and whoever has forgotten a vote may give another one. So when
-//! either changes, both are written here too, once the flush is durable and before anybody hears of it: what
-//! a power failure tears in one place is whole in the other. Never knows why they change. Next: `recovery`,
-//! which takes the later of the two.
+//! Owns the file. Every flush holds term and vote, but one damaged page can destroy all flushes of a short segment, and
+//! a node that forgets its vote may vote twice. So each change is also written here, after the flush is durable and
+//! before any message reveals it: a power failure can tear only one of the two copies. Never knows why they change.
+//! Next: `recovery`, which takes the later copy.
 //!
 //! ```text
 //!  0        8     11  12     16     24        32
@@ -44,7 +43,7 @@ impl Vote {
         Self { term: hard_state.term, voted_for: hard_state.voted_for }
     }
 
-    /// What was promised with both: the later term, and the vote in it, of which there is only one.
+    /// Merges this vote into `hard_state`: the later term wins, with the one vote cast in that term.
     pub(super) fn joined_to(self, hard_state: HardState) -> HardState {
         let voted_for = match self.term.cmp(&hard_state.term) {
             core::cmp::Ordering::Less => return hard_state,
@@ -65,7 +64,7 @@ impl Vote {
         bytes
     }
 
-    /// The vote in the bytes of `owner`'s file; `None` if they are broken.
+    /// Decodes `owner`'s vote file; `None` if it is damaged.
     ///
     /// # Errors
     /// [`StorageError::UnknownVersion`].
@@ -85,8 +84,8 @@ impl Vote {
         Ok(Some(Self { term: Term(u64_at(bytes, 16)), voted_for }))
     }
 
-    /// What reads the file. Bytes behind the vote, which damage may have left, mean nothing.
-    pub(super) fn look() -> DiskOp {
+    /// The operation that reads the file. It ignores trailing bytes, which damage may have left.
+    pub(super) fn read_op() -> DiskOp {
         DiskOp::Read { file: FileName::Vote, offset: 0, len: VOTE_BYTES }
     }
 
@@ -95,14 +94,14 @@ impl Vote {
     /// # Errors
     /// As [`decode`](Self::decode), or the disk failed.
     pub(super) fn read(disk: &mut impl Disk, owner: &Owner) -> Result<Option<Self>, StorageError> {
-        match disk.perform(&Self::look()) {
+        match disk.perform(&Self::read_op()) {
             Ok(bytes) => Self::decode(owner, &bytes),
             Err(error) if error.is_damage() => Ok(None),
             Err(error) => Err(error.into()),
         }
     }
 
-    /// What writes the file. Its name is durable with the next sync of the directory, if it is new.
+    /// The operations that write and sync the file. A new file also needs a directory sync.
     pub(super) fn write(self, owner: &Owner) -> [DiskOp; 2] {
         let (file, bytes) = (FileName::Vote, Bytes::copy_from_slice(&self.encode(owner)));
         [DiskOp::Write { file, offset: 0, parts: vec![bytes] }, DiskOp::Sync { file }]
@@ -110,7 +109,7 @@ impl Vote {
 }
 
 impl Store {
-    /// Writes term and vote down again after a flush with which they changed.
+    /// Rewrites the vote file after a flush that changed the term or the vote.
     #[inline]
     pub(super) fn write_vote(&mut self, ops: &mut Vec<DiskOp>) {
         let vote = Vote::of(&self.hard_state);
@@ -125,7 +124,7 @@ impl Store {
         ops.extend(vote.write(&self.owner));
     }
 
-    /// Takes what a look at the file has found. If that is damaged, it is written anew with a flush.
+    /// Checks the file for the scrub. A damaged file is rewritten with the next flush.
     pub(super) fn take_vote(&mut self, read: Option<&Bytes>) -> Scrubbed {
         let vote = Vote::decode(&self.owner, read.map_or(&[], |bytes| &bytes[..]));
         if matches!(vote, Ok(Some(_))) {
