@@ -5,28 +5,25 @@
 //!
 //! # 1. A command becomes a block
 //!
-//! The client mints a [`MessageId`], puts the [`Message`] into a [`Command::Send`] and gives it the
-//! next [`Sequence`] of its session. Whatever else it wants to do at that moment joins it: the
-//! [`BlockBuilder`] collects commands into one [block](crate::block). These bytes are final. Nobody
-//! between here and the receiver encodes them again.
+//! The client generates a [`MessageId`], puts the [`Message`] into a [`Command::Send`] and gives it the next
+//! [`Sequence`] of its session. The [`BlockBuilder`] collects it and any other pending commands into one
+//! [block](crate::block). These bytes are final: they are never encoded again on the way to the receiver.
 //!
 //! The session was opened by a block of its own ([`BlockKind::OpenSession`]), so its [`SessionId`]
 //! was assigned by the log and every member knows it. See [`session`](crate::session).
 //!
 //! # 2. A block travels
 //!
-//! It is the tail of a [frame](crate::wire) whose head says [`Call::Propose`]. The node hands it to
-//! its replica as [`Request::Propose`] under a [`Token`] that means something only to the node. If
-//! this member does not lead, the answer is [`Rejection::NotLeader`] at once, with the leader's
-//! name, and the client goes there with the same block.
+//! The block is the tail of a [frame](crate::wire) whose head is [`Call::Propose`]. The node passes it to its replica
+//! as [`Request::Propose`], with a [`Token`] that only the node interprets. A member that does not lead answers
+//! [`Rejection::NotLeader`] at once, with the leader's id, and the client resends the block there.
 //!
 //! # 3. Blocks become an entry
 //!
 //! The leader checks the block's structure and has the state machine
-//! [validate](crate::state_machine::StateMachine::validate) every command: what is refused here
-//! never enters the log. Then the block waits for [`Input::Turn`], which the driver hands in when
-//! there is nothing else left to hand in. All blocks that wait by then are one batch. There is no
-//! timer: under load batches grow because more is waiting, and when it is quiet nobody waits.
+//! [validate](crate::state_machine::StateMachine::validate) every command: a refused block never enters the log. Then
+//! the block waits for [`Input::Turn`], which the driver sends when no other input is left. All blocks waiting by then
+//! form one batch. There is no timer: batches grow under load, and an idle node adds no delay.
 //!
 //! The batch is stamped by the [clock](crate::hlc::Clock) and sealed by the [`RecordBuilder`]:
 //! index, term, stamp, checksum. From here on it is a [`Record`], the same bytes in memory, on
@@ -36,13 +33,13 @@
 //!
 //! [Raft](crate::raft) sends the record to the followers in [`Body::Append`] and, in the same turn,
 //! hands it to its own [store](crate::storage) as a [`Persist`], which leaves the replica as a
-//! [`Job`]: one write, one sync. Nothing waits for the other. If the disk is busy the next persists
-//! join each other, so that one sync serves them all.
+//! [`Job`]: one write, one sync. Sending and writing run in parallel. While the disk is busy, further persists are
+//! merged, so that one sync serves them all.
 //!
-//! A follower compares the entry before, verifies the record's checksum, stores the bytes, and when
-//! they are durable, and not before, answers [`AppendOutcome::Matched`]. The leader counts itself
-//! when its own sync is reported by [`Input::Disk`]. This is how every effect can be safe to
-//! perform at once: what is not yet true has not been said.
+//! A follower checks that the previous entry matches, verifies the record's checksum, stores the bytes, and answers
+//! [`AppendOutcome::Matched`] only once they are durable. The leader counts itself when [`Input::Disk`] reports its own
+//! sync. This is why every effect is safe to perform at once: none is emitted before the state that it depends on is
+//! durable.
 //!
 //! # 5. An entry is committed and applied
 //!
@@ -52,13 +49,13 @@
 //! the blocks one after another. For each command it asks the session first: new, repeated, or out
 //! of order? Only a new one reaches [`StateMachine::apply`].
 //!
-//! [`Queues`] looks whether the message id is known. If not, the message is linked to the end of
-//! `orders`: its [`Position`] and a few numbers, and not its body, which stays in the log. The
+//! [`Queues`] checks whether the message id is known. If not, the message is appended to `orders`: only its
+//! [`Position`] and a few numbers, while its body stays in the log. The
 //! reply is [`Reply::SentOne`] with a [`Receipt`]. It is remembered in the session, and the leader,
 //! which alone has a token for it, responds with [`Response::Applied`].
 //!
-//! The followers do the same when they learn the commit index with the next append, and come to the
-//! same state, because they are told the same and read nothing else.
+//! The followers do the same when the next append brings the commit index. They reach the same state, because the log
+//! is their only input.
 //!
 //! # 6. When something goes wrong
 //!
@@ -70,30 +67,27 @@
 //!   know what its successor does. The retry settles it.
 //! - The client dies and comes back without its session. It sends again under the same message id,
 //!   and gets the first receipt, marked as a duplicate.
-//! - A node loses power in the middle of a write. The flush is incomplete, and is cut off when the
-//!   node starts; nobody was told of it.
+//! - A node loses power in the middle of a write. Recovery cuts off the torn flush, which was never acknowledged.
 //!
 //! # 7. A message is delivered
 //!
 //! The receiver asks with [`Command::Receive`], which is a command like any other, since it changes
-//! what the next receiver gets: steps 1 to 5 once more. If nothing is there the client watches
-//! ([`Request::Watch`]) and receives when told. Applying the receive moves the message to the
-//! leased ones, under a [`LeaseToken`] that rises with every lease, until a log time. The reply,
-//! [`Reply::Received`], names positions; the engine asks the machine for [what it refers
-//! to](crate::state_machine::StateMachine::bodies), takes those bytes from its cache of recent
-//! entries or has them read, and sends them along.
+//! what the next receiver gets: steps 1 to 5 once more. If the queue is empty, the client watches it
+//! ([`Request::Watch`]) and receives when woken. Applying the receive leases the message until a log time, under a
+//! [`LeaseToken`] that increases with every lease. The reply, [`Reply::Received`], holds positions. The engine asks the
+//! machine for the reply's [bodies](crate::state_machine::StateMachine::bodies), reads them from its cache or from the
+//! disk, and sends them along.
 //!
 //! The receiver does its work and sends [`Command::Acknowledge`] with what it [`Held`]. The message
-//! is gone, and its id is remembered for the rest of the dedup window. Had the lease ended before,
-//! the message would have become available again, and the late acknowledgement, under the older
-//! token, would be told that it did nothing.
+//! is removed, and its id is remembered for the rest of the dedup window. If the lease had expired first, the message
+//! would have become available again, and the late acknowledgement with the older token would be answered as having no
+//! effect.
 //!
-//! # Where to read on
+//! # Further reading
 //!
-//! [`replica`](crate::replica) is the door, [`engine`](crate::engine) the life of a request,
-//! [`raft`](crate::raft) the agreement, [`storage`](crate::storage) the disk,
-//! [`queue`](crate::queue) the meaning. [`limits`](crate::limits) tells how much of everything
-//! there can be.
+//! [`replica`](crate::replica) is the entry point. [`engine`](crate::engine) covers the life cycle of a request,
+//! [`raft`](crate::raft) consensus, [`storage`](crate::storage) the disk, and [`queue`](crate::queue) the meaning of
+//! commands. [`limits`](crate::limits) lists every limit.
 //!
 //! [`AppendOutcome::Matched`]: crate::raft::AppendOutcome::Matched
 //! [`BlockBuilder`]: crate::block::BlockBuilder

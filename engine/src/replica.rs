@@ -1,7 +1,6 @@
-//! A replica: an engine and its store behind one door, which is all that a driver has to know.
+//! A replica: an engine and its store behind one interface, which is all that a driver needs.
 //!
-//! A driver performs [`Effect`]s and hands back what comes of them as [`Input`]s, with
-//! [`Input::Turn`] after each handful:
+//! A driver performs [`Effect`]s and passes their results back as [`Input`]s, with [`Input::Turn`] after each batch:
 //!
 //! ```text
 //! loop {
@@ -12,10 +11,9 @@
 //! }
 //! ```
 //!
-//! Never has more than one write job under way: what is to become durable meanwhile shares the next
-//! one (group commit). A read whose file was purged meanwhile brings nothing, which is no failure; nor
-//! is a write for which there is no space: it is performed again until there is. What the disk does not
-//! bring although it has it is damaged, and is got from other members. Any other failure is the end.
+//! Never has more than one write job in flight: writes queued meanwhile share the next job (group commit). A read of a
+//! file that was purged meanwhile is not a failure. Neither is a write to a full disk: it is retried until there is
+//! space. Data that the disk cannot return is damaged, and is fetched from other members. Any other failure is fatal.
 //! Next: `engine` and `storage` for the two halves.
 
 mod space;
@@ -45,56 +43,56 @@ use space::Room;
 
 pub use crate::engine::Event;
 
-/// What can happen to a replica.
+/// An input to a replica.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Input {
     /// A message came from another member.
     Peer {
-        /// Who sent it.
+        /// The sending member.
         from: NodeId,
-        /// What it says.
+        /// The received message.
         message: Message,
     },
-    /// A client asks for something.
+    /// A client request arrived.
     Client {
-        /// The caller's name for it.
+        /// The caller's id for the request, returned with the response.
         token: Token,
-        /// What.
+        /// The request to serve.
         request: Request,
     },
-    /// The client is gone: the answer to this token is wanted no more (it may still take effect).
+    /// The client is gone and no longer needs a response. The request may still take effect.
     Forget {
-        /// Which.
+        /// The token of the request.
         token: Token,
     },
     /// A disk job is done.
     Disk(JobDone),
-    /// The driver's loop has handed in everything that was waiting: seal the batch, look at the
-    /// deadlines. Must follow the other inputs of a turn, and must come when a deadline has passed.
+    /// The driver has passed in all waiting inputs: seals the batch and checks deadlines. Must follow the other inputs
+    /// of a turn, and must come when a deadline has passed.
     Turn,
 }
 
-/// What a replica wants done. Each is safe to perform at once, in any order among different kinds;
-/// jobs of the write lane in the order given.
+/// An action for the driver. Each is safe to perform at once, and different kinds in any order; jobs of the write lane
+/// must keep their order.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Effect<R> {
-    /// Perform this and report it.
+    /// Perform this job, and report it with [`Input::Disk`].
     Disk(Job),
     /// Send this; it may be lost.
     Send {
-        /// To whom.
+        /// The receiving member.
         to: NodeId,
-        /// What.
+        /// The message to send.
         message: Message,
     },
-    /// Tell the client.
+    /// Send a response to a client.
     Respond {
         /// The token that came with the request.
         token: Token,
-        /// How it ended.
+        /// The outcome of the request.
         response: Response<R>,
     },
-    /// Something that people and oracles want to know. Needs no action, but for [`Event::Fatal`].
+    /// A notification for operators and oracles. Only [`Event::Fatal`] requires action.
     Event(Event),
 }
 
@@ -109,11 +107,11 @@ pub enum OpenError {
     Restore(#[from] RestoreError),
 }
 
-/// From the start to the first piece that is looked at again.
+/// The delay from startup to the first scrub read.
 const SCRUB_AFTER: Micros = Micros::from_millis(10);
-/// Between two pieces, at least.
+/// The shortest pause between scrub reads.
 const SCRUB_PAUSE_MIN: Micros = Micros::from_millis(1);
-/// Between two rounds.
+/// The pause between scrub rounds.
 const SCRUB_REST: Micros = Micros::from_secs(60);
 
 /// A read job under way.
@@ -157,7 +155,7 @@ pub struct Replica<S: StateMachine> {
     last_job: JobId,
     write: Option<JobId>,
     reads: BTreeMap<JobId, Read>,
-    /// Inputs for the engine that wait: its own, and answers of the store that need no disk.
+    /// Queued inputs for the engine, including answers of the store that need no disk access.
     answers: VecDeque<engine::Input>,
     torn_bytes: u64,
     /// What was damaged when the store was opened, and how often damage was found since.
@@ -165,9 +163,9 @@ pub struct Replica<S: StateMachine> {
     damaged_since: u64,
     room: Room,
     data_bytes_max: u64,
-    /// When the last flush is sealed, unless another comes before.
+    /// When to seal the last flush, unless another flush comes first.
     seal_at: Option<Micros>,
-    /// When the next piece of the store is looked at again.
+    /// When the next scrub read is due.
     scrub_at: Option<Micros>,
     scrub_bytes_per_second: u64,
     /// Reused from step to step.
@@ -189,8 +187,8 @@ impl<S: StateMachine> Replica<S> {
         Self::open_telling(config, machine, now, disk, &mut |_, _| ())
     }
 
-    /// The same. Once the disk has been read, `tell` learns now and then how many bytes of the snapshot have
-    /// been taken in, and how many it has; at least once, if there is one.
+    /// Like [`open`](Self::open), with a progress callback. After the disk is read, `tell` periodically gets the
+    /// restored and the total bytes of the snapshot; at least once if there is a snapshot.
     ///
     /// # Errors
     /// Those of [`open`](Self::open).
@@ -227,8 +225,7 @@ impl<S: StateMachine> Replica<S> {
         })
     }
 
-    /// Takes one input and appends what follows from it to `effects`. Never panics on anything that
-    /// comes from outside.
+    /// Handles one input and appends its effects to `effects`. Never panics on external input.
     pub fn step(&mut self, now: Now, input: Input, effects: &mut Vec<Effect<S::Reply>>) {
         if self.engine.failure().is_some() {
             return;
@@ -251,7 +248,7 @@ impl<S: StateMachine> Replica<S> {
                 }
                 self.begin_scrub(now, effects);
                 self.step_engine(now, engine::Input::Turn, effects);
-                // Not before: whatever the inputs of a turn have queued shares one write.
+                // Write only now, so that all inputs of a turn share one write.
                 self.begin_write(effects);
                 self.begin_cleaning(effects);
                 self.watch_room(now, effects);
@@ -259,9 +256,9 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// A member says up to which level it speaks (see [`agreement`](crate::agreement)): this one itself before its
-    /// first turn, and every other each time that it can be reached anew, as it may run another build by then. The
-    /// level rises once all members have said so. A driver that never calls this stays at level 1.
+    /// Records the highest level that a member speaks (see [`agreement`](crate::agreement)). Call it for this member
+    /// before its first turn, and for a peer on every reconnection, as it may run another build by then. The level
+    /// rises once all members support it. A driver that never calls this stays at level 1.
     pub fn note_level(&mut self, node: NodeId, level: u16) {
         self.engine.note_level(node, level);
     }
@@ -272,17 +269,17 @@ impl<S: StateMachine> Replica<S> {
         self.engine.agreement()
     }
 
-    /// The same, and who keeps the cluster from the next level.
+    /// The agreement, and which members keep the cluster from the next level.
     #[must_use]
     pub fn agreement_status(&self, now: Now) -> AgreementStatus {
         self.engine.agreement_status(now.monotonic)
     }
 
-    /// Takes a request that [`Request`] has no name for, like a step with an [`Input::Client`]. The token resolves as
-    /// any other.
+    /// Handles a request that has no variant in [`Request`], like a step with an [`Input::Client`]. The token gets its
+    /// response as usual.
     ///
     /// # Errors
-    /// It cannot be done, or not now; the token resolves with this and nothing else.
+    /// The request is refused, perhaps only for now. The token gets no other response.
     pub fn ask(&mut self, now: Now, token: Token, ask: &Ask) -> Result<(), AskError> {
         match self.engine.failure() {
             None => self.engine.ask(now, token, ask),
@@ -290,8 +287,8 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Takes a request of a client of a secured cluster, like a step with an [`Input::Client`]. If whoever asks may not have
-    /// it, the token resolves with a [`Rejection`] that stands for a [`Denied`].
+    /// Handles a client request in a secured cluster, like a step with an [`Input::Client`]. If `who` lacks the right,
+    /// the response is a [`Rejection`] made from a [`Denied`].
     pub fn request_of(
         &mut self,
         now: Now,
@@ -315,22 +312,22 @@ impl<S: StateMachine> Replica<S> {
         self.engine.access()
     }
 
-    /// Whose messages are from whom they say, as of the last applied entry.
+    /// The range of entries whose senders are verified, as of the last applied entry.
     #[must_use]
     pub fn verified_senders(&self) -> VerifiedSenders {
         self.engine.verified_senders()
     }
 
-    /// Somebody as the log knows him, without what he shows; `None`: he has shown nothing.
+    /// The user that `who` stands for, without its tokens; `None` if anonymous or unknown.
     #[must_use]
     pub fn user(&self, who: Who) -> Option<User> {
         self.engine.user(who)
     }
 
-    /// Whether somebody may do something, as far as this member knows.
+    /// Runs `check` on the rights of `who`, as of the last applied entry.
     ///
     /// # Errors
-    /// Who may not do what.
+    /// The user does not exist or lacks the right.
     pub fn check(
         &self,
         who: Who,
@@ -339,40 +336,40 @@ impl<S: StateMachine> Replica<S> {
         self.engine.check(who, check)
     }
 
-    /// These members are reached elsewhere than the membership says. If this member leads and no change is under way,
-    /// it puts that right with its next turn; otherwise it forgets it, so a driver says it for as long as it holds.
+    /// Reports addresses that differ from those in the membership. A leader corrects them at its next turn, unless a
+    /// change is in progress. The report may be dropped, so a driver repeats it while the addresses differ.
     pub fn note_places(&mut self, places: Vec<(NodeId, String)>) {
         self.engine.note_places(places);
     }
 
-    /// What a clock says that nobody corrects, and that does not stand still while the machine is suspended; `now` is the
-    /// same instant. A driver says it before its first step and at the beginning of every turn; without it this member
-    /// keeps no time, and what it stamps as a leader follows its wall clock.
+    /// Records a reading, taken at `now`, of a clock that is never adjusted and keeps running during suspend. A driver
+    /// calls this before its first step and at the start of every turn. Otherwise this member does no timekeeping, and
+    /// its stamps as a leader follow its wall clock.
     pub fn note_steady(&mut self, now: Now, steady: Micros) {
         self.engine.note_steady(now, steady);
     }
 
-    /// There are so many time servers, each to be asked once in such a span.
+    /// Configures the time servers, with one polling interval for each.
     pub fn set_time_servers(&mut self, intervals: impl IntoIterator<Item = Micros>) {
         self.engine.set_time_servers(intervals);
     }
 
-    /// Another member says something of the time.
+    /// Handles a timekeeping message from another member.
     pub fn on_time_message(&mut self, now: Now, from: NodeId, message: &TimeMessage) {
         self.engine.on_time_message(now, from, message);
     }
 
-    /// Bytes came from the address of a time server, whose place among them this is.
+    /// Handles a packet from the address of the time server with the index `server`.
     pub fn on_time_server(&mut self, now: Now, server: usize, packet: &[u8]) {
         self.engine.on_time_server(now, server, packet);
     }
 
-    /// What is to be done for the sake of time. A driver asks after each turn.
+    /// Takes the queued timekeeping effects. A driver calls this after each turn.
     pub fn take_time_effects(&mut self) -> Vec<TimeEffect> {
         self.engine.take_time_effects()
     }
 
-    /// What this member knows of the time. All voters know as much, but the leader has the latest stamps.
+    /// This member's timekeeping status. Any voter can report it, but the leader has the latest stamps.
     #[must_use]
     pub fn time_status(&self, now: Now) -> TimeStatus {
         self.engine.time_status(now)
@@ -384,14 +381,14 @@ impl<S: StateMachine> Replica<S> {
         self.engine.cluster_time(now)
     }
 
-    /// What this member tells others of the time.
+    /// The time report that this member sends to others.
     #[must_use]
     pub fn time_report(&self, now: Now) -> Report {
         self.engine.time_report(now)
     }
 
-    /// Whether log time was led or measured since this process began. Until then the first claim of the voters may set it
-    /// forward.
+    /// Whether log time has followed a reference clock, or been measured, since this process started. Until then the
+    /// voters' first time claim may step it forward.
     #[must_use]
     pub fn is_log_time_settled(&self) -> bool {
         self.engine.is_log_time_settled()
@@ -472,9 +469,8 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Reads a piece of what is kept again, if it is time. The next one comes after the part of a round's
-    /// time that this one is of all bytes: so a round takes as long as it should, be the pieces large, or
-    /// small because what is kept lies far apart.
+    /// Starts the next scrub read, if it is due. The pause after it is proportional to its share of all stored bytes,
+    /// so a round takes the same time whether reads are large, or small because live records are scattered.
     fn begin_scrub(&mut self, now: Now, effects: &mut Vec<Effect<S::Reply>>) {
         if self.scrub_at.is_none_or(|at| at > now.monotonic) || self.engine.failure().is_some() {
             return;
@@ -491,7 +487,7 @@ impl<S: StateMachine> Replica<S> {
         let share = u128::from(plan.kept_bytes()) * u128::from(limits::SCRUB_ROUND.0)
             / u128::from(self.store.scrubbed_bytes().max(1));
         let by_round = u64::try_from(share).map_or(limits::SCRUB_ROUND, Micros);
-        // What lies between two records is read as well.
+        // The rate limit also counts the gaps that are read between records.
         let read_bytes: u64 = job.ops.iter().map(read_len).sum();
         let by_rate = Micros(read_bytes * 1_000_000 / self.scrub_bytes_per_second);
         self.scrub_at = Some(now.monotonic + by_round.max(by_rate).max(SCRUB_PAUSE_MIN));
@@ -525,12 +521,12 @@ impl<S: StateMachine> Replica<S> {
         effects.push(Effect::Event(Event::Damaged { index, is_snapshot }));
     }
 
-    /// Reads from the store. What it has not is for the engine to fetch from others.
+    /// Reads from the store. The engine fetches missing entries from other members.
     fn begin_read(&mut self, fetch: Fetch, effects: &mut Vec<Effect<S::Reply>>) {
         self.begin_read_until(fetch, fetch.end, effects);
     }
 
-    /// Reads what a fetch asks for, but no entry from `end` on: those are asked for again.
+    /// Reads the entries of a fetch before `end`; the engine requests the rest again.
     fn begin_read_until(
         &mut self,
         fetch: Fetch,
@@ -590,7 +586,7 @@ impl<S: StateMachine> Replica<S> {
         let file = read.file();
         let reads = match result {
             Ok(reads) => Some(reads),
-            // The file went meanwhile.
+            // The file was deleted meanwhile.
             Err(_) if !self.store.keeps(file) => None,
             Err(error) if error.is_damage() => return self.on_unreadable(now, read, effects),
             Err(error) => return self.fail(error.to_string(), effects),
@@ -599,7 +595,7 @@ impl<S: StateMachine> Replica<S> {
             (Read::Entries(fetch, plan), Some(reads)) => {
                 self.on_entries(fetch, &plan, &reads, effects)
             }
-            // What was in it and is still needed is elsewhere by now.
+            // The file's live records have moved; retry at their new location.
             (Read::Entries(fetch, _), None) => self.begin_read(fetch, effects),
             (Read::Snapshot(id, _), reads) => {
                 let bytes = reads.and_then(|mut reads| reads.pop()).unwrap_or_default();
@@ -619,8 +615,8 @@ impl<S: StateMachine> Replica<S> {
         self.step_answers(now, effects);
     }
 
-    /// The disk does not bring what it was asked for. A record that it does not bring by itself either
-    /// is as good as damaged: it is not there any more, and other members are asked for it.
+    /// Handles a failed read. A record that cannot be read on its own either counts as damaged, and is fetched from
+    /// another member.
     fn on_unreadable(&mut self, now: Now, read: Read, effects: &mut Vec<Effect<S::Reply>>) {
         match read {
             Read::Entries(fetch, plan) => match plan.half() {
@@ -646,14 +642,14 @@ impl<S: StateMachine> Replica<S> {
         self.step_answers(now, effects);
     }
 
-    /// These records are not there any more.
+    /// Reports these records as damaged, so that they are repaired.
     fn on_damaged(&mut self, indices: &[LogIndex], effects: &mut Vec<Effect<S::Reply>>) {
         for index in indices {
             self.on_scrubbed(Scrubbed::Record(*index), effects);
         }
     }
 
-    /// Hands on the entries that a read brought, up to one that is damaged.
+    /// Passes the entries of a read to the engine, up to the first damaged one.
     fn on_entries(
         &mut self,
         fetch: Fetch,
@@ -668,7 +664,7 @@ impl<S: StateMachine> Replica<S> {
             Some(index) if self.store.mark_unreadable(plan, index) => {
                 self.on_damaged(&[index], effects);
             }
-            // It has a new place: the bytes that were read are not what counts.
+            // The record has moved, so the bytes read are obsolete.
             Some(index) if index == fetch.first => return self.begin_read(fetch, effects),
             Some(_) | None => {}
         }
@@ -688,7 +684,7 @@ impl<S: StateMachine> Replica<S> {
         if !written.archived.is_empty() {
             self.step_engine(now, engine::Input::Archived(written.archived), effects);
         }
-        // The next write makes this needless.
+        // The next write cancels this timer.
         self.seal_at = (!self.store.is_sealed()).then(|| now.monotonic + SEAL_AFTER);
     }
 
@@ -706,19 +702,19 @@ impl<S: StateMachine> Replica<S> {
         Some(others.into_iter().flatten().fold(engine, Micros::min))
     }
 
-    /// How it is.
+    /// The current status.
     #[must_use]
     pub fn status(&self) -> Status {
         self.engine.status()
     }
 
-    /// Raft, to look at: [`status`](Self::status) without its copies.
+    /// Read-only access to Raft; cheaper than [`status`](Self::status), which copies.
     #[must_use]
     pub fn raft(&self) -> &Raft {
         self.engine.raft()
     }
 
-    /// Reminds this member of what it knew of the others when it was stopped: see [`Raft::vouched_by`].
+    /// Loads the positions that were saved from [`Raft::vouched_by`] when this member stopped.
     pub fn remember_vouched(&mut self, by: BTreeMap<NodeId, LogPosition>) {
         self.engine.remember_vouched(by);
     }
@@ -729,26 +725,25 @@ impl<S: StateMachine> Replica<S> {
         self.engine.applied_index()
     }
 
-    /// The state machine, to look at.
+    /// Read-only access to the state machine.
     #[must_use]
     pub fn machine(&self) -> &S {
         self.engine.machine()
     }
 
-    /// Segment files and the bytes in them.
+    /// The number of segment files, and their total size in bytes.
     #[must_use]
     pub fn store_size(&self) -> (u64, u64) {
         (self.store.segments(), self.store.bytes())
     }
 
-    /// What was damaged when this replica was opened: in the order of the log, then snapshots. At most a
-    /// thousand places.
+    /// The damage that recovery found: in log order, then snapshots. At most 1,000 items.
     #[must_use]
     pub fn damaged_at_start(&self) -> &[Damaged] {
         &self.damaged_at_start
     }
 
-    /// What the disk has done to the data, counted since this replica was opened.
+    /// Counters of damage and repairs since this replica was opened.
     #[must_use]
     pub fn wear(&self) -> Wear {
         Wear {
@@ -759,7 +754,7 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Why the replica does nothing more, if its disk has failed or an entry cannot be applied.
+    /// The fatal error that stopped the replica, if its disk failed or an entry cannot be applied.
     #[must_use]
     pub fn failure(&self) -> Option<&str> {
         self.engine.failure()
@@ -786,9 +781,8 @@ impl<S: StateMachine> Replica<S> {
         self.store.check_invariants();
     }
 
-    /// The same but for sums over all files of the store and all sessions, for those who check
-    /// millions of turns. A sum that is wrong stays wrong, so that it is enough to look at it now
-    /// and then and when the process ends.
+    /// Checks all invariants except the sums over all files and sessions, for callers that check millions of turns. A
+    /// wrong sum stays wrong, so it is enough to check those occasionally and when the process ends.
     ///
     /// # Panics
     /// As [`check_invariants`](Self::check_invariants).

@@ -1,7 +1,7 @@
-//! The seam between consensus and what is replicated: a deterministic state machine.
+//! The interface between consensus and the application: a deterministic state machine.
 //!
-//! The engine orders commands, makes each take effect once per session, and hands them over here, on
-//! every member, in the same order. Whoever implements [`StateMachine`] has a replicated one:
+//! The engine orders commands, deduplicates them per session, and passes them to the machine on every member in the
+//! same order. Implement [`StateMachine`] to replicate your own:
 //!
 //! ```
 //! use engine::state_machine::{CommandContext, RestoreError, SnapshotReader, StateMachine};
@@ -62,40 +62,38 @@
 //!
 //! # What must hold
 //!
-//! - **Nothing but the arguments counts.** No clock, no entropy, no environment, no address and no
-//!   iteration order of hashes: two members that are told the same must be in the same state.
-//! - **Everything is total.** A command has passed [`validate`](StateMachine::validate) on the leader
-//!   that proposed it, perhaps in another version of the program. It is answered, and never panics.
-//! - **A behaviour once released stays.** The log is applied again after a restart; what a command
-//!   did must be what it does. New behaviour wants a new command, or a version in its first byte.
+//! - **Only the arguments count.** No clock, randomness, environment, memory address or hash iteration order: two
+//!   members that get the same calls must be in the same state.
+//! - **Every method is total.** A command passed [`validate`](StateMachine::validate) on the leader that proposed it,
+//!   but perhaps in another version of the program. Always reply; never panic.
+//! - **Released behaviour never changes.** The log is replayed after a restart, and each command must have its original
+//!   effect. New behaviour needs a new command, or a version in its first byte.
 //!
-//! # When what is called
+//! # Order of calls
 //!
 //! [`validate`](StateMachine::validate) on the leader, before a command enters the log. For every
 //! committed entry, on every member: [`advance`](StateMachine::advance) with its index and stamp, then
-//! [`apply`](StateMachine::apply) for each of its commands that is not a repetition: repetitions get
-//! the remembered reply and do not come here. [`query`](StateMachine::query) where it was asked, after
-//! the state was confirmed to be new enough. [`snapshot`](StateMachine::snapshot) between entries;
-//! [`restore`](StateMachine::restore) on a machine that starts or was left far behind. All in one
-//! thread, none at the same time.
+//! [`apply`](StateMachine::apply) for each of its commands except retries, which get the remembered reply.
+//! [`query`](StateMachine::query) on the member that was asked, once its state is confirmed to be recent enough.
+//! [`snapshot`](StateMachine::snapshot) between entries; [`restore`](StateMachine::restore) at startup or on a member
+//! that is far behind. All calls come from one thread.
 //!
 //! # What most machines can leave out
 //!
 //! - *Time*: `advance` and `next_deadline` are for machines in which something expires.
-//! - *Bodies*: a reply may name parts of log entries instead of holding copies; `bodies` says which,
-//!   and `take_body_changes` and `live_entries` of which entries it may still be said, so that the store
-//!   keeps them. The engine reads the parts and sends them along. Whoever defines one defines all three.
-//! - *Moved bodies*: an entry is kept whole for the last body in it. With `weigh_entries`, `bodies_of`,
-//!   `is_live`, `relocate` and `tell` the engine puts what little is left of old entries together in new
-//!   ones. Whoever defines one defines all five.
-//! - *Space*: `grows` tells which commands must wait while disks are full.
-//! - *Users*: `permits` and `permits_query` are for machines of which not everybody may ask everything.
-//! - *Watches*: `watch` and `take_woken` let a caller wait until something can be had; with `first_ready` the
-//!   engine sees sooner which callers have hung.
+//! - *Bodies*: a reply may refer to parts of log entries instead of holding copies. `bodies` lists the parts, and the
+//!   engine reads them and sends them along. `take_body_changes` and `live_entries` list the entries that the store
+//!   must keep for later replies. Implement all three or none.
+//! - *Relocation*: one live body keeps its whole entry. With `weigh_entries`, `bodies_of`, `is_live`, `relocate` and
+//!   `tell` the engine collects the last live bodies of old entries in new ones. Implement all five or none.
+//! - *Space*: `grows` identifies the commands to refuse while disks are full.
+//! - *Users*: `permits` and `permits_query` are for machines with access control.
+//! - *Watches*: `watch` and `take_woken` let a caller wait until an item is available; with `first_ready` the engine
+//!   detects hung callers sooner.
 //!
-//! Next: `node::run_machine` to run yours on machines of their own; `engine` for who calls this and when; `queue` for
-//! a large machine; `examples/` for two small ones, a map and a list, driven by three members in one thread;
-//! `sim::state_machine` to see whether yours keeps to all this on a cluster that fails.
+//! Next: `node::run_machine` to run your machine on real nodes; `engine` for the caller of this trait; `queue` for a
+//! large machine; `examples/` for two small ones, a map and a list, driven by three members in one thread;
+//! `sim::state_machine` to test yours against these rules on a cluster with faults.
 
 use crate::access::{Denied, User};
 use crate::agreement::Agreement;
@@ -109,7 +107,7 @@ use core::fmt::Debug;
 use core::ops::Range;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Where and when in the log a command stands.
+/// A command's position and time in the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CommandContext {
     /// Term of the entry.
@@ -118,7 +116,7 @@ pub struct CommandContext {
     pub index: LogIndex,
     /// The entry's stamp: the only time that a state machine may read.
     pub log_time: Hlc,
-    /// Bytes from the start of the entry's payload to the start of the command.
+    /// The command's byte offset in the entry's payload.
     pub offset: u32,
 }
 
@@ -127,45 +125,45 @@ pub struct CommandContext {
 pub struct BodyRef {
     /// Entry and offset within its payload.
     pub position: Position,
-    /// Bytes.
+    /// The length in bytes.
     pub len: u32,
 }
 
-/// Which entries began and ceased to be ones of which a body may be asked, since it was last told.
+/// The entries that became live or dead since the last [`StateMachine::take_body_changes`].
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct BodyChanges {
-    /// Entries that a later reply may name a body of from now on.
+    /// Entries with a body that later replies may now refer to.
     pub begun: Vec<LogIndex>,
-    /// Entries that no later reply names a body of any more, for good.
+    /// Entries that no later reply will ever refer to.
     pub ended: Vec<LogIndex>,
 }
 
-/// What a watch finds.
+/// The result of starting a watch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Watched {
-    /// What is watched for is already there.
+    /// An item is already available.
     Ready,
     /// Not yet: wake the watcher when [`StateMachine::take_woken`] yields this key.
     Wait(u64),
-    /// The watch is malformed; it is answered as ready, so that the caller's next call tells why.
+    /// The watch is malformed. It is answered as ready, so that the caller's next call gets the error.
     Invalid,
 }
 
 /// Why a snapshot cannot be restored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// A newer build wrote it.
+    /// A newer build wrote the snapshot.
     #[error("the state's snapshot has version {version}, unknown to this build; upgrade this node")]
     Version {
-        /// Its first byte.
+        /// The version in the snapshot's first byte.
         version: u8,
     },
-    /// The bytes are no snapshot of any state.
+    /// The bytes are not a valid snapshot.
     #[error("the state's snapshot is damaged at byte {at}: {what}; use another copy of it")]
     Damaged {
-        /// What is wrong there.
+        /// The field or check that failed.
         what: &'static str,
-        /// Bytes from the start to where reading stopped.
+        /// The byte offset at which reading stopped.
         at: usize,
     },
 }
@@ -173,19 +171,18 @@ pub enum RestoreError {
 /// A deterministic state machine: equal sequences of calls give equal states and replies on every
 /// node. It may read nothing but its arguments: no clock, no entropy, no iteration order of hashes.
 pub trait StateMachine {
-    /// What a command or a query answers. Remembered per session, so it should be small and refer
-    /// to bodies instead of holding them.
+    /// The reply to a command or a query. Sessions remember replies, so it should be small and refer to bodies instead
+    /// of holding them.
     type Reply: Clone + PartialEq + Debug;
 
-    /// Checks a command before it may enter the log; what it refuses is never proposed.
+    /// Checks a command before it enters the log; a refused command is never proposed.
     ///
     /// # Errors
     /// The reply that tells the caller what is wrong.
     fn validate(&self, command: &[u8]) -> Result<(), Self::Reply>;
 
-    /// Whether a command makes the state or the log that it needs grow for longer than the command is
-    /// being answered. Such commands are refused while disks are short of space; what takes things away
-    /// must not be among them. Looks at the command alone.
+    /// Whether a command needs lasting space, in the state or in retained log entries. Such commands are refused while
+    /// disks are short of space, so this must be false for commands that free space. Depends only on the command.
     fn grows(&self, command: &[u8]) -> bool {
         let _ = command;
         false
@@ -195,40 +192,39 @@ pub trait StateMachine {
     /// version of this code may have let it in) is answered with a reply that says so.
     fn apply(&mut self, context: CommandContext, command: &[u8]) -> Self::Reply;
 
-    /// Whether a user of a secured cluster may give this command. Asked on the leader before the command enters the log,
-    /// and never as it is applied.
+    /// Checks that a user of a secured cluster may issue this command. Called on the leader before the command enters
+    /// the log, never when it is applied.
     ///
     /// # Errors
-    /// Who may not do what.
+    /// The user lacks a required right.
     fn permits(user: &User, command: &[u8]) -> Result<(), Denied> {
         let _ = (user, command);
         Ok(())
     }
 
-    /// Whether a user may ask this query. Asked when the answer is due, of the rights as of then.
+    /// Checks that a user may run this query. Called when the query is answered, with the rights at that time.
     ///
     /// # Errors
-    /// Who may not ask for what.
+    /// The user lacks a required right.
     fn permits_query(user: &User, query: &[u8]) -> Result<(), Denied> {
         let _ = (user, query);
         Ok(())
     }
 
     /// Log time has reached `log_time` with the entry at `index`: expires what is due. Called once for every
-    /// entry, before its commands, with stamps that rise.
+    /// entry, before its commands, with increasing stamps.
     fn advance(&mut self, index: LogIndex, log_time: Hlc) {
         let _ = (index, log_time);
     }
 
-    /// The members agree on a level or on settings from the entry `index` on, before which all machines were
-    /// told the same. Also called before the first entry, and after a [`restore`](Self::restore) with the last entry
-    /// of the snapshot.
+    /// A new level or new settings take effect at entry `index`, the same point on every member. Also called before the
+    /// first entry, and after a [`restore`](Self::restore) with the snapshot's last index.
     fn agree(&mut self, index: LogIndex, agreement: &Agreement) {
         let _ = (index, agreement);
     }
 
     /// The log time at which [`advance`](Self::advance) would next change anything. The leader adds
-    /// an entry by then even if nobody calls.
+    /// an entry by then even without traffic.
     fn next_deadline(&self) -> Option<Hlc> {
         None
     }
@@ -242,33 +238,34 @@ pub trait StateMachine {
         let _ = (reply, bodies);
     }
 
-    /// Leaves of a reply what its caller gets, after [`bodies`](Self::bodies) was asked: a machine may have
-    /// noted in it where bodies lie that were moved.
+    /// Strips internal data, such as the positions of relocated bodies, from a reply before it is sent. Called after
+    /// [`bodies`](Self::bodies).
     fn tell(reply: &mut Self::Reply) {
         let _ = reply;
     }
 
-    /// Whether what `query` describes can be had now, or which key to wait for.
+    /// Whether an item that matches `query` is available now, or else which key to wait for.
     fn watch(&self, query: &[u8]) -> Watched {
         let _ = query;
         Watched::Invalid
     }
 
-    /// Of what `query` describes, which thing can be had first: a number that stays the same until somebody has
-    /// fetched it, and is another one then. The engine wakes more watchers if nobody does. `None` if there is
-    /// nothing, or if the machine cannot tell.
+    /// Identifies the first available item that matches `query`, by a number that changes only when the item is taken.
+    /// While it stays the same, the engine wakes more watchers. `None` if there is no item, or the machine cannot
+    /// identify it.
     fn first_ready(&self, query: &[u8]) -> Option<u64> {
         let _ = query;
         None
     }
 
-    /// Soon this command is applied. A machine whose state is larger than the caches can look at what that will
-    /// need: asked for several commands in a row, memory answers all at once. Changes nothing.
+    /// A prefetch hint: this command is about to be applied. A machine whose state exceeds the CPU caches can touch the
+    /// memory that it will need. Called for several commands in a row, so that the cache misses overlap. Changes
+    /// nothing.
     fn foresee(&self, command: &[u8]) {
         let _ = command;
     }
 
-    /// Keys that became ready since the last call, once for each thing that became available.
+    /// Appends the keys that became ready since the last call, once per item that became available.
     fn take_woken(&mut self, keys: &mut Vec<u64>) {
         let _ = keys;
     }
@@ -281,35 +278,34 @@ pub trait StateMachine {
         xxh3_64(&bytes)
     }
 
-    /// Appends the whole state, its first byte telling the version of what follows. Called between
+    /// Appends the whole state, starting with a version byte. Called between
     /// entries. Equal states give equal bytes on every node, whatever their histories: no order of
     /// hashes, no slot numbers, nothing that a restart or a [`restore`](Self::restore) changes.
     fn snapshot(&self, out: &mut Vec<u8>);
 
-    /// Begins a [`snapshot`](Self::snapshot) of the state as it is now, that is written in pieces while
-    /// commands go on being applied. One that was begun before is given up.
+    /// Begins an incremental [`snapshot`](Self::snapshot) of the current state, written in pieces while commands
+    /// continue to be applied. Abandons any unfinished snapshot.
     fn begin_snapshot(&mut self) {}
 
-    /// Appends the next piece of the snapshot that was begun, about `bytes_max` bytes of it; true if it
-    /// was the last. All pieces together are what `snapshot` would have written when it began. The first
-    /// piece is asked for before anything changes, so a machine with a small state can write all of it
-    /// then, which is what happens unless both methods are defined.
+    /// Appends about `bytes_max` bytes of the incremental snapshot, and returns true after the last piece. The pieces
+    /// together must equal what `snapshot` would have written at the beginning. The first piece is requested before the
+    /// state changes, so a small machine can write everything then, as the default does.
     fn snapshot_piece(&mut self, bytes_max: usize, out: &mut Vec<u8>) -> bool {
         let _ = bytes_max;
         self.snapshot(out);
         true
     }
 
-    /// Replaces the whole state, so that all calls are answered as by the machine that wrote the
-    /// snapshot. Nothing is woken by it. Total: any bytes give a state or an error, and no length is
-    /// believed before the bytes are there. [`SnapshotReader`] does the reading.
+    /// Replaces the whole state, so that this machine behaves like the one that wrote the snapshot. Wakes no watchers.
+    /// Total: any input gives a state or an error, and lengths must be checked against the remaining bytes.
+    /// [`SnapshotReader`] helps with that.
     ///
     /// # Errors
-    /// What is wrong with the bytes; the machine must not be used any more then.
+    /// The bytes are invalid. The machine must not be used afterwards.
     fn restore(&mut self, bytes: &[u8]) -> Result<(), RestoreError>;
 
-    /// The same for a start that somebody waits for: `tell` is called now and then with the number of bytes
-    /// that have been taken in. A machine whose state is small has nothing to tell.
+    /// Like [`restore`](Self::restore), with a progress callback: call `tell` periodically with the number of bytes
+    /// restored so far. A machine with a small state can keep the default.
     ///
     /// # Errors
     /// Those of [`restore`](Self::restore).
@@ -322,59 +318,59 @@ pub trait StateMachine {
         self.restore(bytes)
     }
 
-    /// Appends the entries that began and ceased to be ones of which a later reply may name a body, since
-    /// the last call; an entry that did both may be left out. Called now and then, between entries. (Bodies
-    /// of replies already given are the engine's care.)
+    /// Appends the entries that joined or left the [`live_entries`](Self::live_entries) since the last call; an entry
+    /// that did both may be omitted. Called periodically, between entries. The engine itself tracks the bodies of past
+    /// replies.
     fn take_body_changes(&mut self, changes: &mut BodyChanges) {
         let _ = changes;
     }
 
-    /// Appends all entries of which a later reply may name a body, rising, each once. Called after a
-    /// [`restore`](Self::restore), which leaves no change to be taken.
+    /// Appends all entries with a body that a later reply may refer to, ascending and without duplicates. Called after
+    /// a [`restore`](Self::restore), which must leave no pending body changes.
     fn live_entries(&self, entries: &mut Vec<LogIndex>) {
         let _ = entries;
     }
 
-    /// Appends the `at`th part of the [`live_entries`](Self::live_entries), in any order and a thousand or
-    /// so, each with the bytes of the bodies in it that may be named. False behind the last part.
+    /// Appends part number `at` of the [`live_entries`](Self::live_entries): about a thousand entries in any order,
+    /// each with the size of its live bodies. Returns false if `at` is past the last part.
     fn weigh_entries(&self, at: usize, entries: &mut Vec<(LogIndex, u32)>) -> bool {
         let _ = (at, entries);
         false
     }
 
-    /// Appends what of a command may be a body, in order.
+    /// Appends the byte ranges of a command that may be bodies, in order.
     fn bodies_of(command: &[u8], bodies: &mut Vec<Range<usize>>) {
         let _ = (command, bodies);
     }
 
-    /// Whether a later reply may name the body at `position`, of which these are the bytes.
+    /// Whether a later reply may refer to `body`, which is stored at `position`.
     fn is_live(&self, position: Position, body: &[u8]) -> bool {
         let _ = (position, body);
         false
     }
 
-    /// The same bytes lie at `context` too: from now on replies name them there and no more at `from`. Does
-    /// nothing if no reply would have named them at `from`. Nothing else about them changes.
+    /// The body at `from` was copied to `context`, and later replies must refer to the copy. Changes nothing else, and
+    /// does nothing if the body at `from` is not live.
     fn relocate(&mut self, from: Position, context: CommandContext, body: &[u8]) {
         let _ = (from, context, body);
     }
 
-    /// Appends a reply that a session remembers. Its form belongs to the version that
+    /// Appends a reply that a session remembers. Its format is covered by the version that
     /// [`snapshot`](Self::snapshot) writes.
     fn write_reply(reply: &Self::Reply, out: &mut Vec<u8>);
 
     /// Reads a reply off the front of `bytes`. Total.
     ///
     /// # Errors
-    /// What is wrong with the bytes, at which byte of them.
+    /// The bytes are invalid; the error's offset is relative to `bytes`.
     fn read_reply(bytes: &mut &[u8]) -> Result<Self::Reply, RestoreError>;
 }
 
-/// Reads a value that [`wire::encode_into`] wrote off the front of `bytes`: what
-/// [`StateMachine::read_reply`] does for a reply that has such an encoding.
+/// Reads a value that [`wire::encode_into`] wrote from the front of `bytes`. Useful for implementing
+/// [`StateMachine::read_reply`].
 ///
 /// # Errors
-/// [`RestoreError::Damaged`] with `what` if there is none.
+/// [`RestoreError::Damaged`] with `what` if the bytes do not decode.
 pub fn read_value<'a, T: BorrowDecode<'a, ()>>(
     bytes: &mut &'a [u8],
     what: &'static str,
@@ -385,8 +381,8 @@ pub fn read_value<'a, T: BorrowDecode<'a, ()>>(
     Ok(value)
 }
 
-/// Reads a snapshot from front to back: what [`wire::encode_into`] writes. Total; each error says
-/// what was read and where.
+/// Reads a snapshot sequentially, in the encoding of [`wire::encode_into`]. Total; each error names the field and its
+/// offset.
 #[derive(Clone, Copy, Debug)]
 pub struct SnapshotReader<'a> {
     rest: Reader<'a>,
@@ -397,7 +393,7 @@ impl<'a> SnapshotReader<'a> {
     /// Begins with the first byte, which must be `version`.
     ///
     /// # Errors
-    /// [`RestoreError::Version`], or [`RestoreError::Damaged`] if there is none.
+    /// [`RestoreError::Version`], or [`RestoreError::Damaged`] if `bytes` is empty.
     pub fn new(bytes: &'a [u8], version: u8) -> Result<Self, RestoreError> {
         let mut reader = Self { rest: Reader(bytes), len: bytes.len() };
         match reader.array("its version")? {
@@ -412,13 +408,13 @@ impl<'a> SnapshotReader<'a> {
         self.len - self.rest.0.len()
     }
 
-    /// The error that something is wrong here.
+    /// A [`RestoreError::Damaged`] at the current position.
     #[must_use]
     pub fn damaged(&self, what: &'static str) -> RestoreError {
         RestoreError::Damaged { what, at: self.position() }
     }
 
-    /// Checks what the bytes said.
+    /// Checks a condition on the values read.
     ///
     /// # Errors
     /// [`RestoreError::Damaged`] if the condition does not hold.
@@ -435,7 +431,7 @@ impl<'a> SnapshotReader<'a> {
         number.ok_or_else(|| self.damaged(what))
     }
 
-    /// As many bytes as are asked for.
+    /// Reads `N` bytes.
     ///
     /// # Errors
     /// [`RestoreError::Damaged`] if there are fewer.
@@ -443,7 +439,7 @@ impl<'a> SnapshotReader<'a> {
         self.rest.array().ok_or_else(|| self.damaged(what))
     }
 
-    /// A text: its length, then so many bytes of UTF-8.
+    /// Reads a length-prefixed UTF-8 string.
     ///
     /// # Errors
     /// [`RestoreError::Damaged`].
@@ -462,10 +458,10 @@ impl<'a> SnapshotReader<'a> {
         self.with(|bytes| read_value(bytes, what))
     }
 
-    /// Whatever `read` takes off the front of the rest.
+    /// Runs `read` on the remaining bytes, and advances past those that it consumes.
     ///
     /// # Errors
-    /// The error of `read`, told as of the whole snapshot.
+    /// The error of `read`, with its offset made relative to the whole snapshot.
     pub fn with<T>(
         &mut self,
         read: impl FnOnce(&mut &'a [u8]) -> Result<T, RestoreError>,
@@ -477,7 +473,7 @@ impl<'a> SnapshotReader<'a> {
         })
     }
 
-    /// Ends with the last byte.
+    /// Checks that all bytes were read.
     ///
     /// # Errors
     /// [`RestoreError::Damaged`] if bytes are left.

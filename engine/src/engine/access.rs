@@ -1,14 +1,14 @@
-//! Who may ask what, and when users change.
+//! Authorisation of requests, and changes to users.
 //!
-//! Owns users as of the last applied entry. A leader says *yes* only once it has applied all of earlier terms, so that no
-//! right outlives its withdrawal by a fail-over; and *no* only once it has made sure that nobody leads since who knows
-//! more. What queries may see is judged as they are answered, so a stale read is as
-//! old in its rights as in its messages. Sessions belong to who opens them: their numbers can be guessed, and whoever used
-//! another's could take its next sequence, or read the replies that it remembers.
+//! Owns the users as of the last applied entry. A leader *allows* a command only after it has applied all entries of
+//! earlier terms, so that a failover never revives a revoked right. It *denies* only after confirming that there is no
+//! newer leader. Queries are checked when they are answered, so a stale read uses rights as old as its messages. A
+//! session belongs to the user who opened it: ids can be guessed, and another user could otherwise take its next
+//! sequence number or read its remembered replies.
 //!
-//! Once strangers are sent away, senders are who they say: nothing of a stranger comes behind the entry that says so.
+//! Once strangers (clients without a pass) are refused, senders are verified: no stranger's command follows that entry.
 //!
-//! Next: `crate::access` for the values, `apply` for the entry, `snapshots` for where else they are.
+//! Next: `crate::access` for the values, `apply` for the entry, `snapshots` for their place in a snapshot.
 
 use super::{Effect, Engine};
 use crate::access::{Access, AccessChange, Decided, Denied, User, VerifiedSenders, Who};
@@ -25,28 +25,28 @@ use bytes::Bytes;
 
 /// Users, as of the last applied entry.
 #[derive(Debug)]
-pub(super) struct Accessing {
+pub(super) struct AccessState {
     access: Access,
     /// See [`VerifiedSenders::since`].
     verified_since: Option<LogIndex>,
     administrator: User,
 }
 
-impl Default for Accessing {
+impl Default for AccessState {
     fn default() -> Self {
         let administrator = User::administrator();
         Self { access: Access::default(), verified_since: None, administrator }
     }
 }
 
-/// What a request is held to be.
+/// The result of authorising a request.
 enum Judged<R> {
     Fit,
-    /// It is this block that may enter the log.
+    /// Allowed, but this block, which names the session's owner, is proposed instead.
     Owned(Bytes),
-    /// Whether it may be is known in a moment.
+    /// Cannot be decided yet; the client should retry.
     NotYet,
-    /// This is the answer, if this member knows all there is to know.
+    /// Denied with this response, provided that this member's state is current.
     Refused(Response<R>),
 }
 
@@ -57,7 +57,7 @@ impl<S: StateMachine> Engine<S> {
         &self.accessing.access
     }
 
-    /// Whose messages are from whom they say, as of the last applied entry.
+    /// The range of entries whose senders are verified, as of the last applied entry.
     #[must_use]
     pub fn verified_senders(&self) -> VerifiedSenders {
         VerifiedSenders { since: self.accessing.verified_since, until: self.applied_index }
@@ -77,10 +77,10 @@ impl<S: StateMachine> Engine<S> {
                 return self.on_request(now, who, token, Request::Propose(block), effects);
             }
             Judged::NotYet => self.busy(),
-            // Another may lead since, and know more.
+            // A newer leader may have granted the right.
             Judged::Refused(_) => match self.check_room() {
                 Ok(()) => {
-                    self.doubt(who, token, request);
+                    self.confirm_denial(who, token, request);
                     return self.after_raft(now, effects);
                 }
                 Err(rejection) => rejection,
@@ -89,7 +89,7 @@ impl<S: StateMachine> Engine<S> {
         effects.push(Effect::Respond { token, response: Response::Rejected(refusal) });
     }
 
-    /// What was refused is looked at once more, now that this member is known to know enough.
+    /// Rechecks a denied request, now that this member's state is confirmed to be current.
     pub(super) fn judge_again(&self, who: Who, request: &Request) -> Response<S::Reply> {
         match self.judge(who, request) {
             Judged::Refused(response) => response,
@@ -97,7 +97,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Asked again in a moment, it is taken.
+    /// A rejection that makes the client retry shortly.
     fn busy(&self) -> Rejection {
         let (used, max) = (self.waiting_requests(), self.limits.waiting_requests_max);
         let (used, max) = (used as u64, max as u64);
@@ -115,7 +115,7 @@ impl<S: StateMachine> Engine<S> {
             Request::Watch { query, .. } | Request::QueryStale(query) => {
                 self.check(who, |user| S::permits_query(user, query))
             }
-            // These are for others, or judged with the answer.
+            // A follower redirects proposals; queries are checked when they are answered.
             Request::Propose(_) | Request::Query(_) | Request::QueryHere(_) => Ok(()),
         };
         checked.map_or_else(
@@ -124,10 +124,10 @@ impl<S: StateMachine> Engine<S> {
         )
     }
 
-    /// Whether somebody may do something, as far as this member knows.
+    /// Runs `check` on the rights of `who`, as of the last applied entry.
     ///
     /// # Errors
-    /// Who may not do what.
+    /// The user does not exist or lacks the right.
     pub fn check(
         &self,
         who: Who,
@@ -143,7 +143,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Somebody as the log knows him, without what he shows; `None`: he has shown nothing.
+    /// The user that `who` stands for, without its tokens; `None` if anonymous or unknown.
     #[must_use]
     pub fn user(&self, who: Who) -> Option<User> {
         let user = match who {
@@ -158,7 +158,7 @@ impl<S: StateMachine> Engine<S> {
         if !self.knows_enough_of(who) {
             return Judged::NotYet;
         }
-        // What cannot be read is refused as any other.
+        // A malformed block is rejected later, by the usual validation.
         let Ok(block) = Block::parse(bytes) else { return Judged::Fit };
         let checked = match block.kind {
             BlockKind::CloseSession if !self.may_use(who, block.session) => {
@@ -181,19 +181,19 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Whether a leader can tell whether somebody may give commands now.
+    /// Whether this leader's state is current enough to authorise commands of `who`.
     fn knows_enough_of(&self, who: Who) -> bool {
         match who {
             Who::Administrator => true,
             Who::User(_) => self.knows_earlier_terms(),
-            // It may be on its way, or its connection on its way out, that strangers are sent away.
+            // An entry that refuses strangers may be pending, or applied while this connection is still open.
             Who::Anybody => {
                 self.may_agree() && self.accessing.access.admits_strangers != Some(false)
             }
         }
     }
 
-    /// Whether a session is somebody's own. To a user one that is not known here is none.
+    /// Whether `who` owns the session. A user never owns an unknown session.
     fn may_use(&self, who: Who, session: SessionId) -> bool {
         match self.sessions.session(session) {
             Some(session) => session.owner() == who.id(),
@@ -201,13 +201,13 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Whether a query may be answered to somebody, by the rights as of what is applied here.
+    /// Checks a query against the rights as of the last applied entry.
     pub(super) fn check_query(&self, who: Who, query: &[u8]) -> Result<(), Response<S::Reply>> {
         let checked = self.check(who, |user| S::permits_query(user, query));
         checked.map_err(|denied| Response::Rejected(denied.into()))
     }
 
-    /// An administrator wants to change users. Answered when that is applied.
+    /// Proposes an administrator's change to the users. Answered when it is applied.
     pub(super) fn change_access(
         &mut self,
         now: Now,
@@ -216,7 +216,7 @@ impl<S: StateMachine> Engine<S> {
     ) -> Result<(), AskError> {
         self.check_level(now, LEVEL_ACCESS)?;
         self.check_agreeing()?;
-        // What strangers have given so far comes before the entry that sends them away.
+        // Commands already accepted from strangers must precede an entry that refuses strangers.
         self.seal_open_batch(now);
         let mut builder = RecordBuilder::default();
         self.accessing.access.decide(change)?.write(builder.payload_mut());
@@ -224,7 +224,7 @@ impl<S: StateMachine> Engine<S> {
         Ok(())
     }
 
-    /// An entry of this kind may say something of users. Says whether it did.
+    /// Applies the payload if it is a change to the users, and returns whether it was.
     pub(super) fn apply_access(
         &mut self,
         index: LogIndex,
@@ -243,7 +243,7 @@ impl<S: StateMachine> Engine<S> {
         true
     }
 
-    /// The entry `index` may have sent strangers away, or the members have agreed since to remember that.
+    /// Updates `verified_since` after entry `index`, which may have changed the level or the admission of strangers.
     pub(super) fn note_verified(&mut self, index: LogIndex) {
         let is_known = self.agreement().level >= LEVEL_SENDERS;
         let are_away = is_known && self.accessing.access.admits_strangers == Some(false);

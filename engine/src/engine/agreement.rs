@@ -1,8 +1,8 @@
-//! When the members agree on a higher level or on other settings, and what follows from it.
+//! How the members agree on a higher level or on new settings.
 //!
-//! Owns what each member has said that it speaks, and the agreement as of the last applied entry. On a leader also
-//! the request for other settings that is under way. An entry carries the whole agreement, so the newest one is all
-//! that counts. Next: `crate::agreement` for the values, `apply` for the entry, `snapshots` for where else it is.
+//! Owns the level that each member reports, the agreement as of the last applied entry and, on a leader, the pending
+//! settings request. An entry carries the whole agreement, so only the newest matters.
+//! Next: `crate::agreement` for the values, `apply` for the entry, `snapshots` for its place in a snapshot.
 
 use super::{Effect, Engine};
 use crate::agreement::{
@@ -20,24 +20,25 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
 
-/// What is agreed on, and what a leader makes of it.
+/// The current agreement, and a leader's state for changing it.
 #[derive(Debug)]
-pub(super) struct Agreeing {
+pub(super) struct AgreementState {
     /// As of the last applied entry.
     agreed: Agreement,
-    /// The highest level that this member speaks; until it is told, it raises none, and takes any that the build knows.
+    /// The highest level that this member speaks. While unset, it never raises the level, and accepts any that the
+    /// build knows.
     own_level: Option<u16>,
-    /// What the others said last.
+    /// The level that each other member last reported.
     levels: BTreeMap<NodeId, u16>,
-    /// On a leader: the last entry of an agreement that it appended.
+    /// On a leader: the last agreement entry that it appended.
     appended: Option<LogIndex>,
-    /// Who waits for that entry.
+    /// The request that waits for that entry.
     waiting: Option<Token>,
     /// Since when this member leads, if it does.
     pub(super) leads_since: Option<Micros>,
 }
 
-impl Agreeing {
+impl AgreementState {
     pub(super) fn new(limits: &Limits) -> Self {
         Self {
             agreed: Agreement::of_release(limits),
@@ -55,7 +56,8 @@ impl Agreeing {
 }
 
 impl<S: StateMachine> Engine<S> {
-    /// A member says up to which level it speaks; see [`Replica::note_level`](crate::replica::Replica::note_level).
+    /// Records the highest level that a member speaks; see
+    /// [`Replica::note_level`](crate::replica::Replica::note_level).
     pub fn note_level(&mut self, node: NodeId, level: u16) {
         if node == self.raft.node() {
             self.agreeing.own_level = Some(level);
@@ -70,12 +72,12 @@ impl<S: StateMachine> Engine<S> {
         &self.agreeing.agreed
     }
 
-    /// The same, and what is known of each member.
+    /// The agreement, with each member's level and reachability.
     #[must_use]
     pub fn agreement_status(&self, now: Micros) -> AgreementStatus {
         let members = self.raft.membership().members().iter();
         AgreementStatus {
-            // The secret is nobody's but the members'.
+            // Only members may know the secret.
             agreement: Agreement { id_secret: 0, ..self.agreeing.agreed },
             level_max: self.agreeing.own_level.unwrap_or(LEVEL_MIN),
             members: members.map(|member| self.member_level(member.node, now)).collect(),
@@ -91,8 +93,8 @@ impl<S: StateMachine> Engine<S> {
         MemberLevel { node, level, is_there: is_own || self.raft.is_near(node, now) }
     }
 
-    /// A leader raises the level as soon as every member can speak a higher one. One that does not answer may come
-    /// back as an older build.
+    /// Raises the level as soon as every member speaks a higher one. An unreachable member prevents this, because it
+    /// may return with an older build.
     #[inline]
     pub(super) fn append_agreement(&mut self, now: Now) {
         if self.agreeing.own_level > Some(self.agreeing.agreed.level) {
@@ -105,7 +107,7 @@ impl<S: StateMachine> Engine<S> {
         if !self.may_agree() {
             return;
         }
-        // One that was just removed gets the log until it knows.
+        // Include removed members that still receive the log.
         let members = self.raft.membership().members().iter().map(|member| member.node);
         let nodes = members.chain(self.raft.followed());
         let levels = nodes.map(|node| self.member_level(node, now.monotonic));
@@ -122,13 +124,13 @@ impl<S: StateMachine> Engine<S> {
         self.append_agreed(now, next);
     }
 
-    /// Whether everything that an earlier leader or this one has agreed on is applied, so that nothing is undone.
+    /// Whether all earlier agreement entries, of any leader, are applied, so that a new one undoes none of them.
     pub(super) fn may_agree(&self) -> bool {
         let is_under_way = self.agreeing.appended.is_some_and(|index| index > self.applied_index);
         self.knows_earlier_terms() && !is_under_way && self.raft.transferring_to().is_none()
     }
 
-    /// Whether a leader has applied whatever earlier ones have had committed.
+    /// Whether this leader has applied all committed entries of earlier terms.
     pub(super) fn knows_earlier_terms(&self) -> bool {
         self.raft.term_at(self.applied_index) == Some(self.raft.term())
     }
@@ -139,7 +141,7 @@ impl<S: StateMachine> Engine<S> {
         self.agreeing.appended = Some(self.append(now, builder, EntryKind::Space));
     }
 
-    /// An operator wants other settings. Answered when they are applied.
+    /// Proposes an operator's settings change. Answered when it is applied.
     pub(super) fn change_settings(
         &mut self,
         now: Now,
@@ -171,13 +173,13 @@ impl<S: StateMachine> Engine<S> {
         Err(AskError::Level { level, needed, held_back_by })
     }
 
-    /// Whether something else may be agreed on now.
+    /// Checks that a new agreement may be proposed now.
     pub(super) fn check_agreeing(&self) -> Result<(), AskError> {
         let may = self.agreeing.waiting.is_none() && self.may_agree();
         may.then_some(()).ok_or(AskError::Pending)
     }
 
-    /// Appends what an operator wants to be agreed on; `token` waits for it.
+    /// Appends an operator's change; `token` is answered when it is applied.
     pub(super) fn append_awaited(&mut self, now: Now, builder: RecordBuilder, token: Token) {
         self.agreeing.appended = Some(self.append(now, builder, EntryKind::Space));
         self.agreeing.waiting = Some(token);
@@ -200,7 +202,7 @@ impl<S: StateMachine> Engine<S> {
         self.answer_agreed(index, effects);
     }
 
-    /// Tells whoever waits for this entry that it is applied.
+    /// Answers the request that waits for this entry, if any.
     pub(super) fn answer_agreed(&mut self, index: LogIndex, effects: &mut Vec<Effect<S::Reply>>) {
         if let Some(token) =
             self.agreeing.waiting.take_if(|_| self.agreeing.appended == Some(index))
@@ -211,7 +213,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// From the entry `index` on this is agreed.
+    /// Puts `agreed` into effect from entry `index` on.
     pub(super) fn take_agreement(&mut self, index: LogIndex, agreed: Agreement) {
         self.agreeing.agreed = agreed;
         self.raft.note_agreement(agreed.since);
@@ -220,14 +222,14 @@ impl<S: StateMachine> Engine<S> {
         self.note_verified(index);
     }
 
-    /// The settings that decide what the state does, in the place of this node's own.
+    /// This node's limits, overridden by the replicated settings.
     pub(super) fn limits_of(&self, settings: &ReplicatedSettings) -> Limits {
         let mut limits = self.limits.clone();
         settings.apply(&mut limits);
         limits
     }
 
-    /// Leadership is gone: whether the settings are others now, the next leader knows.
+    /// Leadership is lost: the outcome of a pending change is unknown.
     pub(super) fn abandon_settings(
         &mut self,
         leader: Option<NodeId>,

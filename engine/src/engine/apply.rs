@@ -1,6 +1,6 @@
 //! Runs committed entries through sessions and state machine, in order, each once.
 //!
-//! Next: `session` decides whether a command takes effect, `bodies` sends what replies refer to.
+//! Next: `session` decides whether a command takes effect, `fetches` sends what replies refer to.
 
 use super::{Effect, Engine, Event};
 use crate::api::{CommandError, Response, Token};
@@ -13,8 +13,8 @@ use crate::state_machine::{CommandContext, StateMachine};
 use alloc::format;
 use alloc::vec::Vec;
 
-/// Commands that the machine may look ahead at: about as many reads as a processor has under way.
-const FORESEEN_AT_ONCE: usize = 16;
+/// Commands per prefetch batch: about as many memory reads as a processor keeps in flight.
+const PREFETCH_COMMANDS: usize = 16;
 
 /// The entry that is being applied.
 #[derive(Clone, Copy)]
@@ -25,11 +25,10 @@ struct Entry {
 }
 
 impl<S: StateMachine> Engine<S> {
-    /// Applies committed entries that are in memory, as many as this turn may, and fetches the next
-    /// one if it is not.
+    /// Applies cached committed entries within this turn's budget, and fetches the next entry if it is not cached.
     #[inline]
     pub(super) fn apply_committed(&mut self, effects: &mut Vec<Effect<S::Reply>>) {
-        // Most of what happens commits nothing.
+        // Most inputs commit nothing.
         if self.has_unapplied() || self.has_applied || !self.reads.confirmed.is_empty() {
             self.apply_and_answer(effects);
         }
@@ -58,19 +57,19 @@ impl<S: StateMachine> Engine<S> {
         self.applied_index < self.raft.commit_index()
     }
 
-    /// Whether one may be applied now. While answers with many bytes wait for the disk, none is: each
-    /// may add to them, and memory is bounded.
+    /// Whether an entry may be applied now. To bound memory, applying pauses while too many bytes of answers wait for
+    /// the disk: each entry may add more.
     fn may_apply(&self) -> bool {
         let has_room = self.bodies.waiting_bytes() < self.limits.waiting_bytes_max as u64;
         self.has_unapplied() && has_room
     }
 
-    /// Whether the next one to apply is in memory, so that a turn is all it waits for.
+    /// Whether the next entry to apply is cached and waits only for a turn.
     pub(super) fn can_apply_more(&self) -> bool {
         self.may_apply() && self.raft.cached(self.applied_index.next()).is_some()
     }
 
-    /// Applies the entry after the last applied one; fails for good if it cannot be.
+    /// Applies the next entry. If that is impossible, the engine stops permanently.
     pub(super) fn apply_record(&mut self, record: &Record, effects: &mut Vec<Effect<S::Reply>>) {
         assert_eq!(record.index(), self.applied_index.next());
         self.apply_budget_bytes = self.apply_budget_bytes.saturating_sub(record.bytes().len());
@@ -103,8 +102,8 @@ impl<S: StateMachine> Engine<S> {
                     waiting = waiting.saturating_sub(1);
                     self.apply_block(entry, start, &block, token, effects);
                 }
-                // A leader seals only what it has checked, so a newer version of this program did.
-                // To skip what it means would let this member's state drift from the others'.
+                // A leader seals only valid blocks, so a newer build wrote this one. Skipping it would make this
+                // member's state diverge.
                 Err(error) => {
                     let index = entry.index;
                     let reason =
@@ -157,10 +156,10 @@ impl<S: StateMachine> Engine<S> {
             return results;
         };
         let mut sequence = block.first_sequence;
-        let mut foreseen = block.commands();
+        let mut upcoming = block.commands();
         for (at, (offset, command)) in block.commands().enumerate() {
-            if at % FORESEEN_AT_ONCE == 0 && block.len() > 1 {
-                let soon = foreseen.by_ref().take(FORESEEN_AT_ONCE);
+            if at % PREFETCH_COMMANDS == 0 && block.len() > 1 {
+                let soon = upcoming.by_ref().take(PREFETCH_COMMANDS);
                 soon.for_each(|(_, command)| self.machine.foresee(command));
             }
             let result = match session.check(sequence) {

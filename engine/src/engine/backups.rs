@@ -1,12 +1,11 @@
 //! Serving a backup: the member's side of the pull.
 //!
-//! Owns the pin, which holds back whatever would take from under a backup the snapshot and the records
-//! that it consists of: while there is one, no further snapshot is made and nothing is purged or
-//! released. It goes when its client says so, or has asked for nothing for [`limits::BACKUP_PATIENCE`];
-//! and with an installed snapshot, which takes the place of all of it. Never believes a client: a pull
-//! is bounded in number and bytes, and of a record that is not here it only says so.
+//! Owns the pin, which protects the snapshot and the records of a backup: while it is set, no further snapshot is taken
+//! and nothing is purged or released. The pin ends on the client's request, after [`limits::BACKUP_PATIENCE`] without a
+//! request, or when a leader's snapshot is installed. Never trusts a client: a pull is bounded in count and bytes, and
+//! a record that is not here is just reported as absent.
 //!
-//! Next: `crate::backup` for what the client makes of it, `bodies` for the reads.
+//! Next: `crate::backup` for the client's side, `fetches` for the reads.
 
 use super::{Effect, Engine};
 use crate::api::{BackupAnswer, BackupRequest, Bounded, Rejection, Response, Token};
@@ -21,7 +20,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// Pulls that may wait for the disk. A client has one; more come of connections that broke.
+/// How many pulls may wait for the disk. A client has one at a time; broken connections leave more.
 const PULLS_MAX: usize = 4;
 
 /// The backup that is being pulled, if there is one.
@@ -35,8 +34,8 @@ pub(super) struct Backups {
 #[derive(Debug)]
 struct Pin {
     backup: u64,
-    /// The snapshot has at least this entry. It was the last one applied when the pin was set, so of
-    /// what the snapshot refers to nothing was let go before.
+    /// The snapshot must cover this entry. It was the applied index when the pin was set, so no record that the
+    /// snapshot refers to was released earlier.
     wanted: LogIndex,
     until: Micros,
 }
@@ -52,8 +51,7 @@ struct Pull {
 }
 
 impl Pull {
-    /// Takes the next record, unless there would be too many bytes of them for one answer. A single
-    /// record never is too large for one.
+    /// Adds the next record, unless the answer would become too large. A single record always fits.
     fn take(&mut self, record: &Record) -> bool {
         let bytes = self.bytes + record.bytes().len();
         let has_room = self.found.is_empty() || bytes <= limits::DELIVERY_BYTES_TARGET;
@@ -76,8 +74,7 @@ impl Backups {
         self.pin.is_some()
     }
 
-    /// Whether a snapshot must be made now, or, for the sake of one that is pulled, must not; none if
-    /// there is no backup.
+    /// Whether the backup needs a snapshot now (true) or forbids one (false); `None` without a backup.
     pub(super) fn wants_snapshot(&self, newest: LogIndex) -> Option<bool> {
         self.pin.as_ref().map(|pin| newest < pin.wanted)
     }
@@ -86,12 +83,12 @@ impl Backups {
         self.pulls.len()
     }
 
-    /// Lets go of what nobody has asked for in time.
+    /// Drops the pin if it has timed out.
     pub(super) fn expire(&mut self, now: Micros) {
         self.pin.take_if(|pin| pin.until <= now);
     }
 
-    /// Whether this is the backup that is being pulled; then it goes on for a while.
+    /// Extends the pin if it belongs to `backup`, and returns whether it does.
     fn touch(&mut self, backup: u64, now: Micros) -> bool {
         match self.pin.as_mut().filter(|pin| pin.backup == backup) {
             Some(pin) => {
@@ -108,8 +105,8 @@ fn answered<R>(answer: BackupAnswer) -> Response<R> {
 }
 
 impl<S: StateMachine> Engine<S> {
-    /// Serves a step of a backup: answers at once with the error, or when the disk has brought what is
-    /// asked for.
+    /// Serves one backup request. `Err` is an immediate response; after `Ok` the response comes as an effect, once the
+    /// data is read.
     pub(super) fn backup(
         &mut self,
         now: Now,
@@ -144,14 +141,13 @@ impl<S: StateMachine> Engine<S> {
                     return Err(Response::Rejected(rejection));
                 }
                 let pull = self.begin_pull(token, indices.into())?;
-                self.go_on_with_pull(pull, effects);
+                self.continue_pull(pull, effects);
                 Ok(())
             }
         }
     }
 
-    /// Sets the pin once everything that must be in the backup is applied here; ready when there is a
-    /// snapshot that was made since.
+    /// Sets the pin once `at_least` is applied. The backup is ready when a snapshot covers the pinned entry.
     fn begin_backup(&mut self, now: Micros, backup: u64, at_least: LogIndex) -> BackupAnswer {
         if let Some(pin) = self.backups.pin.as_ref().filter(|pin| pin.backup != backup) {
             return BackupAnswer::Busy { left: pin.until.since(now) };
@@ -196,8 +192,8 @@ impl<S: StateMachine> Engine<S> {
         Ok(self.backups.last_pull)
     }
 
-    /// Reads the next run of records, or answers with what there is.
-    fn go_on_with_pull(&mut self, number: u64, effects: &mut Vec<Effect<S::Reply>>) {
+    /// Reads the next run of records, or answers with the records found so far.
+    fn continue_pull(&mut self, number: u64, effects: &mut Vec<Effect<S::Reply>>) {
         let Some(pull) = self.backups.pulls.get_mut(&number) else { return };
         let mut is_full = false;
         while let Some(record) = pull.left.front().and_then(|index| self.raft.cached(*index)) {
@@ -226,9 +222,9 @@ impl<S: StateMachine> Engine<S> {
         let Some(pull) = self.backups.pulls.get_mut(&number) else { return };
         let is_any = !records.is_empty();
         if is_any && records.iter().all(|record| pull.take(record)) {
-            return self.go_on_with_pull(number, effects);
+            return self.continue_pull(number, effects);
         }
-        // What is not here may be on its way from another member, which is asked for it as well.
+        // A missing record may still arrive: repair fetches it from another member.
         let absent = pull.left.front().copied().filter(|_| pull.found.is_empty());
         let answer = absent.map_or(BackupAnswer::Records, |index| BackupAnswer::Absent { index });
         self.end_pull(number, answer, effects);
@@ -246,7 +242,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// A leader's snapshot takes the place of everything that a backup was pulled from.
+    /// Aborts the backup, because a leader's snapshot replaces the data being pulled.
     pub(super) fn abandon_backup(&mut self, effects: &mut Vec<Effect<S::Reply>>) {
         self.backups.pin = None;
         for pull in core::mem::take(&mut self.backups.pulls).into_values() {

@@ -1,6 +1,6 @@
 //! Membership changes and transfers of leadership, from the request to the answer.
 //!
-//! Owns the tokens of those who wait. What may be done is decided by `raft`.
+//! Owns the tokens of pending requests. `raft` decides which changes are allowed.
 
 use super::{Effect, Engine, Event};
 use crate::api::{AskError, Rejection, Response, Token, TransferError};
@@ -15,18 +15,18 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// Who waits for a change, and what the surroundings were told.
+/// Pending change requests, and which events were already emitted.
 #[derive(Debug, Default)]
 pub(super) struct Changes {
-    /// For the change that is under way; there is one at a time.
+    /// The request for the membership change in progress; there is one at a time.
     waiting: Option<Token>,
-    /// For the entries that say where members are now.
+    /// Address change requests, each with the entry that it waits for.
     moves: Vec<(LogIndex, Token)>,
-    /// Members that are elsewhere than the membership says, as the surroundings have found.
+    /// Addresses that the driver found to differ from those in the membership.
     places: Vec<(NodeId, String)>,
-    /// For another leader.
+    /// Leadership transfer requests.
     transfers: Vec<Token>,
-    /// Until when, once this member leads no more and does not know who does.
+    /// The deadline for `transfers`, set when this member steps down.
     transfers_until: Option<Micros>,
     told_version: u64,
     /// Whether the newest membership has this member.
@@ -85,7 +85,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// An operator says where a member is.
+    /// Handles an operator's request to change a member's address.
     pub(super) fn move_member(
         &mut self,
         now: Now,
@@ -112,7 +112,7 @@ impl<S: StateMachine> Engine<S> {
         self.changes.places = places;
     }
 
-    /// Puts right where members are, as soon as no change is under way.
+    /// Appends the address corrections from the driver, unless a change is in progress.
     #[inline]
     pub(super) fn append_places(&mut self, now: Now) {
         if !self.changes.places.is_empty() {
@@ -134,7 +134,7 @@ impl<S: StateMachine> Engine<S> {
                     self.append_membership(now, &membership);
                     return;
                 }
-                // That of a member which is down and may have moved as well; it will say so.
+                // The address belongs to a member that is down. If that one has moved too, it will report so.
                 Err(ChangeError::AddressTaken { address, .. }) => {
                     places.retain(|(_, place)| *place != address);
                 }
@@ -157,7 +157,7 @@ impl<S: StateMachine> Engine<S> {
         }));
     }
 
-    /// Answers the change whose last entry is committed, by the voters that it leaves.
+    /// Answers the pending change once its last entry is committed by the resulting voters.
     pub(super) fn answer_change(&mut self, effects: &mut Vec<Effect<S::Reply>>) {
         self.answer_moves(effects);
         if self.changes.waiting.is_none() {
@@ -167,7 +167,7 @@ impl<S: StateMachine> Engine<S> {
         let membership = self.raft.membership();
         let is_over = !membership.is_joint() || membership.leave() == Leave::Explicit;
         if is_over && index <= self.raft.commit_index() {
-            let token = self.changes.waiting.take().expect("just seen");
+            let token = self.changes.waiting.take().expect("checked above");
             let response = self.changed(index);
             effects.push(Effect::Respond { token, response });
         }
@@ -190,7 +190,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// This member leads on.
+    /// The transfer failed; this member remains leader.
     #[cold]
     pub(super) fn end_transfer(
         &mut self,
@@ -203,7 +203,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Leadership is gone: what became of the change, the next leader knows.
+    /// Leadership is lost: the outcome of pending changes is unknown.
     pub(super) fn abandon_changes(
         &mut self,
         now: Now,
@@ -221,7 +221,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Answers those who wait for another leader once there is one, or none for too long.
+    /// Answers transfer requests once a new leader is known, or at their deadline.
     pub(super) fn answer_transfers(&mut self, now: Now, effects: &mut Vec<Effect<S::Reply>>) {
         let Some(until) = self.changes.transfers_until else { return };
         let leader = self.raft.leader();
@@ -238,8 +238,8 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Tells when another membership counts, and when this member is none any more.
-    pub(super) fn tell_membership(&mut self, effects: &mut Vec<Effect<S::Reply>>) {
+    /// Emits an event when the membership changes, and when this member is removed.
+    pub(super) fn report_membership(&mut self, effects: &mut Vec<Effect<S::Reply>>) {
         let version = self.raft.membership_version();
         if version != self.changes.told_version {
             self.changes.told_version = version;

@@ -1,4 +1,4 @@
-//! How an engine is set up, and how it is.
+//! An engine's configuration and status.
 
 use crate::api::Room;
 use crate::ids::{ClusterId, GroupId, LogIndex, NodeId, Term};
@@ -10,35 +10,35 @@ use alloc::vec::Vec;
 /// How an engine is set up. Everything but `node`, `priority` and `seed` is the same on every member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// The cluster.
+    /// The cluster that this node belongs to.
     pub cluster: ClusterId,
-    /// The group.
+    /// The Raft group within the cluster.
     pub group: GroupId,
     /// This node.
     pub node: NodeId,
-    /// The members that the cluster began with, this one too; empty on a node that joined later.
+    /// The founding members, including this one; empty on a node that joined later.
     pub founding: Membership,
     /// Shortest election timeout; each is drawn from this to twice this. Several heartbeat intervals.
     pub election_timeout: Micros,
     /// Heartbeat interval.
     pub heartbeat_interval: Micros,
-    /// Leadership goes to the highest priority among those that are fit and have caught up.
+    /// Leadership goes to the member with the highest priority that is fit and has caught up.
     pub priority: u8,
-    /// How much a second of any two members' monotonic clocks may differ, in a million, if the leader
-    /// may answer reads without asking; `None`: it asks, and no clock has to be trusted.
+    /// Enables read leases: the maximum drift between any two members' monotonic clocks, in parts per million. With
+    /// `None` a quorum confirms each read, and no clock is trusted.
     pub lease_drift_ppm: Option<u32>,
-    /// Bounds.
+    /// Limits on memory, disk and message sizes.
     pub limits: Limits,
-    /// The only entropy. Give a real node a fresh one at every start.
+    /// The only source of randomness. Give a real node a fresh seed at every start.
     pub seed: u64,
 }
 
-/// How an engine is, for people and for oracles.
+/// An engine's status, for operators and oracles.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Status {
     /// This node.
     pub node: NodeId,
-    /// What it does.
+    /// Its Raft role.
     pub role: RoleName,
     /// Its term.
     pub term: Term,
@@ -58,21 +58,21 @@ pub struct Status {
     pub applied_index: LogIndex,
     /// The newest membership in the log.
     pub membership: Membership,
-    /// The entry that made it; 0 for the founding one.
+    /// The index of that membership's entry; 0 for the founding one.
     pub membership_index: LogIndex,
-    /// Whether this node was a member and is no more.
+    /// Whether this node was removed from the cluster.
     pub is_removed: bool,
-    /// Whether its disk, its clock and its state machine keep up and it lacks nothing, so that it may lead.
+    /// Whether it may lead: its disk, clock and state machine keep up, and no record is missing.
     pub is_fit: bool,
-    /// Entries that it lacks and gets from the others.
+    /// The number of entries that it must fetch from other members.
     pub missing: u64,
-    /// Entries that its state refers to and no member has any more.
+    /// The number of entries that its state refers to and no member has.
     pub lost: u64,
     /// The last entry in the newest snapshot; 0 if there is none.
     pub snapshot_index: LogIndex,
-    /// On a leader: each other member.
+    /// On a leader: the status of each follower.
     pub followers: Vec<FollowerStatus>,
-    /// On a leader: to whom it is handing over.
+    /// On a leader: the target of the transfer in progress.
     pub transfer: Option<NodeId>,
     /// Open sessions.
     pub sessions: usize,

@@ -1,9 +1,9 @@
-//! Whether this member is fit to lead, as far as it shows above Raft: its clocks, and its applying.
+//! Checks outside Raft of whether this member is fit to lead: its clocks, and its progress in applying entries.
 //!
-//! A frozen or racing monotonic clock spoils leases and time-outs, and is found out by the cluster's time. As long as the
-//! members do not agree on any, there is only the wall clock, which can spoil nothing, and which of the two is wrong
-//! cannot be told. So a single jump, as of a clock that is set, counts for nothing then, and only two windows in a row
-//! do. Next: `raft::transfer` for what comes of it.
+//! A frozen or racing monotonic clock breaks leases and timeouts, and is detected against cluster time. Without cluster
+//! time the only reference is the wall clock, whose faults are harmless, and either clock may be the wrong one. A
+//! single jump, as when a clock is set, is then ignored: it takes two bad windows in a row.
+//! Next: `raft::transfer` for the consequences.
 
 use crate::ids::LogIndex;
 use crate::raft::Handicap;
@@ -12,35 +12,34 @@ use crate::timekeeping::Claim;
 
 /// Length of a window, on whichever clock runs faster.
 const WINDOW: Micros = Micros::from_secs(1);
-/// A clock that was bad has to keep the pace of the cluster's time for so long.
+/// A bad clock must keep pace with cluster time for this long to be trusted again.
 const SOUND_WINDOW: Micros = Micros::from_secs(10);
 
-/// Pause between two looks.
+/// The interval between checks.
 const LOOK_EVERY: Micros = Micros::from_millis(10);
 
-/// What is watched.
+/// The state kept between checks.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Fitness {
-    /// When the present window began.
+    /// Monotonic and wall time at the start of the current window.
     began: Option<(Micros, Micros)>,
-    /// The same against the cluster's time.
+    /// Monotonic and cluster time at the start of the current comparison.
     compared: Option<(Micros, Claim)>,
-    /// Windows in a row in which the clocks went apart.
+    /// Consecutive windows in which the clocks diverged.
     bad_windows: u32,
-    /// How far applying had come, and when that was new.
+    /// The applied index, and when it last advanced or had nothing to wait for.
     applied: (LogIndex, Micros),
     look_at: Micros,
     is_incomplete: bool,
 }
 
 impl Fitness {
-    /// Whether it is time for another look.
+    /// Whether the next check is due.
     pub(super) fn is_due(&self, now: Now, is_incomplete: bool) -> bool {
         now.monotonic >= self.look_at || is_incomplete != self.is_incomplete
     }
 
-    /// Looks at the clocks and at what is applied of what is committed. An applying that stands still
-    /// for `stall` is stalled.
+    /// Checks the clocks and the applied index. Applying is stalled after `stall` without progress.
     pub(super) fn watch(
         &mut self,
         now: Now,
@@ -65,7 +64,7 @@ impl Fitness {
         }
     }
 
-    /// Whether the monotonic clock may have gone as true time did. One part in a hundred is far more than any sound one
+    /// Compares the rate of the monotonic clock with cluster time. The tolerance of 1% is far more than a healthy clock
     /// drifts.
     fn compare(&mut self, now: Micros, claim: Claim) {
         let (since, then) = *self.compared.get_or_insert((now, claim));
@@ -158,7 +157,7 @@ mod tests {
         let mut fitness = Fitness::default();
         let (mut monotonic, mut is_bad) = (0, Vec::new());
         for second in 0..30 {
-            // It races for three seconds. The wall clock is any.
+            // The monotonic clock races for three seconds. The wall clock is irrelevant.
             monotonic += if (5..8).contains(&second) { 2_000 } else { 1_000 };
             let claim = Claim::around(Micros::from_secs(second), Micros::from_millis(20));
             let handicap = fitness.watch(

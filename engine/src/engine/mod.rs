@@ -1,32 +1,30 @@
-//! The engine: Raft, sessions and a state machine behind one door.
+//! The engine: Raft, sessions and a state machine behind one interface.
 //!
-//! Owns what a request lives through: batching, the log, applying, and the answer. Does no IO and
-//! reads no clock; a [`Persist`] or a fetch goes out and its completion comes back. `replica` puts a
-//! store under it, which is what drivers use.
+//! Owns the life cycle of a request: batching, the log, applying, and the answer. Does no IO and reads no clock; a
+//! [`Persist`] or a fetch goes out and its completion comes back. Drivers use `replica`, which adds a store.
 //!
-//! `propose` collects commands into batches, `apply` runs what is committed, `read` serves queries
-//! and watches, `bodies` fetches what answers refer to, `snapshots` cuts the log short, `relocation`
-//! empties entries that it leaves behind,
-//! `backups` serves whoever pulls one, `change` changes the membership and the leader, `fitness` tells
-//! whether this member should lead, `space` what happens as disks fill up, `stamping` what leads the stamps of
-//! entries, `agreement` what the members agree on as builds are replaced, and `access` who may ask for what.
+//! `propose` collects commands into batches, `apply` runs committed entries, `read` serves queries and watches,
+//! `fetches` reads old entries, `snapshots` compacts the log, `relocation` empties sparse archived entries, `backups`
+//! serves backups, `change` changes the membership and the leader, `fitness` decides whether this member should lead,
+//! `space` handles full disks, `stamping` stamps entries, `agreement` negotiates levels and settings, and `access`
+//! authorises requests.
 
 mod access;
 mod agreement;
 mod apply;
 mod backups;
-mod bodies;
 mod change;
 mod config;
+mod fetches;
 mod fitness;
-mod indices;
-mod live;
-mod mended;
+mod index_set;
 mod propose;
 mod read;
+mod referenced;
 mod relocation;
 mod repair;
-mod serve;
+mod repair_count;
+mod repair_server;
 mod snapshots;
 mod space;
 mod stamping;
@@ -50,85 +48,84 @@ use crate::state_machine::{RestoreError, StateMachine};
 use crate::storage::{Damaged, IoId, Persist, Recovered};
 use crate::time::{Micros, Now};
 use crate::timekeeping::Timekeeper;
-use access::Accessing;
-use agreement::Agreeing;
+use access::AccessState;
+use agreement::AgreementState;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use backups::Backups;
-use bodies::{Bodies, Fetches};
 use bytes::Bytes;
 use change::Changes;
+use fetches::{Bodies, Fetches};
 use fitness::Fitness;
-use live::Live;
 use propose::Proposals;
 use read::ReadQueue;
+use referenced::Referenced;
 use relocation::Relocation;
 use repair::Repair;
-use serve::Servings;
+use repair_server::RepairServer;
 use snapshots::Snapshots;
 use space::SpaceWatch;
 use stamping::Stamping;
 
-/// Bytes of entries that are applied in one turn. A member that has a long log to apply, as after a
-/// restart, must not be deaf to heartbeats meanwhile; this many take a millisecond or two.
+/// Bytes of entries applied per turn: a millisecond or two of work. A member with a long log to apply, as after a
+/// restart, must still answer heartbeats.
 const APPLY_BYTES_PER_TURN: usize = 256 * 1024;
 
-/// What can happen to an engine.
+/// An input to the engine.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Input {
     /// A message came from another member.
     Peer {
-        /// Who sent it.
+        /// The sending member.
         from: NodeId,
-        /// What it says.
+        /// The received message.
         message: Message,
     },
-    /// A client asks for something.
+    /// A client request arrived.
     Client {
-        /// The caller's name for it.
+        /// The caller's id for the request, returned with the response.
         token: Token,
-        /// What.
+        /// The request to serve.
         request: Request,
     },
-    /// The answer to this token is wanted no more.
+    /// The caller no longer wants the response to a request.
     Forget {
-        /// Which.
+        /// The token of the request.
         token: Token,
     },
     /// Everything up to this persist is durable.
     Persisted(IoId),
-    /// Entries that were asked for, in order, as far as they could be read.
+    /// Completes an [`Effect::Fetch`].
     Fetched {
-        /// Which fetch.
+        /// The id of the fetch.
         id: FetchId,
-        /// The entries.
+        /// The requested entries in order, as far as they could be read.
         records: Vec<Record>,
     },
     /// The snapshot up to this entry is durable, and the newest.
     SnapshotSaved(LogIndex),
-    /// A piece of a snapshot that was asked for; empty if that snapshot is gone.
+    /// Completes an [`Effect::ReadSnapshot`].
     SnapshotRead {
-        /// Which read.
+        /// The id of the read.
         id: FetchId,
-        /// The piece.
+        /// The chunk; empty if that snapshot is gone.
         bytes: Bytes,
     },
-    /// The store has no whole record of these entries, though it should: so it found when it settled, when
-    /// it read, or when it looked over what it has. Rising.
+    /// The store is missing these entries (ascending), as found by [`Effect::Settle`], a read or a scrub.
     Missing(Vec<LogIndex>),
-    /// The saved snapshot up to this entry is damaged: another is to take its place.
+    /// The saved snapshot up to this entry is damaged and must be replaced.
     SnapshotDamaged(LogIndex),
     /// Records that were handed over with [`Effect::Archive`] are durable: the store has these entries again.
     Archived(Vec<LogIndex>),
-    /// Of the entries of [`Effect::Weigh`] those that are mostly dead, and how many bytes of each are.
+    /// Answers [`Effect::Weigh`]: the entries that are mostly dead, each with its dead bytes.
     Sparse(Vec<(LogIndex, u64)>),
-    /// The driver's loop turned: seal the batch, look at the deadlines.
+    /// Ends a turn of the driver's loop: seals the batch and checks deadlines.
     Turn,
 }
 
-/// What an engine wants done. Each is safe to perform at once.
+/// An action that the engine requests. Each is safe to perform at once.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Effect<R> {
     /// Make this durable, after all earlier ones, and report it.
@@ -138,175 +135,171 @@ pub enum Effect<R> {
     /// Write this snapshot in the background, make it durable, and report it with
     /// [`Input::SnapshotSaved`]. A [`Persist`] with a reset that names it waits for it.
     SaveSnapshot(Box<Snapshot>),
-    /// Read a piece of a saved snapshot.
+    /// Read a chunk of a saved snapshot.
     ReadSnapshot(SnapshotRead),
-    /// The log begins with `first` from now on. Of the entries before it the store keeps those that it
-    /// kept already and those in `keep`, without those in `release`.
+    /// Purge the log before `first`. Add the entries in `keep` to the archive, and remove those in `release`.
     Purge {
         /// The first entry of the log.
         first: LogIndex,
-        /// Entries that fall behind `first` now and are needed for the bodies in them; rising.
+        /// Newly purged entries whose bodies are still needed, ascending.
         keep: Vec<LogIndex>,
-        /// Entries that had fallen behind before, and are needed no more; rising.
+        /// Archived entries that are no longer needed, ascending.
         release: Vec<LogIndex>,
     },
-    /// After a recovery, and after the log has begun anew: of the entries before the log's first these
-    /// are needed, and no others. Answered with [`Input::Missing`]: those of them that the store lacks, and
-    /// those of the log that it lost.
+    /// After recovery or a log reset: keep exactly these entries from before the log. Answer with [`Input::Missing`],
+    /// listing those that the store lacks and any that are missing from the log.
     Settle {
-        /// Rising.
+        /// The needed entries, ascending.
         live: Vec<LogIndex>,
     },
-    /// Records that the store lacks and another member had: make them durable beside the log, and report
-    /// that with [`Input::Archived`]. They are of committed entries, and change nothing of the log.
+    /// Make missing records, fetched from another member, durable beside the log, and report that with
+    /// [`Input::Archived`]. They are committed entries, and do not change the log.
     Archive {
-        /// Rising.
+        /// The records, by ascending index.
         records: Vec<Record>,
     },
-    /// Say which of these entries, kept for the bodies in them, have less than one byte in `parts` live.
+    /// Find the archived entries among these in which less than 1/`parts` of the bytes is live.
     /// Answered with [`Input::Sparse`].
     Weigh {
-        /// In any order, each with the bytes of it that are live.
+        /// The entries in any order, each with its live bytes.
         entries: Vec<(LogIndex, u32)>,
-        /// At least 2.
+        /// The divisor of the threshold; at least 2.
         parts: u64,
     },
     /// Send this; it may be lost.
     Send {
-        /// To whom.
+        /// The receiving member.
         to: NodeId,
-        /// What.
+        /// The message to send.
         message: Message,
     },
-    /// Tell the client.
+    /// Send a response to a client.
     Respond {
         /// The token that came with the request.
         token: Token,
-        /// How it ended.
+        /// The outcome of the request.
         response: Response<R>,
     },
-    /// Something worth telling.
+    /// Report an event.
     Event(Event),
 }
 
-/// Names a fetch.
+/// Identifies a fetch.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct FetchId(pub u64);
 
-/// Entries to be read: from `first` on, at least one if it is there.
+/// A request to read entries from `first` on: at least one, if the store has it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Fetch {
-    /// Its name.
+    /// Returned in [`Input::Fetched`].
     pub id: FetchId,
     /// The first entry.
     pub first: LogIndex,
-    /// The entry after the last one that is wanted.
+    /// The exclusive end of the range.
     pub end: LogIndex,
-    /// Enough once this many bytes were read.
+    /// Reading may stop after this many bytes.
     pub bytes_max: usize,
 }
 
-/// A piece of a snapshot to be read.
+/// A request to read a snapshot chunk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SnapshotRead {
-    /// Its name, unique among fetches too.
+    /// Returned in [`Input::SnapshotRead`]; distinct from the ids of fetches.
     pub id: FetchId,
     /// The last entry in the snapshot.
     pub index: LogIndex,
-    /// Bytes from the start of its state.
+    /// Byte offset in the snapshot's state.
     pub offset: u64,
     /// Bytes wanted.
     pub len: usize,
 }
 
-/// Something that people and oracles want to know.
+/// A notification for operators and oracles.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Event {
     /// The role, the term or the known leader changed.
     Role {
-        /// Now.
+        /// The current role.
         role: RoleName,
-        /// Now.
+        /// The current term.
         term: Term,
-        /// Now.
+        /// The current leader, if known.
         leader: Option<NodeId>,
     },
     /// An entry was applied.
     Applied {
-        /// Which.
+        /// The entry's index.
         index: LogIndex,
         /// Its term.
         term: Term,
         /// Its stamp.
         hlc: Hlc,
     },
-    /// Entries were cut off the log because the leader of a later term has others.
+    /// Entries were truncated because they conflict with those of a later leader.
     Truncated {
-        /// The first that went.
+        /// The first truncated entry.
         from: LogIndex,
     },
-    /// The newest membership in the log is another one: it counts from now on.
+    /// The newest membership in the log changed, with immediate effect.
     Membership {
-        /// The entry that made it; 0 for the founding one.
+        /// The index of its entry; 0 for the founding membership.
         index: LogIndex,
-        /// It.
+        /// The membership now in effect.
         membership: Box<Membership>,
     },
-    /// This node is a member no more. It goes quiet; its process may end, and its data may go.
+    /// This node was removed and goes idle. Its process may be stopped and its data deleted.
     Removed {
-        /// The entry that says so.
+        /// The membership entry that excludes this node.
         index: LogIndex,
     },
-    /// The state came from a snapshot of the leader.
+    /// The state was restored from the leader's snapshot.
     Installed {
-        /// The last entry in it.
+        /// The last entry in the snapshot.
         index: LogIndex,
-        /// Its term.
+        /// That entry's term.
         term: Term,
-        /// Its stamp.
+        /// That entry's stamp.
         hlc: Hlc,
     },
     /// The leader's snapshot is larger than [`SNAPSHOT_BYTES_MAX`](crate::limits::SNAPSHOT_BYTES_MAX), and
-    /// is not taken: this member cannot catch up.
+    /// is refused: this member cannot catch up.
     SnapshotTooLarge {
-        /// The last entry in it.
+        /// The last entry in the snapshot.
         index: LogIndex,
-        /// Bytes of its state.
+        /// The size of its state, in bytes.
         bytes: u64,
     },
-    /// The disk has damaged a record, or a snapshot, or does not bring it any more: so it was found when it
-    /// was read, or when the store was looked over. A record is fetched from another member, and a
-    /// snapshot is made anew with the next entry that is applied.
+    /// A read or a scrub found a damaged record or snapshot. A record is fetched from another member; a snapshot is
+    /// replaced after the next applied entry.
     Damaged {
         /// The entry, or the last one in the snapshot.
         index: LogIndex,
-        /// Whether it is a snapshot.
+        /// True for a snapshot, false for a record.
         is_snapshot: bool,
     },
-    /// The disk has damaged something else than a record or a snapshot. Nothing is missing for that now; what
-    /// it means for the next start, [`Damage`](crate::storage::Damage) says.
+    /// Something other than a record or a snapshot is damaged. No data is missing now; see
+    /// [`Damage`](crate::storage::Damage) for the effect on the next start.
     FileDamaged(Damaged),
-    /// What was damaged or missing here has been made good, as far as any member has it.
+    /// All damaged or missing data is repaired, except what is lost.
     Repaired {
-        /// Entries that are there again, since this was last told.
+        /// The number of entries repaired since the previous such event.
         entries: u64,
     },
-    /// A record that the state refers to is on no member any more: the bodies in it are lost. Who asks
-    /// for them is told so.
+    /// No member has a record that the state refers to. Requests for its bodies are answered as lost.
     Lost {
-        /// The entry.
+        /// The lost entry.
         index: LogIndex,
     },
-    /// From this entry on commands that make the store grow are refused, because too many disks are
-    /// nearly full, or are taken again.
+    /// The cluster starts or stops refusing commands that grow the store. It refuses them while too many disks are
+    /// nearly full.
     Space {
-        /// Why they are refused; `None`: they are taken.
+        /// Why they are refused; `None` if they are accepted again.
         shortage: Option<Shortage>,
     },
     /// The disk failed, or an entry cannot be applied. Nothing more is done or answered; the process
     /// must end. A failed fsync is never retried.
     Fatal {
-        /// Why.
+        /// The cause, for the operator.
         reason: String,
     },
 }
@@ -330,10 +323,10 @@ pub struct Engine<S: StateMachine> {
     changes: Changes,
     fitness: Fitness,
     space: SpaceWatch,
-    agreeing: Agreeing,
-    accessing: Accessing,
-    /// How long disk or applying may stand still before this member is not fit to lead; also how long
-    /// those who asked for another leader wait for news of one.
+    agreeing: AgreementState,
+    accessing: AccessState,
+    /// How long applying may stall before this member is unfit to lead. Also the timeout of other waits for peers, such
+    /// as a transfer request's wait for the new leader.
     transfer_patience: Micros,
     /// Bytes of entries that may still be applied in this turn.
     apply_budget_bytes: usize,
@@ -341,20 +334,20 @@ pub struct Engine<S: StateMachine> {
     reads: ReadQueue<S::Reply>,
     bodies: Bodies<S::Reply>,
     fetches: Fetches,
-    live: Live,
+    live: Referenced,
     relocation: Relocation,
     repair: Repair,
-    serving: Servings,
+    serving: RepairServer,
     /// When the driver's loop last turned.
     turned_at: Micros,
-    /// When log time must be moved on, on the monotonic clock, if this member leads.
+    /// On a leader: when the next tick is due, on the monotonic clock.
     tick_at: Option<Micros>,
-    /// The last role that was told.
+    /// The content of the last `Event::Role`.
     told: (RoleName, Term, Option<NodeId>),
     group: GroupId,
     seed: ChecksumSeed,
     limits: Limits,
-    /// Why nothing more is done, once something has failed for good.
+    /// The fatal error that stopped the engine.
     failure: Option<String>,
     /// Reused from step to step.
     outputs: Vec<Output>,
@@ -375,7 +368,7 @@ impl<S: StateMachine> Engine<S> {
         Self::new_telling(config, machine, recovered, now, &mut |_| ())
     }
 
-    /// The same; `tell` learns how many bytes of the snapshot have been taken in.
+    /// Like [`new`](Self::new); calls `tell` with the number of snapshot bytes restored so far.
     ///
     /// # Errors
     /// Those of [`new`](Self::new).
@@ -415,18 +408,18 @@ impl<S: StateMachine> Engine<S> {
             backups: Backups::default(),
             fitness: Fitness::default(),
             space: SpaceWatch::default(),
-            agreeing: Agreeing::new(&config.limits),
-            accessing: Accessing::default(),
+            agreeing: AgreementState::new(&config.limits),
+            accessing: AccessState::default(),
             transfer_patience: config.election_timeout + config.election_timeout,
             apply_budget_bytes: APPLY_BYTES_PER_TURN,
             proposals: Proposals::default(),
             reads: ReadQueue::default(),
             bodies: Bodies::default(),
             fetches: Fetches::default(),
-            live: Live::default(),
+            live: Referenced::default(),
             relocation: Relocation::default(),
             repair: Repair::default(),
-            serving: Servings::default(),
+            serving: RepairServer::default(),
             turned_at: now.monotonic,
             tick_at: None,
             group: config.group,
@@ -444,8 +437,7 @@ impl<S: StateMachine> Engine<S> {
         Ok(engine)
     }
 
-    /// Takes one input and appends what follows from it to `effects`. Total: nothing that comes from
-    /// outside makes it panic.
+    /// Handles one input and appends its effects to `effects`. Never panics on external input.
     // Most callers know which input it is; inlined, the dispatch goes away.
     #[inline]
     pub fn step(&mut self, now: Now, input: Input, effects: &mut Vec<Effect<S::Reply>>) {
@@ -506,10 +498,10 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Takes a request that came with a later level, or says why it cannot be done.
+    /// Handles a request of a kind that was introduced after level 1.
     ///
     /// # Errors
-    /// What is in the way.
+    /// The reason why the request is refused.
     pub fn ask(&mut self, now: Now, token: Token, ask: &Ask) -> Result<(), AskError> {
         if !self.raft.is_leader() {
             let leader = self.raft.leader();
@@ -526,7 +518,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Stops for good: from now on nothing is believed and nothing is done.
+    /// Stops the engine permanently: all further input is ignored.
     #[cold]
     pub fn fail(&mut self, reason: String, effects: &mut Vec<Effect<S::Reply>>) {
         self.failure = Some(reason.clone());
@@ -576,10 +568,10 @@ impl<S: StateMachine> Engine<S> {
         self.relocate(now, effects);
         self.raft.on_turn(now.monotonic, &mut self.outputs);
         self.after_raft(now, effects);
-        self.look_again(now.monotonic, effects);
+        self.check_wake_ups(now.monotonic, effects);
         self.keep_snapshots(effects);
         self.note_many_body_changes();
-        self.tell_repaired(effects);
+        self.report_repaired(effects);
         self.settle(effects);
         self.pull(now.monotonic, effects);
         self.raft.trim_cache();
@@ -635,19 +627,19 @@ impl<S: StateMachine> Engine<S> {
         if let Err(response) = outcome {
             effects.push(Effect::Respond { token, response });
         }
-        // What could be said at once, as that reads fail or another transfer is replaced.
+        // Raft may have immediate outputs, such as failed reads or a replaced transfer.
         if !self.outputs.is_empty() {
             self.after_raft(now, effects);
         }
     }
 
-    /// Whether a request that only a leader serves may come in at all.
+    /// Admission control for requests that only a leader serves.
     fn admit(&self, request: &Request) -> Result<(), Rejection> {
         if !self.raft.is_leader() {
             return Err(Rejection::NotLeader { leader: self.raft.leader() });
         }
         match request {
-            // What came in now would have to be sent to the next leader first.
+            // A new entry would delay the transfer: it must reach the target first.
             Request::Propose(_) | Request::Change(_) => match self.raft.transferring_to() {
                 Some(to) => Err(Rejection::Transferring { to }),
                 None => self.check_room(),
@@ -685,7 +677,7 @@ impl<S: StateMachine> Engine<S> {
             + self.agreeing.waiting()
     }
 
-    /// Carries on what Raft put out, applies what is committed, and tells of a changed role.
+    /// Handles Raft's outputs, reports a role change, and applies committed entries.
     fn after_raft(&mut self, now: Now, effects: &mut Vec<Effect<S::Reply>>) {
         if !self.outputs.is_empty() {
             let mut outputs = core::mem::take(&mut self.outputs);
@@ -702,8 +694,8 @@ impl<S: StateMachine> Engine<S> {
         self.answer_change(effects);
         // Before applying: what this member proposed as a leader may just have been replaced, and
         // must not be answered with somebody else's entry.
-        self.tell_role(now, effects);
-        self.tell_membership(effects);
+        self.report_role(now, effects);
+        self.report_membership(effects);
         self.answer_transfers(now, effects);
         self.apply_committed(effects);
     }
@@ -741,7 +733,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    fn tell_role(&mut self, now: Now, effects: &mut Vec<Effect<S::Reply>>) {
+    fn report_role(&mut self, now: Now, effects: &mut Vec<Effect<S::Reply>>) {
         let (role, term, leader) = (self.raft.role(), self.raft.term(), self.raft.leader());
         if self.told == (role, term, leader) {
             return;
@@ -770,7 +762,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Moves log time on when something is due and nobody else makes an entry.
+    /// Appends a tick to advance log time, if a deadline is due and no other entry is pending.
     fn append_tick(&mut self, now: Now) {
         let is_due = self.tick_deadline(now).is_some_and(|at| at <= now.monotonic);
         if is_due && self.raft.last_index() == self.applied_index {
@@ -780,11 +772,11 @@ impl<S: StateMachine> Engine<S> {
 
     /// When the state machine's next deadline passes in log time, on the monotonic clock.
     fn tick_deadline(&self, now: Now) -> Option<Micros> {
-        // With entries on their way log time moves by itself; applying them asks again.
+        // Pending entries advance log time anyway; the deadline is recomputed after they are applied.
         if !self.raft.is_leader() || self.raft.last_index() != self.applied_index {
             return None;
         }
-        // The next leader does it, or this one once it leads on.
+        // Leave the tick to the next leader, or append it if the transfer fails.
         if self.raft.transferring_to().is_some() {
             return None;
         }
@@ -803,9 +795,9 @@ impl<S: StateMachine> Engine<S> {
     }
 }
 
-/// What those around an engine may know of it.
+/// Accessors.
 impl<S: StateMachine> Engine<S> {
-    /// How it is.
+    /// The current status.
     #[must_use]
     pub fn status(&self) -> Status {
         Status {
@@ -834,13 +826,13 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Entries that this member lacked and has again, since it began.
+    /// The number of entries repaired since this engine started.
     #[must_use]
     pub fn repaired(&self) -> u64 {
-        self.repair.mended.entries()
+        self.repair.count.entries()
     }
 
-    /// Why nothing more is done, if something has failed for good.
+    /// The fatal error that stopped the engine, if any.
     #[must_use]
     pub fn failure(&self) -> Option<&str> {
         self.failure.as_deref()
@@ -852,7 +844,7 @@ impl<S: StateMachine> Engine<S> {
         self.applied_index
     }
 
-    /// Raft, to look at.
+    /// Read-only access to Raft.
     #[must_use]
     pub fn raft(&self) -> &Raft {
         &self.raft
@@ -862,13 +854,13 @@ impl<S: StateMachine> Engine<S> {
         self.raft.note_vouched(by);
     }
 
-    /// The state machine, to look at.
+    /// Read-only access to the state machine.
     #[must_use]
     pub fn machine(&self) -> &S {
         &self.machine
     }
 
-    /// What the records' checksums are bound to.
+    /// The seed that binds record checksums to this cluster and group.
     #[must_use]
     pub fn checksum_seed(&self) -> ChecksumSeed {
         self.seed
@@ -883,7 +875,7 @@ impl<S: StateMachine> Engine<S> {
         self.check_latest();
     }
 
-    /// Checks what does not take longer the more clients there are.
+    /// Checks the invariants whose cost does not grow with the number of clients.
     ///
     /// # Panics
     /// With the name of the invariant that does not hold.

@@ -1,4 +1,4 @@
-//! Batches that form by themselves: whatever waited when the loop turned becomes one entry.
+//! Batching without a timer: all blocks that arrive during a turn become one entry.
 //!
 //! Owns the open batch and the tokens of blocks that are in the log and not yet applied.
 //! Next: `apply` answers them.
@@ -19,7 +19,7 @@ use alloc::vec::Vec;
 #[derive(Debug, Default)]
 pub(super) struct Proposals {
     batch: RecordBuilder,
-    /// Who asked for each block, oldest first: those in the log, then those of the open batch.
+    /// The token of each pending block, oldest first: blocks in the log, then those of the open batch.
     tokens: VecDeque<Token>,
     /// Blocks of the open batch.
     batch_blocks: usize,
@@ -40,13 +40,13 @@ impl Proposals {
         self.tokens.len()
     }
 
-    /// How many blocks of entry `index` somebody waits for: all, if this member proposed it in its
-    /// present term, or none. Each has its token taken as it is applied.
+    /// Returns how many blocks of entry `index` have a waiting client: all if this member proposed it in its current
+    /// term, otherwise none. The caller takes each block's token as it applies the block.
     pub(super) fn take_entry(&mut self, index: LogIndex) -> usize {
         if self.appended.front().is_none_or(|appended| appended.index != index) {
             return 0;
         }
-        let appended = self.appended.pop_front().expect("just seen");
+        let appended = self.appended.pop_front().expect("checked above");
         self.uncommitted_bytes -= appended.bytes;
         appended.blocks
     }
@@ -99,12 +99,12 @@ impl<S: StateMachine> Engine<S> {
         Ok(())
     }
 
-    /// What is refused here never enters the log.
+    /// Validates a block before it enters the log.
     fn check_block(&self, now: Now, bytes: &[u8]) -> Result<(), Response<S::Reply>> {
         let block = Block::parse(bytes).map_err(|error| {
             Response::Rejected(Rejection::Malformed { reason: error.to_string() })
         })?;
-        // A build that knows no users would not know what to do with one either.
+        // This also keeps owned sessions from builds without users, which could not apply them.
         if block.kind == BlockKind::OpenSession
             && block.owner() != UserId::ZERO
             && self.access().user(block.owner()).is_none()
@@ -129,7 +129,7 @@ impl<S: StateMachine> Engine<S> {
     /// flush carries more. A leader whose own disk has stalled goes at the pace of its followers'.
     pub(super) fn seal_batch(&mut self, now: Now) {
         let settled_index = self.raft.durable_index().max(self.raft.commit_index());
-        // A log that has yet to grow up to an installed snapshot ends before what is committed.
+        // Until the log reaches an installed snapshot, it ends before the commit index.
         let unsettled = self.raft.last_index().0.saturating_sub(settled_index.0);
         let is_disk_busy = unsettled >= limits::UNSETTLED_RECORDS_MAX;
         if !is_disk_busy {
@@ -137,7 +137,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// What is taken from now on comes in a later entry.
+    /// Seals the open batch, if any, so that further blocks go into a later entry.
     pub(super) fn seal_open_batch(&mut self, now: Now) {
         if self.proposals.batch_blocks > 0 {
             self.seal(now);

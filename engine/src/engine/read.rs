@@ -1,11 +1,10 @@
 //! Queries, answered once a quorum has confirmed that this member still leads and everything older
 //! is applied (thesis §6.4); and watches, which only hint.
 //!
-//! What becomes available wakes one watcher, the one that has waited longest. It may hang, or be gone
-//! without a word; so after a while this module looks whether somebody has come, and else wakes the next
-//! ones, twice as many each time.
+//! Each item that becomes available wakes the longest-waiting watcher. That client may hang or be gone, so this module
+//! checks after a while whether the item was taken. If not, it wakes more watchers, twice as many each time.
 //!
-//! Next: `bodies` sends what answers refer to.
+//! Next: `fetches` sends what answers refer to.
 
 use super::{Effect, Engine};
 use crate::access::Who;
@@ -19,7 +18,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::marker::PhantomData;
 
-/// Somebody who waits until something can be had.
+/// A client that waits for an item to become available.
 #[derive(Debug)]
 struct Watch {
     key: u64,
@@ -27,37 +26,37 @@ struct Watch {
     query: Bytes,
 }
 
-/// Something that a watcher was told of while others went on waiting.
+/// A wake-up to follow up on, because other watchers are still waiting.
 #[derive(Clone, Copy, Debug)]
 struct Announced {
-    /// When to look whether somebody has come for it.
+    /// When to check whether the item was taken.
     look_at: Micros,
-    /// What could be had first, if the state machine can tell.
+    /// The first available item, if the state machine identifies it.
     first: Option<u64>,
-    /// The log's end when the watcher was told. With that not applied yet, its command cannot be either.
+    /// The last index at the wake-up. The watcher's command cannot be applied before this entry.
     log_end: LogIndex,
-    /// Watchers to wake if nobody has come.
+    /// How many watchers to wake if the item was not taken.
     wake: usize,
 }
 
 #[derive(Debug)]
 pub(super) struct ReadQueue<R> {
-    /// Every query that is not answered yet, and who asks. Among them is what somebody may not have, unless this member
-    /// has missed something.
+    /// Unanswered queries with their callers. Also denied requests, until this member's state is confirmed to be
+    /// current.
     queries: BTreeMap<Token, (Who, Request)>,
-    /// Their bytes, and those of the watches.
+    /// Total size of the queries and watches.
     bytes: usize,
-    /// Confirmed ones, with what must be applied before they are answered; indices do not fall.
+    /// Confirmed queries with their read indices, which never decrease.
     pub(super) confirmed: VecDeque<(LogIndex, Token)>,
     /// Watchers of each key, oldest first.
     watchers: BTreeMap<u64, VecDeque<Token>>,
     deadlines: BTreeSet<(Micros, Token)>,
     watches: BTreeMap<Token, Watch>,
-    /// By key; none of a key that nobody watches.
+    /// By key; only for keys that have watchers.
     announced: BTreeMap<u64, Announced>,
-    /// When to look at which of them.
+    /// The keys of `announced`, ordered by when they are checked.
     looks: BTreeSet<(Micros, u64)>,
-    /// Keys of which a watcher was woken since the last turn.
+    /// Keys for which a watcher was woken since the last turn.
     woken: Vec<u64>,
     replies: PhantomData<R>,
 }
@@ -129,7 +128,7 @@ impl<R> ReadQueue<R> {
         self.bytes -= query.len();
         self.deadlines.remove(&(until, token));
         if let Some(tokens) = self.watchers.get_mut(&key) {
-            // Whoever is woken or has waited longest stands in front.
+            // Usually a short search: the woken or oldest watcher is at the front.
             if let Some(at) = tokens.iter().position(|watcher| *watcher == token) {
                 tokens.remove(at);
             }
@@ -141,13 +140,13 @@ impl<R> ReadQueue<R> {
         true
     }
 
-    /// The query of whoever has waited longest for `key`.
+    /// The token and query of the oldest watcher of `key`.
     fn longest_waiting(&self, key: u64) -> Option<(Token, &Bytes)> {
         let token = *self.watchers.get(&key)?.front()?;
         Some((token, &self.watches.get(&token)?.query))
     }
 
-    /// Tells whoever has waited longest for `key` that it can be had.
+    /// Wakes the oldest watcher of `key`.
     fn wake(&mut self, key: u64, effects: &mut Vec<Effect<R>>) {
         if let Some((token, _)) = self.longest_waiting(key) {
             self.remove_watch(token);
@@ -155,7 +154,7 @@ impl<R> ReadQueue<R> {
         }
     }
 
-    /// Notes when to look at `key` again, if anybody waits for it still.
+    /// Schedules a check of `key`, if it still has watchers.
     fn note_announced(&mut self, key: u64, announced: Announced) {
         if !self.watchers.contains_key(&key) {
             return;
@@ -171,13 +170,13 @@ impl<R> ReadQueue<R> {
         Some(announced)
     }
 
-    /// Something that was announced a term ago or more.
+    /// Removes and returns a wake-up whose check is due.
     fn take_due_look(&mut self, now: Micros) -> Option<(u64, Announced)> {
         let (_, key) = *self.looks.first().filter(|(look_at, _)| *look_at <= now)?;
         Some((key, self.forget_announced(key)?))
     }
 
-    /// The client is gone. Its queries are still answered, to nobody.
+    /// Drops the watch of a client that is gone. A query still gets its response.
     pub(super) fn forget(&mut self, token: Token) {
         self.remove_watch(token);
     }
@@ -238,8 +237,8 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// The leader is gone. What the reads of a follower wait for may never come: it is cut off, or is a
-    /// member no more.
+    /// Fails confirmed reads when the leader is gone. This follower may be partitioned or removed, and never reach
+    /// their read index.
     pub(super) fn abandon_reads(&mut self, effects: &mut Vec<Effect<S::Reply>>) {
         for (_, token) in core::mem::take(&mut self.reads.confirmed) {
             if self.reads.remove_query(token).is_some() {
@@ -249,8 +248,8 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Whether the log has grown up to the state, so that every body can be had. After a snapshot was
-    /// installed it takes a while.
+    /// Whether the log has reached the applied index, so that every body is readable. False for a while after a
+    /// snapshot is installed.
     fn has_bodies(&self) -> bool {
         self.applied_index <= self.raft.last_index()
     }
@@ -261,13 +260,13 @@ impl<S: StateMachine> Engine<S> {
         self.reads.add_query(who, token, Request::Query(query));
     }
 
-    /// Somebody may not have this, as far as this member knows: it makes sure that it knows enough.
-    pub(super) fn doubt(&mut self, who: Who, token: Token, request: Request) {
+    /// Holds a denied request until a read round confirms that this member's state is current.
+    pub(super) fn confirm_denial(&mut self, who: Who, token: Token, request: Request) {
         self.raft.read_here(token, &mut self.outputs);
         self.reads.add_query(who, token, request);
     }
 
-    /// Answers from what is applied here, however old.
+    /// Answers from the local state, however stale.
     pub(super) fn query_stale(
         &mut self,
         token: Token,
@@ -297,7 +296,7 @@ impl<S: StateMachine> Engine<S> {
         match self.machine.watch(query) {
             Watched::Ready | Watched::Invalid => Err(Response::Ready),
             Watched::Wait(key) => {
-                // A copy, as these few bytes would keep the whole buffer that they came in.
+                // Copy, so that these few bytes do not keep the whole receive buffer alive.
                 let query = Bytes::copy_from_slice(query);
                 self.reads.add_watch(token, Watch { key, until, query });
                 Ok(())
@@ -305,20 +304,20 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Tells one watcher for each thing that became available, the longest waiting first.
+    /// Wakes one watcher for each item that became available, oldest first.
     pub(super) fn wake_watchers(&mut self, effects: &mut Vec<Effect<S::Reply>>) {
         let mut woken = core::mem::take(&mut self.reads.woken);
         let known = woken.len();
         self.machine.take_woken(&mut woken);
         woken[known..].iter().for_each(|key| self.reads.wake(*key, effects));
-        // Mostly nobody waits on, and there is nothing to look at again.
+        // Usually no watcher is left, and no check is needed.
         woken.retain(|key| self.reads.watchers.contains_key(key));
         woken.dedup();
         self.reads.woken = woken;
     }
 
-    /// Looks whether somebody has come for what was announced a term ago, and wakes the next watchers if not.
-    pub(super) fn look_again(&mut self, now: Micros, effects: &mut Vec<Effect<S::Reply>>) {
+    /// Checks whether items were taken within `WAKE_UP_TERM` of a wake-up, and wakes more watchers if not.
+    pub(super) fn check_wake_ups(&mut self, now: Micros, effects: &mut Vec<Effect<S::Reply>>) {
         while let Some((key, announced)) = self.reads.take_due_look(now) {
             let Some(first) = self.still_ready(key) else { continue };
             let is_fetched = first.is_some() && first != announced.first;
@@ -326,11 +325,11 @@ impl<S: StateMachine> Engine<S> {
             let next = if is_fetched {
                 Announced { look_at, first, log_end: self.raft.last_index(), wake: 1 }
             } else if self.applied_index < announced.log_end {
-                // On a log that takes longer than a term, to wake more would only make it slower.
+                // The log is the bottleneck; waking more watchers would only slow it down.
                 Announced { look_at, ..announced }
             } else {
                 (0..announced.wake).for_each(|_| self.reads.wake(key, effects));
-                // A machine that cannot tell what is fetched may have much that comes and goes.
+                // Without `first_ready`, items may be coming and going unnoticed, so do not double.
                 let wake = if first.is_some() { 2 * announced.wake } else { 1 };
                 Announced { look_at, first, log_end: self.raft.last_index(), wake }
             };
@@ -348,8 +347,8 @@ impl<S: StateMachine> Engine<S> {
         self.reads.woken = woken;
     }
 
-    /// If something can be had for `key` and somebody waits for it: what can be had first, as far as the state
-    /// machine can tell.
+    /// `Some` if `key` has both a watcher and an available item; holds the first item, if the state machine identifies
+    /// it.
     fn still_ready(&self, key: u64) -> Option<Option<u64>> {
         let (_, query) = self.reads.longest_waiting(key)?;
         let is_ready = !matches!(self.machine.watch(query), Watched::Wait(_));

@@ -1,4 +1,4 @@
-//! Whom a message wakes: an engine alone in its group, whose clients are played here.
+//! Tests of which watchers a message wakes, on a single-member engine with simulated clients.
 
 use super::{Effect, Engine};
 use crate::api::{Request, Response, Token};
@@ -18,7 +18,7 @@ use bytes::Bytes;
 struct Alone {
     engine: Engine<Queues>,
     now: Now,
-    /// Who was told that something can be had, in order.
+    /// The tokens of woken watchers, in order.
     woken: Vec<u64>,
     answers: Vec<Response<Reply>>,
     session: SessionId,
@@ -119,7 +119,7 @@ fn whoever_hangs_keeps_no_message_from_the_next_in_line() {
     alone.send();
     assert_eq!(alone.woken, [1]);
     alone.wait(Micros(WAKE_UP_TERM.0 - 1));
-    assert_eq!(alone.woken, [1], "it has a term to come");
+    assert_eq!(alone.woken, [1], "the first watcher still has time");
     let deadline = alone.engine.next_deadline().unwrap();
     assert!(deadline <= alone.now.monotonic + Micros(1), "the engine asks to be woken for it");
     alone.wait(Micros(1));

@@ -1,18 +1,17 @@
-//! Relocation: what little is left of old entries is put together in new ones.
+//! Relocation: collects the last live bodies of old entries in new entries.
 //!
-//! An entry is a batch, and the last body in it keeps all of its record. So the leader looks for archived
-//! entries that are mostly dead, reads what is live of them, and appends it again, in an entry of a kind of
-//! its own. Every member applies that alike: a body lies where the new entry has it from then on, and
-//! nothing else about its message changes. The old entry is named by nobody any more and goes as any other
-//! does. What has moved or ended meanwhile is passed over, so a crash or another leader costs nothing.
+//! An entry is a batch, and a single live body keeps its whole record. So the leader looks for archived entries that
+//! are mostly dead, reads their live bodies, and appends them in a relocation entry. Every member applies it alike: the
+//! body is now read from the new entry, and nothing else about its message changes. The old entry is no longer
+//! referenced and is released as usual. Bodies that have moved or died meanwhile are skipped, so a crash or a leader
+//! change is harmless.
 //!
-//! Owns one pass at a time, begun when the store was told to let go of something: first all live entries are
-//! weighed, a part with each turn, then the sparse ones are read, one after the other and the oldest first. A
-//! pass reads at most twice as many bytes as are logged between two snapshots, and so writes at most as many
-//! as the log does anyway; one entry is under way at a time, and it is small. Without entries there are no
-//! snapshots, and without these no passes. Never touches an entry of which most is live, nor one with a
-//! single message, since nothing would be won. A remembered reply from before the move still keeps the old
-//! entry, because its repetition must bring the same bytes.
+//! Owns one pass at a time, started by a purge. It first weighs all live entries, one part per turn, and then reads the
+//! sparse ones, oldest first. A pass reads at most twice as many bytes as are logged between two snapshots, and so
+//! writes no more than the log does anyway; only one small entry is in flight at a time. An idle log takes no
+//! snapshots, and so runs no passes. Never touches an entry that is mostly live or has a single message, since nothing
+//! would be gained. A remembered reply from before the move still pins the old entry, because a retry must get the same
+//! bytes.
 //!
 //! ```text
 //!  payload
@@ -22,9 +21,9 @@
 //!  +-----+------------+-------------+---------+-------+----
 //! ```
 //!
-//! Little-endian. Next: `live` for when an entry goes, `storage::clean` for what becomes of its bytes.
+//! Little-endian. Next: `referenced` for when an entry is released, `storage::clean` for how its space is reclaimed.
 
-use super::bodies::body_of;
+use super::fetches::body_of;
 use super::{Effect, Engine};
 use crate::block;
 use crate::ids::{LogIndex, Position};
@@ -38,24 +37,23 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 const PAYLOAD_VERSION: u8 = 1;
-/// Before each body in a payload.
+/// The header before each body in a payload.
 const ITEM_HEADER_BYTES: usize = 16;
 
-/// An entry of moved bodies takes no further one once it has so many bytes: it goes between the entries
-/// of clients, who do not notice.
+/// A relocation entry is closed at this size, so that it does not noticeably delay clients' entries.
 const ENTRY_BYTES_TARGET: usize = 256 * 1024;
 
-/// Sparse entries that one pass knows of; the newer ones are left to the next.
+/// The most sparse entries per pass; newer ones are left to the next pass.
 const SPARSE_MAX: usize = 65_536;
 
-/// An entry is sparse if less than one byte in so many is live.
+/// An entry is sparse if less than 1/`SPARSE` of its bytes is live.
 const SPARSE: u64 = 2;
-/// The same while this node is short of space: what is written before more is given back must be little.
+/// Replaces `SPARSE` while this node is short of space, when little may be written before space is freed.
 const SPARSE_WHEN_SHORT: u64 = 8;
 
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 enum Stage {
-    /// Until the store is told to let go of something.
+    /// Idle until the next purge.
     #[default]
     Resting,
     /// The live entries are weighed; this part is next.
@@ -75,7 +73,7 @@ pub(super) struct Relocation {
     /// Bytes of records that may still be read.
     budget_bytes: u64,
     is_reading: bool,
-    /// Read, and not appended yet; with where they lie.
+    /// Bodies read but not yet appended, with their old positions.
     bodies: VecDeque<(Position, Bytes)>,
     bodies_bytes: usize,
     /// The last entry that was appended.
@@ -83,14 +81,14 @@ pub(super) struct Relocation {
 }
 
 impl Relocation {
-    /// The store was told to let go of what the log has passed.
+    /// Starts a pass after a purge, unless one is running.
     pub(super) fn begin(&mut self, budget_bytes: u64) {
         if self.stage == Stage::Resting {
             *self = Self { stage: Stage::Weighing(0), budget_bytes, ..Self::default() };
         }
     }
 
-    /// Everything is weighed. Little that could be won is left for a later pass.
+    /// Ends the weighing. A small gain is left for a later pass.
     fn end_weighing(&mut self, dead_bytes_min: u64) {
         let is_worth_it = self.dead_bytes > dead_bytes_min;
         self.stage = if is_worth_it { Stage::Moving } else { Stage::Resting };
@@ -125,7 +123,7 @@ struct Moved<'a> {
     body: &'a [u8],
 }
 
-/// The bodies in a payload, in order; none if it is no such payload.
+/// The bodies in a relocation payload, in order; `None` if it is malformed.
 fn moved(payload: &[u8]) -> Option<Vec<Moved<'_>>> {
     let mut reader = Reader(payload);
     if reader.array()? != [PAYLOAD_VERSION] {
@@ -142,7 +140,7 @@ fn moved(payload: &[u8]) -> Option<Vec<Moved<'_>>> {
     Some(all)
 }
 
-/// What in a record may be a body.
+/// The parts of a record that may be bodies.
 fn bodies_in<S: StateMachine>(record: &Record) -> Vec<BodyRef> {
     let mut bodies = Vec::new();
     let mut push = |offset: usize, len: usize| {
@@ -171,7 +169,7 @@ fn bodies_in<S: StateMachine>(record: &Record) -> Vec<BodyRef> {
 }
 
 impl<S: StateMachine> Engine<S> {
-    /// Goes on with the pass, on a leader; gives it up on anybody else.
+    /// Continues the pass on a leader; aborts it on any other member.
     pub(super) fn relocate(&mut self, now: Now, effects: &mut Vec<Effect<S::Reply>>) {
         if self.relocation.stage == Stage::Resting {
             return;
@@ -203,7 +201,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// The store says which of the entries that it weighed are sparse, and what is dead of each.
+    /// Records the sparse entries that the store found, with their dead bytes.
     pub(super) fn on_sparse(&mut self, sparse: &[(LogIndex, u64)]) {
         for (index, dead_bytes) in sparse {
             self.relocation.dead_bytes += dead_bytes;
@@ -224,7 +222,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Reads the next sparse entry, or appends what was read of several.
+    /// Reads the next sparse entry, or appends the bodies collected so far.
     fn move_bodies(&mut self, now: Now, effects: &mut Vec<Effect<S::Reply>>) {
         let relocation = &mut self.relocation;
         let has_room = relocation.bodies_bytes < ENTRY_BYTES_TARGET && relocation.budget_bytes > 0;
@@ -245,7 +243,7 @@ impl<S: StateMachine> Engine<S> {
         self.relocation.appended = self.append(now, builder, EntryKind::Relocation);
     }
 
-    /// What was read of a sparse entry; nothing if the store does not have it.
+    /// Completes the read of a sparse entry; `records` is empty if the store lacks it.
     pub(super) fn on_fetched_to_relocate(&mut self, records: &[Record]) {
         if core::mem::take(&mut self.relocation.is_reading) {
             records.iter().for_each(|record| self.collect_bodies(record));
@@ -272,7 +270,7 @@ impl<S: StateMachine> Engine<S> {
     ) {
         let index = record.index();
         let Some(moved) = moved(record.payload()) else {
-            // What it means would be skipped, and the members would differ.
+            // Skipping the entry would make the members diverge.
             let reason = format!(
                 "entry {index} cannot be applied: it moves bodies in an unknown way; upgrade this node"
             );
@@ -284,7 +282,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// When a turn must come for a pass.
+    /// When the pass needs its next turn.
     pub(super) fn relocation_deadline(&self) -> Option<Micros> {
         self.is_relocation_ready().then_some(Micros::ZERO)
     }

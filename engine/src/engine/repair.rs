@@ -1,18 +1,18 @@
-//! Repair: records of committed entries that this member lacks are pulled from the others. After a
-//! snapshot came, the bodies that its state refers to are elsewhere; and a disk may damage what it holds
-//! (Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018).
+//! Repair: fetches missing records of committed entries from other members. Records are missing after a snapshot is
+//! installed, since it holds no bodies, and after disk damage (Alagappan et al., "Protocol-Aware Recovery for
+//! Consensus-Based Storage", FAST 2018).
 //!
-//! Owns the set of what is missing, and one request at a time, to the leader first and to the others in
-//! turn. It is a set and not a stream: whatever is lost, doubled or overtaken, what is not durable here
-//! is asked for again. No term matters, since a committed entry is the same everywhere. Only what the
-//! store has reported as durable is missing no more; whoever waits for a body gets it before.
+//! Owns the set of missing entries and one request at a time, sent to the leader first and then to the others in turn.
+//! An entry stays in the set, and is requested again, until the store reports it durable, so messages may be dropped,
+//! duplicated or reordered. Waiting answers get their bodies before that. Terms do not matter, since a committed entry
+//! is the same everywhere.
 //!
-//! What no member has although the state refers to it is *lost*: told once, answered as lost, and asked
-//! for now and then all the same. While a single member does not answer, nothing is.
-//! Next: `serve` for who answers, `indices` for the set, `bodies` for who waits.
+//! An entry that the state refers to and no member has is *lost*: it is reported once, answered as lost, and still
+//! requested periodically. Nothing is declared lost while any member fails to answer.
+//! Next: `repair_server` for the other side, `index_set` for the set, `fetches` for the waiting answers.
 
-use super::indices::Indices;
-use super::mended::Mended;
+use super::index_set::IndexSet;
+use super::repair_count::RepairCount;
 use super::{Effect, Engine, Event};
 use crate::ids::{LogIndex, NodeId, Term};
 use crate::limits;
@@ -24,31 +24,31 @@ use crate::time::Micros;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-/// Pause after everybody was asked and nothing new came of it.
+/// The back-off after requests that made no progress.
 const PAUSE: Micros = Micros::from_millis(200);
 
-/// Pause between two searches for what was nowhere.
+/// The interval between searches for lost entries.
 const LOST_PAUSE: Micros = Micros::from_secs(10);
 
-/// What is missing, and the search for it.
+/// The missing entries, and the state of the search for them.
 #[derive(Debug, Default)]
 pub(super) struct Repair {
-    /// Whether the store has to be told what is needed, and to say what it lacks.
+    /// Whether an `Effect::Settle` is due, to find out which entries are missing.
     wants_settling: bool,
-    missing: Indices,
-    /// Of the missing ones, those that no member has.
+    missing: IndexSet,
+    /// The missing entries that no member has.
     lost: BTreeSet<LogIndex>,
-    /// Records on their way to the disk, and their bytes.
+    /// Fetched records that are being written, with their sizes.
     archiving: BTreeMap<LogIndex, usize>,
     archiving_bytes: usize,
     asked: Option<Asked>,
-    /// Who is asked next, in the order of `Engine::sources`.
+    /// The member to ask next, as an index into `Engine::sources`.
     turn: usize,
-    /// Who does not have what, in this round.
+    /// Which members lack which entries, in this round.
     absent: BTreeMap<LogIndex, Absence>,
-    /// Nobody is asked before.
+    /// No request is sent before this time.
     rests_until: Micros,
-    pub(super) mended: Mended,
+    pub(super) count: RepairCount,
 }
 
 /// A request under way.
@@ -61,9 +61,9 @@ struct Asked {
 /// What is known of a missing entry.
 #[derive(Debug, Default)]
 struct Absence {
-    /// They do not have it.
+    /// The members that lack the entry.
     nodes: BTreeSet<NodeId>,
-    /// As much had one of them applied that may have let it go.
+    /// The highest applied index among them; by then they may have released the entry.
     applied: LogIndex,
 }
 
@@ -71,16 +71,16 @@ impl Repair {
     /// After a recovery.
     pub(super) fn recovered(&mut self, recovered: &Recovered) {
         self.begin_anew();
-        self.mended = Mended::of(recovered);
+        self.count = RepairCount::of(recovered);
     }
 
     /// After a recovery, and after a snapshot was installed.
     pub(super) fn begin_anew(&mut self) {
-        let mended = core::mem::take(&mut self.mended);
-        *self = Self { wants_settling: true, mended, ..Self::default() };
+        let count = core::mem::take(&mut self.count);
+        *self = Self { wants_settling: true, count, ..Self::default() };
     }
 
-    /// Whether it is known what is missing, and nothing is that any member has.
+    /// Whether the store was checked, and nothing is missing except lost entries.
     pub(super) fn is_done(&self) -> bool {
         !self.wants_settling && self.missing() == 0
     }
@@ -103,17 +103,17 @@ impl Repair {
         self.lost.contains(&index)
     }
 
-    /// The entry is there again, or is needed no more.
-    fn strike(&mut self, index: LogIndex) {
+    /// Forgets an entry that is repaired or no longer needed.
+    fn forget(&mut self, index: LogIndex) {
         self.missing.remove(index);
         self.lost.remove(&index);
         self.absent.remove(&index);
     }
 
-    /// Entries from `from` on were replaced, or given up.
+    /// Forgets the entries from `from` on, which were truncated.
     pub(super) fn forget_from(&mut self, from: LogIndex) {
         let gone: Vec<LogIndex> = self.missing.iter_from(from).collect();
-        gone.into_iter().for_each(|index| self.strike(index));
+        gone.into_iter().for_each(|index| self.forget(index));
     }
 
     pub(super) fn next_deadline(&self) -> Option<Micros> {
@@ -122,7 +122,7 @@ impl Repair {
         }
         match &self.asked {
             Some(asked) => Some(asked.until),
-            // The next report of the store wakes it.
+            // Without room no deadline is needed: the store's next completion causes a turn.
             None => self.has_room().then_some(self.rests_until),
         }
     }
@@ -131,7 +131,7 @@ impl Repair {
         self.archiving_bytes < limits::INFLIGHT_BYTES_MAX
     }
 
-    /// What `node` may have, at most a message of it: `urgent` ones first.
+    /// The entries to ask `node` for, at most one request's worth; `urgent` ones first.
     fn wanted_of(&self, node: NodeId, urgent: &[LogIndex], last: LogIndex) -> Vec<LogIndex> {
         let is_wanted = |index: &LogIndex| {
             let is_absent = self.absent.get(index).is_some_and(|it| it.nodes.contains(&node));
@@ -149,10 +149,10 @@ impl Repair {
 }
 
 impl<S: StateMachine> Engine<S> {
-    /// Once the store knows the log as it is: says what is needed of what lies before it.
+    /// Tells the store which archived entries are needed, once it knows the current log.
     pub(super) fn settle(&mut self, effects: &mut Vec<Effect<S::Reply>>) {
         let base = self.raft.base().index;
-        // The log may begin anew while the state stays: a snapshot has filled the gap between the two.
+        // The log can be reset without a restore, when a snapshot only bridges the gap between log and state.
         let has_jumped = base != self.live.base() && !self.is_purge_due();
         if core::mem::take(&mut self.repair.wants_settling) || has_jumped {
             let live = self.settle_live(base);
@@ -160,12 +160,12 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// The store lacks these.
+    /// Records that these entries are missing from the store.
     pub(super) fn on_missing(&mut self, indices: &[LogIndex]) {
         for index in indices {
             self.repair.missing.insert(*index);
-            self.repair.mended.wait();
-            // It may just have been written, and be damaged again.
+            self.repair.count.mark_pending();
+            // A record that was just repaired may be damaged again.
             if let Some(bytes) = self.repair.archiving.remove(index) {
                 self.repair.archiving_bytes -= bytes;
             }
@@ -173,7 +173,7 @@ impl<S: StateMachine> Engine<S> {
         self.repair.rests_until = Micros::ZERO;
     }
 
-    /// The store has these again.
+    /// The repaired records of these entries are durable.
     pub(super) fn on_archived(
         &mut self,
         indices: &[LogIndex],
@@ -182,14 +182,14 @@ impl<S: StateMachine> Engine<S> {
         for index in indices {
             if let Some(bytes) = self.repair.archiving.remove(index) {
                 self.repair.archiving_bytes -= bytes;
-                self.repair.strike(*index);
-                self.repair.mended.count();
+                self.repair.forget(*index);
+                self.repair.count.add_entry();
             }
         }
         self.apply_committed(effects);
     }
 
-    /// Entries before the log that are needed no more, or that the log has passed without need.
+    /// After a purge: stops searching for entries that were released, or purged and not kept.
     pub(super) fn give_up_missing(
         &mut self,
         passed: (LogIndex, LogIndex),
@@ -197,11 +197,11 @@ impl<S: StateMachine> Engine<S> {
         released: &[LogIndex],
     ) {
         let (from, first) = passed;
-        released.iter().for_each(|index| self.repair.strike(*index));
+        released.iter().for_each(|index| self.repair.forget(*index));
         let passed = self.repair.missing.iter_from(from).take_while(|index| *index < first);
         let unneeded = passed.filter(|index| kept.binary_search(index).is_err());
         let unneeded: Vec<LogIndex> = unneeded.collect();
-        unneeded.into_iter().for_each(|index| self.repair.strike(index));
+        unneeded.into_iter().for_each(|index| self.repair.forget(index));
     }
 
     /// Whom to ask: the leader, which is likely to be up to date, and then the others.
@@ -213,7 +213,7 @@ impl<S: StateMachine> Engine<S> {
         sources
     }
 
-    /// Asks for what is missing, if nobody is being asked.
+    /// Requests missing entries, unless a request is in flight.
     pub(super) fn pull(&mut self, now: Micros, effects: &mut Vec<Effect<S::Reply>>) {
         if self.repair.missing.is_empty() {
             return;
@@ -225,7 +225,7 @@ impl<S: StateMachine> Engine<S> {
         let silent = self.repair.asked.take().map(|_| self.repair.turn);
         if silent.is_some() {
             self.repair.turn += 1;
-            self.strike_ended(effects);
+            self.forget_unreferenced(effects);
         }
         if now < self.repair.rests_until || !self.repair.has_room() {
             return;
@@ -238,7 +238,8 @@ impl<S: StateMachine> Engine<S> {
             let indices = self.repair.wanted_of(to, &urgent, self.raft.commit_index());
             if !indices.is_empty() {
                 if silent.is_some_and(|silent| turn <= silent) {
-                    // Only silent ones are left to ask. Others may since have got what they did not have.
+                    // Only unresponsive members are left. The others may have obtained the entries since, so ask them
+                    // again.
                     self.repair.absent.clear();
                 }
                 self.repair.turn = turn;
@@ -252,9 +253,9 @@ impl<S: StateMachine> Engine<S> {
         self.conclude(now, &sources, effects);
     }
 
-    /// What the state has let go since it was found missing is needed no more, and whoever had it may have let
-    /// it go too. A read that still waits for it is to be asked again: it was of an earlier state.
-    fn strike_ended(&mut self, effects: &mut Vec<Effect<S::Reply>>) {
+    /// Forgets missing entries that the state no longer refers to; other members may have released them too. A read
+    /// that still waits for one saw an earlier state, and must be retried.
+    fn forget_unreferenced(&mut self, effects: &mut Vec<Effect<S::Reply>>) {
         self.note_body_changes();
         let base = self.live.base();
         let before_log = self.repair.missing.iter_from(LogIndex::ZERO);
@@ -267,14 +268,14 @@ impl<S: StateMachine> Engine<S> {
         let replied = self.replied_until(base);
         ended.retain(|index| !replied.contains(index));
         for index in ended {
-            self.repair.strike(index);
+            self.repair.forget(index);
             self.refuse_bodies(index, false, effects);
         }
     }
 
-    /// Everybody has answered, and nobody has what is left: what the state refers to of it is lost.
+    /// Ends a round in which no member had the remaining entries. Those that the state refers to are lost.
     fn conclude(&mut self, now: Micros, sources: &[NodeId], effects: &mut Vec<Effect<S::Reply>>) {
-        self.strike_ended(effects);
+        self.forget_unreferenced(effects);
         let is_everybodys = |absence: &Absence| sources.iter().all(|n| absence.nodes.contains(n));
         let alone = Absence::default();
         let commit_index = self.raft.commit_index();
@@ -282,7 +283,8 @@ impl<S: StateMachine> Engine<S> {
         for index in self.repair.missing.iter_from(LogIndex::ZERO) {
             let absence = self.repair.absent.get(&index).unwrap_or(&alone);
             let is_known = !self.repair.archiving.contains_key(&index) && index <= commit_index;
-            // Whoever has applied it may have let it go, and this member cannot apply so much without it.
+            // Members that applied the entry may have released it, and this member cannot catch up with them without
+            // it.
             let is_in_the_way = index > self.applied_index && !self.raft.is_leader();
             let is_certain = is_in_the_way || self.knows_since(absence.applied);
             if is_known && is_everybodys(absence) && is_certain {
@@ -294,12 +296,12 @@ impl<S: StateMachine> Engine<S> {
         for index in gone {
             let is_unapplied = index > self.applied_index;
             if is_unapplied && !self.raft.is_leader() {
-                // It lies in everybody's snapshots by now.
+                // Every other member's snapshot covers the entry by now.
                 self.raft.request_snapshot();
                 continue;
             }
             if index > self.raft.base().index && !is_unapplied {
-                // No follower gets past it by the log. With the next snapshot the log begins behind it.
+                // Replication cannot get a follower past this entry. A new snapshot moves the log's start beyond it.
                 self.snapshots.want(self.applied_index);
             }
             let is_needed = is_unapplied || self.live.is_named(index) || replied.contains(&index);
@@ -313,8 +315,8 @@ impl<S: StateMachine> Engine<S> {
         self.repair.rests_until = now + if is_open { PAUSE } else { LOST_PAUSE };
     }
 
-    /// Whether this member's state is no older than that of one that had applied `applied`. Alone, it
-    /// must have applied all that was ever committed.
+    /// Whether this member's state is at least as new as `applied`. With no other member to compare with, it must have
+    /// applied every committed entry.
     fn knows_since(&self, applied: LogIndex) -> bool {
         self.raft.leader().is_some()
             && self.applied_index >= applied
@@ -322,7 +324,7 @@ impl<S: StateMachine> Engine<S> {
             && (applied > LogIndex::ZERO || self.applied_index == self.raft.commit_index())
     }
 
-    /// Records came, or the news that there are none.
+    /// Handles the response to a request for records.
     pub(super) fn on_records(
         &mut self,
         now: Micros,
@@ -364,18 +366,16 @@ impl<S: StateMachine> Engine<S> {
         self.raft.term_at(index).or_else(in_snapshot)
     }
 
-    /// Whether a whole record that was read is not the one that is durable under its index, but one that this
-    /// has replaced: the disk has lost the write that it had vouched for. Of an entry that is not durable the
-    /// disk may well have an earlier record.
+    /// Whether an intact record from the disk should have been replaced by the durable entry at its index, which means
+    /// that the disk dropped a synced write. For an entry that is not durable yet, an older record is normal.
     pub(crate) fn is_outdated(&self, record: &Record) -> bool {
         let index = record.index();
         let is_other = |term| term != record.term();
         index <= self.raft.durable_index() && self.known_term(index).is_some_and(is_other)
     }
 
-    /// Whether this is the record of a committed entry that is missing here. That it is whole was seen
-    /// when it came in; that it is the right one, its sender answers for, as for what it replicates. Where
-    /// the term is known here, it must agree.
+    /// Whether this is the record of a missing committed entry. Its checksum was verified on receipt, and the sender is
+    /// trusted to send the right record, as in replication. Its term must match, if known here.
     fn is_wanted(&self, record: &Record) -> bool {
         let index = record.index();
         let term = self.known_term(index);

@@ -1,8 +1,8 @@
-//! When a snapshot is made, what is in it, and what happens when one comes (§7).
+//! When snapshots are taken, what they contain, and how they are restored (§7).
 //!
-//! Owns the bytes of a snapshot: whether space is short, the state machine, what the members agree on, the sessions.
-//! They are written in slices, one with each turn, while entries go on being applied; all of it is the state
-//! after the entry at which it began. Never writes a file.
+//! Owns the bytes of a snapshot: the space shortage, the state machine, the agreement and the sessions. They are
+//! serialised one slice per turn while entries continue to be applied, yet hold the state as of the entry at which the
+//! snapshot began. Never writes a file.
 //!
 //! ```text
 //!  +----------+----------------+---------------+-----------+-----+
@@ -12,11 +12,12 @@
 //!                              |<------- n bytes --------->|
 //! ```
 //!
-//! Little-endian. At level 1 there is no agreement, and no 2 before it: sessions begin with a 1. From level 3 on a 3 stands
-//! there, and behind the agreement what the log has said of its stamps; from level 4 on a 4, and users behind that.
-//! Next: `raft::snapshot` for what describes it, `storage` for the file.
+//! Little-endian. Level 1 has neither the version byte 2 nor the agreement: sessions begin with a 1. Version 3 (from
+//! level 3) adds the stamp bounds after the agreement, version 4 (from level 4) the users, and version 5 the entry
+//! since which senders are verified.
+//! Next: `raft::snapshot` for the metadata, `storage` for the file.
 
-use super::live::Passing;
+use super::referenced::ArchiveChanges;
 use super::{Effect, Engine, Event};
 use crate::access::Access;
 use crate::agreement::{Agreement, LEVEL_ACCESS, LEVEL_MAX, LEVEL_MIN, LEVEL_SENDERS, LEVEL_TIME};
@@ -34,41 +35,40 @@ use alloc::format;
 use alloc::vec::Vec;
 use xxhash_rust::xxh3::Xxh3;
 
-/// Bytes after the sessions.
+/// The size of the trailing length field.
 const LENGTH_BYTES: usize = 8;
-/// Stands before what the members agree on, where builds of level 1 look for the version of the sessions.
+/// The version byte before the agreement, where builds of level 1 expect the version of the sessions.
 const AGREEMENT_VERSION: u8 = 2;
-/// The same, with how near to true time stamps are.
+/// Adds the stamp bounds.
 const TIME_VERSION: u8 = 3;
-/// The same, with users.
+/// Adds the users.
 const ACCESS_VERSION: u8 = 4;
-/// The same, with whose messages are from whom they say.
+/// Adds the entry since which senders are verified.
 const SENDERS_VERSION: u8 = 5;
 
-/// Most bytes of a snapshot that are written in one turn: half a millisecond's work, or two. Where snapshots
-/// are sent in smaller chunks, it is no more than one of them.
+/// The most snapshot bytes serialised per turn: 0.5 to 2 ms of work. A smaller snapshot chunk size lowers the limit.
 const SLICE_BYTES_MAX: usize = 128 * 1024;
 
-/// What decides about the next snapshot.
+/// The state that schedules snapshots.
 #[derive(Debug, Default)]
 pub(super) struct Snapshots {
-    /// Bytes of entries that were applied since the newest one.
+    /// Bytes of entries applied since the newest snapshot.
     applied_bytes: u64,
-    /// Bytes of the newest one.
+    /// The size of the newest snapshot.
     newest_bytes: u64,
-    /// The next one, as far as it is written.
+    /// The snapshot being serialised.
     writing: Option<Writing>,
-    /// On its way to the disk.
+    /// The snapshot being saved to disk.
     saving: Option<SnapshotMeta>,
-    /// A follower waits for one of at least this entry.
+    /// A snapshot that covers this entry was requested.
     wanted: Option<LogIndex>,
-    /// The store has yet to learn that the log begins with this entry now.
+    /// The log's new first index, until the store is told to purge.
     purge: Option<LogIndex>,
 }
 
-/// A snapshot of which the rest has yet to be written.
+/// A partly serialised snapshot.
 struct Writing {
-    /// The last entry in it.
+    /// The last entry in the snapshot.
     last: LogIndex,
     stamp: Hlc,
     bytes: Vec<u8>,
@@ -76,9 +76,9 @@ struct Writing {
     stamp_bounds: StampBounds,
     access: Access,
     verified_since: Option<LogIndex>,
-    /// Where the sessions begin, once the state machine is whole; or the agreement before them.
+    /// The offset of the agreement and the sessions; set once the state machine is complete.
     sessions_start: Option<usize>,
-    /// Of `bytes`: to take it of all at once would take longer than a slice may.
+    /// The running checksum of `bytes`: hashing them all at once would take too long for one turn.
     checksum: Box<Xxh3>,
 }
 
@@ -105,7 +105,7 @@ impl Snapshots {
         self.applied_bytes += bytes as u64;
     }
 
-    /// Bytes of the newest one.
+    /// The size of the newest snapshot.
     pub(super) fn newest_bytes(&self) -> u64 {
         self.newest_bytes
     }
@@ -114,8 +114,8 @@ impl Snapshots {
         self.wanted = Some(self.wanted.map_or(at_least, |wanted| wanted.max(at_least)));
     }
 
-    /// Bytes of entries from one to the next. As large as the log that it makes superfluous, or smaller: so
-    /// a snapshot costs no more to write than the entries did.
+    /// Bytes of entries between two snapshots. At least the size of a snapshot, so that snapshots cost no more to write
+    /// than the entries did.
     fn interval_bytes(&self, limits: &Limits) -> u64 {
         limits.snapshot_log_bytes.max(self.newest_bytes)
     }
@@ -126,21 +126,21 @@ impl Snapshots {
     }
 }
 
-/// What is in a snapshot.
+/// The sections of a snapshot.
 pub(crate) struct Parts<'a> {
     /// Whether space is short.
     pub(crate) shortage: Option<Shortage>,
     /// What the members agree on; `None` at level 1.
     pub(crate) agreement: Option<Agreement>,
-    /// How near to true time stamps are.
+    /// Bounds on the distance of stamps from true time.
     pub(crate) stamp_bounds: StampBounds,
-    /// Users.
+    /// The users and their rights.
     pub(crate) access: Access,
-    /// Since which entry senders are who they say.
+    /// The entry since which senders are verified.
     pub(crate) verified_since: Option<LogIndex>,
-    /// The state machine's own.
+    /// The serialised state machine.
     pub(crate) machine: &'a [u8],
-    /// The sessions' own.
+    /// The serialised sessions.
     pub(crate) sessions: &'a [u8],
 }
 
@@ -176,7 +176,7 @@ pub(crate) fn split(mut bytes: &[u8]) -> Result<Parts<'_>, RestoreError> {
 }
 
 impl Writing {
-    /// Writes what the members agree on, as builds of that level read it.
+    /// Writes the agreement in the format of its level.
     fn write_agreed(&mut self) {
         let version = match self.agreement.level {
             LEVEL_MIN => return,
@@ -200,11 +200,11 @@ impl Writing {
 }
 
 impl<S: StateMachine> Engine<S> {
-    /// Makes a snapshot if one is due, and lets go of what the last one made superfluous.
+    /// Takes a snapshot if one is due, and purges the entries that the last one made obsolete.
     pub(super) fn keep_snapshots(&mut self, effects: &mut Vec<Effect<S::Reply>>) {
         let newest = self.raft.snapshot().map_or(LogIndex::ZERO, |meta| meta.last.index);
         let is_new = self.applied_index > newest;
-        // What is not durable here yet would be missing from the log after a crash.
+        // Applied entries that are not durable here would be missing from the log after a crash.
         let is_durable = self.applied_index <= self.raft.durable_index();
         if is_new
             && is_durable
@@ -218,7 +218,7 @@ impl<S: StateMachine> Engine<S> {
         let is_pinned = self.backups.is_any();
         if let Some(first) = self.snapshots.purge.take_if(|_| !is_pinned) {
             let before = self.live.base().next();
-            let Passing { keep, release } = self.pass_live(first);
+            let ArchiveChanges { keep, release } = self.pass_live(first);
             self.give_up_missing((before, first), &keep, &release);
             effects.push(Effect::Purge { first, keep, release });
             if self.raft.is_leader() {
@@ -227,19 +227,18 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Whether the store still has what the log has passed.
+    /// Whether the store has yet to be told of a purge.
     pub(super) fn is_purge_due(&self) -> bool {
         self.snapshots.purge.is_some()
     }
 
-    /// What a backup is pulled from stays: no snapshot takes its place meanwhile, and nothing is let go
-    /// of. One that is begun wants a snapshot now.
+    /// A backup overrides the schedule: it needs a snapshot when it begins, and forbids another while it runs.
     fn is_snapshot_due(&self, newest: LogIndex) -> bool {
         let by_backup = self.backups.wants_snapshot(newest);
         by_backup.unwrap_or_else(|| self.snapshots.is_due(self.applied_index, &self.limits))
     }
 
-    /// A snapshot of what is applied now. Its first slice is written before anything else is.
+    /// Begins a snapshot of the current state. Its first slice is written before another entry is applied.
     fn begin_snapshot(&mut self) {
         self.machine.begin_snapshot();
         self.sessions.begin_snapshot(S::write_reply);
@@ -248,7 +247,8 @@ impl<S: StateMachine> Engine<S> {
         let shortage = wire::encode(self.shortage());
         let mut checksum = Box::new(Xxh3::new());
         checksum.update(&shortage);
-        // Mostly it is a little larger than the one before. One that has to grow is there twice while it does.
+        // A snapshot is usually a little larger than the last one, and growing the buffer would briefly double its
+        // memory.
         let expected = self.snapshots.newest_bytes + self.snapshots.newest_bytes / 8;
         let mut bytes =
             Vec::with_capacity(usize::try_from(expected).unwrap_or(0) + SLICE_BYTES_MAX);
@@ -298,16 +298,15 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// A snapshot is durable, and the log goes on from the one before. Of what it leaves behind, the store
-    /// is to keep what is needed for the bodies in it. Only a snapshot that was made here matters: what a
-    /// leader's replaces went with it.
+    /// A snapshot is durable: schedules a purge up to the previous one, which keeps entries with live bodies. Ignores a
+    /// leader's snapshot, whose installation has already reset the log.
     pub(super) fn on_snapshot_saved(&mut self, index: LogIndex) {
         if let Some(meta) = self.snapshots.saving.take_if(|meta| meta.last.index == index) {
             self.snapshots.purge = Some(self.raft.on_snapshot_saved(meta));
         }
     }
 
-    /// The leader's snapshot is whole: it is saved, and its state takes the place of this one.
+    /// Saves the leader's complete snapshot, and restores the state from it.
     #[cold]
     pub(super) fn install(&mut self, snapshot: Snapshot, effects: &mut Vec<Effect<S::Reply>>) {
         let SnapshotMeta { last, stamp, bytes, .. } = snapshot.meta;
@@ -331,8 +330,7 @@ impl<S: StateMachine> Engine<S> {
         effects.push(Effect::Event(Event::Installed { index, term, hlc }));
     }
 
-    /// Takes the state after entry `index` out of a snapshot's bytes; `tell` learns how many of them have been taken
-    /// in.
+    /// Restores the state after entry `index` from a snapshot. Calls `tell` with the number of bytes restored so far.
     pub(super) fn restore(
         &mut self,
         index: LogIndex,
@@ -341,7 +339,7 @@ impl<S: StateMachine> Engine<S> {
     ) -> Result<(), RestoreError> {
         let parts = split(bytes)?;
         let Parts { sessions, shortage, agreement, stamp_bounds, machine, .. } = parts;
-        // First, since it tells a newer version from damage, and the replies have the same version.
+        // The machine goes first: it distinguishes a newer version from damage, and the replies share its version.
         self.machine.restore_telling(machine, tell)?;
         let agreement = agreement.unwrap_or_else(|| Agreement::of_release(&self.limits));
         let limits = self.limits_of(&agreement.settings);

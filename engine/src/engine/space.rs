@@ -1,14 +1,12 @@
-//! Disk space: what a node with little of it says, and when the whole cluster stops taking messages in.
+//! Disk space: when a node reports a shortage, and when the whole cluster stops accepting messages.
 //!
-//! Owns this node's own judgement, the leader's judgement of the quorum, and the replicated fact that
-//! follows from it. A node is *short* when the room on its disk falls below its reserve, until there is
-//! twice the reserve; it tells the leader. The cluster is short when a quorum cannot be had without
-//! nodes that are: what a quorum can store is what the cluster can store, so one short node of three
-//! stops nobody (it is shown, and it does not lead if another can), and a second one does. The leader
-//! makes that an entry of the log, and takes it back by another, so every member knows and every client
-//! is told the same, under whichever leader. While it holds, commands that make the store grow are
-//! refused before they enter the log. Everything else goes on, from the reserve: acknowledging and
-//! deleting is how space comes back.
+//! Owns this node's own status, the leader's view of the quorum, and the replicated shortage. A node is *short* from
+//! when its free space falls below its reserve until it reaches twice the reserve, and reports that to the leader. The
+//! cluster is short when every quorum needs a short node, since it can store only what a quorum can. So one short node
+//! of three stops nothing (it shows in the status, and does not lead if another can), but a second one does. The leader
+//! logs the start and the end of a shortage, so every member knows it and clients get the same answer under any leader.
+//! During a shortage, commands that grow the store are refused before they enter the log. All others continue, using
+//! the reserve: acknowledging and deleting is what frees space.
 //!
 //! Never looks at a disk. Next: `replica::space` for where the numbers come from, `raft::space` for the
 //! quorum.
@@ -28,31 +26,31 @@ use alloc::vec::Vec;
 /// First byte of the payload of an entry of [`EntryKind::Space`]; the rest is an `Option<Shortage>`.
 const PAYLOAD_VERSION: u8 = 1;
 
-/// The room on this node's disk.
+/// The free space on this node's disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Space {
     /// Bytes that may still be written, as far as is known.
     pub free_bytes: u64,
-    /// Whether the disk has just refused a write for want of space.
+    /// Whether the disk has just refused a write because it is full.
     pub is_refusing: bool,
 }
 
 /// What is known of space, here and in the cluster.
 #[derive(Debug, Default)]
 pub(super) struct SpaceWatch {
-    /// This node's; `None` as long as it was not told.
+    /// This node's space; `None` until it is first reported.
     own: Option<Space>,
     is_short: bool,
-    /// The replicated fact, as of the last applied entry.
+    /// The replicated shortage, as of the last applied entry.
     shortage: Option<Shortage>,
-    /// On a leader: whether a quorum is short, and since when it seems so.
+    /// On a leader: whether the quorum is short, and when that last changed.
     opinion: Option<(bool, Micros)>,
-    /// On a leader: the entry that it appended last to change the fact.
+    /// On a leader: the last shortage entry that it appended.
     appended: Option<LogIndex>,
 }
 
 impl SpaceWatch {
-    /// Judges this node's own room.
+    /// Updates whether this node is short, with hysteresis.
     fn judge(&mut self, reserve_bytes: u64) {
         let Some(Space { free_bytes, is_refusing }) = self.own else { return };
         let enough = if self.is_short { reserve_bytes.saturating_mul(2) } else { reserve_bytes };
@@ -67,8 +65,8 @@ impl SpaceWatch {
         }
     }
 
-    /// The opinion of the quorum, once it has been the same for long enough: a leader that was just
-    /// elected hears of its followers one by one.
+    /// Whether the quorum is short, once that has been stable for `patience`: a new leader hears from its followers one
+    /// by one.
     fn settled_opinion(&self, patience: Micros, now: Micros) -> Option<bool> {
         let (is_short, since) = self.opinion?;
         (now.since(since) >= patience).then_some(is_short)
@@ -76,7 +74,7 @@ impl SpaceWatch {
 }
 
 impl<S: StateMachine> Engine<S> {
-    /// The disk tells how much room there is.
+    /// Records the free space that the disk reports.
     pub fn set_space(&mut self, space: Space) {
         self.space.own = Some(space);
     }
@@ -86,7 +84,7 @@ impl<S: StateMachine> Engine<S> {
         self.space.own.is_some_and(|space| space.is_refusing)
     }
 
-    /// With less room than this a node is short: what is configured, and twice its newest snapshot.
+    /// The free space below which this node is short: the configured reserve plus twice its newest snapshot.
     fn reserve_bytes(&self) -> u64 {
         match self.limits.reserve_bytes {
             0 => 0,
@@ -94,7 +92,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Judges the room here, and on a leader that of the quorum.
+    /// Checks this node's free space and, on a leader, the quorum's.
     pub(super) fn watch_space(&mut self, now: Now) {
         let reserve_bytes = self.reserve_bytes();
         self.space.judge(reserve_bytes);
@@ -103,7 +101,7 @@ impl<S: StateMachine> Engine<S> {
             (self.space.opinion, self.space.appended) = (None, None);
             return;
         }
-        // As nearly always: the quorum has room, and nobody says anything else.
+        // The common case: the quorum has space, and no member reports a shortage.
         let has_room = matches!(self.space.opinion, Some((false, _)));
         if has_room && !self.raft.has_heard_of_shortage() {
             return;
@@ -112,7 +110,7 @@ impl<S: StateMachine> Engine<S> {
         self.space.note(is_quorum_short, now.monotonic);
     }
 
-    /// A leader makes its opinion a fact, or takes the fact back.
+    /// On a leader: logs the start or the end of a shortage.
     pub(super) fn append_space(&mut self, now: Now) {
         let Some(is_short) = self.space.settled_opinion(self.transfer_patience, now.monotonic)
         else {
@@ -130,7 +128,7 @@ impl<S: StateMachine> Engine<S> {
         self.space.appended = Some(self.append(now, builder, EntryKind::Space));
     }
 
-    /// An entry about space is committed.
+    /// Applies an entry of kind `Space`: a stamp bound, a change to the users, an agreement or a shortage.
     #[cold]
     pub(super) fn apply_space(
         &mut self,
@@ -164,7 +162,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// What the entry means would be skipped, and the members would differ.
+    /// Stops the engine: skipping the entry would make the members diverge.
     pub(super) fn fail_to_apply(
         &mut self,
         index: LogIndex,
@@ -175,11 +173,11 @@ impl<S: StateMachine> Engine<S> {
         self.fail(reason, effects);
     }
 
-    /// Refuses a block that would make the store grow while it must not. A repetition of what was
-    /// applied grows nothing, and its sender may learn the outcome.
+    /// Refuses a block that would grow the store during a shortage. Retries of applied commands pass: they grow
+    /// nothing, and the client needs their outcome.
     pub(super) fn check_space(&self, now: Now, block: &Block<'_>) -> Result<(), Rejection> {
         let opinion = self.space.settled_opinion(self.transfer_patience, now.monotonic);
-        // Full disks cannot store the fact either: then the leader's word is enough.
+        // Full disks cannot store the shortage entry either, so the leader's own view is enough.
         if self.space.shortage.is_none() && opinion != Some(true) {
             return Ok(());
         }
@@ -196,7 +194,7 @@ impl<S: StateMachine> Engine<S> {
         Err(Rejection::NoSpace(shortage.unwrap_or_else(|| self.raft.shortage(now.monotonic))))
     }
 
-    /// How space is, for those who watch.
+    /// Disk space, for status reports.
     pub(super) fn room(&self) -> Room {
         Room {
             free_bytes: self.space.own.map(|space| space.free_bytes),
@@ -206,12 +204,12 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// The replicated fact, for a snapshot.
+    /// The replicated shortage, for a snapshot.
     pub(super) fn shortage(&self) -> &Option<Shortage> {
         &self.space.shortage
     }
 
-    /// The replicated fact out of a snapshot.
+    /// Restores the replicated shortage from a snapshot.
     pub(super) fn restore_shortage(&mut self, shortage: Option<Shortage>) {
         self.space.shortage = shortage;
     }
@@ -238,7 +236,7 @@ mod tests {
         }
         watch.own = Some(Space { free_bytes: 5_000, is_refusing: true });
         watch.judge(1_000);
-        assert!(watch.is_short, "the disk knows better than its figures");
+        assert!(watch.is_short, "a refused write overrides the reported free space");
     }
 
     #[test]

@@ -1,7 +1,7 @@
-//! Stamps: what leads log time on this member, and what the log says of how near to true time they are.
+//! Stamps: which clock log time follows on this member, and the logged bounds on their distance from true time.
 //!
-//! Owns that word of the log, and on a leader what it has said itself. Next: `timekeeping` for the cluster's time, `hlc`
-//! for the stamps.
+//! Owns those bounds and, on a leader, the last one that it logged. Next: `timekeeping` for cluster time, `hlc` for the
+//! stamps.
 
 use super::{Effect, Engine};
 use crate::agreement::LEVEL_TIME;
@@ -16,23 +16,23 @@ use crate::timekeeping::{
 use alloc::format;
 use alloc::vec::Vec;
 
-/// A narrower bound is said once it would have done for so long.
+/// A narrower bound is logged once it has been sufficient for this long.
 const NARROWER_AFTER: Micros = Micros::from_secs(60);
 
-/// What is said of stamps.
+/// The error bounds of stamps.
 #[derive(Debug, Default)]
 pub(super) struct Stamping {
     /// As of the last applied entry.
     bounds: StampBounds,
-    /// On a leader: what it said last, in its present term.
+    /// On a leader: the last bound that it logged in this term.
     said: Option<StampBound>,
-    /// On a leader: since when a narrower bound would have done, and which.
+    /// On a leader: since when a narrower bound has been sufficient, and that bound.
     narrower: Option<(Micros, StampBound)>,
 }
 
 impl Stamping {
-    /// What has to be said before an entry that needs this bound.
-    fn word_for(&mut self, needed: StampBound, now: Micros) -> Option<StampBound> {
+    /// The bound to log, if any, before an entry that needs `needed`.
+    fn bound_to_log(&mut self, needed: StampBound, now: Micros) -> Option<StampBound> {
         let is_new = self.said.is_none_or(|said| said.promises_more_than(&needed));
         if is_new || Some(needed) == self.said {
             self.narrower = None;
@@ -46,7 +46,7 @@ impl Stamping {
     }
 }
 
-/// Time, as far as drivers have to do with it.
+/// The timekeeping interface for drivers.
 impl<S: StateMachine> Engine<S> {
     /// See [`Replica::note_steady`](crate::replica::Replica::note_steady).
     pub fn note_steady(&mut self, now: Now, steady: Micros) {
@@ -58,22 +58,22 @@ impl<S: StateMachine> Engine<S> {
         self.time.set_servers(intervals);
     }
 
-    /// Another member says something of the time.
+    /// Handles a timekeeping message from another member.
     pub fn on_time_message(&mut self, now: Now, from: NodeId, message: &TimeMessage) {
         self.time.on_message(now, from, message);
     }
 
-    /// Bytes came from a time server.
+    /// Handles a packet from a time server.
     pub fn on_time_server(&mut self, now: Now, server: usize, packet: &[u8]) {
         self.time.on_server(now, server, packet);
     }
 
-    /// What is to be done for the sake of time, since this was last asked.
+    /// Takes the timekeeping effects queued since the last call.
     pub fn take_time_effects(&mut self) -> Vec<TimeEffect> {
         self.time.take_effects()
     }
 
-    /// What this member knows of the time.
+    /// This member's timekeeping status.
     #[must_use]
     pub fn time_status(&self, now: Now) -> TimeStatus {
         TimeStatus {
@@ -90,13 +90,13 @@ impl<S: StateMachine> Engine<S> {
         self.time.cluster_time(now)
     }
 
-    /// What this member tells others of the time.
+    /// The time report that this member sends to others.
     #[must_use]
     pub fn time_report(&self, now: Now) -> Report {
         self.time.report(now)
     }
 
-    /// Whether log time was led or measured since this process began.
+    /// See [`Replica::is_log_time_settled`](crate::replica::Replica::is_log_time_settled).
     #[must_use]
     pub fn is_log_time_settled(&self) -> bool {
         self.clock.is_settled()
@@ -113,7 +113,7 @@ impl<S: StateMachine> Engine<S> {
         self.time.on_turn(now, voters);
     }
 
-    /// As long as the members do not talk of time, the wall clock of a leader leads.
+    /// The reference that log time follows. Without timekeeping it is the leader's wall clock.
     fn guide(&self, now: Now) -> Guide {
         match self.time.cluster_time(now) {
             _ if !self.speaks_of_time() || !self.time.is_kept() => Guide::Wall(now.wall),
@@ -131,13 +131,13 @@ impl<S: StateMachine> Engine<S> {
         self.clock.stamp_led(self.time.steady(now), &guide)
     }
 
-    /// Before an entry with messages: says how near to true time its stamp is, if that is not what was said last.
+    /// Before an entry with messages: logs a new stamp bound if the last one no longer fits.
     pub(super) fn append_stamp_bound(&mut self, now: Now) {
         if !self.speaks_of_time() {
             return;
         }
         let needed = StampBound::needed(self.log_time(now), self.time.cluster_time(now));
-        if let Some(bound) = self.stamping.word_for(needed, now.monotonic) {
+        if let Some(bound) = self.stamping.bound_to_log(needed, now.monotonic) {
             let mut builder = RecordBuilder::default();
             bound.write(builder.payload_mut());
             self.append(now, builder, EntryKind::Space);
@@ -145,12 +145,12 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Leadership is gone: whatever another leader says of its stamps is not known here yet.
+    /// Leadership is lost: another leader may log other bounds, so the next term must log its own.
     pub(super) fn forget_stamp_bound(&mut self) {
         (self.stamping.said, self.stamping.narrower) = (None, None);
     }
 
-    /// An entry of this kind may say something of stamps. Says whether it did.
+    /// Applies the payload if it is a stamp bound, and returns whether it was.
     pub(super) fn apply_stamp_bound(
         &mut self,
         index: LogIndex,
@@ -188,7 +188,7 @@ mod tests {
         };
         let mut stamping = Stamping::default();
         let mut say = |second, error_ms| {
-            let word = stamping.word_for(needed(error_ms), Micros::from_secs(second));
+            let word = stamping.bound_to_log(needed(error_ms), Micros::from_secs(second));
             stamping.said = word.or(stamping.said);
             word.and_then(|word| word.within_millis)
         };

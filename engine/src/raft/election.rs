@@ -1,12 +1,12 @@
-//! Elections (§5.2, §5.4.1) with pre-vote (thesis §9.6): a member asks whether it could win before it
-//! raises anybody's term, so that one that was cut off does not disturb the others when it is back.
+//! Elections (§5.2, §5.4.1) with pre-vote (thesis §9.6): a member asks whether it could win before it raises any term,
+//! so that it does not disrupt the others when it returns from a partition.
 //!
-//! A member whose disk lost part of its log remembers how far it had vouched for entries: every flush says
-//! so. Until its log reaches that place again, in the order of §5.4.1, the member *heals*: it does not stand
-//! for election, and votes for nobody whose log ends before that place. So it elects those that it would have
-//! elected with the log that it had (Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage",
-//! FAST 2018). By log matching it then has everything that was committed by its word; a tail that never was
-//! committed is made good by the first entry of a later leader.
+//! Every flush records how far the member has vouched for (acknowledged) entries, so it still knows that position if
+//! part of its log is damaged. Until its log reaches the position again, in the order of §5.4.1, the member *heals*: it
+//! does not campaign, and votes for no candidate whose log ends earlier. It thus votes as it would have with its log
+//! intact (Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018). Once healed it has, by
+//! log matching, every entry that it helped to commit; an uncommitted tail is superseded by the first entry of a later
+//! leader.
 //!
 //! Next: `leader` for what the winner does.
 
@@ -20,10 +20,10 @@ use crate::time::Micros;
 use alloc::vec::Vec;
 
 impl Raft {
-    /// No leader was heard for long, or no election was won.
+    /// The election timeout passed without a message from a leader and without a won election.
     #[cold]
     pub(super) fn on_election_timeout(&mut self, now: Micros, out: &mut Vec<Output>) {
-        // A candidate needs its disk at once; with one that has stalled it can but disturb.
+        // A candidate must persist its vote at once; with a stalled disk it would only disrupt the others.
         if self.may_campaign() && !self.is_disk_stalled(now) {
             self.become_pre_candidate(now, out);
         } else {
@@ -31,10 +31,10 @@ impl Raft {
         }
     }
 
-    /// Whether this member may stand for election: it votes, and has all that it ever vouched for.
+    /// Whether this member may campaign: it is a voter and has every entry that it ever vouched for.
     ///
-    /// It votes also if only an entry that may not be committed says otherwise (thesis §4.2.2): it may
-    /// be the only one with that entry, whom all others need and nobody else can lead past.
+    /// It counts as a voter until its demotion or removal is committed (thesis §4.2.2): it may be the only member with
+    /// that entry, so that the others need its vote and cannot get it.
     pub(super) fn may_campaign(&self) -> bool {
         let me = self.settings.node;
         let (_, committed) = self.log.memberships().at(self.commit_index);
@@ -48,14 +48,14 @@ impl Raft {
         self.damaged_to.is_none() && self.log.last() >= self.vouched_position()
     }
 
-    /// The end of what this member has vouched for: of its log, of the snapshot that its log has yet to
-    /// grow up to, or of the log that it had before its disk was damaged.
+    /// The furthest position that this member has vouched for: the end of its log, of an installed snapshot that the
+    /// log has not reached yet, or of its log before the disk was damaged.
     pub(super) fn vouched_position(&self) -> LogPosition {
         let snapshot = self.snapshot.as_ref().map_or(LogPosition::default(), |meta| meta.last);
         self.log.last().max(snapshot).max(self.vouched)
     }
 
-    /// The voters but this member, as a copy without allocation.
+    /// The other voters, copied without allocation.
     fn other_voters(&self) -> impl Iterator<Item = NodeId> + use<> {
         let me = self.settings.node;
         let mut others = [NodeId::ZERO; 2 * VOTERS_MAX];
@@ -119,8 +119,8 @@ impl Raft {
         last >= self.vouched_position()
     }
 
-    /// Answers a removed member that asks for votes with the news. It was cut off when it was removed, and
-    /// would ask for ever. Says whether it did.
+    /// Answers a removed member's vote request with `Removed`, and returns true if it did. That member was unreachable
+    /// when it was removed, and would otherwise ask for ever.
     pub(super) fn tell_removed(
         &self,
         from: NodeId,
@@ -138,10 +138,10 @@ impl Raft {
         is_removed
     }
 
-    /// Another member knows of an entry that takes this one out. Ids are never reused, so that is final.
+    /// Another member reports the entry that removed this member. Ids are never reused, so that is final.
     pub(super) fn on_removed(&mut self, at: LogIndex, now: Micros, out: &mut Vec<Output>) {
-        // A newer membership that is committed here tells more. One that is not may be of an earlier
-        // leader's, whose place the removal took.
+        // A newer membership overrides the report only if it is committed here. An uncommitted one may be an earlier
+        // leader's entry that the removal replaced.
         let is_news = at > self.log.memberships().at(self.commit_index).0;
         if is_news && !self.is_leader() {
             self.removed_at = Some(at);
@@ -162,8 +162,8 @@ impl Raft {
         if granted {
             out.push(Output::Send { to: from, message: super::Message { term: asked_term, body } });
         } else {
-            // In our own term: one who lags behind learns of it and asks again in a higher one, which
-            // frees members with long logs and low terms.
+            // Refuse in our own term, so that a lagging member learns it and retries in a higher one. This unblocks
+            // members with long logs and low terms.
             self.send_after_hard_state(from, body, out);
         }
     }
@@ -178,7 +178,7 @@ impl Raft {
     ) {
         let asked_term = self.term.next();
         let Role::PreCandidate(role) = &mut self.role else { return };
-        // A yes carries the term that was asked for; one of an earlier attempt does not count.
+        // A grant carries the requested term; grants from an earlier attempt do not count.
         if !granted || term == asked_term {
             role.votes.note(from, granted);
         }
@@ -214,7 +214,7 @@ impl Raft {
             match &mut self.role {
                 Role::Follower(role) => role.election_at = election_at,
                 Role::PreCandidate(role) => role.election_at = election_at,
-                // They have voted for themselves.
+                // These roles have voted for themselves.
                 Role::Candidate(_) | Role::Leader(_) => {}
             }
         }

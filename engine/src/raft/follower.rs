@@ -1,4 +1,4 @@
-//! Followers: take the leader's entries if they fit, and say how far the log is durably equal (§5.3).
+//! Followers: append the leader's entries if the logs match, and report how far they match durably (§5.3).
 //!
 //! Next: `leader` for the other side.
 
@@ -50,7 +50,7 @@ impl Raft {
         }
     }
 
-    /// Whoever sends entries, or a snapshot, in this term leads it. `false` if that cannot be.
+    /// Accepts the sender of entries or of a snapshot as this term's leader. Returns `false` if this member leads.
     pub(super) fn hear_leader(
         &mut self,
         from: NodeId,
@@ -59,7 +59,7 @@ impl Raft {
         out: &mut Vec<Output>,
     ) -> bool {
         match &self.role {
-            // Two leaders in one term cannot be (§5.2): the message is forged or damaged.
+            // A term cannot have two leaders (§5.2): the message is forged or damaged.
             Role::Leader(_) => return false,
             Role::PreCandidate(_) | Role::Candidate(_) => {
                 self.become_follower(self.term, Some(from), now, out);
@@ -67,7 +67,7 @@ impl Raft {
             Role::Follower(_) => {}
         }
         let election_at = self.draw_election_deadline(now);
-        let Role::Follower(role) = &mut self.role else { unreachable!("made one above") };
+        let Role::Follower(role) = &mut self.role else { unreachable!("became a follower above") };
         role.leader = Some(from);
         role.leader_heard_at = Some(now);
         role.election_at = election_at;
@@ -75,7 +75,7 @@ impl Raft {
         true
     }
 
-    /// What lies at or before the base is committed, so that the leader has the same, and is gone here.
+    /// Skips entries up to the base: they are purged here, and match the leader's because they are committed.
     fn skip_to_base(
         &self,
         previous: LogPosition,
@@ -89,7 +89,7 @@ impl Raft {
         (base, records)
     }
 
-    /// Appends what is new. Says whether anything was.
+    /// Appends the new records, and returns whether there were any.
     fn take_records(
         &mut self,
         previous: LogPosition,
@@ -127,7 +127,7 @@ impl Raft {
 
     fn reject_append(&mut self, from: NodeId, previous: LogPosition, out: &mut Vec<Output>) {
         let hint = self.log.last_not_after(previous.index, previous.term);
-        // What lies before the base is committed, and so agrees whatever its term.
+        // Entries before the base are committed, so they match whatever their term.
         let hint = if hint.index < self.log.base().index { self.log.base() } else { hint };
         let previous_index = previous.index;
         let outcome = if self.is_whole() {
@@ -158,7 +158,7 @@ impl Raft {
         self.respond_to_append(leader, AppendOutcome::Matched { match_index }, out);
     }
 
-    /// More became durable: the leader wants to know.
+    /// Reports newly durable entries to the leader.
     pub(super) fn report_progress(&mut self, out: &mut Vec<Output>) {
         let durable_index = self.log.durable_index();
         let Role::Follower(role) = &self.role else { return };
@@ -172,8 +172,8 @@ impl Raft {
 /// An append that no correct leader sends. It is dropped as if the network had lost it.
 struct Implausible;
 
-/// Checks that records follow one another, with terms that do not fall, up to the leader's, and are
-/// what the snapshot says where it reaches further than the log.
+/// Checks that the records are consecutive, that their terms neither decrease nor exceed the leader's, and that they
+/// match the snapshot's terms where it reaches beyond the log.
 fn check_plausible(
     previous: LogPosition,
     leader_term: Term,

@@ -1,9 +1,9 @@
-//! Followers that lack what they cannot get as entries, or have lost what they had: collect the pieces
-//! of a snapshot, and begin the log anew when it is whole (§7).
+//! Snapshot installation on a follower that needs purged entries or has a damaged log: collects the chunks, and resets
+//! the log when the snapshot is complete (§7).
 //!
-//! The bytes are kept in memory until then. They are the same on every member that snapshots at the
-//! same entry, so that what has come is of use even if another leader sends the rest.
-//! Next: `replicate` for the other side, `snapshot` for what becomes of the log.
+//! The bytes stay in memory until then. Snapshots at the same entry are identical on every member, so a new leader can
+//! resume the transfer.
+//! Next: `replicate` for the sender, `snapshot` for the effect on the log.
 
 use super::message::{AppendOutcome, Body, LogPosition};
 use super::role::Role;
@@ -17,7 +17,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// A snapshot, as far as it has come.
+/// A partly received snapshot.
 #[derive(Clone, Hash, Debug)]
 pub(super) struct Incoming {
     meta: SnapshotMeta,
@@ -29,13 +29,13 @@ impl Incoming {
         Self { meta, bytes: Vec::new() }
     }
 
-    /// Whether a piece that comes with `meta` belongs here. Bases may differ from leader to leader.
+    /// Whether `meta` describes this snapshot. The base is ignored: it may differ between leaders.
     fn is_of(&self, meta: &SnapshotMeta) -> bool {
         let identity = |meta: &SnapshotMeta| (meta.last, meta.bytes, meta.checksum);
         identity(&self.meta) == identity(meta)
     }
 
-    /// Takes a piece if it is the next one.
+    /// Appends a chunk if it is the next one.
     fn take(&mut self, offset: u64, chunk: &[u8]) {
         let fits = (self.bytes.len() + chunk.len()) as u64 <= self.meta.bytes;
         if offset == self.bytes.len() as u64 && fits {
@@ -81,7 +81,7 @@ impl Raft {
             if xxh3_64(&incoming.bytes) == meta.checksum {
                 return self.install(incoming, out);
             }
-            // The disk that this is from will bring nothing else: only another one helps.
+            // The leader's disk would return the same damaged bytes again, so ask for a newer snapshot.
             let at_least = meta.last.index.next();
             return self.respond_to_append(from, AppendOutcome::WantsSnapshot { at_least }, out);
         }
@@ -92,23 +92,23 @@ impl Raft {
         self.send_after_hard_state(from, body, out);
     }
 
-    /// Whether the log cannot do without this snapshot.
+    /// Whether this member must install the snapshot.
     fn needs(&self, meta: &SnapshotMeta) -> bool {
         if let Some(at_least) = self.damaged_to {
             return meta.last.index >= at_least;
         }
-        // What the leader was told in this term must stay true: to begin the log anew at a place before
-        // it would take back what the leader counts on.
+        // Acknowledgements of this term must stay true: resetting the log to an earlier position would drop entries
+        // that the leader counts on.
         if self.validated_index >= meta.base.index && self.log.last_index() >= meta.base.index {
             return false;
         }
         let is_newer = meta.last.index > self.commit_index;
-        // An older state is of use if the log between the two is gone where it comes from.
+        // Even an older snapshot is needed if the leader has purged the entries that our log needs next.
         let bridges_a_gap = self.log.last_index() < meta.base.index;
         (is_newer || bridges_a_gap) && !self.log.matches(meta.last)
     }
 
-    /// §7: what the log holds already, it need not be given. And it is committed.
+    /// §7: answers a snapshot that is not needed. If the log holds its last entry, that entry is committed.
     fn catch_up_with(&mut self, from: NodeId, meta: &SnapshotMeta, out: &mut Vec<Output>) {
         if self.damaged_to.is_none() && self.log.matches(meta.last) {
             self.commit_index = self.commit_index.max(meta.last.index);
@@ -118,8 +118,8 @@ impl Raft {
         self.answer_append(from, out);
     }
 
-    /// The log begins anew after the base, and until it has grown up to the snapshot's last entry this
-    /// member never stands for election: see `vouched_position`.
+    /// Resets the log to the snapshot's base. This member does not campaign until the log reaches the snapshot's last
+    /// entry: see `vouched_position`.
     fn install(&mut self, incoming: Incoming, out: &mut Vec<Output>) {
         let Incoming { meta, bytes } = incoming;
         let base = meta.base;
@@ -141,35 +141,34 @@ impl Raft {
         self.note_growth();
     }
 
-    /// Whether the disk has lost entries that this member vouched for, and it does not have them back.
+    /// Whether entries that this member vouched for are still missing after disk damage.
     ///
-    /// It takes entries as any follower does. It judges candidates as if its log still ended where it
-    /// did, and does not stand itself; so whoever is elected has all that was ever committed by its
-    /// word (Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018).
+    /// A healing member accepts entries like any follower. It votes as if its log were intact and does not campaign, so
+    /// any new leader has every entry that it helped to commit (Alagappan et al., "Protocol-Aware Recovery for
+    /// Consensus-Based Storage", FAST 2018).
     #[must_use]
     pub fn is_healing(&self) -> bool {
         self.vouched > LogPosition::default()
     }
 
-    /// What this member has vouched for and its log does not reach; 0 if it reaches everything.
+    /// The position that the log must reach to finish healing; 0 if this member is not healing.
     #[must_use]
     pub fn vouched(&self) -> LogPosition {
         self.vouched
     }
 
-    /// The log has grown. If it ends no earlier than the lost one, in the order of §5.4.1, nothing that
-    /// was committed is missing from it. Its last entry came from the leader of that entry's term, and
-    /// with it, by log matching, all that this leader had before. If the lost log ended in that term
-    /// too, this one is no shorter; if in an earlier one, that leader was elected with all that was
-    /// committed by then.
+    /// Ends healing once the log is as up to date (§5.4.1) as before the damage. No committed entry is missing then:
+    /// the last entry came from the leader of its term, and so, by log matching, did all of that leader's earlier
+    /// entries. If the old log ended in the same term, this log is no shorter; if in an earlier term, that leader was
+    /// elected with every entry committed by then.
     pub(super) fn note_growth(&mut self) {
         if self.log.last() >= self.vouched {
             self.vouched = LogPosition::default();
         }
     }
 
-    /// This member knows that it cannot read what its log should hold: it asks for a snapshot of all
-    /// that it ever vouched for, and neither leads nor takes entries until it has it.
+    /// Marks the log as damaged. This member requests a snapshot that covers all it vouched for, and neither leads nor
+    /// accepts entries until it is installed.
     pub fn request_snapshot(&mut self) {
         self.damaged_to = Some(self.log.last_index());
     }

@@ -1,9 +1,9 @@
-//! Leaders: decide what is committed, keep their followers, and step down when a quorum is no longer
-//! heard (§5.3, §5.4.2, thesis §6.2).
+//! Leaders: decide what is committed, track their followers, and step down when no quorum responds (§5.3, §5.4.2,
+//! thesis §6.2).
 //!
 //! Owns one `Progress` for each follower. The leader counts itself only when an entry is durable here
 //! (thesis §10.2.1).
-//! Next: `replicate` for how entries go out, `reads`, `change` and `transfer` for the rest of a
+//! Next: `replicate` for how entries go out, `reads`, `reconfigure` and `transfer` for the rest of a
 //! leader's work; `engine` applies what becomes committed.
 
 use super::message::{AppendOutcome, Body, LogPosition, Standing};
@@ -28,10 +28,10 @@ impl Raft {
             has_told_to_campaign: false,
             no_transfer_before: now,
         });
-        self.keep_followers(now);
+        self.update_followers(now);
     }
 
-    /// The entry that the next record must be.
+    /// The index that the next record must have.
     #[must_use]
     pub fn next_index(&self) -> LogIndex {
         self.log.last_index().next()
@@ -71,13 +71,13 @@ impl Raft {
                 return self.become_follower(self.term, None, now, out);
             }
         }
-        if self.gives_way(now, out) {
+        if self.step_down_if_not_voter(now, out) {
             return;
         }
         if is_heartbeat_due {
             self.hand_over_if_better(now, out);
         }
-        self.go_on_transferring(now, out);
+        self.continue_transfer(now, out);
         let is_read_round_due = self.begin_read_round(is_heartbeat_due, now);
         let mut at = 0;
         while let Some(follower) = self.follower_at(at) {
@@ -89,12 +89,12 @@ impl Raft {
         }
         if is_heartbeat_due {
             self.dismiss_departed(now);
-            self.tell_vouched(now, out);
+            self.broadcast_vouched(now, out);
         }
         self.release_reads(now, out);
     }
 
-    /// The follower of that ordinal among those whom the leader sends to.
+    /// The follower at position `at` in the leader's list.
     pub(super) fn follower_at(&self, at: usize) -> Option<NodeId> {
         let Role::Leader(role) = &self.role else { return None };
         role.followers.get(at).map(|(node, _)| *node)
@@ -144,7 +144,7 @@ impl Raft {
                 self.advance_commit();
             }
             AppendOutcome::StaleTerm => {}
-            // Nobody can match more than there is: forged or damaged.
+            // A match beyond the end of our log: the message is forged or damaged.
             AppendOutcome::Matched { .. } => return,
             AppendOutcome::Rejected { previous_index, hint } => {
                 self.on_rejected(from, previous_index, hint, now, out);
@@ -184,8 +184,8 @@ impl Raft {
         }
     }
 
-    /// A follower's disk has lost entries that it had matched in this term. They go again. What was
-    /// committed by counting it stays so: until it has them back it elects nobody who lacks them.
+    /// A follower is missing entries that it matched in this term, so they are resent. Commits that counted it stay
+    /// valid: until it is repaired, it votes for no candidate that lacks them.
     fn on_lost(&mut self, from: NodeId, hint: LogPosition) {
         let agreement = self.log.last_not_after(hint.index, hint.term).index;
         let Role::Leader(role) = &mut self.role else { return };
@@ -197,7 +197,7 @@ impl Raft {
         }
     }
 
-    /// Notes what every response says, and gives the follower's progress if the response can be.
+    /// Records the fields common to all responses. Returns the follower's progress, or `None` for an invalid response.
     pub(super) fn on_response(
         &mut self,
         from: NodeId,

@@ -1,12 +1,11 @@
-//! The log as Raft sees it: the term of every entry, the recent entries themselves, and how far
-//! what was handed to the disk is durable.
+//! The log as Raft sees it: the term of every entry, a cache of recent entries, and the durable index.
 //!
-//! Owns no file: a [`Persist`] goes out, its [`IoId`] comes back. An entry that has left the cache is
-//! read through the store. What lies at or before the base is gone, and a snapshot stands for it.
-//! Next: `storage` for the log on disk, `memberships` for the entries that the log itself heeds.
+//! Owns no file: a [`Persist`] goes out, its [`IoId`] comes back. An entry evicted from the cache is read through the
+//! store. Entries up to the base are purged, and a snapshot replaces them.
+//! Next: `storage` for the log on disk, `membership_history` for membership entries.
 
 use super::membership::Membership;
-use super::memberships::Memberships;
+use super::membership_history::MembershipHistory;
 use super::message::LogPosition;
 use super::snapshot::{Reset, SnapshotMeta};
 use crate::hlc::Hlc;
@@ -18,15 +17,14 @@ use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
-/// The log.
 #[derive(Clone, Hash, Debug)]
 pub(super) struct Log {
-    /// The log's first entry is the one after this; 0 while it has its very first.
+    /// The position before the first entry; 0 until something is purged.
     base: LogPosition,
-    /// First index and term of each run of entries of one term, from the one that the base is in. Terms
-    /// rise strictly.
+    /// First index and term of each run of entries with equal terms, starting with the base's run. Terms increase
+    /// strictly.
     term_runs: Vec<(LogIndex, Term)>,
-    memberships: Memberships,
+    memberships: MembershipHistory,
     /// To be carried by the next persist.
     reset: Option<Box<Reset>>,
     last_index: LogIndex,
@@ -47,8 +45,8 @@ pub(super) struct Log {
 struct InFlight {
     io: IoId,
     issued_at: Micros,
-    /// The last entry that this persist vouches for. Falls when entries are truncated, so that a
-    /// late completion never counts for the entries that replaced them.
+    /// The last entry that this persist makes durable. Lowered when entries are truncated, so that a late completion
+    /// never counts for their replacements.
     last_index: LogIndex,
 }
 
@@ -57,7 +55,7 @@ impl Log {
         Self {
             base: recovered.base,
             term_runs: recovered.term_runs.clone(),
-            memberships: Memberships::new(founding, recovered),
+            memberships: MembershipHistory::new(founding, recovered),
             reset: None,
             last_index: recovered.last_index,
             last_stamp: recovered.last_stamp,
@@ -71,12 +69,12 @@ impl Log {
         }
     }
 
-    /// The place before the first entry.
+    /// The position before the first entry.
     pub(super) fn base(&self) -> LogPosition {
         self.base
     }
 
-    pub(super) fn memberships(&self) -> &Memberships {
+    pub(super) fn memberships(&self) -> &MembershipHistory {
         &self.memberships
     }
 
@@ -97,7 +95,7 @@ impl Log {
         LogPosition { term, index: self.last_index }
     }
 
-    /// The term of an entry, or of the base; none before and beyond.
+    /// The term of an entry or of the base; `None` outside the log.
     pub(super) fn term_at(&self, index: LogIndex) -> Option<Term> {
         if index > self.last_index || index < self.base.index {
             return None;
@@ -110,7 +108,7 @@ impl Log {
         self.term_at(position.index) == Some(position.term)
     }
 
-    /// Whether it has this entry, or had it before it was purged.
+    /// Whether the log has this entry, or has purged its index.
     pub(super) fn has_had(&self, position: LogPosition) -> bool {
         position.index <= self.base.index || self.matches(position)
     }
@@ -125,7 +123,7 @@ impl Log {
         LogPosition { term: self.term_runs[run].1, index: run_end.min(index) }
     }
 
-    /// The runs of one term up to `last`, from the one that `base` is in: what a snapshot tells of them.
+    /// The term runs that cover `base` to `last`, as a snapshot records them.
     pub(super) fn term_runs_between(
         &self,
         base: LogIndex,
@@ -136,14 +134,14 @@ impl Log {
         runs.copied().collect()
     }
 
-    /// Appends the entry after the last one. Another membership counts from here on (§6).
+    /// Appends the next entry. A membership entry takes effect at once (§6).
     pub(super) fn append(&mut self, record: Record) {
         assert_eq!(record.index(), self.last_index.next());
         let last_term = self.last().term;
         assert!(record.term() >= last_term);
         if record.kind() == EntryKind::Membership {
             let membership = Membership::decode(record.payload());
-            let membership = membership.expect("checked before it came here");
+            let membership = membership.expect("memberships are validated before appending");
             self.memberships.push(record.index(), membership);
         }
         if record.term() > last_term {
@@ -159,7 +157,7 @@ impl Log {
     pub(super) fn truncate_from(&mut self, from: LogIndex) {
         assert!(from > self.base.index && from <= self.last_index);
         while self.cache.back().is_some_and(|record| record.index() >= from) {
-            let record = self.cache.pop_back().expect("the loop's condition");
+            let record = self.cache.pop_back().expect("checked by the loop");
             self.cache_bytes -= record.bytes().len();
         }
         let kept = self.term_runs.partition_point(|(first, _)| *first < from);
@@ -173,24 +171,24 @@ impl Log {
         }
     }
 
-    /// Forgets entries before `first`, which a snapshot covers and nobody needs any more.
+    /// Drops the entries before `first`, which a snapshot covers.
     pub(super) fn purge(&mut self, first: LogIndex) {
         let index = first.previous();
         if index <= self.base.index {
             return;
         }
-        let term = self.term_at(index).expect("a purge leaves the end of the log");
+        let term = self.term_at(index).expect("a purge stays within the log");
         self.base = LogPosition { term, index };
         self.term_runs = self.term_runs_between(index, self.last_index);
         self.memberships.purge(first);
         while self.cache.front().is_some_and(|record| record.index() < first) {
-            let record = self.cache.pop_front().expect("the loop's condition");
+            let record = self.cache.pop_front().expect("checked by the loop");
             self.cache_bytes -= record.bytes().len();
         }
     }
 
-    /// Forgets everything: the log goes on after the base of `from`, and `snapshot` stands for what was
-    /// there. Whatever is under way to the disk vouches for nothing any more.
+    /// Empties the log, which continues after the base of `from`; `snapshot` replaces the dropped entries. Persists in
+    /// flight no longer advance the durable index.
     pub(super) fn reset(&mut self, from: &SnapshotMeta, snapshot: &SnapshotMeta) {
         let base = from.base;
         self.base = base;
@@ -239,13 +237,13 @@ impl Log {
         run
     }
 
-    /// Lets the oldest entries go while more than `bytes_max` are cached, but none that is not yet
-    /// durable. What was not applied yet is read back when its turn comes.
+    /// Evicts the oldest durable entries while more than `bytes_max` are cached. An entry evicted before it is applied
+    /// is read back when needed.
     pub(super) fn trim_cache(&mut self, bytes_max: usize) {
         while self.cache_bytes > bytes_max
             && self.cache.front().is_some_and(|record| record.index() <= self.durable_index)
         {
-            let record = self.cache.pop_front().expect("the loop's condition");
+            let record = self.cache.pop_front().expect("checked by the loop");
             self.cache_bytes -= record.bytes().len();
         }
     }
@@ -255,7 +253,7 @@ impl Log {
         self.persist_from <= self.last_index || self.reset.is_some()
     }
 
-    /// The next persist: all entries that none has carried yet.
+    /// Builds the next persist from all entries not yet issued.
     pub(super) fn issue(&mut self, hard_state: HardState, now: Micros) -> Persist {
         let records = self.cached_run(self.persist_from, usize::MAX, usize::MAX);
         self.persist_from = self.last_index.next();
@@ -284,14 +282,13 @@ impl Log {
         self.durable_io
     }
 
-    /// All persists up to `io` are durable. Says so of unknown or repeated ones without effect.
+    /// All persists up to `io` are durable. A completion that covers no persist in flight has no effect.
     pub(super) fn on_persisted(&mut self, io: IoId) {
         while self.in_flight.front().is_some_and(|persist| persist.io <= io) {
-            let persist = self.in_flight.pop_front().expect("the loop's condition");
+            let persist = self.in_flight.pop_front().expect("checked by the loop");
             self.durable_io = persist.io;
-            // Not max: a persist that replaced a longer durable tail vouches for less than it.
-            // `truncate_from` has lowered `durable_index` already, and every persist since covers
-            // at least what was durable then, so rising is all that is left.
+            // A persist that replaces a longer durable tail covers less than that tail. `max` is right all the same,
+            // because `truncate_from` has already lowered `durable_index`.
             self.durable_index = self.durable_index.max(persist.last_index);
         }
     }

@@ -1,10 +1,9 @@
-//! Who takes part: voters, learners and how to reach them, and which changes of that are legal
-//! (joint consensus, §6 and thesis §4.3; learners, thesis §4.2.1).
+//! Membership: voters, learners, their addresses, and which changes are legal (joint consensus, §6 and thesis §4.3;
+//! learners, thesis §4.2.1).
 //!
-//! Owns the value that a membership entry carries and the arithmetic of changing it. Never decides
-//! when a change may be made: that is the leader's, in `change`. An entry carries the whole
-//! membership, so that the newest one in a log is all that counts.
-//! Next: `quorum` for how many are enough.
+//! Owns the value in a membership entry and the operations on it. Never decides when a change may be made: the leader
+//! does, in `reconfigure`. An entry carries the whole membership, so only the newest one in a log matters.
+//! Next: `quorum` for majorities.
 
 use crate::ids::NodeId;
 use crate::limits::{MEMBERS_MAX, VOTERS_MAX};
@@ -13,24 +12,24 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 
-/// What a joining node proves with that it is the one that was added: random, minted by itself, and
-/// lost with its data directory.
+/// A joining node's proof that it is the node that was added: a random value that it generates and keeps in its data
+/// directory.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Encode, Decode)]
 pub struct Claim(pub [u8; 16]);
 
 impl Claim {
-    /// The claim of whoever needed none, since the cluster began with it.
+    /// The claim of founding members, which need no proof.
     pub const FOUNDER: Self = Self([0; 16]);
 }
 
 /// A node that gets the log.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 pub struct Member {
-    /// Which.
+    /// The member's id.
     pub node: NodeId,
-    /// Where the others and the clients reach it; opaque to the engine, and different for each.
+    /// Where peers and clients reach the member; opaque to the engine, and unique.
     pub address: String,
-    /// Who took this place; `None` while nobody has.
+    /// The claim of the node that joined as this member; `None` until one has.
     pub claim: Option<Claim>,
     /// A learner that the leader makes a voter as soon as it has caught up.
     pub is_joining: bool,
@@ -53,21 +52,21 @@ pub struct Membership {
     voters: Vec<NodeId>,
     /// Empty unless the membership is joint.
     outgoing: Vec<NodeId>,
-    /// Members that go when the joint phase ends with the new voters.
+    /// Members that are removed when the joint phase ends with the new voters.
     departing: Vec<NodeId>,
     leave: Leave,
-    /// The greatest node id that was ever given out. None is given out twice.
+    /// The greatest node id ever assigned. Ids are never reused.
     node_last: NodeId,
 }
 
 /// One step of a change.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 pub enum Step {
-    /// A further learner. It gets the next node id.
+    /// Adds a learner with the next node id.
     Add {
-        /// Where it will be reached.
+        /// The new member's address.
         address: String,
-        /// Who takes the place, if known already.
+        /// The joining node's claim, if already known.
         claim: Option<Claim>,
         /// Whether it becomes a voter as soon as it has caught up.
         is_joining: bool,
@@ -76,23 +75,23 @@ pub enum Step {
     Promote(NodeId),
     /// Makes a voter a learner.
     Demote(NodeId),
-    /// Takes a node out. Its id never comes back.
+    /// Removes a node. Its id is never reused.
     Remove(NodeId),
 }
 
 /// A change of the membership: all of its steps at once, or none.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug, Encode, Decode)]
 pub struct Change {
-    /// In order.
+    /// The steps, applied in order.
     pub steps: Vec<Step>,
     /// Who ends the joint phase, if there is one.
     pub leave: Leave,
 }
 
-/// What an operator may ask of the membership.
+/// An operator's request to change the membership.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 pub enum ChangeRequest {
-    /// Change it.
+    /// Start a change.
     Change(Change),
     /// End the joint phase with the new voters.
     Leave,
@@ -106,10 +105,10 @@ pub enum ChangeError {
     /// Another change is under way.
     #[error("a membership change at entry {at} is under way; wait until it is done, or cancel it")]
     Pending {
-        /// Its entry.
+        /// The index of the pending membership entry.
         at: u64,
     },
-    /// The leader is too new.
+    /// The leader has not committed an entry of its term yet.
     #[error("the leader has not committed an entry of its term yet; retry in a moment")]
     LeaderTooNew,
     /// The membership is joint.
@@ -124,13 +123,13 @@ pub enum ChangeError {
     /// No such node.
     #[error("node {node} is not a member; see the list of members")]
     Unknown {
-        /// Which.
+        /// The id given in the request.
         node: NodeId,
     },
-    /// The node was a member and is no more.
+    /// The node was removed.
     #[error("node {node} was removed; ids are never reused, let it join as a new node")]
     Removed {
-        /// Which.
+        /// The removed node.
         node: NodeId,
     },
     /// The address belongs to another member.
@@ -138,9 +137,9 @@ pub enum ChangeError {
         "{address} is the address of node {node}; remove that node first, or use another address"
     )]
     AddressTaken {
-        /// Which.
+        /// The requested address.
         address: String,
-        /// Whose.
+        /// The member that has the address.
         node: NodeId,
     },
     /// The learner lags.
@@ -149,28 +148,28 @@ pub enum ChangeError {
          caught up"
     )]
     NotCaughtUp {
-        /// Which.
+        /// The lagging learner.
         node: NodeId,
-        /// What it has.
+        /// The last index replicated to the learner.
         matched: u64,
-        /// What there is.
+        /// The last index in the leader's log.
         last: u64,
     },
     /// No voter would be left.
     #[error("the change leaves no voter; keep at least one")]
     NoVoters,
-    /// Too many.
+    /// The change would exceed the limit on voters or members.
     #[error("{voters} voters and {members} members; there may be {VOTERS_MAX} and {MEMBERS_MAX}")]
     TooMany {
-        /// That many voters.
+        /// The number of voters after the change.
         voters: u64,
-        /// That many members.
+        /// The number of members after the change.
         members: u64,
     },
 }
 
 impl Membership {
-    /// Voters without addresses: for tests, and for users whose transport knows the way.
+    /// Voters without addresses: for tests, and for transports that route by node id.
     ///
     /// # Panics
     /// If there are more than [`VOTERS_MAX`].
@@ -179,7 +178,7 @@ impl Membership {
         Self::founding(voters.into_iter().map(|node| (node, String::new())).collect())
     }
 
-    /// The voters that a cluster begins with; none for a node that will be told.
+    /// The initial voters of a cluster; empty on a node that joins later.
     ///
     /// # Panics
     /// If there are more than [`VOTERS_MAX`].
@@ -212,7 +211,7 @@ impl Membership {
         Self { voters: new.voters, outgoing: old.voters, departing, ..all }
     }
 
-    /// The same with these learners besides, without addresses.
+    /// Adds these learners, without addresses.
     #[must_use]
     pub fn with_learners(mut self, learners: Vec<NodeId>) -> Self {
         for node in learners {
@@ -225,13 +224,13 @@ impl Membership {
         self
     }
 
-    /// Every node that gets the log, in order.
+    /// All voters and learners, sorted by id.
     #[must_use]
     pub fn members(&self) -> &[Member] {
         &self.members
     }
 
-    /// A member.
+    /// The member with this id, if any.
     #[must_use]
     pub fn member(&self, node: NodeId) -> Option<&Member> {
         self.members.iter().find(|member| member.node == node)
@@ -272,7 +271,7 @@ impl Membership {
         self.voters.contains(&node) || self.outgoing.contains(&node)
     }
 
-    /// Whether two voter sets count.
+    /// Whether both the old and the new voter set are in effect.
     #[must_use]
     pub fn is_joint(&self) -> bool {
         !self.outgoing.is_empty()
@@ -284,22 +283,22 @@ impl Membership {
         self.leave
     }
 
-    /// Whether `node` once was, or is, a member: ids are given out in rising order.
+    /// Whether `node` is or ever was a member: ids are assigned in ascending order.
     #[must_use]
     pub fn was_given_out(&self, node: NodeId) -> bool {
         node <= self.node_last
     }
 
-    /// The greatest node id that was ever given out.
+    /// The greatest node id ever assigned.
     #[must_use]
     pub fn node_last(&self) -> NodeId {
         self.node_last
     }
 
-    /// What becomes of this membership by `change`: joint if the voters change.
+    /// The membership after `change`: joint if the voters change.
     ///
     /// # Errors
-    /// The change makes no sense for this membership.
+    /// The change is not valid for this membership.
     pub fn changed(&self, change: &Change) -> Result<Self, ChangeError> {
         if self.is_joint() {
             return Err(ChangeError::Joint);
@@ -323,7 +322,7 @@ impl Membership {
         Ok(next)
     }
 
-    /// Old voters that are members no more vote until the joint phase ends, and get the log until then.
+    /// Removed voters keep voting and receiving the log until the joint phase ends.
     fn keep_departing(&mut self, before: &Self) {
         for node in &self.outgoing {
             if !self.members.iter().any(|member| member.node == *node) {
@@ -362,15 +361,15 @@ impl Membership {
         }
     }
 
-    /// Adds a learner. The same address and claim again is the same learner; a place that nobody has
-    /// claimed is taken by the first who does.
+    /// Adds a learner. Idempotent for the same address and claim; an unclaimed member takes the first claim presented
+    /// for its address.
     fn add(
         &mut self,
         address: &str,
         claim: Option<Claim>,
         is_joining: bool,
     ) -> Result<(), ChangeError> {
-        // Members without addresses are never the same.
+        // Empty addresses never collide.
         let holder = self.members.iter_mut().find(|m| !address.is_empty() && m.address == address);
         if let Some(holder) = holder {
             if holder.claim.is_none() || holder.claim == claim {
@@ -395,11 +394,11 @@ impl Membership {
         })
     }
 
-    /// The same members, of which these are reached elsewhere from now on. All of them at once, since machines may
-    /// have changed places. Nobody's vote is changed, so a membership can be joint or not.
+    /// The membership with new addresses for these members. All change at once, because machines may have swapped
+    /// addresses. The voters stay the same, so this is allowed in a joint phase too.
     ///
     /// # Errors
-    /// One of them is no member, or an address is that of a member which stays where it is.
+    /// A node is not a member, or a new address belongs to another member.
     pub fn moved(&self, places: &[(NodeId, String)]) -> Result<Self, ChangeError> {
         let mut next = self.clone();
         for (node, address) in places {
@@ -436,8 +435,8 @@ impl Membership {
         Ok(next)
     }
 
-    /// The old voters alone, as before the change. Safe only while the joint entry is not committed
-    /// and its own leader still leads: then nobody can have gone on to the new voters.
+    /// The old voters alone, as before the change. Safe only while the joint entry is uncommitted and its author still
+    /// leads: then no member can have switched to the new voters.
     ///
     /// # Errors
     /// [`ChangeError::NotJoint`].
@@ -452,8 +451,8 @@ impl Membership {
         Ok(next)
     }
 
-    /// The way back from a committed joint membership: the same two majorities, so that it overlaps
-    /// with whatever anybody may hold, but to be left with the old voters.
+    /// Reverses a committed joint membership. The two voter sets are swapped, so quorums still overlap with those of
+    /// any membership in use, but the joint phase now ends with the old voters.
     ///
     /// # Errors
     /// [`ChangeError::NotJoint`].
@@ -477,7 +476,7 @@ impl Membership {
     /// The membership that an entry's payload carries.
     ///
     /// # Errors
-    /// The bytes are not a membership, or one that no leader makes.
+    /// The bytes do not decode, or the membership is inconsistent.
     pub fn decode(payload: &[u8]) -> Result<Self, WireError> {
         let membership: Self = wire::decode("a membership", payload)?;
         if membership.is_sound() {
@@ -487,7 +486,7 @@ impl Membership {
         Err(WireError::Decode { what: "a membership", reason })
     }
 
-    /// What holds of every membership that was made here.
+    /// Whether the invariants of a membership hold.
     pub(super) fn is_sound(&self) -> bool {
         fn rises(nodes: &[NodeId]) -> bool {
             nodes.is_sorted_by(|a, b| a < b)

@@ -17,33 +17,33 @@ use bytes::Bytes;
 pub struct Message {
     /// The sender's term; for a pre-vote request the term that it would campaign in.
     pub term: Term,
-    /// What it says.
+    /// The content.
     pub body: Body,
 }
 
-/// What a message says.
+/// The content of a message.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Body {
-    /// Would you vote for me? Nobody's term rises by it (thesis §9.6).
+    /// Asks whether the receiver would vote for the sender. Raises no term (thesis §9.6).
     PreVoteRequest {
         /// Term and index of the sender's last entry (§5.4.1).
         last: LogPosition,
     },
-    /// The answer. `granted` answers carry the asked term; refusals the answerer's own.
+    /// Answers a pre-vote request. A grant carries the requested term, a refusal the sender's own.
     PreVoteResponse {
-        /// Whether.
+        /// Whether the sender would vote for the candidate.
         granted: bool,
     },
     /// Vote for me (§5.2).
     VoteRequest {
         /// Term and index of the sender's last entry (§5.4.1).
         last: LogPosition,
-        /// The leader itself wants this election, so that nobody has to be true to it (thesis §3.10).
+        /// The leader asked for this election, so voters may vote although they still hear it (thesis §3.10).
         is_transfer: bool,
     },
-    /// The answer; sent only once the vote is durable.
+    /// Answers a vote request; sent only once the vote is durable.
     VoteResponse {
-        /// Whether.
+        /// Whether the sender voted for the candidate.
         granted: bool,
     },
     /// Entries of the leader, or a heartbeat if there are none (§5.3).
@@ -61,27 +61,27 @@ pub enum Body {
     AppendResponse {
         /// The round of the append that is answered, or the latest one heard in this term.
         round: u64,
-        /// How the follower does.
+        /// The follower's health and priority.
         standing: Standing,
-        /// How it went.
+        /// Whether the logs match, and how far.
         outcome: AppendOutcome,
     },
-    /// A piece of a snapshot, for a follower that needs entries which are gone (§7).
+    /// A snapshot chunk, for a follower that needs purged entries (§7).
     Snapshot {
-        /// As in an append.
+        /// The leader's latest read round, as in an append.
         round: u64,
-        /// Which snapshot, and how the log goes on after it.
+        /// Identifies the snapshot, and where the log continues.
         meta: Box<SnapshotMeta>,
-        /// Where the piece belongs, bytes from the start.
+        /// The chunk's byte offset in the snapshot.
         offset: u64,
-        /// The piece; empty only if the snapshot is.
+        /// The data; empty only if the snapshot is empty.
         chunk: Bytes,
     },
-    /// The answer to a piece. A whole snapshot is answered like an append.
+    /// The answer to a chunk. A complete snapshot is answered like an append.
     SnapshotResponse {
-        /// As in the answer to an append.
+        /// The read round of the chunk that is answered.
         round: u64,
-        /// How the follower does.
+        /// The follower's health and priority.
         standing: Standing,
         /// The last entry in the snapshot.
         last: LogPosition,
@@ -90,79 +90,79 @@ pub enum Body {
     },
     /// Campaign at once: the leader hands over to you (thesis §3.10).
     TimeoutNow,
-    /// From which entry on is what is true now? A follower wants to answer a read (thesis §6.4).
+    /// A follower requests a read index, so that it can answer a read itself (thesis §6.4).
     ReadRequest {
-        /// The follower's number for it, never reused.
+        /// The follower's id for the request, never reused.
         id: u64,
     },
     /// The answer, once a quorum has confirmed that the sender led when it was asked.
     ReadResponse {
-        /// The number in the request.
+        /// The id of the request.
         id: u64,
-        /// What must be applied.
+        /// The read index: the follower must apply this entry before it answers.
         index: LogIndex,
     },
-    /// You are no member any more; to one that asks for votes.
+    /// Tells a node that asks for votes that it was removed.
     Removed {
-        /// The committed entry that says so.
+        /// The committed membership entry that excludes the node.
         membership_index: LogIndex,
     },
-    /// Records that the sender lacks. This and its answer have nothing to do with terms: they are of
-    /// committed entries, which are the same everywhere; see `engine::repair`.
+    /// Requests missing records. Request and answer ignore terms, because committed entries are the same on every
+    /// member; see `engine::repair`.
     RecordsRequest {
-        /// Rising, at most [`RECORDS_REQUEST_MAX`](crate::limits::RECORDS_REQUEST_MAX) of them.
+        /// Ascending; at most [`RECORDS_REQUEST_MAX`](crate::limits::RECORDS_REQUEST_MAX).
         indices: Vec<LogIndex>,
     },
-    /// The answer: as many of them as fit, from the first one on.
+    /// The requested records, from the first on, as many as fit.
     Records {
-        /// Rising.
+        /// The records, by ascending index.
         records: Vec<Record>,
         /// Requested entries that the sender lacks, ascending. It has every requested entry below the last
         /// of these that is in neither list.
         absent: Vec<LogIndex>,
-        /// What the sender had applied then: what it has let go, no later state refers to.
+        /// The sender's applied index. No later state refers to an entry that the sender has released.
         applied: LogIndex,
     },
-    /// You refuse an entry that you have once told a leader of as durable: if your log does not have it, your
-    /// directory is an older copy of itself.
+    /// The receiver rejects an entry that it once acknowledged as durable. If its log lacks the entry, it runs on an
+    /// older copy of its data directory.
     OlderCopy {
-        /// That entry.
+        /// The acknowledged entry.
         matched: LogPosition,
     },
-    /// What all members should remember of one another; see `raft::vouched`.
+    /// How far each member has acknowledged the log, for all to remember; see `raft::vouched`.
     Vouched {
-        /// Up to which committed entry each once had the log on its disk.
+        /// For each member, the last committed entry known to have been on its disk.
         by: BTreeMap<NodeId, LogPosition>,
     },
 }
 
-/// What a follower tells of itself, so that the leader knows to whom it can hand over, and on whom its
-/// lease can rest.
+/// A follower's report on itself. The leader uses it to choose a successor, and to decide which followers count for its
+/// read lease.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug, Encode, Decode)]
 pub struct Standing {
-    /// Its priority: leadership goes to the highest that is fit.
+    /// Leadership goes to the fit member with the highest priority.
     pub priority: u8,
-    /// Whether its disk, its clock and its state machine keep up, and it lacks nothing.
+    /// Whether its disk, clock and state machine keep up, and no record is missing.
     pub is_fit: bool,
-    /// Whether it has every record that its state refers to, as far as any member has.
+    /// Whether it has every record that its state refers to, except lost ones.
     pub is_complete: bool,
     /// Whether its disk is short of space.
     pub is_short: bool,
-    /// For how long after hearing a leader it elects no other, even if it restarts, milliseconds; 0 without
-    /// leases (thesis §6.4.1).
+    /// For how many milliseconds after hearing a leader it votes for no other, even across a restart; 0 without leases
+    /// (thesis §6.4.1).
     pub promise_ms: u32,
 }
 
 /// Term and index of an entry; both 0 before the first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Encode, Decode)]
 pub struct LogPosition {
-    /// First, so that positions compare as §5.4.1 compares logs.
+    /// The entry's term. Declared first, so that positions compare as §5.4.1 compares logs.
     pub term: Term,
-    /// Second.
+    /// The entry's index.
     pub index: LogIndex,
 }
 
-/// How an append went.
+/// The result of an append.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 pub enum AppendOutcome {
     /// The follower's log equals the leader's up to `match_index`, durably.
@@ -170,7 +170,7 @@ pub enum AppendOutcome {
         /// Durable and validated against this leader.
         match_index: LogIndex,
     },
-    /// The follower has no entry like `previous`.
+    /// The follower has no entry that matches `previous`.
     Rejected {
         /// The index of the append's `previous`, so that a stale rejection is recognised.
         previous_index: LogIndex,
@@ -178,22 +178,21 @@ pub enum AppendOutcome {
         /// (§5.3, last paragraphs): the logs can only agree at or before it.
         hint: LogPosition,
     },
-    /// The append is of an earlier term than the answer, and tells nothing of the logs. Whoever leads in
-    /// the answer's term must not take it for a refusal of its own.
+    /// The append's term is older than the response's, so the logs were not compared. The leader of the response's term
+    /// must not mistake this for a rejection of its own append.
     StaleTerm,
-    /// The follower knows that its log is damaged, and asks for a snapshot of at least all that it
-    /// ever vouched for; or the one that it was sent is damaged, and it asks for a newer one.
+    /// The follower requests a snapshot: one that covers all it ever vouched for, because its log is damaged; or a
+    /// newer one, because the snapshot that it received is damaged.
     WantsSnapshot {
         /// The last entry that the snapshot must have.
         at_least: LogIndex,
     },
-    /// The follower has no entry like `previous`, as in a rejection; and whatever it matched before, in
-    /// this term too, counts no more: its disk has lost it, or its log has begun anew before the end of
-    /// a snapshot.
+    /// A rejection that also withdraws the follower's earlier matches, even those of this term: its disk has damaged
+    /// the entries, or its log was reset and has not reached the end of the snapshot.
     Lost {
         /// The index of the append's `previous`.
         previous_index: LogIndex,
-        /// As in a rejection.
+        /// The back-off hint, as in a rejection.
         hint: LogPosition,
     },
 }

@@ -1,26 +1,25 @@
 //! Raft (Ongaro and Ousterhout, 2014; sections are the extended paper's, "thesis" is Ongaro's), with
 //! pre-vote and check-quorum.
 //!
-//! Owns terms, votes, the log and what is committed; knows nothing of what entries mean. Time comes
-//! in with every call; what has to happen goes out as [`Output`]. All of it is safe to perform at
-//! once: whatever rests on bytes that are not durable yet is withheld in here until they are.
+//! Owns terms, votes, the log and the commit index; knows nothing of what entries mean. Time comes in with every call;
+//! actions go out as [`Output`]. Every output is safe to perform at once: a message that depends on a write is withheld
+//! here until the write is durable.
 //!
-//! Read `role` for the states, then `election`, `follower` with `install`, and `leader` with `replicate`,
-//! `reads`, `change` and `transfer`; `log`, `memberships`, `progress`, `quorum` and `vouched` are their
-//! bookkeeping.
+//! Read `role` for the states, then `election`, `follower` with `install`, and `leader` with `replicate`, `reads`,
+//! `reconfigure` and `transfer`; `log`, `membership_history`, `progress`, `quorum` and `vouched` are their bookkeeping.
 
-mod change;
 mod election;
 mod follower;
 mod install;
 mod leader;
 mod log;
 mod membership;
-mod memberships;
+mod membership_history;
 mod message;
 mod progress;
 mod quorum;
 mod reads;
+mod reconfigure;
 mod replicate;
 mod role;
 mod snapshot;
@@ -29,11 +28,11 @@ mod status;
 mod transfer;
 mod vouched;
 
-pub use change::Planned;
 pub use membership::{Change, ChangeError, ChangeRequest, Claim, Leave, Member, Membership, Step};
 pub use message::{AppendOutcome, Body, LogPosition, Message, Standing};
 pub use progress::{FlowStatus, FollowerStatus};
 pub use quorum::Tally;
+pub use reconfigure::Planned;
 pub use snapshot::{Reset, Snapshot, SnapshotMeta};
 
 use crate::api::{Token, TransferError};
@@ -66,25 +65,25 @@ pub struct Settings {
     pub election_timeout: Micros,
     /// Heartbeat interval.
     pub heartbeat_interval: Micros,
-    /// Leadership goes to the highest among those that are fit and have caught up.
+    /// Leadership goes to the member with the highest priority that is fit and has caught up.
     pub priority: u8,
-    /// If set, the leader may answer reads without asking, for as long as no other can have been
-    /// elected; the clocks of any two members must not drift apart by more than this, in a million.
+    /// If set, the leader answers reads without a quorum round while no other leader can have been elected. The value
+    /// bounds the drift between any two members' clocks, in parts per million.
     pub lease_drift_ppm: Option<u32>,
     /// Bounds of windows and messages.
     pub limits: Limits,
-    /// The only entropy.
+    /// The only source of randomness.
     pub seed: u64,
 }
 
-/// What has to happen.
+/// An action for the caller to perform.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Output {
     /// Send this; it may be lost.
     Send {
-        /// To whom.
+        /// The receiving member.
         to: NodeId,
-        /// What.
+        /// The message to send.
         message: Message,
     },
     /// Make this durable and report it with [`Raft::on_persisted`].
@@ -92,66 +91,65 @@ pub enum Output {
     /// A follower needs entries that are no longer in memory: read from `first` on and hand them to
     /// [`Raft::on_fetched`].
     Fetch {
-        /// Who needs them.
+        /// The follower that needs the entries.
         follower: NodeId,
-        /// The first.
+        /// The first entry to read.
         first: LogIndex,
     },
     /// These reads may be answered from a state that has applied `index`.
     ReadsReady {
-        /// Which.
+        /// The tokens of the reads.
         tokens: Vec<Token>,
-        /// What must be applied.
+        /// The read index.
         index: LogIndex,
     },
-    /// These reads will not be answered: this member leads no more.
+    /// These reads will not be answered: this member's role or term changed, or it is campaigning.
     ReadsFailed {
-        /// Which.
+        /// The tokens of the reads.
         tokens: Vec<Token>,
     },
-    /// A follower needs a piece of the newest snapshot: read it and hand it to
-    /// [`Raft::on_snapshot_read`].
+    /// A follower needs a chunk of the newest snapshot: read it and pass it to [`Raft::on_snapshot_read`].
     ReadSnapshot {
-        /// Who needs it.
+        /// The follower that needs the chunk.
         follower: NodeId,
         /// The last entry in the snapshot.
         index: LogIndex,
-        /// Bytes from the start of its state.
+        /// Byte offset in the snapshot's state.
         offset: u64,
         /// Bytes wanted.
         len: usize,
     },
     /// A follower needs a snapshot of at least this entry: take one when it is applied.
     WantSnapshot {
-        /// Which.
+        /// The entry that the snapshot must cover.
         at_least: LogIndex,
     },
     /// The leader's snapshot is larger than [`SNAPSHOT_BYTES_MAX`](crate::limits::SNAPSHOT_BYTES_MAX), and
-    /// is not taken: this member cannot catch up.
+    /// is refused: this member cannot catch up.
     SnapshotTooLarge {
-        /// The last entry in it.
+        /// The last entry in the snapshot.
         index: LogIndex,
-        /// Bytes of its state.
+        /// The size of its state, in bytes.
         bytes: u64,
     },
-    /// The leader's snapshot came: save it, and go on from its state.
+    /// The leader's snapshot has arrived: save it, and restore the state from it.
     Install(Box<Snapshot>),
-    /// Handing over has failed, and this member leads on.
+    /// The leadership transfer failed; this member remains leader.
     TransferEnded(TransferError),
-    /// Entries were cut off the log, because the leader of a later term has others.
+    /// Entries were truncated because they conflict with those of a later leader.
     Truncated {
-        /// The first that went.
+        /// The first truncated entry.
         from: LogIndex,
     },
-    /// The log does not have an entry that this member has once acknowledged. If its end was damaged, the
-    /// member heals with [`heal_up_to`](Raft::heal_up_to); if not, it must do nothing more.
+    /// The log lacks an entry that this member once acknowledged. If the log's end was damaged, call
+    /// [`heal_up_to`](Raft::heal_up_to); otherwise the member must stop.
     Forgotten {
-        /// That entry.
+        /// The acknowledged entry.
         acknowledged: LogPosition,
     },
 }
 
-/// What a member is, for those who watch it.
+/// A member's role, for status reports.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum RoleName {
     /// Follows a leader or waits for one.
@@ -160,11 +158,11 @@ pub enum RoleName {
     PreCandidate,
     /// Asks for votes.
     Candidate,
-    /// Leads.
+    /// Replicates the log and decides what is committed.
     Leader,
 }
 
-/// A message that rests on bytes that are not durable yet.
+/// A message that waits for a persist to become durable.
 #[derive(Clone, Hash, Debug)]
 struct Withheld {
     until: IoId,
@@ -183,51 +181,49 @@ pub struct Raft {
     hard_state_io: IoId,
     log: Log,
     commit_index: LogIndex,
-    /// Our log equals that of this term's leader up to here, not necessarily durably. Of the term and
-    /// not of the role: what was said of it in this term stays said.
+    /// Our log matches that of this term's leader up to here, not necessarily durably. Not part of the role, because
+    /// acknowledgements bind for the whole term.
     validated_index: LogIndex,
-    /// The newest snapshot that is saved here, or on its way to the disk before anything else.
+    /// The newest snapshot that is saved here, or will be before any later write.
     snapshot: Option<SnapshotMeta>,
-    /// A snapshot that the leader sends, as far as it has come.
+    /// The snapshot being received from the leader.
     incoming: Option<Incoming>,
     /// Set while this member knows its log to be damaged: it needs a snapshot of at least this entry.
     damaged_to: Option<LogIndex>,
-    /// What this member has vouched for, while its log does not reach that any more because the disk
-    /// was damaged; 0 otherwise.
+    /// The position that this member vouched for, while disk damage leaves its log short of it; 0 otherwise.
     vouched: LogPosition,
-    /// Up to which committed entry each member, this one included, once had the log on its disk.
+    /// For each member, this one included, the last committed entry known to have been on its disk.
     vouched_by: BTreeMap<NodeId, LogPosition>,
-    /// The entry that took this member out of the membership, as another has told.
+    /// The entry that removed this member, as reported by another.
     removed_at: Option<LogIndex>,
     /// The entry since which the members agree on settings; 0 if they do not yet.
     agreed_at: LogIndex,
     /// What keeps this member from leading, besides its disk.
     handicap: Handicap,
-    /// Whether it may lead, as of the last turn.
+    /// Whether this member may lead, as of the last turn.
     is_fit: bool,
     /// Whether its disk is short of space.
     is_short: bool,
-    /// The number of the latest request for a read index; begins at random, so that no earlier life of
-    /// this member has used it.
+    /// The id of the latest read index request. Starts at random, so that ids are not reused after a restart.
     read_id: u64,
     role: Role,
     withheld: VecDeque<Withheld>,
 }
 
-/// What keeps a member from leading, as far as it is seen above Raft.
+/// Reasons why a member should not lead, as detected outside Raft.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 pub struct Handicap {
     /// Committed entries wait to be applied, and nothing has been applied for long.
     pub is_apply_stalled: bool,
-    /// The monotonic clock does not go as the wall clock does.
+    /// The monotonic clock drifts from cluster time or, without that, from the wall clock.
     pub is_clock_bad: bool,
-    /// Records are missing here that the state refers to, and that another member may have.
+    /// Records that the state refers to are missing here, and another member may have them.
     pub is_incomplete: bool,
-    /// The disk refuses to write for want of space.
+    /// Writes fail because the disk is full.
     pub is_disk_full: bool,
 }
 
-/// Everything that has an influence on what a member does next, but the random numbers to come.
+/// Hashes all state that affects a member's behaviour, except the random generator.
 impl Hash for Raft {
     fn hash<H: Hasher>(&self, state: &mut H) {
         let Self { settings, rng: _, term, voted_for, hard_state_io, log, commit_index, .. } = self;
@@ -242,7 +238,7 @@ impl Hash for Raft {
 }
 
 impl Raft {
-    /// A member as it was when its log was last closed, or crashed.
+    /// Creates a member from the state that recovery found on its disk.
     #[must_use]
     pub fn new(settings: Settings, recovered: &Recovered, now: Micros) -> Self {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(settings.seed);
@@ -255,7 +251,7 @@ impl Raft {
             voted_for: recovered.hard_state.voted_for,
             hard_state_io: IoId::default(),
             log: Log::new(settings.founding.clone(), recovered),
-            // A snapshot is of committed entries, also while the log has yet to grow up to it.
+            // A snapshot covers only committed entries, even if the log has not reached them yet.
             commit_index: in_log.max(in_snapshot),
             validated_index: in_log,
             snapshot: recovered.snapshot.as_ref().map(|snapshot| snapshot.meta.clone()),
@@ -281,8 +277,8 @@ impl Raft {
         };
         raft.note_growth();
         raft.become_follower(raft.term, None, now, &mut Vec::new());
-        // Before the crash it may have promised a leader not to elect another for a while, and that
-        // leader's lease rests on it.
+        // Before the restart this member may have promised not to vote for a while, and a leader's lease depends on
+        // that.
         if raft.settings.lease_drift_ppm.is_some()
             && let Role::Follower(role) = &mut raft.role
         {
@@ -291,13 +287,13 @@ impl Raft {
         raft
     }
 
-    /// Since this entry the members agree on settings. Each has applied what came before with its own, and one that
-    /// comes later cannot know them.
+    /// Records the entry since which the members agree on settings. Each applied earlier entries with its own settings,
+    /// which a member that joins later cannot know.
     pub fn note_agreement(&mut self, at: LogIndex) {
         self.agreed_at = at;
     }
 
-    /// A random number, out of the seed.
+    /// Draws a random number from the seeded generator.
     pub fn mint(&mut self) -> u64 {
         self.rng.random()
     }
@@ -310,7 +306,7 @@ impl Raft {
         now: Micros,
         out: &mut Vec<Output>,
     ) {
-        // Whoever is no member here may be one by an entry that has not come yet (§6), and so is heard.
+        // Accept unknown senders: an entry that has not arrived yet may have made them members (§6).
         let is_nobody = from == self.settings.node || from == NodeId::ZERO;
         if is_nobody || message.term > TERM_MAX {
             return;
@@ -319,7 +315,7 @@ impl Raft {
             Body::Removed { membership_index } => {
                 return self.on_removed(membership_index, now, out);
             }
-            // Of committed entries, which have nothing to do with terms: not Raft's.
+            // Repair messages ignore terms; the engine handles them.
             Body::RecordsRequest { .. } | Body::Records { .. } => return,
             Body::PreVoteRequest { .. }
             | Body::PreVoteResponse { .. }
@@ -364,14 +360,14 @@ impl Raft {
             Body::TimeoutNow => self.on_timeout_now(from, now, out),
             Body::ReadRequest { id } => self.on_read_request(from, id),
             Body::ReadResponse { id, index } => self.on_read_response(id, index, out),
-            // Taken above.
+            // Handled above.
             Body::Removed { .. } | Body::RecordsRequest { .. } | Body::Records { .. } => {}
             Body::OlderCopy { matched } => self.on_older_copy(from, matched, out),
             Body::Vouched { by } => self.on_vouched(from, by, out),
         }
     }
 
-    /// §5.1: a higher term is adopted, a lower one refused. Says whether the message goes on.
+    /// §5.1: a higher term is adopted, a lower one refused. Returns whether to handle the message.
     fn admit_term(
         &mut self,
         from: NodeId,
@@ -384,9 +380,9 @@ impl Raft {
         }
         if message.term > self.term {
             match message.body {
-                // Asking for a pre-vote, and promising one, commits nobody to the term.
+                // Requesting or granting a pre-vote does not start the term.
                 Body::PreVoteRequest { .. } | Body::PreVoteResponse { granted: true } => {}
-                // Thesis §4.2.3: whoever hears a leader does not help to depose it.
+                // Thesis §4.2.3: a member that hears a leader does not help to depose it.
                 Body::VoteRequest { is_transfer: false, .. } if self.hears_leader(now) => {
                     return false;
                 }
@@ -441,8 +437,8 @@ impl Raft {
         false
     }
 
-    /// The driver's loop turned: looks at the deadlines, sends what can be sent, and lets one
-    /// persist carry all that changed.
+    /// Runs once per turn of the driver's loop: checks deadlines, sends pending messages, and issues one persist for
+    /// all changes.
     pub fn on_turn(&mut self, now: Micros, out: &mut Vec<Output>) {
         self.is_fit = !self.is_disk_stalled(now) && self.handicap == Handicap::default();
         match &self.role {
@@ -465,7 +461,7 @@ impl Raft {
         self.log.on_persisted(io);
         let durable_io = self.log.durable_io();
         while self.withheld.front().is_some_and(|withheld| withheld.until <= durable_io) {
-            let Withheld { to, message, .. } = self.withheld.pop_front().expect("just seen");
+            let Withheld { to, message, .. } = self.withheld.pop_front().expect("checked above");
             out.push(Output::Send { to, message });
         }
         match &self.role {
@@ -481,7 +477,7 @@ impl Raft {
     pub fn next_deadline(&self) -> Micros {
         match &self.role {
             Role::Follower(role) => {
-                // One that stands for no election notices that its leader is gone, and sleeps.
+                // A member that cannot campaign needs the timer only to give up on its leader and its reads.
                 let has_hope = role.leader.is_some() || !role.reads.waiting.is_empty();
                 let needs_timer = self.may_campaign() || has_hope;
                 let election_at = if needs_timer { role.election_at } else { Micros::MAX };
@@ -515,8 +511,8 @@ impl Raft {
         if !tokens.is_empty() {
             out.push(Output::ReadsFailed { tokens });
         }
-        // A leader that reads under a lease relies on whoever heard it, in later terms too: a refusal
-        // that was long under way must not free this member of its word (thesis §6.4.1).
+        // A leader's read lease relies on this member's promise not to vote, in later terms too. A delayed refusal with
+        // a higher term must not cancel the promise (thesis §6.4.1).
         let promised_at = match &self.role {
             Role::Follower(role) if self.settings.lease_drift_ppm.is_some() => role.leader_heard_at,
             Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) | Role::Leader(_) => {
@@ -533,7 +529,7 @@ impl Raft {
         });
     }
 
-    /// With another term comes another leader: only what is committed is known to be in its log.
+    /// A new term has a new leader: only committed entries are known to be in its log.
     fn forget_validation(&mut self) {
         self.validated_index = self.commit_index.min(self.log.last_index());
     }
@@ -542,7 +538,7 @@ impl Raft {
     fn draw_election_deadline(&mut self, now: Micros) -> Micros {
         let shortest = self.settings.election_timeout.0;
         let drawn = self.rng.random_range(shortest..shortest * 2);
-        // Whoever is not fit to lead lets the others go first.
+        // An unfit member lets the others campaign first.
         now + Micros(if self.is_fit { drawn } else { drawn + shortest })
     }
 
@@ -558,7 +554,7 @@ impl Raft {
         }
     }
 
-    /// What this member tells of itself.
+    /// This member's report on itself for the leader.
     fn standing(&self) -> Standing {
         let promise = match self.settings.lease_drift_ppm {
             Some(_) => self.settings.election_timeout,
@@ -573,8 +569,8 @@ impl Raft {
         }
     }
 
-    /// Whether the disk has been busy with one job for two election timeouts: then it has stalled, and
-    /// a leader that waits for it keeps everybody waiting.
+    /// Whether a persist has been in flight for two election timeouts. A leader with such a stalled disk delays all
+    /// clients.
     fn is_disk_stalled(&self, now: Micros) -> bool {
         let stalled_after = self.settings.election_timeout + self.settings.election_timeout;
         self.log.oldest_issue().is_some_and(|at| now.since(at) >= stalled_after)
@@ -584,13 +580,13 @@ impl Raft {
         HardState { term: self.term, voted_for: self.voted_for, commit: self.commit_index }
     }
 
-    /// Sends what rests on nothing but what was durable already.
+    /// Sends a message that depends only on durable state.
     fn send_now(&self, to: NodeId, body: Body, out: &mut Vec<Output>) {
         out.push(Output::Send { to, message: Message { term: self.term, body } });
     }
 
-    /// Sends what rests on the present term and vote. The persist that carries them also carries, or
-    /// follows, every entry that was in the log when they changed.
+    /// Sends a message once the current term and vote are durable. Their persist also carries, or follows, every entry
+    /// that was in the log when they changed.
     fn send_after_hard_state(&mut self, to: NodeId, body: Body, out: &mut Vec<Output>) {
         let until = self.hard_state_io;
         let message = Message { term: self.term, body };
@@ -598,12 +594,12 @@ impl Raft {
             out.push(Output::Send { to, message });
             return;
         }
-        // A message may be lost and the newest of a kind says all, so that one to each member is
-        // enough: what waits is bounded, however long the disk takes.
+        // Messages may be lost, and the newest of a kind supersedes the others. Keeping one per kind and member bounds
+        // the queue, however slow the disk is.
         let kind = core::mem::discriminant(&message.body);
         self.withheld
             .retain(|older| older.to != to || core::mem::discriminant(&older.message.body) != kind);
-        // Kept in the order of their conditions, so that the first one that must wait ends a release.
+        // Sorted by persist, so that releasing can stop at the first message that must wait.
         let at = self.withheld.partition_point(|withheld| withheld.until <= until);
         self.withheld.insert(at, Withheld { until, to, message });
     }

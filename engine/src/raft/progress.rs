@@ -11,41 +11,41 @@ use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use bincode::{Decode, Encode};
 
-/// A follower as its leader shows it.
+/// A leader's status report on one follower.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 pub struct FollowerStatus {
-    /// Which.
+    /// The follower's id.
     pub node: NodeId,
     /// Its log equals the leader's up to here, durably.
     pub match_index: LogIndex,
     /// The next entry to send.
     pub next_index: LogIndex,
-    /// How entries go to it.
+    /// Its replication mode.
     pub flow: FlowStatus,
     /// When it last answered, on the leader's monotonic clock; when the term began if never.
     pub responded_at: Micros,
-    /// Whether it may lead, as it says.
+    /// Whether it reports that it is fit to lead.
     pub is_fit: bool,
-    /// Its priority, as it says.
+    /// The priority that it reports.
     pub priority: u8,
-    /// Whether it has every record that its state refers to, as it says.
+    /// Whether it reports having every record that its state refers to.
     pub is_complete: bool,
-    /// Whether its disk is short of space, as it says.
+    /// Whether it reports that its disk is short of space.
     pub is_short: bool,
 }
 
-/// How entries go to a follower.
+/// A follower's replication mode.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 pub enum FlowStatus {
     /// The leader finds out where the logs agree.
     Probe,
-    /// Entries go out ahead of the answers.
+    /// Appends are pipelined.
     Replicate,
-    /// It gets a snapshot first.
+    /// The follower is receiving a snapshot.
     Snapshot {
-        /// Bytes that it has.
+        /// Bytes that the follower has acknowledged.
         received: u64,
-        /// Bytes of the snapshot.
+        /// The snapshot's size, in bytes.
         total: u64,
     },
 }
@@ -64,21 +64,21 @@ pub(super) struct Progress {
     pub(super) has_responded: bool,
     /// The latest read round that it confirmed.
     pub(super) confirmed_round: u64,
-    /// What it said of its log in earlier rounds is true no more: its disk has lost what it matched.
+    /// Responses from earlier rounds are outdated: entries that it had matched have gone missing since.
     pub(super) trusted_from_round: u64,
     /// Whether entries for it are being read from the disk.
     pub(super) is_fetching: bool,
-    /// Since when it has done nothing but refuse what it had matched.
+    /// Since when it has kept rejecting entries that it had matched.
     contradicts_since: Option<Micros>,
-    /// What it says of itself.
+    /// Its latest report on itself.
     pub(super) standing: Standing,
     catch_up: CatchUp,
     /// After its removal the follower still gets entries until this time, so that it learns of it.
     pub(super) departs_by: Option<Micros>,
 }
 
-/// Rounds of catching up (thesis §4.2.1): whatever the log holds when a round begins must have arrived
-/// within an election timeout, or the follower is too slow to count on.
+/// Catch-up rounds (thesis §4.2.1): all entries in the log at the start of a round must be replicated within an
+/// election timeout, or the follower counts as too slow.
 #[derive(Clone, Copy, Hash, Default, Debug)]
 struct CatchUp {
     goal: LogIndex,
@@ -87,14 +87,14 @@ struct CatchUp {
     succeeded_at: Option<Micros>,
 }
 
-/// How entries go to a follower.
+/// A follower's replication mode.
 #[derive(Clone, Hash, Debug)]
 pub(super) enum Flow {
-    /// Where its log agrees with ours is not known: one empty append at a time finds out.
+    /// The leader searches for where the logs match, with one empty append at a time.
     Probe,
-    /// Entries are sent ahead of the answers, within a window.
+    /// Appends are pipelined, within a window.
     Replicate(Window),
-    /// What it needs is gone; it gets a snapshot.
+    /// The follower needs purged entries, so it gets a snapshot.
     Snapshot(Sending),
 }
 
@@ -109,28 +109,27 @@ pub(super) struct Window {
 impl Window {
     fn release(&mut self, match_index: LogIndex) {
         while self.sent.front().is_some_and(|(last_index, _)| *last_index <= match_index) {
-            let (_, bytes) = self.sent.pop_front().expect("the loop's condition");
+            let (_, bytes) = self.sent.pop_front().expect("checked by the loop");
             self.bytes -= bytes;
         }
     }
 }
 
-/// A snapshot on its way. Pieces are sent ahead of the answers, within a window of bytes.
+/// A snapshot transfer. Chunks are pipelined, within a window of bytes.
 #[derive(Clone, Hash, Debug)]
 pub(super) struct Sending {
-    /// Which.
     pub(super) meta: Box<SnapshotMeta>,
-    /// The follower has this many.
+    /// Bytes acknowledged.
     pub(super) acked: u64,
-    /// What it said last, which may be less: it has restarted, or the answer was late.
+    /// The offset in the latest response; below `acked` if the follower restarted or the response was late.
     pub(super) heard: u64,
-    /// This many were sent.
+    /// Bytes sent.
     pub(super) sent: u64,
-    /// The piece that is being read from the disk.
+    /// The offset of the chunk being read from the disk.
     pub(super) reading: Option<u64>,
-    /// When the follower last got on, or sending began anew.
+    /// When the follower last made progress, or sending restarted.
     pub(super) moved_at: Micros,
-    /// Whether anything has been sent since the beginning.
+    /// Whether a chunk was sent since sending started or restarted.
     pub(super) has_begun: bool,
 }
 
@@ -140,15 +139,15 @@ impl Sending {
         Self { meta: Box::new(meta), acked, heard, sent, reading, moved_at: now, has_begun }
     }
 
-    /// The next piece to read, if the window has room.
-    pub(super) fn next_piece(&self, limits: &Limits) -> Option<(u64, usize)> {
+    /// Offset and length of the next chunk to read, if the window has room.
+    pub(super) fn next_chunk(&self, limits: &Limits) -> Option<(u64, usize)> {
         let in_flight = self.sent.saturating_sub(self.acked);
         let is_done = self.sent >= self.meta.bytes && self.has_begun;
         if self.reading.is_some() || is_done || in_flight >= limits.inflight_bytes_max as u64 {
             return None;
         }
         let len = (self.meta.bytes - self.sent).min(limits.snapshot_chunk_bytes_max as u64);
-        Some((self.sent, usize::try_from(len).expect("a piece fits memory")))
+        Some((self.sent, usize::try_from(len).expect("a chunk fits in memory")))
     }
 
     /// The follower lacks everything from `next_offset` on.
@@ -161,7 +160,7 @@ impl Sending {
         }
     }
 
-    /// Nothing moved for so long that pieces must have been lost: they go again.
+    /// After `span` without progress, assumes that chunks were dropped and resends them.
     pub(super) fn resend_after(&mut self, span: Micros, now: Micros) {
         if now.since(self.moved_at) >= span {
             (self.acked, self.sent, self.has_begun) = (self.heard, self.heard, false);
@@ -171,8 +170,8 @@ impl Sending {
 }
 
 impl Progress {
-    /// At the start of a term: assume that it has everything, and find out (§5.3). What it has for certain
-    /// is known from earlier terms, if from any.
+    /// At the start of a term: assumes that the follower has every entry, and probes (§5.3). `match_index` is known
+    /// from earlier terms, or 0.
     pub(super) fn new(match_index: LogIndex, next_index: LogIndex, now: Micros) -> Self {
         Self {
             match_index,
@@ -190,7 +189,6 @@ impl Progress {
         }
     }
 
-    /// It, for those who watch.
     pub(super) fn status(&self, node: NodeId) -> FollowerStatus {
         FollowerStatus {
             node,
@@ -260,20 +258,19 @@ impl Progress {
                 window.release(self.match_index);
                 self.next_index = self.next_index.max(self.match_index.next());
             }
-            // It has the snapshot, or never needed it.
+            // The follower has installed the snapshot, or never needed it.
             Flow::Snapshot(sending) if self.match_index >= base.max(sending.meta.base.index) => {
                 self.next_index = self.match_index.next();
                 self.flow = Flow::Replicate(Window::default());
             }
-            // It has more than was known, but not yet what the log begins with.
+            // The follower has advanced, but not yet to the base of our log.
             Flow::Snapshot(_) => self.next_index = self.next_index.max(self.match_index.next()),
         }
     }
 
-    /// The follower refuses an entry that it had matched, though it knows of no damage, and
-    /// has done nothing else for `timeout`: a single one may be an answer that was long under way. It is
-    /// told, looks whether its log really has lost what it vouched for, and stops if so; if not, no harm
-    /// is done.
+    /// Whether the follower has kept rejecting an entry that it had matched for `timeout`, without reporting damage. A
+    /// single rejection may just be delayed. The follower is then notified, and stops if its log really lacks the
+    /// entry; a false alarm is harmless.
     pub(super) fn contradicts_itself(
         &mut self,
         previous_index: LogIndex,
@@ -287,8 +284,8 @@ impl Progress {
         now.since(since) >= timeout
     }
 
-    /// The follower lacks the entry at `previous_index`; it can agree with us at most up to
-    /// `agreement`. Says whether the rejection is about what was sent last, or is stale.
+    /// The follower lacks the entry at `previous_index`; the logs match at most up to `agreement`. Returns false if the
+    /// rejection is stale.
     pub(super) fn on_rejected(&mut self, previous_index: LogIndex, agreement: LogIndex) -> bool {
         let is_stale = match self.flow {
             Flow::Probe => previous_index != self.next_index.previous(),
@@ -304,8 +301,8 @@ impl Progress {
         true
     }
 
-    /// The follower has nothing of ours after `agreement` any more. Late answers may still say that it
-    /// has: only those count that have heard of `round`, which begins now.
+    /// The follower no longer has our entries after `agreement`. Delayed responses may still claim them, so only
+    /// responses from the new `round` on count.
     pub(super) fn on_lost(&mut self, agreement: LogIndex, round: u64) {
         self.match_index = agreement;
         self.trusted_from_round = round;
@@ -326,7 +323,7 @@ impl Progress {
         self.catch_up.began_at = now;
     }
 
-    /// Whether it keeps up: a round of catching up has lately ended in time.
+    /// Whether the follower keeps up: a recent catch-up round ended in time.
     pub(super) fn is_caught_up(&self, timeout: Micros, now: Micros) -> bool {
         let lately = timeout + timeout;
         matches!(self.flow, Flow::Replicate(_))

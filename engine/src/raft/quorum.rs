@@ -1,4 +1,4 @@
-//! Who counts, and how many are enough: pure arithmetic, apart from the protocol.
+//! Quorums: pure arithmetic, separate from the protocol.
 //!
 //! A membership is one majority set, or two while it changes (joint consensus, §6): then everything
 //! needs both majorities.
@@ -8,19 +8,19 @@ use super::membership::Membership;
 use crate::ids::NodeId;
 use crate::limits::VOTERS_MAX;
 
-/// How a vote stands.
+/// The result of an election so far.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Tally {
     /// A quorum said yes.
     Won,
     /// A quorum can no longer say yes.
     Lost,
-    /// Neither yet.
+    /// Undecided.
     Open,
 }
 
 impl Membership {
-    /// The greatest value that a quorum has reached, where each voter has reached `value_of` it.
+    /// The greatest value that a quorum has reached; `value_of` gives each voter's value.
     #[must_use]
     pub fn quorum_value<V: Ord + Copy>(&self, value_of: impl Fn(NodeId) -> V) -> V {
         let incoming = majority_value(self.incoming(), &value_of);
@@ -30,11 +30,10 @@ impl Membership {
         incoming.min(majority_value(self.outgoing(), &value_of))
     }
 
-    /// How a vote stands, where `vote_of` is each voter's answer, if it has given one.
+    /// Counts the votes; `vote_of` gives each voter's answer, if any.
     #[must_use]
     pub fn tally(&self, vote_of: impl Fn(NodeId) -> Option<bool>) -> Tally {
-        // A no is less than an open answer, which is less than a yes: what a quorum has reached is
-        // then the verdict.
+        // With the order no < unanswered < yes, the quorum value is the result.
         let rank = |node| match vote_of(node) {
             Some(false) => 0,
             None => 1,
@@ -49,7 +48,7 @@ impl Membership {
 }
 
 fn majority_value<V: Ord + Copy>(voters: &[NodeId], value_of: &impl Fn(NodeId) -> V) -> V {
-    // The usual sizes need no sorting, and commits are counted for every answer.
+    // Fast paths without sorting for the usual sizes: this runs for every append response.
     match voters {
         [only] => return value_of(*only),
         [a, b] => return value_of(*a).min(value_of(*b)),
@@ -98,7 +97,7 @@ mod tests {
         }
     }
 
-    /// All pairs of voter sets among four nodes, joint memberships as they occur and as they do not.
+    /// All pairs of voter sets among four nodes, including pairs that never occur in practice.
     fn all_joint() -> impl Iterator<Item = (Vec<u64>, Vec<u64>)> {
         let set = |code: u64| (1..=4).filter(|node| code >> (node - 1) & 1 == 1).collect();
         (1..16).flat_map(move |new| (1..16).map(move |old| (set(new), set(old))))
@@ -109,7 +108,7 @@ mod tests {
         Membership::joint(nodes(new), nodes(old))
     }
 
-    /// What each of four nodes has, out of `base` possibilities, for all combinations.
+    /// All assignments of a value below `base` to each of four nodes.
     fn all_values(base: u64) -> impl Iterator<Item = [u64; 4]> {
         (0..base.pow(4)).map(move |code| [0, 1, 2, 3].map(|node| code / base.pow(node) % base))
     }
@@ -143,7 +142,7 @@ mod tests {
                     set.iter().filter(|node| of(&answers, **node) == answer).count()
                 };
                 let is_won = |set: &[u64]| count(set, 2) * 2 > set.len();
-                // Even if everybody who is open said yes.
+                // Lost even if all remaining voters said yes.
                 let is_lost = |set: &[u64]| (count(set, 2) + count(set, 0)) * 2 <= set.len();
                 let expected = match (is_won(&new) && is_won(&old), is_lost(&new) || is_lost(&old))
                 {

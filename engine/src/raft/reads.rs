@@ -1,9 +1,9 @@
 //! Linearizable reads (thesis §6.4): on the leader, batched onto one round of heartbeats or covered by
-//! a lease; and on followers, which ask the leader from where on they may answer.
+//! a lease; and on followers, which ask the leader for a read index.
 //!
-//! A round counts within its term and a request has a number of its own, so that no answer, however
-//! late or repeated, vouches for anything but what it was given for.
-//! Next: `engine::read` for what is answered then.
+//! A round is valid only in its term and each request has a unique id, so a late or duplicated response cannot confirm
+//! another read.
+//! Next: `engine::read` for how reads are answered.
 
 use super::message::Body;
 use super::role::{ReadRequest, ReadRound, Reader, Role};
@@ -14,8 +14,7 @@ use crate::time::Micros;
 use alloc::vec;
 use alloc::vec::Vec;
 
-/// Rounds whose beginning is remembered for a lease; a leader that has more of them unconfirmed has
-/// long stepped down.
+/// How many rounds' start times are kept for the lease. A leader steps down long before that many are unconfirmed.
 const ROUNDS_REMEMBERED_MAX: usize = 64;
 
 impl Raft {
@@ -29,7 +28,7 @@ impl Raft {
         role.reads.waiting.push(Reader::Here(token));
     }
 
-    /// The same on whichever member: one that does not lead asks the leader at the next turn.
+    /// Like [`read`](Self::read), but on any member: a follower asks the leader at the next turn.
     pub fn read_here(&mut self, token: Token, out: &mut Vec<Output>) {
         match &mut self.role {
             Role::Leader(role) => role.reads.waiting.push(Reader::Here(token)),
@@ -40,7 +39,7 @@ impl Raft {
         }
     }
 
-    /// The reads of clients of this member, when it changes its role.
+    /// Removes and returns the pending reads of this member's own clients, on a role change.
     pub(super) fn take_reads(&mut self) -> Vec<Token> {
         match &mut self.role {
             Role::Follower(role) => role.reads.take_tokens(),
@@ -57,9 +56,8 @@ impl Raft {
         }
     }
 
-    /// Notes the commit index for the reads that wait, and starts a round that proves that nobody else
-    /// led when it was noted; with leases every heartbeat is one. Says whether a round was started
-    /// that has to go out now.
+    /// Records the commit index for the waiting reads, and starts a round to confirm that this member still led at that
+    /// moment. With leases every heartbeat starts a round. Returns whether a round must be sent now.
     pub(super) fn begin_read_round(&mut self, is_heartbeat_due: bool, now: Micros) -> bool {
         let commit_index = self.commit_index;
         // Before the first entry of the term is committed, the commit index may lag behind what an
@@ -88,7 +86,7 @@ impl Raft {
         is_wanted
     }
 
-    /// Hands out the reads whose round a quorum has confirmed, and under a lease all that wait.
+    /// Releases the reads whose round a quorum has confirmed; under a lease, all reads.
     pub(super) fn release_reads(&mut self, now: Micros, out: &mut Vec<Output>) {
         let Role::Leader(role) = &self.role else { return };
         if role.reads.under_way.is_empty() && role.reads.waiting.is_empty() {
@@ -102,7 +100,7 @@ impl Raft {
         while role.reads.under_way.front().is_some_and(|read| read.round <= confirmed || has_lease)
         {
             let ReadRound { index, readers, .. } =
-                role.reads.under_way.pop_front().expect("just seen");
+                role.reads.under_way.pop_front().expect("checked above");
             released.push((index, readers));
         }
         if has_lease {
@@ -128,9 +126,8 @@ impl Raft {
         }
     }
 
-    /// Whether nobody else can have been elected yet: a quorum has heard this leader so lately that it
-    /// refuses its votes to all others for a while (thesis §6.4.1), even if its clocks are as much faster as
-    /// is allowed.
+    /// Whether no other leader can have been elected yet: a quorum heard this leader so recently that it still refuses
+    /// to vote (thesis §6.4.1), even at the maximum clock drift.
     fn has_lease(&self, now: Micros) -> bool {
         let (Role::Leader(role), Some(drift_ppm)) = (&self.role, self.settings.lease_drift_ppm)
         else {
@@ -141,7 +138,7 @@ impl Raft {
             || self.handicap.is_clock_bad
             || !self.has_committed_in_term();
         let timeout = self.settings.election_timeout;
-        // Only those count who keep their word for as long as this member believes it.
+        // Count only followers whose promise lasts at least as long as this leader assumes.
         let confirmed = self.quorum_of(role.reads.round, 0, |progress| {
             let promise = Micros::from_millis(progress.standing.promise_ms.into());
             if promise >= timeout { progress.confirmed_round } else { 0 }
@@ -152,7 +149,7 @@ impl Raft {
         now.since(*began_at) < Micros(timeout.0.saturating_sub(margin))
     }
 
-    /// A follower's turn: asks the leader for what waits, and again if no answer came.
+    /// A follower's turn: requests a read index for the waiting reads, or retries an unanswered request.
     pub(super) fn forward_reads(&mut self, now: Micros, out: &mut Vec<Output>) {
         let repeat_at = now + self.settings.heartbeat_interval;
         let Role::Follower(role) = &mut self.role else { return };
@@ -173,8 +170,8 @@ impl Raft {
         self.send_now(leader, Body::ReadRequest { id }, out);
     }
 
-    /// A follower wants to answer reads. Of each follower the newest request counts. One that is a
-    /// member no more would wait for entries that it does not get.
+    /// Queues a follower's read index request in place of its previous one. Removed members are ignored: they would
+    /// wait for entries that never arrive.
     pub(super) fn on_read_request(&mut self, from: NodeId, id: u64) {
         if !self.membership().contains(from) {
             return;
@@ -188,7 +185,7 @@ impl Raft {
     pub(super) fn on_read_response(&mut self, id: u64, index: LogIndex, out: &mut Vec<Output>) {
         let Role::Follower(role) = &mut self.role else { return };
         if role.reads.under_way.as_ref().is_some_and(|request| request.id == id) {
-            let request = role.reads.under_way.take().expect("just seen");
+            let request = role.reads.under_way.take().expect("checked above");
             out.push(Output::ReadsReady { tokens: request.tokens, index });
         }
     }

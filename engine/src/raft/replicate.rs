@@ -1,7 +1,7 @@
 //! How entries, heartbeats and snapshots go to followers (§5.3, §7), each at the pace of its answers.
 //!
-//! Entries go out before they are durable here. Whatever has left the cache is read from the disk
-//! without holding anything up. Next: `progress` for what a follower may be sent.
+//! Entries are sent before they are durable here. Entries evicted from the cache are read from the disk asynchronously.
+//! Next: `progress` for flow control.
 
 use super::message::{Body, LogPosition, Standing};
 use super::progress::{Flow, Sending};
@@ -26,8 +26,8 @@ impl Raft {
         let previous_index = progress.next_index.previous();
         if let Flow::Snapshot(sending) = &mut progress.flow {
             sending.resend_after(resend_after, now);
-            // Whoever waits for a snapshot agrees with nobody but on the beginning of all logs. It refuses
-            // nothing that could show that it is on an older copy, and so has to look itself.
+            // A follower that waits for a snapshot matches only at index 0. It therefore sends no rejection that could
+            // reveal an older copy of its directory, and must check for that itself.
             self.send_append(to, LogPosition::default(), Vec::new(), out);
             if self.vouched_by.contains_key(&to) {
                 self.send_vouched(to, out);
@@ -46,7 +46,7 @@ impl Raft {
     pub(super) fn send_entries(&mut self, to: NodeId, now: Micros, out: &mut Vec<Output>) {
         let (base, last_index) = (self.log.base().index, self.log.last_index());
         let cache_first = self.log.cache_first();
-        // Whether the follower may have the log from its first entry on, once that was asked.
+        // Set once it is checked that the follower may replay the log from entry 1.
         let mut may_begin = false;
         loop {
             let limits = &self.settings.limits;
@@ -81,7 +81,7 @@ impl Raft {
         }
     }
 
-    /// Entries that a follower needed were read; none if they could not be.
+    /// Completes an [`Output::Fetch`]; `records` is empty if the entries could not be read.
     pub fn on_fetched(&mut self, follower: NodeId, records: Vec<Record>, out: &mut Vec<Output>) {
         let Role::Leader(role) = &mut self.role else { return };
         let Some(progress) = role.progress_mut(follower) else { return };
@@ -121,13 +121,13 @@ impl Raft {
         self.send_now(to, Body::Append { previous, commit, round, records }, out);
     }
 
-    /// Whether a member came after the others had agreed on settings: what they applied before, it cannot.
+    /// Whether `node` joined after the members agreed on settings, and so cannot replay earlier entries.
     fn needs_state(&self, node: NodeId) -> bool {
         self.agreed_at > LogIndex::ZERO && !self.membership_at(self.agreed_at).1.contains(node)
     }
 
-    /// A follower whose next entry is gone needs the newest snapshot; so does one whose snapshot
-    /// leads to a place that is gone by now.
+    /// Starts sending the newest snapshot if the follower's next entry is purged, or the entries after the base of the
+    /// snapshot that it is receiving are.
     fn begin_snapshot_if_needed(&mut self, to: NodeId, now: Micros) {
         let base = self.log.base().index;
         let Some(progress) = self.progress_mut(to) else { return };
@@ -142,18 +142,18 @@ impl Raft {
 
     #[cold]
     fn begin_snapshot(&mut self, to: NodeId, now: Micros) {
-        let meta = self.snapshot.clone().expect("what is gone from the log is in a snapshot");
-        // Damage may have taken away entries that were there when it was made.
-        let mut meta = meta.going_on_from(self.log.base());
+        let meta = self.snapshot.clone().expect("a snapshot covers purged entries");
+        // Damage may have moved the log's base since the snapshot was taken.
+        let mut meta = meta.with_base(self.log.base());
         if self.needs_state(to) && self.agreed_at > self.log.base().index {
-            meta = meta.going_on_from(self.position(self.agreed_at.previous()));
+            meta = meta.with_base(self.position(self.agreed_at.previous()));
         }
         let Some(progress) = self.progress_mut(to) else { return };
         progress.is_fetching = false;
         progress.flow = Flow::Snapshot(Sending::new(meta, now));
     }
 
-    /// A follower's log is damaged, and it told what it must not forget.
+    /// A follower needs a snapshot that covers `at_least`.
     pub(super) fn on_wants_snapshot(
         &mut self,
         from: NodeId,
@@ -169,8 +169,8 @@ impl Raft {
         let Some(progress) = role.progress_mut(from) else { return };
         if !matches!(&progress.flow, Flow::Snapshot(sending) if sending.meta.last.index >= at_least)
         {
-            // What it had matched, it has no more, and late answers may still say that it has: only
-            // those count that have heard of a round which begins now.
+            // The follower no longer has what it matched. Delayed responses may still claim it, so only responses from
+            // a new round on count.
             progress.match_index = LogIndex::ZERO;
             progress.trusted_from_round = next_round;
             role.reads.round = next_round;
@@ -178,19 +178,19 @@ impl Raft {
         }
     }
 
-    /// Has the next piece read that the follower's window has room for.
+    /// Requests a read of the next chunk, if the follower's window has room.
     fn send_snapshot(&mut self, to: NodeId, out: &mut Vec<Output>) {
         let Role::Leader(role) = &mut self.role else { return };
         let Some(progress) = role.progress_mut(to) else { return };
         let Flow::Snapshot(sending) = &mut progress.flow else { return };
-        if let Some((offset, len)) = sending.next_piece(&self.settings.limits) {
+        if let Some((offset, len)) = sending.next_chunk(&self.settings.limits) {
             sending.reading = Some(offset);
             let index = sending.meta.last.index;
             out.push(Output::ReadSnapshot { follower: to, index, offset, len });
         }
     }
 
-    /// A piece of the snapshot up to `index` was read; empty if that snapshot is gone.
+    /// Completes an [`Output::ReadSnapshot`]; `chunk` is empty if that snapshot is gone.
     pub fn on_snapshot_read(
         &mut self,
         follower: NodeId,
@@ -211,7 +211,7 @@ impl Raft {
         if chunk.is_empty() && sending.meta.bytes > 0 {
             return self.begin_snapshot(follower, now);
         }
-        // Answers may have come meanwhile that make this piece a repetition, or leave a gap before it.
+        // Responses during the read may have made this chunk a duplicate, or left a gap before it.
         if offset == sending.sent {
             sending.sent += chunk.len() as u64;
             sending.has_begun = true;

@@ -1,4 +1,4 @@
-//! What a member is at a time: one struct a role, so that no field outlives the role it belongs to.
+//! The roles of a member: one struct per role, so that no field outlives its role.
 //!
 //! Next: `election`, `follower` and `leader` for what each does.
 
@@ -22,27 +22,26 @@ pub(super) enum Role {
 pub(super) struct Follower {
     /// The leader of this term, once it has been heard.
     pub(super) leader: Option<NodeId>,
-    /// When it was heard last. Until an election timeout later no other candidate gets a vote.
+    /// When the leader was last heard. No candidate gets a vote until an election timeout later.
     pub(super) leader_heard_at: Option<Micros>,
     pub(super) election_at: Micros,
-    /// What the leader was last told of it.
+    /// The match index last reported to the leader.
     pub(super) reported_index: LogIndex,
     /// The leader's latest read round.
     pub(super) round_heard: u64,
-    /// Reads of clients of this member, for which the leader tells from where on they may be answered.
+    /// Reads of this member's clients that need a read index from the leader.
     pub(super) reads: ForwardedReads,
 }
 
-/// Linearizable reads on a follower. All that come while a request is under way share the next one.
+/// Linearizable reads on a follower. Reads that arrive during a request share the next request.
 #[derive(Clone, Hash, Default, Debug)]
 pub(super) struct ForwardedReads {
-    /// Not asked for yet.
+    /// Not yet part of a request.
     pub(super) waiting: Vec<Token>,
     pub(super) under_way: Option<ReadRequest>,
 }
 
-/// A request to the leader, repeated under its number until it is answered: an answer to any of its
-/// copies is as new as the request.
+/// A read index request, retried under the same id until it is answered: the answer to any attempt is recent enough.
 #[derive(Clone, Hash, Debug)]
 pub(super) struct ReadRequest {
     pub(super) id: u64,
@@ -91,20 +90,18 @@ pub(super) struct Candidate {
 
 #[derive(Clone, Hash, Debug)]
 pub(super) struct Leader {
-    /// One for each other member, and for those that still have to learn that they are none, in
-    /// their order.
+    /// The other members, and removed ones that have yet to learn of their removal; sorted by id.
     pub(super) followers: Vec<(NodeId, Progress)>,
-    /// The membership that `followers` follow.
+    /// The version of the membership that `followers` reflects.
     pub(super) membership_version: u64,
     pub(super) heartbeat_at: Micros,
-    /// The first entry of this term: until it is committed, nothing of the state is certain.
+    /// The first entry of this term. Until it is committed, the commit index may be out of date.
     pub(super) first_index: LogIndex,
     pub(super) reads: Reads,
     pub(super) transfer: Option<Transfer>,
-    /// Whether anybody was ever told to campaign in this term: a lease is worth nothing then, as the
-    /// message may arrive late.
+    /// Whether `TimeoutNow` was sent in this term. That voids the lease, as the message may arrive late.
     pub(super) has_told_to_campaign: bool,
-    /// Before this, leadership is not handed over again of this member's own accord.
+    /// No automatic leadership transfer starts before this time.
     pub(super) no_transfer_before: Micros,
 }
 
@@ -113,7 +110,7 @@ pub(super) struct Leader {
 pub(super) struct Transfer {
     pub(super) to: NodeId,
     pub(super) until: Micros,
-    /// When the target is told again to campaign.
+    /// When `TimeoutNow` may next be sent to the target.
     pub(super) tell_at: Micros,
 }
 
@@ -127,34 +124,34 @@ impl Leader {
     }
 }
 
-/// Linearizable reads that wait for a quorum to confirm that we still lead (thesis §6.4). All that
-/// come while a round is under way share the next one.
+/// Linearizable reads that wait for a quorum to confirm that we still lead (thesis §6.4). Reads that arrive during a
+/// round share the next round.
 #[derive(Clone, Hash, Default, Debug)]
 pub(super) struct Reads {
-    /// The latest round; counts within the term, and so never vouches for another leader.
+    /// The latest round. Valid only in this term, so it never confirms another leader.
     pub(super) round: u64,
     /// Not yet part of a round.
     pub(super) waiting: Vec<Reader>,
     /// Oldest first.
     pub(super) under_way: VecDeque<ReadRound>,
-    /// With leases: rounds and when each began, from the newest that a quorum has confirmed.
+    /// With leases: the most recent rounds and their start times, oldest first.
     pub(super) begun: VecDeque<(u64, Micros)>,
 }
 
-/// Who waits for a round.
+/// The origin of a read.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) enum Reader {
     /// A client of this member.
     Here(Token),
-    /// A follower, with its number for the request.
+    /// A follower, with its request id.
     At(NodeId, u64),
 }
 
-/// Reads that a round decides.
+/// The reads that one round confirms.
 #[derive(Clone, Hash, Debug)]
 pub(super) struct ReadRound {
     pub(super) round: u64,
-    /// The commit index when it began.
+    /// The commit index when the round began.
     pub(super) index: LogIndex,
     pub(super) readers: Vec<Reader>,
 }

@@ -1,9 +1,8 @@
-//! What stands for the log's beginning once that is gone (§7).
+//! Snapshots, which replace the purged beginning of the log (§7).
 //!
-//! Owns the description of a snapshot; its bytes mean nothing to Raft. The log goes on from before the
-//! last entry of the snapshot, from where the one before it ended: should the newest be damaged, the
-//! older will do. A follower gets these entries as entries. Of what lies before, only what bodies are
-//! read from is kept, beside the log; whoever lacks it pulls it (`engine::repair`).
+//! Owns a snapshot's metadata; its bytes are opaque to Raft. The log is kept from the end of the previous snapshot,
+//! which is the fallback if the newest is damaged. A follower gets these entries by normal replication. Earlier entries
+//! are archived only while they hold live bodies; a member that is missing them fetches them (`engine::repair`).
 //!
 //! ```text
 //!      last of the one before = base        last
@@ -12,7 +11,7 @@
 //!  <------------ in the snapshot's state --->|
 //! ```
 //!
-//! Next: `follower` for how one is installed, `leader` for how one is sent.
+//! Next: `install` for how a snapshot is installed, `replicate` for how it is sent.
 
 use super::Raft;
 use super::membership::Membership;
@@ -24,7 +23,7 @@ use bincode::{Decode, Encode};
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Which state a snapshot holds, and how the log goes on.
+/// Which state a snapshot holds, and where the log continues.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 pub struct SnapshotMeta {
     /// The last entry that the state has applied.
@@ -33,13 +32,13 @@ pub struct SnapshotMeta {
     pub stamp: Hlc,
     /// The log is needed from the entry after this one on; at or before `last`.
     pub base: LogPosition,
-    /// First index of each run of entries of one term, from the one that `base` is in to `last`.
+    /// First index and term of each run of entries with equal terms, covering `base` to `last`.
     pub term_runs: Vec<(LogIndex, Term)>,
     /// The membership at `last`, and the entry that made it (0: the founding one).
     pub membership: (LogIndex, Membership),
-    /// Bytes of the state.
+    /// The size of the state, in bytes.
     pub bytes: u64,
-    /// XXH3-64 of these bytes.
+    /// XXH3-64 of the state.
     pub checksum: u64,
 }
 
@@ -54,8 +53,8 @@ impl SnapshotMeta {
         Some(after.checked_sub(1).map_or(Term::ZERO, |run| self.term_runs[run].1))
     }
 
-    /// The same state, for a log that goes on from `base`, if that is a later place than its own.
-    pub(super) fn going_on_from(mut self, base: LogPosition) -> Self {
+    /// Moves the base forward to `base`, if that is later and within the snapshot.
+    pub(super) fn with_base(mut self, base: LogPosition) -> Self {
         if base.index > self.base.index && base.index <= self.last.index {
             let runs = self.term_runs.partition_point(|(first, _)| *first <= base.index);
             self.term_runs.drain(..runs.saturating_sub(1));
@@ -64,7 +63,7 @@ impl SnapshotMeta {
         self
     }
 
-    /// What holds of every snapshot that was made here.
+    /// Whether the metadata is consistent.
     #[must_use]
     pub fn is_sound(&self) -> bool {
         self.base.index <= self.last.index
@@ -77,28 +76,28 @@ impl SnapshotMeta {
     }
 }
 
-/// A snapshot.
+/// A serialised state with its metadata.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Snapshot {
-    /// Which.
+    /// Describes the state and its position in the log.
     pub meta: SnapshotMeta,
     /// The state: sessions and state machine, in their own encoding.
     pub bytes: Bytes,
 }
 
-/// Begins the log anew: part of a persist.
+/// The part of a persist that empties the log.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Reset {
-    /// The snapshot that stands for everything up to its last entry; it was handed over for saving
-    /// before, and is durable first.
+    /// The last index of the snapshot that replaces the log. That snapshot was submitted for saving earlier, and
+    /// becomes durable first.
     pub snapshot: LogIndex,
     /// The log is empty, and its next entry is the one after this.
     pub base: LogPosition,
 }
 
 impl Raft {
-    /// A snapshot of the state that has applied everything up to `last`. The log stays from the snapshot
-    /// before on, so that there is always a second one to fall back on.
+    /// A snapshot of the state that has applied everything up to `last`. The log is kept from the previous snapshot on,
+    /// so that there is always a fallback.
     ///
     /// # Panics
     /// If `last` is not in the log.
@@ -108,8 +107,7 @@ impl Raft {
         self.make_summed_snapshot(last, stamp, bytes, checksum)
     }
 
-    /// [`make_snapshot`](Self::make_snapshot) of bytes whose XXH3-64 is known: to take it of gigabytes
-    /// takes long.
+    /// Like [`make_snapshot`](Self::make_snapshot), with a precomputed XXH3-64: hashing gigabytes at once is slow.
     ///
     /// # Panics
     /// If `last` is not in the log.
@@ -139,8 +137,7 @@ impl Raft {
         Snapshot { meta, bytes: Bytes::from(bytes) }
     }
 
-    /// A snapshot of this member is durable. The log goes on from the one before; says which entry is
-    /// its first now.
+    /// A local snapshot is durable: purges the log up to the previous snapshot, and returns its new first index.
     pub fn on_snapshot_saved(&mut self, meta: SnapshotMeta) -> LogIndex {
         let is_newer = self.snapshot.as_ref().is_none_or(|own| own.last < meta.last);
         if is_newer {
@@ -172,15 +169,15 @@ mod tests {
             bytes: 0,
             checksum: 0,
         };
-        let later = meta.clone().going_on_from(position(2, 36));
+        let later = meta.clone().with_base(position(2, 36));
         assert_eq!(later.base, position(2, 36));
         assert_eq!(later.term_runs, [(LogIndex(30), Term(2)), (LogIndex(50), Term(3))]);
         assert_eq!(later.term_at(LogIndex(36)), Some(Term(2)));
         assert_eq!(
-            later.clone().going_on_from(position(1, 5)),
+            later.clone().with_base(position(1, 5)),
             later,
-            "an earlier one is gone already"
+            "the base never moves backwards"
         );
-        assert_eq!(meta.going_on_from(position(3, 64)).term_runs, [(LogIndex(50), Term(3))]);
+        assert_eq!(meta.with_base(position(3, 64)).term_runs, [(LogIndex(50), Term(3))]);
     }
 }

@@ -11,12 +11,12 @@ use crate::ids::NodeId;
 use crate::time::Micros;
 
 impl Raft {
-    /// Whether this member's own disk is short of space; told again whenever it changes.
+    /// Sets whether this member's disk is short of space. Call on every change.
     pub fn set_short(&mut self, is_short: bool) {
         self.is_short = is_short;
     }
 
-    /// Whether this voter is short, as far as its leader has lately heard.
+    /// Whether this voter is short of space; `None` if it has not responded recently.
     fn is_voter_short(&self, voter: NodeId, now: Micros) -> Option<bool> {
         if voter == self.settings.node {
             return Some(self.is_short);
@@ -26,7 +26,7 @@ impl Raft {
         self.is_near(voter, now).then_some(progress.standing.is_short)
     }
 
-    /// On a leader: whom it sends the log.
+    /// On a leader: the nodes that it replicates to.
     pub fn followed(&self) -> impl Iterator<Item = NodeId> {
         let followers = match &self.role {
             Role::Leader(role) => &role.followers[..],
@@ -35,7 +35,7 @@ impl Raft {
         followers.iter().map(|(node, _)| *node)
     }
 
-    /// On a leader: whether another member has answered lately.
+    /// On a leader: whether `node` has responded within the last election timeout.
     #[must_use]
     pub fn is_near(&self, node: NodeId, now: Micros) -> bool {
         let Role::Leader(role) = &self.role else { return false };
@@ -44,18 +44,18 @@ impl Raft {
         role.progress(node).is_some_and(is_near)
     }
 
-    /// On a leader: whether any member has said that it is short, however long ago.
+    /// On a leader: whether any member's latest report, however old, is that it is short of space.
     #[must_use]
     pub fn has_heard_of_shortage(&self) -> bool {
         let Role::Leader(role) = &self.role else { return self.is_short };
         self.is_short || role.followers.iter().any(|(_, progress)| progress.standing.is_short)
     }
 
-    /// On a leader: whether the voters within reach are a quorum only together with some that are short
-    /// of space. `None` if they are no quorum, which says nothing.
+    /// On a leader: whether every quorum of reachable voters includes one that is short of space. `None` if no quorum
+    /// is reachable.
     #[must_use]
     pub fn is_quorum_short(&self, now: Micros) -> Option<bool> {
-        // What a quorum has reached: out of reach is less than short, which is less than neither.
+        // Take the quorum value in the order unreachable < short < has space.
         let rank = |voter| match self.is_voter_short(voter, now) {
             None => 0,
             Some(true) => 1,

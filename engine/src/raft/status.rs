@@ -1,6 +1,6 @@
-//! What those around a member may know of it, and the invariants that it keeps.
+//! Accessors for a member's state, and its invariants.
 //!
-//! Changes nothing, but for what the cache holds.
+//! Changes nothing except the cache and the handicap.
 
 use super::progress::FollowerStatus;
 use super::role::Role;
@@ -10,15 +10,15 @@ use crate::ids::{LogIndex, NodeId, Term};
 use crate::record::Record;
 use alloc::vec::Vec;
 
-/// What those around a member may know of it.
+/// Accessors.
 impl Raft {
-    /// Who it is.
+    /// This member's id.
     #[must_use]
     pub fn node(&self) -> NodeId {
         self.settings.node
     }
 
-    /// Its role.
+    /// The current role.
     #[must_use]
     pub fn role(&self) -> RoleName {
         match self.role {
@@ -29,13 +29,13 @@ impl Raft {
         }
     }
 
-    /// Whether it leads.
+    /// Whether this member is the leader.
     #[must_use]
     pub fn is_leader(&self) -> bool {
         matches!(self.role, Role::Leader(_))
     }
 
-    /// The leader of its term, if it knows one.
+    /// The leader of the current term, if known.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
         match &self.role {
@@ -45,13 +45,13 @@ impl Raft {
         }
     }
 
-    /// Its term.
+    /// The current term.
     #[must_use]
     pub fn term(&self) -> Term {
         self.term
     }
 
-    /// Whom it voted for in this term.
+    /// The candidate that this member voted for in the current term.
     #[must_use]
     pub fn voted_for(&self) -> Option<NodeId> {
         self.voted_for
@@ -93,7 +93,7 @@ impl Raft {
         self.log.cached(index)
     }
 
-    /// On a leader, each other member.
+    /// On a leader, the status of each follower; otherwise empty.
     #[must_use]
     pub fn followers(&self) -> Vec<FollowerStatus> {
         match &self.role {
@@ -108,24 +108,24 @@ impl Raft {
         self.log.base()
     }
 
-    /// The newest snapshot that is saved, or goes to the disk before anything else.
+    /// The newest snapshot that is saved, or will be before any later write.
     #[must_use]
     pub fn snapshot(&self) -> Option<&SnapshotMeta> {
         self.snapshot.as_ref()
     }
 
-    /// Whether its disk, its clock and its state machine keep up, as of the last turn.
+    /// Whether this member's disk, clock and state machine keep up, as of the last turn.
     #[must_use]
     pub fn is_fit(&self) -> bool {
         self.is_fit
     }
 
-    /// What keeps this member from leading as its surroundings see it; told again whenever it changes.
+    /// Sets the reasons outside Raft why this member should not lead. Call on every change.
     pub fn set_handicap(&mut self, handicap: Handicap) {
         self.handicap = handicap;
     }
 
-    /// Lets cached entries go that are durable, when there are too many bytes of them.
+    /// Evicts durable entries while the cache exceeds its size limit.
     pub fn trim_cache(&mut self) {
         self.log.trim_cache(self.settings.limits.log_cache_bytes_max);
     }
@@ -136,7 +136,7 @@ impl Raft {
     /// With the name of the invariant that does not hold.
     pub fn check_invariants(&self) {
         self.log.check_invariants();
-        // While the log grows up to an installed snapshot, more is committed than it holds.
+        // Until the log reaches an installed snapshot, the commit index is beyond its end.
         let snapshot_last = self.snapshot.as_ref().map_or(LogIndex::ZERO, |meta| meta.last.index);
         assert!(self.commit_index <= self.log.last_index().max(snapshot_last), "commit_within_log");
         assert!(self.log.base().index <= snapshot_last, "what_is_gone_is_in_a_snapshot");

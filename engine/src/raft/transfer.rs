@@ -1,8 +1,8 @@
-//! Handing leadership over (thesis §3.10): because it was asked for, because this leader is not fit, is
-//! to be removed, has a fit follower of higher priority, or is short of disk space where one is not.
+//! Leadership transfer (thesis §3.10): on request, or because the leader is unfit, is being removed, has a fit follower
+//! of higher priority, or is short of disk space while a follower is not.
 //!
-//! The target first gets all entries and is then told to campaign at once. It may lead a moment before
-//! this member knows. Next: `election` for what it does.
+//! The target first gets all entries and is then told to campaign at once. It may lead a moment before this member
+//! knows. Next: `election` for the target's side.
 
 use super::message::Body;
 use super::progress::Progress;
@@ -13,12 +13,12 @@ use crate::ids::NodeId;
 use crate::time::Micros;
 use alloc::vec::Vec;
 
-/// Election timeouts between two attempts to hand over of the leader's own accord.
+/// Election timeouts between two automatic transfer attempts.
 const PAUSE_TIMEOUTS: u64 = 10;
 
 impl Raft {
-    /// Begins to hand over to a voter, or to the best one; says to whom. It ends with another leader,
-    /// or with [`Output::TransferEnded`] within an election timeout. `None`: this member leads already.
+    /// Starts a transfer to `to`, or else to the best voter, and returns the target; `None` if that is this member. The
+    /// transfer ends with a new leader, or with [`Output::TransferEnded`] within an election timeout.
     ///
     /// # Errors
     /// The target cannot lead, or there is none.
@@ -49,15 +49,14 @@ impl Raft {
         Ok(Some(to))
     }
 
-    /// To whom this leader is handing over.
+    /// The target of the transfer in progress.
     #[must_use]
     pub fn transferring_to(&self) -> Option<NodeId> {
         let Role::Leader(role) = &self.role else { return None };
         role.transfer.map(|transfer| transfer.to)
     }
 
-    /// The best voter to hand over to: fit, within reach, with disk space, of the highest priority, with
-    /// the most of the log.
+    /// The best fit and reachable voter: ranked by disk space, then priority, then match index.
     fn successor(&self, now: Micros) -> Option<NodeId> {
         let Role::Leader(role) = &self.role else { return None };
         let timeout = self.settings.election_timeout;
@@ -72,7 +71,7 @@ impl Raft {
     }
 
     /// Tells the target to campaign once it has everything; gives up after an election timeout.
-    pub(super) fn go_on_transferring(&mut self, now: Micros, out: &mut Vec<Output>) {
+    pub(super) fn continue_transfer(&mut self, now: Micros, out: &mut Vec<Output>) {
         let last_index = self.log.last_index();
         let again_at = now + self.settings.heartbeat_interval;
         let Role::Leader(role) = &mut self.role else { return };
@@ -94,8 +93,7 @@ impl Raft {
         out.push(Output::TransferEnded(error));
     }
 
-    /// Of the leader's own accord: it is not fit to lead, or somebody of higher priority, or with more
-    /// disk space, is.
+    /// Starts an automatic transfer if this leader is unfit, or a fit follower ranks higher by disk space or priority.
     pub(super) fn hand_over_if_better(&mut self, now: Micros, out: &mut Vec<Output>) {
         let pause = Micros(self.settings.election_timeout.0 * PAUSE_TIMEOUTS);
         let Role::Leader(role) = &self.role else { return };
@@ -123,9 +121,9 @@ impl Raft {
         }
     }
 
-    /// Thesis §4.2.2: a leader that is no voter any more leads until that is committed, and then gives
-    /// way. Says whether it did.
-    pub(super) fn gives_way(&mut self, now: Micros, out: &mut Vec<Output>) -> bool {
+    /// Thesis §4.2.2: a leader that is no longer a voter steps down once that change is committed. Returns whether it
+    /// did.
+    pub(super) fn step_down_if_not_voter(&mut self, now: Micros, out: &mut Vec<Output>) -> bool {
         let is_out = !self.membership().is_voter(self.settings.node)
             && self.is_membership_committed()
             && self.has_committed_in_term();
@@ -135,7 +133,7 @@ impl Raft {
         if let Some(successor) = self.successor(now) {
             self.send_now(successor, Body::TimeoutNow, out);
         }
-        // They learn that it is committed, those that go with this leader too.
+        // Announce the commit, also to followers that are removed along with this leader.
         let mut at = 0;
         while let Some(follower) = self.follower_at(at) {
             self.send_heartbeat(follower, now, out);

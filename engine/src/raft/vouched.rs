@@ -1,12 +1,12 @@
-//! Members that were started on an older copy of their own data directory: they have forgotten whom they
-//! voted for and what they acknowledged, and do not know it.
+//! Detects members that were started on an older copy of their data directory, and so have unknowingly forgotten votes
+//! and acknowledgements.
 //!
-//! Owns what the members remember of one another: up to which committed entry each once had the log on its
-//! disk. No committed entry is ever cut off a log, so whoever lacks one that it had is on an older copy. Of one
-//! that was not committed this does not hold: a later leader may have replaced it. The leader tells everybody,
-//! and so each later leader knows from the beginning what no follower can refuse. Kept in memory: whoever
-//! embeds the engine may store it when a member stops, so that it outlives a stop of the whole group.
-//! Next: `progress` for how a follower is found out.
+//! Owns, for each member, the last committed entry known to have been on its disk. Committed entries are never
+//! truncated, so a member that lacks one that it had is on an older copy. Uncommitted entries prove nothing: a later
+//! leader may have replaced them. The leader broadcasts the positions, so each later leader knows from the start which
+//! entries a follower must have. They are kept in memory; a driver may save them when a member stops, so that they
+//! survive a stop of the whole group.
+//! Next: `progress` for how the leader notices such a follower.
 
 use super::message::{Body, LogPosition};
 use super::role::Role;
@@ -18,8 +18,8 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 impl Raft {
-    /// With the last heartbeat of every interval the leader notes what each member has, and tells all.
-    pub(super) fn tell_vouched(&mut self, now: Micros, out: &mut Vec<Output>) {
+    /// With the last heartbeat of every interval, records each member's position and broadcasts them all.
+    pub(super) fn broadcast_vouched(&mut self, now: Micros, out: &mut Vec<Output>) {
         let next_heartbeat_at = now + self.settings.heartbeat_interval;
         let Role::Leader(role) = &self.role else { return };
         if now.0 / VOUCHED_INTERVAL.0 == next_heartbeat_at.0 / VOUCHED_INTERVAL.0 {
@@ -29,7 +29,7 @@ impl Raft {
         let others = role.followers.iter().map(|(node, progress)| (*node, progress.match_index));
         let positions = others.chain([own]).filter_map(|(node, index)| {
             let index = index.min(self.commit_index);
-            // Whoever is so far behind that the log begins later was noted when it was not.
+            // Skip a member that is behind the log's base: its position was recorded earlier.
             let term = self.log.term_at(index)?;
             Some((node, LogPosition { term, index }))
         });
@@ -41,7 +41,7 @@ impl Raft {
         }
     }
 
-    /// Up to which committed entry each member once had the log on its disk, as far as this one knows.
+    /// For each member, the last committed entry known here to have been on its disk.
     #[must_use]
     pub fn vouched_by(&self) -> &BTreeMap<NodeId, LogPosition> {
         &self.vouched_by
@@ -63,7 +63,7 @@ impl Raft {
         self.note_vouched(by);
     }
 
-    /// What was once true of a member stays true, however late it is heard.
+    /// Merges positions by maximum: a report stays true, however late it arrives.
     pub(crate) fn note_vouched(&mut self, by: BTreeMap<NodeId, LogPosition>) {
         for (node, position) in by {
             let known = self.vouched_by.entry(node).or_default();
@@ -73,8 +73,8 @@ impl Raft {
         self.vouched_by.retain(|node, _| membership.contains(*node));
     }
 
-    /// The leader says that this member once had an entry. If the log does not have it, and nobody knows it to
-    /// be damaged, the directory is an older copy of itself.
+    /// The leader reports that this member once had an entry. If the log lacks it and is not known to be damaged, the
+    /// directory is an older copy.
     pub(super) fn on_older_copy(&self, from: NodeId, matched: LogPosition, out: &mut Vec<Output>) {
         let is_from_leader =
             matches!(&self.role, Role::Follower(role) if role.leader == Some(from));
@@ -83,8 +83,8 @@ impl Raft {
         }
     }
 
-    /// This member has acknowledged an entry that its log does not have, because the log's end was damaged:
-    /// it heals. What else it promised nobody knows, so it votes for nobody in this term.
+    /// Starts healing up to an acknowledged entry that is missing because the log's end was damaged. A vote may have
+    /// been forgotten too, so this member grants no new vote in this term.
     pub fn heal_up_to(&mut self, acknowledged: LogPosition) {
         self.vouched = self.vouched.max(acknowledged);
         self.voted_for.get_or_insert(self.settings.node);

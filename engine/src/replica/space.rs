@@ -1,12 +1,10 @@
-//! Room on the disk: how much there is, and what happens to a write that finds none.
+//! Free disk space: polls it, and retries writes that failed because the disk was full.
 //!
-//! Owns the question that goes out now and then, and the operations that the disk refused for want of
-//! space. Those are no failure: they stay at the head of the write lane and are performed again, from
-//! the one that was refused on, until there is room. So each operation either was done, once, or is
-//! the refused one, and doing that one again is harmless: a write puts the same bytes in the same
-//! place, over whatever part of them came to lie there; a cut, a deletion and a renaming that were
-//! refused have not happened. A sync is never among them: a failed one ends the node, for want of space
-//! as for anything else. Next: `engine::space` for what becomes of the numbers.
+//! Owns the periodic poll and the refused operations. These are not fatal: they stay at the head of the write lane and
+//! are retried, starting with the one that failed, until there is space. Only that operation is ever repeated, which is
+//! harmless: a write puts the same bytes at the same offset, over any partial result, and a refused truncation,
+//! deletion or rename has not happened. A sync is never retried: its failure stops the node, whatever the cause. Next:
+//! `engine::space` for how the numbers are used.
 
 use super::{Effect, Replica};
 use crate::engine::Space;
@@ -18,23 +16,23 @@ use alloc::vec;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// What is known of the room, and what waits for some.
+/// The known free space, and the write that waits for more.
 #[derive(Debug, Default)]
 pub(super) struct Room {
-    /// When to ask next.
+    /// When to poll next.
     ask_at: Micros,
     asked: Option<JobId>,
-    /// As the disk last said; `None` as long as it has not.
+    /// The result of the last poll; `None` if unknown.
     free_bytes: Option<u64>,
     refused: Option<Refused>,
 }
 
-/// The rest of a job of the write lane.
+/// The remaining operations of a refused write job.
 #[derive(Debug)]
 struct Refused {
     ops: Vec<DiskOp>,
     again_at: Micros,
-    /// It is being performed again.
+    /// Whether a retry is in flight.
     is_under_way: bool,
 }
 
@@ -53,7 +51,7 @@ impl Room {
 }
 
 impl<S: StateMachine> Replica<S> {
-    /// Asks for the room when it is time to, and tries again what was refused.
+    /// Polls the free space and retries a refused job, when they are due.
     pub(super) fn watch_room(&mut self, now: Now, effects: &mut Vec<Effect<S::Reply>>) {
         if self.room.asked.is_none() && self.room.ask_at <= now.monotonic {
             let id = self.next_job();
@@ -66,9 +64,9 @@ impl<S: StateMachine> Replica<S> {
             return;
         }
         let id = self.next_job();
-        let refused = self.room.refused.as_mut().expect("just seen");
+        let refused = self.room.refused.as_mut().expect("checked above");
         refused.is_under_way = true;
-        // Whatever may go makes room for what must stay; but only in order, lest a gap be left.
+        // Delete obsolete files first to make room. Segments must be deleted in order, or a gap could remain.
         let is_deletion = |op: &DiskOp| matches!(op, DiskOp::Delete { file: FileName::Segment(_) });
         let mut ops = Vec::new();
         if !refused.ops.iter().any(is_deletion) {
@@ -79,36 +77,36 @@ impl<S: StateMachine> Replica<S> {
         effects.push(Effect::Disk(Job { id, lane: Lane::Write, ops }));
     }
 
-    /// Whether the report is the answer to the question; if so, it is taken.
+    /// Handles `done` if it completes the poll, and returns whether it did.
     pub(super) fn on_room(&mut self, done: &JobDone) -> bool {
         if self.room.asked != Some(done.id) {
             return false;
         }
         self.room.asked = None;
         let answer = done.result.as_ref().ok().and_then(|answers| answers.first());
-        // A system that does not tell is no reason to stop, nor to believe that space is short.
+        // A failed poll is no reason to stop, nor to assume that space is short.
         self.room.free_bytes = answer.and_then(|answer: &Bytes| free_bytes_in(answer));
-        self.tell_room();
+        self.report_space();
         true
     }
 
-    /// The disk refused a job of the write lane for want of space: keeps what is not done of it.
+    /// A write job failed because the disk is full: keeps its remaining operations for a retry.
     pub(super) fn on_refused(&mut self, now: Now, ops: Vec<DiskOp>) {
         let again_at = now.monotonic + limits::SPACE_CHECK_INTERVAL;
         self.write = None;
         self.room.refused = Some(Refused { ops, again_at, is_under_way: false });
         self.room.ask_at = now.monotonic;
-        self.tell_room();
+        self.report_space();
     }
 
     /// A job of the write lane is done.
     pub(super) fn on_accepted(&mut self) {
         if self.room.refused.take().is_some() {
-            self.tell_room();
+            self.report_space();
         }
     }
 
-    fn tell_room(&mut self) {
+    fn report_space(&mut self) {
         let free_bytes = self.room.free_bytes.unwrap_or(u64::MAX);
         let quota_left = self.data_bytes_max.saturating_sub(self.store.disk_bytes());
         let is_refusing = self.room.is_refused();

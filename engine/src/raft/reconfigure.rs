@@ -1,9 +1,9 @@
-//! Changes of the membership, as a leader makes them: one at a time, joint if the voters change, each
-//! next step once the last one is committed (§6, thesis §4).
+//! Membership changes on the leader: one at a time, through a joint phase if the voters change, and each step only
+//! after the previous one is committed (§6, thesis §4).
 //!
-//! Owns when a change may be made. A new membership counts as soon as it is in the log; what it is, is
-//! `membership`'s. A learner becomes a voter once it keeps up, so that it never holds up a commit.
-//! Next: `transfer` for a leader that is no voter any more.
+//! Owns when a change may be made; `membership` defines the value. A new membership takes effect as soon as it is in
+//! the log. A learner becomes a voter only once it keeps up, so that it never delays a commit.
+//! Next: `transfer` for a leader that is no longer a voter.
 
 use super::Raft;
 use super::membership::{Change, ChangeError, ChangeRequest, Leave, Membership, Step};
@@ -14,57 +14,56 @@ use crate::time::Micros;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// Election timeouts for which a leader goes on sending to one that is a member no more, so that it
-/// learns of it.
+/// For how many election timeouts a leader keeps sending to a removed member, so that it learns of its removal.
 const DEPARTURE_TIMEOUTS: u64 = 10;
 
-/// What a request to change the membership comes to.
+/// The action that a membership change request calls for.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Planned {
     /// An entry with this membership is to be appended.
     Append(Membership),
-    /// The membership is what was asked for, since this entry.
+    /// The membership has been as requested since this entry.
     Done(LogIndex),
 }
 
 impl Raft {
-    /// The newest membership in the log. It counts, committed or not (§6).
+    /// The newest membership in the log. It is in effect whether committed or not (§6).
     #[must_use]
     pub fn membership(&self) -> &Membership {
         &self.log.memberships().newest().1
     }
 
-    /// The entry that made it; 0 for the founding one.
+    /// The index of the newest membership entry; 0 for the founding membership.
     #[must_use]
     pub fn membership_index(&self) -> LogIndex {
         self.log.memberships().newest().0
     }
 
-    /// Counts changes of the newest membership, those that are undone too.
+    /// Increases whenever the newest membership changes, also when a change is rolled back.
     #[must_use]
     pub fn membership_version(&self) -> u64 {
         self.log.memberships().version()
     }
 
-    /// The membership that counted at an entry, and the entry that made it.
+    /// The membership in effect at `index`, with the index of its entry.
     #[must_use]
     pub fn membership_at(&self, index: LogIndex) -> &(LogIndex, Membership) {
         self.log.memberships().at(index)
     }
 
-    /// Whether this member was one and is no more, for good: ids are never given out again.
+    /// Whether this member was removed. Removal is final: ids are never reused.
     #[must_use]
     pub fn is_removed(&self) -> bool {
         self.removed_index().is_some()
     }
 
-    /// Whether another member has said that this one is none.
+    /// Whether another member has reported this member's removal.
     #[must_use]
     pub fn was_told_of_removal(&self) -> bool {
         self.removed_at.is_some()
     }
 
-    /// The entry that took this member out.
+    /// The index of the entry that removed this member.
     #[must_use]
     pub fn removed_index(&self) -> Option<LogIndex> {
         let me = self.settings.node;
@@ -78,7 +77,7 @@ impl Raft {
         self.membership_index() <= self.commit_index
     }
 
-    /// What a request of an operator comes to, at the end of the log as it is.
+    /// Plans an operator's request against the newest membership in the log.
     ///
     /// # Errors
     /// The change cannot be made, or not now.
@@ -91,8 +90,8 @@ impl Raft {
         now: Micros,
     ) -> Result<Planned, ChangeError> {
         assert!(self.is_leader());
-        // A leader that has committed nothing yet may not know of a change that an earlier one has
-        // (the erratum to thesis §4.1).
+        // A leader that has committed nothing yet may not know of an earlier leader's change (the erratum to thesis
+        // §4.1).
         if !self.has_committed_in_term() {
             return Err(ChangeError::LeaderTooNew);
         }
@@ -103,12 +102,12 @@ impl Raft {
             }
             ChangeRequest::Change(change) => self.plan_steps(change, now),
             ChangeRequest::Leave => self.membership().left().map(Planned::Append),
-            // A member may have moved since the joint entry, which is the one that matters.
+            // The joint entry decides, not the newest one: an address change may have followed it.
             ChangeRequest::Cancel if self.voters_since() <= self.commit_index => {
                 self.membership().reversed().map(Planned::Append)
             }
-            // While its joint entry is not committed, nobody but this very leader can have gone on to
-            // the new voters. Of an earlier leader's entry nobody knows.
+            // While this leader's joint entry is uncommitted, no other member can have switched to the new voters. For
+            // an earlier leader's entry that is not certain.
             ChangeRequest::Cancel => match self.log.term_at(self.voters_since()) {
                 Some(term) if term == self.term => {
                     self.membership().abandoned().map(Planned::Append)
@@ -122,9 +121,9 @@ impl Raft {
         self.log.memberships().voters_since()
     }
 
-    /// What it comes to that these members are reached elsewhere. The voters stay the same, and with them every
-    /// majority. So this need not wait for a change that is under way, nor for a first commit, either of which may
-    /// be waiting for the very member that has moved.
+    /// Plans an address change for these members. The voters, and so all majorities, stay the same. It therefore need
+    /// not wait for a pending change or for the term's first commit, either of which may be waiting for the member that
+    /// moved.
     ///
     /// # Errors
     /// See [`Membership::moved`].
@@ -157,7 +156,7 @@ impl Raft {
         let Role::Leader(role) = &self.role else { return Ok(()) };
         let progress = role.progress(node);
         let timeout = self.settings.election_timeout;
-        // A voter that lacked records would be one fewer to have them.
+        // A voter with missing records would leave the voters with one copy fewer.
         let is_ready = |p: &Progress| p.is_caught_up(timeout, now) && p.standing.is_complete;
         if progress.is_some_and(is_ready) {
             return Ok(());
@@ -166,8 +165,8 @@ impl Raft {
         Err(ChangeError::NotCaughtUp { node, matched, last: self.log.last_index().0 })
     }
 
-    /// The membership that the leader should append of its own accord: the end of a joint phase that
-    /// nobody has to end, or a joining learner that has caught up.
+    /// The membership that the leader should append unasked: to end an automatic joint phase, or to promote a joining
+    /// learner that has caught up.
     #[must_use]
     pub fn wants_membership(&self, now: Micros) -> Option<Membership> {
         let Role::Leader(role) = &self.role else { return None };
@@ -192,23 +191,23 @@ impl Raft {
         membership.changed(&Change { steps, leave: Leave::Automatic }).ok()
     }
 
-    /// Sends to whom the newest membership names, from the leader's next turn on.
+    /// Updates the leader's followers if the newest membership has changed.
     pub(super) fn follow_membership(&mut self, now: Micros) {
         let version = self.membership_version();
         let Role::Leader(role) = &mut self.role else { return };
         if role.membership_version != version {
             role.membership_version = version;
-            self.keep_followers(now);
-            // Other majorities count, which may have more.
+            self.update_followers(now);
+            // The new quorum may already store more entries.
             self.advance_commit();
         }
     }
 
-    pub(super) fn keep_followers(&mut self, now: Micros) {
+    pub(super) fn update_followers(&mut self, now: Micros) {
         let (me, next_index) = (self.settings.node, self.log.last_index().next());
         let departs_by = now + Micros(self.settings.election_timeout.0 * DEPARTURE_TIMEOUTS);
         let membership = &self.log.memberships().newest().1;
-        // Only a leader whose own disk has lied lacks an entry that another has vouched for.
+        // A leader lacks an entry that a member has vouched for only if its own disk dropped a synced write.
         let vouched = |node| self.vouched_by.get(&node).filter(|last| self.log.has_had(**last));
         let Role::Leader(role) = &mut self.role else { return };
         for (node, progress) in &mut role.followers {
@@ -228,8 +227,7 @@ impl Raft {
         role.followers.sort_unstable_by_key(|(node, _)| *node);
     }
 
-    /// After a heartbeat: lets those go that know by now that they are members no more, or that cannot
-    /// be told.
+    /// After a heartbeat: drops removed members that have learned of their removal or have timed out.
     pub(super) fn dismiss_departed(&mut self, now: Micros) {
         let (index, commit_index) = (self.membership_index(), self.commit_index);
         let Role::Leader(role) = &mut self.role else { return };

@@ -1,8 +1,8 @@
-//! Telling that a repair is finished: what was damaged or missing is there again.
+//! Reports when a repair is complete.
 //!
-//! Owns the count, and what has to come about before it is told; and tells damage that the others had to
-//! notice from an older copy of the directory, which is not repaired. Never repairs: `repair` pulls records,
-//! Raft brings the log's end back, `snapshots` replaces a damaged snapshot. Next: `repair`.
+//! Owns the count of repaired entries and the conditions for reporting it. Also distinguishes damage that only other
+//! members could notice from an older copy of the directory, which is not repaired. Never repairs: `repair` fetches
+//! records, Raft replicates the log's end again, `snapshots` replaces a damaged snapshot. Next: `repair`.
 
 use super::{Effect, Engine, Event};
 use crate::ids::{LogIndex, NodeId};
@@ -14,25 +14,25 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// What has been made good since the engine began.
+/// Repairs since the engine started.
 #[derive(Debug, Default)]
-pub(super) struct Mended {
-    /// Entries.
+pub(super) struct RepairCount {
+    /// The number of repaired entries.
     entries: u64,
     /// How many of `entries` were already reported.
     told: u64,
-    /// Whether anything was found damaged or missing since.
+    /// Whether anything was found damaged or missing since the last report.
     is_awaited: bool,
-    /// The log ended here when it was opened, and had ended there before its end was damaged.
+    /// The log's last index after, and before, its end was damaged.
     shortened: Option<(LogIndex, LogIndex)>,
-    /// Whether the log may have lost its end when it was opened: a torn one was cut off, or it is damaged.
+    /// Whether recovery may have shortened the log: it cut off a torn write, or found damage.
     was_cut: bool,
-    /// A snapshot newer than this one takes the place of one that is damaged.
+    /// A snapshot is damaged; the repair needs a snapshot newer than this index.
     outdated: Option<LogIndex>,
 }
 
-impl Mended {
-    /// What the recovery has left to be made good.
+impl RepairCount {
+    /// Starts with the damage that recovery found.
     pub(super) fn of(recovered: &Recovered) -> Self {
         let has_vouched = recovered.vouched > LogPosition::default();
         Self {
@@ -47,13 +47,13 @@ impl Mended {
         self.entries
     }
 
-    /// Something is missing.
-    pub(super) fn wait(&mut self) {
+    /// Notes that a repair is pending.
+    pub(super) fn mark_pending(&mut self) {
         self.is_awaited = true;
     }
 
-    /// An entry is there again.
-    pub(super) fn count(&mut self) {
+    /// Counts one repaired entry.
+    pub(super) fn add_entry(&mut self) {
         self.entries += 1;
     }
 }
@@ -62,12 +62,12 @@ impl<S: StateMachine> Engine<S> {
     /// The disk has damaged a snapshot: the next one is made at once.
     pub(super) fn on_snapshot_damaged(&mut self, index: LogIndex) {
         self.snapshots.want(index);
-        self.repair.mended.outdated = self.raft.snapshot().map(|meta| meta.last.index);
-        self.repair.mended.wait();
+        self.repair.count.outdated = self.raft.snapshot().map(|meta| meta.last.index);
+        self.repair.count.mark_pending();
     }
 
-    /// The log does not have an entry that this node has once acknowledged. If its end was cut
-    /// off, that was no write that a crash has cut short but damage, and the others have what is gone.
+    /// The log lacks an entry that this node once acknowledged. If recovery cut off the log's end, that end was damaged
+    /// rather than torn, and the other members have the missing entries.
     #[cold]
     pub(super) fn on_forgotten(
         &mut self,
@@ -75,33 +75,33 @@ impl<S: StateMachine> Engine<S> {
         effects: &mut Vec<Effect<S::Reply>>,
     ) {
         let (node, last_index) = (self.raft.node(), self.raft.last_index());
-        if !self.repair.mended.was_cut {
+        if !self.repair.count.was_cut {
             return self.fail(older_copy(node, last_index, acknowledged), effects);
         }
         self.raft.heal_up_to(acknowledged);
-        self.repair.mended.shortened = Some((last_index, acknowledged.index));
-        self.repair.mended.wait();
+        self.repair.count.shortened = Some((last_index, acknowledged.index));
+        self.repair.count.mark_pending();
         let (index, is_snapshot) = (acknowledged.index, false);
         effects.push(Effect::Event(Event::Damaged { index, is_snapshot }));
     }
 
-    /// Tells that nothing is missing any more, if anything was.
-    pub(super) fn tell_repaired(&mut self, effects: &mut Vec<Effect<S::Reply>>) {
-        if !self.repair.mended.is_awaited || !self.repair.is_done() || self.raft.is_healing() {
+    /// Emits `Repaired` once a pending repair is complete.
+    pub(super) fn report_repaired(&mut self, effects: &mut Vec<Effect<S::Reply>>) {
+        if !self.repair.count.is_awaited || !self.repair.is_done() || self.raft.is_healing() {
             return;
         }
         let snapshot = self.raft.snapshot().map(|meta| meta.last.index);
         let last_index = self.raft.last_index();
-        let mended = &mut self.repair.mended;
-        if mended.outdated.is_some() && snapshot <= mended.outdated {
+        let count = &mut self.repair.count;
+        if count.outdated.is_some() && snapshot <= count.outdated {
             return;
         }
-        if let Some((from, to)) = mended.shortened.take() {
-            // What nobody else had was never committed, and is not there again.
-            mended.entries += to.min(last_index).0.saturating_sub(from.0);
+        if let Some((from, to)) = count.shortened.take() {
+            // Entries that no other member had were never committed, and did not come back.
+            count.entries += to.min(last_index).0.saturating_sub(from.0);
         }
-        let entries = mended.entries - mended.told;
-        (mended.told, mended.is_awaited, mended.outdated) = (mended.entries, false, None);
+        let entries = count.entries - count.told;
+        (count.told, count.is_awaited, count.outdated) = (count.entries, false, None);
         effects.push(Effect::Event(Event::Repaired { entries }));
     }
 }
@@ -110,7 +110,7 @@ fn is_in_log(damaged: &Damaged) -> bool {
     matches!(damaged.file, FileName::Segment(_))
 }
 
-/// Why a member stops whose log ends before what it has once acknowledged.
+/// The fatal error for a log that ends before an acknowledged entry.
 fn older_copy(node: NodeId, last: LogIndex, LogPosition { term, index }: LogPosition) -> String {
     format!(
         "the data of node {node} is an older copy of itself: its log ends at entry {last} and has no entry \

@@ -1,8 +1,8 @@
-//! Entries that are needed again: to apply after a restart, to send to a follower that lags, and for
-//! the bodies that answers refer to. Recent ones are in Raft's cache; the rest is fetched.
+//! Reads of old entries: to apply them after a restart, to send them to a lagging follower, and for the bodies that
+//! answers refer to. Recent entries are in Raft's cache; the rest is fetched from the store.
 //!
-//! Owns a small cache of fetched entries, since a batch is often delivered in several receives. An answer
-//! that needs an entry which is missing here waits for its repair, for a while. Next: `repair`.
+//! Owns a small cache of fetched entries, since a batch is often delivered in several receives. An answer that needs a
+//! missing entry waits for its repair, up to a timeout. Next: `repair`.
 
 use super::{Effect, Engine, Fetch, FetchId, SnapshotRead};
 use crate::api::{Response, Token};
@@ -15,11 +15,11 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// Fetched entries that are kept for the next receive, bytes.
+/// The size of the cache of fetched entries.
 const FETCHED_BYTES_MAX: usize = 2 * limits::RECORD_PAYLOAD_BYTES_MAX;
 
-/// How long an answer waits for the repair of an entry that a body is in.
-const REPAIR_PATIENCE: Micros = Micros::from_secs(5);
+/// How long an answer waits for the repair of a missing entry.
+const REPAIR_TIMEOUT: Micros = Micros::from_secs(5);
 
 /// Fetches under way.
 #[derive(Debug, Default)]
@@ -35,15 +35,15 @@ enum Purpose {
     Follower(NodeId),
     /// For a member that lacks records.
     Member(NodeId),
-    /// A piece of a snapshot: for whom, of which, from where.
+    /// A snapshot chunk: follower, snapshot index and byte offset.
     Snapshot(NodeId, LogIndex, u64),
     /// For a backup's pull.
     Backup(u64),
-    /// A piece of the state, for a backup's pull.
+    /// A snapshot chunk for a backup's pull.
     BackupState(u64),
-    /// For the live bodies in it, which are to be moved.
+    /// For an entry whose live bodies are being relocated.
     Relocation,
-    /// For answers that wait; the range, so that what was not read is asked for again.
+    /// For waiting answers. Holds the range, so that a short read can be continued.
     Bodies(Fetch),
 }
 
@@ -61,16 +61,16 @@ impl Fetches {
     }
 }
 
-/// Answers that wait for bodies, and what was fetched lately.
+/// Answers that wait for bodies, and recently fetched entries.
 #[derive(Debug)]
 pub(super) struct Bodies<R> {
     last_answer: u64,
     waiting: BTreeMap<u64, Waiting<R>>,
-    /// Bytes of the bodies of the answers that wait.
+    /// Total size of the bodies of waiting answers.
     bytes: u64,
-    /// Entries that are being fetched, and who waits for a part of each: answer and slot.
+    /// For each entry being fetched, the answers that wait for it and the slot of the body in each.
     asked: BTreeMap<LogIndex, Vec<(u64, usize)>>,
-    /// Answers that wait for a repair, and until when; the longest waiting first.
+    /// Answers that wait for a repair, with their deadlines; oldest first.
     stuck: VecDeque<(Micros, u64)>,
     recent: Recent,
 }
@@ -104,39 +104,39 @@ impl<R> Bodies<R> {
         self.waiting.len()
     }
 
-    /// Bytes of the bodies of the answers that wait.
+    /// Total size of the bodies of waiting answers.
     pub(super) fn waiting_bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// The entries that answers wait for, rising.
+    /// The entries that answers wait for, ascending.
     pub(super) fn awaited(&self) -> impl Iterator<Item = LogIndex> + '_ {
         self.asked.keys().copied()
     }
 
-    /// A fetched entry, if it was kept.
+    /// A fetched entry, if it is still cached.
     pub(super) fn recent(&self, index: LogIndex) -> Option<&Record> {
         self.recent.entries.get(&index)
     }
 
-    /// An entry has come, from the disk or from another member.
+    /// Serves and caches an entry that arrived from the disk or from another member.
     pub(super) fn take(&mut self, record: &Record, effects: &mut Vec<Effect<R>>) {
         self.hand_out(record, effects);
         self.recent.keep(record.clone());
     }
 
-    /// Whoever waits for the entry waits for its repair, at most until then.
-    fn stick(&mut self, index: LogIndex, until: Micros) {
+    /// Makes the answers that need this entry wait for its repair, with the deadline `until`.
+    fn await_repair(&mut self, index: LogIndex, until: Micros) {
         let answers = self.asked.get(&index).into_iter().flatten();
         self.stuck.extend(answers.map(|(answer, _)| (until, *answer)));
     }
 
-    /// When somebody has waited for a repair for too long.
+    /// When the next wait for a repair times out.
     pub(super) fn next_deadline(&self) -> Option<Micros> {
         self.stuck.front().map(|(until, _)| *until)
     }
 
-    /// Ends an answer's waiting; what it waited for may still come.
+    /// Removes a waiting answer. Its fetches may still complete.
     fn end(&mut self, answer: u64) -> Option<Waiting<R>> {
         let waiting = self.waiting.remove(&answer)?;
         self.bytes -= waiting.bytes;
@@ -152,15 +152,15 @@ impl<R> Bodies<R> {
         Some(waiting)
     }
 
-    /// Gives everybody who waits for a part of `record` that part.
+    /// Fills in the bodies that waiting answers need from `record`, and sends the completed answers.
     fn hand_out(&mut self, record: &Record, effects: &mut Vec<Effect<R>>) {
         for (answer, slot) in self.asked.remove(&record.index()).unwrap_or_default() {
-            let waiting = self.waiting.get_mut(&answer).expect("it waits until it has all");
+            let waiting = self.waiting.get_mut(&answer).expect("incomplete answers are kept");
             waiting.found[slot] = body_of(record, waiting.wanted[slot]);
             waiting.missing -= 1;
             if waiting.missing == 0 {
                 let Waiting { token, response, found, bytes, .. } =
-                    self.waiting.remove(&answer).expect("just seen");
+                    self.waiting.remove(&answer).expect("checked above");
                 self.bytes -= bytes;
                 effects.push(Effect::Respond { token, response: with_bodies(response, found) });
             }
@@ -168,7 +168,7 @@ impl<R> Bodies<R> {
     }
 }
 
-/// Fetched entries, the oldest dropped first when there are too many bytes of them.
+/// A cache of fetched entries, bounded in bytes; evicts the oldest first.
 #[derive(Debug, Default)]
 struct Recent {
     entries: BTreeMap<LogIndex, Record>,
@@ -184,8 +184,8 @@ impl Recent {
             self.bytes += bytes;
         }
         while self.bytes > FETCHED_BYTES_MAX {
-            let oldest = self.ages.pop_front().expect("bytes belong to entries");
-            let record = self.entries.remove(&oldest).expect("every age has its entry");
+            let oldest = self.ages.pop_front().expect("a cache over its limit is not empty");
+            let record = self.entries.remove(&oldest).expect("every index in `ages` is cached");
             self.bytes -= record.bytes().len();
         }
     }
@@ -260,17 +260,17 @@ impl<S: StateMachine> Engine<S> {
         let waiting = Waiting { token, response, wanted, found, missing, bytes };
         self.bodies.waiting.insert(answer, waiting);
         if is_stuck {
-            self.bodies.stuck.push_back((self.turned_at + REPAIR_PATIENCE, answer));
+            self.bodies.stuck.push_back((self.turned_at + REPAIR_TIMEOUT, answer));
         }
         self.fetch_runs(&to_fetch, effects);
     }
 
-    /// An entry that no disk has to be asked for.
+    /// An entry from either cache.
     pub(super) fn in_memory(&self, index: LogIndex) -> Option<&Record> {
         self.raft.cached(index).or_else(|| self.bodies.recent(index))
     }
 
-    /// Answers those who have waited for a repair for too long.
+    /// Fails the answers whose wait for a repair has timed out.
     pub(super) fn expire_bodies(&mut self, now: Micros, effects: &mut Vec<Effect<S::Reply>>) {
         while let Some((until, answer)) = self.bodies.stuck.front().copied() {
             if until > now {
@@ -285,8 +285,8 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Nobody has the entry: those who wait for it are told so. It is lost if the state, or the reply to a
-    /// command, still needs it; if not, they may ask again.
+    /// Fails the answers that wait for an entry that will not be repaired. It is lost if the state or a remembered
+    /// reply still needs it; otherwise the clients may retry.
     pub(super) fn refuse_bodies(
         &mut self,
         entry: LogIndex,
@@ -294,14 +294,14 @@ impl<S: StateMachine> Engine<S> {
         effects: &mut Vec<Effect<S::Reply>>,
     ) {
         for (answer, _) in self.bodies.asked.get(&entry).cloned().unwrap_or_default() {
-            // Twice, if it waits for two parts.
+            // An answer is listed twice if it waits for two bodies of the entry.
             let Some(Waiting { token, .. }) = self.bodies.end(answer) else { continue };
             let response = Response::BodyMissing { entry, is_lost };
             effects.push(Effect::Respond { token, response });
         }
     }
 
-    /// Fetches runs of consecutive entries, each as one.
+    /// Issues one fetch per run of consecutive entries.
     fn fetch_runs(&mut self, wanted: &BTreeSet<LogIndex>, effects: &mut Vec<Effect<S::Reply>>) {
         let mut wanted = wanted.iter().copied();
         let Some(mut first) = wanted.next() else { return };
@@ -334,7 +334,7 @@ impl<S: StateMachine> Engine<S> {
         effects: &mut Vec<Effect<S::Reply>>,
     ) {
         if self.repair.is_missing(first) {
-            // It asks again at the next turn.
+            // Raft retries at the next turn.
             return self.raft.on_fetched(follower, Vec::new(), &mut self.outputs);
         }
         let last = LogIndex(first.0 + limits::APPEND_RECORDS_MAX as u64 - 1);
@@ -379,7 +379,7 @@ impl<S: StateMachine> Engine<S> {
     ) {
         let Some(purpose) = self.fetches.under_way.remove(&id) else { return };
         match purpose {
-            // Not what such a read brings.
+            // Snapshot reads complete in `on_snapshot_read`.
             Purpose::Snapshot(..) | Purpose::BackupState(_) => {}
             Purpose::Backup(pull) => self.on_backup_fetched(pull, records, effects),
             Purpose::Follower(follower) => {
@@ -408,8 +408,8 @@ impl<S: StateMachine> Engine<S> {
             self.on_missing(&[first]);
         }
         for record in records {
-            // What is next may have come from the cache meanwhile. And the store may have had an entry
-            // that the log has replaced, but not yet on disk: the cache has its successor.
+            // The entry may have been applied from the cache meanwhile. The store may also return an entry whose
+            // replacement is in the cache but not yet on disk.
             let is_next = record.index() == self.applied_index.next();
             if is_next && self.raft.term_at(record.index()) == Some(record.term()) {
                 self.apply_record(&record, effects);
@@ -443,7 +443,7 @@ impl<S: StateMachine> Engine<S> {
         self.fetches.begin(|_| Purpose::Backup(pull), range, effects);
     }
 
-    /// Reads a piece of a snapshot for a backup's pull.
+    /// Reads a snapshot chunk for a backup's pull.
     pub(super) fn read_state_for_backup(
         &mut self,
         pull: u64,
@@ -479,7 +479,7 @@ impl<S: StateMachine> Engine<S> {
         self.after_raft(now, effects);
     }
 
-    /// The log begins anew, and the entries that answers wait for may be gone.
+    /// Fails all waiting answers: the log is reset, so their entries may be gone.
     pub(super) fn abandon_bodies(&mut self, effects: &mut Vec<Effect<S::Reply>>) {
         self.bodies.asked.clear();
         self.bodies.stuck.clear();
@@ -492,7 +492,7 @@ impl<S: StateMachine> Engine<S> {
         self.fetches.under_way.retain(|_, purpose| !matches!(purpose, Purpose::Bodies(_)));
     }
 
-    /// What was read; nothing if the store does not have the first of them, though it should.
+    /// Completes a fetch of bodies. `records` is empty if the first entry is missing from the store.
     fn on_bodies_fetched(
         &mut self,
         fetch: Fetch,
@@ -502,13 +502,13 @@ impl<S: StateMachine> Engine<S> {
         for record in records {
             self.bodies.take(record, effects);
         }
-        let until = self.turned_at + REPAIR_PATIENCE;
+        let until = self.turned_at + REPAIR_TIMEOUT;
         let mut next = records.last().map_or(fetch.first, |last| last.index().next());
         if records.is_empty() && self.bodies.asked.contains_key(&next) {
             self.on_missing(&[next]);
         }
         while next < fetch.end && (self.repair.is_missing(next) || next == fetch.first) {
-            self.bodies.stick(next, until);
+            self.bodies.await_repair(next, until);
             next = next.next();
         }
         if next < fetch.end {

@@ -1,17 +1,16 @@
-//! A set of entries as runs. After a snapshot was installed it is large, and mostly runs.
+//! A set of log indices, stored as ranges. After a snapshot is installed it is large and mostly consecutive.
 
 use crate::ids::LogIndex;
 use alloc::collections::BTreeMap;
 
-/// A set of entries.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub(super) struct Indices {
-    /// First of each run, and the one after its last.
+pub(super) struct IndexSet {
+    /// Maps the start of each run to its exclusive end.
     runs: BTreeMap<LogIndex, LogIndex>,
     len: u64,
 }
 
-impl Indices {
+impl IndexSet {
     pub(super) fn len(&self) -> u64 {
         self.len
     }
@@ -20,7 +19,7 @@ impl Indices {
         self.len == 0
     }
 
-    /// The run that an entry is in: first, and the one after the last.
+    /// The half-open run that contains `index`.
     fn run_of(&self, index: LogIndex) -> Option<(LogIndex, LogIndex)> {
         let (first, end) = self.runs.range(..=index).next_back()?;
         (index < *end).then_some((*first, *end))
@@ -55,7 +54,7 @@ impl Indices {
         }
     }
 
-    /// The entries from `from` on, rising.
+    /// The entries from `from` on, ascending.
     pub(super) fn iter_from(&self, from: LogIndex) -> impl Iterator<Item = LogIndex> + '_ {
         let first = self.run_of(from).map_or(from, |(first, _)| first);
         let runs = self.runs.range(first..);
@@ -72,7 +71,7 @@ mod tests {
 
     #[test]
     fn runs_are_the_set_of_their_entries() {
-        let (mut runs, mut set) = (Indices::default(), BTreeSet::new());
+        let (mut runs, mut set) = (IndexSet::default(), BTreeSet::new());
         // A full cycle of a small generator: every order of joining and cutting runs comes up.
         let mut number = 7_u64;
         for step in 0..4_000 {

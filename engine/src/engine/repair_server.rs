@@ -1,7 +1,7 @@
-//! Answers other members that lack records, from memory or from the store.
+//! Serves other members' repair requests, from memory or from the store.
 //!
-//! Owns what is being read for them: one request of each member at a time. A member whose request comes
-//! while the one before is served asks again. Next: `repair` for the other side.
+//! Owns the reads for them, one request per member at a time. A further request is dropped, and the member retries.
+//! Next: `repair` for the other side.
 
 use super::{Effect, Engine};
 use crate::ids::{LogIndex, NodeId};
@@ -12,16 +12,16 @@ use crate::state_machine::StateMachine;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-/// Requests that are being answered, by who asks.
+/// The requests being served, by requesting member.
 #[derive(Debug, Default)]
-pub(super) struct Servings {
+pub(super) struct RepairServer {
     under_way: BTreeMap<NodeId, Serving>,
 }
 
 #[derive(Debug)]
 struct Serving {
     indices: Vec<LogIndex>,
-    /// How many of them are settled.
+    /// How many of `indices` are handled.
     done: usize,
     records: Vec<Record>,
     bytes: usize,
@@ -35,12 +35,12 @@ impl Serving {
         self.done += 1;
     }
 
-    fn is_absent(&mut self, index: LogIndex) {
+    fn mark_absent(&mut self, index: LogIndex) {
         self.absent.push(index);
         self.done += 1;
     }
 
-    /// The run of consecutive entries that are asked for next: first, and the one after the last.
+    /// The next run of consecutive requested entries, as a half-open range.
     fn next_run(&self) -> (LogIndex, LogIndex) {
         let rest = &self.indices[self.done..];
         let first = rest[0];
@@ -61,24 +61,24 @@ impl<S: StateMachine> Engine<S> {
             return;
         }
         let (done, records, bytes, absent) = (0, Vec::new(), 0, Vec::new());
-        self.go_on_serving(from, Serving { indices, done, records, bytes, absent }, effects);
+        self.continue_serving(from, Serving { indices, done, records, bytes, absent }, effects);
     }
 
-    /// Collects what is in memory up to the next entry that must be read, or answers.
-    fn go_on_serving(
+    /// Collects cached records, then starts the next disk read or sends the answer.
+    fn continue_serving(
         &mut self,
         to: NodeId,
         mut serving: Serving,
         effects: &mut Vec<Effect<S::Reply>>,
     ) {
         while let Some(index) = serving.indices.get(serving.done).copied() {
-            // What is not known to be committed may be replaced; and one message holds no more.
+            // Stop when the message is full, or at an entry not known to be committed, which may still be replaced.
             let is_full = serving.bytes >= limits::APPEND_BYTES_TARGET;
             if index > self.raft.commit_index() || is_full {
                 break;
             }
             if self.repair.is_missing(index) {
-                serving.is_absent(index);
+                serving.mark_absent(index);
             } else if let Some(record) = self.in_memory(index) {
                 serving.take(record.clone());
             } else {
@@ -91,7 +91,7 @@ impl<S: StateMachine> Engine<S> {
         self.answer_member(to, serving, effects);
     }
 
-    /// What was read for `to`; nothing if the store has it no more.
+    /// Completes a read for `to`; `records` is empty if the store lacks the first entry.
     pub(super) fn on_fetched_for_member(
         &mut self,
         to: NodeId,
@@ -101,7 +101,7 @@ impl<S: StateMachine> Engine<S> {
         let Some(mut serving) = self.serving.under_way.remove(&to) else { return };
         let done = serving.done;
         if records.is_empty() {
-            serving.is_absent(serving.indices[done]);
+            serving.mark_absent(serving.indices[done]);
         }
         for record in records {
             let index = record.index();
@@ -115,7 +115,7 @@ impl<S: StateMachine> Engine<S> {
         if serving.done == done {
             return self.answer_member(to, serving, effects);
         }
-        self.go_on_serving(to, serving, effects);
+        self.continue_serving(to, serving, effects);
     }
 
     fn answer_member(

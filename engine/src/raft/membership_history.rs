@@ -1,6 +1,6 @@
-//! The membership entries of a log, of which the newest counts, committed or not (§6).
+//! The membership entries of a log. The newest is in effect, committed or not (§6).
 //!
-//! Owns their history as far back as a truncation may reach. Next: `membership` for what they say.
+//! Owns their history as far back as a truncation may reach. Next: `membership` for their content.
 
 use super::membership::Membership;
 use super::snapshot::SnapshotMeta;
@@ -8,18 +8,18 @@ use crate::ids::LogIndex;
 use crate::storage::Recovered;
 use alloc::vec::Vec;
 
-/// Memberships with the entries that made them, in order; the founding one has index 0.
+/// Memberships with the indices of their entries, ascending; the founding one has index 0.
 #[derive(Clone, Hash, Debug)]
-pub(super) struct Memberships {
+pub(super) struct MembershipHistory {
     /// Never empty. The first one is from before the log's first entry.
     history: Vec<(LogIndex, Membership)>,
-    /// Counts changes of the newest one, so that those who must follow them notice.
+    /// Increases whenever the newest membership changes, so that callers can detect it.
     version: u64,
-    /// Whether the newest one is joint or has a joining learner, so that there is something to be done.
+    /// Whether the newest membership is joint or has a joining learner.
     is_unsettled: bool,
 }
 
-impl Memberships {
+impl MembershipHistory {
     pub(super) fn new(founding: Membership, recovered: &Recovered) -> Self {
         let first = recovered.snapshot.as_ref().map(|snapshot| snapshot.meta.membership.clone());
         let first = first.unwrap_or((LogIndex::ZERO, founding));
@@ -39,18 +39,17 @@ impl Memberships {
         self.version += 1;
     }
 
-    /// Whether the newest one asks for a further change by the leader.
+    /// Whether the leader may have to follow the newest membership with another change.
     pub(super) fn is_unsettled(&self) -> bool {
         self.is_unsettled
     }
 
-    /// The newest, and the entry that made it.
+    /// The newest membership, with the index of its entry.
     pub(super) fn newest(&self) -> &(LogIndex, Membership) {
         self.history.last().expect("never empty")
     }
 
-    /// The entry since which the voters are those of the newest one: later ones have changed something else, as
-    /// where a member is reached.
+    /// The entry that set the current voters. Later entries changed something else, such as an address.
     pub(super) fn voters_since(&self) -> LogIndex {
         let newest = &self.newest().1;
         let mut same = self.history.iter().rev().take_while(|(_, it)| it.has_voters_of(newest));
@@ -58,7 +57,7 @@ impl Memberships {
         first.0
     }
 
-    /// The one that counts at `index`: the newest at or before it, or the oldest known.
+    /// The membership in effect at `index`: the newest at or before it, or else the oldest known.
     pub(super) fn at(&self, index: LogIndex) -> &(LogIndex, Membership) {
         let after = self.history.partition_point(|(made_at, _)| *made_at <= index);
         &self.history[after.saturating_sub(1)]
@@ -69,7 +68,7 @@ impl Memberships {
     }
 
     pub(super) fn push(&mut self, index: LogIndex, membership: Membership) {
-        // Entries up to a snapshot's last come after it, and are older than its membership.
+        // Entries that an installed snapshot covers arrive after it, and must not override its membership.
         if index > self.newest().0 {
             self.history.push((index, membership));
             self.note_change();
@@ -84,7 +83,7 @@ impl Memberships {
         }
     }
 
-    /// Entries before `first` are gone and final.
+    /// Entries before `first` were purged; keeps only the newest membership among them.
     pub(super) fn purge(&mut self, first: LogIndex) {
         let gone = self.history.partition_point(|(index, _)| *index < first).saturating_sub(1);
         self.history.drain(..gone);

@@ -1,9 +1,9 @@
-//! Which entries are needed for the bodies in them: those that the state machine names, and those that
-//! a remembered reply or an answer under way still refers to (*pinned*).
+//! Tracks which entries are needed for their bodies: those that the state machine refers to, and those that a
+//! remembered reply or a pending answer still refers to (*pinned*).
 //!
-//! Owns one bit for each applied entry of the log, and of what lies before the log only what ended there
-//! since: the store has the rest. Never asks for a record. Next: `snapshots` for when entries fall behind
-//! the log, `repair` for those that are missing.
+//! Owns one bit per applied entry of the log. Of archived entries it tracks only those that are no longer referenced:
+//! the store knows the rest. Never reads a record. Next: `snapshots` for when entries leave the log, `repair` for
+//! missing entries.
 
 use super::Engine;
 use crate::ids::LogIndex;
@@ -13,38 +13,38 @@ use alloc::vec::Vec;
 
 const WORD_BITS: u64 = u64::BITS as u64;
 
-/// Entries that are applied before the state machine is asked what has changed.
+/// The state machine's body changes are collected after this many applied entries.
 const NOTED_EVERY: u64 = 64;
 
-/// Needed entries.
+/// The set of referenced entries.
 #[derive(Debug, Default)]
-pub(super) struct Live {
+pub(super) struct Referenced {
     /// The last entry before the log.
     base: LogIndex,
-    /// The word of the log's first entry, and those that follow; a bit for each entry, set while the state
-    /// machine may name a body of it.
+    /// The number of the first word in `words`, a bitmap with one bit per log entry. A bit is set while the state
+    /// machine may refer to a body in the entry.
     first_word: u64,
     words: VecDeque<u64>,
-    /// Entries before the log that the store has, and that the state machine names no more.
+    /// Archived entries that the state machine no longer refers to.
     ended: BTreeSet<LogIndex>,
     /// Up to date as of this entry. Later changes are collected on demand, or once there are many.
     noted_index: LogIndex,
-    /// Reused from time to time.
+    /// A reused buffer.
     changes: BodyChanges,
 }
 
-/// What happens to entries when the log's first ones fall behind.
+/// How a purge changes the archive.
 #[derive(PartialEq, Eq, Debug)]
-pub(super) struct Passing {
-    /// Needed, and before the log from now on; rising.
+pub(super) struct ArchiveChanges {
+    /// Purged entries that are still needed, ascending.
     pub(super) keep: Vec<LogIndex>,
-    /// Before the log already, and needed no more; rising.
+    /// Archived entries that are no longer needed, ascending.
     pub(super) release: Vec<LogIndex>,
 }
 
-impl Live {
-    /// Of a log that begins after `base`, with a state that names `entries` (rising) and replies that pin
-    /// some more.
+impl Referenced {
+    /// For a log that begins after `base`, a state that refers to `entries` (ascending), and replies that refer to
+    /// `pinned`.
     fn restored(base: LogIndex, entries: &[LogIndex], pinned: &BTreeSet<LogIndex>) -> Self {
         let mut live = Self { base, first_word: base.next().0 / WORD_BITS, ..Self::default() };
         entries.iter().filter(|index| **index > base).for_each(|index| live.set(*index, true));
@@ -89,19 +89,18 @@ impl Live {
         }
     }
 
-    /// The last entry before the log, as the store was told.
+    /// The log's base as the store knows it.
     pub(super) fn base(&self) -> LogIndex {
         self.base
     }
 
-    /// Whether the state machine names the entry, which is applied, and the store's if it lies before the
-    /// log.
+    /// Whether the state machine refers to the entry. The entry must be applied, and archived if it precedes the log.
     pub(super) fn is_named(&self, index: LogIndex) -> bool {
         if index > self.base { self.is_set(index) } else { !self.ended.contains(&index) }
     }
 
     /// The log begins with `first` from now on.
-    fn pass(&mut self, first: LogIndex, pinned: &BTreeSet<LogIndex>) -> Passing {
+    fn pass(&mut self, first: LogIndex, pinned: &BTreeSet<LogIndex>) -> ArchiveChanges {
         let mut release = Vec::new();
         self.ended.retain(|index| {
             let is_pinned = pinned.contains(index);
@@ -126,19 +125,19 @@ impl Live {
         let gone = usize::try_from(first_word - self.first_word).unwrap_or(usize::MAX);
         self.words.drain(..gone.min(self.words.len()));
         self.first_word = first_word;
-        Passing { keep, release }
+        ArchiveChanges { keep, release }
     }
 }
 
 impl<S: StateMachine> Engine<S> {
-    /// Keeps the state machine from having too much to tell.
+    /// Collects the state machine's body changes before too many accumulate.
     pub(super) fn note_many_body_changes(&mut self) {
         if self.applied_index.0 - self.live.noted_index.0 >= NOTED_EVERY {
             self.note_body_changes();
         }
     }
 
-    /// Notes what the state machine says since it was last asked.
+    /// Collects the state machine's body changes since the last call.
     pub(super) fn note_body_changes(&mut self) {
         self.live.noted_index = self.applied_index;
         self.machine.take_body_changes(&mut self.live.changes);
@@ -147,15 +146,15 @@ impl<S: StateMachine> Engine<S> {
         self.live.changes = changes;
     }
 
-    /// The state came from a snapshot, and the log begins after `base`: what is needed of what lies
-    /// before, rising.
+    /// Rebuilds the set after a restore, for a log that begins after `base`. Returns the needed entries up to `base`,
+    /// ascending.
     pub(super) fn settle_live(&mut self, base: LogIndex) -> Vec<LogIndex> {
-        // What is told from now on happened later.
+        // Drain pending changes, so that only later ones reach the rebuilt set.
         self.note_body_changes();
         let mut entries = Vec::new();
         self.machine.live_entries(&mut entries);
         let pinned = self.pinned_until(LogIndex(u64::MAX));
-        self.live = Live::restored(base, &entries, &pinned);
+        self.live = Referenced::restored(base, &entries, &pinned);
         self.live.noted_index = self.applied_index;
         entries.extend(pinned);
         entries.retain(|index| *index <= base);
@@ -165,7 +164,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// The log begins with `first` from now on.
-    pub(super) fn pass_live(&mut self, first: LogIndex) -> Passing {
+    pub(super) fn pass_live(&mut self, first: LogIndex) -> ArchiveChanges {
         self.note_body_changes();
         let pinned = self.pinned_until(first.previous());
         self.live.pass(first, &pinned)
@@ -215,17 +214,17 @@ mod tests {
 
     #[test]
     fn what_is_named_or_pinned_is_kept_when_the_log_passes_it() {
-        let mut live = Live::default();
+        let mut live = Referenced::default();
         live.take(&mut changes(&[1, 2, 63, 64, 130], &[2]));
         let passing = live.pass(LogIndex(65), &set(&[2, 200]));
-        assert_eq!(passing, Passing { keep: indices(&[1, 2, 63, 64]), release: Vec::new() });
+        assert_eq!(passing, ArchiveChanges { keep: indices(&[1, 2, 63, 64]), release: Vec::new() });
         let passing = live.pass(LogIndex(131), &BTreeSet::new());
-        assert_eq!(passing, Passing { keep: indices(&[130]), release: indices(&[2]) });
+        assert_eq!(passing, ArchiveChanges { keep: indices(&[130]), release: indices(&[2]) });
     }
 
     #[test]
     fn what_ends_before_the_log_is_released_once_nothing_pins_it() {
-        let mut live = Live::restored(LogIndex(100), &indices(&[5, 70, 101]), &set(&[7]));
+        let mut live = Referenced::restored(LogIndex(100), &indices(&[5, 70, 101]), &set(&[7]));
         live.take(&mut changes(&[], &[70]));
         assert!(live.is_named(LogIndex(5)) && live.is_named(LogIndex(101)));
         assert!(!live.is_named(LogIndex(70)) && !live.is_named(LogIndex(7)));
@@ -238,7 +237,7 @@ mod tests {
     fn a_log_may_begin_anywhere_within_a_word() {
         for base in 0..200 {
             let mut live =
-                Live::restored(LogIndex(base), &indices(&[base + 1, base + 64]), &set(&[]));
+                Referenced::restored(LogIndex(base), &indices(&[base + 1, base + 64]), &set(&[]));
             assert!(live.is_named(LogIndex(base + 1)) && !live.is_named(LogIndex(base + 2)));
             let passing = live.pass(LogIndex(base + 65), &BTreeSet::new());
             assert_eq!(passing.keep, indices(&[base + 1, base + 64]));
