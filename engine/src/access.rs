@@ -1,10 +1,10 @@
 //! Users of a secured cluster, and what each may do.
 //!
-//! They are in the log like all else, so every member knows them. Rights are looked at before a command enters the log,
-//! and never as it is applied: members of different builds must come to the same state.
+//! Users are stored in the log, so every member knows them. Rights are checked before a command enters the log, never
+//! when it is applied: members of different builds must reach the same state.
 //!
-//! Owns users and their rights. Next: `change` for how they change, `engine::access` for when rights are looked at,
-//! `queue::rights` for what a command needs, and `node::security` for how users show who they are.
+//! Owns users and their rights. Next: `change` for how they change, `engine::access` for when rights are checked,
+//! `queue::rights` for what a command needs, and `node::security` for authentication.
 
 mod change;
 
@@ -17,31 +17,31 @@ use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 pub use change::{AccessChange, AccessError, Decided};
 
-/// Most users of a cluster.
+/// The maximum number of users in a cluster.
 pub const USERS_MAX: usize = 4_096;
-/// Most patterns of one user, over all rights.
+/// The maximum number of patterns of one user, over all rights.
 pub const PATTERNS_MAX: usize = 64;
 /// Longest name of a user, bytes.
 pub const USER_NAME_BYTES_MAX: usize = 63;
-/// Who has the cluster's secret. It is no user of the log, and cannot be taken away.
+/// The user name of holders of the cluster's secret. It is not stored in the log and cannot be removed.
 pub const ADMINISTRATOR: &str = "admin";
 
-/// What every [`Denied`] begins with where it travels as the text of another error.
+/// The prefix of a [`Denied`] that is carried as the text of another error.
 const DENIED: &str = "denied";
 
-/// Who asks for something, as far as rights go.
+/// The identity of a caller, for checking rights.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Who {
-    /// Somebody in an open cluster, who may do everything.
+    /// Any caller of an open cluster; has all rights.
     Anybody,
-    /// Whoever has the cluster's secret: may do everything under the name of [`ADMINISTRATOR`].
+    /// A holder of the cluster's secret; has all rights, under the name [`ADMINISTRATOR`].
     Administrator,
-    /// A user.
+    /// An authenticated user, limited by its rights.
     User(UserId),
 }
 
 impl Who {
-    /// To whom the sessions belong that are opened so.
+    /// The owner of the sessions that this caller opens.
     #[must_use]
     pub fn id(self) -> UserId {
         match self {
@@ -59,13 +59,13 @@ pub enum Right {
     Send,
     /// To receive from it, and to settle what was received.
     Receive,
-    /// To look at its messages and leave them.
+    /// To read its messages without taking them.
     Browse,
     /// To delete, to purge and to configure.
     Manage,
 }
 
-/// What a user may do. A pattern is the name of a queue, or the beginning of names with a `*` behind it.
+/// What a user may do. A pattern is a queue name, or a prefix followed by `*`.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub struct Rights {
@@ -77,11 +77,11 @@ pub struct Rights {
     pub browse: Vec<String>,
     /// For [`Right::Manage`].
     pub manage: Vec<String>,
-    /// To see names and figures of queues, and how nodes and members are. No messages.
+    /// To see the names and counters of queues and the status of nodes and members, but no messages.
     pub observe: bool,
-    /// All of it, and to change users, members and settings, and to make backups.
+    /// All other rights, plus changing users, members and settings, and making backups.
     pub administer: bool,
-    /// Host names. Whoever shows a certificate for one of them, by an authority that operators have named, is this user.
+    /// Host names. A certificate for one of them, from an authority that operators configured, authenticates this user.
     pub certificates: Vec<String>,
 }
 
@@ -117,37 +117,37 @@ impl core::fmt::Debug for TokenHash {
     }
 }
 
-/// A user.
+/// A named identity with its tokens and rights.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub struct User {
-    /// Its number, which is never given out twice.
+    /// The user's id, which is never reused.
     pub id: UserId,
-    /// Its name.
+    /// The user's name, unique in the cluster.
     pub name: String,
-    /// Of what it shows to come in: the newest, and the one before if that still counts.
+    /// Hashes of the valid tokens: the newest, then the previous one unless it was revoked.
     pub tokens: Vec<TokenHash>,
-    /// What it may do.
+    /// What the user may do.
     pub rights: Rights,
 }
 
 impl User {
-    /// Whoever has the cluster's secret.
+    /// The built-in user for holders of the cluster's secret.
     pub(crate) fn administrator() -> Self {
         let rights = Rights { administer: true, ..Rights::default() };
         Self { id: UserId::ZERO, name: ADMINISTRATOR.into(), tokens: Vec::new(), rights }
     }
 
-    /// The same, without what it shows to come in.
+    /// A copy without the token hashes.
     #[must_use]
     pub fn without_tokens(&self) -> Self {
         Self { tokens: Vec::new(), ..self.clone() }
     }
 
-    /// Whether it may do this with a queue.
+    /// Checks that the user has `right` on `queue`.
     ///
     /// # Errors
-    /// It may not.
+    /// The user lacks the right.
     pub fn check(&self, right: Right, queue: &str) -> Result<(), Denied> {
         if self.rights.allow(right, queue) {
             return Ok(());
@@ -165,27 +165,27 @@ impl User {
         Err(self.denied(&format!("{to} `{queue}`, {only}")))
     }
 
-    /// Whether it may do what [`Rights::observe`] allows.
+    /// Checks that the user has [`Rights::observe`], or is an administrator.
     ///
     /// # Errors
-    /// It may not.
+    /// The user lacks the right.
     pub fn check_observe(&self) -> Result<(), Denied> {
         let may = self.rights.observe || self.rights.administer;
         may.then_some(()).ok_or_else(|| self.denied("see how queues and nodes are (`--observe`)"))
     }
 
-    /// Whether it may do what [`Rights::administer`] allows.
+    /// Checks that the user has [`Rights::administer`].
     ///
     /// # Errors
-    /// It may not.
+    /// The user lacks the right.
     pub fn check_administer(&self) -> Result<(), Denied> {
         self.rights.administer.then_some(()).ok_or_else(|| self.denied("do what administrators do"))
     }
 
-    /// Whether it may send as `from`: under its own name, or one below it, as in `shop/till-3`.
+    /// Checks that the user may send as `from`: its own name, or a name below it such as `shop/till-3`.
     ///
     /// # Errors
-    /// It may not.
+    /// `from` is any other name.
     pub fn check_sender(&self, from: &str) -> Result<(), Denied> {
         let name = &self.name;
         let below = from.strip_prefix(name.as_str());
@@ -207,25 +207,25 @@ impl User {
     }
 }
 
-/// Somebody asked for what he may not do. Nothing was done.
+/// The caller lacks a right. The request had no effect.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{reason}")]
 #[non_exhaustive]
 pub struct Denied {
-    /// Which command of a block, if it was one.
+    /// The index of the denied command in its block, if a command was denied.
     pub command: Option<u32>,
     /// Who may not do what, and who can change that.
     pub reason: String,
 }
 
 impl Denied {
-    /// Not for want of a right to a command.
+    /// A denial that is not tied to a command.
     #[must_use]
     pub fn new(reason: String) -> Self {
         Self { command: None, reason }
     }
 
-    /// The text that stands for this in other errors.
+    /// Encodes the denial as text, to be carried in another error.
     #[must_use]
     pub fn to_text(&self) -> String {
         let reason = &self.reason;
@@ -235,7 +235,7 @@ impl Denied {
         }
     }
 
-    /// What a text of another error stands for, if it does.
+    /// Parses the output of [`to_text`](Self::to_text); `None` for any other text.
     #[must_use]
     pub fn of_text(text: &str) -> Option<Self> {
         let (command, reason) = text.strip_prefix(DENIED)?.split_once(": ")?;
@@ -254,19 +254,20 @@ impl From<Denied> for Rejection {
     }
 }
 
-/// Whose messages are from whom they say: those that came since nobody is let in any more who shows nothing.
+/// The range of entries whose senders are verified. It begins where the cluster stopped admitting callers without
+/// credentials.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub struct VerifiedSenders {
-    /// The entry that has sent strangers away; `None`: they are let in, or the cluster is too old to tell.
+    /// The entry that made credentials mandatory; `None` if they are optional, or the cluster's level is too low.
     pub since: Option<LogIndex>,
-    /// The last entry that whoever says this has applied. Of later messages it says nothing.
+    /// The last entry that the reporting node has applied. Later messages are not covered.
     pub until: LogIndex,
 }
 
 impl VerifiedSenders {
-    /// Whether the sender of the message that was stored here is surely who it says. A message keeps its position
-    /// whatever queue it moves to.
+    /// Whether the sender of the message at `position` is verified. A message keeps its position when it moves to
+    /// another queue.
     #[must_use]
     pub fn contain(&self, position: Position) -> bool {
         self.since.is_some_and(|since| (since..=self.until).contains(&position.index))
@@ -279,20 +280,20 @@ impl VerifiedSenders {
 pub struct Access {
     users: BTreeMap<UserId, User>,
     last: UserId,
-    /// Whether those are let in who show nothing; `None`: as each node's directory says.
+    /// Whether callers without credentials are admitted; `None` leaves it to each node's data directory.
     pub admits_strangers: Option<bool>,
     /// The last entry that changed any of this.
     pub changed_at: LogIndex,
 }
 
 impl Access {
-    /// A user.
+    /// Looks a user up by id.
     #[must_use]
     pub fn user(&self, id: UserId) -> Option<&User> {
         self.users.get(&id)
     }
 
-    /// A user by its name.
+    /// Looks a user up by name.
     #[must_use]
     pub fn named(&self, name: &str) -> Option<&User> {
         self.users.values().find(|user| user.name == name)

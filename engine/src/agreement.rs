@@ -1,21 +1,20 @@
-//! What the members agree on besides who they are: the level that all of them speak, and the settings that decide
-//! what the replicated state does.
+//! What the members agree on besides the membership: their common level, and the settings that affect the replicated
+//! state.
 //!
-//! A *level* is a number for all that builds say to each other, write to the log and keep as state. A build speaks
-//! every level up to its own, so nodes of two releases work in one cluster; what a new level adds is used once the
-//! cluster has agreed on it. The leader raises the level by an entry of the log when every member, learners too,
-//! is there and has said that it speaks it. There is no way back: older builds refuse that entry.
+//! A *level* is one version number for the protocol, the log format and the state. A build speaks every level up to its
+//! own, so nodes of two releases work in one cluster; a new level's features are used once the cluster has agreed on
+//! it. The leader raises the level with a log entry when every member, including learners, is reachable and has
+//! announced that level. There is no way back: older builds refuse that entry.
 //!
-//! | level | since it was agreed on |
+//! | level | what it adds |
 //! |---|---|
-//! | 1 | as released first; the settings are those of each node |
-//! | 2 | the settings are in the log; message ids count in each queue by itself; greetings say where members are |
-//! | 3 | members tell each other the time, and the log says how near to it its stamps are |
+//! | 1 | the first release; each node uses its own settings |
+//! | 2 | the settings are in the log; message ids are per queue; greetings carry the members' addresses |
+//! | 3 | members exchange time claims, and the log records the error bounds of its stamps |
 //! | 4 | the log has users with rights, and sessions belong to them |
-//! | 5 | the state says from which entry on senders are who they say |
+//! | 5 | the state records from which entry senders are verified |
 //!
-//! Owns the values. Next: `engine::agreement` for who raises the level and when, `wire::operator` for what is
-//! asked about it.
+//! Owns the values. Next: `engine::agreement` for when the level is raised, `wire::operator` for the related requests.
 
 use crate::ids::{LogIndex, NodeId};
 use crate::limits::{self, Limits};
@@ -29,14 +28,13 @@ pub const LEVEL_MIN: u16 = wire::PROTOCOL_MIN;
 /// The highest level that this build speaks.
 pub const LEVEL_MAX: u16 = wire::PROTOCOL_MAX;
 
-/// The level from which on settings are replicated, and ids count per queue.
+/// The first level with replicated settings and per-queue ids.
 pub const LEVEL_SETTINGS: u16 = 2;
-/// The level from which on members tell each other the time.
+/// The first level at which members exchange time claims.
 pub const LEVEL_TIME: u16 = 3;
-/// The level from which on there are users; see [`access`](crate::access).
+/// The first level with users; see [`access`](crate::access).
 pub const LEVEL_ACCESS: u16 = 4;
-/// The level from which on it is known whose messages are from whom they say; see
-/// [`VerifiedSenders`](crate::access::VerifiedSenders).
+/// The first level with [`VerifiedSenders`](crate::access::VerifiedSenders).
 pub const LEVEL_SENDERS: u16 = 5;
 
 /// Settings that decide what the replicated state does, and so are the same on every member.
@@ -45,14 +43,14 @@ pub const LEVEL_SENDERS: u16 = 5;
 pub struct ReplicatedSettings {
     /// Window in log time within which message ids and retries are recognised.
     pub dedup_window_millis: u64,
-    /// Sessions before the idlest is expired.
+    /// The maximum number of sessions; beyond it the least recently active one expires.
     pub sessions_max: u64,
-    /// Ids remembered of messages that are in no queue any more.
+    /// The maximum number of remembered ids of messages that are no longer queued.
     pub remembered_ids_max: u64,
 }
 
 impl ReplicatedSettings {
-    /// Those that a node was configured with.
+    /// The settings in a node's configured limits.
     #[must_use]
     pub fn of(limits: &Limits) -> Self {
         Self {
@@ -62,14 +60,14 @@ impl ReplicatedSettings {
         }
     }
 
-    /// Puts them in the place of those that a node was configured with.
+    /// Overrides a node's configured limits with these settings.
     pub fn apply(&self, limits: &mut Limits) {
         limits.dedup_window_millis = self.dedup_window_millis;
         limits.sessions_max = usize::try_from(self.sessions_max).unwrap_or(usize::MAX);
         limits.remembered_ids_max = self.remembered_ids_max;
     }
 
-    /// These settings with what `change` names.
+    /// These settings with `change` applied.
     ///
     /// # Errors
     /// A value is outside its range.
@@ -122,13 +120,13 @@ pub struct SettingsChange {
 #[error("{setting} is {value}, but it must be from {min} to {max}")]
 #[non_exhaustive]
 pub struct OutOfRange {
-    /// Which setting.
+    /// The name of the setting.
     pub setting: alloc::string::String,
-    /// The value.
+    /// The rejected value.
     pub value: u64,
-    /// The least there is.
+    /// The smallest value allowed.
     pub min: u64,
-    /// The greatest.
+    /// The greatest value allowed.
     pub max: u64,
 }
 
@@ -142,30 +140,30 @@ pub struct Agreement {
     pub since: LogIndex,
     /// The settings. At level 1 they are only this node's own.
     pub settings: ReplicatedSettings,
-    /// Random, and known to the members alone: what tells the ids of one queue from those of another.
+    /// A random secret of the members, from which the queues derive the masks of their ids.
     pub(crate) id_secret: u64,
 }
 
-/// First byte of the payload of an entry of [`EntryKind::Space`] that holds an [`Agreement`]. Builds of level 1 know
-/// no such version, say so, and stop: they must not go on without what the entry means.
+/// First byte of the payload of an entry of [`EntryKind::Space`] that holds an [`Agreement`]. Builds of level 1 report
+/// the unknown version and stop: they must not skip the entry.
 const PAYLOAD_VERSION: u8 = 2;
 
 impl Agreement {
-    /// The newest level that this build speaks, with the settings of a node that has these limits: what a state
-    /// machine is told soon after the start of a cluster, for its tests.
+    /// For tests of state machines: an agreement like that of a new cluster, with this build's highest level and the
+    /// settings in `limits`.
     #[must_use]
     pub fn newest(limits: &Limits) -> Self {
         let settings = ReplicatedSettings::of(limits);
         Self { level: LEVEL_MAX, since: LogIndex(1), settings, id_secret: 200 }
     }
 
-    /// The payload of an entry with which this is agreed on.
+    /// Appends the payload of the entry that holds this agreement.
     pub(crate) fn write(&self, payload: &mut Vec<u8>) {
         payload.push(PAYLOAD_VERSION);
         wire::encode_into(self, payload);
     }
 
-    /// What an entry of this kind agrees on, if it agrees on anything.
+    /// The agreement that an entry holds, if any.
     ///
     /// # Errors
     /// The payload is damaged, or of a newer build.
@@ -173,7 +171,7 @@ impl Agreement {
         kind.read(PAYLOAD_VERSION, "an agreement", payload)
     }
 
-    /// That of a cluster which has agreed on nothing yet.
+    /// The initial agreement: level 1, with this node's own settings.
     pub(crate) fn of_release(limits: &Limits) -> Self {
         let settings = ReplicatedSettings::of(limits);
         Self { level: LEVEL_MIN, since: LogIndex::ZERO, settings, id_secret: 0 }
@@ -184,28 +182,28 @@ impl Agreement {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub struct MemberLevel {
-    /// Which member.
+    /// The member's id.
     pub node: NodeId,
-    /// What it said when it was last connected; `None`: it has not been heard of.
+    /// The level announced on its latest connection; `None` if it has never connected.
     pub level: Option<u16>,
-    /// Whether it answers now, as far as its leader knows.
+    /// Whether the leader currently considers it reachable.
     pub is_there: bool,
 }
 
-/// What a member knows of the agreement, for people.
+/// A member's view of the agreement, for operators.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub struct AgreementStatus {
-    /// What is agreed.
+    /// The agreement in force.
     pub agreement: Agreement,
-    /// The highest level that the member asked speaks.
+    /// The highest level that the answering member speaks.
     pub level_max: u16,
-    /// Each member. Only the leader knows who is there.
+    /// The level of each member. Only the leader knows which are reachable.
     pub members: Vec<MemberLevel>,
 }
 
 impl AgreementStatus {
-    /// Members that keep the cluster from the next level.
+    /// The members that block the next level, because they are unreachable or too old.
     pub fn holding_back(&self) -> impl Iterator<Item = &MemberLevel> {
         let next = self.agreement.level + 1;
         let may_rise = self.level_max >= next;

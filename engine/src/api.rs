@@ -1,4 +1,4 @@
-//! What a caller may ask of the engine and what it may be told.
+//! The engine's requests and responses.
 //!
 //! Every token that comes in with a request resolves exactly once with a [`Response`].
 //! Next: `engine` for how requests are served, `wire::client` for how they travel.
@@ -15,7 +15,7 @@ use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 use bytes::Bytes;
 
-/// A caller's name for one request; the engine only hands it back. Unique among unresolved ones.
+/// The caller's id for a request; the engine only hands it back. Unique among pending requests.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Token(pub u64);
 
@@ -27,19 +27,19 @@ pub enum Request {
     /// Answer from a state that is at least as new as any answer given before this request came in
     /// (linearizable read, thesis §6.4).
     Query(Bytes),
-    /// The same from any member: a follower asks the leader from where on, and answers itself.
+    /// A linearizable read on any member: a follower gets a read index from the leader, then answers itself.
     QueryHere(Bytes),
     /// Answer at once from what this member has applied, however old; the answer says how old.
     QueryStale(Bytes),
     /// Change the membership.
     Change(ChangeRequest),
-    /// Hand leadership over, to this voter or to the best.
+    /// Hand leadership over to another voter.
     Transfer {
-        /// To whom.
+        /// The new leader; `None` picks the best candidate.
         to: Option<NodeId>,
     },
-    /// Answer as soon as what the query describes can be had, at the latest at `until` on the
-    /// monotonic clock. A hint and not a promise: another client may be faster.
+    /// Answer as soon as the query can be satisfied, at the latest at `until` on the monotonic clock. A hint and not a
+    /// promise: another client may be faster.
     Watch {
         /// In the state machine's own encoding.
         query: Bytes,
@@ -50,54 +50,54 @@ pub enum Request {
     Backup(BackupRequest),
 }
 
-/// What can be asked of a leader since a later level; see [`Replica::ask`](crate::replica::Replica::ask).
+/// An administrative request to the leader; see [`Replica::ask`](crate::replica::Replica::ask).
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub enum Ask {
     /// Change settings that decide what the replicated state does. Ends with [`Response::Changed`].
     Settings(SettingsChange),
-    /// A member is reached elsewhere from now on. Works on any level, and also while another change of the membership
-    /// is under way. Ends with [`Response::Changed`].
+    /// Change a member's address. Works at any level, and also during another membership change. Ends with
+    /// [`Response::Changed`].
     Move {
-        /// Which.
+        /// The member whose address changes.
         node: NodeId,
-        /// Where the others and the clients reach it, `host:port`.
+        /// The new address for peers and clients, `host:port`.
         address: String,
     },
     /// Change users, or what they may do. Ends with [`Response::Changed`].
     Access(AccessChange),
 }
 
-/// Why what was asked cannot be done, or not now. Nothing has changed.
+/// Why an [`Ask`] was refused, possibly only for now. Nothing has changed.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Encode, Decode, thiserror::Error)]
 #[non_exhaustive]
 pub enum AskError {
-    /// As with any other request.
+    /// A rejection that any request can get.
     #[error(transparent)]
     Rejected(#[from] Rejection),
     /// Not all members run a build that can do this.
     #[error("{}", words_of_level(*level, *needed, held_back_by))]
     Level {
-        /// What the cluster speaks.
+        /// The cluster's current level.
         level: u16,
-        /// What it would have to.
+        /// The level that the request needs.
         needed: u16,
-        /// The members that speak less, or do not answer.
+        /// The members that are too old or unreachable.
         held_back_by: Vec<NodeId>,
     },
-    /// Something else is being agreed on.
+    /// Another change is still in progress.
     #[error("another change of the settings is under way; try again in a moment")]
     Pending,
     /// A value is outside its range.
     #[error(transparent)]
     OutOfRange(#[from] OutOfRange),
-    /// The node's build is older than the question.
+    /// The node's build is too old to know the request.
     #[error("this node's build does not know this question; upgrade it")]
     Unknown,
-    /// Users cannot be changed so.
+    /// The change to users is invalid.
     #[error(transparent)]
     Access(#[from] AccessError),
-    /// Whoever asks may not.
+    /// The caller lacks the right.
     #[error("{0}")]
     Denied(String),
 }
@@ -115,37 +115,36 @@ fn words_of_level(level: u16, needed: u16, held_back_by: &[NodeId]) -> String {
     words
 }
 
-/// A step of a backup; see [`crate::backup`]. A member serves one backup at a time, and lets go of
-/// nothing that belongs to it until it is ended, or nobody has asked for
-/// [`BACKUP_PATIENCE`](crate::limits::BACKUP_PATIENCE).
+/// A step of a backup; see [`crate::backup`]. A member serves one backup at a time, and retains its data until the
+/// backup ends or has been idle for [`BACKUP_PATIENCE`](crate::limits::BACKUP_PATIENCE).
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 pub enum BackupRequest {
-    /// Make ready a snapshot that has at least this entry; to be asked again until it is.
+    /// Prepare a snapshot that includes the entry `at_least`. Repeat the request until the snapshot is ready.
     Begin {
-        /// The client's name for the backup; random, so that no other client has it.
+        /// The client's id for the backup; random, so that no other client has it.
         backup: u64,
-        /// The last entry that must be in it.
+        /// The last entry that the snapshot must include.
         at_least: LogIndex,
     },
     /// A piece of the snapshot's state.
     State {
-        /// Which backup.
+        /// The id given in `Begin`.
         backup: u64,
-        /// Bytes from its start.
+        /// The byte offset into the state.
         offset: u64,
         /// Bytes wanted, at most 1 MiB.
         len: u32,
     },
     /// Records, at most 4,096, in the order of their indices.
     Records {
-        /// Which backup.
+        /// The id given in `Begin`.
         backup: u64,
-        /// Which records.
+        /// The log indices of the records, ascending.
         indices: Vec<LogIndex>,
     },
-    /// The client has all, or gives up.
+    /// End the backup, whether complete or abandoned.
     End {
-        /// Which backup.
+        /// The id given in `Begin`.
         backup: u64,
     },
 }
@@ -153,35 +152,34 @@ pub enum BackupRequest {
 /// How a step of a backup ended.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub enum BackupAnswer {
-    /// Not ready: the member has applied entries up to this one, or is saving the snapshot.
+    /// Not ready: the member is still applying entries, or is saving the snapshot.
     Preparing {
         /// The last entry applied.
         applied: LogIndex,
     },
     /// The snapshot is ready to be pulled.
     Ready {
-        /// The group.
+        /// The Raft group that the snapshot belongs to.
         group: GroupId,
-        /// What is in it.
+        /// The snapshot's metadata.
         meta: Box<SnapshotMeta>,
     },
     /// The piece of the state, as the one body; empty at the state's end.
     State,
-    /// The records from the first one asked for on, each a body: at least one, and as many as there
-    /// are in 4 MiB.
+    /// A prefix of the requested records, one per body: as many as fit in 4 MiB, but at least one.
     Records,
     /// The member does not have this record now; another may.
     Absent {
-        /// Which.
+        /// The index of the missing record.
         index: LogIndex,
     },
     /// The backup is ended.
     Ended,
-    /// The member knows nothing of this backup, or not any more: begin another, here or elsewhere.
+    /// The backup is unknown to the member or has expired: begin another, here or elsewhere.
     Gone,
     /// Another backup is being pulled from this member.
     Busy {
-        /// When its client will be taken for gone, if it asks for nothing any more.
+        /// The time until that backup expires, if its client sends no further request.
         left: Micros,
     },
 }
@@ -206,7 +204,7 @@ pub enum Response<R> {
     Answer {
         /// The entry after which the answer was true.
         at: LogIndex,
-        /// The answer.
+        /// The state machine's reply.
         reply: R,
         /// The payload parts that the reply refers to, in order.
         bodies: Vec<Bytes>,
@@ -217,28 +215,28 @@ pub enum Response<R> {
         at: LogIndex,
         /// That entry's stamp.
         log_time: Hlc,
-        /// The answer.
+        /// The state machine's reply.
         reply: R,
         /// The payload parts that the reply refers to, in order.
         bodies: Vec<Bytes>,
     },
-    /// The membership is changed, and the change committed, by the voters that it leaves.
+    /// The change is complete, and committed by the voters of the resulting membership.
     Changed {
-        /// The entry that ended the change; for a repetition, the one that made the membership.
+        /// The entry that completed the change; for a retry, the entry that set the current membership.
         index: LogIndex,
-        /// The membership since.
+        /// The resulting membership.
         membership: Box<Membership>,
     },
-    /// Another member leads.
+    /// Leadership was handed over.
     Transferred {
-        /// Which.
+        /// The new leader.
         leader: NodeId,
     },
     /// A command of the block, the `command`th, is invalid. Nothing of the block took effect.
     Invalid {
         /// Ordinal within the block.
         command: u32,
-        /// What the state machine says of it.
+        /// The state machine's reason for refusing the command.
         reply: R,
     },
     /// The block took effect (or the query was answered), but the answer has more bytes than a frame
@@ -246,34 +244,34 @@ pub enum Response<R> {
     TooLarge {
         /// Bytes of the answer.
         bytes: u64,
-        /// The most that one answer can have.
+        /// The maximum size of an answer, in bytes.
         max: u64,
     },
     /// A step of a backup.
     Backup {
-        /// How it ended.
+        /// The outcome of the step.
         answer: BackupAnswer,
         /// The bytes that were asked for.
         bodies: Vec<Bytes>,
     },
-    /// As with [`TooLarge`](Self::TooLarge), but a body that goes with the answer cannot be read: this
-    /// member lacks the entry, and could not get it from another yet; or nobody has it.
+    /// The request took effect, as with [`TooLarge`](Self::TooLarge), but a body of the answer cannot be read: its
+    /// entry is missing on this member and not fetched yet, or is lost.
     BodyMissing {
-        /// The entry.
+        /// The entry that holds the body.
         entry: LogIndex,
-        /// Whether no member has it any more. If not, ask again, as after [`Unknown`](Self::Unknown).
+        /// Whether no member has the entry. If false, retry as after [`Unknown`](Self::Unknown).
         is_lost: bool,
     },
-    /// What was watched for is there.
+    /// The watched query can be satisfied.
     Ready,
-    /// What was watched for did not come in time.
+    /// The watch reached its deadline.
     TimedOut,
     /// The request did not take effect and never will.
     Rejected(Rejection),
     /// Leadership was lost before the outcome was known: the block may or may not take effect. A
     /// retry in the same session with the same sequences is safe.
     Unknown {
-        /// Who may know.
+        /// The new leader, if known.
         leader: Option<NodeId>,
     },
 }
@@ -293,7 +291,7 @@ pub enum CommandError {
         /// The sequence that must come next.
         expected: Sequence,
     },
-    /// A repetition of a command whose reply the client said it had.
+    /// A retry of a command whose reply the client has already acknowledged.
     #[error("the reply was acknowledged by the client and is forgotten")]
     ReplyForgotten,
 }
@@ -310,27 +308,26 @@ pub enum Rejection {
     /// A bound is reached. Retry later.
     #[error("the leader has {used} of {max} {what} in use; retry after a pause")]
     Full {
-        /// What there is too much of.
+        /// The exhausted resource.
         what: Bounded,
-        /// How much.
+        /// The amount in use.
         used: u64,
-        /// The bound.
+        /// The limit, in the same unit.
         max: u64,
     },
-    /// The request's bytes make no sense.
+    /// The request is malformed. Also carries a [`Denied`](crate::access::Denied) as text.
     #[error("malformed request: {reason}")]
     Malformed {
-        /// What is wrong.
+        /// A description of the fault.
         reason: String,
     },
-    /// Too many disks are nearly full: commands that would add to what is stored are refused. Others
-    /// are not.
+    /// Too many disks are nearly full. Only commands that add stored data are refused.
     #[error("{0}")]
     NoSpace(Shortage),
     /// Leadership is being handed over; the next leader will serve this.
     #[error("leadership is being handed over to node {to}; ask it in a moment")]
     Transferring {
-        /// To whom.
+        /// The target of the transfer.
         to: NodeId,
     },
     /// The membership cannot be changed as asked, or not now.
@@ -344,10 +341,10 @@ pub enum Rejection {
     ShuttingDown,
 }
 
-/// A quorum cannot be had without voters that are short of disk space.
+/// Every quorum includes a voter that is short of disk space.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 pub struct Shortage {
-    /// Which are short.
+    /// The voters that are short of space.
     pub short: Vec<NodeId>,
     /// How many voters there are.
     pub voters: u32,
@@ -372,29 +369,28 @@ impl core::fmt::Display for Shortage {
 pub struct Room {
     /// Bytes that this node may still write; `None` if it does not know.
     pub free_bytes: Option<u64>,
-    /// With less it is short; 0: it has no reserve.
+    /// The node is short of space below this many free bytes; 0 for no reserve.
     pub reserve_bytes: u64,
-    /// Whether it is short: from less than the reserve on until there is twice as much.
+    /// Set when free space falls below the reserve, cleared when it reaches twice the reserve.
     pub is_short: bool,
-    /// Why the cluster refuses what would add to what is stored, if it does; as of the last entry that
-    /// this node applied.
+    /// The shortage for which the cluster refuses new data, if any, as of this node's last applied entry.
     pub shortage: Option<Shortage>,
 }
 
-/// What a disk has done to a node's data since the process started, and what was made good of it.
+/// Damage that a node has found and repaired since the process started.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug, Encode, Decode)]
 pub struct Wear {
-    /// Bytes of an unfinished last write that were cut off at the start.
+    /// Bytes of a torn write that recovery cut off.
     pub torn_bytes: u64,
-    /// Damage that was found at the start: places, a thousand at most.
+    /// Damaged places found during recovery; at most a thousand.
     pub damaged_at_start: u64,
-    /// Damage that was found since, by somebody who asked or by the look at what is kept.
+    /// Damage found since recovery, by reads or by the scrub.
     pub damaged_since: u64,
-    /// Entries that this node lacked, because of damage or behind a snapshot, and has again.
+    /// Entries that were missing, after damage or behind a snapshot, and have been repaired.
     pub repaired: u64,
 }
 
-/// What there can be too much of.
+/// A resource with a limit.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 pub enum Bounded {
     /// Bytes that are proposed and not yet committed.
@@ -408,25 +404,25 @@ pub enum Bounded {
 /// Why leadership was not handed over.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode, thiserror::Error)]
 pub enum TransferError {
-    /// Not a member that votes.
+    /// The target is not a voter.
     #[error("node {to} does not vote and cannot lead; name a voter")]
     NotAVoter {
-        /// Which.
+        /// The requested target.
         to: NodeId,
     },
-    /// Nobody to hand over to.
+    /// No other voter can take over.
     #[error("no other voter is within reach, has caught up and is fit to lead; retry when one is")]
     NoCandidate,
-    /// It did not take over in time, and this node leads on.
+    /// The target did not take over in time; this node remains leader.
     #[error("node {to} did not take over within an election timeout; this node leads on")]
     TimedOut {
-        /// Which.
+        /// The target of the transfer.
         to: NodeId,
     },
     /// Another transfer began meanwhile.
     #[error("a transfer to node {to} took its place")]
     Replaced {
-        /// To whom.
+        /// The target of the newer transfer.
         to: NodeId,
     },
 }

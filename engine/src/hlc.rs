@@ -19,7 +19,7 @@ pub struct Hlc(pub u64);
 const COUNTER_BITS: u32 = 16;
 const COUNTER_MASK: u64 = (1 << COUNTER_BITS) - 1;
 const MILLIS_MAX: u64 = (1 << 48) - 1;
-/// A wall clock beyond the year 6429 is not believed: stamps must have room to rise.
+/// Wall clocks are clamped to the year 6429, so that stamps have room to rise.
 const WALL_MILLIS_MAX: u64 = MILLIS_MAX / 2;
 
 impl Hlc {
@@ -62,7 +62,7 @@ impl Hlc {
         Self(self.0.saturating_add(1))
     }
 
-    /// The stamp `span` later, with the same counter. Used for deadlines in log time.
+    /// The stamp `millis` later, with the same counter. Used for deadlines in log time.
     #[must_use]
     pub const fn after_millis(self, millis: u64) -> Self {
         Self(self.0.saturating_add(millis << COUNTER_BITS))
@@ -97,17 +97,16 @@ pub(crate) fn month_end(time: Micros) -> Micros {
     Micros(next.unwrap_or(today + 31) * DAY)
 }
 
-/// How much faster or slower than a clock log time may run while it is certainly wrong: one part in eight, so that
-/// 8 s are made good within about a minute, and a clock that jumped by a day does not end every lease and every dedup
-/// window at once.
+/// The slew rate while log time is certainly wrong: one part in eight. An error of 8 s is corrected in about a minute,
+/// and a clock that jumps by a day does not end every lease and dedup window at once.
 const CATCH_UP_SHARE: u64 = 8;
-/// The same while it may be right: 500 parts in a million.
+/// The slew rate while log time may be right: 500 parts per million.
 const LEAD_SHARE: u64 = 2_000;
-/// Until then log time is measured from the same instant. From one stamp to the next there is often too little time to
-/// change it by a whole microsecond.
-const MEASURED_ANEW_AFTER: Micros = Micros::from_millis(10);
+/// How long a reference instant is kept. Consecutive stamps are often too close for the slew to reach a whole
+/// microsecond.
+const REFERENCE_AGE_MAX: Micros = Micros::from_millis(10);
 
-/// What log time is led by.
+/// The time source towards which log time is slewed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Guide {
@@ -115,15 +114,14 @@ pub enum Guide {
     Wall(Micros),
     /// The cluster's time, which is followed either way.
     Time(Claim),
-    /// Nothing but the pace of the clock that measures it; and this wall clock, where no stamp was ever seen.
+    /// No source: log time follows the measuring clock. The wall time given is used only if no stamp was ever seen.
     Pace(Micros),
 }
 
 /// Mints stamps that rise, whatever the wall clock does.
 ///
-/// Between two stamps, log time moves by what a clock measured that never steps back, give or take a share towards its
-/// [`Guide`]. Only a process that has not seen a stamp yet, or has seen it only on its disk, has to believe the guide
-/// outright.
+/// Between two stamps, log time advances as measured by a monotonic clock, slewed towards its [`Guide`]. It jumps to
+/// the guide only in a process that has seen no stamp yet, or only stamps from its disk.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Clock {
     last: Hlc,
@@ -135,7 +133,7 @@ pub struct Clock {
 struct Reference {
     clock: Micros,
     log: Micros,
-    /// The log time was only on the disk, written who knows when: the first claim may still set it forward.
+    /// The log time came from disk and its age is unknown, so the first claim may still step it forward.
     is_guess: bool,
 }
 
@@ -152,19 +150,19 @@ impl Clock {
         self.last
     }
 
-    /// What the log time of an entry made now would be, but for the counter.
+    /// The log time in milliseconds that an entry made now would get.
     #[must_use]
     pub fn log_millis(&self, now: Now) -> u64 {
         self.log_time(now.monotonic, &Guide::Wall(now.wall)).as_millis()
     }
 
-    /// Whether log time was led or measured since this process began, and goes on from there.
+    /// Whether a guide or an observed stamp has set log time since the process started, so that it is only slewed.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         self.reference.is_some_and(|reference| !reference.is_guess)
     }
 
-    /// What log time is at an instant of the clock that measures it.
+    /// The log time at instant `clock` of the measuring clock.
     #[must_use]
     pub fn log_time(&self, clock: Micros, guide: &Guide) -> Micros {
         let last = Micros::from_millis(self.last.millis());
@@ -199,11 +197,11 @@ impl Clock {
         self.stamp_led(now.monotonic, &Guide::Wall(now.wall))
     }
 
-    /// The same, led by anything. `clock` never steps back.
+    /// Like [`stamp`](Self::stamp), with any guide. `clock` must never step back.
     pub fn stamp_led(&mut self, clock: Micros, guide: &Guide) -> Hlc {
         let log = self.log_time(clock, guide);
         self.last = self.last.next().max(Hlc::from_millis(log.as_millis()));
-        // A full counter has carried into the milliseconds: log time is at least there.
+        // A full counter carries into the milliseconds, and log time must not fall behind that.
         let carried = Micros::from_millis(self.last.millis());
         let is_guess = match (guide, self.reference) {
             (Guide::Pace(_), None) => true,
@@ -211,7 +209,7 @@ impl Clock {
             (Guide::Wall(_) | Guide::Time(_), _) => false,
         };
         let is_due = self.reference.is_none_or(|reference| {
-            clock.since(reference.clock) >= MEASURED_ANEW_AFTER || reference.is_guess != is_guess
+            clock.since(reference.clock) >= REFERENCE_AGE_MAX || reference.is_guess != is_guess
         });
         if is_due || carried > log {
             self.reference = Some(Reference { clock, log: log.max(carried), is_guess });
@@ -224,7 +222,7 @@ impl Clock {
         self.observe_at(stamp, now.monotonic);
     }
 
-    /// The same, at an instant of the clock that measures log time.
+    /// Like [`observe`](Self::observe), at an instant of the measuring clock.
     pub fn observe_at(&mut self, stamp: Hlc, clock: Micros) {
         if stamp <= self.last {
             return;
@@ -316,7 +314,7 @@ mod tests {
         clock.observe(Hlc::from_millis(5_000), at(0, 1));
         assert!(clock.stamp(at(0, 1)) > Hlc::from_millis(5_000));
     }
-    /// Minutes of stamps, one every three milliseconds, by a clock that runs true; log time and true time at the end.
+    /// Stamps every 3 ms for `minutes` on an exact clock. Returns the final log time and true time.
     fn led(clock: &mut Clock, minutes: u64, off: i64) -> (u64, u64) {
         let (mut last, start) = (Hlc::ZERO, 1_000_000_000);
         let mut truth = start;

@@ -1,4 +1,4 @@
-//! The numbers that everything is named by, each in its own type so that none is taken for another.
+//! Identifiers, each with its own type so that they cannot be mixed up.
 //!
 //! Owns no behaviour beyond stepping and printing. Next: `time` for instants, `record` for what
 //! these numbers look like on disk.
@@ -53,8 +53,7 @@ number! {
     LogIndex(u64)
 }
 number! {
-    /// One Raft group among several on a node. Today there is one, number 0; frames and records
-    /// carry it from the first day.
+    /// A Raft group on a node. Only group 0 exists, but frames and records carry the number.
     GroupId(u32)
 }
 number! {
@@ -62,7 +61,7 @@ number! {
     SessionId(u64)
 }
 number! {
-    /// A user of a secured cluster, minted by the log; 0 is nobody in particular.
+    /// A user of a secured cluster, minted by the log; 0 is the administrator or an anonymous caller.
     UserId(u64)
 }
 number! {
@@ -74,7 +73,7 @@ number! {
     LeaseToken(u64)
 }
 
-/// A cluster, minted once by whoever creates it; two clusters never share one.
+/// The unique id of a cluster, minted when the cluster is created.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Encode, Decode)]
 pub struct ClusterId(pub [u8; 16]);
 
@@ -111,7 +110,7 @@ impl fmt::Debug for MessageId {
 /// compare in the order in which the log applied them.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Encode, Decode)]
 pub struct Position {
-    /// The entry.
+    /// The log entry that contains the message.
     pub index: LogIndex,
     /// Bytes from the start of the entry's payload to the start of the encoded message.
     pub offset: u32,

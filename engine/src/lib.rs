@@ -30,7 +30,7 @@ pub mod time;
 pub mod timekeeping;
 pub mod wire;
 
-/// The examples on the first page compile.
+/// Compiles the README's examples as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../../README.md")]
 #[doc(test(attr(allow(dead_code))))]

@@ -4,7 +4,7 @@
 //! may still ask for again. Opening, closing and expiring are decided by the log alone: a session
 //! idle for longer than the dedup window in log time is gone, and so is the idlest one when there
 //! are too many. Never looks into a reply. Every operation is O(1), amortised.
-//! Next: `engine::apply` for who asks, `block` for what a client sends.
+//! Next: `engine::apply` for the caller, `block` for what a client sends.
 
 use crate::agreement::ReplicatedSettings;
 use crate::api::CommandError;
@@ -21,11 +21,11 @@ use xxhash_rust::xxh3::Xxh3;
 /// What is to be done with a command.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Verdict<R> {
-    /// It is the next one: apply it and [`record`](Session::record) its reply.
+    /// The command is next in sequence: apply it and [`record`](Session::record) its reply.
     Apply,
-    /// It was applied before, and this was the reply.
+    /// The command was applied before, with this reply.
     Replay(R),
-    /// It has no effect and no reply.
+    /// The command has no effect and no reply.
     Refuse(CommandError),
 }
 
@@ -36,24 +36,24 @@ pub struct Session<R> {
     owner: UserId,
     active_at: Hlc,
     expected: Sequence,
-    /// Of the sequences just below `expected`, without gaps.
+    /// The replies to the sequences just below `expected`, without gaps.
     replies: VecDeque<R>,
-    /// The session that was idle longer than this one; none for the idlest.
-    idler: Number,
-    /// The session that was active after this one; in a free slot the next free one.
-    busier: Number,
+    /// The next less recently active session, or [`NONE`].
+    older: Number,
+    /// The next more recently active session; in a free slot, the next free slot.
+    newer: Number,
     /// Its ordinal in the snapshot that is being written, until it is written or changed.
     rank: Number,
 }
 
 impl<R: Clone> Session<R> {
-    /// Its name.
+    /// The session's id, which is never reused.
     #[must_use]
     pub fn id(&self) -> SessionId {
         self.id
     }
 
-    /// Who alone may use it; 0: whoever is no user.
+    /// The only user that may use the session; 0 for the administrator and anonymous callers.
     #[must_use]
     pub fn owner(&self) -> UserId {
         self.owner
@@ -65,7 +65,7 @@ impl<R: Clone> Session<R> {
         self.expected
     }
 
-    /// Replies that can be repeated, at most [`limits::SESSION_WINDOW`].
+    /// The number of replies cached for retries, at most [`limits::SESSION_WINDOW`].
     #[must_use]
     pub fn replies_len(&self) -> usize {
         self.replies.len()
@@ -91,7 +91,7 @@ impl<R: Clone> Session<R> {
     /// [`limits::SESSION_WINDOW`].
     ///
     /// # Panics
-    /// If `sequence` is not the expected one: only what [`check`](Self::check) let through counts.
+    /// If `sequence` is not the expected one, which [`check`](Self::check) accepts.
     pub fn record(&mut self, sequence: Sequence, reply: R) {
         assert!(sequence == self.expected, "only the expected command is applied");
         if self.replies.len() == limits::SESSION_WINDOW {
@@ -101,18 +101,17 @@ impl<R: Clone> Session<R> {
         self.expected = sequence.next();
     }
 
-    /// Forgets the replies that the client has.
+    /// Forgets the replies that the client has acknowledged.
     fn acknowledge(&mut self, acked_below: Sequence) {
         let unacked = self.expected.0.saturating_sub(acked_below.0);
         let unacked = usize::try_from(unacked).unwrap_or(usize::MAX);
         let acked = self.replies.len().saturating_sub(unacked);
         match acked {
-            // As a client does that waits for each reply.
+            // Fast path for a client that waits for each reply.
             1 => drop(self.replies.pop_front()),
             _ => drop(self.replies.drain(..acked)),
         }
-        // A client that was once far behind must not keep its memory for ever; by halves, so that
-        // moving what is left is paid for by what went.
+        // Release the memory of a past backlog. Halving amortises the cost of moving the remaining replies.
         if self.replies.capacity() > REPLIES_KEPT_MIN
             && self.replies.len() < self.replies.capacity() / 4
         {
@@ -122,10 +121,10 @@ impl<R: Clone> Session<R> {
 }
 
 const SNAPSHOT_VERSION: u8 = 1;
-/// The same with the owner of each session. Written only if one has an owner: builds that know no users read the other.
+/// Adds each session's owner. Written only if a session has one, because builds without users read only version 1.
 const SNAPSHOT_VERSION_OWNED: u8 = 2;
 
-/// No counter gets here within the life of a cluster; in a snapshot it is damage.
+/// No counter reaches this in a cluster's lifetime; a greater value means a damaged snapshot.
 const COUNTER_MAX: u64 = 1 << 62;
 
 /// Capacity for replies that is never given back while the session is open.
@@ -142,8 +141,8 @@ pub struct Sessions<R> {
     free: Number,
     /// Slots by session id. Never iterated.
     table: HashTable<Number>,
-    idlest: Number,
-    busiest: Number,
+    least_recent: Number,
+    most_recent: Number,
     id_last: SessionId,
     idle_millis_max: u64,
     sessions_max: usize,
@@ -155,18 +154,18 @@ pub struct Sessions<R> {
 struct Writing<R> {
     version: u8,
     id_last: SessionId,
-    /// The sessions that there were when it began, the idlest first.
+    /// The sessions open when the snapshot began, least recently active first.
     order: Vec<Number>,
-    /// How many of them are written; the counters come before the first.
+    /// How many sessions are written; `None` until the header is written.
     written: Option<usize>,
-    /// When the last one of these was active.
+    /// The activity time of the last session written: the base for the next delta.
     active_at: Hlc,
-    /// Those of the others that have changed since, as they were.
+    /// The original state of unwritten sessions that have changed since, by rank.
     saved: BTreeMap<Number, Saved>,
     write_reply: fn(&R, &mut Vec<u8>),
 }
 
-/// A session as a snapshot has it.
+/// A session with its replies encoded for a snapshot.
 #[derive(Debug)]
 struct Saved {
     active_at: Hlc,
@@ -203,16 +202,16 @@ fn hash(id: SessionId) -> u64 {
 }
 
 impl<R: Clone> Sessions<R> {
-    /// No sessions. A session may be idle for `dedup_window_millis`; there are at most
-    /// `sessions_max`, but always room for one. Both must be equal on all nodes.
+    /// Creates an empty table. A session may be idle for `dedup_window_millis`; the capacity is `sessions_max`, but at
+    /// least 1. Both limits must be equal on all nodes.
     #[must_use]
     pub fn new(limits: &Limits) -> Self {
         Self {
             slots: Vec::new(),
             free: NONE,
             table: HashTable::new(),
-            idlest: NONE,
-            busiest: NONE,
+            least_recent: NONE,
+            most_recent: NONE,
             id_last: SessionId::ZERO,
             idle_millis_max: limits.dedup_window_millis,
             sessions_max: limits.sessions_max.clamp(1, limits::SESSIONS_MAX),
@@ -220,13 +219,13 @@ impl<R: Clone> Sessions<R> {
         }
     }
 
-    /// From now on these bounds hold. Should there be more sessions than there is room for, the idlest expire.
+    /// Applies new limits. If there are now too many sessions, the least recently active expire.
     pub fn limit(&mut self, settings: &ReplicatedSettings) {
         self.idle_millis_max = settings.dedup_window_millis;
         let sessions_max = usize::try_from(settings.sessions_max).unwrap_or(usize::MAX);
         self.sessions_max = sessions_max.clamp(1, limits::SESSIONS_MAX);
         while self.table.len() > self.sessions_max {
-            self.remove(self.idlest);
+            self.remove(self.least_recent);
         }
     }
 
@@ -236,7 +235,7 @@ impl<R: Clone> Sessions<R> {
         self.open_of(UserId::ZERO, now)
     }
 
-    /// The same for a session that only this user may use.
+    /// Like [`open`](Self::open), for a session that only `owner` may use.
     pub fn open_of(&mut self, owner: UserId, now: Hlc) -> SessionId {
         self.id_last = self.id_last.next();
         let id = self.id_last;
@@ -246,17 +245,17 @@ impl<R: Clone> Sessions<R> {
             active_at: now,
             expected: Sequence(1),
             replies: VecDeque::new(),
-            idler: NONE,
-            busier: NONE,
+            older: NONE,
+            newer: NONE,
             rank: NONE,
         });
         id
     }
 
-    /// Makes a session that is not open yet the busiest, and room for it if there is none.
+    /// Inserts a session as the most recently active, evicting the least recently active if the table is full.
     fn insert(&mut self, session: Session<R>) {
         if self.table.len() >= self.sessions_max {
-            self.remove(self.idlest);
+            self.remove(self.least_recent);
         }
         let id = session.id;
         let number = if self.free == NONE {
@@ -265,7 +264,7 @@ impl<R: Clone> Sessions<R> {
         } else {
             let number = self.free;
             let slot = &mut self.slots[number as usize];
-            self.free = slot.busier;
+            self.free = slot.newer;
             *slot = session;
             number
         };
@@ -274,19 +273,19 @@ impl<R: Clone> Sessions<R> {
         self.link(number);
     }
 
-    /// Closes a session; says whether it was open.
+    /// Closes a session and returns whether it was open.
     pub fn close(&mut self, id: SessionId) -> bool {
         let Some(number) = self.find(id) else { return false };
         self.remove(number);
         true
     }
 
-    /// Log time has reached `now`: sessions that were idle for longer than they may expire.
+    /// Expires the sessions that have been idle for too long at log time `now`.
     pub fn advance(&mut self, now: Hlc) {
-        while let Some(session) = self.slots.get(self.idlest as usize)
+        while let Some(session) = self.slots.get(self.least_recent as usize)
             && session.active_at.after_millis(self.idle_millis_max) < now
         {
-            self.remove(self.idlest);
+            self.remove(self.least_recent);
         }
     }
 
@@ -299,8 +298,8 @@ impl<R: Clone> Sessions<R> {
         now: Hlc,
     ) -> Option<&mut Session<R>> {
         let number = self.find(id)?;
-        self.save_as_it_is(number);
-        if number != self.busiest {
+        self.save_before_change(number);
+        if number != self.most_recent {
             self.unlink(number);
             self.link(number);
         }
@@ -319,7 +318,7 @@ impl<R: Clone> Sessions<R> {
     /// An open session, to record replies in.
     pub fn session_mut(&mut self, id: SessionId) -> Option<&mut Session<R>> {
         let number = self.find(id)?;
-        self.save_as_it_is(number);
+        self.save_before_change(number);
         Some(&mut self.slots[number as usize])
     }
 
@@ -340,7 +339,7 @@ impl<R: Clone> Sessions<R> {
         session.record(sequence, reply);
     }
 
-    /// Open sessions.
+    /// The number of open sessions.
     #[must_use]
     pub fn len(&self) -> usize {
         self.table.len()
@@ -352,39 +351,38 @@ impl<R: Clone> Sessions<R> {
         self.table.is_empty()
     }
 
-    /// The replies that may be asked for again, of all sessions.
+    /// The cached replies of all sessions.
     pub fn replies(&self) -> impl Iterator<Item = &R> {
-        self.idlest_first().flat_map(|session| &session.replies)
+        self.least_recent_first().flat_map(|session| &session.replies)
     }
 
-    /// Appends all sessions and their replies, the idlest session first: a version byte, the last id,
-    /// their number, and of each its id, when it was active (since the one before), the expected
-    /// sequence, the number of replies, the owner in version 2, and the replies. Equal on nodes that have applied the
-    /// same entries.
+    /// Appends a snapshot: a version byte, the last id, the session count, then the sessions, least recently active
+    /// first. Each has its id, activity time (a delta from the previous session's), expected sequence, reply count,
+    /// owner (version 2 only) and replies. Equal on nodes that have applied the same entries.
     pub fn snapshot(&self, out: &mut Vec<u8>, write_reply: impl Fn(&R, &mut Vec<u8>)) {
         let version = self.snapshot_version();
         out.push(version);
         wire::encode_into(&(self.id_last, self.len() as u64), out);
         let mut active_at = Hlc::ZERO;
-        for session in self.idlest_first() {
+        for session in self.least_recent_first() {
             Saved::new(session, &write_reply).write(version, &mut active_at, out);
         }
     }
 
     fn snapshot_version(&self) -> u8 {
-        let is_any_owned = self.idlest_first().any(|session| session.owner != UserId::ZERO);
+        let is_any_owned = self.least_recent_first().any(|session| session.owner != UserId::ZERO);
         if is_any_owned { SNAPSHOT_VERSION_OWNED } else { SNAPSHOT_VERSION }
     }
 
-    /// Begins a [`snapshot`](Self::snapshot) of the sessions as they are now, to be written in pieces;
-    /// one that was begun before is given up. Takes about 20 ns for each session.
+    /// Begins a [`snapshot`](Self::snapshot) of the current sessions, to be written in pieces, and abandons any
+    /// unfinished one. Takes about 20 ns per session.
     pub fn begin_snapshot(&mut self, write_reply: fn(&R, &mut Vec<u8>)) {
         let mut order = Vec::with_capacity(self.len());
-        let mut next = self.idlest;
+        let mut next = self.least_recent;
         while let Some(session) = self.slots.get_mut(next as usize) {
             session.rank = order.len() as Number;
             order.push(next);
-            next = session.busier;
+            next = session.newer;
         }
         self.snapshot = Some(Writing {
             version: self.snapshot_version(),
@@ -397,9 +395,8 @@ impl<R: Clone> Sessions<R> {
         });
     }
 
-    /// Appends further sessions of the snapshot until there are `bytes_max` more bytes; at least one, with
-    /// all of its replies. Says whether that was all. The pieces are what [`snapshot`](Self::snapshot)
-    /// would have written.
+    /// Appends whole sessions, at least one, until `bytes_max` bytes are added. Returns whether the snapshot is
+    /// complete. Together the pieces equal the output of [`snapshot`](Self::snapshot).
     pub fn snapshot_piece(&mut self, bytes_max: usize, out: &mut Vec<u8>) -> bool {
         let Some(writing) = &mut self.snapshot else { return true };
         let end = out.len().saturating_add(bytes_max);
@@ -428,8 +425,8 @@ impl<R: Clone> Sessions<R> {
         is_whole
     }
 
-    /// Before a session changes: what a snapshot has yet to write of it is put aside.
-    fn save_as_it_is(&mut self, number: Number) {
+    /// Copy on write: saves a session before it changes, if the open snapshot has not written it yet.
+    fn save_before_change(&mut self, number: Number) {
         let Some(writing) = &mut self.snapshot else { return };
         let session = &mut self.slots[number as usize];
         let rank = core::mem::replace(&mut session.rank, NONE);
@@ -438,11 +435,11 @@ impl<R: Clone> Sessions<R> {
         }
     }
 
-    /// The sessions that [`snapshot`](Self::snapshot) wrote. Total. Should there be more of them than
-    /// `limits` has room for, the idlest expire, as they do when one more opens.
+    /// Restores the sessions that [`snapshot`](Self::snapshot) wrote; never panics on bad input. If there are more than
+    /// `limits` allows, the least recently active expire.
     ///
     /// # Errors
-    /// What is wrong with the bytes.
+    /// The snapshot is damaged or has an unknown version.
     pub fn restore(
         limits: &Limits,
         bytes: &[u8],
@@ -470,15 +467,15 @@ impl<R: Clone> Sessions<R> {
             }
             let is_numbered = id != SessionId::ZERO && expected != Sequence::ZERO;
             reader.check(is_numbered, "a session or its sequence is 0")?;
-            let (owner, idler, busier, rank) = (UserId(owner), NONE, NONE, NONE);
+            let (owner, older, newer, rank) = (UserId(owner), NONE, NONE, NONE);
             sessions.insert(Session {
                 id,
                 owner,
                 active_at,
                 expected,
                 replies,
-                idler,
-                busier,
+                older,
+                newer,
                 rank,
             });
         }
@@ -491,7 +488,7 @@ impl<R: Clone> Sessions<R> {
         let mut hasher = Xxh3::new();
         let mut number = |value: u64| hasher.update(&value.to_le_bytes());
         number(self.id_last.0);
-        for session in self.idlest_first() {
+        for session in self.least_recent_first() {
             number(session.id.0);
             number(session.owner.0);
             number(session.active_at.0);
@@ -509,7 +506,7 @@ impl<R: Clone> Sessions<R> {
     pub fn check_invariants(&self) {
         assert!(self.len() <= self.sessions_max, "sessions_are_bounded");
         let (mut count, mut active_at) = (0, Hlc::ZERO);
-        for session in self.idlest_first() {
+        for session in self.least_recent_first() {
             count += 1;
             assert!(session.active_at >= active_at, "sessions_in_order_of_activity");
             active_at = session.active_at;
@@ -522,9 +519,9 @@ impl<R: Clone> Sessions<R> {
         assert!(count == self.len(), "each_session_is_in_the_order");
     }
 
-    fn idlest_first(&self) -> impl Iterator<Item = &Session<R>> {
+    fn least_recent_first(&self) -> impl Iterator<Item = &Session<R>> {
         let slot = |number: Number| self.slots.get(number as usize);
-        core::iter::successors(slot(self.idlest), move |session| slot(session.busier))
+        core::iter::successors(slot(self.least_recent), move |session| slot(session.newer))
     }
 
     fn find(&self, id: SessionId) -> Option<Number> {
@@ -532,38 +529,38 @@ impl<R: Clone> Sessions<R> {
         self.table.find(hash(id), is_it).copied()
     }
 
-    /// Makes a session that is not in the order the busiest.
+    /// Links a session into the list as the most recently active.
     fn link(&mut self, number: Number) {
-        let idler = core::mem::replace(&mut self.busiest, number);
-        match self.slots.get_mut(idler as usize) {
-            Some(session) => session.busier = number,
-            None => self.idlest = number,
+        let older = core::mem::replace(&mut self.most_recent, number);
+        match self.slots.get_mut(older as usize) {
+            Some(session) => session.newer = number,
+            None => self.least_recent = number,
         }
         let session = &mut self.slots[number as usize];
-        (session.idler, session.busier) = (idler, NONE);
+        (session.older, session.newer) = (older, NONE);
     }
 
     fn unlink(&mut self, number: Number) {
-        let Session { idler, busier, .. } = self.slots[number as usize];
-        match self.slots.get_mut(idler as usize) {
-            Some(session) => session.busier = busier,
-            None => self.idlest = busier,
+        let Session { older, newer, .. } = self.slots[number as usize];
+        match self.slots.get_mut(older as usize) {
+            Some(session) => session.newer = newer,
+            None => self.least_recent = newer,
         }
-        match self.slots.get_mut(busier as usize) {
-            Some(session) => session.idler = idler,
-            None => self.busiest = idler,
+        match self.slots.get_mut(newer as usize) {
+            Some(session) => session.older = older,
+            None => self.most_recent = older,
         }
     }
 
     fn remove(&mut self, number: Number) {
-        self.save_as_it_is(number);
+        self.save_before_change(number);
         self.unlink(number);
         let id = self.slots[number as usize].id;
         let found = self.table.find_entry(hash(id), |other| *other == number);
         found.expect("an open session is in the table").remove();
         let session = &mut self.slots[number as usize];
         session.replies = VecDeque::new();
-        session.busier = self.free;
+        session.newer = self.free;
         self.free = number;
     }
 }

@@ -1,6 +1,6 @@
 //! Instants and spans, passed in and never fetched.
 //!
-//! The engine reads no clock: every step is told the time. Next: `hlc` makes stamps of it.
+//! The engine reads no clock: the time is an argument of every step. Next: `hlc` turns it into stamps.
 
 use bincode::{Decode, Encode};
 use core::fmt;
@@ -13,7 +13,7 @@ pub struct Micros(pub u64);
 impl Micros {
     /// No time at all.
     pub const ZERO: Self = Self(0);
-    /// Later than every instant that will come.
+    /// Later than any real instant.
     pub const MAX: Self = Self(u64::MAX);
 
     /// A span of whole milliseconds.
@@ -34,7 +34,7 @@ impl Micros {
         self.0 / 1_000
     }
 
-    /// The span from `earlier` to `self`, zero if it is not earlier.
+    /// The span from `earlier` to `self`, saturating at zero.
     #[must_use]
     pub const fn since(self, earlier: Self) -> Self {
         Self(self.0.saturating_sub(earlier.0))
@@ -61,15 +61,15 @@ impl fmt::Display for Micros {
     }
 }
 
-/// What a node's clocks said when a step began.
+/// The readings of a node's clocks at the start of a step.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Now {
     /// Monotonic clock: never steps back within one run of a process, and means nothing outside it.
     /// All timeouts are measured on it.
     pub monotonic: Micros,
-    /// Wall clock, microseconds since 1970-01-01 UTC. May be wrong, may jump, may stand still:
-    /// it is one voice among those of the members, and nothing that has to be right depends on it.
+    /// Wall clock, microseconds since 1970-01-01 UTC. May be wrong, jump or stand still: it is only one input to
+    /// cluster time, and correctness never depends on it.
     pub wall: Micros,
-    /// How far the wall clock may be from the truth, as far as its source knows; see [`timekeeping`](crate::timekeeping).
+    /// The wall clock's maximum error, according to its source; see [`timekeeping`](crate::timekeeping).
     pub wall_error: Micros,
 }

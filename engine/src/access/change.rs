@@ -1,7 +1,7 @@
-//! How users change: what an administrator asks for, and what the log says of it.
+//! Changes to users: an administrator's requests, and the log entries that result.
 //!
-//! The leader decides what follows from a change, and the entry holds the outcome. So members of different builds need not
-//! come to it by themselves. Next: `engine::access` for when that is.
+//! The leader computes the outcome of a change and logs it, so members of different builds need not compute the same
+//! result. Next: `engine::access` for when this happens.
 
 use super::{
     ADMINISTRATOR, Access, PATTERNS_MAX, Rights, TokenHash, USER_NAME_BYTES_MAX, USERS_MAX, User,
@@ -17,41 +17,41 @@ use bincode::{Decode, Encode};
 /// First byte of the payload of an entry of [`EntryKind::Space`] that changes users.
 const PAYLOAD_VERSION: u8 = 4;
 
-/// What administrators change. Asked again, each has no further effect.
+/// An administrator's change to users. Each is idempotent.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub enum AccessChange {
-    /// There is a new user.
+    /// Add a user.
     Add {
         /// Its name: 1 to 63 of `a-z`, `0-9` and `-`.
         name: String,
-        /// What it may do.
+        /// The new user's rights.
         rights: Rights,
-        /// Of what it shows.
+        /// The hash of the user's token.
         token: TokenHash,
     },
-    /// A user has these rights in the place of those before.
+    /// Replace a user's rights.
     SetRights {
-        /// Which.
+        /// The name of an existing user.
         name: String,
-        /// What it may do.
+        /// The complete new rights.
         rights: Rights,
     },
     /// A user gets a new token.
     Renew {
-        /// Which.
+        /// The name of an existing user.
         name: String,
-        /// Of what it shows from now on.
+        /// The hash of the new token.
         token: TokenHash,
-        /// Whether the token before counts no more. Otherwise it does until the next renewal.
+        /// Whether the previous token is revoked at once. Otherwise it stays valid until the next renewal.
         is_at_once: bool,
     },
-    /// There is no such user any more. Whoever came in as that is sent away.
+    /// Remove a user and disconnect its clients.
     Remove {
-        /// Which.
+        /// The user's name; an unknown name is not an error.
         name: String,
     },
-    /// Whoever shows nothing is let in by no node, or by all.
+    /// Set whether the nodes admit callers without credentials.
     AdmitStrangers(bool),
 }
 
@@ -59,37 +59,37 @@ pub enum AccessChange {
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Encode, Decode, thiserror::Error)]
 #[non_exhaustive]
 pub enum AccessError {
-    /// No user can have this name.
+    /// The user name is invalid or reserved.
     #[error(
         "`{name}` is no name for a user: it has 1 to {USER_NAME_BYTES_MAX} of a-z, 0-9 and -, and `{ADMINISTRATOR}` is \
          whoever has the cluster's secret"
     )]
     Name {
-        /// As asked.
+        /// The rejected name.
         name: String,
     },
-    /// This says nothing of queues.
+    /// A queue pattern is invalid.
     #[error(
         "`{pattern}` is no pattern: write the name of a queue, or the beginning of some with a * behind it"
     )]
     Pattern {
-        /// As asked.
+        /// The rejected pattern.
         pattern: String,
     },
-    /// Certificates for this name say nothing of users.
+    /// A certificate name is empty, or reserved for the cluster's own certificates.
     #[error(
         "`{name}` is no name in a certificate of yours: write a host name, as shop.example.com"
     )]
     Certificate {
-        /// As asked.
+        /// The rejected name.
         name: String,
     },
-    /// There are more than there may be.
+    /// The limit on users or patterns is exceeded.
     #[error("too many {what}: there may be {max}")]
     TooMany {
-        /// Of what.
+        /// `users` or `patterns`.
         what: String,
-        /// How many there may be.
+        /// The greatest number allowed.
         max: u64,
     },
     /// The name is taken.
@@ -98,24 +98,24 @@ pub enum AccessError {
          {name}` makes another pass"
     )]
     Exists {
-        /// Which.
+        /// The name of the existing user.
         name: String,
     },
-    /// Nobody has this name.
+    /// The user does not exist.
     #[error("there is no user `{name}`; `posthaste users` lists them")]
     NoSuchUser {
-        /// As asked.
+        /// The name that was not found.
         name: String,
     },
 }
 
-/// What an entry of the log says of users.
+/// The outcome of a change, as stored in the log.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub enum Decided {
-    /// This user is as it says from now on.
+    /// Adds or replaces this user.
     User(User),
-    /// This one is no more.
+    /// Removes this user.
     Removed(UserId),
     /// See [`AccessChange::AdmitStrangers`].
     AdmitStrangers(bool),
@@ -127,7 +127,7 @@ impl Decided {
         wire::encode_into(self, payload);
     }
 
-    /// What an entry of this kind says of users, if it says anything.
+    /// The change to users that an entry holds, if any.
     ///
     /// # Errors
     /// The payload is damaged, or of a newer build.
@@ -159,7 +159,7 @@ impl Rights {
 }
 
 impl Access {
-    /// What the log has to say so that this change is made.
+    /// Validates a change and computes the outcome to log.
     pub(crate) fn decide(&self, change: &AccessChange) -> Result<Decided, AccessError> {
         let known = |name: &String| {
             self.named(name).cloned().ok_or_else(|| AccessError::NoSuchUser { name: name.clone() })
@@ -179,7 +179,7 @@ impl Access {
                 user.tokens.insert(0, *token);
                 Decided::User(user)
             }
-            // Nobody has the number 0.
+            // No stored user has id 0, so removing an unknown name does nothing.
             AccessChange::Remove { name } => {
                 Decided::Removed(self.named(name).map_or(UserId::ZERO, |user| user.id))
             }
@@ -197,7 +197,7 @@ impl Access {
         }
         rights.check()?;
         match self.named(&name) {
-            // The same again.
+            // A retry of the same request.
             Some(user) if user.tokens == [token] && user.rights == *rights => Ok(user.clone()),
             Some(_) => Err(AccessError::Exists { name }),
             None if self.users.len() >= USERS_MAX => {
@@ -210,7 +210,7 @@ impl Access {
         }
     }
 
-    /// The entry `index` says this.
+    /// Applies the outcome stored in the entry at `index`.
     pub(crate) fn apply(&mut self, index: LogIndex, decided: Decided) {
         self.changed_at = index;
         match decided {
@@ -263,7 +263,7 @@ mod tests {
         add(&mut access, "shop", 1).unwrap();
         let mut renew = |token, is_at_once| {
             let (name, token) = ("shop".into(), TokenHash([token; 32]));
-            // An answer may be lost.
+            // Twice, like a retry after a dropped response.
             for _ in 0..2 {
                 let renew = AccessChange::Renew { name: String::clone(&name), token, is_at_once };
                 change(&mut access, renew).unwrap();

@@ -1,8 +1,8 @@
-//! How near to true time the stamps in the log are.
+//! Error bounds of the stamps in the log, relative to true time.
 //!
-//! A leader knows that as it stamps, and says so by an entry before the first one that needs a wider bound. So every
-//! member can tell it of every message, under any leader, at a few bytes for a change and none for a message.
-//! Next: `engine::stamping` for when a leader says it.
+//! The leader knows the bound as it stamps, and logs a wider bound before the first entry that needs it. So every
+//! member knows the bound of every message, across leaders, at a few bytes per change and none per message.
+//! Next: `engine::stamping` for when a leader logs a bound.
 
 use super::ClusterTime;
 use crate::ids::LogIndex;
@@ -13,29 +13,29 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 
-/// Changes that are remembered; of older ones, the widest bound.
+/// The number of changes kept; older changes are merged into their widest bound.
 const REMEMBERED: usize = 64;
-/// Bounds are powers of two in milliseconds, up to this one. What is wider is as good as none.
+/// Bounds are powers of two in milliseconds, up to this exponent. A wider bound counts as unknown.
 const EXPONENT_MAX: u8 = 10;
 /// First byte of the payload of an entry of [`EntryKind::Space`] that holds a [`StampBound`].
 const PAYLOAD_VERSION: u8 = 3;
 /// Stamps are whole milliseconds.
 const RESOLUTION: Micros = Micros::from_millis(1);
 
-/// How near to true time stamps are, from an entry on.
+/// The error bound of stamps, starting at an entry.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub struct StampBound {
-    /// The first entry of which it holds.
+    /// The first entry to which the bound applies.
     pub from: LogIndex,
-    /// They are off by so many milliseconds at most, a power of two; `None`: nobody could tell.
+    /// The maximum error in milliseconds, a power of two; `None` if unknown.
     pub within_millis: Option<u16>,
-    /// Whether that comes from time servers; otherwise it rests on what wall clocks are assumed to keep.
+    /// Whether the bound comes from time servers, and not from the assumed accuracy of wall clocks.
     pub is_known: bool,
 }
 
 impl StampBound {
-    /// The bound that a stamp of `log` needs when the cluster's time is this.
+    /// The bound needed for a stamp of log time `log`, made at cluster time `time`.
     pub(crate) fn needed(log: Micros, time: Option<ClusterTime>) -> Self {
         let Some(ClusterTime { claim, is_known, .. }) = time else { return Self::default() };
         let off = claim.latest.since(log).max(log.since(claim.earliest)) + RESOLUTION;
@@ -45,7 +45,7 @@ impl StampBound {
         Self { from: LogIndex::ZERO, within_millis, is_known: is_known && within_millis.is_some() }
     }
 
-    /// Whether a stamp that keeps the other bound may break this one.
+    /// Whether a stamp within `other` may violate this bound.
     pub(crate) fn promises_more_than(&self, other: &Self) -> bool {
         let is_nearer = match (self.within_millis, other.within_millis) {
             (None, _) => false,
@@ -55,7 +55,7 @@ impl StampBound {
         is_nearer || self.is_known && !other.is_known
     }
 
-    /// The bound that both keep.
+    /// The tightest bound that covers both.
     pub(crate) fn or(&self, other: &Self) -> Self {
         Self {
             from: self.from,
@@ -64,13 +64,13 @@ impl StampBound {
         }
     }
 
-    /// The payload of the entry that says it.
+    /// Appends the payload of the entry that sets this bound.
     pub(crate) fn write(&self, payload: &mut Vec<u8>) {
         payload.push(PAYLOAD_VERSION);
         wire::encode_into(&(self.within_millis, self.is_known), payload);
     }
 
-    /// What an entry says of the stamps after it, if it says anything.
+    /// The bound that an entry sets, if any.
     ///
     /// # Errors
     /// The payload is damaged.
@@ -84,17 +84,17 @@ impl StampBound {
     }
 }
 
-/// What the log has said of its stamps so far.
+/// The history of the bounds in the log.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug, Encode, Decode)]
 pub struct StampBounds {
-    /// What all keep that are forgotten, from the first of them on.
+    /// One bound that covers all evicted changes, starting at the first of them.
     older: Option<StampBound>,
-    /// Rising.
+    /// In ascending order of `from`.
     changes: VecDeque<StampBound>,
 }
 
 impl StampBounds {
-    /// How near to true time the stamp of an entry is.
+    /// The error bound of an entry's stamp.
     #[must_use]
     pub fn of(&self, index: LogIndex) -> StampBound {
         let later = self.changes.partition_point(|bound| bound.from <= index);
@@ -105,7 +105,7 @@ impl StampBounds {
         known.unwrap_or_default()
     }
 
-    /// That of the latest entries.
+    /// The bound of the latest entries.
     #[must_use]
     pub fn latest(&self) -> StampBound {
         self.changes.back().copied().unwrap_or_default()

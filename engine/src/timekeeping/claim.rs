@@ -1,7 +1,7 @@
-//! Claims: nobody says what time it is, but between which two instants it lies.
+//! Claims: intervals that contain true time.
 //!
-//! Such a claim can be aged, and compared with those of others, without guessing: what comes out is a bound and not a
-//! hope. Everything is rounded outwards.
+//! An interval can be aged and combined with others without guessing, so each result is a true bound. Everything is
+//! rounded outwards.
 
 use crate::time::Micros;
 use alloc::vec::Vec;
@@ -13,9 +13,9 @@ const BILLION: i128 = 1_000_000_000;
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub struct Claim {
-    /// It is no earlier.
+    /// The lower bound, inclusive.
     pub earliest: Micros,
-    /// It is no later.
+    /// The upper bound, inclusive.
     pub latest: Micros,
 }
 
@@ -26,31 +26,31 @@ impl Claim {
         Self { earliest, latest }
     }
 
-    /// The claim of a clock that says `time` and is off by `error` at most.
+    /// The claim of a clock that reads `time` and is off by at most `error`.
     #[must_use]
     pub fn around(time: Micros, error: Micros) -> Self {
         Self { earliest: time - error, latest: time + error }
     }
 
-    /// The best guess.
+    /// The midpoint, which is the best estimate.
     #[must_use]
     pub const fn middle(&self) -> Micros {
         Micros(self.earliest.0 + self.latest.since(self.earliest).0 / 2)
     }
 
-    /// How far the best guess may be off.
+    /// The maximum error of the midpoint.
     #[must_use]
     pub const fn error(&self) -> Micros {
         Micros(self.latest.since(self.earliest).0.div_ceil(2))
     }
 
-    /// Whether it may be `time`.
+    /// Whether the interval contains `time`.
     #[must_use]
     pub fn allows(&self, time: Micros) -> bool {
         (self.earliest..=self.latest).contains(&time)
     }
 
-    /// What both claims allow; `None` if they contradict each other.
+    /// The intersection of two claims; `None` if they contradict each other.
     #[must_use]
     pub fn meet(&self, other: &Self) -> Option<Self> {
         let both = Self {
@@ -60,7 +60,7 @@ impl Claim {
         (both.earliest <= both.latest).then_some(both)
     }
 
-    /// The claim after a while, which a clock of this rate has measured.
+    /// The claim after `span` has elapsed on a clock of this rate.
     #[must_use]
     pub fn aged(&self, span: Micros, rate: &Rate) -> Self {
         let [least, most] = rate.true_span(span);
@@ -68,23 +68,23 @@ impl Claim {
     }
 }
 
-/// How fast true time passes by a clock that nobody corrects.
+/// The rate of true time relative to an uncorrected clock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Rate {
-    /// True time passes faster by so many parts in a billion.
+    /// How much faster true time passes than the clock, in parts per billion.
     pub ahead_ppb: i32,
-    /// That may be off by so many.
+    /// The maximum error of `ahead_ppb`.
     pub error_ppb: u32,
 }
 
 impl Rate {
-    /// That of a clock which was never measured, and goes wrong by so many parts in a million at most.
+    /// The rate of an unmeasured clock that drifts by at most `drift_ppm` parts per million.
     #[must_use]
     pub const fn unknown(drift_ppm: u32) -> Self {
         Self { ahead_ppb: 0, error_ppb: drift_ppm.saturating_mul(1_000) }
     }
 
-    /// The least and the most that has passed while the clock went on by `span`.
+    /// The minimum and maximum true time that elapses while the clock advances by `span`.
     #[must_use]
     pub fn true_span(&self, span: Micros) -> [Micros; 2] {
         let (span, ahead, error) =
@@ -95,17 +95,18 @@ impl Rate {
     }
 }
 
-/// Where true time lies, if fewer than half of `sources` are wrong. `claims` are those of the sources that say anything.
+/// An interval that contains true time, if fewer than half of `sources` are wrong. `claims` come from the sources that
+/// answered.
 ///
-/// True time is then in all claims but those of the `f` that may be wrong. The result reaches from the first to the last
-/// instant that so many claims allow. Neither the narrowest interval that most of them allow (Marzullo, 1984) nor the
-/// search for the fewest wrong ones (RFC 5905) will do: a source that is wrong by so little that its claim still overlaps
-/// the others would move them off the truth.
+/// If at most `f` sources are wrong, true time is in all but `f` claims. The result spans from the first to the last
+/// instant that is in that many claims. Neither the narrowest interval shared by most claims (Marzullo, 1984) nor the
+/// search for the fewest wrong sources (RFC 5905) is safe: a slightly wrong claim that still overlaps the others could
+/// move their result off true time.
 #[must_use]
 pub fn agree(claims: &[Claim], sources: usize) -> Option<Claim> {
     let wrong_max = sources.saturating_sub(1) / 2;
     let needed = claims.len().checked_sub(wrong_max).filter(|needed| *needed > 0)?;
-    // A claim begins before another one ends at the same instant.
+    // At the same instant, starts sort before ends, so claims that touch overlap.
     let begins = claims.iter().map(|claim| (claim.earliest, false));
     let ends = claims.iter().map(|claim| (claim.latest, true));
     let mut edges: Vec<(Micros, bool)> = begins.chain(ends).collect();
@@ -140,7 +141,7 @@ mod tests {
         let truth = [claim(90, 110), claim(95, 120)];
         let with = |lie| agree(&[truth[0], truth[1], lie], 3);
         assert_eq!(with(claim(5_000, 5_010)), Some(claim(95, 110)));
-        // It overlaps one of the others: what two allow reaches further then, and still has the truth.
+        // A wrong claim that overlaps another widens the result, which still contains true time.
         assert_eq!(with(claim(115, 130)), Some(claim(95, 120)));
         assert_eq!(agree(&[truth[0], claim(5_000, 5_010)], 3), Some(claim(90, 5_010)));
         assert_eq!(agree(&[truth[0]], 3), None, "it may be the one that is wrong");

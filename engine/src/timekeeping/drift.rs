@@ -1,19 +1,18 @@
-//! How fast a node's steady clock goes, measured against its time servers.
+//! The drift of a node's steady clock, measured against its time servers.
 //!
-//! Two claims that lie far enough apart in time tell the rate to within their errors. Next: `claim` for what a rate is
-//! good for.
+//! Two claims far enough apart give the rate, to within their errors. Next: `claim` for how a rate is used.
 
 use super::claim::{Claim, Rate};
 use crate::time::Micros;
 use alloc::collections::VecDeque;
 
-/// From one remembered claim to the next.
+/// The minimum interval between stored claims.
 const APART: Micros = Micros::from_secs(15 * 60);
-/// Claims that are remembered: the oldest is an hour old.
+/// The number of stored claims: they span an hour.
 const REMEMBERED: usize = 5;
-/// A rate that may be off by more is of no use.
+/// A measurement with this error or more is discarded.
 const ERROR_PPB_MAX: u32 = 50_000;
-/// What a clock's rate may change by, as it gets warmer or colder.
+/// Allowance for changes of the rate with temperature.
 const WANDER_PPB: u32 = 20_000;
 
 #[derive(Clone, Debug, Default)]
@@ -29,7 +28,7 @@ impl Drift {
         self.measured
     }
 
-    /// The time servers come to this claim now.
+    /// Records the time servers' current combined claim.
     pub(super) fn note(&mut self, steady: Micros, claim: Claim) {
         let Some((oldest_at, oldest)) = self.claims.front().copied() else {
             return self.claims.push_back((steady, claim));
@@ -46,13 +45,13 @@ impl Drift {
         }
     }
 
-    /// What the servers said was wrong, or a clock was set.
+    /// Discards all measurements, e.g. after a leap second or a change of servers.
     pub(super) fn forget(&mut self) {
         *self = Self::default();
     }
 }
 
-/// The rate, if the claims are close enough for their distance.
+/// The rate between two claims, if their errors are small enough relative to `span`.
 fn measure(span: Micros, then: &Claim, now: &Claim) -> Option<Rate> {
     let parts = |micros: u64| u128::from(micros) * 1_000_000_000 / u128::from(span.0);
     let error = u32::try_from(parts(then.error().0 + now.error().0)).ok()?;
@@ -70,7 +69,7 @@ mod tests {
     fn a_clock_that_is_slow_is_found_out_within_the_hour() {
         let mut drift = Drift::default();
         for minute in 0..=60 {
-            // True time, which 30 parts in a million more of have passed than the clock says.
+            // True time runs 30 ppm faster than the clock.
             let steady = Micros::from_secs(60 * minute);
             let time = steady + Micros(30 * 60 * minute);
             drift.note(steady, Claim::around(time, Micros(5_000)));

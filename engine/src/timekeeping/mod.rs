@@ -1,8 +1,8 @@
-//! What time it is, and how surely: each member's own claim, what the voters' come to, and who is wrong.
+//! Time with error bounds: each member's own claim, the voters' combined claim, and which clocks are wrong.
 //!
-//! Owns the exchange of claims between members, the questions to time servers, and the cluster's time. Order, elections
-//! and exactly-once rest on none of it. Sets no clock. Next: `claim` for what can be claimed, `bounds` for what becomes of
-//! it in the log, `hlc` for the stamps, and docs/time.md for the whole.
+//! Owns the exchange of claims between members, the requests to time servers, and cluster time. Order, elections and
+//! exactly-once depend on none of it. Sets no clock. Next: `claim` for the intervals, `bounds` for how the log records
+//! them, `hlc` for the stamps, and docs/time.md for an overview.
 
 mod bounds;
 mod claim;
@@ -28,72 +28,72 @@ use rand::{Rng, SeedableRng};
 use servers::Servers;
 use source::Source;
 
-/// How far a clock that nobody corrects may go wrong: crystals keep half of it, and virtual machines add to that.
+/// The maximum drift of an uncorrected clock. Crystals stay within half of it; virtual machines add some.
 pub const DRIFT_PPM: u32 = 200;
-/// From one question to a member to the next.
+/// The interval at which each member is polled.
 const ASK_EVERY: Micros = Micros::from_secs(1);
-/// A member that has not answered yet is asked again after this, then after twice as long.
+/// The first retry delay for a member that has not answered yet; it doubles each time.
 const ASK_AGAIN_AFTER: Micros = Micros::from_millis(50);
-/// What a member said longer ago counts no more.
+/// A member's claims expire after this time.
 const MEMBER_AGE_MAX: Micros = Micros::from_secs(10);
-/// The cluster's time is made anew after this; in between it is aged.
+/// Cluster time is recomputed at this interval, and aged in between.
 const AGREE_EVERY: Micros = Micros::from_millis(50);
 
-/// What a member says of the time.
+/// A member's report on its clocks.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub struct Report {
-    /// Its own claim, which rests on no other member's.
+    /// The member's own claim, independent of other members.
     pub claim: Claim,
-    /// Whether that comes from time servers; otherwise it rests on what its wall clock is assumed to keep.
+    /// Whether the claim comes from time servers, and not from the assumed accuracy of the wall clock.
     pub is_known: bool,
-    /// Its wall clock, and how far that is assumed to be off at most.
+    /// The wall clock's reading, with its assumed maximum error.
     pub wall: Claim,
-    /// Time servers that it asks.
+    /// The number of configured time servers.
     pub servers: u8,
-    /// Those of them that answer.
+    /// The number of time servers that answer.
     pub servers_answering: u8,
-    /// Those of them that contradict what all of them come to: a bit for each, the lowest for the first.
+    /// A bitmask of the servers that contradict the combined claim; bit 0 is the first server.
     pub servers_wrong: u8,
-    /// By how many parts in a billion true time passes faster than its steady clock says, if that is known.
+    /// How much faster true time passes than the steady clock, in parts per billion, if measured.
     pub drift_ppb: Option<i32>,
 }
 
-/// What members say to each other of the time. Has nothing to do with terms.
+/// A timekeeping message between members. Independent of Raft terms.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub enum TimeMessage {
-    /// What time is it?
+    /// Requests the receiver's report.
     Question {
-        /// To be repeated; of no other question.
+        /// A nonce that the answer must echo.
         id: u64,
     },
-    /// What the sender believes.
+    /// Answers a question with the sender's report.
     Answer {
-        /// That of the question.
+        /// The nonce of the question.
         id: u64,
-        /// It.
+        /// The sender's clocks at the time of answering.
         report: Report,
     },
 }
 
-/// What is to be done for the sake of time. Each may fail.
+/// I/O that timekeeping requests. Best effort: any of it may fail.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum TimeEffect {
-    /// Send this to another member, if a connection stands on which it is understood.
+    /// Send a message to another member, if it is connected with a protocol that has timekeeping.
     Send {
-        /// To whom.
+        /// The receiving member.
         to: NodeId,
-        /// What.
+        /// The question or answer to send.
         message: TimeMessage,
     },
-    /// Send this to a time server, from a socket of its own. What comes from there belongs to
+    /// Send a request to a time server, from a dedicated socket. Pass replies to
     /// [`Replica::on_time_server`](crate::replica::Replica::on_time_server).
     AskServer {
-        /// Which, in the order in which they were set.
+        /// The server's index in the configured list.
         server: usize,
-        /// The bytes.
+        /// The NTP request.
         packet: [u8; PACKET_BYTES],
     },
 }
@@ -102,14 +102,14 @@ pub enum TimeEffect {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub struct ClusterTime {
-    /// Where true time is, if fewer than half of the voters are wrong.
+    /// Contains true time, if fewer than half of the voters are wrong.
     pub claim: Claim,
-    /// Whether a majority of the voters has the time from time servers; otherwise it rests on what wall clocks are
-    /// assumed to keep.
+    /// Whether a majority of the voters has its time from time servers. Otherwise the claim relies on the assumed
+    /// accuracy of wall clocks.
     pub is_known: bool,
-    /// Voters whose claims count.
+    /// The number of voters whose claims were used.
     pub claims: u32,
-    /// All voters.
+    /// The total number of voters.
     pub voters: u32,
 }
 
@@ -121,24 +121,24 @@ struct Member {
     asked: Option<(u64, Micros)>,
     ask_at: Micros,
     pause: Micros,
-    /// What it said last, and between which instants of the steady clock that was true.
-    said: Option<([Micros; 2], Report)>,
+    /// Its latest report, and the steady-clock interval within which it was made.
+    last_report: Option<([Micros; 2], Report)>,
 }
 
 /// Keeps the time of one member.
 #[derive(Clone, Debug)]
 pub(crate) struct Timekeeper {
     node: NodeId,
-    /// The steady clock less the monotonic one; `None` until it is told.
+    /// The steady clock minus the monotonic clock; `None` until the first reading.
     steady_ahead: Option<i64>,
-    /// Whose claims count.
+    /// The members whose claims make up cluster time.
     voters: Vec<NodeId>,
     members: BTreeMap<NodeId, Member>,
     servers: Servers,
     drift: Drift,
     /// The cluster's time, and when it was made, on the steady clock.
     agreed: (Micros, Option<ClusterTime>),
-    /// Something was said since.
+    /// Whether `agreed` must be recomputed because its inputs changed.
     is_stale: bool,
     rng: Xoshiro256PlusPlus,
     effects: Vec<TimeEffect>,
@@ -166,7 +166,7 @@ impl Timekeeper {
         self.drift.forget();
     }
 
-    /// What the steady clock says when the monotonic one says `now`.
+    /// Records the steady clock's reading at `now`.
     pub(crate) fn note_steady(&mut self, now: Now, steady: Micros) {
         self.steady_ahead =
             Some(steady.0.cast_signed().wrapping_sub(now.monotonic.0.cast_signed()));
@@ -176,7 +176,7 @@ impl Timekeeper {
         Micros(now.monotonic.0.wrapping_add_signed(self.steady_ahead.unwrap_or(0)))
     }
 
-    /// Whether the steady clock is told, and so anything is kept.
+    /// Whether timekeeping is active, which needs a reading of the steady clock.
     pub(crate) fn is_kept(&self) -> bool {
         self.steady_ahead.is_some()
     }
@@ -185,11 +185,11 @@ impl Timekeeper {
         self.drift.measured().unwrap_or(Rate::unknown(DRIFT_PPM))
     }
 
-    /// This member's own claim, and whether it is more than an assumption.
+    /// This member's own claim, and whether it comes from time servers.
     fn own_claim(&self, now: Now) -> (Claim, bool) {
-        let wall = self.servers.careful(Claim::around(now.wall, now.wall_error));
+        let wall = self.servers.widen_near_leap(Claim::around(now.wall, now.wall_error));
         match self.servers.claim(self.steady(now), &self.rate()) {
-            // Servers that have fallen silent know less than a wall clock after a while.
+            // The claim of silent servers widens with age, until the wall clock is more accurate.
             Some(claim) if claim.error() <= wall.error() => (claim, true),
             _ => (wall, false),
         }
@@ -209,8 +209,8 @@ impl Timekeeper {
         }
     }
 
-    /// Asks whoever is to be asked, and makes the cluster's time anew if it is time. `voters` is empty as long as the
-    /// members have not agreed to talk of time.
+    /// Sends the requests that are due, and recomputes cluster time if needed. `voters` is empty until the members
+    /// agree on a level with timekeeping.
     pub(crate) fn on_turn(&mut self, now: Now, voters: &[NodeId]) {
         if self.steady_ahead.is_none() {
             return;
@@ -218,7 +218,7 @@ impl Timekeeper {
         let steady = self.steady(now);
         if self.voters != voters {
             self.voters = voters.to_vec();
-            // Whoever is asked no more would be due for ever.
+            // A former voter is no longer polled, so its deadline would stay due for ever.
             self.members.retain(|node, _| voters.contains(node));
             self.is_stale = true;
         }
@@ -240,14 +240,14 @@ impl Timekeeper {
         }
     }
 
-    /// When [`on_turn`](Self::on_turn) has to come, on the monotonic clock.
+    /// When [`on_turn`](Self::on_turn) is next due, on the monotonic clock.
     pub(crate) fn next_deadline(&self) -> Option<Micros> {
         self.steady_ahead?;
         let members = self.members.values().map(|member| member.ask_at).min();
         members.into_iter().chain(self.servers.next_deadline()).min()
     }
 
-    /// Another member says something of the time.
+    /// Handles a timekeeping message from another member.
     pub(crate) fn on_message(&mut self, now: Now, from: NodeId, message: &TimeMessage) {
         match message {
             TimeMessage::Question { id } => {
@@ -261,19 +261,19 @@ impl Timekeeper {
     fn on_answer(&mut self, now: Now, from: NodeId, id: u64, report: &Report) {
         let (steady, rate) = (self.steady(now), self.rate());
         let Some(member) = self.members.get_mut(&from) else { return };
-        // One to an earlier question would be dated by when the latest was asked.
+        // Ignore answers to earlier questions: their round trip would be measured from the latest question.
         let Some((_, asked_at)) = member.asked.take_if(|(asked, _)| *asked == id) else { return };
         let [_, on_the_way] = rate.true_span(steady.since(asked_at));
         let Claim { earliest, latest } = report.claim;
         let claim = Claim::between(earliest, latest + on_the_way);
-        member.source.say(steady, claim, report.is_known, &rate);
+        member.source.record(steady, claim, report.is_known, &rate);
         member.pause = ASK_EVERY;
         member.ask_at = now.monotonic + ASK_EVERY;
-        member.said = Some(([asked_at, steady], *report));
+        member.last_report = Some(([asked_at, steady], *report));
         self.is_stale = true;
     }
 
-    /// Bytes came from the address of a time server.
+    /// Handles a packet from a time server's address.
     pub(crate) fn on_server(&mut self, now: Now, server: usize, packet: &[u8]) {
         let (steady, rate) = (self.steady(now), self.rate());
         if self.servers.on_packet(server, packet, steady, now.wall, &rate) {
@@ -286,7 +286,7 @@ impl Timekeeper {
         self.is_stale = true;
     }
 
-    /// What the voters' own claims come to. Each tells only its own, or a rumour would come back as a witness.
+    /// Combines the voters' claims. Each reports only its own: a relayed claim would count as an independent source.
     fn agree(&self, now: Now, voters: &[NodeId]) -> Option<ClusterTime> {
         let (steady, rate) = (self.steady(now), self.rate());
         let claim_of = |voter: &NodeId| {

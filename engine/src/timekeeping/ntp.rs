@@ -1,12 +1,12 @@
-//! Questions to time servers and their answers: RFC 5905, figure 8, without extensions.
+//! NTP requests and replies: RFC 5905, figure 8, without extensions.
 //!
-//! Owns the 48 bytes. A question is as good as empty, and has random bits where the time it was sent at would be: they
-//! tell nobody anything, and whoever answers has to repeat them. Next: `servers` for when one is asked.
+//! Owns the 48 bytes. A request is almost empty, with a random nonce as its transmit timestamp: the nonce reveals
+//! nothing, and the reply must echo it. Next: `servers` for when requests are sent.
 
 use super::claim::{Claim, Rate};
 use crate::time::Micros;
 
-/// Bytes of a question, and of an answer.
+/// Bytes of an NTP request or reply.
 pub const PACKET_BYTES: usize = 48;
 
 /// Leap indicator 0, version 4, mode 3: a client.
@@ -14,13 +14,13 @@ const QUESTION: u8 = 0x23;
 const MODE_SERVER: u8 = 4;
 /// The clock of a server with this leap indicator is not set.
 const LEAP_UNKNOWN: u8 = 3;
-/// Servers from this stratum on have no time.
+/// Servers at this stratum or above are unsynchronised.
 const STRATUM_NONE: u8 = 16;
 /// From 1900, where NTP begins, to 1970.
 const UNIX_EPOCH_SECONDS: u64 = 2_208_988_800;
 const ERA_SECONDS: u64 = 1 << 32;
 
-/// The packet of a question.
+/// Builds a request.
 pub(super) fn question(nonce: u64) -> [u8; PACKET_BYTES] {
     let mut packet = [0; PACKET_BYTES];
     packet[0] = QUESTION;
@@ -28,19 +28,19 @@ pub(super) fn question(nonce: u64) -> [u8; PACKET_BYTES] {
     packet
 }
 
-/// What a server said.
+/// A server's reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Answer {
     /// The time, and whether a leap second ends this month.
     Time { claim: Claim, has_leap: bool },
     /// A refusal, with its code (RFC 5905, section 7.4).
     Refusal([u8; 4]),
-    /// It does not know the time itself.
+    /// The server is unsynchronised, or its timestamps are implausible.
     Unset,
 }
 
-/// Reads what has come back `after` the question with this nonce. Nothing else is looked at before the nonce: an answer
-/// that does not repeat it is nobody's.
+/// Parses a reply that arrived `after` the request with this nonce. The nonce is checked first: a packet that does not
+/// echo it is ignored.
 pub(super) fn read(
     packet: &[u8],
     nonce: u64,
@@ -65,13 +65,13 @@ pub(super) fn read(
     }
     let error =
         Micros(short_at(packet, 4).div_ceil(2) + short_at(packet, 8) + precision(packet[3]));
-    // Reading the two stamps has cut off the fraction of a microsecond of each.
+    // Each of the two timestamps was truncated to whole microseconds.
     let latest = sent + error + Micros(2) + (most - held);
     Some(Answer::Time { claim: Claim::between(sent - error, latest), has_leap: leap != 0 })
 }
 
-/// A stamp in microseconds since 1970: seconds count from 1900 modulo 2^32, so of all instants that it may mean this is
-/// the one nearest to the wall clock.
+/// Reads a timestamp as microseconds since 1970. NTP seconds count from 1900 modulo 2^32, so this picks the era nearest
+/// to the wall clock.
 fn time_at(packet: &[u8; PACKET_BYTES], at: usize, wall: Micros) -> Micros {
     let word = |at: usize| {
         u64::from(u32::from_be_bytes(packet[at..at + 4].try_into().expect("four bytes")))
@@ -87,7 +87,7 @@ fn time_at(packet: &[u8; PACKET_BYTES], at: usize, wall: Micros) -> Micros {
     )
 }
 
-/// A span with 16 bits of whole seconds and 16 of their parts, in microseconds, rounded up.
+/// Reads 16.16 fixed-point seconds as microseconds, rounded up.
 fn short_at(packet: &[u8; PACKET_BYTES], at: usize) -> u64 {
     let word = u32::from_be_bytes(packet[at..at + 4].try_into().expect("four bytes"));
     (u64::from(word) * 1_000_000).div_ceil(1 << 16)
@@ -111,8 +111,7 @@ pub(super) mod tests {
     const WALL: Micros = Micros::from_secs(1_767_225_600);
     const RATE: Rate = Rate::unknown(200);
 
-    /// An answer of stratum 2 that was 10 ms at the server, with 16 ms to its own source and back, and 1/64 s of
-    /// dispersion.
+    /// A stratum 2 reply with 10 ms of processing time, 16 ms of root delay and 1/64 s of dispersion.
     pub(in super::super) fn answer(nonce: u64, sent: Micros) -> [u8; PACKET_BYTES] {
         let mut packet = [0; PACKET_BYTES];
         packet[..4].copy_from_slice(&[0x24, 2, 6, 0xec]);

@@ -1,7 +1,7 @@
-//! The time servers of a node: when each is asked, and what they come to together.
+//! The time servers of a node: when each is polled, and their combined claim.
 //!
-//! A server is asked seldom and less often when it does not answer, as the standard and the operators of public ones
-//! want it. Never opens a socket. Next: `ntp` for the packets.
+//! Polls rarely and backs off when a server does not answer, as the standard and the operators of public servers
+//! require. Never opens a socket. Next: `ntp` for the packets.
 
 use super::TimeEffect;
 use super::claim::{Claim, Rate, agree};
@@ -13,28 +13,28 @@ use alloc::vec::Vec;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, RngExt};
 
-/// One that does not answer is asked half as often each time, down to this.
+/// The poll interval doubles with each unanswered request, up to this.
 const PAUSE_MAX: Micros = Micros::from_secs(1_024);
-/// One that finds itself asked too often, down to this.
+/// The poll interval doubles with each `RATE` refusal, up to this.
 const REFUSED_PAUSE_MAX: Micros = Micros::from_secs(7_200);
-/// What a server says is an answer to its latest question, or too late.
+/// The reply timeout, measured from the latest request.
 const ANSWER_MAX: Micros = Micros::from_secs(5);
-/// Around a leap second nobody knows who has made it already, and what was said before it is a second off after it.
+/// Extra error around a leap second: a clock may or may not have applied it, and earlier claims are a second off.
 const LEAP_MARGIN: Micros = Micros::from_secs(1);
 const LEAP_BEFORE: Micros = Micros::from_secs(60);
 
 #[derive(Clone, Debug)]
 struct Server {
     source: Source,
-    /// From one question to the next, as long as it answers.
+    /// The poll interval while the server answers.
     interval: Micros,
     pause: Micros,
-    /// On the monotonic clock; never again once it has refused for good.
+    /// The next poll, on the monotonic clock; `None` after a permanent refusal.
     ask_at: Option<Micros>,
     /// The latest question: its nonce, and when it was sent, on the steady clock.
     asked: Option<(u64, Micros)>,
     unanswered: u32,
-    /// The end of the month at which there is a leap second, until the server has answered after it.
+    /// The time of an announced leap second; cleared by the first reply after it.
     leap_at: Option<Micros>,
 }
 
@@ -48,12 +48,12 @@ impl Server {
         Some(if self.is_leaping(claim.latest) { widened(&claim) } else { claim })
     }
 
-    /// Whether it may be a second off at this time, since a leap second is near or has just been.
+    /// Whether the server's claim may be a second off at `time`, because a leap second is near or just past.
     fn is_leaping(&self, time: Micros) -> bool {
         self.leap_at.is_some_and(|at| time >= at - LEAP_BEFORE)
     }
 
-    /// It answers, and what it said before a leap second counts no more after it. Says whether it was so.
+    /// If `claim` is the first after a leap second, discards the earlier claims and returns true.
     fn leap(&mut self, claim: &Claim) -> bool {
         let has_leapt = self.leap_at.take_if(|at| claim.earliest > *at + LEAP_MARGIN).is_some();
         if has_leapt {
@@ -67,14 +67,14 @@ fn widened(claim: &Claim) -> Claim {
     Claim::between(claim.earliest - LEAP_MARGIN, claim.latest + LEAP_MARGIN)
 }
 
-/// All of them.
+/// All time servers of a node.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Servers {
     servers: Vec<Server>,
 }
 
 impl Servers {
-    /// New servers, in place of any others, each with the pause between two questions.
+    /// Creates one server for each poll interval.
     pub(super) fn new(intervals: impl IntoIterator<Item = Micros>) -> Self {
         let server = |interval: Micros| Server {
             source: Source::default(),
@@ -100,7 +100,7 @@ impl Servers {
         self.servers.iter().filter_map(|server| server.ask_at).min()
     }
 
-    /// Asks those that are due.
+    /// Polls the servers that are due.
     pub(super) fn ask(
         &mut self,
         (monotonic, steady): (Micros, Micros),
@@ -117,7 +117,7 @@ impl Servers {
             }
             let nonce = rng.next_u64();
             server.asked = Some((nonce, steady));
-            // Give or take a tenth, so that no two nodes go on asking in the same instant.
+            // Jitter of a tenth either way keeps nodes from polling in step.
             let tenth = server.pause.0 / 10;
             let pause = server.pause.0 - tenth + rng.random_range(0..=2 * tenth);
             server.ask_at = Some(monotonic + Micros(pause));
@@ -126,7 +126,7 @@ impl Servers {
         }
     }
 
-    /// Bytes came from a server's address. Says whether they are the first after a leap second.
+    /// Handles a packet from a server's address. Returns whether it is the first reply after a leap second.
     pub(super) fn on_packet(
         &mut self,
         number: usize,
@@ -147,9 +147,9 @@ impl Servers {
             Answer::Time { claim, has_leap } => {
                 (server.unanswered, server.pause) = (0, server.interval);
                 let has_leapt = server.leap(&claim);
-                server.source.say(steady, claim, true, rate);
+                server.source.record(steady, claim, true, rate);
                 if has_leap {
-                    // It may be ahead, or slow to see that the month is over.
+                    // The server may be ahead, or slow to clear its leap indicator after the month ends.
                     server.leap_at = Some(month_end(claim.middle() - LEAP_BEFORE));
                 }
                 return has_leapt;
@@ -163,19 +163,19 @@ impl Servers {
                 server.pause = server.interval;
                 server.ask_at = server.ask_at.map(|at| at + server.interval);
             }
-            // It is there, and may know better the next time.
+            // The server is reachable and may have the time at the next poll, so do not back off.
             Answer::Refusal(_) | Answer::Unset => server.unanswered = server.unanswered.max(1),
         }
         false
     }
 
-    /// What a wall clock claims, which may be a second off too while a leap second is near.
-    pub(super) fn careful(&self, wall: Claim) -> Claim {
+    /// Widens a wall clock's claim by a second while a leap second is near.
+    pub(super) fn widen_near_leap(&self, wall: Claim) -> Claim {
         let is_leaping = self.servers.iter().any(|server| server.is_leaping(wall.latest));
         if is_leaping { widened(&wall) } else { wall }
     }
 
-    /// What they come to together.
+    /// The combined claim of all servers.
     pub(super) fn claim(&self, steady: Micros, rate: &Rate) -> Option<Claim> {
         if self.servers.is_empty() {
             return None;
@@ -184,7 +184,7 @@ impl Servers {
         agree(&claims.collect::<Vec<_>>(), self.servers.len())
     }
 
-    /// Those that contradict what all come to: a bit for each, from the lowest on.
+    /// A bitmask of the servers that contradict the combined claim; bit 0 is the first server.
     pub(super) fn wrong(&self, steady: Micros, rate: &Rate) -> u8 {
         let Some(all) = self.claim(steady, rate) else { return 0 };
         let is_wrong = |server: &Server| {
@@ -205,7 +205,7 @@ mod tests {
     /// 2026-12-31 23:59:30.
     const NEW_YEARS_EVE: Micros = Micros::from_secs(1_798_761_570);
 
-    /// Servers with a clock of their own, which is also the one that is true.
+    /// Servers under test, with a simulated clock that does not drift.
     struct Asked {
         servers: Servers,
         rng: Xoshiro256PlusPlus,
@@ -219,7 +219,7 @@ mod tests {
             Self { servers: Servers::new(intervals), rng, now: Micros::ZERO }
         }
 
-        /// Who is asked now, and with which nonce.
+        /// Polls the due servers; returns the index and nonce of each.
         fn ask(&mut self) -> Vec<(usize, u64)> {
             let mut effects = Vec::new();
             self.servers.ask((self.now, self.now), &mut self.rng, &mut effects);
@@ -233,7 +233,7 @@ mod tests {
             asked.collect()
         }
 
-        /// How long it takes until the next question.
+        /// Advances to the next poll; returns the seconds elapsed.
         fn wait(&mut self) -> u64 {
             let at = self.servers.next_deadline().expect("somebody is asked");
             let waited = at.since(self.now);

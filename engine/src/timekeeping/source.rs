@@ -1,24 +1,23 @@
-//! What one source of time has said lately: another member, or a time server.
+//! The recent claims of one time source: another member, or a time server.
 
 use super::claim::{Claim, Rate};
 use crate::time::Micros;
 use alloc::collections::VecDeque;
 
-/// Claims that are remembered of a source. The quickest answers make the narrowest ones, so a few of them do what a
-/// filter would.
+/// Claims kept per source. The fastest replies give the narrowest claims, so intersecting a few acts as a filter.
 const REMEMBERED: usize = 8;
 
-/// A source's latest claims, each with when it came, on one's own steady clock.
+/// A source's latest claims, each with its arrival time on the local steady clock.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Source {
     claims: VecDeque<(Micros, Claim)>,
-    /// Whether they rest on more than the source's wall clock.
+    /// Whether the claims come from time servers, and not just the source's wall clock.
     is_known: bool,
 }
 
 impl Source {
-    /// The source has said this. What contradicts it is forgotten: a clock was set, or a server repaired.
-    pub(super) fn say(&mut self, at: Micros, claim: Claim, is_known: bool, rate: &Rate) {
+    /// Records a claim. Drops older claims that contradict it: a clock was set, or a server was fixed.
+    pub(super) fn record(&mut self, at: Micros, claim: Claim, is_known: bool, rate: &Rate) {
         if is_known != self.is_known {
             self.claims.clear();
             self.is_known = is_known;
@@ -36,11 +35,11 @@ impl Source {
         self.claims.drain(..contradicting);
     }
 
-    /// What all of it comes to now. What is older than `age_max` counts no more.
+    /// The intersection of the claims no older than `age_max`, aged to `now`.
     pub(super) fn claim(&self, now: Micros, age_max: Micros, rate: &Rate) -> Option<Claim> {
         let lately = self.claims.iter().rev().take_while(|(at, _)| now.since(*at) <= age_max);
         let aged = lately.map(|(at, claim)| claim.aged(now.since(*at), rate));
-        // Rounding may part two that only just touched.
+        // Rounding may separate two claims that only just touched.
         aged.reduce(|all, claim| all.meet(&claim).unwrap_or(all))
     }
 
@@ -67,12 +66,12 @@ mod tests {
     #[test]
     fn the_narrowest_answers_count_until_a_newer_one_contradicts_them() {
         let mut source = Source::default();
-        source.say(Micros(0), claim(100, 200), true, &RATE);
-        source.say(Micros(0), claim(150, 400), true, &RATE);
+        source.record(Micros(0), claim(100, 200), true, &RATE);
+        source.record(Micros(0), claim(150, 400), true, &RATE);
         assert_eq!(source.claim(Micros(0), EVER, &RATE), Some(claim(150, 200)));
-        source.say(Micros(0), claim(300, 350), true, &RATE);
+        source.record(Micros(0), claim(300, 350), true, &RATE);
         assert_eq!(source.claim(Micros(0), EVER, &RATE), Some(claim(300, 350)));
-        source.say(Micros(0), claim(0, 1_000), false, &RATE);
+        source.record(Micros(0), claim(0, 1_000), false, &RATE);
         assert_eq!(source.claim(Micros(0), EVER, &RATE), Some(claim(0, 1_000)));
         assert!(!source.is_known());
     }
@@ -80,7 +79,7 @@ mod tests {
     #[test]
     fn what_was_said_long_ago_counts_no_more() {
         let mut source = Source::default();
-        source.say(Micros(0), claim(0, 10), true, &RATE);
+        source.record(Micros(0), claim(0, 10), true, &RATE);
         assert!(source.claim(Micros(100), Micros(100), &RATE).is_some());
         assert_eq!(source.claim(Micros(101), Micros(100), &RATE), None);
     }

@@ -1,4 +1,4 @@
-//! What a member knows of everybody's time, for people.
+//! A member's view of all clocks, for operators.
 
 use super::bounds::{StampBound, StampBounds};
 use super::{Claim, ClusterTime, Report, Timekeeper};
@@ -11,29 +11,29 @@ use bincode::{Decode, Encode};
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub struct MemberTime {
-    /// Whose.
+    /// The member that the clock belongs to.
     pub node: NodeId,
-    /// What it said last; `None`: nothing yet.
+    /// The member's latest report; `None` if there is none yet.
     pub report: Option<Report>,
     /// How far its wall clock is ahead of the cluster's time, microseconds; behind if negative.
     pub wall_ahead_micros: Option<i64>,
-    /// Whether its wall clock is further off than it may be: something is wrong with how it is kept.
+    /// Whether its wall clock contradicts cluster time, which points to faulty clock synchronisation.
     pub is_wall_wrong: bool,
-    /// Whether its own claim is further off than it may be: its time servers are wrong, if it has any.
+    /// Whether its own claim contradicts cluster time: its time servers are wrong, if it has any.
     pub is_claim_wrong: bool,
 }
 
-/// What a member knows of the time.
+/// A member's view of cluster time, stamps and clocks.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub struct TimeStatus {
-    /// The cluster's time as this was said; `None` if the voters agree on none.
+    /// Cluster time when this status was made; `None` if the voters do not agree.
     pub cluster: Option<ClusterTime>,
-    /// How near to true time the stamps of messages are now.
+    /// The error bound of current stamps.
     pub stamps: StampBound,
-    /// The same of earlier messages.
+    /// The error bounds of earlier stamps.
     pub bounds: StampBounds,
-    /// The voters.
+    /// The clock of each voter.
     pub members: Vec<MemberTime>,
 }
 
@@ -41,29 +41,29 @@ impl Timekeeper {
     pub(crate) fn member_times(&self, now: Now, voters: &[NodeId]) -> Vec<MemberTime> {
         let cluster = self.cluster_time(now).map(|time| time.claim);
         let member = |&node: &NodeId| {
-            let said = self.said(now, node);
+            let last_report = self.last_report(now, node);
             let contradicts = |claim: &Claim| cluster.is_some_and(|it| it.meet(claim).is_none());
-            let wall = said.map(|(_, [_, wall])| wall);
+            let wall = last_report.map(|(_, [_, wall])| wall);
             MemberTime {
                 node,
-                report: said.map(|(report, _)| report),
+                report: last_report.map(|(report, _)| report),
                 wall_ahead_micros: wall.zip(cluster).map(|(wall, cluster)| ahead(&wall, &cluster)),
                 is_wall_wrong: wall.is_some_and(|wall| contradicts(&wall)),
-                is_claim_wrong: said.is_some_and(|(_, [claim, _])| contradicts(&claim)),
+                is_claim_wrong: last_report.is_some_and(|(_, [claim, _])| contradicts(&claim)),
             }
         };
         voters.iter().map(member).collect()
     }
 
-    /// What a member said last, and what its claim and its wall clock come to now.
-    fn said(&self, now: Now, node: NodeId) -> Option<(Report, [Claim; 2])> {
+    /// A member's latest report, with its claim and its wall clock aged to `now`.
+    fn last_report(&self, now: Now, node: NodeId) -> Option<(Report, [Claim; 2])> {
         if node == self.node {
             let report = self.report(now);
             return Some((report, [report.claim, report.wall]));
         }
-        let ([asked_at, came_at], report) = self.members.get(&node)?.said?;
+        let ([asked_at, came_at], report) = self.members.get(&node)?.last_report?;
         let (steady, rate) = (self.steady(now), self.rate());
-        // They were read somewhere in between.
+        // The member read its clocks between `asked_at` and `came_at`.
         let now = |Claim { earliest, latest }: Claim| {
             let claim = Claim::between(earliest, latest + came_at.since(asked_at));
             claim.aged(steady.since(came_at), &rate)

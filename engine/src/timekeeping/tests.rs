@@ -1,4 +1,4 @@
-//! Members with clocks of their own over a bad network, of which fewer than half lie: true time is in what they agree on.
+//! Members with drifting clocks on a bad network: cluster time contains true time if fewer than half of them lie.
 
 use super::*;
 use proptest::prelude::*;
@@ -11,7 +11,7 @@ const WALL_ERROR: u64 = 20_000;
 /// A member and the clocks of its machine.
 struct Machine {
     keeper: Timekeeper,
-    /// Of its steady clock.
+    /// The drift of its steady clock.
     drift_ppm: i64,
     monotonic: u64,
     wall_ahead: i64,
@@ -32,7 +32,7 @@ impl Machine {
     }
 }
 
-/// A run of so many steps. Says how wide the claims were on average, microseconds, and how many there were.
+/// Simulates `steps` steps. Returns the mean error of the claims in microseconds, and their number.
 fn run(seed: u64, members: u64, steps: usize) -> (u64, u64) {
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
     let liars = rng.random_range(0..=(members - 1) / 2);
@@ -52,7 +52,7 @@ fn run(seed: u64, members: u64, steps: usize) -> (u64, u64) {
     for _ in 0..steps {
         passed += rng.random_range(0..20_000);
         if rng.random_range(0..200) == 0 {
-            // A lie of minutes, or one that is hardly seen.
+            // A gross error of up to an hour, or a subtle one of up to 60 ms.
             let most = [3_600_000_000, 60_000][rng.random_range(0..2)];
             for liar in &mut machines[..usize::try_from(liars).expect("few")] {
                 liar.wall_ahead = rng.random_range(-most..most);

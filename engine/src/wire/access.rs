@@ -1,7 +1,7 @@
-//! How clients of a secured cluster say who they are, and what is said to those who may not come in.
+//! The credentials of clients of a secured cluster, and the reasons for refusing a caller.
 //!
-//! Both stand in the tails of frames whose heads are as old as the protocol: builds before do not look there. Next:
-//! `node::security` for who decides.
+//! Both travel in the tails of the handshake frames, which older builds ignore. Next: `node::security` for the
+//! decision.
 
 use super::client::{Greeting, Refusal};
 use super::{Frame, PROTOCOL_MAX, TailCheck, decode, encode, write_frame};
@@ -11,15 +11,15 @@ use bincode::{Decode, Encode};
 use bytes::BytesMut;
 use core::fmt;
 
-/// The first protocol whose clients can show a pass. One that speaks none of them is told to.
+/// The first protocol in which clients can present a pass. Older clients are told to upgrade.
 const PROTOCOL_OF_PASSES: u16 = 3;
 
-/// Who a client is. It is said only where nobody can listen.
+/// A client's identity. Sent only over encrypted connections.
 #[derive(Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Credentials {
     /// The user's name.
     pub user: String,
-    /// What only that user has.
+    /// The user's secret token.
     pub token: [u8; 32],
 }
 
@@ -29,7 +29,7 @@ impl fmt::Debug for Credentials {
     }
 }
 
-/// Why somebody may not come in.
+/// Why authentication failed.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode, thiserror::Error)]
 #[non_exhaustive]
 pub enum Denial {
@@ -39,67 +39,67 @@ pub enum Denial {
          POSTHASTE_PASS; an administrator makes one with `posthaste user add NAME`), nodes the cluster's secret"
     )]
     Unknown,
-    /// Nobody has this name.
+    /// The user does not exist.
     #[error(
         "there is no user `{user}` in this cluster; an administrator makes one with `posthaste user add {user}`"
     )]
     NoSuchUser {
-        /// Which.
+        /// The name that the caller gave.
         user: String,
     },
-    /// The pass is right but for its token.
+    /// The pass is valid except for its token.
     #[error("the token in this pass is not that of `{user}`; take the pass as it was made")]
     WrongToken {
-        /// Whose pass it is.
+        /// The user named in the pass.
         user: String,
     },
-    /// A node has shown the certificate of another one.
+    /// A node presented another node's certificate.
     #[error("the caller's certificate is not that of the node that it says it is")]
     WrongCertificate,
-    /// The certificate is not one of this user.
+    /// The certificate does not belong to this user.
     #[error(
         "the certificate in this pass does not make its holder `{user}`; an administrator names those that do with \
          `posthaste user set {user} --certificate NAME`"
     )]
     OtherCertificate {
-        /// Who the caller says it is.
+        /// The name that the caller gave.
         user: String,
     },
-    /// The user has another token by now.
+    /// The token has been replaced by a newer one.
     #[error(
         "this pass of `{user}` was replaced by a newer one; use that, or have another made with `posthaste user renew \
          {user}`"
     )]
     OldToken {
-        /// Whose pass it is.
+        /// The user named in the pass.
         user: String,
     },
 }
 
-/// Appends the refusal, which clients and nodes of older builds understand as far as they can.
+/// Appends a refusal with the denial in its tail. Older builds see a protocol mismatch.
 pub fn write_denial(out: &mut BytesMut, denial: &Denial) {
     let refusal = Refusal::Protocol { min: PROTOCOL_OF_PASSES, max: PROTOCOL_MAX };
     let why: Vec<u8> = encode(denial);
     write_frame(out, &Greeting::Refused(refusal), &[why.into()], TailCheck::Frame);
 }
 
-/// Why a greeting lets nobody in, if that is because of who asks.
+/// The denial in a greeting's tail, if authentication failed.
 #[must_use]
 pub fn read_denial(greeting: &Frame) -> Option<Denial> {
     if greeting.tail.is_empty() { None } else { decode("a denial", &greeting.tail).ok() }
 }
 
-/// Who is let in by a node, and how.
+/// A node's security settings and unauthenticated connections.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub struct SecurityStatus {
-    /// What tells the cluster's secret from others; `None`: the node has none, and is open to everybody.
+    /// Identifies the cluster's secret; `None` if the node has none and is open to everybody.
     pub fingerprint: Option<String>,
-    /// When the certificate ends that operators have brought, in seconds since 1970.
+    /// When the operator-supplied certificate expires, in seconds since 1970.
     pub certificate_ends_at: Option<u64>,
-    /// Whether those are let in as well who show nothing.
+    /// Whether callers without credentials are admitted.
     pub admits_strangers: bool,
-    /// Where those are who have shown nothing and are connected now.
+    /// The addresses of connected callers without credentials.
     pub strangers: Vec<String>,
 }
 

@@ -1,8 +1,8 @@
-//! The conversation between a client and a node.
+//! The protocol between a client and a node.
 //!
-//! A client says [`Hello`], the node says [`Welcome`] or closes with a reason; then calls go one way
-//! and responses the other, matched by number and in any order, and the node pushes the list of
-//! nodes whenever it changes. Next: `client` (the crate) and `node::listener` for the two ends.
+//! A client sends [`Hello`]; the node answers [`Welcome`] or closes with a reason. Then the client sends calls, and the
+//! node responds in any order, matched by request number. The node also pushes the list of nodes whenever it changes.
+//! Next: `client` (the crate) and `node::listener` for the two ends.
 
 use super::{Frame, MAGIC, PROTOCOL_MAX, PROTOCOL_MIN, TailCheck, WireError, decode, write_frame};
 use crate::api::{BackupAnswer, BackupRequest, CommandError, Rejection, Response, Room, Wear};
@@ -18,16 +18,16 @@ use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 use bytes::{Bytes, BytesMut};
 
-/// The first frame on every connection, from whoever opened it.
+/// The first frame on every connection, sent by the caller.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Hello {
     /// [`MAGIC`].
     pub magic: u32,
     /// Oldest protocol that the caller speaks.
     pub protocol_min: u16,
-    /// Newest.
+    /// Newest protocol that the caller speaks.
     pub protocol_max: u16,
-    /// What the caller is.
+    /// Whether the caller is a client or a node.
     pub caller: Caller,
 }
 
@@ -37,34 +37,34 @@ pub const PEER_ADDRESS_BYTES_MAX: usize = 300;
 /// Who opens a connection.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub enum Caller {
-    /// A client, with the cluster that it expects, if it does.
+    /// A client.
     Client {
-        /// `None`: whichever it is.
+        /// The cluster that the client expects; `None` accepts any.
         cluster: Option<ClusterId>,
     },
-    /// Another node. All of this must fit, or it is refused.
+    /// Another node. It is refused unless these fields are consistent with the callee.
     Peer {
-        /// Its cluster.
+        /// The caller's cluster.
         cluster: ClusterId,
-        /// Its group.
+        /// The caller's Raft group.
         group: GroupId,
-        /// Itself.
+        /// The calling node.
         from: NodeId,
-        /// Whom it believes to call.
+        /// The node that the caller expects to reach.
         to: NodeId,
-        /// Where the caller is reached, `host:port`: whoever is called may not know it as a member
-        /// yet, or no more, and still owe it an answer. At most [`PEER_ADDRESS_BYTES_MAX`] bytes.
+        /// The caller's address, `host:port`: the callee may have to answer a node that is not yet, or no longer, in
+        /// its membership. At most [`PEER_ADDRESS_BYTES_MAX`] bytes.
         address: String,
     },
 }
 
-/// By which data directories two nodes know each other. A node says it in the tail of its hello's frame,
-/// where builds that know nothing of it do not look; theirs, and those of clients, are empty.
+/// The claims by which two nodes recognise each other's data directories. Sent in the tail of a node's hello frame,
+/// which older builds ignore and leave empty. Clients do not send it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Acquaintance {
     /// The caller's claim, which is lost with its directory.
     pub caller: Claim,
-    /// The claim by which the caller knows the node that it calls, if that has ever called it.
+    /// The callee's claim as the caller recorded it; `None` if the callee has never connected to the caller.
     pub callee: Option<Claim>,
 }
 
@@ -86,20 +86,20 @@ impl Hello {
 /// The answer to a hello.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub enum Greeting {
-    /// Go on.
+    /// The connection is accepted.
     Welcome(Welcome),
     /// The connection will be closed.
     Refused(Refusal),
 }
 
-/// Who answers.
+/// The identity of the node that accepted a connection.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Welcome {
     /// The protocol spoken from here on.
     pub protocol: u16,
     /// The node's cluster.
     pub cluster: ClusterId,
-    /// The node.
+    /// The answering node.
     pub node: NodeId,
     /// The nodes as this one sees them.
     pub view: ClusterView,
@@ -111,25 +111,25 @@ pub enum Refusal {
     /// No protocol in common.
     #[error("this node speaks protocols {min} to {max}; upgrade whichever is older")]
     Protocol {
-        /// Oldest spoken here.
+        /// Oldest protocol that the node speaks.
         min: u16,
-        /// Newest spoken here.
+        /// Newest protocol that the node speaks.
         max: u16,
     },
-    /// Another cluster.
+    /// The caller expected another cluster.
     #[error("this node belongs to cluster {here}, the caller wants {wanted}; check the address")]
     WrongCluster {
-        /// The node's.
+        /// The cluster of the answering node.
         here: ClusterId,
-        /// The caller's.
+        /// The cluster that the caller expected.
         wanted: ClusterId,
     },
-    /// Another node.
+    /// The caller expected another node.
     #[error("this is node {here}, the caller wants node {wanted}; check the address list")]
     WrongNode {
-        /// Who is here.
+        /// The answering node.
         here: NodeId,
-        /// Who was wanted.
+        /// The node that the caller expected.
         wanted: NodeId,
     },
     /// A peer of another group, with this node's own number or without a proper address.
@@ -137,15 +137,15 @@ pub enum Refusal {
         "node {caller} cannot be a member of cluster {cluster} beside this node; check its data directory"
     )]
     NotAMember {
-        /// Who calls.
+        /// The calling node.
         caller: NodeId,
-        /// The cluster.
+        /// The cluster of the answering node.
         cluster: ClusterId,
     },
-    /// Too many connections; or none at all yet, if the bound is 0, as no node has it otherwise.
+    /// Too many connections. A limit of 0 means that the node is still waiting for its cluster's founders.
     #[error("{}", words_of_full(*max))]
     Full {
-        /// The bound.
+        /// The node's connection limit.
         max: u64,
     },
     /// The caller, or the node that it calls, had another data directory before.
@@ -154,7 +154,7 @@ pub enum Refusal {
          back as a new node"
     )]
     Forgetful {
-        /// Which of the two.
+        /// The node whose data directory was replaced.
         node: NodeId,
     },
 }
@@ -173,12 +173,12 @@ fn words_of_full(max: u64) -> String {
 pub enum ClientFrame {
     /// A request; `request` is the client's number for it. The tail is the block or the query.
     Call {
-        /// Unique among the unanswered ones of this connection.
+        /// Unique among the pending requests of this connection.
         request: u64,
-        /// What kind.
+        /// The kind of request, which determines the tail.
         call: Call,
     },
-    /// Are you there? Answered by a pong with the same number.
+    /// A liveness probe, answered by a pong with the same number.
     Ping(u64),
 }
 
@@ -191,21 +191,21 @@ pub enum Call {
     Query,
     /// Tail: a query; answered when it can be satisfied or after the timeout.
     Watch {
-        /// At most.
+        /// The longest time to wait.
         timeout: Micros,
     },
-    /// Tail: a query; answered by whichever node is asked, as new as the leader's answer would be.
+    /// Tail: a query; any node answers, with the same freshness as the leader.
     QueryHere,
-    /// Tail: a query; answered at once by whichever node is asked, with how old the answer is.
+    /// Tail: a query; any node answers at once, and reports how old its state is.
     QueryStale,
     /// Change the membership. No tail.
     Change(ChangeRequest),
     /// Hand leadership over. No tail.
     Transfer {
-        /// To whom; `None`: to the best.
+        /// The new leader; `None` picks the best candidate.
         to: Option<NodeId>,
     },
-    /// How is the node? No tail; served by every node from its own knowledge.
+    /// Get the node's status. No tail; every node answers from its local state.
     Status,
     /// The next step of a backup. No tail; served by every node from its own disk.
     Backup(BackupRequest),
@@ -218,7 +218,7 @@ pub enum ServerFrame {
     Response {
         /// The call's number.
         request: u64,
-        /// The answer.
+        /// The response without its bodies.
         answer: Answer,
         /// The length of each body in the tail.
         body_lens: Vec<u32>,
@@ -227,7 +227,7 @@ pub enum ServerFrame {
     Status {
         /// The call's number.
         request: u64,
-        /// How the node is.
+        /// The status of the answering node.
         status: Box<NodeStatus>,
     },
     /// The nodes, pushed whenever something about them changes.
@@ -273,18 +273,18 @@ pub struct ClusterView {
 /// A node as another sees it.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct NodeView {
-    /// Which.
+    /// The member's id.
     pub node: NodeId,
     /// Where clients and peers reach it, `host:port`.
     pub address: String,
-    /// How it does.
+    /// Whether the reporting node can reach it.
     pub health: Health,
 }
 
-/// How a node does, as seen from another.
+/// The reachability of a node, as seen by the reporting node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub enum Health {
-    /// The node that says so itself.
+    /// The reporting node itself.
     Itself,
     /// Heard from recently.
     Reachable,
@@ -292,22 +292,22 @@ pub enum Health {
     Unreachable,
 }
 
-/// How a node is.
+/// A node's report of its own state.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct NodeStatus {
-    /// Which.
+    /// The reporting node.
     pub node: NodeId,
-    /// Its cluster.
+    /// The cluster that the node belongs to.
     pub cluster: ClusterId,
     /// `follower`, `pre-candidate`, `candidate` or `leader`.
     pub role: String,
-    /// Its term.
+    /// The node's current Raft term.
     pub term: Term,
-    /// The leader it knows.
+    /// The current leader, if the node knows it.
     pub leader: Option<NodeId>,
-    /// First entry it has.
+    /// First entry in the node's log.
     pub first_index: LogIndex,
-    /// Last entry it has.
+    /// Last entry in the node's log.
     pub last_index: LogIndex,
     /// Last entry that is durable here.
     pub durable_index: LogIndex,
@@ -319,41 +319,41 @@ pub struct NodeStatus {
     pub log_time: u64,
     /// Messages waiting or leased, over all queues.
     pub messages: u64,
-    /// Queues.
+    /// The number of queues.
     pub queues: u64,
-    /// Open sessions.
+    /// The number of open sessions.
     pub sessions: u64,
-    /// Segment files.
+    /// The number of segment files.
     pub segments: u64,
-    /// Bytes in them.
+    /// Total size of the segment files.
     pub log_bytes: u64,
     /// The newest membership in its log.
     pub membership: Membership,
-    /// The entry that made it; 0 for the founding one.
+    /// The entry that set this membership; 0 for the founding membership.
     pub membership_index: LogIndex,
     /// Whether it was removed from the cluster.
     pub is_removed: bool,
-    /// Whether its disk, its clock and its state machine keep up and it lacks nothing, so that it may lead.
+    /// Whether the node may lead: its disk, clock and state machine keep up, and no entry is missing.
     pub is_fit: bool,
-    /// Entries that it lacks and gets from the others.
+    /// The number of missing entries, which the node fetches from other members.
     pub missing: u64,
-    /// Entries that its state refers to and no member has any more.
+    /// The number of lost entries: the state refers to them, but no member has them.
     pub lost: u64,
     /// The last entry in its newest snapshot; 0 if it has none.
     pub snapshot_index: LogIndex,
-    /// On a leader: each other member.
+    /// On a leader: the status of each other member.
     pub followers: Vec<FollowerStatus>,
-    /// On a leader: to whom it is handing over.
+    /// On a leader: the target of a transfer in progress.
     pub transfer: Option<NodeId>,
-    /// Its priority among those that may lead.
+    /// The node's priority for leadership.
     pub priority: u8,
-    /// Since the process started.
+    /// Time since the process started.
     pub uptime: Micros,
-    /// The build.
+    /// The version of the node's build.
     pub version: String,
     /// Disk space, on this node and in the cluster.
     pub room: Room,
-    /// What its disk has damaged since the process started, and what was made good.
+    /// Damage found and repaired since the process started.
     pub wear: Wear,
 }
 
@@ -409,16 +409,19 @@ pub fn join_response(answer: Answer, bodies: Vec<Bytes>) -> Response<Reply> {
     }
 }
 
-/// Appends a node's answer to a call. One whose head outgrows a frame is replaced by the news of
-/// that: the replies of many commands in one block can.
+/// Appends a node's response to a call. If the head exceeds the frame limit, as the replies of a large block can,
+/// appends [`Answer::TooLarge`] instead.
 pub fn write_response(out: &mut BytesMut, request: u64, response: Response<Reply>) {
     let (answer, bodies) = split_response(response);
     write_answer(out, request, answer, &bodies);
 }
 
-/// The same for an answer that is apart from its bodies already.
+/// Like [`write_response`], for a response that is already split from its bodies.
 pub(super) fn write_answer(out: &mut BytesMut, request: u64, answer: Answer, bodies: &[Bytes]) {
-    let body_lens = bodies.iter().map(|body| u32::try_from(body.len()).expect("limits")).collect();
+    let body_lens = bodies
+        .iter()
+        .map(|body| u32::try_from(body.len()).expect("bounded by the limits"))
+        .collect();
     let start = out.len();
     let frame = ServerFrame::Response { request, answer, body_lens };
     write_frame(out, &frame, bodies, TailCheck::Frame);
@@ -432,7 +435,7 @@ pub(super) fn write_answer(out: &mut BytesMut, request: u64, answer: Answer, bod
     }
 }
 
-/// Appends a frame without a tail, or with one whose bytes are `tail`.
+/// Appends a client's frame; `tail` may be empty.
 pub fn write_client_frame(out: &mut BytesMut, frame: &ClientFrame, tail: &[Bytes]) {
     write_frame(out, frame, tail, TailCheck::Frame);
 }
@@ -440,7 +443,7 @@ pub fn write_client_frame(out: &mut BytesMut, frame: &ClientFrame, tail: &[Bytes
 /// Decodes what a client sent.
 ///
 /// # Errors
-/// What is wrong with the bytes.
+/// The head is not a [`ClientFrame`].
 pub fn read_client_frame(frame: &Frame) -> Result<ClientFrame, WireError> {
     decode("a client frame", &frame.head)
 }
@@ -448,7 +451,7 @@ pub fn read_client_frame(frame: &Frame) -> Result<ClientFrame, WireError> {
 /// Decodes what a node sent, with the bodies of a response.
 ///
 /// # Errors
-/// What is wrong with the bytes.
+/// The head is not a [`ServerFrame`], or the tail does not match its body lengths.
 pub fn read_server_frame(frame: &Frame) -> Result<(ServerFrame, Vec<Bytes>), WireError> {
     let server_frame: ServerFrame = decode("a server frame", &frame.head)?;
     let mut bodies = Vec::new();

@@ -1,7 +1,7 @@
-//! The answers of any state machine, in the frames that carry those of the queues.
+//! Carries the replies of any state machine in the frames made for the queues.
 //!
-//! The head of a frame has a place for replies of the queues only. [`Reply::Configured`] stands there for every other
-//! machine's, which is the first of its bodies in the tail:
+//! A frame's head can hold only queue replies. For other machines it holds [`Reply::Configured`] as a placeholder, and
+//! the real reply precedes its bodies in the tail:
 //!
 //! ```text
 //!  0          4
@@ -11,7 +11,7 @@
 //!  +----------+--------------------------+  +--------+     +--------+
 //! ```
 //!
-//! Next: `client` for the frames, `client::MachineClient` (the crate) for who reads them.
+//! Next: `client` for the frames, `client::MachineClient` (the crate) for their reader.
 
 use super::WireError;
 use super::client::{Answer, write_answer};
@@ -24,10 +24,10 @@ use alloc::string::ToString;
 use alloc::vec::{self, Vec};
 use bytes::{Bytes, BytesMut};
 
-/// Bytes before a reply.
+/// Bytes of the body count that precedes a reply.
 const COUNT_BYTES: usize = 4;
 
-/// Appends a node's answer to a call. One that outgrows a frame is replaced by the news of that.
+/// Appends a node's response to a call, or an error if the response exceeds the frame limit.
 pub fn write_response<M: StateMachine>(
     out: &mut BytesMut,
     request: u64,
@@ -38,7 +38,7 @@ pub fn write_response<M: StateMachine>(
     let (bytes, max) = (tail.bytes(), ANSWER_BODIES_BYTES_MAX as u64);
     if bytes > max {
         answer = if let Answer::Invalid { command, .. } = answer {
-            // Nothing took effect, which must not sound as if it had.
+            // Not `TooLarge`, which would imply that the block took effect.
             let reason = format!("command {command} is invalid, and why takes {bytes} bytes");
             Answer::Rejected(Rejection::Malformed { reason })
         } else {
@@ -49,11 +49,11 @@ pub fn write_response<M: StateMachine>(
     write_answer(out, request, answer, &tail.packed);
 }
 
-/// Takes a reply and the bodies that it refers to off the front of a frame's bodies. `placeholder` is what stands for
-/// it in the frame's head.
+/// Takes a reply and its bodies off the front of a frame's bodies. `placeholder` is the matching reply in the frame's
+/// head.
 ///
 /// # Errors
-/// It is of another machine, or of another version of this one.
+/// The reply comes from another state machine, or another version of this one.
 pub fn read_reply<M: StateMachine>(
     placeholder: &Reply,
     bodies: &mut impl ExactSizeIterator<Item = Bytes>,
@@ -79,19 +79,19 @@ pub fn read_reply<M: StateMachine>(
 /// The bodies of a frame.
 #[derive(Default)]
 struct Tail {
-    /// Those that the replies refer to, in the order of the replies.
+    /// The bodies that the replies refer to, in the order of the replies.
     given: vec::IntoIter<Bytes>,
-    /// With the replies between them.
+    /// The output: each encoded reply, followed by its bodies.
     packed: Vec<Bytes>,
 }
 
 impl Tail {
-    /// Appends a reply with its bodies, and returns what stands for it in the head.
+    /// Appends a reply with its bodies, and returns its placeholder for the head.
     fn pack<M: StateMachine>(&mut self, reply: &M::Reply) -> Reply {
         let mut wanted = Vec::new();
         M::bodies(reply, &mut wanted);
         let own: Vec<Bytes> = self.given.by_ref().take(wanted.len()).collect();
-        let count = u32::try_from(own.len()).expect("each took more than a byte to refer to");
+        let count = u32::try_from(own.len()).expect("fewer than 2^32 bodies");
         let mut packed = Vec::from(count.to_le_bytes());
         M::write_reply(reply, &mut packed);
         self.packed.push(packed.into());
@@ -187,7 +187,7 @@ mod tests {
         }
     }
 
-    /// What a client gets of a response.
+    /// Encodes a response and decodes it as a client would.
     fn travel(response: Response<(u8, Vec<u8>)>) -> (Response<Reply>, Vec<Bytes>) {
         let mut bytes = BytesMut::new();
         write_response::<Parts>(&mut bytes, 7, response);

@@ -2,7 +2,7 @@
 //!
 //! The one place that knows bincode. Everything decodes totally: any bytes give a value or a typed
 //! error, lengths are checked before anything is allocated, and what is left over is an error.
-//! Next: `client` and `peer` for the two conversations, `operator` for what came to the first one later.
+//! Next: `client` and `peer` for the two protocols, `operator` for extensions of the client protocol.
 //!
 //! ```text
 //!  0          4          8               16              24
@@ -32,22 +32,22 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 /// Bytes before the head.
 pub const FRAME_HEADER_BYTES: usize = 24;
 
-/// First bytes of every handshake head, so that a stranger is recognised at once.
+/// First bytes of every handshake head, so that a foreign protocol is detected at once.
 pub const MAGIC: u32 = 0x5048_3031; // "PH01"
 /// Oldest protocol that this build speaks.
 pub const PROTOCOL_MIN: u16 = 1;
-/// Newest protocol that this build speaks: the [level](crate::agreement) up to which it can go.
+/// Newest protocol that this build speaks, which is also its highest [level](crate::agreement).
 pub const PROTOCOL_MAX: u16 = 5;
 
-/// Why bytes are not what they should be.
+/// Why a frame or value cannot be decoded.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum WireError {
     /// A frame is longer than any that we send.
     #[error("frame of {head} + {tail} bytes exceeds {} bytes", limits::FRAME_BYTES_MAX)]
     TooLong {
-        /// Head bytes.
+        /// The declared length of the head, in bytes.
         head: usize,
-        /// Tail bytes.
+        /// The declared length of the tail, in bytes.
         tail: usize,
     },
     /// Damaged on the way, or not our protocol.
@@ -60,7 +60,7 @@ pub enum WireError {
     Decode {
         /// What was expected.
         what: &'static str,
-        /// What the decoder says.
+        /// The decoder's error message.
         reason: alloc::string::String,
     },
     /// Bytes are left after the structure.
@@ -68,15 +68,15 @@ pub enum WireError {
     Trailing {
         /// What was expected.
         what: &'static str,
-        /// How many bytes.
+        /// The number of trailing bytes.
         extra: usize,
     },
-    /// The tail does not fit what the head says.
+    /// The tail is inconsistent with the head.
     #[error("tail of {bytes} bytes does not fit its head: {reason}")]
     Tail {
-        /// Its length.
+        /// The length of the tail.
         bytes: usize,
-        /// What is wrong.
+        /// A description of the mismatch.
         reason: alloc::string::String,
     },
 }
@@ -104,7 +104,7 @@ pub fn encode(value: &impl Encode) -> Vec<u8> {
     out
 }
 
-/// Decodes a value from the start of `bytes` and says how many it took.
+/// Decodes a value from the start of `bytes`, and returns it with the number of bytes read.
 ///
 /// # Errors
 /// [`WireError::Decode`].
@@ -143,9 +143,9 @@ pub struct Frame {
 /// Whether a tail is covered by the frame's own checksum.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum TailCheck {
-    /// It is.
+    /// The frame's tail checksum covers it.
     Frame,
-    /// Each record in it carries its own.
+    /// No tail checksum: each record in the tail carries its own.
     Records,
 }
 
@@ -165,8 +165,9 @@ pub fn write_frame(out: &mut BytesMut, head: &impl Encode, tail: &[Bytes], check
     for part in tail {
         out.extend_from_slice(part);
     }
-    let head_len = u32::try_from(head_end - start - FRAME_HEADER_BYTES).expect("limits");
-    let tail_len = u32::try_from(out.len() - head_end).expect("limits");
+    let head_len =
+        u32::try_from(head_end - start - FRAME_HEADER_BYTES).expect("bounded by the limits");
+    let tail_len = u32::try_from(out.len() - head_end).expect("bounded by the limits");
     let tail_checksum = match check {
         TailCheck::Frame if tail_len > 0 => xxh3_64(&out[head_end..]).max(1),
         TailCheck::Frame | TailCheck::Records => 0,
@@ -188,7 +189,7 @@ fn head_checksum(head_len: u32, tail_len: u32, head: &[u8]) -> u64 {
 /// The memory is shared, not copied.
 ///
 /// # Errors
-/// [`WireError::TooLong`] or [`WireError::Checksum`]; the connection is beyond repair then.
+/// [`WireError::TooLong`] or [`WireError::Checksum`]; the connection must then be closed.
 pub fn take_frame(buffer: &mut BytesMut) -> Result<Option<Frame>, WireError> {
     if buffer.len() < FRAME_HEADER_BYTES {
         return Ok(None);
@@ -215,8 +216,8 @@ pub fn take_frame(buffer: &mut BytesMut) -> Result<Option<Frame>, WireError> {
     Ok(Some(Frame { head, tail }))
 }
 
-/// How many more bytes the frame at the front of `buffer` needs, as far as can be told: what a
-/// reader reserves before it reads on.
+/// A lower bound on the bytes that the frame at the front of `buffer` still needs. A reader reserves this much before
+/// its next read.
 #[must_use]
 pub fn missing_bytes(buffer: &[u8]) -> usize {
     if buffer.len() < FRAME_HEADER_BYTES {

@@ -1,9 +1,9 @@
-//! What operators ask of a node since level 2.
+//! Operator requests, available from protocol 2.
 //!
-//! The questions travel among the calls of [`client`](super::client), and are answered like them, or with what they
-//! have besides. Builds of level 1 know neither and close the connection, so both ends say them only where the
-//! handshake has settled on protocol 2 or later. Their numbers go on from those of
-//! [`ClientFrame`](super::client::ClientFrame) and [`ServerFrame`](super::client::ServerFrame), which are full.
+//! They share the connection with the calls of [`client`](super::client), and get either an ordinary response or a
+//! [`Told`]. Builds of level 1 close the connection on these frames, so both ends send them only after negotiating
+//! protocol 2 or later. Their tags continue those of [`ClientFrame`](super::client::ClientFrame) and
+//! [`ServerFrame`](super::client::ServerFrame), which cannot gain variants.
 
 use super::access::SecurityStatus;
 use super::{Frame, TailCheck, WireError, decode, write_frame};
@@ -21,45 +21,45 @@ use bytes::BytesMut;
 
 /// The first protocol with these frames.
 pub const PROTOCOL: u16 = 2;
-/// The first one in which time is asked for.
+/// The first protocol with requests about time.
 pub const PROTOCOL_TIME: u16 = 3;
-/// The first one in which users are asked for.
+/// The first protocol with requests about users.
 pub const PROTOCOL_ACCESS: u16 = 4;
-/// The first one in which verified senders are asked for.
+/// The first protocol with requests about verified senders.
 pub const PROTOCOL_SENDERS: u16 = 5;
 
 const QUESTION: u8 = 2;
 const ANSWER: u8 = 4;
 
-/// What an operator wants to know, or wants.
+/// An operator's request.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub enum Question {
-    /// What do the members agree on, and who keeps them from more? For the leader, who alone knows who is there.
+    /// The agreement, and the members that block the next level. For the leader, which alone knows who is reachable.
     Agreement,
-    /// Do this; for the leader. What is done is told as the response to any other call.
+    /// A change; for the leader. Success is reported in an ordinary response.
     Ask(Ask),
-    /// What time is it? For any node. Since protocol [`PROTOCOL_TIME`].
+    /// The cluster time. For any node. Since protocol [`PROTOCOL_TIME`].
     Now,
-    /// What time is it, how surely, and how near to it are the stamps? For the leader, who has the latest. Since protocol
-    /// [`PROTOCOL_TIME`].
+    /// The cluster time, the members' clocks and the error bounds of stamps. For the leader, which has the latest
+    /// bounds. Since protocol [`PROTOCOL_TIME`].
     Time,
-    /// Which users are there? For the leader. Since protocol [`PROTOCOL_ACCESS`], as all that follow.
+    /// The list of users. For the leader. Since protocol [`PROTOCOL_ACCESS`], like the next three.
     Users,
-    /// Who am I, and what may I do? For the leader.
+    /// The caller's own user and rights. For the leader.
     Me,
-    /// Who is let in by this node?
+    /// The node's [`SecurityStatus`].
     Security,
-    /// Whom is a client of this cluster to trust?
+    /// The certificate authority that clients of this cluster should trust.
     Authority,
-    /// Whose messages are from whom they say? For any node. Since protocol [`PROTOCOL_SENDERS`].
+    /// The range of entries whose senders are verified. For any node. Since protocol [`PROTOCOL_SENDERS`].
     Senders,
-    /// When did these messages come, which somebody holds? For the leader. Since the same.
+    /// The stamps of these leased messages. For the leader. Since protocol [`PROTOCOL_SENDERS`].
     Stamps(Vec<Position>),
 }
 
 impl Question {
-    /// The first protocol in which it is understood.
+    /// The first protocol that supports this question.
     #[must_use]
     pub fn protocol(&self) -> u16 {
         match self {
@@ -75,29 +75,29 @@ impl Question {
     }
 }
 
-/// What is said to a [`Question`].
+/// The answer to a [`Question`].
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub enum Told {
-    /// What the members agree on, and who keeps them from the next level.
+    /// The agreement, and the members that block the next level.
     Agreement(Box<AgreementStatus>),
-    /// It cannot be done, or not now.
+    /// The request was refused, possibly only for now.
     Refused(AskError),
     /// The cluster's time; `None` if the node does not know it.
     Now(Option<ClusterTime>),
-    /// What the leader knows of the time.
+    /// The leader's view of the clocks.
     Time(Box<TimeStatus>),
-    /// Users, without what they show.
+    /// All users, without their token hashes.
     Users(Vec<User>),
-    /// Who asks; `None`: somebody who has shown nothing.
+    /// The caller's user; `None` for a caller without credentials.
     Me(Option<Box<User>>),
-    /// Who is let in.
+    /// The node's security settings and unauthenticated connections.
     Security(SecurityStatus),
     /// The certificate of the authority, in PEM; `None`: the cluster is open.
     Authority(Option<String>),
-    /// Whose messages are from whom they say.
+    /// The range of entries whose senders are verified.
     Senders(VerifiedSenders),
-    /// The stamps of messages; `None` of those that nobody holds any more.
+    /// The stamp of each requested message; `None` if the message is no longer held.
     Stamps(Vec<Option<Hlc>>),
 }
 
@@ -115,13 +115,13 @@ pub fn is_question(frame: &Frame) -> bool {
 /// Decodes a question and its number.
 ///
 /// # Errors
-/// What is wrong with the bytes.
+/// The head does not decode as a question.
 pub fn read_question(frame: &Frame) -> Result<(u64, Question), WireError> {
     let (_, request, question): (u8, _, _) = decode("an operator's question", &frame.head)?;
     Ok((request, question))
 }
 
-/// Appends what is said to the question of this number.
+/// Appends the answer to question number `request`.
 pub fn write_told(out: &mut BytesMut, request: u64, told: &Told) {
     write_frame(out, &(ANSWER, request, told), &[], TailCheck::Frame);
 }
@@ -132,10 +132,10 @@ pub fn is_told(frame: &Frame) -> bool {
     frame.head.first() == Some(&ANSWER)
 }
 
-/// Decodes what a node says, and to which question.
+/// Decodes an answer and the number of its question.
 ///
 /// # Errors
-/// What is wrong with the bytes.
+/// The head does not decode as an answer.
 pub fn read_told(frame: &Frame) -> Result<(u64, Told), WireError> {
     let (_, request, told): (u8, _, _) = decode("an answer to an operator", &frame.head)?;
     Ok((request, told))

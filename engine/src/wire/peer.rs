@@ -1,4 +1,4 @@
-//! The conversation between nodes: Raft messages, one way on each connection.
+//! The protocol between nodes: Raft messages, one way on each connection.
 //!
 //! A node dials every other and sends on the connection it dialled. The handshake is that of
 //! `wire::client` with [`Caller::Peer`](super::client::Caller::Peer). An append's records follow its
@@ -18,8 +18,8 @@ use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 use bytes::{Bytes, BytesMut};
 
-/// What a node says on a connection that another one made, after the greeting: that it has heard something
-/// since it last said so. Whoever sends and is not told so for long has no connection, whatever TCP says.
+/// The acknowledgement byte that a node sends back on an incoming connection, after the greeting: data has arrived
+/// since the previous one. A sender that gets none for too long treats the connection as dead, whatever TCP reports.
 pub const HEARD: u8 = 0;
 
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
@@ -56,7 +56,7 @@ enum PeerBody {
         standing: Standing,
         outcome: AppendOutcome,
     },
-    /// The tail is the piece.
+    /// The tail is a chunk of the snapshot.
     Snapshot {
         round: u64,
         meta: Box<SnapshotMeta>,
@@ -94,21 +94,21 @@ enum PeerBody {
     Vouched {
         by: BTreeMap<NodeId, LogPosition>,
     },
-    /// Since level 3. Its term means nothing.
+    /// Since level 3. The head's term is ignored.
     Time(TimeMessage),
 }
 
-/// What one node says to another.
+/// A message from one node to another.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Said {
-    /// For the sake of the log.
+    /// A message of the Raft protocol.
     Raft(Message),
-    /// About the time.
+    /// A timekeeping message.
     Time(TimeMessage),
 }
 
-/// Appends a message about the time as a frame.
+/// Appends a timekeeping message as a frame.
 pub fn write_time(out: &mut BytesMut, group: GroupId, message: &TimeMessage) {
     let head = PeerHead { group, term: Term::ZERO, body: PeerBody::Time(*message) };
     write_frame(out, &head, &[], TailCheck::Records);
@@ -127,7 +127,7 @@ pub fn write_message(out: &mut BytesMut, group: GroupId, message: &Message) {
         Body::VoteResponse { granted } => PeerBody::VoteResponse { granted: *granted },
         Body::Append { previous, commit, round, records } => {
             tail.extend(records.iter().map(|record| record.bytes().clone()));
-            let records = u32::try_from(records.len()).expect("limits");
+            let records = u32::try_from(records.len()).expect("bounded by the limits");
             PeerBody::Append { previous: *previous, commit: *commit, round: *round, records }
         }
         Body::AppendResponse { round, standing, outcome } => {
@@ -151,7 +151,7 @@ pub fn write_message(out: &mut BytesMut, group: GroupId, message: &Message) {
         Body::RecordsRequest { indices } => PeerBody::RecordsRequest { indices: indices.clone() },
         Body::Records { records, absent, applied } => {
             tail.extend(records.iter().map(|record| record.bytes().clone()));
-            let records = u32::try_from(records.len()).expect("limits");
+            let records = u32::try_from(records.len()).expect("bounded by the limits");
             PeerBody::Records { records, absent: absent.clone(), applied: *applied }
         }
         Body::OlderCopy { matched } => PeerBody::OlderCopy { matched: *matched },
@@ -163,7 +163,7 @@ pub fn write_message(out: &mut BytesMut, group: GroupId, message: &Message) {
 /// Decodes a message of Raft and verifies every record in it.
 ///
 /// # Errors
-/// What is wrong with the bytes, or that they are about something else.
+/// As for [`read_said`], or the frame is not a Raft message.
 pub fn read_message(
     seed: ChecksumSeed,
     group: GroupId,
@@ -178,10 +178,10 @@ pub fn read_message(
     }
 }
 
-/// Decodes whatever another node says, and verifies every record in it.
+/// Decodes any peer message and verifies every record in it.
 ///
 /// # Errors
-/// What is wrong with the bytes.
+/// The frame is malformed, has a damaged record, or belongs to another group.
 pub fn read_said(seed: ChecksumSeed, group: GroupId, frame: &Frame) -> Result<Said, WireError> {
     let head: PeerHead = decode("a peer message", &frame.head)?;
     let tail_error = |reason| WireError::Tail { bytes: frame.tail.len(), reason };
@@ -250,7 +250,7 @@ fn take_records(
     Ok(records)
 }
 
-/// Indices rise, and are no more than one message may name.
+/// Checks that the indices ascend strictly and that their count is within the limit.
 fn check_indices(indices: &[LogIndex]) -> Result<(), String> {
     let max = limits::RECORDS_REQUEST_MAX;
     if indices.len() > max || !indices.is_sorted_by(|a, b| a < b) {

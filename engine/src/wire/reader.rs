@@ -15,8 +15,8 @@ const U16_FOLLOWS: u8 = 251;
 const U32_FOLLOWS: u8 = 252;
 const U64_FOLLOWS: u8 = 253;
 
-/// Whether all bytes are ASCII: by words, the last of which may overlap, since names are mostly shorter than
-/// what the general loop is made for.
+/// Whether all bytes are ASCII. Checks word by word, the last word overlapping, because most names are too short to
+/// benefit from the standard library's loop.
 #[inline]
 fn is_ascii(bytes: &[u8]) -> bool {
     let four = |bytes: &[u8; 4]| u64::from(u32::from_le_bytes(*bytes));
@@ -78,7 +78,7 @@ impl<'a> Reader<'a> {
     #[inline]
     pub(crate) fn text(&mut self) -> Option<&'a [u8]> {
         let bytes = self.bytes()?;
-        // Names are short and mostly ASCII, which is seen sooner than that they are UTF-8.
+        // Names are short and mostly ASCII, which is faster to check than UTF-8.
         (is_ascii(bytes) || core::str::from_utf8(bytes).is_ok()).then_some(bytes)
     }
 
