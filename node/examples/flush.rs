@@ -1,12 +1,11 @@
-//! How long a flush takes in each way of writing a segment: what the write lane's choice rests on.
+//! Measures flush latency for each way of writing a segment: the basis of the write lane's design.
 //!
-//! Writes small, middle and large flushes to one file for each way, the ways in turn and in another
-//! order each time, so that whatever else the machine does hits all of them; compares medians within
-//! the run. What a way costs before its first flush, as filling a segment with zeros, is told apart.
-//! Needs no privileges.
+//! Writes small, medium and large flushes to one file per way, in rotating order, so that other load on the machine
+//! affects all ways alike; compares medians within the run. The cost of preparing a file, such as filling it with
+//! zeros, is reported separately. Needs no privileges.
 //!
 //! On ext4 and a virtual disk whose flush takes tens of microseconds, two shared cores, other work going on;
-//! medians as parts of that of an append with pwrite and fdatasync, two runs of 100 flushes each:
+//! medians relative to an append with pwrite and fdatasync, two runs of 100 flushes each:
 //!
 //! | way | 4 KiB | 64 KiB | 1 MiB | to prepare 64 MiB |
 //! |---|---|---|---|---|
@@ -31,7 +30,7 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// As the store's segments.
+/// The size of the store's segments.
 const SEGMENT_BYTES: usize = 64 * 1024 * 1024;
 /// What direct writes have to be aligned to, in memory and in the file.
 const BLOCK_BYTES: usize = 4_096;

@@ -4,9 +4,8 @@
 //! cargo run -p node --example map_service
 //! ```
 //!
-//! `Map` is all that has to be written to have it replicated; any other [`StateMachine`] will do. `serve` is a whole
-//! node: in a program of yours each machine runs one. `story` starts three in this process, and stops the one that
-//! leads.
+//! `Map` is the only code that you have to write; any other [`StateMachine`] works the same way. `serve` is a whole
+//! node: in a real program each machine runs one. `story` starts three in this process, and stops the leader.
 
 use client::{MachineClient, Options};
 use engine::ids::NodeId;
@@ -22,8 +21,7 @@ use tokio::task::JoinHandle;
 
 pub(crate) type Failure = Box<dyn Error + Send + Sync>;
 
-/// Strings by name. A command is a name and its new value, a query is a name, and both answer with the value that is
-/// there.
+/// Strings by name. A command sets a name's value and returns the previous one; a query returns the current one.
 #[derive(Default)]
 struct Map(BTreeMap<String, String>);
 
@@ -69,7 +67,7 @@ impl StateMachine for Map {
     }
 }
 
-/// Runs the node whose directory this is until `stop` is told.
+/// Runs the node of this directory until `stop` completes.
 async fn serve(directory: DataDirectory, stop: oneshot::Receiver<()>) -> Result<(), Failure> {
     let shutdown = Box::pin(async { drop(stop.await) });
     let (config, ports) = directory.into_ports(shutdown)?;
@@ -101,14 +99,14 @@ async fn set(client: &mut MachineClient<Map>, name: &str, value: &str) -> Result
     Ok(())
 }
 
-/// Three nodes at these addresses. Returns what the map has in the end.
+/// Runs three nodes at these addresses. Returns the final value in the map.
 pub(crate) async fn story(addresses: &[String]) -> Result<Option<String>, Failure> {
     let home = tempfile::tempdir()?;
     let data = |node: NodeId| home.path().join(node.to_string());
     let founders: Vec<_> = (1..).map(NodeId).zip(addresses.iter().cloned()).collect();
     let mut nodes = BTreeMap::new();
     for (node, _) in &founders {
-        // Once in a node's life; every other start has `DataDirectory::open`, as below.
+        // Only at a node's first start; later starts use `DataDirectory::open`, as below.
         let directory = DataDirectory::init(&data(*node), "map", *node, founders.clone())?;
         nodes.insert(*node, Node::start(directory));
     }

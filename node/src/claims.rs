@@ -1,44 +1,43 @@
-//! Whose data directory a node has: what keeps a node that lost its own from coming back as itself, with its
+//! Identifies data directories, so that a node that lost its directory cannot return under the same number with its
 //! votes and entries forgotten.
 //!
-//! Every data directory has a random claim, which is lost with it. A node says its claim whenever it calls
-//! another. That one writes it down before it lets the caller in for the first time, and from then on lets in
-//! nobody else under this number: no vote and no acknowledgement of a directory counts that has forgotten
-//! others. Whoever knows the right claim also says it when it calls, so that a node learns what has become of
-//! it even if it calls nobody.
+//! Every data directory has a random claim, which is lost with it. A node presents its claim whenever it dials a peer.
+//! The peer persists the claim before it first admits the caller, and then admits no other claim under that number:
+//! votes and acknowledgements from a directory that has forgotten earlier ones never count. A caller also sends the
+//! claim that it expects of the callee, so a node learns of its loss even if it dials nobody.
 //!
-//! A directory may also be an older copy of itself. The members remember what each has had (`raft::vouched`), and
-//! a node that is told to stop writes it down, since all may be stopped. Owns the files `claim`, `known`,
-//! `vouched`, `settings` and `address`, beside the engine's.
+//! A directory may also be an older copy of itself. The members remember how far each one's log has reached
+//! (`raft::vouched`), and a node persists this at shutdown, since all nodes may be stopped together. Owns the files
+//! `claim`, `known`, `vouched`, `settings` and `address`, beside the engine's.
 //!
-//! And it remembers under which settings the node's log was written, from before the cluster agreed on any: see
+//! Also records the settings under which the log was written before the cluster agreed on any: see
 //! `Claims::keep_settings`.
 //!
-//! A node that has moved remembers where it is. Its identity and its claim keep the address under which the directory
-//! was made, so that builds that know nothing of moves can open it.
+//! A node that has moved records its new address. Its identity and its claim keep the original address, so that builds
+//! without support for moves can open the directory.
 //!
 //! Next: `listener` and `dialer`, where nodes meet.
 //!
 //! ```text
-//!  claim: that of the directory, and the address of its node
+//!  claim: the directory's own claim, and the address of its node
 //!  0        8     11  12
 //!  +--------+-----+---+--------------------------------------+
 //!  |checksum|"PHC"|ver| bincode of `(Claim, String)`         |
 //!  +--------+-----+---+--------------------------------------+
 //!
-//!  known: those of other nodes
+//!  known: the claims of other nodes
 //!  0        8     11  12
 //!  +--------+-----+---+--------------------------------------+
 //!  |checksum|"PHK"|ver| bincode of `BTreeMap<NodeId, Claim>` |
 //!  +--------+-----+---+--------------------------------------+
 //!
-//!  vouched: what each member has had
+//!  vouched: how far each member's log has reached
 //!  0        8     11  12
 //!  +--------+-----+---+--------------------------------------------+
 //!  |checksum|"PHP"|ver| bincode of `BTreeMap<NodeId, LogPosition>` |
 //!  +--------+-----+---+--------------------------------------------+
 //!
-//!  settings: those that counted before any were agreed on
+//!  settings: the settings in force before any were agreed on
 //!  0        8     11  12
 //!  +--------+-----+---+---------------------------------+
 //!  |checksum|"PHS"|ver| bincode of `ReplicatedSettings` |
@@ -51,10 +50,10 @@
 //!  +--------+-----+---+---------------------+
 //! ```
 //!
-//! The checksum is seeded with cluster, node and group, like that of a flush. A node that asks for a place in a
-//! cluster has no number yet; until it has one, its claim is under the seed of node 0 of cluster 0.
+//! The checksum is seeded with cluster, node and group, like that of a flush. A joining node has no number yet; until
+//! it gets one, its claim uses the seed of node 0 of cluster 0.
 
-use crate::whereabouts::Told;
+use crate::address_book::GivenAddresses;
 use engine::agreement::ReplicatedSettings;
 use engine::ids::{ClusterId, GroupId, NodeId};
 use engine::limits::Limits;
@@ -69,12 +68,12 @@ use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
-/// One of the files.
+/// Describes one of the files.
 #[derive(Clone, Copy, Debug)]
 struct Kind {
     name: &'static str,
     magic: [u8; 3],
-    /// What follows if it is damaged.
+    /// The end of the error message if the file is damaged.
     remedy: &'static str,
 }
 
@@ -84,12 +83,12 @@ const CLAIM: Kind = Kind {
     magic: *b"PHC",
     remedy: "put it back from a copy, or join with an empty directory",
 };
-/// Those of other nodes.
+/// The claims of other nodes.
 const KNOWN: Kind =
     Kind { name: "known", magic: *b"PHK", remedy: "it is learnt anew from the other nodes" };
-/// What each member has had.
+/// How far each member's log has reached.
 const VOUCHED: Kind = Kind { name: "vouched", magic: *b"PHP", remedy: KNOWN.remedy };
-/// Those that counted before the cluster agreed on any.
+/// The settings in force before the cluster agreed on any.
 const SETTINGS: Kind =
     Kind { name: "settings", magic: *b"PHS", remedy: "the node's own settings are taken instead" };
 /// Where a node that has moved is reached.
@@ -102,29 +101,28 @@ const ADDRESS: Kind = Kind {
 const VERSION: u8 = 1;
 /// Checksum, magic and version.
 const PREFIX_BYTES: usize = 12;
-/// Nodes whose claims are remembered; of more, the first numbers are forgotten, which are the likeliest to be
-/// gone.
+/// How many claims are remembered. Beyond this the lowest node numbers, the likeliest to be gone, are dropped.
 const KNOWN_MAX: usize = 1_024;
 
 /// Why a directory's claims cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum ClaimError {
-    /// The system refuses.
+    /// An I/O operation failed.
     #[error("cannot use {file}: {error}")]
     Io {
-        /// Which file.
+        /// The path of the file.
         file: String,
-        /// What the system says.
+        /// The error of the operating system.
         error: io::Error,
     },
-    /// Its bytes are no claim of this node.
+    /// The file is damaged, or belongs to another node.
     #[error("{file} is damaged: {reason}; {remedy}")]
     Damaged {
-        /// Which file.
+        /// The path of the file.
         file: String,
         /// What is wrong with it.
         reason: String,
-        /// What to do, or what is done.
+        /// What the operator should do, or what the node does by itself.
         remedy: &'static str,
     },
     /// Written by a newer build.
@@ -133,7 +131,7 @@ pub enum ClaimError {
          a newer one"
     )]
     UnknownVersion {
-        /// Which file.
+        /// The path of the file.
         file: String,
         /// The version found.
         version: u8,
@@ -144,13 +142,12 @@ pub enum ClaimError {
          directory"
     )]
     OtherAddress {
-        /// Where it is reached.
+        /// The address recorded in the directory.
         own: String,
     },
 }
 
-/// The claim under which a directory without an identity asks for a place. It is durable before anybody hears
-/// of it.
+/// The claim with which a directory without an identity asks to join. It is durable before it is returned.
 ///
 /// # Errors
 /// It cannot be read or written, or belongs to a node at another address.
@@ -158,11 +155,11 @@ pub fn read_or_make_claim(data: &Path, address: &str) -> Result<Claim, ClaimErro
     Home::unnamed(data).read_or_make_claim(address)
 }
 
-/// Looks at the claims in a node's directory, and says what is wrong with them. Writes nothing.
+/// Checks this module's files in a node's directory, and returns all errors. Writes nothing.
 #[must_use]
 pub fn inspect(data: &Path, identity: &Identity) -> Vec<ClaimError> {
     let home = Home::of(data, identity);
-    // It may have got its number and not have run since.
+    // The node may not have run since it got its number.
     let claim = home
         .read_claim(&identity.address)
         .or_else(|error| Home::unnamed(data).read_claim(&identity.address).map_err(|_| error));
@@ -175,14 +172,14 @@ pub fn inspect(data: &Path, identity: &Identity) -> Vec<ClaimError> {
     claim.err().into_iter().chain(others.into_iter().flatten()).collect()
 }
 
-/// Where the node of a directory is reached, as far as it knows.
+/// The last address that this directory's node has recorded for itself.
 #[must_use]
 pub fn address_of(data: &Path, identity: &Identity) -> String {
     let moved = Home::of(data, identity).read_address().ok().flatten();
     moved.unwrap_or_else(|| identity.address.clone())
 }
 
-/// A data directory, and whose it is.
+/// A data directory and its owner.
 #[derive(Debug)]
 struct Home {
     data: PathBuf,
@@ -195,7 +192,7 @@ impl Home {
         Self { data: data.to_owned(), owner }
     }
 
-    /// That of a node without a number.
+    /// The directory of a node that has no number yet.
     fn unnamed(data: &Path) -> Self {
         let owner = Owner::new(ClusterId::default(), GroupId(0), NodeId::ZERO);
         Self { data: data.to_owned(), owner }
@@ -297,16 +294,16 @@ impl Home {
     }
 }
 
-/// By which claims this node and the others know each other.
+/// This node's claim, and the first claim that each peer presented.
 #[derive(Debug, Default)]
 pub struct Claims {
     /// `None` in a simulation, where no directory is made twice.
     own: Option<(Claim, Home)>,
     known: Mutex<BTreeMap<NodeId, Claim>>,
-    told: Told,
+    given: GivenAddresses,
 }
 
-/// Who of two nodes that meet has lost the data directory that it had.
+/// Which side of a handshake has lost its earlier data directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Forgetful {
     Caller,
@@ -314,28 +311,31 @@ pub(crate) enum Forgetful {
 }
 
 impl Claims {
-    /// Those of a node's data directory, which gets a claim if it has none: it is new, or made before there were
-    /// any.
+    /// Reads the claims in a data directory. Creates its own claim if the directory is new or predates claims.
     ///
     /// # Errors
     /// See [`read_or_make_claim`].
     pub fn open(data: &Path, identity: &Identity) -> Result<Self, ClaimError> {
         let (home, address) = (Home::of(data, identity), &identity.address);
         if let Ok(Some(claim)) = Home::unnamed(data).read_claim(address) {
-            // By this claim the node has just got its number.
+            // The node has just got its number with this claim: bind the claim to that number.
             home.write_claim(claim, address)?;
         }
         let claim = home.read_or_make_claim(address)?;
         let known = home.read_known().unwrap_or_else(|error| {
-            // The others remember as well, and those who call are written down anew.
+            // Other nodes remember the claims too, and callers are recorded again.
             tracing::warn!("{error}");
             BTreeMap::new()
         });
-        Ok(Self { own: Some((claim, home)), known: Mutex::new(known), told: Told::default() })
+        Ok(Self {
+            own: Some((claim, home)),
+            known: Mutex::new(known),
+            given: GivenAddresses::default(),
+        })
     }
 
-    /// Finds out where the node is reached: where it is `given` to be at this start, or where it was last; and writes
-    /// that down. `others` may say where to look for other members, too.
+    /// Determines and persists the node's address: the `given` one, or else the last recorded one. `others` are
+    /// additional addresses to try for other members.
     ///
     /// # Errors
     /// It cannot be written.
@@ -345,7 +345,8 @@ impl Claims {
         given: Option<String>,
         others: impl IntoIterator<Item = (NodeId, String)>,
     ) -> Result<Identity, ClaimError> {
-        self.told = Told { is_own: given.is_some(), others: others.into_iter().collect() };
+        self.given =
+            GivenAddresses { is_own: given.is_some(), others: others.into_iter().collect() };
         let Some((_, home)) = &self.own else { return Ok(identity) };
         let last = home.read_address().unwrap_or_else(|error| {
             tracing::warn!("{error}");
@@ -361,12 +362,12 @@ impl Claims {
         Ok(Identity { address, ..identity })
     }
 
-    /// What was said of the members' places when this node was started.
-    pub(crate) fn told(&self) -> &Told {
-        &self.told
+    /// The addresses that the operator gave at this start.
+    pub(crate) fn given(&self) -> &GivenAddresses {
+        &self.given
     }
 
-    /// The cluster says that this node is elsewhere.
+    /// Persists a new address that the cluster has assigned to this node.
     pub(crate) fn note_address(&self, address: &str) {
         let Some((_, home)) = &self.own else { return };
         if let Err(error) = home.write_address(address) {
@@ -374,7 +375,7 @@ impl Claims {
         }
     }
 
-    /// What each member has had, as [`note_vouched`](Self::note_vouched) wrote it down.
+    /// How far each member's log has reached, as saved by [`note_vouched`](Self::note_vouched).
     pub(crate) fn vouched(&self) -> BTreeMap<NodeId, LogPosition> {
         let Some((_, home)) = &self.own else { return BTreeMap::new() };
         home.read_vouched().unwrap_or_else(|error| {
@@ -383,7 +384,7 @@ impl Claims {
         })
     }
 
-    /// Writes down what each member has had, for the next start.
+    /// Saves how far each member's log has reached, for the next start.
     pub(crate) fn note_vouched(&self, by: &BTreeMap<NodeId, LogPosition>) {
         let Some((_, home)) = &self.own else { return };
         if let Err(error) = home.write(VOUCHED, &encode(by)) {
@@ -391,10 +392,9 @@ impl Claims {
         }
     }
 
-    /// Puts the settings that decide what the replicated state does back to those of the directory's first start. Until
-    /// the cluster agrees on them, they are what its log was written with, and what it is applied with after a restart:
-    /// with others the node would come to another state than it had, and lose messages that the others have. Gives
-    /// those that were in `limits`.
+    /// Resets the replicated settings in `limits` to those of the directory's first start, and returns the values that
+    /// `limits` had. Until the cluster agrees on settings, the log must be replayed with the ones it was written with:
+    /// otherwise the node would reach a different state, and lose messages that its peers have.
     pub(crate) fn keep_settings(&self, limits: &mut Limits) -> ReplicatedSettings {
         let wanted = ReplicatedSettings::of(limits);
         let Some((_, home)) = &self.own else { return wanted };
@@ -413,10 +413,10 @@ impl Claims {
         wanted
     }
 
-    /// Whatever claims are in a directory that has just got another node: they are not its own.
+    /// Deletes the claim files that a previous node left in a newly initialised directory.
     ///
     /// # Errors
-    /// The system refuses.
+    /// A file cannot be deleted, or the directory cannot be synced.
     pub fn clear(data: &Path) -> io::Result<()> {
         for kind in [CLAIM, KNOWN, VOUCHED, SETTINGS, ADDRESS] {
             match fs::remove_file(data.join(kind.name)) {
@@ -427,15 +427,15 @@ impl Claims {
         File::open(data)?.sync_all()
     }
 
-    /// What this node says when it calls another.
+    /// The claims that this node sends when it dials `callee`.
     pub(crate) fn introduce(&self, callee: NodeId) -> Option<Acquaintance> {
         let (caller, _) = self.own.as_ref()?;
         let known = self.known.lock().expect("nothing panics while it holds this lock");
         Some(Acquaintance { caller: *caller, callee: known.get(&callee).copied() })
     }
 
-    /// Another node calls. The first time this waits for the disk: what the caller says may count only once it
-    /// is certain that nobody else will ever say something in its name.
+    /// Checks a calling peer's claims. On first contact this blocks on the disk: the caller's messages may count only
+    /// once no other directory can ever use its number.
     pub(crate) fn meet(&self, caller: NodeId, said: Option<Acquaintance>) -> Result<(), Forgetful> {
         let (Some((own, home)), Some(said)) = (&self.own, said) else { return Ok(()) };
         if said.callee.is_some_and(|expected| expected != *own) {
@@ -451,7 +451,7 @@ impl Claims {
         }
         let written = home.write(KNOWN, &encode(&*known));
         if written.is_err() {
-            // A disk without room must not part the cluster. It is tried again when the node calls again.
+            // A full disk must not partition the cluster. The write is retried at the peer's next connection.
             known.remove(&caller);
         }
         drop(known);
@@ -500,7 +500,7 @@ mod tests {
         home
     }
 
-    /// Every way in which a bit flips in a file, or its end is lost.
+    /// Every single-bit flip and every truncation of a file.
     fn damages(bytes: &[u8]) -> impl Iterator<Item = Vec<u8>> {
         let flipped = (0..bytes.len() * 8).map(|bit| {
             let mut bytes = bytes.to_vec();

@@ -1,6 +1,6 @@
 //! The clients of a node: their connections, and which answer belongs to which call.
 //!
-//! Owns the tokens that the engine gets for requests, and as whom each client has come in. Never looks into a request.
+//! Owns the engine's request tokens and the identity of each client. Never looks into a request.
 //! Next: `driver` for who calls this.
 
 use crate::connection::ConnectionId;
@@ -20,10 +20,10 @@ use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// A client that was silent for this long is gone, and its connection is ended: those that are there ping after
-/// 250 ms without news. The system itself never finds out that a machine was switched off.
+/// A client that is silent for this long is disconnected; live clients ping after 250 ms of silence. The OS never
+/// detects by itself that a remote machine was switched off.
 const SILENCE_MAX: Micros = Micros::from_secs(30);
-/// Where all places are taken, one that has been silent for this long and waits for nothing gives up its own.
+/// At the connection limit, a client without pending calls is evicted after this much silence.
 const SILENCE_MAX_WHEN_FULL: Micros = Micros::from_secs(2);
 
 /// Connected clients and their unanswered calls.
@@ -31,31 +31,31 @@ const SILENCE_MAX_WHEN_FULL: Micros = Micros::from_secs(2);
 pub(crate) struct Clients {
     connections: BTreeMap<ConnectionId, Client>,
     connections_max: usize,
-    /// Of them, those who have shown nothing.
+    /// How many clients are unauthenticated.
     strangers: u64,
-    /// None of them can have been silent for too long before this.
+    /// The earliest time at which a client can reach [`SILENCE_MAX`].
     silent_at: Micros,
     /// The same for [`SILENCE_MAX_WHEN_FULL`].
     silent_when_full_at: Micros,
     log_limit: LogLimit,
-    /// Those who come and go must not hide who is refused.
+    /// A separate limit, so that audit lines cannot suppress refusals in the log.
     audit_limit: LogLimit,
     calls: Vec<Slot>,
     /// Slots of `calls` without a call.
     vacant: Vec<u32>,
 }
 
-/// As whom a client has come in.
+/// The identity under which a client was admitted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Standing {
-    /// It need not show anything here.
+    /// Unauthenticated, which this node allows.
     Anybody,
     Administrator,
-    /// A user, by this.
+    /// A user, and how it authenticated.
     User(UserId, Proof),
 }
 
-/// What makes a client a user.
+/// How a user authenticated.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Proof {
     Token([u8; 32]),
@@ -154,7 +154,7 @@ impl Clients {
         self.connections.insert(connection, client);
     }
 
-    /// Tells a newcomer why it may not come in.
+    /// Sends a new client the reason for its denial, and closes the connection.
     pub(crate) fn deny(&mut self, now: Micros, newcomer: &Newcomer, denial: &Denial) {
         if let Some(suppressed) = self.log_limit.admit(now) {
             let address = newcomer.address;
@@ -165,12 +165,12 @@ impl Clients {
         newcomer.outbound.finish();
     }
 
-    /// As whom a client asks.
+    /// The identity under which a client's requests run.
     pub(crate) fn who(&self, connection: ConnectionId) -> Who {
         self.connections.get(&connection).map_or(Who::Anybody, |client| client.standing.who())
     }
 
-    /// Tells the log what somebody was not allowed to do.
+    /// Logs a denied request.
     pub(crate) fn note_denied(&mut self, now: Micros, token: Token, denied: &Denied) {
         let (generation, slot) = split(token);
         let call = self.calls.get(slot).filter(|place| place.generation == generation);
@@ -182,7 +182,7 @@ impl Clients {
         }
     }
 
-    /// Tells the log what somebody does.
+    /// Writes a client's action to the audit log.
     pub(crate) fn audit(&mut self, now: Micros, connection: ConnectionId, deed: &impl Display) {
         let Some(client) = self.connections.get(&connection) else { return };
         if let Some(suppressed) = self.audit_limit.admit(now) {
@@ -190,18 +190,18 @@ impl Clients {
         }
     }
 
-    /// How many have shown nothing.
+    /// The number of unauthenticated clients.
     pub(crate) fn stranger_count(&self) -> u64 {
         self.strangers
     }
 
-    /// Where those are who have shown nothing.
+    /// The addresses of unauthenticated clients.
     pub(crate) fn strangers(&self) -> Vec<String> {
         let strangers = self.connections.values().filter(|it| it.standing == Standing::Anybody);
         strangers.map(|client| client.address.to_string()).collect()
     }
 
-    /// Ends the connections of clients that may stay no longer.
+    /// Disconnects the clients for which `may_stay` is false.
     pub(crate) fn keep(&self, may_stay: impl Fn(Standing) -> bool) {
         let gone = self.connections.values().filter(|client| !may_stay(client.standing));
         gone.for_each(|client| {
@@ -210,14 +210,14 @@ impl Clients {
         });
     }
 
-    /// Something came from a client, if only a ping.
+    /// Records traffic from a client, pings included.
     pub(crate) fn on_heard(&mut self, now: Micros, connection: ConnectionId) {
         if let Some(client) = self.connections.get_mut(&connection) {
             client.heard_at = now;
         }
     }
 
-    /// Ends the connections of clients that are gone. Their tasks report the end as of any other.
+    /// Disconnects silent clients. Their tasks report the close as usual.
     pub(crate) fn expire(&mut self, now: Micros) {
         if now < self.silent_at {
             return;
@@ -253,7 +253,7 @@ impl Clients {
             return false;
         }
         let client = connection.and_then(|connection| self.remove(connection));
-        client.expect("it is silent").outbound.cut();
+        client.expect("a silent client was found above").outbound.cut();
         true
     }
 
@@ -263,7 +263,7 @@ impl Clients {
         Some(client)
     }
 
-    /// The client is gone: appends the tokens that nobody waits for any more.
+    /// Removes a client, and appends the tokens of its unanswered calls to `forgotten`.
     pub(crate) fn on_closed(&mut self, connection: ConnectionId, forgotten: &mut Vec<Token>) {
         let Some(client) = self.remove(connection) else { return };
         if client.unanswered == 0 {
@@ -292,26 +292,25 @@ impl Clients {
         Some(join(place.generation, slot))
     }
 
-    /// Sends what `write` answers to the call of `token`, of which it is told the client's number; nothing if the call
-    /// was forgotten.
+    /// Answers the call of `token`; `write` gets the client's request number. Does nothing if the call was forgotten.
     pub(crate) fn respond(&mut self, token: Token, write: impl FnOnce(&mut BytesMut, u64)) {
         if let Some((request, client)) = self.end_call(token) {
             client.append(|out| write(out, request));
         }
     }
 
-    /// The client's number for the call of `token`, which is about to be answered, unless it was forgotten.
+    /// Frees the slot of `token`, and returns its request number and client; `None` if the call was forgotten.
     fn end_call(&mut self, token: Token) -> Option<(u64, &Client)> {
         let (generation, slot) = split(token);
         let place = self.calls.get(slot)?;
         let call = place.call.filter(|_| place.generation == generation)?;
         self.vacate(slot);
-        let client = self.connections.get_mut(&call.connection).expect("calls go with clients");
+        let client = self.connections.get_mut(&call.connection).expect("a call has a client");
         client.unanswered -= 1;
         Some((call.request, client))
     }
 
-    /// Says that what `token` asks for cannot be done.
+    /// Answers the call of `token` with an error.
     pub(crate) fn refuse(&mut self, token: Token, error: AskError) {
         if let Some((request, client)) = self.end_call(token) {
             client.append(|out| write_told(out, request, &Told::Refused(error)));
@@ -325,7 +324,7 @@ impl Clients {
         }
     }
 
-    /// Sends a frame that is no answer to a token.
+    /// Sends a frame that belongs to no token.
     pub(crate) fn send(&self, connection: ConnectionId, frame: &ServerFrame) {
         if let Some(client) = self.connections.get(&connection) {
             client.append(|out| write(out, frame));

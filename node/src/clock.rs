@@ -28,11 +28,11 @@ impl ClockPort for SystemClock {
         read(ClockId::Boottime)
     }
 
-    /// The raw clock is bent by no daemon, and stands still while the machine is suspended: what it has missed then is the
-    /// difference of the two others.
+    /// No daemon adjusts the raw clock, but it stops during suspend. The time that it misses is the difference between
+    /// the other two clocks.
     #[cfg(all(target_os = "linux", not(feature = "sim")))]
     fn steady(&mut self) -> Option<std::time::Duration> {
-        // In this order a pause between two readings cannot make it step back by itself.
+        // In this order, a pause between the two readings cannot by itself make the result step back.
         let (awake, all) = (read(ClockId::Monotonic)?, read(ClockId::Boottime)?);
         Some(read(ClockId::MonotonicRaw)? + all.saturating_sub(awake))
     }

@@ -1,4 +1,4 @@
-//! What a node has to know before it can run. Where it comes from is `settings`' business.
+//! The configuration that a node needs to run. `settings` reads it from flags, environment and file.
 
 use engine::limits::{self, Limits};
 use engine::raft::Membership;
@@ -15,12 +15,12 @@ pub struct NodeConfig {
     pub listen: String,
     /// Shortest election timeout; each is drawn from this to twice this.
     pub election_timeout: Micros,
-    /// How often a leader says that it is there. At most a quarter of the election timeout.
+    /// How often a leader sends heartbeats. At most a quarter of the election timeout.
     pub heartbeat_interval: Micros,
     /// Leadership goes to the highest priority among those that are fit and have caught up.
     pub priority: u8,
-    /// How much clocks may drift apart, in a million, if the leader may answer reads from a lease;
-    /// `None`: it always asks the others, and no clock has to be trusted.
+    /// Enables read leases: the maximum drift between clocks, in parts per million. `None`: the leader confirms every
+    /// read with a quorum, and trusts no clock.
     pub lease_drift_ppm: Option<u32>,
     /// The engine's bounds.
     pub limits: Limits,
@@ -48,7 +48,7 @@ impl NodeConfig {
         }
     }
 
-    /// What the engine needs of this.
+    /// The engine's part of this configuration.
     #[must_use]
     pub fn engine(&self, seed: u64) -> engine::engine::Config {
         engine::engine::Config {

@@ -1,13 +1,13 @@
-//! Frames off a connection, and the events that connections send to the driver.
+//! Reads frames from a connection, and defines the events that connections send to the driver.
 //!
 //! Reads as much as there is with one call, hands over all whole frames of it at once, and waits
 //! while the driver is behind: a full inbox holds back the socket. Never interprets a request.
 //! Next: `driver` for what becomes of the events.
 
+use crate::address_book::Reached;
 use crate::outbound::Outbound;
 use crate::peers::DialerId;
 use crate::security::Claimed;
-use crate::whereabouts::Reached;
 use bytes::{Bytes, BytesMut};
 use engine::ids::NodeId;
 use engine::wire::client::{ClientFrame, read_client_frame};
@@ -20,7 +20,7 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Bytes asked of the socket at first, and as long as it does not fill them.
+/// The initial read size, kept until a read fills the buffer.
 const READ_BYTES_MIN: usize = 8 * 1024;
 /// Bytes asked of the socket on a busy connection. A longer frame grows its buffer as it comes in, so
 /// that memory follows bytes received and never a length that somebody merely claims.
@@ -33,10 +33,10 @@ const READ_ROOM_MIN: usize = 2 * 1024;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct ConnectionId(pub(crate) u64);
 
-/// What connections tell the driver.
+/// Events from connections to the driver.
 #[derive(Debug)]
 pub(crate) enum Inbound {
-    /// Somebody came with a valid hello; the driver sends the greeting.
+    /// A caller sent a valid hello; the driver sends the greeting.
     Opened { connection: ConnectionId, caller: Admitted, outbound: Arc<Outbound> },
     /// Frames of a client.
     Calls { connection: ConnectionId, calls: Vec<Asked>, room: TakenRoom },
@@ -44,22 +44,22 @@ pub(crate) enum Inbound {
     Closed { connection: ConnectionId },
     /// Messages of another node.
     Messages { from: NodeId, messages: Vec<Said>, room: TakenRoom },
-    /// The connection that a dialer of this node made stands, with what was found, or is gone.
+    /// An outgoing connection was established, or has ended (`reached` is `None`).
     Dialled { dialer: DialerId, to: NodeId, reached: Option<Reached> },
-    /// Another node has said up to which level it speaks, as each does when a connection begins.
+    /// A peer announced its level in the handshake.
     Speaks { node: NodeId, level: u16 },
-    /// Bytes came from a time server, by its number.
+    /// A packet from the time server with this index.
     ServerTime { server: usize, packet: Vec<u8> },
-    /// This node was another data directory's once, as `by` knows.
+    /// Peer `by` remembers a different data directory for this node.
     Disowned { by: NodeId },
 }
 
-/// What a client's frame says.
+/// A decoded frame of a client.
 #[derive(Debug)]
 pub(crate) enum Asked {
-    /// Anything, with the frame's tail.
+    /// An ordinary frame and its tail.
     Frame(ClientFrame, Bytes),
-    /// What operators ask.
+    /// An operator request.
     Question { request: u64, question: Question },
 }
 
@@ -73,15 +73,15 @@ impl Asked {
     }
 }
 
-/// Bytes that may wait for the driver, over all connections of a kind. Whoever brings more waits, and
-/// with it its socket: so however many connections there are, what they bring is bounded.
+/// A budget for the bytes queued for the driver, shared by all connections of a kind. When it is used up, connections
+/// stop reading, so the queue is bounded however many there are.
 #[derive(Debug)]
 pub(crate) struct InboxRoom {
     kilobytes: Arc<Semaphore>,
     kilobytes_max: u32,
 }
 
-/// Room that is free again when this is dropped.
+/// A share of the budget, returned on drop.
 #[derive(Debug)]
 pub(crate) struct TakenRoom {
     _permit: OwnedSemaphorePermit,
@@ -93,22 +93,22 @@ impl InboxRoom {
         Self { kilobytes: Arc::new(Semaphore::new(kilobytes_max as usize)), kilobytes_max }
     }
 
-    /// Waits for room for `frames`. A single batch that exceeds it all gets all of it.
+    /// Waits for room for `frames`. A batch larger than the budget takes the whole budget.
     pub(crate) async fn take(&self, frames: &[Frame]) -> TakenRoom {
         let bytes: usize = frames.iter().map(|frame| frame.head.len() + frame.tail.len()).sum();
         let wanted = u32::try_from(bytes.div_ceil(1024)).unwrap_or(u32::MAX);
         let wanted = wanted.min(self.kilobytes_max);
         let permit = self.kilobytes.clone().acquire_many_owned(wanted).await;
-        TakenRoom { _permit: permit.expect("never closed") }
+        TakenRoom { _permit: permit.expect("the semaphore stays open") }
     }
 }
 
-/// Who came.
+/// An admitted caller.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Admitted {
-    /// A client, from where, speaking which protocol, and who it says it is.
+    /// A client, with its address, protocol version and claimed identity.
     Client { address: SocketAddr, protocol: u16, claimed: Claimed },
-    /// Another node, and where it says that it can be called back.
+    /// A peer, with its advertised address.
     Peer { from: NodeId, address: String, protocol: u16 },
 }
 
@@ -138,12 +138,12 @@ impl<S: AsyncRead + Unpin> FrameReader<S> {
         Self { stream, buffer: BytesMut::new(), read_bytes: READ_BYTES_MIN }
     }
 
-    /// Goes on where another has stopped, with what that had read.
+    /// Continues with the buffered bytes of an earlier reader.
     pub(crate) fn resumed(stream: S, buffer: BytesMut) -> Self {
         Self { buffer, ..Self::new(stream) }
     }
 
-    /// What was read and not taken.
+    /// The bytes that were read but not consumed.
     pub(crate) fn into_rest(self) -> BytesMut {
         self.buffer
     }
@@ -250,7 +250,7 @@ mod tests {
             drop(second);
             assert!(poll_once(third.as_mut()).is_ready());
             drop(first);
-            // More than there is: it waits for all, and comes through.
+            // A batch larger than the budget takes all of it, and does not block for ever.
             let all = room.take(&[frame(100_000)]).await;
             assert!(poll_once(std::pin::pin!(room.take(&small))).is_pending());
             drop(all);

@@ -1,5 +1,4 @@
-//! File descriptors, which the system gives a process only so many of: every connection takes one, and so does
-//! every open file.
+//! The budget of file descriptors: every connection and every open file takes one.
 //!
 //! Owns their division, so that no number of clients keeps a node from its disk or from the other nodes.
 //! Next: `clients` and `listener` for the bounds, and `disk` (`worker`) for what happens without any left.
@@ -7,22 +6,21 @@
 #[cfg(not(feature = "sim"))]
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// Kept back: for open files, a call to and a call from each of the other nodes, metrics, the log and the
-/// runtime.
+/// Reserved for open files, a connection to and from each peer, metrics, the log and the runtime.
 const KEPT_BACK: usize = 128;
-/// Connections that have not said hello yet; further ones wait in the system's queue.
+/// Connections that have not sent their hello yet; a further one evicts the oldest.
 const HANDSHAKES_MAX: usize = 256;
 
-/// How many connections may stand.
+/// How many connections may be open.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Shares {
-    /// Of clients.
+    /// Admitted clients.
     pub(crate) clients: usize,
-    /// Of callers that have yet to say who they are.
+    /// Connections that are still in their handshake.
     pub(crate) handshakes: usize,
 }
 
-/// What the system lets this process have open, and what it has open already.
+/// The descriptor limit of this process, and how many descriptors are in use.
 #[cfg(not(feature = "sim"))]
 fn limit_and_use() -> (usize, usize) {
     let limit = getrlimit(Resource::Nofile).current;
@@ -36,16 +34,16 @@ fn limit_and_use() -> (usize, usize) {
     (usize::MAX, 0)
 }
 
-/// Lets this process have as many as the system allows it. Most systems give 1,024 at first, for the sake of old
-/// programs that count no further, and leave the rest to those that do (systemd.exec(5)).
+/// Raises the soft limit to the hard limit. Most systems default to 1,024 for the sake of old programs, and expect
+/// others to raise it (systemd.exec(5)).
 #[cfg(not(feature = "sim"))]
 pub(crate) fn raise_limit() {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
-    // Where that is refused, the node serves fewer clients, and says so.
+    // If this fails, the node serves fewer clients and logs a warning.
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
 }
 
-/// Divides what is left to this process, of which clients shall have up to `clients_max`.
+/// Divides the free descriptors; clients get at most `clients_max`.
 pub(crate) fn share(clients_max: usize) -> Shares {
     let (limit, in_use) = limit_and_use();
     let shares = divide(limit.saturating_sub(in_use), clients_max);

@@ -1,9 +1,10 @@
-//! The connection to one other node: made, greeted, written to, and made again.
+//! The outgoing connection to one peer: connect, handshake, write, reconnect.
 //!
 //! A node sends on the connections that it dials and receives on those that it accepts, so whoever
 //! dials learns of the end of a connection by reading it. Messages for a node that is not
 //! connected are dropped; Raft repeats what matters. Next: `listener` for the other end.
 
+use crate::address_book::Reached;
 use crate::claims::Claims;
 use crate::connection::{ConnectionError, FrameReader, Inbound};
 use crate::levels::Levels;
@@ -14,7 +15,6 @@ use crate::ports::WindowPort;
 use crate::resolver::Resolver;
 use crate::security::{NotEncrypted, Security};
 use crate::task::AbortOnDrop;
-use crate::whereabouts::Reached;
 use crate::window::Window;
 use bytes::{Bytes, BytesMut};
 use client::tls::Wire;
@@ -32,18 +32,18 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 
-/// The first level whose nodes say in their greeting where they are; before, they repeat what the membership says.
+/// From this level on a greeting has the node's actual address; below it, only the membership's.
 const LEVEL_PLACES: u16 = 2;
-/// For each place, if there are several where a node may be; doubled from the first to the second with each round.
+/// First and longest timeout per address, if a peer has several candidates; doubles each round.
 const PLACE_TIMEOUTS: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(2)];
-/// For one socket address. A name may have several, and the first one may be silent for good.
+/// Per socket address. A name may resolve to several, and the first may never answer.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// A node that is sent something says so long before this is over.
+/// A live peer confirms received data well within this time.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// What it takes to call other nodes.
+/// The context that all dialers share.
 #[derive(Clone, Debug)]
 pub(crate) struct Dialling {
     pub(crate) identity: Identity,
@@ -56,8 +56,8 @@ pub(crate) struct Dialling {
 }
 
 impl Dialling {
-    /// This node says from now on that it is there, to whomever it calls.
-    pub(crate) fn take_up(&mut self, address: &str) {
+    /// Adopts and persists the address that new dialers advertise for this node.
+    pub(crate) fn adopt_address(&mut self, address: &str) {
         if self.identity.address != address {
             self.claims.note_address(address);
             tracing::info!("the cluster has this node at {address} now, and it goes by that");
@@ -65,7 +65,7 @@ impl Dialling {
         }
     }
 
-    /// Calls a node for as long as the task is kept.
+    /// Dials a peer until the returned task is dropped.
     pub(crate) fn start(&self, callee: Callee) -> AbortOnDrop {
         let dialer = Dialer {
             identity: self.identity.clone(),
@@ -123,7 +123,7 @@ impl From<std::io::Error> for DialError {
     }
 }
 
-/// A connection on which both sides have said who they are.
+/// A connection whose handshake is complete.
 struct Connected {
     stream: Wire,
     window: Window,
@@ -131,13 +131,13 @@ struct Connected {
 }
 
 impl Dialer {
-    /// Calls for ever.
+    /// Connects and reconnects until the node stops.
     async fn run(self) {
         let to = self.callee.node;
-        let mut pause = Pause::new(self.seed);
+        let mut pause = Backoff::new(self.seed);
         let mut places: Vec<_> = self.callee.places.iter().cloned().map(Resolver::new).collect();
         let [mut patience, patience_max] = PLACE_TIMEOUTS;
-        // One line when it begins to fail, one for each new reason, and none for every attempt.
+        // Log only when the reason for failing changes, not for every attempt.
         let mut last_failure = None;
         loop {
             match self.reach(&mut places, patience).await {
@@ -154,7 +154,7 @@ impl Dialer {
                 Err(DialError::Refused(Refusal::Forgetful { node }))
                     if node == self.identity.node =>
                 {
-                    // That is for good, and the node stops.
+                    // This refusal is permanent, so the node stops.
                     let _ = self.inbox.send(Inbound::Disowned { by: to }).await;
                     return;
                 }
@@ -172,8 +172,7 @@ impl Dialer {
         }
     }
 
-    /// Tries all places where the node may be. One where it answers and says that it is elsewhere is good enough only
-    /// if it does not answer there.
+    /// Tries all candidate addresses. A connection on which the peer advertises a different address is only a fallback.
     async fn reach(
         &self,
         places: &mut [Resolver],
@@ -182,12 +181,12 @@ impl Dialer {
         if let [place] = places {
             return self.connect(place).await;
         }
-        let (mut makeshift, mut troubles) = (None, Vec::new());
+        let (mut fallback, mut troubles) = (None, Vec::new());
         for (address, place) in self.callee.places.iter().zip(places) {
             let connected = tokio::time::timeout(patience, self.connect(place)).await;
             match connected.unwrap_or(Err(DialError::Timeout(patience))) {
-                Ok(connected) if connected.reached.is_at_home() => return Ok(connected),
-                Ok(connected) => makeshift = makeshift.or(Some(connected)),
+                Ok(connected) if connected.reached.is_advertised() => return Ok(connected),
+                Ok(connected) => fallback = fallback.or(Some(connected)),
                 Err(DialError::Refused(refusal @ Refusal::Forgetful { node }))
                     if node == self.identity.node =>
                 {
@@ -196,7 +195,7 @@ impl Dialer {
                 Err(error) => troubles.push(format!("{address}: {error}")),
             }
         }
-        makeshift.ok_or_else(|| DialError::Nowhere(troubles.join("; ")))
+        fallback.ok_or_else(|| DialError::Nowhere(troubles.join("; ")))
     }
 
     /// Tries the addresses of the node's name until somebody answers at one.
@@ -226,7 +225,7 @@ impl Dialer {
         let window = Window::new(self.window.clone(), stream.local_addr()?);
         let shaken = tokio::time::timeout(HANDSHAKE_TIMEOUT, async {
             let mut stream = match self.encrypt(stream).await {
-                // It has not got the secret yet.
+                // The peer does not have the secret yet.
                 Err(DialError::NotEncrypted(NotEncrypted::NoTls { .. })) if self.is_gradual() => {
                     let stream = TcpStream::connect(address).await?;
                     stream.set_nodelay(true)?;
@@ -240,7 +239,7 @@ impl Dialer {
         let silent = ConnectionError::Silent { millis: HANDSHAKE_TIMEOUT.as_millis() };
         let (stream, Welcome { protocol: level, view, .. }) =
             shaken.await.map_err(|_| DialError::from(silent))??;
-        // If the node stops, the connection finds out.
+        // If the node is stopping, `serve` notices it.
         let _ = self.inbox.send(Inbound::Speaks { node: self.callee.node, level }).await;
         let place_of = |node| {
             let found = view.nodes.iter().find(|member| member.node == node);
@@ -330,11 +329,11 @@ async fn wait_for_end(reader: &mut (impl AsyncRead + Unpin), outbound: &Outbound
         match tokio::time::timeout(SILENCE_MAX, reader.read(&mut signs)).await {
             Ok(Ok(0) | Err(_)) => return,
             Ok(Ok(_)) => {
-                outbound.take_asked();
+                outbound.take_appended();
                 is_owed = false;
             }
             Err(_) if is_owed => return,
-            Err(_) => is_owed = outbound.take_asked(),
+            Err(_) => is_owed = outbound.take_appended(),
         }
     }
 }
@@ -342,12 +341,12 @@ async fn wait_for_end(reader: &mut (impl AsyncRead + Unpin), outbound: &Outbound
 /// How long to wait before the next attempt: doubling, jittered so that members which start together
 /// do not stay in step, from 10 ms to 500 ms.
 #[derive(Debug)]
-struct Pause {
+struct Backoff {
     next: Duration,
     rng: Xoshiro256PlusPlus,
 }
 
-impl Pause {
+impl Backoff {
     fn new(seed: u64) -> Self {
         Self { next: PAUSE_MIN, rng: Xoshiro256PlusPlus::seed_from_u64(seed) }
     }
@@ -363,7 +362,7 @@ impl Pause {
     }
 }
 
-/// The seed of the dialer of `to`, so that no two nodes' dialers draw alike.
+/// The seed of the dialer of `to`, so that each dialer has different jitter.
 fn seed_for(seed: u64, group: GroupId, to: NodeId) -> u64 {
     seed ^ (to.0.wrapping_add(1)).wrapping_mul(0x9E37_79B9_7F4A_7C15) ^ u64::from(group.0)
 }
@@ -375,7 +374,7 @@ mod tests {
 
     #[test]
     fn pauses_double_up_to_their_bound_and_begin_again_after_a_success() {
-        let mut pause = Pause::new(1);
+        let mut pause = Backoff::new(1);
         let mut longest = PAUSE_MIN;
         for _ in 0..20 {
             let drawn = pause.next();
@@ -390,7 +389,7 @@ mod tests {
     #[test]
     fn the_same_seed_draws_the_same_pauses() {
         let draw = |seed| {
-            let mut pause = Pause::new(seed);
+            let mut pause = Backoff::new(seed);
             [pause.next(), pause.next(), pause.next()]
         };
         assert_eq!(draw(5), draw(5));

@@ -1,8 +1,8 @@
-//! The data directory of a node that a program of somebody's embeds.
+//! The data directory of a node that is embedded in another program.
 //!
-//! Puts together what [`run_machine`](crate::run_machine) wants: the files, the claims and the clocks of a real node.
-//! Never makes a directory by itself where one is missing: it may be lost, and only people know. Next: `disk` for the
-//! files, `claims` for how the other nodes recognise them, `engine::raft::membership` for how a place is given.
+//! Assembles what [`run_machine`](crate::run_machine) needs: the files, the claims and the clocks of a real node. Never
+//! creates a missing directory unasked: only an operator knows whether it was lost. Next: `disk` for the files,
+//! `claims` for how peers recognise them, `engine::raft::membership` for how a node is added.
 
 use crate::claims::{ClaimError, Claims, address_of, read_or_make_claim};
 use crate::clock::SystemClock;
@@ -24,65 +24,65 @@ const GROUP: GroupId = GroupId(0);
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SetupError {
-    /// There is none.
+    /// The directory does not exist.
     #[error(
         "there is no data directory {path}; if the node is new, make it with `DataDirectory::init`, and if it ever ran \
          before, find its directory"
     )]
     Missing {
-        /// Which.
+        /// The path of the directory.
         path: String,
     },
-    /// The system refuses, or another process uses it.
+    /// An I/O operation failed, or another process uses the directory.
     #[error(transparent)]
     Directory(DirectoryError),
-    /// Its files are not those of a node, or when it is to be made, those of one.
+    /// The directory holds no valid node or, when it is to be created, already holds one.
     #[error("cannot use {path}: {error}")]
     Storage {
-        /// Which directory.
+        /// The path of the directory.
         path: String,
         /// What is wrong with it.
         error: StorageError,
     },
-    /// What is known of the other nodes' directories cannot be used.
+    /// The claim files cannot be used.
     #[error(transparent)]
     Claims(#[from] ClaimError),
-    /// The identity in it contradicts itself.
+    /// The stored cluster id does not match the stored founders.
     #[error(transparent)]
     OtherFounders(#[from] FoundersError),
-    /// The node is none of those that found the cluster.
+    /// The node is not among the founders.
     #[error(
         "node {node} is not among the founders; name it there with its address, or give another number"
     )]
     NotAFounder {
-        /// Which.
+        /// The node's number.
         node: NodeId,
     },
-    /// Two founders have one number or one address, or one has none.
+    /// Two founders share a number or an address, or a founder lacks either.
     #[error(
         "founder {node} at `{address}` has not a number from 1 on and an address, both its own; correct the list"
     )]
     FounderTwice {
-        /// Its number.
+        /// The founder's number.
         node: NodeId,
-        /// Its address.
+        /// The founder's address.
         address: String,
     },
     /// More founders than a cluster can have voters.
     #[error("{count} founders, but a cluster has at most {VOTERS_MAX}; let the others join later")]
     TooManyFounders {
-        /// How many.
+        /// The number of founders given.
         count: usize,
     },
-    /// The cluster has no place for the node, or none now.
+    /// The request to add the node failed, perhaps only temporarily.
     #[error("no place at {address}: {error}; {}", error.remedy())]
     NoPlace {
         /// Where the node is to be reached.
         address: String,
-        /// What the cluster says.
+        /// Why the request failed.
         error: CallError,
     },
-    /// The place was given, and taken away at once.
+    /// The node was added, and removed again at once.
     #[error("the place at {address} was taken away again; join once more")]
     PlaceLost {
         /// Where the node is to be reached.
@@ -91,12 +91,12 @@ pub enum SetupError {
     /// The system has no entropy.
     #[error("the system gives no entropy: {reason}; try again")]
     Entropy {
-        /// What it says.
+        /// The error of the operating system.
         reason: String,
     },
 }
 
-/// A node's data directory, which no other process can use meanwhile.
+/// A node's data directory, locked against other processes.
 #[derive(Debug)]
 pub struct DataDirectory {
     disk: FileDisk,
@@ -105,15 +105,14 @@ pub struct DataDirectory {
 }
 
 impl DataDirectory {
-    /// Makes the directory of a node that a new cluster begins with. `founders` are all of these nodes, each with the
-    /// address `host:port` at which the others and the clients reach it. They and the cluster's name are the same on
-    /// every node.
+    /// Creates the directory of a founder of a new cluster. `founders` lists all founders, each with the `host:port` at
+    /// which peers and clients reach it. The list and the cluster's name must be the same on every node.
     ///
-    /// This is for the first start in the life of a node. One that has lost its directory must not get another in this
-    /// way: it has forgotten whom it voted for and what it acknowledged.
+    /// Use this only for a node's very first start. A node that has lost its directory must not get a new one this way:
+    /// it has forgotten its votes and acknowledgements.
     ///
     /// # Errors
-    /// The founders make no sense, the directory belongs to a node already, or the system refuses.
+    /// The founders are invalid, the directory already belongs to a node, or an I/O operation fails.
     pub fn init(
         path: &Path,
         cluster: &str,
@@ -123,7 +122,7 @@ impl DataDirectory {
         founders.sort_unstable();
         check_founders(node, &founders)?;
         let random = match founders.len() {
-            // Nobody else has to know this id, so another cluster with the same name and founder gets another one.
+            // No other founder has to derive this id, so it is random: clusters with the same name and founder differ.
             1 => entropy()?,
             _ => xxh3_64(cluster.as_bytes()),
         };
@@ -131,7 +130,7 @@ impl DataDirectory {
         let identity = Identity::founder(cluster, GROUP, node, founders);
         let mut disk = FileDisk::create(path).map_err(SetupError::Directory)?;
         Store::format(disk.recovery(), &identity).map_err(|error| unusable(path, error))?;
-        // Those of a node that was here before would pass this directory off as its own.
+        // Leftover claims would make this directory pass for the previous node's.
         Claims::clear(path).map_err(|error| {
             let file = path.display().to_string();
             SetupError::Claims(ClaimError::Io { file, error })
@@ -139,10 +138,10 @@ impl DataDirectory {
         Self::of(path, disk, identity)
     }
 
-    /// Opens the directory of a node that has one.
+    /// Opens a node's existing directory.
     ///
     /// # Errors
-    /// There is none, another process uses it, or it is damaged.
+    /// The directory is missing, damaged, or used by another process.
     pub fn open(path: &Path) -> Result<Self, SetupError> {
         let mut disk = FileDisk::open(path).map_err(|error| match error {
             DirectoryError::Missing { path } => SetupError::Missing { path },
@@ -154,15 +153,14 @@ impl DataDirectory {
         Self::of(path, disk, identity)
     }
 
-    /// Makes the directory of a further node for the cluster of `client`, to be reached at `address`, `host:port`. So
-    /// does a machine come back that has lost its directory, once its old node is removed. The new node gets the log
-    /// first, and votes as soon as it has caught up.
+    /// Adds a node at `address` (`host:port`) to the cluster of `client`, and creates its directory. A machine that has
+    /// lost its directory also returns this way, once its old node is removed. The new node gets the log first, and
+    /// votes as soon as it has caught up.
     ///
-    /// Whatever interrupts this, the same call again goes on with the same place; once there is a directory, it opens
-    /// it.
+    /// Safe to retry after any interruption: the call resumes the same join, or opens the finished directory.
     ///
     /// # Errors
-    /// The cluster does not give a place, or not now; the directory is another node's; or the system refuses.
+    /// The cluster does not add the node, the directory is another node's, or an I/O operation fails.
     pub async fn join(path: &Path, address: &str, client: &Client) -> Result<Self, SetupError> {
         let mut disk = FileDisk::create(path).map_err(SetupError::Directory)?;
         match Store::read_identity(disk.recovery()) {
@@ -173,7 +171,7 @@ impl DataDirectory {
             Err(StorageError::NoIdentity) => {}
             Err(error) => return Err(unusable(path, error)),
         }
-        // Durable before anybody hears of it: whoever holds the claim holds the place.
+        // Persist the claim before sending it: it identifies the new member.
         let claim = read_or_make_claim(path, address)?;
         let address = address.to_owned();
         let step = Step::Add { address: address.clone(), claim: Some(claim), is_joining: true };
@@ -198,8 +196,8 @@ impl DataDirectory {
         Ok(Self { disk, claims, identity })
     }
 
-    /// The node has moved, and the others and the clients reach it at `address` from now on, which it remembers. If
-    /// other members have moved as well, `others` says where to look for them; one is enough.
+    /// Records that the node has moved to `address`. If other members have moved too, `others` gives their new
+    /// addresses; one is enough.
     ///
     /// # Errors
     /// The address cannot be written down.
@@ -213,13 +211,13 @@ impl DataDirectory {
         Ok(Self { disk, claims, identity })
     }
 
-    /// Whose directory it is.
+    /// The identity of the directory's node.
     #[must_use]
     pub fn identity(&self) -> &Identity {
         &self.identity
     }
 
-    /// The configuration of its node, with a default for every setting, and the real world for it until `shutdown`
+    /// The node's default configuration, and ports for the real disk and clocks. The node runs until `shutdown`
     /// completes.
     ///
     /// # Errors

@@ -1,11 +1,10 @@
 //! A data directory on a real file system: positioned reads and writes, and `fdatasync`.
 //!
-//! Owns the files, and knows nothing of what is in them. Of these it keeps a few open: a deleted file that
-//! somebody has open gives its space back to nobody, and descriptors are few. A failed sync is
-//! reported and never retried: the kernel may have dropped the dirty pages, and a second sync that
-//! succeeds would vouch for bytes that are gone ("Can Applications Recover from fsync Failures?",
-//! Rebello et al., 2020). Next: `lock` for who may use a directory, `worker` for the threads, and
-//! `engine::storage` for who issues the operations.
+//! Owns the files, and knows nothing of their contents. Keeps only a few open: an open file holds its space even when
+//! deleted, and descriptors are limited. A failed sync is reported and never retried: the kernel may have dropped the
+//! dirty pages, and a second sync that succeeds would vouch for bytes that are gone ("Can Applications Recover from
+//! fsync Failures?", Rebello et al., 2020). Next: `lock` for who may use a directory, `worker` for the threads, and
+//! `engine::storage`, which issues the operations.
 
 mod lock;
 mod worker;
@@ -31,27 +30,26 @@ use worker::{Lanes, OPEN_FILES_MAX};
 
 /// Parts of one vectored write; Linux takes at most 1,024.
 const WRITE_PARTS_MAX: usize = 1_024;
-/// Fewer new files than these leave no room for a segment, its index, a snapshot and what goes with them.
+/// Free inodes needed for a segment, its index, a snapshot and related files.
 const NEW_FILES_MIN: u64 = 16;
-/// Linux cuts a request to read ahead to what the device is set to read ahead (`read_ahead_kb`, 128 KiB unless
-/// somebody changed it) or takes at once, and forgets the rest.
+/// Linux silently truncates a read-ahead request to the device's `read_ahead_kb` (128 KiB by default) or to its largest
+/// transfer.
 const READ_AHEAD_BYTES: u64 = 128 * 1024;
-/// What the system says of a read when the bytes are lost: the drive itself, or a file system that keeps
-/// checksums of its own.
-const OF_THE_MEDIUM: [Errno; 5] =
+/// Read errors that mean damaged data, reported by the drive or by a file system with its own checksums.
+const MEDIUM_ERRORS: [Errno; 5] =
     [Errno::IO, Errno::BADMSG, Errno::UCLEAN, Errno::ILSEQ, Errno::NODATA];
 
 /// Why a directory cannot be used at all.
 #[derive(Debug, thiserror::Error)]
 pub enum DirectoryError {
-    /// There is none.
+    /// The directory does not exist.
     #[error(
         "there is no data directory {path}; create it with `{program} init --data {path} ...`, or correct \
          --data",
         program = program()
     )]
     Missing {
-        /// Which.
+        /// The path of the directory.
         path: String,
     },
     /// Another process uses it.
@@ -60,17 +58,17 @@ pub enum DirectoryError {
          another directory"
     )]
     Locked {
-        /// Which.
+        /// The path of the directory.
         path: String,
-        /// By whom, as far as it said.
+        /// The process that holds the lock, as far as known.
         holder: String,
     },
-    /// The system refuses.
+    /// An I/O operation failed.
     #[error("cannot use data directory {path}: {reason}")]
     Refused {
-        /// Which.
+        /// The path of the directory.
         path: String,
-        /// What the system says.
+        /// The error of the operating system.
         reason: String,
     },
 }
@@ -86,7 +84,7 @@ impl FileDisk {
     /// Opens and locks an existing directory.
     ///
     /// # Errors
-    /// It is missing, in use by another process, or the system refuses.
+    /// It is missing, in use by another process, or an I/O operation fails.
     pub fn open(path: &Path) -> Result<Self, DirectoryError> {
         let directory = Directory::open(path, Purpose::Write)?;
         Ok(Self { directory, lanes: None })
@@ -95,7 +93,7 @@ impl FileDisk {
     /// Creates the directory and its parents if need be, and opens and locks it.
     ///
     /// # Errors
-    /// It is in use by another process, or the system refuses.
+    /// It is in use by another process, or an I/O operation fails.
     pub fn create(path: &Path) -> Result<Self, DirectoryError> {
         // Each new directory is an entry of its parent, which must survive a crash as well as what will be in it.
         create_all(path, |parent| fs::File::open(parent)?.sync_all())
@@ -109,7 +107,7 @@ fn create_all(path: &Path, mut sync: impl FnMut(&Path) -> io::Result<()>) -> io:
     let missing =
         path.ancestors().skip(1).take_while(|it| !it.as_os_str().is_empty() && !it.exists());
     let missing: Vec<&Path> = missing.collect();
-    // Whoever made the directory itself may have crashed before this.
+    // Sync even if the directory exists: its creator may have crashed before syncing.
     for directory in missing.into_iter().rev().chain([path]) {
         match fs::create_dir(directory) {
             Err(error) if error.kind() != ErrorKind::AlreadyExists || !directory.is_dir() => {
@@ -152,22 +150,21 @@ impl DiskPort for FileDisk {
 pub struct Directory {
     path: PathBuf,
     handle: Arc<OwnedFd>,
-    /// Only kept: closing it releases the lock.
+    /// Held only because closing it releases the lock.
     lock: Arc<Option<OwnedFd>>,
     purpose: Purpose,
     files: BTreeMap<FileName, OwnedFd>,
     open_files_max: usize,
     read_ahead: ReadAhead,
-    /// Whether it was told that there is no room for new files.
+    /// Whether a lack of inodes has been logged.
     is_out_of_files: bool,
 }
 
 impl Directory {
-    /// Opens a directory to look at what is in it. Nothing can be written through this, and nothing needs to
-    /// be: a file system that is mounted read-only will do. No node runs in the directory meanwhile.
+    /// Opens a directory read-only, which also works on a read-only mount. No node can run in it meanwhile.
     ///
     /// # Errors
-    /// It is missing, in use by another process, or the system refuses.
+    /// It is missing, in use by another process, or an I/O operation fails.
     pub fn open_to_look(path: &Path) -> Result<Self, DirectoryError> {
         Self::open(path, Purpose::Look)
     }
@@ -214,7 +211,7 @@ impl Directory {
             file: self.path.join(file).display().to_string(),
             reason: errno.to_string(),
             is_full: errno == Errno::NOSPC || errno == Errno::DQUOT,
-            is_medium: OF_THE_MEDIUM.contains(&errno),
+            is_medium: MEDIUM_ERRORS.contains(&errno),
         }
     }
 
@@ -223,14 +220,14 @@ impl Directory {
         self.error(operation, &file, errno)
     }
 
-    /// A file, which stays open until others need its place.
+    /// Returns an open file, which is cached until others evict it.
     fn file(&mut self, name: FileName, create: OFlags) -> Result<&OwnedFd, Errno> {
         if !self.files.contains_key(&name) {
             while !self.files.is_empty() && self.files.len() >= self.open_files_max {
                 self.files.pop_first();
             }
             let file = match self.open_file(name, create) {
-                // Where descriptors are few, those of other files do.
+                // Out of descriptors: close the cached files and retry.
                 Err(Errno::MFILE | Errno::NFILE) if !self.files.is_empty() => {
                     self.files.clear();
                     self.open_file(name, create)?
@@ -264,7 +261,7 @@ impl Directory {
                 let bytes = read_at(self.file(*file, OFlags::empty())?, *offset, *len)?;
                 let read = *offset..*offset + bytes.len() as u64;
                 if let Some(next) = self.read_ahead.after(*file, read) {
-                    read_on(self.file(*file, OFlags::empty())?, &next);
+                    prefetch(self.file(*file, OFlags::empty())?, &next);
                 }
                 return Ok(bytes);
             }
@@ -292,15 +289,15 @@ impl Directory {
             }
             DiskOp::Space => {
                 let system = rustix::fs::fstatvfs(self.handle.as_ref())?;
-                self.tell_of_files(has_room_for_files(&system));
+                self.log_inode_shortage(has_room_for_files(&system));
                 return Ok(free_bytes_answer(free_bytes(&system)));
             }
         }
         Ok(Bytes::new())
     }
 
-    /// The engine knows of bytes only, and `df` shows plenty of them.
-    fn tell_of_files(&mut self, has_room: bool) {
+    /// Logs when inodes run out or return: the engine reports only bytes, and `df` shows plenty of those.
+    fn log_inode_shortage(&mut self, has_room: bool) {
         if has_room == self.is_out_of_files {
             let path = self.path.display();
             if has_room {
@@ -316,18 +313,19 @@ impl Directory {
     }
 }
 
-/// Bytes that a node may still write, as far as the file system tells. What is reserved for root is not ours.
+/// Bytes that a node may still write, according to the file system; excludes root's reserve.
 fn free_bytes(system: &StatVfs) -> u64 {
     match system.f_blocks {
-        // One without any blocks would hold no directory: it does not count them. So do a tmpfs without a limit
-        // and some file systems in user space.
+        // Zero means that the file system does not count blocks, like an unlimited tmpfs and some user-space file
+        // systems.
         0 => u64::MAX,
         _ if !has_room_for_files(system) => 0,
         _ => system.f_bavail.saturating_mul(system.f_frsize),
     }
 }
 
-/// Whether there are inodes for new files. Those that make them as needed, like btrfs, count none at all.
+/// Whether there are inodes for new files. File systems that allocate them on demand, like btrfs, report a total of
+/// zero.
 fn has_room_for_files(system: &StatVfs) -> bool {
     system.f_files == 0 || system.f_favail >= NEW_FILES_MIN
 }
@@ -381,8 +379,8 @@ fn read_at(file: &OwnedFd, offset: u64, len: usize) -> Result<Bytes, Errno> {
     Ok(bytes.freeze())
 }
 
-/// Asks the system to read this soon. It only costs time if that is not done, or was in vain.
-fn read_on(file: &OwnedFd, next: &Range<u64>) {
+/// Asks the kernel to prefetch a range. An ignored or useless hint only costs time.
+fn prefetch(file: &OwnedFd, next: &Range<u64>) {
     for piece in pieces(next) {
         let len = NonZeroU64::new(piece.end - piece.start);
         let _ = rustix::fs::fadvise(file, piece.start, len, rustix::fs::Advice::WillNeed);

@@ -1,18 +1,17 @@
-//! The loop that drives the replica: what came in, one turn of the engine, what has to go out.
+//! The event loop that drives the replica: inputs, one turn of the engine, effects.
 //!
-//! Owns the replica and everything that only the loop touches. Every turn hands in all that waits,
-//! from sockets and disk alike, before the engine seals its batch; so a batch is whatever came
-//! while the last one was on its way, and no timer delays anything. Never waits for a socket or a
-//! file. Next: `opener` for the beginning, `place` for where it can be reached, `clock` for its time, `calls` for
-//! what clients ask, `entrance` for who is let in, `damage` for what is told of the disk, `stop` for the end, `engine::replica` for what happens
-//! in a step.
+//! Owns the replica and all state that only the loop touches. Every turn feeds in all pending input, from sockets and
+//! disk alike, before the engine seals its batch; so a batch is whatever arrived while the last one was in flight, and
+//! no timer delays anything. Never waits for a socket or a file. Next: `opener` for start-up, `place` for the
+//! listening address, `clock` for time, `calls` for client requests, `admission` for authentication, `damage` for
+//! reports of disk damage, `stop` for shutdown, `engine::replica` for what happens in a step.
 
+mod admission;
 mod agreement;
 mod audit;
 mod calls;
 mod clock;
 mod damage;
-mod entrance;
 mod opener;
 mod place;
 mod stop;
@@ -35,7 +34,8 @@ use crate::program::program;
 use crate::service::{MachineService, QueueService, ReplyOf, Service};
 use crate::task::AbortOnDrop;
 use crate::time_servers::TimeServers;
-use agreement::ToldAgreement;
+use admission::Admission;
+use agreement::LoggedAgreement;
 use clock::Clock;
 use engine::access::Denied;
 use engine::agreement::ReplicatedSettings;
@@ -53,8 +53,7 @@ use engine::storage::disk::JobDone;
 use engine::time::{Micros, Now};
 use engine::wire::client::{ClusterView, Greeting, ServerFrame, Welcome};
 use engine::wire::peer::Said;
-use entrance::Entrance;
-use opener::{Unwanted, open_unless_stopped};
+use opener::{Cancellation, open_unless_stopped};
 use std::pin::pin;
 use std::sync::Arc;
 use stop::Stopping;
@@ -65,7 +64,7 @@ use tokio::time::{Instant, sleep_until};
 const INBOX_BATCHES_MAX: usize = 1_024;
 /// Batches and disk reports taken in one turn, so that a flood cannot keep a turn from ending.
 const TURN_INPUTS_MAX: usize = 1_024;
-/// Turns that the connections' tasks get, once the driver has stopped, to write what waits.
+/// How often the stopped driver yields, so that connection tasks can write their queued bytes.
 const LAST_TURNS: usize = 8;
 
 /// Runs a node until its shutdown signal, or until its disk fails.
@@ -73,8 +72,8 @@ const LAST_TURNS: usize = 8;
 /// The data directory behind `ports.disk` must have been initialised for `config.identity`.
 ///
 /// # Errors
-/// The address cannot be listened on, the data directory cannot be opened or is not the node's only one, or
-/// the disk failed.
+/// The address cannot be listened on, the data directory cannot be opened, a peer remembers a different directory for
+/// this node, or the disk failed.
 pub async fn run<D: DiskPort, C: ClockPort>(
     config: NodeConfig,
     ports: Ports<D, C>,
@@ -82,7 +81,7 @@ pub async fn run<D: DiskPort, C: ClockPort>(
     run_with(config, ports, RunOptions::default()).await
 }
 
-/// The same, with more to be said.
+/// Like [`run`], with options.
 ///
 /// # Errors
 /// Those of [`run`].
@@ -98,7 +97,7 @@ pub async fn run_with<D: DiskPort, C: ClockPort>(
 }
 
 /// Runs a node whose cluster replicates `machine` instead of queues, until its shutdown signal, or until its disk
-/// fails. Clients come by `client::MachineClient`.
+/// fails. Clients connect with `client::MachineClient`.
 ///
 /// `machine` must be empty: the node brings it up to date from its directory. All nodes of a cluster run the same one.
 /// For the directory and the ports see [`DataDirectory`](crate::DataDirectory).
@@ -116,7 +115,7 @@ where
     run_machine_with(config, ports, machine, RunOptions::default()).await
 }
 
-/// The same, with more to be said: time servers, for one.
+/// Like [`run_machine`], with options such as time servers.
 ///
 /// # Errors
 /// Those of [`run`].
@@ -152,12 +151,12 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     let security = options.security;
     let dialling = Dialling { identity, claims, levels, inbox, window, seed, security };
     let (disk, settings) = (ports.disk, config.clone());
-    let open = move |unwanted: &Unwanted| {
-        Driver::open(&settings, clock, disk, unwanted, done, dialling, served)
+    let open = move |cancellation: &Cancellation| {
+        Driver::open(&settings, clock, disk, cancellation, done, dialling, served)
     };
     let Some(driver) = open_unless_stopped(&mut shutdown, open).await else { return Ok(()) };
     let mut driver = driver?;
-    driver.told_agreement = ToldAgreement::new(own_settings);
+    driver.logged_agreement = LoggedAgreement::new(own_settings);
     driver.ask_for_time(&options.time_servers);
     if let Ok(local) = listener.local_addr() {
         place::tell(driver.node, local, &driver.replica.status().membership);
@@ -173,8 +172,8 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
         let deadline = driver.next_deadline();
         if let Some(deadline) = deadline {
             timer.as_mut().reset(deadline);
-            // A replica with much to apply wants one turn after another. They must not keep the
-            // connections' tasks, on the same thread, from bringing in heartbeats.
+            // A replica with much to apply needs back-to-back turns. Yield, so that the connection tasks on this thread
+            // can still deliver heartbeats.
             if deadline <= Instant::now() {
                 tokio::task::yield_now().await;
             }
@@ -211,7 +210,7 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     Ok(())
 }
 
-/// What the loop works on.
+/// The state of the loop.
 struct Driver<D, C, S: Service> {
     replica: Replica<S::Machine>,
     service: S,
@@ -231,14 +230,14 @@ struct Driver<D, C, S: Service> {
     view_check_interval: Micros,
     /// Stamp of the last applied entry.
     log_time: Hlc,
-    /// The node is no member any more: it serves nobody and disturbs nobody.
+    /// The node is no longer a member: it serves no client and disturbs no peer.
     is_removed: bool,
-    /// Who knows that this node had another data directory before.
+    /// The peer that remembers a different data directory for this node.
     disowned_by: Option<NodeId>,
     /// Set once the node was asked to stop.
     stopping: Option<Stopping>,
-    told_agreement: ToldAgreement,
-    entrance: Entrance,
+    logged_agreement: LoggedAgreement,
+    admission: Admission,
     time_servers: TimeServers,
     is_wall_wrong: bool,
 }
@@ -248,7 +247,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         config: &NodeConfig,
         mut clock: Clock<C>,
         mut disk: D,
-        unwanted: &Unwanted,
+        cancellation: &Cancellation,
         done: mpsc::UnboundedSender<JobDone>,
         dialling: Dialling,
         (machine, mut service): (S::Machine, S),
@@ -257,7 +256,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         let engine = config.engine(dialling.seed);
         let begun_at = Instant::now();
         let elapsed = || begun_at.elapsed();
-        let mut recovery = unwanted.watch(disk.recovery());
+        let mut recovery = cancellation.watch(disk.recovery());
         let mut replica = opening::open(engine, machine, now, &mut recovery, elapsed, Stage::tell)?;
         replica.remember_vouched(dialling.claims.vouched());
         replica.note_level(config.identity.node, dialling.levels.max);
@@ -274,15 +273,15 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             listen = config.listen,
             "log recovered"
         );
-        damage::tell_recovered(replica.damaged_at_start(), &replica.wear());
+        damage::log_recovered(replica.damaged_at_start(), &replica.wear());
         service.on_open(&status);
-        let mut peers = Peers::new(config, dialling.claims.told(), now.monotonic);
+        let mut peers = Peers::new(config, dialling.claims.given(), now.monotonic);
         peers.on_membership(now.monotonic, &status.membership);
         let (node, membership) = (status.node, &status.membership);
         if status.is_removed {
-            tell_of_removal(node, status.membership_index);
+            log_removal(node, status.membership_index);
         } else if membership.was_given_out(node) && !membership.contains(node) {
-            // It knew that the entry is committed, perhaps, but need not have written that down.
+            // The node may have known that the entry is committed without persisting that.
             tracing::warn!(
                 "node {node} seems to be REMOVED from the cluster, by entry {}, the last that its log \
                  has of the members; it is quiet unless that is taken back",
@@ -309,14 +308,14 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             is_removed: status.is_removed,
             disowned_by: None,
             stopping: None,
-            told_agreement: ToldAgreement::new(ReplicatedSettings::of(&config.limits)),
-            entrance: Entrance::default(),
+            logged_agreement: LoggedAgreement::new(ReplicatedSettings::of(&config.limits)),
+            admission: Admission::default(),
             time_servers: TimeServers::default(),
             is_wall_wrong: false,
         })
     }
 
-    /// Lets clients and other nodes in, for as long as the task is kept.
+    /// Accepts clients and peers until the returned task is dropped.
     fn start_listening(
         &self,
         listener: tokio::net::TcpListener,
@@ -332,7 +331,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     fn next_deadline(&self) -> Option<Instant> {
         let own = [self.peers.next_expiry(), self.stop_deadline()];
         let deadline = own.into_iter().chain([self.replica.next_deadline()]).flatten().min()?;
-        // Far deadlines are looked at again within the hour, which keeps the sum in range.
+        // Cap the wait at an hour, so that the sum cannot overflow.
         let wait = deadline.since(self.now.monotonic).0.min(Micros::from_secs(3_600).0);
         Some(self.clock.timer_at(self.now.monotonic + Micros(wait)))
     }
@@ -347,7 +346,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         self.replica.step(self.now, input, &mut self.effects);
     }
 
-    /// Everything that waited is handed in: lets the engine act on it and performs what it wants.
+    /// Runs the engine on the inputs of this turn, and performs its effects.
     fn turn(&mut self) -> Result<(), NodeError> {
         if let Some(by) = self.disowned_by {
             let Identity { node, address, .. } = self.dialling.identity.clone();
@@ -412,20 +411,20 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             Event::Membership { index, membership } => {
                 tracing::info!(index = index.0, "members: {}", describe(&membership));
                 self.peers.on_membership(self.now.monotonic, &membership);
-                self.dialling.take_up(self.peers.own_address());
+                self.dialling.adopt_address(self.peers.own_address());
                 self.view_check_at = self.now.monotonic;
             }
             Event::Removed { index } => {
-                tell_of_removal(self.node, index);
+                log_removal(self.node, index);
                 self.is_removed = true;
             }
             Event::Installed { index, hlc, .. } => {
                 tracing::info!(index = index.0, "installed a snapshot");
                 self.log_time = hlc;
             }
-            Event::Damaged { index, is_snapshot } => damage::tell_damaged(index, is_snapshot),
-            Event::FileDamaged(damaged) => damage::tell_file_damaged(&damaged),
-            Event::Repaired { entries } => damage::tell_repaired(entries),
+            Event::Damaged { index, is_snapshot } => damage::log_damaged(index, is_snapshot),
+            Event::FileDamaged(damaged) => damage::log_file_damaged(&damaged),
+            Event::Repaired { entries } => damage::log_repaired(entries),
             Event::SnapshotTooLarge { index, bytes } => {
                 let max = limits::SNAPSHOT_BYTES_MAX;
                 tracing::error!(%index, bytes, max, "this node CANNOT catch up: the snapshot it needs is too large; \
@@ -478,7 +477,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             }
             Inbound::Closed { connection } => {
                 let mut forgotten: Vec<Token> = Vec::new();
-                self.entrance.on_closed(connection);
+                self.admission.on_closed(connection);
                 self.clients.on_closed(connection, &mut forgotten);
                 for token in forgotten {
                     self.step(Input::Forget { token });
@@ -515,7 +514,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         Welcome { protocol, cluster, node, view }
     }
 
-    /// Tells every client if the leader, the term or somebody's health has changed.
+    /// Notifies all clients if the leader, the term or a member's health has changed.
     fn check_view(&mut self) {
         self.view_check_at = self.now.monotonic + self.view_check_interval;
         let is_leader = self.replica.raft().is_leader();
@@ -539,7 +538,7 @@ fn role_name(role: RoleName) -> &'static str {
     }
 }
 
-/// A membership in a line of the log.
+/// Formats a membership for a log line.
 fn describe(membership: &Membership) -> String {
     let list = |nodes: &[NodeId]| {
         let nodes: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
@@ -556,7 +555,7 @@ fn describe(membership: &Membership) -> String {
     line
 }
 
-fn tell_of_removal(node: NodeId, index: LogIndex) {
+fn log_removal(node: NodeId, index: LogIndex) {
     tracing::warn!(
         "node {node} WAS REMOVED from the cluster, by entry {index}: it votes, stores and serves no \
          more. Stop it; its data directory may be deleted. To bring this machine back, give it an \

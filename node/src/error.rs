@@ -1,11 +1,11 @@
-//! Why a node does not start or does not go on.
+//! Errors that keep a node from starting, or stop it.
 
 use crate::program::program;
 use engine::ids::NodeId;
 use engine::replica::OpenError;
 use std::io;
 
-/// Why [`run`](crate::run) ended otherwise than by its shutdown signal.
+/// Why [`run`](crate::run) ended without a shutdown signal.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
     /// The data directory cannot be used.
@@ -28,7 +28,7 @@ pub enum NodeError {
     Listen {
         /// Where the node should listen.
         address: String,
-        /// What the system says.
+        /// The error of the operating system.
         error: io::Error,
     },
     /// The node had another data directory before.
@@ -41,11 +41,11 @@ pub enum NodeError {
         program = program()
     )]
     Forgetful {
-        /// This node.
+        /// This node's number.
         node: NodeId,
-        /// Where it is reached.
+        /// This node's address.
         address: String,
-        /// Who knows.
+        /// The peer that remembers the other directory.
         by: NodeId,
     },
     /// The disk failed while the node ran.
@@ -54,7 +54,7 @@ pub enum NodeError {
          majority of the nodes. Check the disk, then start the node again"
     )]
     Disk {
-        /// What failed.
+        /// The failed operation and its error.
         reason: String,
     },
 }

@@ -1,6 +1,6 @@
-//! Which levels may be spoken with whom: the handshake's side of [`engine::agreement`].
+//! Level negotiation: the handshake's side of [`engine::agreement`].
 //!
-//! Owns the cluster's level as connections have to know it. The driver sets it; `listener` and `dialer` ask.
+//! Owns the connections' copy of the cluster's level. The driver sets it; `listener` and `dialer` read it.
 
 use engine::agreement::{LEVEL_MAX, LEVEL_MIN};
 use engine::wire::client::{Hello, Refusal};
@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicU16, Ordering};
 /// The levels of a node and of its cluster.
 #[derive(Debug)]
 pub(crate) struct Levels {
-    /// The highest that this node speaks.
+    /// The highest level that this node speaks.
     pub(crate) max: u16,
-    /// The one that the cluster has agreed on.
+    /// The level that the cluster has agreed on.
     agreed: AtomicU16,
 }
 
@@ -39,8 +39,8 @@ impl Levels {
         self.common(hello, LEVEL_MIN)
     }
 
-    /// The highest level that both this node and the caller speak. It is at least that of the cluster: what the members
-    /// say and store means nothing to a node that is older.
+    /// The highest level common to this node and the caller. It must be at least the cluster's: an older node cannot
+    /// decode what the members send and store.
     pub(crate) fn with_node(&self, hello: &Hello) -> Result<u16, Refusal> {
         self.common(hello, self.agreed())
     }

@@ -23,12 +23,12 @@
 //! # }
 //! ```
 //!
-//! Every later start has [`DataDirectory::open`], and a node that is added [`DataDirectory::join`]. Clients come by
-//! [`client::MachineClient`]; `examples/map_service` has all of it.
+//! Later starts use [`DataDirectory::open`], and an added node uses [`DataDirectory::join`]. Clients connect with
+//! [`client::MachineClient`]; see `examples/map_service`.
 //!
-//! Read `driver` first: one loop that fits a screen. Then `listener` and `dialer` for where
-//! connections come from, `claims` for who may make one, `connection` and `outbound` for how bytes move on them, `clients` and `peers` for
-//! what is remembered about either side, and [`disk`] for the files.
+//! Read `driver` first: one loop that fits a screen. Then `listener` and `dialer` for incoming and outgoing
+//! connections, `claims` for how peers recognise each other, `connection` and `outbound` for reading and writing,
+//! `clients` and `peers` for the state of either side, and [`disk`] for the files.
 
 #[cfg(all(feature = "sim", not(madsim)))]
 compile_error!(
@@ -38,17 +38,17 @@ compile_error!(
 #[cfg(feature = "sim")]
 extern crate madsim_tokio as tokio;
 
-mod callers;
 pub mod claims;
 #[cfg(not(feature = "sim"))]
 pub mod cli;
-/// What a build for the simulator has instead of a command line.
+mod handshake_slots;
+/// A stub of the command line, for simulator builds.
 #[cfg(feature = "sim")]
 pub mod cli {
     /// Says that this build cannot serve.
     pub fn main() -> std::process::ExitCode {
         use std::io::Write;
-        // Whoever cannot read it sees the exit code.
+        // If this write fails, the exit code still reports the failure.
         let _ = writeln!(
             std::io::stderr(),
             "this program was built with feature `sim`, for the simulator, and cannot serve; build it \
@@ -57,6 +57,7 @@ pub mod cli {
         std::process::ExitCode::FAILURE
     }
 }
+mod address_book;
 mod clients;
 pub mod clock;
 mod config;
@@ -83,7 +84,6 @@ mod service;
 pub mod settings;
 mod task;
 mod time_servers;
-mod whereabouts;
 mod window;
 
 pub use config::NodeConfig;

@@ -1,11 +1,10 @@
-//! The one port of a node: clients and peers come in here, and say hello.
+//! The node's single port, for both clients and peers.
 //!
-//! Owns the handshake of whoever was dialled: who may stay, who is refused and how strangers are
-//! turned away. Each connection is one task, which reads and writes. The greeting itself is the
-//! driver's, which knows the leader; refusals that need no such knowledge are sent here.
+//! Owns the accepting side of the handshake: who is admitted and who is refused. Each connection is one task, which
+//! reads and writes. The driver sends the greeting, since it knows the leader; refusals that need none of its state are
+//! sent here.
 //! Next: `engine::wire::client` for the conversation, `dialer` for the other end of a peer's.
 
-use crate::callers::{Callers, Place};
 use crate::claims::{Claims, Forgetful};
 use crate::config::NodeConfig;
 use crate::connection::{
@@ -13,6 +12,7 @@ use crate::connection::{
 };
 use crate::dialer::Dialling;
 use crate::error::NodeError;
+use crate::handshake_slots::{HandshakeSlots, Slot};
 use crate::levels::Levels;
 use crate::log_limit::LogLimit;
 use crate::outbound::Outbound;
@@ -45,21 +45,18 @@ pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 const SILENT: ConnectionError = ConnectionError::Silent { millis: HANDSHAKE_TIMEOUT.as_millis() };
 /// Longest hello or greeting, bytes. A greeting names every member.
 pub(crate) const HANDSHAKE_BYTES_MAX: usize = 16 * 1024;
-/// Bytes from clients, and again from nodes, that may wait for the driver; then connections stop
-/// reading.
+/// Bytes that may be queued for the driver, separately for clients and for peers; then connections stop reading.
 const INBOX_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// A node that sends is told that it is heard once in so long.
+/// The shortest interval between signs of life to a sending peer.
 const HEARD_EVERY: Duration = Duration::from_millis(250);
 /// Pause after the system refused a connection, which it does when it is out of descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Callers that the system keeps until they are let in, if it is set to keep that many (`somaxconn`). All clients of
-/// a node that went come back at once, and nodes wait in the same queue. One that finds it full tries again only
-/// after a second.
+/// The listen backlog, capped by `somaxconn`. All clients of a failed node reconnect at once, and peers share their
+/// queue. A caller that finds it full retries only after a second.
 #[cfg(not(feature = "sim"))]
-const QUEUE_MAX: u32 = 4_096;
+const BACKLOG_MAX: u32 = 4_096;
 
-/// Begins to listen.
 pub(crate) async fn bind(address: &str) -> Result<TcpListener, NodeError> {
     listen(address).await.map_err(|error| {
         let address = address.to_owned();
@@ -70,16 +67,16 @@ pub(crate) async fn bind(address: &str) -> Result<TcpListener, NodeError> {
     })
 }
 
-/// Listens at the first address that the system lets this process have.
+/// Listens on the first resolved address that can be bound.
 #[cfg(not(feature = "sim"))]
 async fn listen(address: &str) -> io::Result<TcpListener> {
     use tokio::net::TcpSocket;
     let mut listening = Err(io::Error::other("its name has no address"));
     for address in tokio::net::lookup_host(address).await? {
         let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-        // A node that comes back need not wait until the connections of the last one are forgotten.
+        // A restarted node need not wait for its old connections to leave TIME_WAIT.
         socket.set_reuseaddr(true)?;
-        listening = socket.bind(address).and_then(|()| socket.listen(QUEUE_MAX));
+        listening = socket.bind(address).and_then(|()| socket.listen(BACKLOG_MAX));
         if listening.is_ok() {
             break;
         }
@@ -101,11 +98,11 @@ struct Shared {
     checksum_seed: ChecksumSeed,
     outbound_bytes_max: usize,
     window: Option<Arc<dyn WindowPort>>,
-    /// `None`: whoever comes is let in.
+    /// `None` in an open cluster.
     security: Option<Security>,
     inbox: mpsc::Sender<Inbound>,
     client_room: InboxRoom,
-    /// Its own, so that no flood of clients keeps the nodes from hearing each other.
+    /// A separate budget, so that a flood of clients cannot block peer traffic.
     peer_room: InboxRoom,
     started: Instant,
     log_limit: Mutex<LogLimit>,
@@ -133,7 +130,7 @@ pub(crate) async fn accept_all(
         started: Instant::now(),
         log_limit: Mutex::default(),
     });
-    let callers = Callers::new(handshakes_max);
+    let handshake_slots = HandshakeSlots::new(handshakes_max);
     let mut next_connection = ConnectionId(1);
     loop {
         let (stream, address) = match listener.accept().await {
@@ -146,17 +143,17 @@ pub(crate) async fn accept_all(
         };
         let connection = next_connection;
         next_connection = ConnectionId(connection.0 + 1);
-        let (shared, place) = (shared.clone(), callers.enter());
+        let (shared, slot) = (shared.clone(), handshake_slots.enter());
         tokio::spawn(async move {
-            if let Err(error) = shared.serve(connection, stream, address, place).await {
+            if let Err(error) = shared.serve(connection, stream, address, slot).await {
                 shared.warn(format_args!("closed the connection from {address}: {error}"));
             }
         });
     }
 }
 
-/// Who called, as far as it concerns the connection's task.
-enum Admission {
+/// The kind of an admitted caller.
+enum CallerKind {
     Client,
     Peer { from: NodeId, address: String },
 }
@@ -165,7 +162,7 @@ impl Shared {
     fn warn(&self, what: std::fmt::Arguments<'_>) {
         let elapsed = u64::try_from(self.started.elapsed().as_micros()).unwrap_or(u64::MAX);
         let lock = self.log_limit.lock();
-        // Free before anything is logged: whoever takes the line may panic.
+        // Release the lock before logging: a subscriber may panic.
         let admitted =
             lock.expect("nothing panics while it holds this lock").admit(Micros(elapsed));
         match admitted {
@@ -180,13 +177,13 @@ impl Shared {
         connection: ConnectionId,
         stream: TcpStream,
         address: SocketAddr,
-        place: Place,
+        slot: Slot,
     ) -> Result<(), ConnectionError> {
         stream.set_nodelay(true)?;
         let met = tokio::select! {
             biased;
             met = self.meet(stream) => met?,
-            () = place.is_taken() => return Ok(()),
+            () = slot.is_evicted() => return Ok(()),
         };
         let Some((wire, shown, introduction)) = met else { return Ok(()) };
         let Introduction { hello, acquaintance, credentials, read } = introduction;
@@ -216,10 +213,10 @@ impl Shared {
                 return refuse(&mut writer, refusal).await;
             }
         };
-        drop(place);
+        drop(slot);
         let (caller, peer) = match admission {
-            Admission::Client => (Admitted::Client { address, protocol, claimed }, None),
-            Admission::Peer { from, address } => {
+            CallerKind::Client => (Admitted::Client { address, protocol, claimed }, None),
+            CallerKind::Peer { from, address } => {
                 (Admitted::Peer { from, address, protocol }, Some(from))
             }
         };
@@ -247,10 +244,10 @@ impl Shared {
         if peer.is_none() {
             let _ = self.inbox.send(Inbound::Closed { connection }).await;
         }
-        ended.or_else(|error| if is_usual(&error) { Ok(()) } else { Err(error) })
+        ended.or_else(|error| if is_disconnect(&error) { Ok(()) } else { Err(error) })
     }
 
-    /// What a caller says of itself; `None`: it has gone.
+    /// Negotiates TLS and reads the hello; `None` if the caller has disconnected.
     async fn meet(
         &self,
         stream: TcpStream,
@@ -260,7 +257,7 @@ impl Shared {
         Ok(introduction.map(|introduction| (wire, shown, introduction)))
     }
 
-    /// The connection as it goes on, and what the caller has shown, if that matters here.
+    /// In a secured cluster, accepts TLS and also returns what the caller presented.
     async fn encrypt(&self, stream: TcpStream) -> Result<(Wire, Option<Shown>), ConnectionError> {
         let Some(security) = &self.security else { return Ok((Wire::Plain(stream), None)) };
         let accepted = tokio::time::timeout(HANDSHAKE_TIMEOUT, security.accept(stream)).await;
@@ -313,7 +310,7 @@ impl Shared {
             let is_more = tokio::select! {
                 biased;
                 () = tokio::time::sleep_until(due), if is_owed => {
-                    // One that does not read its signs of life finds out by itself.
+                    // Ignore overflow: a peer that does not read its signs of life times out by itself.
                     let _ = outbound.append(|bytes| bytes.put_u8(HEARD));
                     (is_owed, due) = (false, Instant::now() + HEARD_EVERY);
                     continue;
@@ -338,14 +335,14 @@ impl Shared {
     }
 }
 
-/// What a caller says first.
+/// A caller's decoded first frame.
 struct Introduction {
     hello: Hello,
-    /// Of a node.
+    /// Sent only by peers.
     acquaintance: Option<Acquaintance>,
-    /// Of a client.
+    /// Sent only by clients.
     credentials: Option<Credentials>,
-    /// What has come behind it.
+    /// Bytes already read past the hello.
     read: BytesMut,
 }
 
@@ -368,15 +365,15 @@ async fn read_hello(
     Ok(Some(Introduction { hello, acquaintance, credentials, read }))
 }
 
-/// The protocol to speak and the role of the caller, or why it may not stay. Whether a peer is a
-/// member is not asked: this node's log may not say so yet, and one that was removed must be told.
+/// The protocol version and the kind of the caller, or a refusal. Membership is not checked: this node's log may lag,
+/// and a removed peer must learn of its removal.
 fn admit(
     identity: &Identity,
     claims: &Claims,
     levels: &Levels,
     hello: &Hello,
     acquaintance: Option<Acquaintance>,
-) -> Result<(u16, Admission), Refusal> {
+) -> Result<(u16, CallerKind), Refusal> {
     let right_cluster = |wanted| {
         let here = identity.cluster;
         if wanted == here { Ok(()) } else { Err(Refusal::WrongCluster { here, wanted }) }
@@ -385,7 +382,7 @@ fn admit(
         Caller::Client { cluster } => {
             let protocol = levels.with_client(hello)?;
             cluster.map_or(Ok(()), right_cluster)?;
-            Ok((protocol, Admission::Client))
+            Ok((protocol, CallerKind::Client))
         }
         Caller::Peer { cluster, group, from, to, address } => {
             let protocol = levels.with_node(hello)?;
@@ -401,7 +398,7 @@ fn admit(
                 Forgetful::Caller => Refusal::Forgetful { node: *from },
                 Forgetful::Callee => Refusal::Forgetful { node: identity.node },
             })?;
-            Ok((protocol, Admission::Peer { from: *from, address: address.clone() }))
+            Ok((protocol, CallerKind::Peer { from: *from, address: address.clone() }))
         }
     }
 }
@@ -417,15 +414,15 @@ async fn refuse(
     Ok(())
 }
 
-/// How connections end every day: the other side went away.
-fn is_usual(error: &ConnectionError) -> bool {
+/// Whether the error is an ordinary disconnect by the other side.
+fn is_disconnect(error: &ConnectionError) -> bool {
     match error {
         ConnectionError::Io(error) => matches!(
             error.kind(),
             io::ErrorKind::ConnectionReset
                 | io::ErrorKind::BrokenPipe
                 | io::ErrorKind::ConnectionAborted
-                // Many close an encrypted connection without saying so.
+                // Many clients close TLS without a `close_notify`.
                 | io::ErrorKind::UnexpectedEof
         ),
         ConnectionError::Wire(_)

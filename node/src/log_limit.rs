@@ -1,4 +1,4 @@
-//! Keeps a stranger from filling the log.
+//! Rate-limits log lines, so that a remote caller cannot flood the log.
 
 use engine::time::Micros;
 

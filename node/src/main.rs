@@ -1,6 +1,6 @@
-//! The `node` binary of the checkout. What people install is called `posthasted`: see node/posthaste.
+//! The `node` binary of the checkout. The installed binary is `posthasted`: see node/posthaste.
 //!
-//! Next: [`node::cli`], which is all of it.
+//! Next: [`node::cli`], which implements it.
 
 fn main() -> std::process::ExitCode {
     node::cli::main()

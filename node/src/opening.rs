@@ -1,8 +1,7 @@
-//! Tells how far the opening of a long log is.
+//! Logs the progress of opening a long log.
 //!
-//! Owns a count of the bytes that a recovery has read and of those that it has yet to read, between the
-//! recovery and its disk, and then of those of the state that are taken in; a line of the log goes out
-//! whenever another second has passed. Never changes what is read.
+//! Owns the counts of the bytes that recovery has read and has yet to read, and then of the snapshot bytes restored;
+//! logs a line every second. Never changes what is read.
 //! Next: `engine::storage` (`recovery`), which reads.
 
 use bytes::Bytes;
@@ -17,10 +16,10 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A recovery that takes less is not worth a line; a longer one gets one this often.
+/// The interval between progress lines; a shorter recovery logs none.
 const LINES_APART: Duration = Duration::from_secs(1);
 
-/// What an opening is at, with the bytes that are done and those that there are.
+/// The current phase, with its finished and total bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Stage {
     Reading(u64, u64),
@@ -28,7 +27,7 @@ pub(crate) enum Stage {
 }
 
 impl Stage {
-    /// A line of the log.
+    /// Logs a progress line.
     pub(crate) fn tell(self, elapsed: Duration) {
         let seconds = elapsed.as_secs();
         let (what, done, total) = match self {
@@ -41,7 +40,7 @@ impl Stage {
     }
 }
 
-/// Opens a replica. `clock` says how long it has taken; `tell` is called for every second of it.
+/// Opens a replica. `clock` returns the elapsed time; `tell` gets the progress once a second.
 pub(crate) fn open<M: StateMachine>(
     config: Config,
     machine: M,
@@ -66,7 +65,7 @@ pub(crate) fn open<M: StateMachine>(
     Replica::open_telling(config, machine, now, &mut reading, &mut restored)
 }
 
-/// Lets a line out every second.
+/// Limits progress reports to one a second.
 struct Pace<C, T> {
     clock: C,
     tell: T,
@@ -91,22 +90,22 @@ struct Segment {
     has_index: bool,
 }
 
-/// A disk that is read by a recovery.
+/// A disk wrapper that counts what recovery reads.
 struct Reading<'a, D, C, T> {
     disk: &'a mut D,
     pace: &'a RefCell<Pace<C, T>>,
     segments: Vec<Segment>,
-    /// The newest snapshot and the indices, with their bytes, as long as they have not been read.
+    /// The newest snapshot and the index files that are still unread, with their sizes.
     whole: Vec<(FileName, u64)>,
-    /// The snapshot stands for the segments before this one: of those that have an index only that is read.
+    /// The snapshot covers the segments before this one; if they have an index, only the index is read.
     first_read: u64,
     read_bytes: u64,
-    /// The segment that is being read, and up to which byte it has been.
+    /// The current segment, and the offset reached in it.
     place: (u64, u64),
 }
 
 impl<D: Disk, C, T> Reading<'_, D, C, T> {
-    /// Looks for the segment with the first entry that the newest snapshot does not stand for.
+    /// Finds the segment with the first entry after the newest snapshot.
     fn find_first_read(&mut self, snapshot: LogIndex) -> u64 {
         let disk = &mut *self.disk;
         let is_before = |segment: &Segment| {
@@ -119,7 +118,7 @@ impl<D: Disk, C, T> Reading<'_, D, C, T> {
         after.checked_sub(1).map_or(0, |at| self.segments[at].number)
     }
 
-    /// Bytes that will be read, as far as one can know.
+    /// An estimate of the bytes left to read.
     fn unread_bytes(&self) -> u64 {
         let (number, offset) = self.place;
         let is_read = |segment: &&Segment| {
@@ -131,8 +130,7 @@ impl<D: Disk, C, T> Reading<'_, D, C, T> {
         segments + self.whole.iter().map(|(_, bytes)| bytes).sum::<u64>()
     }
 
-    /// Notes what was read. Headers that are looked at ahead of their turn say nothing about the place, nor
-    /// does a single record.
+    /// Counts a read. Early reads of headers and reads of single records do not advance the position.
     fn note(&mut self, file: FileName, offset: u64, len: u64) {
         self.read_bytes += len;
         let FileName::Segment(number) = file else {
@@ -141,7 +139,7 @@ impl<D: Disk, C, T> Reading<'_, D, C, T> {
         let is_scan = len > FLUSH_HEADER_BYTES as u64 && (offset == 0 || number == self.place.0);
         if is_scan {
             self.place = (number, offset + len);
-            // The snapshot will not do, and all of the log is read after all.
+            // If the snapshot is unusable, the whole log is read after all.
             self.first_read = self.first_read.min(number);
         }
     }

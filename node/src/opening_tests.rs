@@ -1,4 +1,4 @@
-//! What an opening tells of its progress is true: by the bytes that it reads in the end.
+//! Compares the reported progress with the bytes actually read.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use super::{Stage, open};
@@ -46,7 +46,7 @@ fn config() -> Config {
     }
 }
 
-/// Steps until nothing is left to do; the last answer.
+/// Proposes a block, steps until idle, and returns the last response.
 fn ask(replica: &mut Replica<Queues>, disk: &mut SimDisk, block: Bytes) -> Response<Reply> {
     let now = Now { monotonic: Micros::from_secs(1), ..Now::default() };
     let mut answer = None;
@@ -98,7 +98,7 @@ fn disk() -> SimDisk {
     disk
 }
 
-/// What is told by an opening in which every look at the clock finds it so much later.
+/// The progress reports of an opening whose clock advances by `step` at every reading.
 fn told(disk: &mut SimDisk, step: Duration) -> Vec<Stage> {
     let (elapsed, mut stages) = (Cell::new(Duration::ZERO), Vec::new());
     let clock = || {

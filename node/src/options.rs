@@ -1,22 +1,20 @@
-//! What may be said of a run besides its configuration and its ports.
+//! Options of a run, besides its configuration and ports.
 
 use crate::security::Security;
 use engine::agreement::LEVEL_MAX;
 use engine::time::Micros;
 
-/// How a node runs. Begin with the default, and change what is to be different.
+/// How a node runs. Start from the default and change single fields.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct RunOptions {
-    /// The node speaks no level above this, as the build that had it last would: for tests of upgrades. See
-    /// [`engine::agreement`].
+    /// The highest level that the node speaks; upgrade tests use it to imitate older builds. See [`engine::agreement`].
     pub level_max: u16,
-    /// Time servers, `host` or `host:port`, in the order of preference of nobody: they are asked alike. Without any, the
-    /// wall clocks of the members vote on what time it is.
+    /// Time servers, `host` or `host:port`, in any order. Without any, the members' wall clocks vote on the time.
     pub time_servers: Vec<String>,
-    /// How far the wall clock is assumed to be off at most; `None`: as its port says.
+    /// The assumed maximum error of the wall clock; `None`: the clock port's value.
     pub clock_error: Option<Micros>,
-    /// What makes the node one of a secured cluster; `None`: it is open to everybody.
+    /// The keys of a secured cluster; `None`: the node is open to everybody.
     pub security: Option<Security>,
 }
 

@@ -1,7 +1,7 @@
-//! What waits to be written to one connection: everything of a turn goes out in one write.
+//! The send queue of one connection: all bytes of a turn go out in one write.
 //!
 //! Shared between the driver, which appends and never waits, and the connection's task, which writes.
-//! Bounded: who appends past the bound is told so, and decides. Next: `connection` for the writing.
+//! Bounded: an append to a full queue fails, and the caller decides what to do. Next: `connection` for reading.
 
 use crate::window::Window;
 use bytes::BytesMut;
@@ -29,8 +29,8 @@ struct Pending {
     /// Handed to the socket and not yet taken by it.
     writing: usize,
     state: State,
-    /// Whether anything was appended since [`Outbound::take_asked`] was last called.
-    is_asked: bool,
+    /// Whether anything was appended since [`Outbound::take_appended`] was last called.
+    has_appended: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,30 +38,30 @@ enum State {
     /// No connection: what is appended is dropped.
     Closed,
     Open,
-    /// What is there is still written, then the connection ends.
+    /// The queued bytes are still written, then the connection ends.
     Finishing,
 }
 
 /// The bound is reached; nothing was appended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Overflow {
-    /// Bytes that wait already.
+    /// Bytes already queued.
     pub(crate) waiting: usize,
 }
 
 impl Pending {
     fn new(state: State) -> Self {
-        Self { bytes: BytesMut::new(), writing: 0, state, is_asked: false }
+        Self { bytes: BytesMut::new(), writing: 0, state, has_appended: false }
     }
 }
 
 impl Outbound {
-    /// Towards a connection that stands.
+    /// A queue for an established connection.
     pub(crate) fn open(bytes_max: usize) -> Self {
         Self::new(bytes_max, State::Open)
     }
 
-    /// Towards a connection that is still to be made, and may be made again and again.
+    /// A queue for a dialer, reopened for each connection that it makes.
     pub(crate) fn closed(bytes_max: usize) -> Self {
         Self::new(bytes_max, State::Closed)
     }
@@ -75,8 +75,8 @@ impl Outbound {
         self.pending.lock().expect("nothing panics while it holds this lock")
     }
 
-    /// Appends what `write` writes, unless the bound is reached before it; one frame may exceed it.
-    /// Without a connection the bytes are dropped, which is what a lost message is.
+    /// Appends what `write` writes, unless the queue is already full; so one frame may exceed the bound. Without a
+    /// connection the bytes are dropped, like a lost message.
     pub(crate) fn append(&self, write: impl FnOnce(&mut BytesMut)) -> Result<(), Overflow> {
         let mut pending = self.lock();
         if pending.state != State::Open {
@@ -87,7 +87,7 @@ impl Outbound {
             return Err(Overflow { waiting });
         }
         write(&mut pending.bytes);
-        pending.is_asked = true;
+        pending.has_appended = true;
         drop(pending);
         self.ready.notify_one();
         Ok(())
@@ -100,15 +100,15 @@ impl Outbound {
         *pending = Pending::new(State::Open);
     }
 
-    /// The connection is gone, and what waited with it.
+    /// Marks the connection as closed, and drops the queued bytes.
     pub(crate) fn close(&self) {
         let mut pending = self.lock();
         *pending = Pending::new(State::Closed);
     }
 
-    /// Whether anything was appended since this was last asked.
-    pub(crate) fn take_asked(&self) -> bool {
-        core::mem::take(&mut self.lock().is_asked)
+    /// Whether anything was appended since the last call.
+    pub(crate) fn take_appended(&self) -> bool {
+        core::mem::take(&mut self.lock().has_appended)
     }
 
     /// Whether there is a connection.
@@ -138,8 +138,7 @@ impl Outbound {
         self.cut.notified().await;
     }
 
-    /// Takes all that waits; `None` when the connection is to end. `written` is an empty buffer
-    /// whose memory is used again.
+    /// Takes all queued bytes; `None` when the connection should end. `written` is an empty buffer to reuse.
     async fn take(&self, written: BytesMut) -> Option<BytesMut> {
         let mut written = Some(written);
         loop {
@@ -169,7 +168,7 @@ impl Outbound {
         let mut written = BytesMut::new();
         while let Some(mut bytes) = self.take(written).await {
             window.write(&mut stream, &bytes).await?;
-            // What was encrypted may still be here.
+            // TLS may still buffer some of the bytes.
             stream.flush().await?;
             bytes.clear();
             written = if bytes.capacity() > KEPT_BUFFER_BYTES { BytesMut::new() } else { bytes };

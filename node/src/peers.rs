@@ -1,15 +1,14 @@
-//! The other nodes as this one sees them: whom to call, how to send to each, and how each does.
+//! This node's peers: whom to dial, their send queues, and their health.
 //!
-//! Follows the newest membership: a dialer for every other member, and for a while longer for those
-//! that left. Nodes outside the membership may call as well, as this node's log may lag behind, or
-//! theirs; they are called back only when there is something to tell them, for a while, and only so
-//! many of them. Owns the view that clients get. Decides nothing about leadership or membership,
-//! which are the engine's. Next: `whereabouts` for where each may be, `dialer` for the connections.
+//! Follows the newest membership: a dialer for every other member, kept for a while after its removal. Non-members may
+//! connect too, since either side's log may lag; a limited number of them are dialled back, for a while, when there is
+//! a message for them. Owns the view that clients get. Leadership and membership are the engine's decisions. Next:
+//! `address_book` for the peers' addresses, `dialer` for the connections.
 
+use crate::address_book::{AddressBook, GivenAddresses, Reached};
 use crate::config::NodeConfig;
 use crate::outbound::Outbound;
 use crate::task::AbortOnDrop;
-use crate::whereabouts::{Reached, Told, Whereabouts};
 use engine::engine::Status;
 use engine::ids::{GroupId, NodeId};
 use engine::raft::{Membership, Message};
@@ -20,17 +19,16 @@ use engine::wire::peer::{write_message, write_time};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A connection on which messages go out for that long while nothing at all comes back is made anew:
+/// Reconnect after sending for this long without receiving anything:
 /// after a long partition TCP itself would wait for many seconds before it tries again.
 const SILENCE_MAX: Micros = Micros::from_secs(2);
-/// A node that is no member, or no more, is called for this long after the last message to it.
+/// A non-member is dialled for this long after the last message to it.
 const STRANGER_GRACE: Micros = Micros::from_secs(5);
-/// How long a node that has moved waits for a first call before it says that nobody finds it.
+/// How long a moved node waits for a member to connect before it logs a warning.
 const UNCALLED_MAX: Micros = Micros::from_secs(10);
-/// A leader that has moved asks others whether they reach it there, after this and then half as often each time.
+/// The first interval at which a moved leader asks peers to confirm its address; doubles each time.
 const ASK_INTERVAL_MIN: Micros = Micros::from_secs(1);
-/// Nodes outside the membership whose addresses are remembered; of more, the one that was heard of
-/// longest ago is forgotten.
+/// How many addresses of non-members are remembered; the least recently seen is evicted.
 const STRANGERS_MAX: usize = 16;
 
 /// The other nodes.
@@ -39,24 +37,24 @@ pub(crate) struct Peers {
     group: GroupId,
     this_node: NodeId,
     outbound_bytes_max: usize,
-    /// Where every member of the newest membership may be.
-    whereabouts: Whereabouts,
-    /// Those that are called.
+    /// Candidate addresses of the members of the newest membership.
+    address_book: AddressBook,
+    /// The nodes that are dialled.
     peers: BTreeMap<NodeId, Peer>,
-    /// Where nodes outside the membership were when they were last heard of.
+    /// The last known addresses of non-members.
     strangers: BTreeMap<NodeId, Stranger>,
     dialers: u64,
-    /// A peer from which a message came within this span is well.
+    /// A peer counts as reachable if it sent a message within this time.
     heard_within: Micros,
     begun_at: Micros,
-    /// Whether a member has called this node, or it has been told that none does.
+    /// Whether a member has connected to this node, or the wait for that has ended.
     is_call_settled: bool,
     /// When another member is asked next whether it reaches this node, and how long to wait after that.
     ask_at: Micros,
     ask_interval: Micros,
 }
 
-/// One life of a dialer; news of an earlier one's connection counts no more.
+/// Identifies a dialer, so that events from a replaced one are ignored.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct DialerId(u64);
 
@@ -68,42 +66,42 @@ struct Stranger {
 
 #[derive(Debug)]
 struct Peer {
-    /// Where it is looked for, one place after another.
+    /// Candidate addresses, in the order in which they are tried.
     places: Vec<String>,
-    /// It answered where it was, and then somebody called in its name who says that it is here.
+    /// A new address advertised under this peer's number while it was still connected at the old one.
     rival: Option<String>,
     outbound: Arc<Outbound>,
     dialer: DialerId,
     /// The dialer, once it runs.
     task: Option<AbortOnDrop>,
-    /// When it is called no more; never while it is a member.
+    /// When dialling ends; `None` for a member.
     until: Option<Micros>,
     is_connected: bool,
     heard_at: Option<Micros>,
-    /// When the first message went out that nothing came back after.
+    /// When the oldest unanswered message was sent.
     unanswered_since: Option<Micros>,
-    /// Whether messages were dropped since its queue was last empty enough; for one log line.
+    /// Whether the queue is dropping messages, so that this is logged only once.
     is_overflowing: bool,
 }
 
-/// Whom a new dialer is to call.
+/// The target of a new dialer.
 #[derive(Debug)]
 pub(crate) struct Callee {
     pub(crate) dialer: DialerId,
     pub(crate) node: NodeId,
-    /// Where it may be, at least one place.
+    /// Candidate addresses; never empty.
     pub(crate) places: Vec<String>,
     pub(crate) outbound: Arc<Outbound>,
 }
 
 impl Peers {
-    pub(crate) fn new(config: &NodeConfig, told: &Told, now: Micros) -> Self {
+    pub(crate) fn new(config: &NodeConfig, given: &GivenAddresses, now: Micros) -> Self {
         let (this_node, own) = (config.identity.node, config.identity.address.clone());
         Self {
             group: config.identity.group,
             this_node,
             outbound_bytes_max: config.connection_outbound_bytes_max,
-            whereabouts: Whereabouts::new(this_node, own, told.clone()),
+            address_book: AddressBook::new(this_node, own, given.clone()),
             peers: BTreeMap::new(),
             strangers: BTreeMap::new(),
             dialers: 0,
@@ -115,15 +113,15 @@ impl Peers {
         }
     }
 
-    /// Where this node says that it is.
+    /// This node's advertised address.
     pub(crate) fn own_address(&self) -> &str {
-        self.whereabouts.own()
+        self.address_book.own()
     }
 
-    /// The newest membership is another one.
+    /// Updates the dialers after a change of membership.
     pub(crate) fn on_membership(&mut self, now: Micros, membership: &Membership) {
-        let is_own_new = self.whereabouts.on_membership(now, membership);
-        for node in self.whereabouts.members().collect::<Vec<_>>() {
+        let is_own_new = self.address_book.on_membership(now, membership);
+        for node in self.address_book.members().collect::<Vec<_>>() {
             self.strangers.remove(&node);
             if node != self.this_node {
                 self.look_for(node, is_own_new);
@@ -131,7 +129,7 @@ impl Peers {
         }
         let mut departed = Vec::new();
         for (node, peer) in &mut self.peers {
-            if !self.whereabouts.is_member(*node) && peer.until.is_none() {
+            if !self.address_book.is_member(*node) && peer.until.is_none() {
                 peer.until = Some(now + STRANGER_GRACE);
                 departed.push((*node, peer.places[0].clone()));
             }
@@ -141,10 +139,9 @@ impl Peers {
         }
     }
 
-    /// Calls a member wherever it may be. A connection that stands is left alone, unless the member may be in a place
-    /// where it has not been looked for, or `is_anew`.
+    /// Dials a member. Keeps its existing dialer unless there is a new candidate address or `is_anew` is set.
     fn look_for(&mut self, node: NodeId, is_anew: bool) {
-        let places = self.whereabouts.places(node);
+        let places = self.address_book.places(node);
         if places.is_empty() {
             return;
         }
@@ -158,19 +155,19 @@ impl Peers {
         self.call(node, places, None);
     }
 
-    /// Another node called and said where it is to be called back.
+    /// Records the address that a connecting node advertises.
     pub(crate) fn on_called(&mut self, now: Micros, from: NodeId, address: String) {
         if from == self.this_node || address.is_empty() {
             return;
         }
-        if !self.whereabouts.is_member(from) {
+        if !self.address_book.is_member(from) {
             return self.remember(now, from, address);
         }
         self.is_call_settled = true;
         let peer = self.peers.get(&from);
         let is_new = peer.is_some_and(|peer| !peer.places.contains(&address));
         let is_connected = peer.is_some_and(|peer| peer.is_connected);
-        self.whereabouts.on_called(from, address.clone());
+        self.address_book.on_called(from, address.clone());
         self.look_for(from, false);
         if let Some(peer) = self.peers.get_mut(&from).filter(|_| is_new && is_connected) {
             peer.rival = Some(address);
@@ -181,12 +178,12 @@ impl Peers {
         self.strangers.insert(node, Stranger { address, seen_at: now });
         if self.strangers.len() > STRANGERS_MAX {
             let oldest = self.strangers.iter().min_by_key(|(_, stranger)| stranger.seen_at);
-            let oldest = oldest.map(|(node, _)| *node).expect("more than none");
+            let oldest = oldest.map(|(node, _)| *node).expect("the map is not empty");
             self.strangers.remove(&oldest);
         }
     }
 
-    /// Begins to call a node, in place of any earlier dialer.
+    /// Registers a dialer for a node, replacing any earlier one.
     fn call(&mut self, node: NodeId, places: Vec<String>, until: Option<Micros>) {
         self.dialers += 1;
         let peer = Peer {
@@ -216,7 +213,7 @@ impl Peers {
         }
     }
 
-    /// Stops calling those whose time is up.
+    /// Stops dialling non-members whose grace period is over.
     pub(crate) fn expire(&mut self, now: Micros) {
         self.peers.retain(|_, peer| peer.until.is_none_or(|until| until > now));
     }
@@ -226,8 +223,8 @@ impl Peers {
         self.peers.values().filter_map(|peer| peer.until).min()
     }
 
-    /// Queues a message, or drops it if the node is not connected, too far behind, or unknown. One
-    /// that is known and not called is called from now on.
+    /// Queues a message, or drops it if the node is disconnected, too far behind, or unknown. Starts dialling a known
+    /// node that has no dialer.
     pub(crate) fn send(&mut self, now: Micros, to: NodeId, message: &Message) {
         let group = self.group;
         let Some(peer) = self.peers.get_mut(&to) else { return self.call_back(now, to) };
@@ -257,7 +254,7 @@ impl Peers {
         }
     }
 
-    /// Tells a node something of the time, if a connection stands. It is not missed if it does not arrive.
+    /// Sends a timekeeping message if the peer is connected. Losing it is harmless.
     pub(crate) fn send_time(&self, to: NodeId, message: &TimeMessage) {
         if let Some(peer) = self.peers.get(&to).filter(|peer| peer.is_connected) {
             let _ = peer.outbound.append(|out| write_time(out, self.group, message));
@@ -276,7 +273,7 @@ impl Peers {
         }
     }
 
-    /// Whether a connection to the node stands.
+    /// Whether the outgoing connection to the node is established.
     pub(crate) fn is_connected(&self, node: NodeId) -> bool {
         self.peers.get(&node).is_some_and(|peer| peer.is_connected)
     }
@@ -289,7 +286,7 @@ impl Peers {
         }
     }
 
-    /// The connection of a dialer stands, or is gone.
+    /// A dialer has connected, or has lost its connection (`reached` is `None`).
     pub(crate) fn on_dialled(
         &mut self,
         now: Micros,
@@ -304,27 +301,27 @@ impl Peers {
         peer.unanswered_since = None;
         peer.is_overflowing = false;
         let Some(reached) = reached else {
-            // Since it was found it may have become clearer where it is.
-            if peer.until.is_none() && self.whereabouts.places(to) != peer.places {
+            // The candidate addresses may have changed since the dialer started.
+            if peer.until.is_none() && self.address_book.places(to) != peer.places {
                 self.look_for(to, true);
             }
             return;
         };
-        let (at, is_at_home) = (&reached.at, reached.own.as_ref() == Some(&reached.at));
-        if let Some(rival) = peer.rival.take().filter(|rival| rival != at && is_at_home) {
+        let (at, is_advertised) = (&reached.at, reached.own.as_ref() == Some(&reached.at));
+        if let Some(rival) = peer.rival.take().filter(|rival| rival != at && is_advertised) {
             tracing::warn!(
                 "node {to} runs TWICE: it answers at {at}, as before, and another process calls in its name and says \
                  that it is at {rival}, where it is not called. Stop the one that runs on a copy of the data \
                  directory, and delete the copy"
             );
         }
-        self.whereabouts.on_reached(now, to, &reached);
+        self.address_book.on_reached(now, to, &reached);
     }
 
-    /// Looks whether all are where the membership says. Gives those that are elsewhere for certain, for the leader to
-    /// put that right.
+    /// On the leader, returns the members whose confirmed address differs from the membership, so that it can be
+    /// corrected. Also warns if this node has moved and no member connects to it.
     pub(crate) fn watch_places(&mut self, now: Micros, is_leader: bool) -> Vec<(NodeId, String)> {
-        let is_misplaced = self.whereabouts.is_own_misplaced();
+        let is_misplaced = self.address_book.is_own_misplaced();
         if !self.is_call_settled && now.since(self.begun_at) >= UNCALLED_MAX {
             self.is_call_settled = true;
             if is_misplaced {
@@ -334,14 +331,14 @@ impl Peers {
         if !is_leader {
             return Vec::new();
         }
-        if now >= self.ask_at && self.whereabouts.is_own_doubtful() {
+        if now >= self.ask_at && self.address_book.is_own_doubtful() {
             self.ask_for_own_place(now);
         }
         let is_connected = |node| self.is_connected(node);
-        self.whereabouts.misplaced(now, is_connected)
+        self.address_book.misplaced(now, is_connected)
     }
 
-    /// Calls a member anew, which then says where it reaches this node: another one each time.
+    /// Reconnects to a member, a different one each time: its greeting has the address at which it reaches this node.
     fn ask_for_own_place(&mut self, now: Micros) {
         self.ask_at = now + self.ask_interval;
         self.ask_interval = self.ask_interval + self.ask_interval;
@@ -354,7 +351,7 @@ impl Peers {
 
     fn tell_that_nobody_calls(&self) {
         let (node, own) = (self.this_node, self.own_address());
-        let registered = self.whereabouts.registered(node).unwrap_or_default();
+        let registered = self.address_book.registered(node).unwrap_or_default();
         tracing::warn!(
             "no other member has called this node for ten seconds. It is at {own}, and the members have node {node} \
              at {registered}. Can they reach {own}? If they have moved, too, start this node with their new addresses, \
@@ -363,9 +360,8 @@ impl Peers {
         );
     }
 
-    /// The cluster as this node sees it. The leader hears from everybody and everybody from the
-    /// leader, so silence between those counts; two followers have nothing to say to each other, and
-    /// for them the connection has to do.
+    /// The cluster as this node sees it. Leader and followers exchange messages constantly, so silence between them
+    /// means unreachable. Between two followers an open connection is enough.
     pub(crate) fn view(&self, now: Micros, status: &Status) -> ClusterView {
         let health = |node: NodeId| {
             if node == self.this_node {
@@ -381,9 +377,9 @@ impl Peers {
                 Health::Unreachable
             }
         };
-        let nodes = self.whereabouts.members().map(|node| NodeView {
+        let nodes = self.address_book.members().map(|node| NodeView {
             node,
-            address: self.whereabouts.shown(node).to_owned(),
+            address: self.address_book.shown(node).to_owned(),
             health: health(node),
         });
         ClusterView {

@@ -23,7 +23,7 @@ fn membership() -> Membership {
 /// Node 1 of three.
 fn peers() -> Peers {
     let identity = Identity::founder(ClusterId([1; 16]), GroupId(0), NodeId(1), founders());
-    let mut peers = Peers::new(&NodeConfig::new(identity), &Told::default(), START);
+    let mut peers = Peers::new(&NodeConfig::new(identity), &GivenAddresses::default(), START);
     peers.on_membership(START, &membership());
     peers
 }
@@ -65,7 +65,7 @@ fn health(peers: &Peers, now: Micros, leader: Option<u64>) -> Vec<Health> {
     peers.view(now, &status(leader)).nodes.iter().map(|node| node.health).collect()
 }
 
-/// A node answers where it is looked for first, and says that it is there.
+/// Connects to a node at its first candidate address, which it also advertises.
 fn connect(peers: &mut Peers, node: u64) -> DialerId {
     let at = peers.peers[&NodeId(node)].places[0].clone();
     connect_at(peers, node, &at)
@@ -138,7 +138,7 @@ fn a_new_member_is_called_and_a_departed_one_for_a_while_longer() {
     let nodes = peers.view(START, &status(None)).nodes;
     assert_eq!(nodes.iter().map(|node| node.node.0).collect::<Vec<_>>(), [1, 2, 4]);
 
-    // The engine still has something to tell it: the time begins anew.
+    // Another message to it restarts the grace period.
     let later = START + Micros::from_secs(4);
     peers.send(later, NodeId(3), &vote());
     peers.expire(START + STRANGER_GRACE);
@@ -180,7 +180,7 @@ fn a_stranger_is_called_back_only_when_there_is_something_to_tell_it() {
     connect(&mut peers, 4);
     peers.expire(START + STRANGER_GRACE);
     assert_eq!(called(&peers), [2, 3]);
-    // It becomes a member: then for good, on the same connection.
+    // Once it is a member, the same connection is kept without expiry.
     peers.send(START, NodeId(4), &vote());
     connect(&mut peers, 4);
     let add = Step::Add { address: address(4), claim: None, is_joining: true };

@@ -1,4 +1,4 @@
-//! What a node needs of the world, so that a simulator can be the world instead.
+//! A node's interfaces to the outside world, which a simulator can replace.
 //!
 //! Time comes from `tokio::time`, which madsim replaces; everything that it cannot replace is here.
 //! Next: `disk` and `clock` for the real ones.
@@ -39,38 +39,38 @@ pub trait DiskPort: Send + 'static {
 pub struct Wall {
     /// Microseconds since 1970-01-01 UTC, as far as the clock knows.
     pub time: Micros,
-    /// How far that may be from the truth.
+    /// The maximum error of `time`.
     pub error: Micros,
 }
 
 /// The clocks that `tokio::time` does not have. Timers are tokio's, which the simulator replaces itself.
 pub trait ClockPort: Send + 'static {
-    /// What the wall clock says now. It may jump; the other members outvote it then.
+    /// Reads the wall clock. It may jump; the other members then outvote it.
     fn wall(&mut self) -> Wall;
 
-    /// Time since some moment before the node began, of a clock that never goes back and does not stand still
-    /// while the machine is suspended. The engine measures its spans with it: a leader that has slept must not
-    /// believe that its lease has time left. `None`, as by default: there is only `tokio::time::Instant`.
+    /// Time since some moment before the node started, on a monotonic clock that keeps running during suspend. The
+    /// engine measures durations with it: a leader that has slept must not believe that its lease is still valid.
+    /// `None`, the default, falls back to `tokio::time::Instant`.
     fn since_boot(&mut self) -> Option<Duration> {
         None
     }
 
-    /// Time since any moment, of a clock that nobody corrects, that never goes back and does not stand still while the
-    /// machine is suspended. Between what other nodes and time servers say, true time is reckoned by it. `None`, as by
-    /// default: there is only that of [`since_boot`](Self::since_boot).
+    /// Time since any moment, on a monotonic clock that is never adjusted and keeps running during suspend. It
+    /// extrapolates true time between samples from peers and time servers. `None`, the default, falls back to
+    /// [`since_boot`](Self::since_boot).
     fn steady(&mut self) -> Option<Duration> {
         None
     }
 }
 
-/// Looks over a node's shoulder: how oracles learn what a simulated node does.
+/// Callbacks that observe a node, for the simulator's oracles and for metrics.
 pub trait Observer: Send + 'static {
-    /// The replica is about to be handed something.
+    /// Called before the replica gets an input.
     fn on_input(&mut self, now: Now, input: &Input) {
         let _ = (now, input);
     }
 
-    /// The driver is about to do what the replica wants, or to take note of what it tells.
+    /// Called before the driver performs an effect.
     fn on_effect(&mut self, now: Now, effect: &Effect<Reply>) {
         let _ = (now, effect);
     }
@@ -86,10 +86,10 @@ pub trait Observer: Send + 'static {
     }
 }
 
-/// The room that the network has for bytes which the other end of a connection has not read yet.
+/// Flow control: limits the bytes that the other end of a connection has not read yet.
 pub trait WindowPort: Send + Sync + fmt::Debug + 'static {
-    /// Completes when the connection that came from `caller` takes some of `wanted` bytes, and says how many:
-    /// 1 to `wanted`, which the node writes at once.
+    /// Completes when the connection opened by `caller` is writable, with the number of bytes that it accepts: 1 to
+    /// `wanted`. The node writes them at once.
     fn room(&self, caller: SocketAddr, wanted: usize) -> Room;
 }
 
@@ -99,11 +99,11 @@ pub type Room = Pin<Box<dyn Future<Output = usize> + Send>>;
 /// Completes when the node shall stop.
 pub type Shutdown = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// The world, as one node sees it.
+/// A node's interfaces to the outside world.
 pub struct Ports<D, C> {
     /// Its data directory.
     pub disk: D,
-    /// By what the others know that directory, and this node theirs.
+    /// The claims by which nodes recognise each other's directories.
     pub claims: Claims,
     /// Its wall clock.
     pub clock: C,
@@ -111,9 +111,9 @@ pub struct Ports<D, C> {
     pub seed: u64,
     /// When to stop.
     pub shutdown: Shutdown,
-    /// What holds its connections back; `None`: the network does that itself, as every real one.
+    /// Simulated flow control; `None` on a real network, which has its own.
     pub window: Option<Arc<dyn WindowPort>>,
-    /// Who watches, if anybody does.
+    /// Optional callbacks that observe the node.
     pub observer: Option<Box<dyn Observer>>,
 }
 
@@ -123,12 +123,12 @@ impl<D, C> fmt::Debug for Ports<D, C> {
     }
 }
 
-/// The world, as a node sees it that serves a state machine of its user's; see [`run_machine`](crate::run_machine).
+/// The ports of a node that serves a custom state machine; see [`run_machine`](crate::run_machine).
 #[non_exhaustive]
 pub struct MachinePorts<D, C> {
     /// Its data directory.
     pub disk: D,
-    /// By what the others know that directory, and this node theirs.
+    /// The claims by which nodes recognise each other's directories.
     pub claims: Claims,
     /// Its wall clock.
     pub clock: C,
@@ -136,12 +136,12 @@ pub struct MachinePorts<D, C> {
     pub seed: u64,
     /// When to stop.
     pub shutdown: Shutdown,
-    /// What holds its connections back; `None`, as at first: the network does that itself, as every real one.
+    /// Simulated flow control; `None`, the default, on a real network.
     pub window: Option<Arc<dyn WindowPort>>,
 }
 
 impl<D, C> MachinePorts<D, C> {
-    /// These, and the network as it is.
+    /// Creates ports without simulated flow control.
     #[must_use]
     pub fn new(disk: D, claims: Claims, clock: C, seed: u64, shutdown: Shutdown) -> Self {
         Self { disk, claims, clock, seed, shutdown, window: None }

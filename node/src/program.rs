@@ -2,8 +2,7 @@
 
 use std::path::Path;
 
-/// `node` in a checkout and `posthasted` where it is installed, since Node.js has the other name there. For commands
-/// that people copy.
+/// The program name for printed commands: `node` in a checkout, `posthasted` when installed, where `node` is Node.js.
 pub(crate) fn program() -> &'static str {
     let called = std::env::args_os().next().unwrap_or_default();
     if Path::new(&called).file_stem() == Some("node".as_ref()) { "node" } else { "posthasted" }

@@ -1,54 +1,54 @@
-//! Has the system read on where a file is read piece by piece.
+//! Detects sequential reads, and chooses the range that the kernel should prefetch.
 //!
 //! A receiver that works off a backlog reads the log in order, one delivery at a time, and each would wait
-//! for the disk. The kernel reads ahead by itself only as long as a file stays open, and the reader's do
-//! not. Owns the guess, and no bytes: these wait in the page cache. Next: `disk`.
+//! for the disk. The kernel reads ahead only while a file stays open, and the reader thread closes its files. Owns the
+//! prediction, but no data: that is in the page cache. Next: `disk`.
 
 use engine::storage::disk::FileName;
 use std::collections::VecDeque;
 use std::ops::Range;
 
-/// How far ahead of the last read the system is asked to be: two deliveries.
+/// How far to prefetch past the last read: two deliveries.
 const AHEAD_BYTES: u64 = 8 * 1024 * 1024;
-/// What may lie between two reads of one receiver: what others have taken, and headers.
+/// The largest gap between sequential reads; allows for headers and other receivers' messages.
 const GAP_BYTES_MAX: u64 = 1024 * 1024;
 /// Receivers of different queues read at different places.
-const PLACES_MAX: usize = 16;
+const CURSORS_MAX: usize = 16;
 
-/// A place where somebody reads on.
+/// The position of one sequential reader.
 #[derive(Debug)]
-struct Place {
+struct Cursor {
     file: FileName,
     /// Where the last read ended.
     end: u64,
-    /// Up to where the system was asked to read.
+    /// The end of the range already prefetched.
     asked_to: u64,
 }
 
-/// Where reads ended lately, the latest last.
+/// Recent read positions, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct ReadAhead {
-    places: VecDeque<Place>,
+    cursors: VecDeque<Cursor>,
 }
 
 impl ReadAhead {
-    /// These bytes of a file were read; which ones to ask for now, if any. The first read of a place asks for
-    /// nothing: most are of single messages.
+    /// Records a read, and returns the range to prefetch, if any. The first read at a position prefetches nothing: most
+    /// such reads fetch a single message.
     pub(crate) fn after(&mut self, file: FileName, read: Range<u64>) -> Option<Range<u64>> {
-        let goes_on = |place: &Place| {
-            place.file == file && (place.end..=place.end + GAP_BYTES_MAX).contains(&read.start)
+        let goes_on = |cursor: &Cursor| {
+            cursor.file == file && (cursor.end..=cursor.end + GAP_BYTES_MAX).contains(&read.start)
         };
-        let known = self.places.iter().position(goes_on).and_then(|at| self.places.remove(at));
-        let asked_to = known.as_ref().map_or(read.end, |place| place.asked_to.max(read.end));
+        let known = self.cursors.iter().position(goes_on).and_then(|at| self.cursors.remove(at));
+        let asked_to = known.as_ref().map_or(read.end, |cursor| cursor.asked_to.max(read.end));
         let wanted_to = read.end + AHEAD_BYTES;
-        // Half of it at a time, so that not every read costs another call.
+        // Refill only once half is used, to save a system call on most reads.
         let asks = known.is_some() && asked_to < wanted_to - AHEAD_BYTES / 2;
-        if self.places.len() == PLACES_MAX {
-            self.places.pop_front();
+        if self.cursors.len() == CURSORS_MAX {
+            self.cursors.pop_front();
         }
-        let place =
-            Place { file, end: read.end, asked_to: if asks { wanted_to } else { asked_to } };
-        self.places.push_back(place);
+        let cursor =
+            Cursor { file, end: read.end, asked_to: if asks { wanted_to } else { asked_to } };
+        self.cursors.push_back(cursor);
         asks.then_some(asked_to..wanted_to)
     }
 }
@@ -75,10 +75,10 @@ mod tests {
     #[test]
     fn what_was_read_long_ago_is_forgotten() {
         let mut ahead = ReadAhead::default();
-        for file in 0..=PLACES_MAX as u64 {
+        for file in 0..=CURSORS_MAX as u64 {
             assert_eq!(ahead.after(FileName::Segment(file), 0..MIB), None);
         }
         assert_eq!(ahead.after(FileName::Segment(0), MIB..2 * MIB), None);
-        assert_eq!(ahead.places.len(), PLACES_MAX);
+        assert_eq!(ahead.cursors.len(), CURSORS_MAX);
     }
 }

@@ -1,8 +1,8 @@
-//! Where the address of another node leads.
+//! Resolves host names, and caches the last answer.
 //!
 //! A system's resolver may take many seconds: it waits five for a name server before it asks the next one
-//! (resolv.conf(5)). So a lookup has no limit but the resolver's own, one goes on while calls are tried, and the
-//! last answer does as long as there is no newer one. Never connects. Next: `dialer`.
+//! (resolv.conf(5)). So a lookup has no timeout but the resolver's own, it continues during connection attempts, and
+//! the cached answer is used until a newer one arrives. Never connects. Next: `dialer`.
 
 use std::io;
 use std::net::SocketAddr;
@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-/// After this the last answer has to do.
+/// How long to wait for a lookup before using the cached answer.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 type Answer = io::Result<Vec<SocketAddr>>;
@@ -25,7 +25,7 @@ pub(crate) struct Resolver {
     look_up: fn(String) -> Lookup,
     patience: Duration,
     underway: Option<JoinHandle<Answer>>,
-    /// The last answer, with the address that was reached last at its beginning.
+    /// The cached answer, with the most recently reached address first.
     last: Vec<SocketAddr>,
     reached: Option<SocketAddr>,
 }
@@ -77,7 +77,7 @@ impl Resolver {
         Ok(self.last.clone())
     }
 
-    /// Somebody answered there.
+    /// Records an address that answered, so that it is tried first.
     pub(crate) fn on_reached(&mut self, address: SocketAddr) {
         self.reached = Some(address);
     }

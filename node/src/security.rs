@@ -1,15 +1,15 @@
-//! Who may come in, and how nodes know each other.
+//! TLS and authentication of clients and peers.
 //!
-//! A cluster is open, or all its nodes have one secret. From that each derives the authority that all trust, and issues
-//! its own certificate; so nobody copies, signs or renews any. Owns what TLS needs on either side, and the decision who
-//! is let in. Next: `secret` for the file, `keys` for what follows from it, and `engine::wire::access` for what strangers are
-//! told.
+//! A cluster is either open, or all its nodes share a secret. From it each node derives the common certificate
+//! authority and issues its own certificate, so operators never copy, sign or renew one. Owns both sides' TLS
+//! configuration and the decision who is admitted. Next: `secret` for the file, `keys` for what is derived from it, and
+//! `engine::wire::access` for denials.
 
 mod authority;
 mod counts;
 mod keys;
 mod own;
-mod pace;
+mod rate_limit;
 mod secret;
 
 use authority::Authority;
@@ -25,7 +25,7 @@ use engine::wire::access::{Credentials, Denial};
 use engine::wire::client::Caller;
 use keys::{ADMINISTRATOR_TOKEN, Keys};
 pub use own::{Own, OwnError, OwnFiles};
-use pace::Pace;
+use rate_limit::RateLimit;
 use ring::digest::{SHA256, digest};
 use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -44,18 +44,18 @@ use zeroize::Zeroizing;
 
 /// The administrator's pass in a data directory.
 const PASS_FILE: &str = "admin.pass";
-/// How a TLS connection begins: a record of the handshake, and the version's first half. A hello of ours would be 790
-/// bytes long.
+/// The first bytes of TLS: the handshake record type and the major version. Our own hello would have to be 790 bytes
+/// long to begin this way.
 const TLS_BEGINS: [u8; 2] = [22, 3];
-/// Names of nodes for nodes begin so; whoever asks for one has to show who it is.
+/// The prefix of the server names that peers use; a caller that requests one must present a certificate.
 const NODE: &str = "node-";
-/// Handshakes that may begin in a second: each takes up to a millisecond of the node's thread, and nodes are few. So ten
-/// thousand clients that come at once keep no node out, nor the messages of others waiting.
+/// TLS handshakes per second; each takes up to a millisecond of the node's thread. Peers have their own limit, so ten
+/// thousand clients connecting at once neither lock out a peer nor delay messages.
 const CLIENTS_PER_SECOND: u32 = 500;
 const NODES_PER_SECOND: u32 = 50;
 const NO_PANIC: &str = "nothing panics while it holds this lock";
 
-/// What a node of a secured cluster needs to let others in, and to be let in.
+/// The keys and admission policy of a node in a secured cluster.
 #[derive(Clone)]
 pub struct Security(Arc<Shared>);
 
@@ -63,10 +63,10 @@ struct Shared {
     identity: Identity,
     keys: RwLock<Arc<Keys>>,
     is_gradual: AtomicBool,
-    /// Where that is remembered.
+    /// The data directory in which `is_gradual` is persisted.
     data: OnceLock<PathBuf>,
-    /// When the next handshake of a node, and of anybody else, may begin.
-    paces: [Pace; 2],
+    /// Handshake rate limits: for peers, and for all other callers.
+    rate_limits: [RateLimit; 2],
     counts: Counts,
 }
 
@@ -85,16 +85,16 @@ impl PartialEq for Security {
 
 impl Eq for Security {}
 
-/// Who a client says it is, in the way that a node of its cluster can look into.
+/// The identity that a client claims.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Claimed {
-    /// It has shown nothing, and need not.
+    /// No credentials, and none are required.
     Nobody,
-    /// It has the token that follows from the secret.
+    /// The client has the token derived from the secret.
     Administrator,
-    /// A user, if the log knows it and what it shows.
+    /// A user, if the replicated state knows its name and token.
     User(Credentials),
-    /// A user of this name, if the certificate holds for it.
+    /// The user of this name, if the certificate is valid for that user.
     Certified(String, Certificate),
 }
 
@@ -107,7 +107,7 @@ pub(crate) struct Certificate {
 }
 
 impl Certificate {
-    /// By which of its names a certificate makes its holder this user; `None`: by none.
+    /// The name in this certificate that authenticates `user`, if any.
     pub(crate) fn name_of(&self, user: &User) -> Option<String> {
         let ours = [certified_name(user)];
         let names = if self.is_ours { &ours[..] } else { &user.rights.certificates };
@@ -120,30 +120,30 @@ impl Certificate {
     }
 }
 
-/// The name in certificates that the cluster's authority issues for a user. It ends with the user, as its number does.
+/// The name in a user's cluster-issued certificates. It includes the user's id, so it is void once the user is removed.
 pub(crate) fn certified_name(user: &User) -> String {
     format!("{}.{}.user.posthaste", user.name, user.id)
 }
 
-/// What a caller has shown while the connection was encrypted.
+/// What a caller presented in the TLS handshake.
 #[derive(Debug)]
 pub(crate) enum Shown {
-    /// It does not encrypt.
+    /// The caller does not use TLS.
     Nobody,
-    /// A certificate of the cluster's authority.
+    /// A certificate from a trusted authority.
     Certificate(CertificateDer<'static>),
-    /// Nothing yet: a client says who it is in its hello.
+    /// TLS without a certificate: the client sends its credentials in the hello.
     Nothing,
 }
 
-/// What the library refuses, which depends on nothing that people do.
+/// Wraps an error of the TLS or certificate library.
 fn broken(error: impl fmt::Display) -> SecretError {
     SecretError::Unusable { reason: error.to_string() }
 }
 
 impl Security {
-    /// That of a node of a cluster with this secret. While that is being given to one node after another, whoever shows
-    /// nothing is let in as well: `is_gradual`.
+    /// Derives a node's keys from the cluster's secret. `is_gradual` also admits unauthenticated callers, while the
+    /// secret is rolled out node by node.
     ///
     /// # Errors
     /// The system has no entropy for a key.
@@ -155,10 +155,10 @@ impl Security {
         Self::of_all(std::slice::from_ref(secret), identity, is_gradual)
     }
 
-    /// The same of all secrets that a node has while one takes the place of another. The first is used.
+    /// Like [`new`](Self::new), with several secrets during a rotation. The first is the active one.
     ///
     /// # Errors
-    /// There is none, or the system has no entropy for a key.
+    /// `secrets` is empty, or the system has no entropy for a key.
     pub fn of_all(
         secrets: &[Secret],
         identity: &Identity,
@@ -169,15 +169,15 @@ impl Security {
             identity: identity.clone(),
             is_gradual: AtomicBool::new(is_gradual),
             data: OnceLock::new(),
-            paces: [Pace::new(NODES_PER_SECOND), Pace::new(CLIENTS_PER_SECOND)],
+            rate_limits: [RateLimit::new(NODES_PER_SECOND), RateLimit::new(CLIENTS_PER_SECOND)],
             counts: Counts::default(),
         })))
     }
 
-    /// From now on these secrets count, and what operators bring. Connections that stand are left alone.
+    /// Switches to these secrets and operator-supplied certificates. Open connections are not affected.
     ///
     /// # Errors
-    /// As [`of_all`](Self::of_all), or a certificate and its key do not fit; the ones before count then.
+    /// As [`of_all`](Self::of_all), or a certificate does not match its key. The previous keys then stay in use.
     pub fn replace(&self, secrets: &[Secret], own: &Own) -> Result<(), SecretError> {
         let keys = Arc::new(Keys::new(secrets, &self.0.identity, own)?);
         *self.0.keys.write().expect(NO_PANIC) = keys;
@@ -192,15 +192,15 @@ impl Security {
         &self.0.counts
     }
 
-    /// The same, which remembers in a data directory whether those are let in who show nothing.
+    /// Persists changes of [`is_gradual`](Self::is_gradual) in this data directory.
     #[must_use]
     pub fn kept_in(self, data: &Path) -> Self {
-        // Once is enough.
+        // The first directory that is set stays.
         let _ = self.0.data.set(data.to_owned());
         self
     }
 
-    /// What tells two secrets apart and gives neither away.
+    /// Identifies the active secret without revealing it.
     #[must_use]
     pub fn fingerprint(&self) -> String {
         self.keys().fingerprint.clone()
@@ -212,19 +212,19 @@ impl Security {
         self.keys().authority.clone()
     }
 
-    /// When the certificate ends that operators have brought, in seconds since 1970.
+    /// When the operator-supplied certificate expires, in seconds since 1970.
     #[must_use]
     pub fn certificate_ends_at(&self) -> Option<u64> {
         self.keys().ends_at
     }
 
-    /// Whether those are let in as well who show nothing.
+    /// Whether unauthenticated callers are admitted too.
     #[must_use]
     pub fn is_gradual(&self) -> bool {
         self.0.is_gradual.load(Ordering::Relaxed)
     }
 
-    /// The cluster has agreed whether those are let in who show nothing.
+    /// Applies and persists the cluster's decision whether to admit unauthenticated callers.
     pub(crate) fn set_gradual(&self, is_gradual: bool) {
         if self.0.is_gradual.swap(is_gradual, Ordering::Relaxed) == is_gradual {
             return;
@@ -236,7 +236,7 @@ impl Security {
         }
     }
 
-    /// Encrypts a connection that has been accepted, if the caller does.
+    /// Performs the TLS handshake on an accepted connection, if the caller starts one.
     pub(crate) async fn accept(&self, stream: TcpStream) -> io::Result<(Wire, Shown)> {
         let mut stream = buffered(stream);
         let first = stream.fill_buf().await?;
@@ -248,7 +248,7 @@ impl Security {
         let (keys, hello) = (self.keys(), begun.client_hello());
         let config = keys.for_caller(hello.server_name());
         let is_client = !Arc::ptr_eq(config, &keys.for_nodes);
-        self.0.paces[usize::from(is_client)].wait().await?;
+        self.0.rate_limits[usize::from(is_client)].wait().await?;
         let stream = begun.into_stream(config.clone()).await?;
         let shown = match stream.get_ref().1.peer_certificates() {
             Some([certificate, ..]) => Shown::Certificate(certificate.clone().into_owned()),
@@ -257,7 +257,7 @@ impl Security {
         Ok((Wire::encrypted(TlsStream::Server(stream)), shown))
     }
 
-    /// Whether a caller is who it says it is. Of a user only the log can tell.
+    /// Authenticates a caller. Users are checked later, against the replicated state.
     pub(crate) fn check(
         &self,
         caller: &Caller,
@@ -291,7 +291,7 @@ impl Security {
         }
     }
 
-    /// Whether a token follows from the secret.
+    /// Whether this is the administrator's token of one of the secrets.
     pub(crate) fn is_administrator(&self, token: &[u8; 32]) -> bool {
         is_among(&self.keys().tokens, token)
     }
@@ -315,7 +315,7 @@ impl Security {
     }
 }
 
-/// Why nothing can be said to another node.
+/// Why the TLS handshake with a peer failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NotEncrypted {
     #[error(
@@ -339,8 +339,8 @@ impl Secret {
         Pass::new(nodes, ADMINISTRATOR.to_owned(), token, authority.to_pem()).map_err(broken)
     }
 
-    /// A pass whose holder shows a certificate and no token. It counts for as long as the user is there and this secret is
-    /// used.
+    /// Issues a pass with a certificate instead of a token. It is valid while the user exists and this secret is in
+    /// use.
     ///
     /// # Errors
     /// No keys can be made.
@@ -353,10 +353,10 @@ impl Secret {
         pass.and_then(|pass| pass.with_certificate(certificate, key)).map_err(broken)
     }
 
-    /// Puts the administrator's pass into a data directory, unless it is there.
+    /// Writes the administrator's pass to a data directory, unless it is up to date.
     ///
     /// # Errors
-    /// The system does not keep it.
+    /// The file cannot be written.
     pub fn keep_pass(&self, data: &Path, nodes: Vec<String>) -> Result<(), SecretError> {
         let text = self.administrator(nodes)?.to_text();
         if std::fs::read(data.join(PASS_FILE)).is_ok_and(|kept| kept == text.as_bytes()) {
@@ -366,18 +366,18 @@ impl Secret {
     }
 }
 
-/// What the log holds of a token.
+/// The hash of a token, as stored in the log.
 fn hash(token: &[u8; 32]) -> TokenHash {
-    TokenHash(digest(&SHA256, token).as_ref().try_into().expect("it has 32 bytes"))
+    TokenHash(digest(&SHA256, token).as_ref().try_into().expect("SHA-256 has 32 bytes"))
 }
 
-/// Whether one of these is of this token. Takes as long for a token that is nearly right as for any other.
+/// Whether the token matches one of these hashes. Each comparison takes constant time.
 pub(crate) fn is_among(known: &[TokenHash], token: &[u8; 32]) -> bool {
     let shown = hash(token);
     known.iter().any(|known| bool::from(known.0.ct_eq(&shown.0)))
 }
 
-/// By which name nodes call a node. Its address may change, and this never does.
+/// A node's TLS server name. Unlike its address, it never changes.
 fn name_of(node: NodeId, cluster: ClusterId) -> String {
     format!("{NODE}{node}.{}.posthaste", hex::encode(cluster.0))
 }
@@ -426,7 +426,7 @@ mod tests {
         let shown = Shown::Certificate(certificate.der().clone());
         assert_eq!(security.check(&peer(2), &shown, None), Ok(Claimed::Nobody));
         assert_eq!(security.check(&peer(3), &shown, None), Err(Denial::WrongCertificate));
-        // Nor does it make a client of it, nor a node of a client.
+        // A node's certificate admits no client, and a caller without one is not admitted as a node.
         let client = Caller::Client { cluster: None };
         assert_eq!(security.check(&client, &shown, None), Err(Denial::Unknown));
         assert_eq!(security.check(&peer(2), &Shown::Nothing, None), Err(Denial::Unknown));

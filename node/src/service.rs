@@ -1,8 +1,7 @@
-//! What the driver does not know of the state machine that it serves: how its answers travel, what `status` counts in
-//! it, and who watches it.
+//! The parts of the driver that depend on the state machine: encoding of responses, counts for `status`, and the
+//! observer.
 //!
-//! There are two: the queues, which ship, and any other machine that somebody embeds. Next: `driver`, which is the same
-//! for both.
+//! There are two services: the built-in queues, and any embedded machine. Next: `driver`, which is the same for both.
 
 use crate::ports::Observer;
 use bytes::BytesMut;
@@ -17,30 +16,30 @@ use engine::time::Now;
 use engine::wire;
 use std::marker::PhantomData;
 
-/// What the machine of a service answers.
+/// The reply type of a service's state machine.
 pub(crate) type ReplyOf<S> = <<S as Service>::Machine as StateMachine>::Reply;
 
-/// A state machine, and how a node serves it. What is told to it in the methods with `on_` changes nothing.
+/// A state machine, and how a node serves it. The `on_` methods only observe.
 pub(crate) trait Service: Send + 'static {
-    /// What is replicated.
+    /// The replicated state machine.
     type Machine: StateMachine<Reply: Send> + Send + 'static;
 
-    /// Appends the answer to a client's call to what is written to its connection.
+    /// Encodes a response into a connection's send buffer.
     fn write_response(out: &mut BytesMut, request: u64, response: Response<ReplyOf<Self>>);
 
-    /// Messages and queues, for the status; a machine that has none of them says 0.
+    /// The numbers of messages and queues, for the status; zero for other machines.
     fn count(machine: &Self::Machine) -> (u64, u64) {
         let _ = machine;
         (0, 0)
     }
 
-    /// The stamp of the entry with which something came that a client holds.
+    /// The stamp of the entry that carried a message that a client holds.
     fn stamp_of_held(machine: &Self::Machine, position: Position) -> Option<Hlc> {
         let _ = (machine, position);
         None
     }
 
-    /// What a command does that somebody has to account for, as in *purges `orders`*.
+    /// Describes a command for the audit log, as in *purges `orders`*; `None` if it is not audited.
     fn deed(command: &[u8]) -> Option<String> {
         let _ = command;
         None
@@ -67,7 +66,7 @@ pub(crate) trait Service: Send + 'static {
     }
 }
 
-/// The queues, with whoever watches them.
+/// The queues, with an optional observer.
 pub(crate) struct QueueService(pub(crate) Option<Box<dyn Observer>>);
 
 impl Service for QueueService {
@@ -118,7 +117,7 @@ impl Service for QueueService {
     }
 }
 
-/// Any machine. Its answers travel as [`wire::machine`] writes them.
+/// Any state machine. [`wire::machine`] encodes its responses.
 pub(crate) struct MachineService<M>(PhantomData<fn(M)>);
 
 impl<M> MachineService<M> {

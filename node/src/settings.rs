@@ -1,8 +1,8 @@
-//! What people may set: the same keys as flags, in the environment and in a TOML file, which win in this order.
+//! Settings: the same keys as flags, environment variables and TOML, in this order of precedence.
 //!
 //! Owns the names. `election_timeout = "150ms"` in the file is `--election-timeout 150ms` on the command line and
-//! `POSTHASTE_ELECTION_TIMEOUT=150ms` in the environment. Next: `gathered` for the places that settings come from,
-//! `ranges` for what they may be, and `config` for what becomes of them.
+//! `POSTHASTE_ELECTION_TIMEOUT=150ms` in the environment. Next: `gathered` for the sources, `ranges` for the valid
+//! values, and `config` for the result.
 
 mod gathered;
 pub mod quantities;
@@ -39,8 +39,7 @@ pub struct Settings {
     /// Shortest election timeout; each is drawn from this to twice this [default: 150ms].
     #[arg(long, value_name = "SPAN", help_heading = "Timing")]
     pub election_timeout: Option<Span>,
-    /// How often a leader says that it is there; at most a quarter of the election timeout
-    /// [default: 30ms].
+    /// How often a leader sends heartbeats; at most a quarter of the election timeout [default: 30ms].
     #[arg(long, value_name = "SPAN", help_heading = "Timing")]
     pub heartbeat_interval: Option<Span>,
     /// Leadership goes to the node of the highest priority that is well and has caught up, 0 to 255
@@ -48,9 +47,8 @@ pub struct Settings {
     #[arg(long, value_name = "N", help_heading = "Leadership")]
     #[serde(deserialize_with = "number")]
     pub priority: Option<u8>,
-    /// Let the leader answer reads from a lease, which trusts clocks: how much a second of any two
-    /// nodes' clocks may differ, like 500ppm; the same on every node [default: off, no clock is
-    /// trusted].
+    /// Let the leader answer reads from a lease, which trusts clocks: the maximum drift between any two nodes' clocks,
+    /// like 500ppm; the same on every node [default: off, no clock is trusted].
     #[arg(long, value_name = "DRIFT", help_heading = "Leadership")]
     pub read_leases: Option<Drift>,
     /// How long a message id or a retried command is recognised; the same on every node
@@ -66,11 +64,11 @@ pub struct Settings {
     /// Uncommitted bytes at which a leader refuses commands as full [default: 64MiB].
     #[arg(long, value_name = "SIZE", help_heading = "Limits")]
     pub uncommitted_bytes_max: Option<Size>,
-    /// Entries on their way to one follower [default: 256].
+    /// Entries in flight to one follower [default: 256].
     #[arg(long, value_name = "COUNT", help_heading = "Limits")]
     #[serde(deserialize_with = "number")]
     pub inflight_entries_max: Option<u64>,
-    /// Bytes on their way to one follower [default: 16MiB].
+    /// Bytes in flight to one follower [default: 16MiB].
     #[arg(long, value_name = "SIZE", help_heading = "Limits")]
     pub inflight_bytes_max: Option<Size>,
     /// Memory for recent entries [default: 64MiB].
@@ -90,19 +88,19 @@ pub struct Settings {
     /// Bytes of reads that may wait on a node [default: 64MiB].
     #[arg(long, value_name = "SIZE", help_heading = "Limits")]
     pub waiting_bytes_max: Option<Size>,
-    /// Bytes of log after which a snapshot is made and older log can go; a snapshot that is larger
-    /// than this waits for as much log as it has itself [default: 64MiB].
+    /// Bytes of log after which a snapshot is taken and older log can be deleted; raised to the snapshot's size if that
+    /// is larger [default: 64MiB].
     #[arg(long, value_name = "SIZE", help_heading = "Limits")]
     pub snapshot_log_bytes: Option<Size>,
     /// Bytes of a snapshot in one message to a node that lags [default: 1MiB].
     #[arg(long, value_name = "SIZE", help_heading = "Limits")]
     pub snapshot_chunk_bytes: Option<Size>,
-    /// A node whose disk has less room than this, and twice its newest snapshot on top, is short of space.
-    /// When a majority cannot be had without such nodes, sends are refused [default: 256MiB].
+    /// A node is short of space when it has less free than this plus twice its newest snapshot. Sends are refused when
+    /// the remaining nodes are not a majority [default: 256MiB].
     #[arg(long, value_name = "SIZE", help_heading = "Limits")]
     pub reserve_bytes: Option<Size>,
-    /// Most bytes in the data directory: when so many are there, its disk counts as full. At least twice
-    /// the reserve [default: as the disk has].
+    /// Size of the data directory at which its disk counts as full. At least twice the reserve [default: the whole
+    /// disk].
     #[arg(long, value_name = "SIZE", help_heading = "Limits")]
     pub data_bytes_max: Option<Size>,
     /// Clients connected at a time [default: 10000].
@@ -131,31 +129,31 @@ pub enum SettingsError {
     /// The file is not TOML, or a value has the wrong type.
     #[error("{file}: {reason}")]
     Toml {
-        /// Which file.
+        /// The source of the value: a file and line, or an environment variable.
         file: String,
-        /// What the parser says.
+        /// The parser's error message.
         reason: String,
     },
-    /// A key that means nothing.
+    /// The file has an unknown key.
     #[error("{file}, line {line}: unknown key `{key}`; {}", suggestion(.nearest.as_deref()))]
     UnknownKey {
-        /// Which file.
+        /// The path of the file.
         file: String,
-        /// Where, from 1.
+        /// The line number, from 1.
         line: usize,
-        /// What was written.
+        /// The key as written.
         key: String,
-        /// What was meant, probably.
+        /// The most similar known key, if one is close.
         nearest: Option<String>,
     },
     /// A value outside its range.
     #[error("{key} is {value}, but {rule}")]
     OutOfRange {
-        /// Which setting.
+        /// The name of the setting.
         key: &'static str,
-        /// What was given.
+        /// The value given.
         value: String,
-        /// What it must be.
+        /// The valid range, in words.
         rule: String,
     },
 }
@@ -167,7 +165,7 @@ fn suggestion(nearest: Option<&str>) -> String {
     }
 }
 
-/// Reads a number, bare or as text, and says which numbers there are if it is none.
+/// Reads a bare or quoted number; the error states the valid range.
 fn number<'de, D, N>(deserializer: D) -> Result<Option<N>, D::Error>
 where
     D: Deserializer<'de>,
@@ -184,7 +182,7 @@ where
     number.map(Some).ok_or_else(wrong)
 }
 
-/// All settings by name: who names one here names it everywhere.
+/// Passes the names of all settings to a macro, so that they are listed only once.
 macro_rules! with_all_settings {
     ($callback:ident) => {
         $callback! {
@@ -198,7 +196,7 @@ macro_rules! with_all_settings {
 }
 
 impl Settings {
-    /// The names of all settings, as they stand in a file.
+    /// The names of all settings, as written in a file.
     #[must_use]
     pub fn keys() -> &'static [&'static str] {
         macro_rules! names {
@@ -207,7 +205,7 @@ impl Settings {
         with_all_settings!(names)
     }
 
-    /// The names of those that are set.
+    /// The names of the settings that have a value.
     pub fn keys_set(&self) -> impl Iterator<Item = &'static str> {
         macro_rules! set {
             ($($key:ident),*) => { [$((stringify!($key), self.$key.is_some())),*] };
@@ -215,7 +213,7 @@ impl Settings {
         with_all_settings!(set).into_iter().filter_map(|(key, is_set)| is_set.then_some(key))
     }
 
-    /// Reads the text of a settings file; `file` is its name for errors. [`Gathered::from_file`] tells all errors.
+    /// Parses a settings file; `file` is its name for errors. [`Gathered::from_file`] reports all errors.
     ///
     /// # Errors
     /// It is not TOML, has an unknown key, or a value that cannot be read.
@@ -224,7 +222,7 @@ impl Settings {
         errors.into_iter().next().map_or(Ok(settings), Err)
     }
 
-    /// These settings, and those of `lower` where there is none here.
+    /// Fills unset settings from `lower`.
     #[must_use]
     pub fn or(self, lower: Self) -> Self {
         macro_rules! first_of {
@@ -233,7 +231,7 @@ impl Settings {
         with_all_settings!(first_of)
     }
 
-    /// Changes `config` as far as anything is set. [`Gathered::check`] tells all errors.
+    /// Applies the settings that have a value to `config`. [`Gathered::check`] reports all errors.
     ///
     /// # Errors
     /// A value is outside its range.

@@ -1,4 +1,4 @@
-//! A task that does not outlive whoever started it.
+//! A task that does not outlive its owner.
 
 use tokio::task::JoinHandle;
 

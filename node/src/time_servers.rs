@@ -1,7 +1,7 @@
-//! The way to the time servers and back.
+//! The UDP transport to the time servers.
 //!
-//! Owns a task for each, which sends what the engine wants to ask from a socket of its own, and passes on what comes from
-//! there. Never looks into a packet. Next: `engine::timekeeping` for when a server is asked, and what is believed.
+//! Owns a task per server, which sends the engine's requests from its own socket and forwards the replies. Never looks
+//! into a packet. Next: `engine::timekeeping` for when a server is polled, and which replies are trusted.
 
 use crate::connection::Inbound;
 use crate::resolver::Resolver;
@@ -14,18 +14,18 @@ use std::time::Duration;
 use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
 
-/// Where time servers listen, unless it is said.
+/// The default NTP port.
 const PORT: u16 = 123;
-/// A server that has not answered by then will not, or too late.
+/// The reply timeout; a later reply would be useless.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// More than any answer has.
+/// Larger than any reply.
 const ANSWER_BYTES_MAX: usize = 512;
 
-/// From one question to the next: as often as servers of strangers take it.
+/// The poll interval that public servers tolerate.
 const USUAL_INTERVAL: Micros = Micros::from_secs(64);
-/// On the same machine. Nobody is to be asked again within 15 seconds, and an interval may be a tenth shorter.
+/// For a server on this machine. Polls must be 15 seconds apart, and an interval may be a tenth shorter.
 const NEAR_INTERVAL: Micros = Micros::from_secs(17);
-/// The servers below this name are many people's, who ask simple clients for this much.
+/// Volunteers run the servers in this domain, and ask simple clients to poll this rarely.
 const POOL: &str = "pool.ntp.org";
 const POOL_INTERVAL: Micros = Micros::from_secs(30 * 60);
 
@@ -48,7 +48,7 @@ impl TimeServers {
         Self { tasks: servers.iter().enumerate().map(start).collect() }
     }
 
-    /// Sends a question. One that finds the last one still on its way is dropped: it is asked again later.
+    /// Queues a request. Drops it if the previous one is still queued; the engine polls again later.
     pub(crate) fn ask(&self, server: usize, packet: Packet) {
         if let Some((packets, _)) = self.tasks.get(server) {
             let _ = packets.try_send(packet);
@@ -100,7 +100,7 @@ async fn serve(
     mut asked: mpsc::Receiver<Packet>,
     inbox: mpsc::Sender<Inbound>,
 ) {
-    // A name may have several addresses, and some may be dead: each question tries the next.
+    // A name may have several addresses, some of them dead: move to the next after each failure.
     let (mut attempt, mut last_failure) = (0, None);
     while let Some(packet) = asked.recv().await {
         match ask(&mut resolver, attempt, &packet).await {
@@ -133,13 +133,13 @@ async fn ask(resolver: &mut Resolver, attempt: usize, packet: &Packet) -> io::Re
         SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
     };
     let socket = UdpSocket::bind((any, 0)).await?;
-    // So the system tells that nobody listens there, and drops what comes from elsewhere.
+    // A connected socket reports a closed port, and drops packets from other senders.
     socket.connect(address).await?;
     socket.send(packet).await?;
     let mut answer = vec![0; ANSWER_BYTES_MAX];
     let received = tokio::time::timeout(PATIENCE, async {
         loop {
-            // The simulated network drops nothing.
+            // The simulated network does not filter by sender.
             let (len, from) = socket.recv_from(&mut answer).await?;
             if (from.ip(), from.port()) == (address.ip(), address.port()) {
                 return io::Result::Ok(len);

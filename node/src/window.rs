@@ -1,8 +1,7 @@
-//! How much of what a node writes to a connection goes out before the other end reads.
+//! Flow control for simulated connections.
 //!
-//! A real network decides that itself, and then nothing here does anything. The simulated one takes in
-//! whatever is written, so that nobody would ever wait for a reader who does not read; there a
-//! [`WindowPort`] decides. Next: `outbound` for what waits meanwhile.
+//! On a real network this module only passes writes through. The simulated network accepts any amount, so a writer
+//! would never wait for a slow reader; there a [`WindowPort`] sets the limit. Next: `outbound` for the queued bytes.
 
 use crate::ports::WindowPort;
 use std::io;
@@ -14,7 +13,7 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 #[derive(Debug)]
 pub(crate) struct Window {
     port: Option<Arc<dyn WindowPort>>,
-    /// Who made the connection, which names it.
+    /// The dialling side's address, which identifies the connection.
     caller: SocketAddr,
 }
 

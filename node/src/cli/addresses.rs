@@ -1,7 +1,7 @@
-//! Addresses of members: `HOST:PORT` at which others can call.
+//! Validates member addresses: a `HOST:PORT` that other machines can reach.
 //!
-//! Owns what is refused, and why. Each member is told the others' addresses, and tells them to clients, so one that
-//! only means "here" leads everybody to himself.
+//! Owns the rules and their error messages. Addresses are passed on to peers and clients, so one that means "this
+//! machine" would make each of them connect to itself.
 
 use engine::wire::client::PEER_ADDRESS_BYTES_MAX;
 use std::net::{IpAddr, TcpListener};
@@ -9,7 +9,7 @@ use std::net::{IpAddr, TcpListener};
 /// Checks the address of a member: that it has a host and a port, and that others can call it.
 ///
 /// # Errors
-/// What is wrong with it, and how it is written.
+/// The address is malformed or names no single host; the message gives the remedy.
 pub fn parse_address(text: &str) -> Result<String, String> {
     let address = parse_callee(text)?;
     let host = host_of(text);
@@ -22,7 +22,7 @@ pub fn parse_address(text: &str) -> Result<String, String> {
     Ok(address)
 }
 
-/// Checks an address that is only to be called from here: that it has a host and a port.
+/// Checks an address that only this machine dials: it needs a host and a port.
 pub(super) fn parse_callee(text: &str) -> Result<String, String> {
     let form = |what: &str| format!("`{text}` {what}; write it as HOST:PORT, like 10.0.0.4:7400");
     let Some((host, port)) = text.rsplit_once(':') else {
@@ -63,7 +63,7 @@ fn is_everywhere(host: &str) -> bool {
     host == "*" || host == "0" || ip_of(host).is_some_and(is_no_place)
 }
 
-/// Whether an address means the machine of whoever uses it.
+/// Whether the host is a loopback name or address.
 fn is_loopback(address: &str) -> bool {
     let host = host_of(address);
     let name = host.trim_end_matches('.').to_ascii_lowercase();
@@ -72,28 +72,28 @@ fn is_loopback(address: &str) -> bool {
         || ip_of(host).is_some_and(|ip| ip.to_canonical().is_loopback())
 }
 
-/// Whether this machine has the host of an address. A name that cannot be resolved is somebody else's.
+/// Whether the host is this machine. A name that does not resolve counts as remote.
 pub(super) fn is_here(address: &str) -> bool {
-    // Only an address of its own can be listened on.
+    // Only a local address can be bound.
     let host = host_of(address).trim_start_matches('[').trim_end_matches(']');
     TcpListener::bind((host, 0)).is_ok()
 }
 
-/// Whether the host of an address has this name, as far as the first dot.
+/// Whether the host has this name, ignoring everything from the first dot.
 pub(super) fn is_called(address: &str, name: &str) -> bool {
     let label = |name: &str| name.split('.').next().unwrap_or_default().to_ascii_lowercase();
     !name.is_empty() && label(host_of(address)) == label(name)
 }
 
-/// Refuses `localhost` beside members on other machines, each of which would call itself.
+/// Refuses a loopback address if there are remote members, which would connect to themselves.
 ///
 /// # Errors
-/// Which address that is, and who would call itself.
+/// There are both kinds; the message names one address of each.
 pub fn check_reach<'a>(addresses: impl Iterator<Item = &'a str> + Clone) -> Result<(), String> {
     let Some(loopback) = addresses.clone().find(|address| is_loopback(address)) else {
         return Ok(());
     };
-    // Names are looked up only where there is a doubt.
+    // Resolve names only if there is a loopback address.
     let remote =
         addresses.filter(|address| !is_loopback(address)).find(|address| !is_here(address));
     match remote {
@@ -158,7 +158,7 @@ mod tests {
     fn localhost_is_refused_beside_other_machines_and_taken_among_its_own() {
         let check = |list: &[&str]| check_reach(list.iter().copied());
         assert_eq!(check(&["localhost:1", "127.0.0.1:2", "[::1]:3"]), Ok(()));
-        // 198.51.100.0/24 is nobody's (RFC 5737).
+        // 198.51.100.0/24 is reserved for documentation (RFC 5737).
         assert_eq!(check(&["198.51.100.1:1", "198.51.100.2:1"]), Ok(()));
         for loopback in ["localhost:1", "127.0.0.1:1", "[::1]:1", "LOCALHOST:1"] {
             let error = check(&["198.51.100.1:1", loopback]).unwrap_err();

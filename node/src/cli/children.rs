@@ -22,16 +22,16 @@ use tempfile::TempDir;
 
 /// Lines of a failed node's log that are shown.
 const LAST_WORDS_LINES: usize = 8;
-/// A node that was asked to stop and is still there after this is killed.
+/// A node that has not stopped this long after the signal is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often processes are looked after.
+/// How often the processes are polled.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Where the data directories are.
 pub(super) enum Home {
     /// Removed at the end.
     Temporary(TempDir),
-    /// Left alone.
+    /// Kept at the end.
     Given(PathBuf),
 }
 
@@ -58,7 +58,7 @@ impl Home {
     }
 }
 
-/// The processes of a cluster. Declared before `home`, so that they are gone before it is.
+/// The processes of a cluster. `members` comes before `home`, so that they die before it is removed.
 pub(super) struct Nodes {
     pub(super) members: Vec<Member>,
     pub(super) cluster: ClusterId,
@@ -75,7 +75,7 @@ pub(super) struct Member {
 
 impl Nodes {
     /// Initialises `count` nodes in `home` on the loopback interface, from `first_port` on or on free ports, or
-    /// takes those that are there.
+    /// reuses the nodes already there.
     pub(super) fn prepare(
         home: Home,
         count: u64,
@@ -102,7 +102,7 @@ impl Nodes {
         Ok(Self { members: members.collect(), cluster: identity.cluster, home })
     }
 
-    /// Makes it a secured cluster, if it is none yet.
+    /// Secures the cluster, unless it is secured already.
     pub(super) fn secure(&self) -> Result<(), Failure> {
         let known = self.members.first().map(|first| Secret::of(&first.data)).transpose()?;
         let secret = known.flatten().map_or_else(Secret::mint, Ok)?;
@@ -117,13 +117,13 @@ impl Nodes {
         self.members.iter().map(|member| member.address.clone()).collect()
     }
 
-    /// The member with this number, which the cluster's own nodes always have.
+    /// The member with this number, which must exist.
     pub(super) fn member(&mut self, node: NodeId) -> &mut Member {
         let found = self.members.iter_mut().find(|member| member.node == node);
         found.expect("a cluster names its members only")
     }
 
-    /// The first process that ended unasked, with what it said at last.
+    /// Describes the first process that exited unexpectedly, with the end of its log.
     pub(super) fn ended(&mut self) -> Option<String> {
         self.members.iter_mut().find_map(Member::ended)
     }
@@ -166,7 +166,7 @@ impl Nodes {
         }
     }
 
-    /// Asks all to stop, and waits for them.
+    /// Sends SIGTERM to all nodes, and waits for them.
     pub(super) fn stop_all(&mut self) {
         for member in &self.members {
             if let Some(process) = &member.process {
@@ -193,7 +193,7 @@ impl Member {
         let program = std::env::current_exe().map_err(failed)?;
         let mut command = Command::new(program);
         for variable in variables() {
-            // What is set for one node would be the same for all of them.
+            // An inherited setting would apply to every node.
             command.env_remove(variable);
         }
         let process = command
@@ -288,7 +288,7 @@ fn initialise(home: &Path, count: u64, first_port: Option<u16>) -> Result<Identi
     }
     let cluster = mint_cluster(&members)?;
     let mut identity = Identity::founder(cluster, GROUP, NodeId(1), members.clone());
-    // The first node last: its directory says that all are there.
+    // Node 1 comes last: its directory marks the cluster as complete.
     for node in (1..=count).rev() {
         identity = Identity::founder(cluster, GROUP, NodeId(node), members.clone());
         let data = data_of(home, identity.node);
@@ -299,13 +299,13 @@ fn initialise(home: &Path, count: u64, first_port: Option<u16>) -> Result<Identi
     Ok(identity)
 }
 
-/// Where ports for local clusters are looked for: below the range from which systems take the ports of
-/// outgoing connections, or one of those could take a node's port while the node restarts.
+/// Ports for local clusters. They are below the ephemeral range, so that no outgoing connection takes a node's port
+/// while the node restarts.
 const PORTS: std::ops::Range<u16> = 20_000..32_000;
 /// Ports tried before giving up.
 const PORT_ATTEMPTS_MAX: usize = 1_000;
 
-/// The ports from this one on, if nobody has them.
+/// `count` consecutive ports from `first`, if all are free.
 fn ports_from(first: u16, count: u64) -> Result<Vec<u16>, Failure> {
     let ports: Vec<u16> = (first..=u16::MAX).zip(0..count).map(|(port, _)| port).collect();
     if (ports.len() as u64) < count {
@@ -320,7 +320,7 @@ fn ports_from(first: u16, count: u64) -> Result<Vec<u16>, Failure> {
     Ok(ports)
 }
 
-/// Ports that nobody has now. All are held until all are found, so that they differ.
+/// Finds free ports. Each stays bound until all are found, so that they differ.
 fn free_ports(count: u64) -> Result<Vec<u16>, Failure> {
     let mut held = Vec::new();
     for _ in 0..PORT_ATTEMPTS_MAX {

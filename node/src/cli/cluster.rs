@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// Nobody waits longer for a line about the time.
+/// How long to wait for the cluster time before leaving out its line.
 const TIME_PATIENCE: Duration = Duration::from_secs(2);
 
 /// Run a whole cluster on this machine, to try things out.
@@ -21,15 +21,15 @@ pub(super) struct Cluster {
     /// How many nodes, 1 to 7. One failure is survived from 3 on, two from 5 on.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=7))]
     nodes: u64,
-    /// Where to keep the data directories; an earlier cluster there goes on. Without it, the data
-    /// is temporary and removed at the end.
+    /// Where to keep the data directories; an existing cluster there is resumed. Without it, the data is temporary and
+    /// removed at the end.
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
-    /// Port of the first node; the others have those that follow [default: free ones, which an earlier
-    /// cluster in --data keeps].
+    /// Port of the first node; the others use the following ports [default: free ports, or those of the existing
+    /// cluster in --data].
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     port: Option<u16>,
-    /// Let in nobody without a pass; it prints where that is.
+    /// Require a pass, and print the path of the administrator's.
     #[arg(long)]
     secure: bool,
 }
@@ -68,7 +68,7 @@ impl Cluster {
     }
 }
 
-/// What time the cluster says that it is, in words, as soon as its members have told each other.
+/// Describes the cluster time, as soon as it is known.
 async fn time_of(client: &Client) -> Option<String> {
     let known = async {
         loop {
@@ -117,7 +117,7 @@ fn introduce(nodes: &Nodes, leader: u64, time: Option<String>) {
     say!("Ctrl-C stops the cluster {what}.");
 }
 
-/// Tells of every node that ends; completes when none is left.
+/// Reports every node that exits; completes when none is left.
 async fn watch(nodes: &mut Nodes) {
     loop {
         while let Some(words) = nodes.ended() {

@@ -4,7 +4,7 @@ use engine::hlc::Hlc;
 use engine::time::Micros;
 use engine::timekeeping::TimeStatus;
 
-/// What time it is, how surely, and what stamps are worth.
+/// Describes the cluster time, its error bound, and the accuracy of stamps.
 #[must_use]
 pub fn describe_time(status: &TimeStatus) -> String {
     let Some(time) = &status.cluster else {
@@ -19,14 +19,14 @@ pub fn describe_time(status: &TimeStatus) -> String {
     let assumed = if time.is_known { "" } else { ", if their wall clocks are as good as assumed" };
     let stamps = match status.stamps.within_millis {
         Some(millis) => format!("; stamps are within {millis} ms"),
-        // There are none yet, or they are older than the knowledge.
+        // There are no stamps yet, or they predate the known cluster time.
         None => String::new(),
     };
     let (claims, voters) = (time.claims, time.voters);
     format!("cluster time {now}, within {within} by {claims} of {voters} voters{assumed}{stamps}")
 }
 
-/// A span in milliseconds, with tenths as long as they matter.
+/// Formats a span: tenths of milliseconds below 100 ms, milliseconds below 10 s, then seconds.
 #[must_use]
 pub fn describe_span(span: Micros) -> String {
     match span.0 {

@@ -1,9 +1,8 @@
-//! The first start of a founder, by the same command line as every other; and where the members are, by any start.
+//! The member flags of `start`: they found the cluster at the first start, and give current addresses at later ones.
 //!
-//! Owns the decision whether a data directory may be made. An empty one is either new or all that is left of a node
-//! that lost its own, and nobody can tell by looking at it. So all founders are asked, and each has to agree: see
-//! `roll_call`. Whoever has its directory remembers those of the others from before the first vote on, so a lost
-//! directory is made anew only if every founder has lost its own at once.
+//! Owns the decision whether a data directory may be created. An empty directory may be new or wiped, and looks the
+//! same either way. So every founder has to agree: see `roll_call`. Founders record each other's claims before the
+//! first vote, so a lost directory is recreated only if all founders have lost theirs at once.
 
 use super::Failure;
 use super::addresses::{check_reach, is_called, is_here, parse_address};
@@ -28,29 +27,29 @@ use xxhash_rust::xxh3::xxh3_64;
 /// Longest name of a cluster, bytes.
 const NAME_BYTES_MAX: usize = 100;
 
-/// Variables of the environment that stand for these flags. That for `--node` has a longer name, since
-/// `POSTHASTE_NODES` is the client's.
+/// Environment variables for these flags. The one for `--node` has a longer name, since `POSTHASTE_NODES` is the
+/// client's.
 pub(super) const VARIABLES: [&str; 4] =
     ["POSTHASTE_CLUSTER", "POSTHASTE_MEMBERS", "POSTHASTE_NODE_NUMBER", "POSTHASTE_ADDRESS"];
 
-/// With these, `start` makes the data directory if there is none, once all founders are up. Ever after, they say where
-/// the members are now.
+/// With these flags, `start` creates a missing data directory once all founders are up. At later starts they give the
+/// members' current addresses.
 #[derive(Clone, Debug, Default, clap::Args)]
 #[command(next_help_heading = "Members")]
 pub(super) struct Founding {
-    /// A name for the cluster, the same on every node. Together with the members it makes the cluster's id; or the id
-    /// itself, as `init` prints it.
+    /// The cluster's name, the same on every node; its id is derived from name and members. Or the id itself, as `init`
+    /// prints it.
     #[arg(long, value_name = "NAME")]
     cluster: Option<ClusterName>,
-    /// A member that the cluster begins with, and where the others and the clients reach it; once for each, or
-    /// separated by commas. The same on every node. Later, where a member is now, if its address has changed.
+    /// A founder and its address; repeat the flag or use commas. The same on every node. At later starts, the current
+    /// address of a member that has moved.
     #[arg(long = "member", value_name = "N=HOST:PORT", value_delimiter = ',')]
     members: Vec<Member>,
     /// Which of the members this is [default: the one whose host is this machine].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     node: Option<u64>,
-    /// Where the others and the clients reach this node now, if its address has changed. The node remembers it, and the
-    /// cluster takes it up [default: as --member says, or as it was].
+    /// This node's new address, if it has moved. The node remembers it, and the cluster adopts it [default: from
+    /// --member, or unchanged].
     #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
     address: Option<String>,
 }
@@ -80,7 +79,7 @@ impl FromStr for ClusterName {
 }
 
 impl ClusterName {
-    /// The id of the cluster of this name that these members found.
+    /// The cluster id for this name and these founders.
     fn id(&self, members: &[(NodeId, String)]) -> ClusterId {
         match self {
             Self::Id(id) => *id,
@@ -97,7 +96,7 @@ impl ClusterName {
     }
 }
 
-/// What stands for the name in the half of a cluster's id that is random otherwise.
+/// The hash of the name, which fills the otherwise random half of a cluster id.
 fn random_half(name: &str) -> [u8; 8] {
     xxh3_64(name.as_bytes()).to_le_bytes()
 }
@@ -111,7 +110,7 @@ impl std::fmt::Display for ClusterName {
     }
 }
 
-/// The cluster that a node shall found if it has not yet, and where its members are.
+/// The validated flags: the cluster to found, and its members' addresses.
 #[derive(Debug)]
 pub(super) struct Founders {
     /// Not needed by a node that has its directory.
@@ -122,7 +121,7 @@ pub(super) struct Founders {
 }
 
 impl Founding {
-    /// What the flags and the environment say, where flags win; `None` if they say nothing. Errors are all told.
+    /// Merges flags and environment, where flags win; `None` if neither sets anything. Reports all errors.
     pub(super) fn read(
         mut self,
         variable: impl Fn(&str) -> Option<String>,
@@ -173,7 +172,7 @@ impl Founding {
                 (Some(_), ..) | (_, Some(_), _) => Err(INCOMPLETE.into()),
             };
         }
-        // Of a cluster that runs, some may be named and others not.
+        // For an existing cluster the list may be partial.
         let some_node = node.filter(|_| name.is_some()).unwrap_or(members[0].0);
         members = check_members(some_node, members)?;
         let all = members.iter().map(|(_, address)| address.as_str());
@@ -182,12 +181,12 @@ impl Founding {
     }
 }
 
-/// What a first start lacks.
+/// The error for a first start with missing flags.
 const INCOMPLETE: &str = "a first start needs both --cluster NAME and a --member N=HOST:PORT for each founder; a node \
                           that has its data directory needs neither";
 
 impl Founders {
-    /// What is in the way of a first start, if there is no node in `data` yet.
+    /// The error that would prevent a first start, if `data` holds no node yet.
     pub(super) fn check_directory(&self, data: &Path) -> Option<String> {
         let is_first = !data.join(FileName::Identity.to_string()).exists();
         let cluster = is_first.then(|| self.cluster(data))?;
@@ -204,7 +203,7 @@ impl Founders {
         Ok(cluster)
     }
 
-    /// The directory of the node as it is, or made with the consent of all founders. `None` if `stop` came before.
+    /// Opens the node's directory, or creates it with the consent of all founders. `None` if `stop` completes first.
     pub(super) async fn open_or_found(
         &self,
         setup: &mut Setup,
@@ -238,15 +237,15 @@ impl Founders {
                 Ok(Some((disk, identity)))
             }
             Err(Objection { by, address }) => {
-                // Whoever joins with this directory must not be taken for the founder.
+                // A node that later joins with this directory must not be mistaken for the founder.
                 clear_claims(data)?;
                 Err(lost(data, &identity, by, &address).into())
             }
         }
     }
 
-    /// Looks whether the directory that is there is the right one. It may be of a node that joined later, and the list
-    /// of founders may have been brought up to date since.
+    /// Checks that the existing directory belongs to the named cluster. Members are not compared: the node may have
+    /// joined later, and the list may have been updated.
     fn compare(&self, data: &Path, identity: &Identity) -> Result<(), Failure> {
         let (cluster, shown) = (identity.cluster, data.display());
         if let Some(name) = self.name.as_ref().filter(|name| !name.is_of(cluster)) {
@@ -259,14 +258,14 @@ impl Founders {
         Ok(())
     }
 
-    /// Where the node of this identity is now, and where others may be.
+    /// The addresses that the flags give for this node and for the others.
     fn places(&self, identity: &Identity) -> Result<Places, Failure> {
         let node = identity.node;
         let (own, others): (Vec<_>, Vec<_>) =
             self.members.iter().cloned().partition(|(member, _)| *member == node);
         if let Some(address) = &self.address {
             self.check_own_address(node, address)?;
-            // Without a list it is the founders who may be elsewhere.
+            // Without --member, check against the founders' addresses.
             let others = if self.members.is_empty() { &identity.members } else { &others };
             let others = others.iter().filter(|(member, _)| *member != node);
             check_reach(others.map(|(_, address)| address).chain([address]).map(String::as_str))?;
@@ -275,7 +274,7 @@ impl Founders {
         Ok(Places { own: self.address.clone().or(listed), others })
     }
 
-    /// Whether the two flags that can say where this node is agree.
+    /// Checks that --address and --member agree on this node's address.
     fn check_own_address(&self, node: NodeId, address: &str) -> Result<(), Failure> {
         let contradicts =
             |(member, listed): &&(NodeId, String)| (*member == node) != (listed == address);
@@ -312,7 +311,7 @@ impl Founders {
             found.collect::<Vec<_>>()
         };
         let mut here = find(&is_here);
-        // A container that has just been started is told its name before anybody can resolve it.
+        // A new container knows its host name before the name resolves.
         if here.is_empty()
             && let Some(name) = variable("HOSTNAME")
         {
@@ -332,7 +331,7 @@ impl Founders {
     }
 }
 
-/// The directory, if it is a node's.
+/// Opens the directory, if it holds a node.
 fn open_existing(data: &Path) -> Result<Option<(FileDisk, Identity)>, Failure> {
     let mut disk = match FileDisk::open(data) {
         Ok(disk) => disk,
@@ -349,7 +348,7 @@ fn open_existing(data: &Path) -> Result<Option<(FileDisk, Identity)>, Failure> {
 /// The claim of a directory that has no identity yet. It outlives a restart, since the others may know it already.
 fn own_claim(data: &Path, identity: &Identity) -> Result<Claim, Failure> {
     let claim = match read_or_make_claim(data, &identity.address) {
-        // An earlier first start was for another address, and came to nothing.
+        // An earlier, unfinished first start used a different address.
         Err(ClaimError::OtherAddress { .. }) => {
             clear_claims(data)?;
             read_or_make_claim(data, &identity.address)
@@ -357,7 +356,7 @@ fn own_claim(data: &Path, identity: &Identity) -> Result<Claim, Failure> {
         claim => claim,
     };
     claim.map_err(|error| match error {
-        // A claim is bound to a node only once that has its identity.
+        // A claim is bound to a node only after its identity is written.
         ClaimError::Damaged { file, .. } => format!(
             "{file} is that of a node, or damaged, and the node's identity is missing beside it. Put the whole \
              directory back; if it is lost, empty it and start again, to be told how the node comes back"
@@ -371,8 +370,8 @@ fn clear_claims(data: &Path) -> Result<(), Failure> {
     Claims::clear(data).map_err(|error| format!("cannot clear {}: {error}", data.display()).into())
 }
 
-/// Makes the directory, and writes down who the others are. The identity comes first: a claim that is bound to a node
-/// without one has lost it. A node that is interrupted between the two learns the others' claims when they call.
+/// Initialises the directory, and records the other founders' claims. The identity comes first, since a bound claim
+/// without one means that it was lost. After a crash in between, the node learns the claims when its peers connect.
 fn found(
     data: &Path,
     disk: &mut FileDisk,
@@ -462,7 +461,7 @@ mod tests {
 
     #[test]
     fn a_node_finds_itself_among_the_members_if_only_one_of_them_is_here() {
-        // Those in 198.51.100.0/24 are nobody's (RFC 5737).
+        // 198.51.100.0/24 is reserved for documentation (RFC 5737).
         let find = |hosts: [&str; 3]| {
             let members = (1..).map(NodeId).zip(hosts.map(|host| format!("{host}:7400")));
             let name = Some(ClusterName::Name("orders".to_owned()));

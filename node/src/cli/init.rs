@@ -1,7 +1,7 @@
 //! `node init`: the data directory of a new node.
 
 use super::addresses::{check_reach, parse_address};
-use super::secure::{GivenSecret, VARIABLE, secure, tell_pass};
+use super::secure::{GivenSecret, VARIABLE, print_pass_hint, secure};
 use super::shell::quoted;
 use super::{Failure, STRONG};
 use crate::DiskPort;
@@ -21,9 +21,9 @@ pub(super) const GROUP: GroupId = GroupId(0);
 
 /// Make the data directory of a node that a new cluster begins with.
 ///
-/// The directory belongs to that node for ever. Run this once for each node that the cluster begins with: first
-/// with `--cluster new`, then with the id that it prints. The members are the same every time, and the id fits no
-/// others. For a node that comes later there is `join`; and where nobody types commands, `start` can do this itself.
+/// The directory belongs to that node for ever. Run this once for each founder: first with `--cluster new`, then with
+/// the id that it prints. Give the same members every time; the id is valid only for them. Add later nodes with `join`.
+/// In automated deployments, `start` can create the directory itself.
 #[derive(Debug, clap::Args)]
 pub(super) struct Init {
     /// Directory to make; must be empty or not there yet.
@@ -38,8 +38,8 @@ pub(super) struct Init {
     /// A member and where the others and the clients reach it; once for each, this one too.
     #[arg(long = "member", value_name = "N=HOST:PORT", required = true)]
     members: Vec<Member>,
-    /// Make the secret of a secured cluster, which encrypts and lets in nobody without a pass. The others get it as this
-    /// prints.
+    /// Generate the secret of a secured cluster, which encrypts traffic and requires a pass. Prints how to give it to
+    /// the other nodes.
     #[arg(long, conflicts_with = "secret_file")]
     secure: bool,
     #[command(flatten)]
@@ -65,7 +65,7 @@ impl FromStr for ClusterChoice {
     }
 }
 
-/// A founder, as people write it.
+/// A founder as given by `--member`.
 #[derive(Clone, Debug)]
 pub(super) struct Member {
     pub(super) node: NodeId,
@@ -86,9 +86,9 @@ impl FromStr for Member {
     }
 }
 
-/// A cluster that one member founds is made together with that member's directory: whoever has its id
-/// already has lost that directory, or wants to add a node. A founder made anew would lead itself at once,
-/// and what it acknowledged would be lost when the nodes that joined it are heard.
+/// A single founder's cluster id is created together with its directory. So an operator who already has the id has lost
+/// that directory, or wants to add a node. A recreated founder would elect itself at once, and lose what it
+/// acknowledged when it hears from the nodes that had joined.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "cluster {cluster} has begun, and no founder can be missing from a list of one member. To add a node \
@@ -120,13 +120,13 @@ impl Init {
         };
         let mut disk = FileDisk::create(&self.data)?;
         if let Some(secret) = &secret {
-            // Before there is a node that could be started without it.
+            // Store the secret first, so that the node can never start without it.
             secret.keep(&self.data)?;
         }
         let data = self.data.display();
         Store::format(disk.recovery(), &identity)
             .map_err(|error| format!("cannot initialise {data}: {error}"))?;
-        // They would pass it off as the directory that was here before.
+        // Leftover claims would make this directory pass for the previous node's.
         Claims::clear(&self.data)
             .map_err(|error| format!("cannot clear the claims in {data}: {error}"))?;
 
@@ -136,7 +136,7 @@ impl Init {
         print_others(&identity, secret.as_ref());
         if let Some(secret) = &secret {
             secure(&self.data, secret, &identity)?;
-            tell_pass(&self.data);
+            print_pass_hint(&self.data);
         }
         say!("Start this node:\n\n  {} start --data {}", program(), quoted(&self.data));
         Ok(ExitCode::SUCCESS)
@@ -171,7 +171,7 @@ pub(super) fn mint_cluster(members: &[(NodeId, String)]) -> Result<ClusterId, Fa
         getrandom::fill(&mut random)
             .map_err(|error| format!("the system gives no entropy for a cluster id: {error}"))?;
         let id = ClusterId::mint(random, GROUP, members);
-        // One in 64 is a UUID as others know them (version 4 of RFC 9562), and some programs take no others.
+        // One id in 64 is a valid version 4 UUID (RFC 9562), and some programs accept no other.
         if uuid::Uuid::from_bytes(id.0).get_version() == Some(uuid::Version::Random)
             && uuid::Uuid::from_bytes(id.0).get_variant() == uuid::Variant::RFC4122
         {
@@ -180,7 +180,7 @@ pub(super) fn mint_cluster(members: &[(NodeId, String)]) -> Result<ClusterId, Fa
     }
 }
 
-/// The members, if they make sense, ordered by node.
+/// Validates the members, and sorts them by node.
 pub(super) fn check_members(
     node: NodeId,
     mut members: Vec<(NodeId, String)>,

@@ -1,7 +1,6 @@
 //! `node inspect`: what is in a data directory, whatever state it is in.
 //!
-//! Owns the words and the JSON. Never writes to the directory. Next: `engine::storage::Inspection`,
-//! which looks.
+//! Owns the text and JSON output. Never writes to the directory. Next: `engine::storage::Inspection`, which reads it.
 
 use super::{Failure, STRONG};
 use crate::claims::{self, ClaimError};
@@ -18,14 +17,14 @@ use std::process::ExitCode;
 
 /// Show what is in a data directory, and check it; its node must be stopped.
 ///
-/// It shows whose it is, its segments and snapshots, what its node would start with, and everything that is damaged,
-/// with the reason. Every byte is read and checked; nothing is written.
+/// Shows the directory's owner, its segments and snapshots, the state its node would start with, and all damage with
+/// the reason. Every byte is read and checked; nothing is written.
 #[derive(Debug, clap::Args)]
 pub(super) struct Inspect {
     /// The data directory.
     #[arg(value_name = "DATA", required_unless_present = "directory")]
     data: Option<PathBuf>,
-    /// The data directory, as the other commands have it.
+    /// The data directory, as a flag like in the other commands.
     #[arg(long = "data", value_name = "DIR", id = "directory", conflicts_with = "data")]
     directory: Option<PathBuf>,
     /// Exit with a failure if anything is damaged.
@@ -34,7 +33,7 @@ pub(super) struct Inspect {
     /// Show every record instead, each on a line, and where records are damaged.
     #[arg(long, conflicts_with = "verify")]
     records: bool,
-    /// Only those of one segment, numbered as its file is.
+    /// Show only the records of this segment, by the number in its file name.
     #[arg(long, value_name = "HEX", requires = "records", value_parser = parse_segment)]
     segment: Option<u64>,
     /// As JSON, for programs.
@@ -45,21 +44,21 @@ pub(super) struct Inspect {
 impl Inspect {
     /// The directory, whichever way it was given.
     fn data(&self) -> &Path {
-        self.data.as_ref().or(self.directory.as_ref()).expect("the command line asks for one")
+        self.data.as_ref().or(self.directory.as_ref()).expect("clap requires a directory")
     }
 
     pub(super) fn run(self) -> Result<ExitCode, Failure> {
         let mut disk = Directory::open_to_look(self.data())?;
         if self.records {
             return match self.list(&mut disk) {
-                // Whoever reads the list has seen enough.
+                // The reader closed the pipe, as `head` does.
                 Err(error) if is_broken_pipe(&error) => Ok(ExitCode::SUCCESS),
                 listed => listed.map(|()| ExitCode::SUCCESS),
             };
         }
         let mut inspection = Inspection::of(&mut disk)
             .map_err(|error| format!("cannot inspect {}: {error}", self.data().display()))?;
-        // Without an identity nobody can tell whose they should be.
+        // The claim files cannot be verified without the identity.
         let identity = inspection.identity.as_ref().ok();
         let claims =
             identity.map_or_else(Vec::new, |identity| claims::inspect(self.data(), identity));

@@ -1,15 +1,14 @@
-//! `node join`: a further node for a cluster that runs.
+//! `node join`: adds a node to a running cluster.
 //!
-//! Before it asks for anything it writes down under which claim it will: whoever holds the claim holds
-//! the place, so a second run goes on where the first one ended, and a directory that was lost cannot
-//! be mistaken for the one that joined. Next: `start` for how it runs, and
-//! `engine::raft::membership` for what the leader makes of the claim.
+//! Persists its claim before it asks to join. The claim identifies the new member, so a second run resumes the first,
+//! and a wiped directory cannot be mistaken for the one that joined. Next: `start` for how the node runs, and
+//! `engine::raft::membership` for how the leader uses the claim.
 
 use super::addresses::{check_reach, parse_address, parse_callee};
 use super::init::GROUP;
 use super::shell::quoted;
 use super::signals::stop_signal;
-use super::start::{How, Setup};
+use super::start::{RunArgs, Setup};
 use super::{Failure, runtime};
 use crate::DiskPort;
 use crate::claims::{address_of, read_or_make_claim};
@@ -25,17 +24,17 @@ use std::process::ExitCode;
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// How long the cluster is looked for.
+/// How long to try to reach the cluster.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
-/// A question is repeated after this, and the reason why it is not answered is told.
+/// After this a request is retried, and the reason is logged.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often a joining node looks how far it is.
+/// How often a joining node polls its progress.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Join a cluster that runs, and run the node.
+/// Join a running cluster, and run the node.
 ///
-/// It gets the log first, and votes as soon as it has caught up. From then on it can be started by `start`. Run again,
-/// this goes on where it was.
+/// The node gets the log first, and votes as soon as it has caught up. Use `start` from then on. If interrupted, run
+/// this again to resume.
 #[derive(Debug, clap::Args)]
 pub(super) struct Join {
     /// Where the others and the clients will reach this node, HOST:PORT.
@@ -54,15 +53,15 @@ pub(super) struct Join {
     #[arg(long)]
     learner: bool,
     #[command(flatten)]
-    how: How,
+    run_args: RunArgs,
 }
 
 impl Join {
     pub(super) fn run(self) -> Result<ExitCode, Failure> {
-        let Self { address, cluster_addresses, learner, how } = self;
+        let Self { address, cluster_addresses, learner, run_args } = self;
         let addresses = cluster_addresses.iter().chain([&address]);
         check_reach(addresses.map(String::as_str))?;
-        let setup = how.setup("any empty directory will do")?;
+        let setup = run_args.setup("any empty directory will do")?;
         let mut disk = FileDisk::create(&setup.data)?;
         let known = known_identity(&mut disk, &setup.data, &address)?;
         runtime()?.block_on(async {
@@ -72,9 +71,9 @@ impl Join {
                 None => {
                     setup.keep_secret()?;
                     let claim = read_or_make_claim(&setup.data, &address)?;
-                    let place = Place { address, claim, learner };
-                    let way = Way::new(&setup.data, cluster_addresses.clone())?;
-                    let asked = place.ask(&way);
+                    let request = JoinRequest { address, claim, learner };
+                    let connector = Connector::new(&setup.data, cluster_addresses.clone())?;
+                    let asked = request.ask(&connector);
                     let identity = tokio::select! {
                         biased;
                         _ = &mut stop => return Ok(ExitCode::SUCCESS),
@@ -116,17 +115,17 @@ fn known_identity(
     }
 }
 
-/// The place that a node asks for.
-struct Place {
+/// A request to become a member.
+struct JoinRequest {
     address: String,
     claim: Claim,
     learner: bool,
 }
 
-impl Place {
-    /// Asks the leader for it, for as long as it takes.
-    async fn ask(self, way: &Way) -> Result<Identity, Failure> {
-        let client = way.connect().await?;
+impl JoinRequest {
+    /// Sends the request to the leader, and retries temporary failures for ever.
+    async fn ask(self, connector: &Connector) -> Result<Identity, Failure> {
+        let client = connector.connect().await?;
         let cluster = client.nodes().cluster.expect("a connected client knows its cluster");
         tracing::info!("asking cluster {cluster} for a place at {}", self.address);
         let step = Step::Add {
@@ -149,7 +148,7 @@ impl Place {
         Ok(Identity { cluster, group: GROUP, node, address, members: Vec::new() })
     }
 
-    /// Whether to ask again after this.
+    /// `Ok` if the error is temporary, so that the request should be retried.
     fn judge(&self, error: CallError) -> Result<(), Failure> {
         match error {
             CallError::Rejected(Rejected::Change(ChangeError::AddressTaken { address, node })) => {
@@ -185,13 +184,13 @@ impl Place {
 }
 
 /// How a node reaches its cluster as a client.
-struct Way {
+struct Connector {
     addresses: Vec<String>,
     /// As the administrator, if the cluster is secured.
     pass: Option<Pass>,
 }
 
-impl Way {
+impl Connector {
     fn new(data: &Path, addresses: Vec<String>) -> Result<Self, Failure> {
         let secret = Secret::of(data)?;
         let pass = secret.map(|secret| secret.administrator(addresses.clone())).transpose()?;
@@ -214,10 +213,10 @@ async fn run_and_tell(
     cluster: Vec<String>,
     stop: impl Future<Output = &'static str> + Send + 'static,
 ) -> Result<ExitCode, Failure> {
-    let (node, way) = (identity.node, Way::new(&setup.data, cluster)?);
+    let (node, connector) = (identity.node, Connector::new(&setup.data, cluster)?);
     let teller = tokio::spawn(async move {
-        // Only tells: the node joins without it.
-        if let Err(error) = tell_progress(node, &way).await {
+        // This only logs progress; joining does not depend on it.
+        if let Err(error) = tell_progress(node, &connector).await {
             tracing::warn!("cannot tell how far node {node} is: {error}");
         }
     });
@@ -226,9 +225,9 @@ async fn run_and_tell(
     served
 }
 
-/// Tells how far the node is until it is what it shall be.
-async fn tell_progress(node: NodeId, way: &Way) -> Result<(), Failure> {
-    let client = way.connect().await?.with_timeout(ASK_TIMEOUT);
+/// Logs the node's progress until it has caught up in its intended role.
+async fn tell_progress(node: NodeId, connector: &Connector) -> Result<(), Failure> {
+    let client = connector.connect().await?.with_timeout(ASK_TIMEOUT);
     let mut told = String::new();
     loop {
         if let Ok(members) = client.members().await

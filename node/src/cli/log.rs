@@ -1,8 +1,8 @@
-//! The log of a node, on standard error, and what becomes of a node that cannot write it.
+//! Logging to standard error, and the handling of panics.
 //!
-//! A full disk, a rotated file or a logger that died must not end a node, still less all that log at once: a line
-//! that cannot be written is lost. Panics are the contrary. One ends only its task, and what is left looks well and
-//! does half its work, so here it ends the process: a crash is safe, and a supervisor sees it.
+//! A full disk, a rotated file or a dead logger must not stop a node, let alone all nodes at once: a line that cannot
+//! be written is dropped. A panic, however, ends the process. If it ended only its task, the node would look healthy
+//! and do half its work; a crash is safe, and a supervisor sees it.
 
 use crate::settings::LogFormat;
 use std::io::IsTerminal;
@@ -11,14 +11,14 @@ use tracing::level_filters::LevelFilter;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
 
-/// What is logged, in the manner of `info,node=debug`.
+/// Holds the log filter, such as `info,node=debug`.
 const FILTER_VARIABLE: &str = "RUST_LOG";
-/// Parts of the program that log, each of which may be named alone.
+/// Log targets that a filter may name without a level.
 const PARTS: [&str; 2] = ["node", "client"];
 /// The code with which Rust programs end after a panic.
 const PANIC_CODE: i32 = 101;
 
-/// Begins to log.
+/// Installs the logger and the panic hook.
 pub(super) fn start_log(format: LogFormat) {
     let wanted = std::env::var_os(FILTER_VARIABLE).map(|text| text.to_string_lossy().into_owned());
     let filter = parse_filter(wanted.as_deref().unwrap_or_default());
@@ -26,7 +26,7 @@ pub(super) fn start_log(format: LogFormat) {
         Ok(filter) => (filter, None),
         Err(trouble) => (default_filter(), Some(trouble)),
     };
-    // A line about a line that could not be written has no better chance, and panics.
+    // Reporting a failed write would fail too, and panic.
     let lines = tracing_subscriber::fmt::layer().log_internal_errors(false);
     let lines = lines.with_writer(std::io::stderr);
     let log = tracing_subscriber::registry().with(filter);
@@ -58,7 +58,7 @@ fn parse_filter(text: &str) -> Result<Targets, String> {
              like info,node=debug"
         )
     };
-    // The parser takes a misspelt level for a part of the program, and then nothing else is logged.
+    // The parser takes a misspelt level for a target, which disables all other logging.
     let is_part = |word: &str| PARTS.iter().any(|part| word.starts_with(part));
     let is_known =
         |word: &&str| word.contains('=') || word.parse::<LevelFilter>().is_ok() || is_part(word);
@@ -68,7 +68,7 @@ fn parse_filter(text: &str) -> Result<Targets, String> {
     Targets::from_str(&words.join(",")).map_err(|error| cannot_read(error.to_string()))
 }
 
-/// Lets a panic in any task or thread end the process, once it is told.
+/// Makes a panic in any task or thread end the process, after printing it.
 fn end_on_panic() {
     let tell = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
@@ -115,7 +115,7 @@ mod tests {
         }
     }
 
-    /// Runs itself as another process, which has to end.
+    /// Runs itself as a child process, which must exit.
     #[test]
     fn a_panic_in_a_thread_ends_the_process() {
         const IS_CHILD: &str = "POSTHASTE_TEST_PANICS";

@@ -1,6 +1,6 @@
-//! The command line: what is asked, and how failures are told.
+//! The command line: parsing, dispatch and error output.
 //!
-//! Owns the names of the commands and flags. Next: `start` for a node, `demo` for a show of it all.
+//! Owns the names of the commands and flags. Next: `start` for a node, `demo` for a demonstration.
 
 #[macro_use]
 mod print;
@@ -51,7 +51,7 @@ struct Cli {
     command: Command,
 }
 
-// What each is for stands with its arguments: the first sentence in the list of all, the rest in its own help.
+// A command's help is the doc of its arguments' struct; the first sentence appears in the list of commands.
 #[derive(Debug, Subcommand)]
 enum Command {
     Init(init::Init),
@@ -63,7 +63,7 @@ enum Command {
     Secure(secure::Secure),
     Pass(pass::CertifiedPass),
     Cluster(cluster::Cluster),
-    /// Measure what a node takes of memory, disk and time.
+    /// Measure a node's use of memory, disk and time.
     #[command(subcommand)]
     Bench(bench::Bench),
     Demo(demo::Demo),
@@ -71,7 +71,7 @@ enum Command {
     Man(pages::Man),
 }
 
-/// What goes wrong on the command line: a sentence for people, which says what to do.
+/// The error of a command: a readable message that names the remedy.
 pub(crate) type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 /// The command line's definition.
@@ -101,12 +101,12 @@ pub fn main() -> ExitCode {
         Ok(code) => code,
         Err(failure) => {
             let red = AnsiColor::Red.on_default().bold();
-            // The exit code says it too, should nobody be able to read this.
+            // If this write fails, the exit code still reports the failure.
             let _ = writeln!(anstream::stderr(), "{red}error:{red:#} {failure}");
             ExitCode::FAILURE
         }
     }
 }
 
-/// How what matters most is shown.
+/// The style of emphasised output.
 pub(crate) const STRONG: Style = Style::new().bold();

@@ -1,5 +1,4 @@
-//! What shells and manuals know of this program: completions and manual pages, made from the command line's own
-//! definition.
+//! Shell completions and manual pages, generated from the command line's definition.
 
 use super::{Failure, command};
 use crate::program::program;
@@ -8,10 +7,10 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-/// Print what a shell needs to complete commands, as in `source <(posthasted completions bash)`.
+/// Print a shell completion script, as in `source <(posthasted completions bash)`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Completions {
-    /// Shell
+    /// The shell to generate the script for.
     shell: Shell,
 }
 
@@ -25,7 +24,7 @@ pub(super) struct Man {
 
 impl Completions {
     pub(super) fn run(self) -> Result<ExitCode, Failure> {
-        // Made in memory: the generator panics where it cannot write.
+        // Generate into memory: the generator panics on a write error.
         let mut script = Vec::new();
         clap_complete::generate(self.shell, &mut command(), program(), &mut script);
         io::stdout().lock().write_all(&script)?;
@@ -52,7 +51,7 @@ impl Man {
 /// under the names that systems expect.
 ///
 /// # Errors
-/// The system refuses.
+/// The folder or a file cannot be written.
 pub fn write_pages(folder: &Path) -> io::Result<()> {
     std::fs::create_dir_all(folder)?;
     clap_mangen::generate_to(command(), folder)?;

@@ -1,4 +1,4 @@
-//! `node pass`: a pass whose holder shows a certificate.
+//! `node pass`: issues a pass with a client certificate.
 //!
 //! Next: `posthaste user add` for passes with a token.
 
@@ -13,10 +13,10 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-/// Make a pass that has a certificate in the place of a token.
+/// Make a pass that has a certificate instead of a token.
 ///
-/// For programs and proxies that know users by their certificates. Run it on the machine of a node while the cluster is
-/// up. The certificate counts for as long as the user is there and the cluster has this secret.
+/// For programs and proxies that identify users by certificate. Run it on a node's machine while the cluster is up. The
+/// certificate is valid while the user exists and the cluster has this secret.
 #[derive(Debug, clap::Args)]
 pub(super) struct CertifiedPass {
     /// The node's data directory.

@@ -1,7 +1,7 @@
 //! What commands print on standard output.
 //!
-//! Its reader may be gone and its disk may be full. By then the command has often done its work, a directory or a
-//! cluster, so it goes on to its end, and says there that it was not heard.
+//! Writes may fail, on a closed pipe or a full disk. By then the command has often created a directory or a cluster, so
+//! it runs to its end and reports the failure there.
 
 use super::Failure;
 use std::fmt;
@@ -19,7 +19,7 @@ macro_rules! say {
 
 pub(crate) fn print(line: fmt::Arguments<'_>) {
     match writeln!(anstream::stdout(), "{line}") {
-        // Whoever closed the pipe has seen enough.
+        // A closed pipe is not an error: the reader has seen enough.
         Err(error) if error.kind() != ErrorKind::BrokenPipe => {
             let _ = FAILURE.set(error.to_string());
         }

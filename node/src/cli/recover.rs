@@ -1,8 +1,7 @@
-//! `node recover-from-lost-quorum`: a new cluster of one, out of what a survivor has.
+//! `node recover-from-lost-quorum`: rescues a survivor's data into a new single-node cluster.
 //!
-//! Owns the words, which are most of it: that something may be lost, what, and that another directory
-//! may have more. Without the old cluster's id it only looks. Next: `engine::storage::Rescue`, which
-//! copies.
+//! Owns the report and its warnings: what may be lost, and that another directory may have more. Without the old
+//! cluster's id it is a dry run. Next: `engine::storage::Rescue`, which copies.
 
 use super::addresses::parse_address;
 use super::init::mint_cluster;
@@ -19,7 +18,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-/// When a majority is lost for good: make a new cluster of one out of what a survivor has.
+/// When a majority is lost for good: make a new single-node cluster from a survivor's data.
 ///
 /// While a majority can still be brought back, bring it back instead: this
 /// command may lose messages that were acknowledged. Without --confirm-cluster it only reports what
@@ -32,10 +31,10 @@ pub(super) struct Recover {
     /// Directory to make for the new cluster's node; must be empty or not there yet.
     #[arg(long, value_name = "NEWDIR")]
     data: PathBuf,
-    /// The old cluster's id, as the report shows it: do it.
+    /// Confirm the rescue with the old cluster's id, as the report shows it.
     #[arg(long, value_name = "ID", value_parser = parse_cluster)]
     confirm_cluster: Option<ClusterId>,
-    /// Where clients and further nodes will reach the new node; where the survivor was, unless given.
+    /// Where clients and further nodes will reach the new node [default: the survivor's address].
     #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
     address: Option<String>,
 }
@@ -97,7 +96,7 @@ impl Recover {
         say!();
     }
 
-    /// What may happen, and how to go on.
+    /// Prints the risks and the next steps.
     fn explain(&self, cluster: ClusterId) {
         let address = self.address.as_ref();
         let address =
@@ -142,7 +141,7 @@ impl Recover {
         let secret = Secret::of(&self.from)?;
         let mut target = FileDisk::create(&self.data)?;
         if let Some(secret) = secret {
-            // What was secured stays so, and whoever had a pass can go on with it.
+            // A secured cluster stays secured, and existing passes stay valid.
             secret.keep(&self.data)?;
         }
         let last = rescue.findings().last.index;
@@ -168,7 +167,7 @@ impl Recover {
     }
 }
 
-/// What ext4 puts into every new file system, which is often mounted where the data shall be.
+/// ext4 creates this in every new file system, and a data directory is often a mount point.
 const LOST_AND_FOUND: &str = "lost+found";
 
 /// Refuses a directory with anything in it, ours or not.

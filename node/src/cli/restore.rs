@@ -1,4 +1,4 @@
-//! `node restore`: a new cluster of one, out of a backup.
+//! `node restore`: creates a new single-node cluster from a backup.
 //!
 //! Owns the order: the whole file is checked before anything is written. Next: `engine::storage::restore`,
 //! which writes.
@@ -6,7 +6,7 @@
 use super::addresses::parse_address;
 use super::init::mint_cluster;
 use super::recover::check_is_empty;
-use super::secure::{GivenSecret, secure, tell_pass};
+use super::secure::{GivenSecret, print_pass_hint, secure};
 use super::shell::quoted;
 use super::{Failure, STRONG};
 use crate::DiskPort;
@@ -24,10 +24,9 @@ use std::process::ExitCode;
 
 /// Make a new cluster of one node out of a backup.
 ///
-/// It has everything that is in a file of `posthaste backup`: queues, leases, and the ids and sessions by which a repeated send is known. The cluster has a
-/// new id, so nothing of the old one mixes with it; clients that name the cluster have to name the new
-/// one. The other nodes join it with `join`, each with an empty directory. The file is checked from
-/// its beginning to its end before anything is written.
+/// Restores everything in a file from `posthaste backup`: queues, leases, and the ids and sessions that deduplicate
+/// sends. The cluster gets a new id, so it never mixes with the old one; clients that name the cluster must use the new
+/// id. The other nodes use `join`, each with an empty directory. The whole file is checked before anything is written.
 #[derive(Debug, clap::Args)]
 pub(super) struct Restore {
     /// The backup.
@@ -53,7 +52,7 @@ impl Restore {
         let members = vec![(node, self.address.clone())];
         let identity = Identity::founder(mint_cluster(&members)?, header.group, node, members);
         let given = self.secret.read()?;
-        // Whoever reaches the new cluster must not read what only users might read before.
+        // A backup with users must not become an open cluster.
         let is_new = given.is_none() && state.has_users();
         let secret = if is_new { Some(Secret::mint()?) } else { given };
         let mut target = FileDisk::create(&self.data)?;
@@ -89,7 +88,7 @@ impl Restore {
             say!(
                 "\nThey need the cluster's secret, which is in {file}: give each --secret-file FILE.\n"
             );
-            tell_pass(&self.data);
+            print_pass_hint(&self.data);
         }
         if is_new {
             say!(
@@ -120,7 +119,7 @@ impl Restore {
     }
 }
 
-/// A bar over the bytes of the file, on a terminal.
+/// A progress bar over the bytes of the file.
 fn bar(what: &'static str, bytes: u64) -> Result<ProgressBar, Failure> {
     let style = ProgressStyle::with_template("{msg} {bar:40} {bytes}/{total_bytes}, {eta} left")?;
     Ok(ProgressBar::new(bytes).with_style(style).with_message(what))

@@ -1,9 +1,9 @@
 //! Founders without a data directory find out whether all of them are new.
 //!
-//! Each calls every other one and is called by it, in the words that nodes greet each other with. Whoever has its
-//! directory answers as always: it lets the caller in, or says that it remembers another directory of it. Whoever has
-//! none answers that it waits, too. Nothing is promised and nobody votes until all have answered. Decides nothing about
-//! directories: that is `founding`'s. Next: `listener` and `dialer`, which speak the same words in a node that runs.
+//! Each founder dials every other with the normal peer handshake. A founder that has its directory answers as usual: it
+//! admits the caller, or objects that it remembers a different directory. A founder without one answers that it is
+//! waiting too. Nobody votes or promises anything until all have answered. `founding` decides about directories. Next:
+//! `listener` and `dialer`, which do the same handshake in a running node.
 
 use super::Failure;
 use crate::connection::FrameReader;
@@ -25,15 +25,15 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-/// What a founder says that waits itself. A node that runs serves one connection at least, so it never says so; and
-/// whoever else hears it, a client or a member that is ahead, tries again later.
+/// The reply of a founder that is waiting too. A running node allows at least one connection, so it never sends this.
+/// Clients and running members that get it retry later.
 const WAITING: Refusal = Refusal::Full { max: 0 };
 /// How often the others are called.
 const CALL_INTERVAL: Duration = Duration::from_millis(200);
-/// How often it is told who is missing.
+/// How often the missing founders are logged.
 const TELL_INTERVAL: Duration = Duration::from_secs(30);
 
-/// A founder that remembers another directory of this one.
+/// A founder that remembers a different directory for this node.
 #[derive(Debug)]
 pub(super) struct Objection {
     pub(super) by: NodeId,
@@ -45,10 +45,10 @@ pub(super) struct RollCall {
     identity: Identity,
     claim: Claim,
     listener: TcpListener,
-    /// With the secret of a cluster, whoever has not got it has no say.
+    /// In a secured cluster, only founders with the secret count.
     security: Option<Security>,
     others: RefCell<BTreeMap<NodeId, Other>>,
-    /// A founder that runs has called, and knows this very directory: this one was agreed upon before.
+    /// A running founder has called and knows this directory's claim, so all founders have agreed before.
     is_recognised: Cell<bool>,
 }
 
@@ -56,17 +56,17 @@ pub(super) struct RollCall {
 #[derive(Debug)]
 struct Other {
     address: String,
-    /// By which claim it has called.
+    /// The claim that it presented when it called.
     claim: Option<Claim>,
     /// Why it is still waited for; `None`: it agrees.
     missing: Option<String>,
 }
 
-/// What becomes of one call.
+/// The outcome of one call.
 enum Answer {
     Agrees,
     Objects,
-    /// It cannot be counted on, for this reason.
+    /// No usable answer, for this reason.
     Nothing(String),
 }
 
@@ -90,8 +90,7 @@ impl RollCall {
         Ok(Self { identity, claim, listener, security, others, is_recognised })
     }
 
-    /// Completes when all others have agreed and called, with the claims by which they did; or with the first
-    /// objection.
+    /// Returns the other founders' claims once all have agreed and called, or the first objection.
     pub(super) async fn wait_for_all(self) -> Result<Vec<(NodeId, Claim)>, Objection> {
         tokio::select! {
             biased;
@@ -125,19 +124,19 @@ impl RollCall {
         }
     }
 
-    /// The claims of those who agree, if that is enough.
+    /// The claims of the founders that agree, once the roll call is complete.
     fn all_heard(&self) -> Option<Vec<(NodeId, Claim)>> {
         let others = self.others.borrow();
         let agreed = others.iter().filter(|(_, other)| other.missing.is_none());
         let heard: Vec<_> =
             agreed.filter_map(|(node, other)| Some((*node, other.claim?))).collect();
-        // One that was interrupted when all had agreed need not wait for those who are down now.
+        // A node that was interrupted after all had agreed need not wait for founders that are down now.
         (heard.len() == others.len() || self.is_recognised.get()).then_some(heard)
     }
 
     fn take_answer(&self, node: NodeId, answer: Answer) -> Result<(), Objection> {
         let mut others = self.others.borrow_mut();
-        let other = others.get_mut(&node).expect("only these are called");
+        let other = others.get_mut(&node).expect("only founders are called");
         let missing = match answer {
             Answer::Agrees => None,
             Answer::Objects => return Err(Objection { by: node, address: other.address.clone() }),
@@ -155,7 +154,7 @@ impl RollCall {
         Ok(())
     }
 
-    /// Reminds of everybody who is still missing.
+    /// Logs every founder that is still missing.
     fn tell_all(&self) {
         for (node, Other { address, claim, missing }) in &*self.others.borrow() {
             let own = &self.identity.address;
@@ -171,14 +170,14 @@ impl RollCall {
         }
     }
 
-    /// Answers whoever calls, until one objects.
+    /// Answers incoming connections until a caller objects.
     async fn answer_all(&self) -> Objection {
         loop {
             let Ok((stream, _)) = self.listener.accept().await else {
                 sleep(CALL_INTERVAL).await;
                 continue;
             };
-            // Others wait meanwhile: they are few, and what they say is short.
+            // One at a time is enough: callers are few, and their hellos are short.
             let answered = timeout(HANDSHAKE_TIMEOUT, self.answer(stream)).await;
             if let Ok(Some(objection)) = answered {
                 return objection;
@@ -213,13 +212,13 @@ impl RollCall {
         };
         let mut bytes = BytesMut::new();
         wire::write_frame(&mut bytes, &Greeting::Refused(refusal), &[], TailCheck::Frame);
-        // Who does not hear it calls again.
+        // A caller that misses the reply calls again.
         let _ = stream.write_all(&bytes).await;
         let _ = stream.shutdown().await;
         objection
     }
 
-    /// What a caller is told, and what it tells of itself.
+    /// Records a caller's claim, and chooses the reply.
     fn judge(&self, hello: &Hello, said: Option<Acquaintance>) -> Refusal {
         let Identity { cluster: here, node, .. } = self.identity;
         if hello.common_protocol().is_none() {
@@ -242,7 +241,7 @@ impl RollCall {
                     None => {}
                 }
                 if let (Some(other), Some(said)) = (self.others.borrow_mut().get_mut(from), said) {
-                    // The latest counts: one that has promised nothing yet may begin anew.
+                    // The latest claim wins: a founder that has promised nothing yet may start over.
                     other.claim = Some(said.caller);
                 }
                 WAITING
@@ -251,7 +250,7 @@ impl RollCall {
     }
 }
 
-/// Calls another founder as its dialer will.
+/// Calls another founder with the same handshake as a dialer.
 async fn call(
     identity: Identity,
     claim: Claim,

@@ -1,4 +1,4 @@
-//! What the commands run on.
+//! The tokio runtime of the commands.
 
 use super::Failure;
 use crate::descriptors::raise_limit;
@@ -13,8 +13,8 @@ pub(crate) fn runtime() -> Result<Runtime, Failure> {
     Ok(Runtime(Some(runtime)))
 }
 
-/// Ends without waiting for the system's resolver, which may take half a minute to give up. Whatever must be
-/// finished is awaited by whoever began it.
+/// A runtime whose drop does not wait for blocking tasks: the system's resolver may take half a minute to give up.
+/// Callers await any work that must finish.
 #[derive(Debug)]
 pub(crate) struct Runtime(Option<tokio::runtime::Runtime>);
 
@@ -22,7 +22,7 @@ impl Deref for Runtime {
     type Target = tokio::runtime::Runtime;
 
     fn deref(&self) -> &Self::Target {
-        self.0.as_ref().expect("there until it is dropped")
+        self.0.as_ref().expect("only drop takes the runtime")
     }
 }
 
@@ -53,7 +53,7 @@ mod tests {
         });
         begins.recv().unwrap();
         drop(runtime);
-        // It would have waited for this for ever.
+        // A drop that waited for the task would never get here.
         end.send(()).unwrap();
     }
 }

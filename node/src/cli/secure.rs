@@ -1,6 +1,6 @@
 //! `node secure`, and how all other commands are given a cluster's secret.
 //!
-//! Next: `replace` for how it is changed while the cluster runs, `watch` for how a node notices, `security` for what follows from it.
+//! Next: `replace` for rotating the secret, `watch` for reloading it, `security` for what is derived from it.
 
 mod replace;
 mod watch;
@@ -19,13 +19,13 @@ use std::process::ExitCode;
 pub(super) use watch::watch;
 use zeroize::Zeroizing;
 
-/// The variable of the environment that holds a secret.
+/// The environment variable that holds a secret.
 pub(super) const VARIABLE: &str = "POSTHASTE_SECRET";
 
-/// A secret that the cluster has already.
+/// An existing secret, from a file or the environment.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(super) struct GivenSecret {
-    /// File with the secret of a secured cluster; or POSTHASTE_SECRET has it.
+    /// File with the secret of a secured cluster; or set POSTHASTE_SECRET.
     #[arg(long, value_name = "FILE")]
     secret_file: Option<PathBuf>,
 }
@@ -50,23 +50,23 @@ impl GivenSecret {
 
 /// Make an open cluster a secured one.
 ///
-/// All its nodes must be stopped. Run this once for each: first as it is, then with the secret that it prints. Started
-/// again, they talk to each other and to clients encrypted, and let in nobody without a pass; the one for
-/// administrators is admin.pass in the data directory.
+/// All its nodes must be stopped. Run this once for each: first without a secret, then with the one that it prints.
+/// After the restart, all traffic is encrypted and clients need a pass; the administrator's is admin.pass in the data
+/// directory.
 ///
-/// For a cluster that goes on running, stop one node at a time, run this with --gradually, and start the node again. Once
-/// all have the secret and all clients a pass, `posthaste security require` turns away whoever has none.
+/// To avoid downtime, stop one node at a time, run this with --gradually, and start the node again. Once all nodes have
+/// the secret and all clients a pass, `posthaste security require` refuses callers without one.
 ///
-/// With --replace the cluster gets another secret, while its nodes run: do each step on all of them before the next.
+/// With --replace the secret is rotated while the nodes run: do each step on all nodes before the next.
 #[derive(Debug, clap::Args)]
 pub(super) struct Secure {
     /// The node's data directory.
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
-    /// Let in nodes without the secret and clients without a pass as well, until this is run again without.
+    /// Also admit nodes without the secret and clients without a pass, until this is run again without the flag.
     #[arg(long)]
     gradually: bool,
-    /// Put another secret in the place of the cluster's, step by step.
+    /// Rotate the cluster's secret, step by step.
     #[arg(long, value_name = "STEP", conflicts_with = "gradually")]
     replace: Option<Step>,
     #[command(flatten)]
@@ -78,7 +78,7 @@ impl Secure {
         if let Some(step) = self.replace {
             return step.take(&self.data, self.given.read_all()?);
         }
-        // Nobody else can use it meanwhile.
+        // This locks the directory.
         let mut disk = FileDisk::open(&self.data)?;
         let data = self.data.display();
         let identity = Store::read_identity(disk.recovery())
@@ -90,7 +90,7 @@ impl Secure {
             (None, Some(known)) => known,
             (None, None) => Secret::mint()?,
         };
-        // First: interrupted in between, it must not keep out its neighbours.
+        // Before the secret: after a crash in between, the node must not lock out its peers.
         Secret::set_gradual(&self.data, self.gradually)?;
         secret.keep(&self.data)?;
         secure(&self.data, &secret, &identity)?;
@@ -98,12 +98,12 @@ impl Secure {
         say!("Then the others, each on its machine:\n");
         let gradually = if self.gradually { " --gradually" } else { "" };
         say!("  {VARIABLE}={} {} secure --data DIR{gradually}\n", *secret.line(), program());
-        tell_pass(&self.data);
+        print_pass_hint(&self.data);
         Ok(ExitCode::SUCCESS)
     }
 }
 
-/// What a node with this secret runs with. Its directory gets the administrator's pass.
+/// Derives a node's keys, and writes the administrator's pass to its directory.
 pub(super) fn secure(
     data: &Path,
     secret: &Secret,
@@ -117,15 +117,15 @@ pub(super) fn secure(
     Ok(Security::of_all(&secrets, identity, Secret::is_gradual(data))?.kept_in(data))
 }
 
-/// Whom a client of this node asks, itself first.
+/// The addresses for a pass: this node first, then the other founders.
 fn nodes(identity: &Identity) -> Vec<String> {
     let members = identity.members.iter().map(|(_, address)| address);
     let others = members.filter(|address| **address != identity.address);
     [&identity.address].into_iter().chain(others).cloned().collect()
 }
 
-/// How an administrator goes on.
-pub(super) fn tell_pass(data: &Path) {
+/// Prints how to use the administrator's pass.
+pub(super) fn print_pass_hint(data: &Path) {
     let pass = quoted(data.join("admin.pass"));
     say!(
         "{STRONG}Whoever has the secret or this pass may do everything:{STRONG:#}\n\n  export POSTHASTE_PASS={pass}\n"

@@ -1,8 +1,8 @@
-//! Commands that are printed to be copied: quoted where a shell needs it.
+//! Shell quoting for printed commands.
 
 use std::ffi::OsStr;
 
-/// A word that a shell reads as this one: in quotes if it needs them. What is not UTF-8 is shown as well as it goes.
+/// Quotes a word for the shell if needed. Invalid UTF-8 is converted lossily.
 pub fn quoted(word: impl AsRef<OsStr>) -> String {
     let word = word.as_ref().to_string_lossy();
     // The library quotes more than a shell needs, which would make lists of addresses harder to read.

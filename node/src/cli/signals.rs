@@ -21,8 +21,8 @@ pub(super) fn stop_signal() -> Result<impl Future<Output = &'static str> + Send,
     })
 }
 
-/// SIGHUP means that the terminal is gone, if there was one. To a service it means to read its settings anew, which
-/// a node does not; to stop is not what anybody wants of `systemctl reload`.
+/// With a terminal, SIGHUP means that it was closed. For a service it means "reload the settings", which a node does
+/// not support; `systemctl reload` must not stop it.
 async fn end_of_terminal(mut hangup: Signal, has_terminal: bool) {
     while hangup.recv().await.is_some() && !has_terminal {
         tracing::info!("SIGHUP changes nothing: a node reads its settings when it starts");

@@ -25,34 +25,33 @@ use std::process::ExitCode;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::oneshot;
 
-/// The variable of the environment that stands for `--config`.
+/// The environment variable for `--config`.
 const CONFIG_VARIABLE: &str = "POSTHASTE_CONFIG";
 
 /// Run a node until it is told to stop.
 ///
-/// SIGTERM and SIGINT stop it, and a leader hands over before; a crash at any moment is safe too. The data directory is
-/// made by `init` or `join`, or with --cluster and --member by the first start.
+/// SIGTERM and SIGINT stop it, and a leader first transfers leadership; a crash at any moment is safe too. The data
+/// directory is created by `init` or `join`, or by the first start with --cluster and --member.
 ///
 /// A node whose address has changed is started with --address, or with a --member for each node that has moved.
 ///
-/// Every setting can also be a variable of the environment, as POSTHASTE_ELECTION_TIMEOUT=150ms for
+/// Every setting can also be an environment variable, as POSTHASTE_ELECTION_TIMEOUT=150ms for
 /// --election-timeout 150ms, and a line of the file that --config names, as election_timeout = "150ms".
-/// Flags win over the environment, and that over the file.
+/// Flags override the environment, which overrides the file.
 #[derive(Debug, clap::Args)]
 pub(super) struct Start {
     #[command(flatten)]
-    how: How,
-    /// Read all settings, say everything that is wrong with them, and start nothing. Exits with 0 if nothing is, and
-    /// with 1 otherwise.
+    run_args: RunArgs,
+    /// Check all settings and report every error, without starting. Exits with 0 if they are valid, else with 1.
     #[arg(long)]
     check: bool,
     #[command(flatten)]
     founding: Founding,
 }
 
-/// How to run a node, whatever makes it one.
+/// The flags that `start` and `join` share.
 #[derive(Debug, clap::Args)]
-pub(super) struct How {
+pub(super) struct RunArgs {
     /// TOML file with any of the settings below, named with underscores; flags win.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
@@ -64,12 +63,12 @@ pub(super) struct How {
     security: SecuritySettings,
     #[command(flatten)]
     secret: GivenSecret,
-    /// Stop when standard input closes: for whoever starts nodes as child processes.
+    /// Stop when standard input closes, for nodes that run as child processes.
     #[arg(long, hide = true)]
     stop_with_parent: bool,
 }
 
-/// How a node is to run, before it is known which.
+/// A node's validated settings, before its identity is known.
 pub(super) struct Setup {
     pub(super) data: PathBuf,
     settings: Settings,
@@ -77,14 +76,14 @@ pub(super) struct Setup {
     security: SecuritySettings,
     secret: GivenSecret,
     stop_with_parent: bool,
-    /// Answers whoever asks over HTTP, from before the first start on.
+    /// Feeds the HTTP endpoint, which is already up while the cluster is being founded.
     observer: Option<Box<dyn Observer>>,
     /// Known once there is an identity.
     secured: Arc<OnceLock<Security>>,
     pub(super) places: Places,
 }
 
-/// Where members are, as far as this start says it.
+/// The member addresses given at this start.
 #[derive(Debug, Default)]
 pub(super) struct Places {
     pub(super) own: Option<String>,
@@ -95,12 +94,12 @@ impl Start {
     pub(super) fn run(self) -> Result<ExitCode, Failure> {
         let founders = self.founding.read(variable);
         if self.check {
-            return self.how.check(founders);
+            return self.run_args.check(founders);
         }
-        let founders = founders.map_err(tell_all)?;
+        let founders = founders.map_err(combine_errors)?;
         let how_to_get_a_directory =
             "make one with `init` or `join`, or by naming the cluster with --cluster and --member";
-        let mut setup = self.how.setup(how_to_get_a_directory)?;
+        let mut setup = self.run_args.setup(how_to_get_a_directory)?;
         runtime()?.block_on(async {
             let mut stop = Box::pin(stop_signal()?);
             let (disk, identity) = match founders {
@@ -125,8 +124,8 @@ fn open(setup: &Setup) -> Result<(FileDisk, Identity), Failure> {
     Ok((disk, identity))
 }
 
-impl How {
-    /// The settings from everywhere.
+impl RunArgs {
+    /// Merges flags, environment and settings file.
     fn gather(&self) -> Gathered {
         let flags = Gathered::from_flags(self.settings.clone())
             .with_time_flags(self.time.clone())
@@ -146,7 +145,7 @@ impl How {
         }
     }
 
-    /// Says everything that is wrong, also with the members.
+    /// Reports all errors in the settings and the member flags.
     fn check(&self, founders: Result<Option<Founders>, Vec<String>>) -> Result<ExitCode, Failure> {
         let gathered = self.gather();
         let in_the_way = |founders: Option<Founders>| -> Option<String> {
@@ -158,13 +157,13 @@ impl How {
         };
         errors.extend(gathered.check());
         errors.extend(misspelt());
-        // It may stand in a file that cannot be read.
+        // After a parse error, `data` may be in the part that could not be read.
         if gathered.errors.is_empty() && gathered.settings.data.is_none() {
             let ways = "give --data DIR, POSTHASTE_DATA, or `data` in the file of --config";
             errors.push(format!("no data directory: {ways}"));
         }
         if !errors.is_empty() {
-            return Err(tell_all(errors));
+            return Err(combine_errors(errors));
         }
         say!("all settings are right");
         Ok(ExitCode::SUCCESS)
@@ -175,7 +174,7 @@ impl How {
         let gathered = self.gather();
         let errors = gathered.check();
         if !errors.is_empty() {
-            return Err(tell_all(errors));
+            return Err(combine_errors(errors));
         }
         let Gathered { settings, time, security, .. } = gathered;
         start_log(settings.log.unwrap_or_default());
@@ -201,7 +200,7 @@ impl How {
     }
 }
 
-/// A variable of the environment that says something.
+/// The value of an environment variable, unless it is blank.
 pub(super) fn variable(name: &str) -> Option<String> {
     env::var(name).ok().filter(|value| !value.trim().is_empty())
 }
@@ -225,7 +224,7 @@ fn misspelt() -> impl Iterator<Item = String> {
 }
 
 /// One failure out of several errors, each on a line.
-fn tell_all(errors: Vec<String>) -> Failure {
+fn combine_errors(errors: Vec<String>) -> Failure {
     match &errors[..] {
         [error] => error.as_str().into(),
         _ => format!("{} settings are wrong\n  {}", errors.len(), errors.join("\n  ")).into(),
@@ -238,7 +237,7 @@ impl Setup {
         self.settings.listen.as_deref()
     }
 
-    /// A new directory gets the secret that was given. One that is there was made with it, or its cluster is open.
+    /// Stores the given secret in a new directory. An existing directory already has it, or its cluster is open.
     pub(super) fn keep_secret(&self) -> Result<(), Failure> {
         if let Some(secret) = self.secret.read()? {
             secret.keep(&self.data)?;
@@ -249,7 +248,7 @@ impl Setup {
     fn security(&self, identity: &Identity) -> Result<Option<Security>, Failure> {
         let secret = match (Secret::of(&self.data)?, self.secret.read()?) {
             (None, Some(_)) => return Err(open_with_a_secret(&self.data)),
-            // The same, or this refuses.
+            // `keep` fails unless the directory already has this secret.
             (Some(_), Some(given)) => {
                 given.keep(&self.data)?;
                 given
@@ -313,7 +312,7 @@ impl Setup {
             tracing::info!("stopping: {reason}");
         });
         if let Some(security) = &security {
-            // Nobody else sets it.
+            // Cannot fail: this is the only writer.
             let _ = self.secured.set(security.clone());
         }
         self.offer_metrics()?;
@@ -348,7 +347,7 @@ fn open_with_certificates(data: &Path) -> Failure {
     .into()
 }
 
-/// Says who can reach an open node, if that is not this machine alone.
+/// Warns if other machines can reach a node of an open cluster.
 fn warn_if_open(listen: &str, data: &Path) {
     let Ok(mut addresses) = listen.to_socket_addrs() else { return };
     if addresses.any(|address| !address.ip().is_loopback()) {

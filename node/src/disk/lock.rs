@@ -1,8 +1,8 @@
-//! Who uses a data directory: one process that writes, or any number that only look.
+//! Locks a data directory for one writer or any number of readers.
 //!
-//! There are two locks. The directory's own handle can be locked where nothing may be written. The file
-//! `lock` is all that older builds know, and all that some network file systems lock. Whoever writes takes
-//! both, and whoever looks takes what is there. The system frees them when the process ends, however it does.
+//! There are two locks. The directory handle can be locked even on a read-only mount. The file `lock` is the only lock
+//! that older builds know and that some network file systems support. A writer takes both; a reader skips the file if
+//! it does not exist. The OS releases them however the process ends.
 
 use super::{DirectoryError, refused};
 use rustix::fs::{FlockOperation, Mode, OFlags};
@@ -11,7 +11,7 @@ use std::fs;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
-/// Locked as long as a process uses the directory; says which one, for people.
+/// Locked while a process uses the directory; names the last writer, for error messages.
 const LOCK_FILE: &str = "lock";
 
 /// What a directory is opened for.
@@ -19,7 +19,7 @@ const LOCK_FILE: &str = "lock";
 pub(super) enum Purpose {
     /// To run a node in it, or to make one.
     Write,
-    /// To look at what is there. Nothing is written, so a file system that is mounted read-only will do.
+    /// To inspect it. Nothing is written, so a read-only mount works.
     Look,
 }
 
@@ -29,7 +29,7 @@ pub(super) fn lock(
     directory: &OwnedFd,
     purpose: Purpose,
 ) -> Result<Option<OwnedFd>, DirectoryError> {
-    // Any other failure is no refusal: some network file systems lock no directories, and the file has to do.
+    // Ignore other errors: some network file systems cannot lock directories, and the lock file must suffice.
     if rustix::fs::flock(directory, operation(purpose)) == Err(Errno::WOULDBLOCK) {
         return Err(in_use(path, directory));
     }
@@ -66,15 +66,15 @@ fn operation(purpose: Purpose) -> FlockOperation {
     }
 }
 
-/// A number alone misleads where the directory is shared: in nearly every container the node is process 1.
+/// Process id and host. The id alone misleads on shared storage: in most containers the node is process 1.
 fn this_process() -> String {
     let system = rustix::system::uname();
     format!("{} on host {}", std::process::id(), system.nodename().to_string_lossy())
 }
 
-/// Names whoever holds the lock of this handle.
+/// The error that names the holder of this handle's lock.
 fn in_use(path: &Path, handle: &OwnedFd) -> DirectoryError {
-    // The file names the last process that wrote. Those that only look share the lock.
+    // The file names only the last writer. Readers hold a shared lock.
     let is_looked_at = rustix::fs::flock(handle, FlockOperation::NonBlockingLockShared).is_ok();
     let holder = match fs::read_to_string(path.join(LOCK_FILE)) {
         _ if is_looked_at => "a process that reads it, such as `node inspect`".to_owned(),

@@ -1,9 +1,8 @@
 //! The threads that perform a node's jobs on its directory.
 //!
-//! Owns what a node does when the system is out of something that may come back. A disk without room refuses,
-//! and the engine asks again. A system without file descriptors has no broken disk either: the thread waits for
-//! one. Both are told in the log when they begin and when they are over. Next: `engine::replica` for who submits
-//! jobs.
+//! Owns the handling of temporary shortages. On a full disk the job fails and the engine retries. Without a free file
+//! descriptor the thread waits for one. Each shortage is logged once, when it begins. Next: `engine::replica`, which
+//! submits the jobs.
 
 use super::Directory;
 use bytes::Bytes;
@@ -17,7 +16,7 @@ use tokio::sync::mpsc::UnboundedSender;
 
 /// Open files kept by the writer. It appends to one segment and seldom touches another.
 pub(super) const OPEN_FILES_MAX: usize = 32;
-/// How often a thread looks whether there is a file descriptor again.
+/// The retry interval while no file descriptor is free.
 const DESCRIPTOR_PAUSE: Duration = Duration::from_millis(50);
 
 /// One writer thread and one reader thread.
@@ -56,14 +55,14 @@ impl Worker {
     fn start(name: &str, directory: Directory, done: UnboundedSender<JobDone>) -> Self {
         let (jobs, queue) = mpsc::channel::<Job>();
         let is_ending = Arc::new(AtomicBool::new(false));
-        let mut disk = Patient { directory, is_ending: is_ending.clone() };
+        let mut disk = RetryingDisk { directory, is_ending: is_ending.clone() };
         let perform_all = move || {
-            let mut refusal = Refusal::default();
+            let mut full_disk_log = FullDiskLog::default();
             for job in queue {
                 let report = job.perform(&mut disk);
                 disk.directory.close_excess_files();
                 if job.lane == Lane::Write {
-                    refusal.note(report.result.as_ref().err());
+                    full_disk_log.note(report.result.as_ref().err());
                 }
                 // Nobody listens once the driver has stopped; the rest of the queue is still done.
                 let _ = done.send(report);
@@ -94,20 +93,20 @@ impl Drop for Worker {
     }
 }
 
-/// A directory that waits for a file descriptor rather than fail for want of one, as long as the node runs.
+/// A directory that waits for a free file descriptor instead of failing, until the node stops.
 #[derive(Debug)]
-struct Patient {
+struct RetryingDisk {
     directory: Directory,
     is_ending: Arc<AtomicBool>,
 }
 
-impl Disk for Patient {
+impl Disk for RetryingDisk {
     fn list(&mut self) -> Result<Vec<(FileName, u64)>, DiskError> {
         self.directory.list()
     }
 
     fn perform(&mut self, op: &DiskOp) -> Result<Bytes, DiskError> {
-        let mut is_told = false;
+        let mut is_logged = false;
         loop {
             // An operation opens its file first, so one that lacks a descriptor has done nothing yet.
             let errno = match self.directory.try_perform(op) {
@@ -117,39 +116,39 @@ impl Disk for Patient {
             if self.is_ending.load(Ordering::Relaxed) {
                 return Err(self.directory.error_of(op, errno));
             }
-            if !is_told {
+            if !is_logged {
                 let error = self.directory.error_of(op, errno);
                 tracing::warn!(
                     "{error}; the disk waits until a file descriptor is free. Let this process have more \
                      (`ulimit -n`, LimitNOFILE), or find out which one takes them"
                 );
-                is_told = true;
+                is_logged = true;
             }
             thread::park_timeout(DESCRIPTOR_PAUSE);
         }
     }
 }
 
-/// Whether the disk refuses writes for want of space.
+/// Logs when the disk becomes full, and when it takes writes again.
 #[derive(Debug, Default)]
-struct Refusal {
-    is_told: bool,
+struct FullDiskLog {
+    is_logged: bool,
 }
 
-impl Refusal {
-    /// Notes how a job of the write lane ended. A cluster that takes no more says so itself, but it needs a
-    /// majority that can write for that.
+impl FullDiskLog {
+    /// Notes the result of a write job. The cluster also reports a lack of space, but only while a majority can still
+    /// write.
     fn note(&mut self, error: Option<&DiskError>) {
         match error {
-            Some(error) if error.may_be_repeated() && !self.is_told => {
+            Some(error) if error.may_be_repeated() && !self.is_logged => {
                 tracing::warn!(
                     "{error}; this node writes nothing until there is room, and tries on"
                 );
-                self.is_told = true;
+                self.is_logged = true;
             }
-            None if self.is_told => {
+            None if self.is_logged => {
                 tracing::info!("the disk takes writes again");
-                self.is_told = false;
+                self.is_logged = false;
             }
             Some(_) | None => {}
         }

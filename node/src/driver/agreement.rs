@@ -1,4 +1,4 @@
-//! What the members agree on: told to those who shake hands, to the log, and to operators who ask.
+//! Passes the cluster's agreement on to handshakes and the log, and answers operator requests.
 
 use super::Driver;
 use super::audit::Deed;
@@ -14,28 +14,28 @@ use engine::limits::{self, Limits};
 use engine::time::Micros;
 use engine::wire::operator::{Question, Told};
 
-/// What the log of this node has said of the agreement.
+/// The agreement as this node last logged it.
 #[derive(Debug)]
-pub(super) struct ToldAgreement {
+pub(super) struct LoggedAgreement {
     /// The settings that this node was started with.
     own: ReplicatedSettings,
     last: Option<Agreement>,
 }
 
-impl ToldAgreement {
+impl LoggedAgreement {
     pub(super) fn new(own: ReplicatedSettings) -> Self {
         Self { own, last: None }
     }
 }
 
 impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
-    /// Tells whoever has to know when something else is agreed on.
+    /// When the agreement changes, updates the level for handshakes and logs the change.
     pub(super) fn watch_agreement(&mut self) {
         let agreement = *self.replica.agreement();
-        if self.told_agreement.last == Some(agreement) {
+        if self.logged_agreement.last == Some(agreement) {
             return;
         }
-        let before = self.told_agreement.last.replace(agreement);
+        let before = self.logged_agreement.last.replace(agreement);
         self.dialling.levels.set_agreed(agreement.level);
         if before.is_some_and(|before| before.level != agreement.level) {
             let level = agreement.level;
@@ -45,7 +45,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             );
         }
         if agreement.level >= LEVEL_SETTINGS {
-            for difference in differences(&self.told_agreement.own, &agreement.settings) {
+            for difference in differences(&self.logged_agreement.own, &agreement.settings) {
                 tracing::warn!("{difference}");
             }
         }
@@ -61,7 +61,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             return self.clients.tell(connection, request, &Told::Refused(error));
         }
         let told = match question {
-            // Nobody else knows who is there.
+            // Only the leader knows which members are up.
             Question::Agreement if !self.replica.raft().is_leader() => {
                 let leader = self.replica.raft().leader();
                 Told::Refused(Rejection::NotLeader { leader }.into())
@@ -79,7 +79,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             }
             Question::Stamps(positions) => {
                 let machine = self.replica.machine();
-                // As many as one receive brings: nobody may keep the loop busy with more.
+                // Limit it to the size of one receive, so that no client can stall the loop.
                 let positions = positions.iter().take(limits::MESSAGES_PER_RECEIVE_MAX);
                 let stamps = positions.map(|position| S::stamp_of_held(machine, *position));
                 Told::Stamps(stamps.collect())
@@ -99,7 +99,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                     true => Err(AskError::from(Rejection::ShuttingDown)),
                     false => self.replica.ask(self.now, token, ask),
                 };
-                // Whoever is told to ask again does so many times a second.
+                // Audit only accepted requests: refused ones are retried many times a second.
                 let Err(error) = asked else { return self.audit(connection, &Deed::Ask(ask)) };
                 return self.clients.refuse(token, error);
             }
@@ -109,7 +109,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     }
 }
 
-/// A line for each setting that counts otherwise than this node was started with. A default is nobody's wish.
+/// A line for each local setting that the agreement overrides, unless it was left at its default.
 fn differences(
     own: &ReplicatedSettings,
     agreed: &ReplicatedSettings,

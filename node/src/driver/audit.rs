@@ -1,6 +1,6 @@
-//! Who has come in and has changed something, for those who have to account for it.
+//! The audit log: who connected, and who changed what.
 //!
-//! Such lines have the target `audit`. What was refused or denied is told where that happens.
+//! These lines have the target `audit`. Refusals and denials are logged where they happen.
 
 use super::Driver;
 use crate::connection::ConnectionId;
@@ -13,7 +13,7 @@ use engine::ids::NodeId;
 use engine::state_machine::StateMachine;
 use std::fmt;
 
-/// What somebody does to a cluster.
+/// An action of a client.
 pub(super) enum Deed<'a> {
     ComeIn,
     Request(&'a Request),
@@ -21,7 +21,7 @@ pub(super) enum Deed<'a> {
 }
 
 impl Deed<'_> {
-    /// Whether anybody has to account for it. Messages are nobody's business here.
+    /// Whether the action is audited. Message traffic is not.
     fn is_noted(&self) -> bool {
         match self {
             Self::ComeIn | Self::Ask(_) => true,
@@ -59,7 +59,7 @@ impl fmt::Display for Deed<'_> {
 }
 
 impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
-    /// Notes what a client is about to do, unless it is one of many that do the same. An open cluster knows nobody.
+    /// Logs a client's action, if it is of an audited kind. An open cluster has no identities, and logs nothing.
     pub(super) fn audit(&mut self, connection: ConnectionId, deed: &Deed<'_>) {
         if self.dialling.security.is_none() {
             return;
@@ -69,7 +69,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         {
             for (_, command) in block.commands() {
                 let Some(deed) = S::deed(command) else { continue };
-                if self.does_as_told(connection, |user| S::Machine::permits(user, command)) {
+                if self.will_execute(connection, |user| S::Machine::permits(user, command)) {
                     self.note_deed(connection, &deed);
                 }
             }
@@ -77,7 +77,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         }
         let is_done = match deed {
             Deed::Request(Request::Change(_) | Request::Transfer { .. }) => {
-                self.does_as_told(connection, User::check_administer)
+                self.will_execute(connection, User::check_administer)
             }
             Deed::ComeIn | Deed::Ask(_) | Deed::Request(_) => true,
         };
@@ -86,8 +86,8 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         }
     }
 
-    /// Whether this node leads, and whoever asks may have what he asks for. What is denied is told as that.
-    fn does_as_told(
+    /// Whether this node leads and the client is authorised. Denials are logged separately.
+    fn will_execute(
         &self,
         connection: ConnectionId,
         check: impl FnOnce(&User) -> Result<(), Denied>,

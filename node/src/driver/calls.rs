@@ -1,5 +1,4 @@
-//! What clients ask of the node: handed to the engine, answered from what the node itself knows, or
-//! refused because it is leaving.
+//! Client requests: passed to the engine, answered locally, or refused because the node is stopping or removed.
 
 use super::audit::Deed;
 use super::{Driver, role_name};
@@ -40,7 +39,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         };
         let Some(token) = self.clients.on_call(connection, request) else { return };
         if self.is_removed || self.stopping.is_some() {
-            // Whoever is asked instead is in the view that the client has.
+            // The client picks another node from its view of the cluster.
             return self.respond(token, Response::Rejected(Rejection::ShuttingDown));
         }
         self.audit(connection, &Deed::Request(&asked));

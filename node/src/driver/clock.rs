@@ -1,13 +1,12 @@
-//! The time that the engine is told.
+//! The clock readings that the engine gets.
 
 use crate::ports::ClockPort;
 use engine::time::{Micros, Now};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Two clocks that run alike as long as the machine is awake: that of the timers, and one that goes on while it
-/// is suspended. Leases and time-outs are measured with the second one, since the other nodes were awake. A third one, the
-/// steady clock, is corrected by nobody.
+/// Tracks three clocks. The timers' clock stops during suspend. The port's clock keeps running, so it measures leases
+/// and timeouts: the peers were awake meanwhile. The steady clock is never adjusted.
 pub(super) struct Clock<C> {
     /// When the node started, on the clock of the timers.
     origin: Instant,
@@ -15,9 +14,9 @@ pub(super) struct Clock<C> {
     port_origin: Option<Duration>,
     /// How far the timers' clock has fallen behind.
     lag: Micros,
-    /// What the steady clock said last.
+    /// The last reading of the steady clock.
     steady: Micros,
-    /// How far the wall clock is off at most, whatever its port says.
+    /// Overrides the port's bound on the error of the wall clock.
     wall_error: Option<Micros>,
     port: C,
 }
@@ -38,21 +37,21 @@ impl<C: ClockPort> Clock<C> {
         Now { monotonic, wall: wall.time, wall_error: self.wall_error.unwrap_or(wall.error) }
     }
 
-    /// What the steady clock says. The port may put it together from several, which were not read in the same instant.
+    /// Reads the steady clock, and keeps it monotonic: the port may combine clocks read at different instants.
     pub(super) fn steady(&mut self) -> Micros {
         let read = self.port.steady().or_else(|| self.port.since_boot());
         self.steady = self.steady.max(micros(read.unwrap_or_else(|| self.origin.elapsed())));
         self.steady
     }
 
-    /// When a timer has to go off that is due at a moment of the engine's.
+    /// Converts an engine deadline to the timers' clock.
     pub(super) fn timer_at(&self, moment: Micros) -> Instant {
         self.origin + Duration::from_micros(moment.since(self.lag).0)
     }
 }
 
 fn micros(span: Duration) -> Micros {
-    Micros(u64::try_from(span.as_micros()).expect("584,000 years"))
+    Micros(u64::try_from(span.as_micros()).expect("a u64 of microseconds lasts 584,000 years"))
 }
 
 #[cfg(all(test, not(feature = "sim")))]

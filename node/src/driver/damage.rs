@@ -1,4 +1,4 @@
-//! What the node's log says of damage: what was found at the start and later, and what came of it.
+//! Log lines about damage found at start-up or later, and about its repair.
 //!
 //! Owns the words. Never repairs: the engine does. Next: `engine::replica`, which counts the same for
 //! `posthaste status`.
@@ -7,11 +7,11 @@ use engine::api::Wear;
 use engine::ids::LogIndex;
 use engine::storage::{Damage, Damaged};
 
-/// Places that get a line of their own at the start. A disk that has damaged more needs no list.
+/// Damaged places that are logged one by one at start-up; further ones are only counted.
 const PLACES_MAX: usize = 20;
 
-/// After a recovery: what was cut off, and what was damaged.
-pub(super) fn tell_recovered(damaged: &[Damaged], wear: &Wear) {
+/// Logs the torn and damaged bytes that recovery found.
+pub(super) fn log_recovered(damaged: &[Damaged], wear: &Wear) {
     let torn_bytes = wear.torn_bytes;
     if torn_bytes > 0 {
         tracing::info!(
@@ -33,14 +33,14 @@ pub(super) fn tell_recovered(damaged: &[Damaged], wear: &Wear) {
     }
 }
 
-/// A record or a snapshot is damaged.
-pub(super) fn tell_damaged(index: LogIndex, is_snapshot: bool) {
+/// Logs a damaged record or snapshot.
+pub(super) fn log_damaged(index: LogIndex, is_snapshot: bool) {
     let what = if is_snapshot { "snapshot" } else { "entry" };
     tracing::error!(%index, "the disk has damaged {what} {index}, or cannot read it; it is made good: check the disk");
 }
 
-/// Something else is damaged, for which nothing is missing now.
-pub(super) fn tell_file_damaged(damaged: &Damaged) {
+/// Logs damage that leaves no entry missing.
+pub(super) fn log_file_damaged(damaged: &Damaged) {
     let file = damaged.file;
     let remedy = if damaged.damage == Damage::Identity {
         "let another node take its place before you stop it, and check the disk"
@@ -50,7 +50,7 @@ pub(super) fn tell_file_damaged(damaged: &Damaged) {
     tracing::error!(%file, "the disk has damaged {damaged}; {remedy}");
 }
 
-/// All is well again.
-pub(super) fn tell_repaired(entries: u64) {
+/// Logs the end of a repair.
+pub(super) fn log_repaired(entries: u64) {
     tracing::info!(entries, "repair is finished: nothing is missing that another node has");
 }

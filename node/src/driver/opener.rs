@@ -1,8 +1,7 @@
-//! Opens the log while the node can still be told to stop.
+//! Opens the log in a way that shutdown can cancel.
 //!
-//! A long log takes its time, and whoever wants the node to end has little: a supervisor kills after a few
-//! seconds. So the log is opened on a thread of its own, which gives up at the next thing that it would do to the
-//! disk. Next: `opening`, which tells how far it is.
+//! A long log is slow to open, and a supervisor kills a stopping node after a few seconds. So the log is opened on its
+//! own thread, which gives up at its next disk operation. Next: `opening`, which logs the progress.
 
 use crate::ports::Shutdown;
 use bytes::Bytes;
@@ -12,28 +11,28 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Whether the node is to stop before it has opened its log.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Unwanted(Arc<AtomicBool>);
+pub(super) struct Cancellation(Arc<AtomicBool>);
 
-impl Unwanted {
-    /// The disk, as long as the log is wanted.
-    pub(super) fn watch<'a, D>(&self, disk: &'a mut D) -> Watched<'a, D> {
-        Watched { disk, unwanted: self.clone() }
+impl Cancellation {
+    /// Wraps a disk so that this flag cancels its operations.
+    pub(super) fn watch<'a, D>(&self, disk: &'a mut D) -> CancellableDisk<'a, D> {
+        CancellableDisk { disk, cancellation: self.clone() }
     }
 }
 
-/// A disk that refuses everything once nobody wants its log any more.
-pub(super) struct Watched<'a, D> {
+/// A disk whose operations fail after cancellation.
+pub(super) struct CancellableDisk<'a, D> {
     disk: &'a mut D,
-    unwanted: Unwanted,
+    cancellation: Cancellation,
 }
 
-impl<D: Disk> Disk for Watched<'_, D> {
+impl<D: Disk> Disk for CancellableDisk<'_, D> {
     fn list(&mut self) -> Result<Vec<(FileName, u64)>, DiskError> {
         self.disk.list()
     }
 
     fn perform(&mut self, op: &DiskOp) -> Result<Bytes, DiskError> {
-        if !self.unwanted.0.load(Ordering::Relaxed) {
+        if !self.cancellation.0.load(Ordering::Relaxed) {
             return self.disk.perform(op);
         }
         Err(DiskError {
@@ -46,19 +45,19 @@ impl<D: Disk> Disk for Watched<'_, D> {
     }
 }
 
-/// What `open` brings, or `None` if the node is to stop instead; then the directory is free again.
+/// The result of `open`, or `None` if shutdown came first; the directory is then unlocked.
 #[cfg(not(feature = "sim"))]
 pub(super) async fn open_unless_stopped<T: Send + 'static>(
     shutdown: &mut Shutdown,
-    open: impl FnOnce(&Unwanted) -> T + Send + 'static,
+    open: impl FnOnce(&Cancellation) -> T + Send + 'static,
 ) -> Option<T> {
-    let unwanted = Unwanted::default();
-    let watched = unwanted.clone();
+    let cancellation = Cancellation::default();
+    let watched = cancellation.clone();
     let mut opening = tokio::task::spawn_blocking(move || open(&watched));
     let opened = tokio::select! {
         biased;
         () = shutdown => {
-            unwanted.0.store(true, Ordering::Relaxed);
+            cancellation.0.store(true, Ordering::Relaxed);
             let _ = opening.await;
             return None;
         }
@@ -74,9 +73,9 @@ pub(super) async fn open_unless_stopped<T: Send + 'static>(
 #[cfg(feature = "sim")]
 pub(super) async fn open_unless_stopped<T>(
     _: &mut Shutdown,
-    open: impl FnOnce(&Unwanted) -> T,
+    open: impl FnOnce(&Cancellation) -> T,
 ) -> Option<T> {
-    Some(open(&Unwanted::default()))
+    Some(open(&Cancellation::default()))
 }
 
 #[cfg(all(test, not(feature = "sim")))]
@@ -88,15 +87,15 @@ mod tests {
     #[test]
     fn a_node_that_is_told_to_stop_does_not_read_the_rest_of_its_log() {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-        let read_without_end = |unwanted: &Unwanted| {
+        let read_without_end = |cancellation: &Cancellation| {
             let mut disk = SimDisk::new();
-            while unwanted.watch(&mut disk).perform(&DiskOp::Space).is_ok() {}
+            while cancellation.watch(&mut disk).perform(&DiskOp::Space).is_ok() {}
         };
         let mut shutdown: Shutdown = Box::pin(std::future::ready(()));
         assert!(runtime.block_on(open_unless_stopped(&mut shutdown, read_without_end)).is_none());
 
         let mut shutdown: Shutdown = Box::pin(std::future::pending());
-        let open = |unwanted: &Unwanted| unwanted.watch(&mut SimDisk::new()).list();
+        let open = |cancellation: &Cancellation| cancellation.watch(&mut SimDisk::new()).list();
         let opened = runtime.block_on(open_unless_stopped(&mut shutdown, open));
         assert_eq!(opened, Some(Ok(Vec::new())));
     }

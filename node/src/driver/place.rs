@@ -1,13 +1,13 @@
-//! Where a node really listens, and whether the others can come there.
+//! Checks that peers can reach the address on which the node listens.
 //!
 //! Many systems write their own name into /etc/hosts with a loopback address, 127.0.1.1 (Debian Reference, 5.1.1).
-//! A node that is named by it listens where only its own machine can call, and everything about it looks well.
+//! A node with that name listens on loopback only, and yet looks healthy.
 
 use engine::ids::NodeId;
 use engine::raft::Membership;
 use std::net::{IpAddr, SocketAddr};
 
-/// Says where the node listens, and warns if that is no place for the other members.
+/// Logs the listening address, and warns if other members cannot reach it.
 pub(super) fn tell(node: NodeId, local: SocketAddr, membership: &Membership) {
     tracing::info!("listening on {local}");
     let members = membership.members().iter();
@@ -21,7 +21,7 @@ pub(super) fn tell(node: NodeId, local: SocketAddr, membership: &Membership) {
     }
 }
 
-/// A member on another machine, if the node listens only for its own.
+/// Finds a member on another machine, if this node listens on loopback only.
 fn cut_off<'a>(
     node: NodeId,
     local: SocketAddr,

@@ -1,5 +1,4 @@
-//! The end of a node that was asked to stop: a leader hands over first, so that nobody has to wait
-//! for an election timeout.
+//! Graceful shutdown: a leader first transfers leadership, which saves the cluster an election timeout.
 
 use super::Driver;
 use crate::ports::{ClockPort, DiskPort};
@@ -9,9 +8,9 @@ use engine::engine::RoleName;
 use engine::replica::Input;
 use engine::time::Micros;
 
-/// A leader that has handed over to nobody by then stops all the same.
+/// A leader stops after this time even if the transfer has not finished.
 const HANDOVER_TIMEOUT: Micros = Micros::from_secs(1);
-/// Names the node's own request; `clients` never gives out so high a slot.
+/// The token of the transfer request; `clients` never allocates such a high slot.
 const HANDOVER: Token = Token(u64::MAX);
 
 /// A node that was asked to stop.
@@ -22,7 +21,7 @@ pub(super) struct Stopping {
 }
 
 impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
-    /// The shutdown signal has come. From now on clients are sent away.
+    /// Handles the shutdown signal. From now on client requests are refused.
     pub(super) fn begin_to_stop(&mut self) {
         let now = self.now.monotonic;
         let status = self.replica.status();
@@ -37,7 +36,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         self.step(Input::Client { token: HANDOVER, request: Request::Transfer { to: None } });
     }
 
-    /// Whether `token` names the node's own request to hand over, whose outcome this is.
+    /// Handles the response if `token` belongs to the node's own transfer request, and returns whether it does.
     pub(super) fn is_handover(&mut self, token: Token, response: &Response<ReplyOf<S>>) -> bool {
         if token != HANDOVER {
             return false;
@@ -49,8 +48,8 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         true
     }
 
-    /// Whether the node may stop: somebody else leads, nobody is left to lead, or it has tried for long
-    /// enough. Not as soon as it leads no more, because its vote may be needed for the next leader.
+    /// Whether the node may stop: another node leads, no voter is connected, or the deadline has passed. Stepping down
+    /// is not enough, because the next leader may need this node's vote.
     pub(super) fn is_stopped(&self) -> bool {
         let Some(stopping) = self.stopping else { return false };
         let status = self.replica.status();

@@ -1,4 +1,4 @@
-//! What the node does for the sake of time: carries questions and answers, and says when its wall clock is wrong.
+//! Performs the effects of timekeeping, and warns when the wall clock is wrong.
 
 use super::Driver;
 use crate::ports::{ClockPort, DiskPort};

@@ -1,6 +1,6 @@
-//! The certificate authority that follows from a cluster's secret, and the certificates that it issues.
+//! The certificate authority derived from a cluster's secret, and the certificates that it issues.
 //!
-//! Nothing in them ends: no clock is to be trusted, and what ends them is another secret.
+//! They never expire, since no clock is trusted; replacing the secret revokes them.
 
 use super::secret::Secret;
 use rcgen::{
@@ -10,12 +10,12 @@ use rcgen::{
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use zeroize::Zeroizing;
 
-/// What stands before the 32 bytes of an Ed25519 key in its usual form (RFC 8410, section 7).
+/// The PKCS #8 prefix of a 32-byte Ed25519 key (RFC 8410, section 7).
 const KEY_PREFIX: [u8; 16] = [
     0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20,
 ];
 
-/// The same on every node that has the secret, to the byte.
+/// The authority; byte-identical on every node that has the secret.
 pub(super) struct Authority {
     certificate: Certificate,
     issuer: Issuer<'static, KeyPair>,
@@ -44,7 +44,7 @@ impl Authority {
         self.certificate.pem()
     }
 
-    /// A certificate of this key, for whoever has these names.
+    /// Issues a certificate for this key and these names.
     pub(super) fn issue(
         &self,
         names: impl Into<Vec<String>>,
@@ -61,13 +61,13 @@ fn derived_key(secret: &Secret, label: &str) -> Result<KeyPair, Error> {
     KeyPair::from_pkcs8_der_and_sign_algo(&PrivatePkcs8KeyDer::from(&key[..]), &PKCS_ED25519)
 }
 
-/// A key for whoever has this name, each time another.
+/// Generates a random key.
 #[cfg(not(feature = "sim"))]
 pub(super) fn fresh_key(_: &Secret, _: &str) -> Result<KeyPair, Error> {
     KeyPair::generate_for(&PKCS_ED25519)
 }
 
-/// In a simulation it is the same each time.
+/// In a simulation the key is deterministic.
 #[cfg(feature = "sim")]
 pub(super) fn fresh_key(secret: &Secret, name: &str) -> Result<KeyPair, Error> {
     derived_key(secret, name)

@@ -1,12 +1,12 @@
-//! How often somebody was not let in or not served, and who is there unknown, for metrics.
+//! Metrics of refused connections, denied calls and unauthenticated clients.
 
 use engine::wire::access::Denial;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Why somebody is refused.
+/// The values of the label `reason`.
 const REASONS: [&str; 4] = ["no_pass", "no_such_user", "wrong_token", "wrong_certificate"];
 
-/// Since the process started.
+/// Counts since the process started.
 #[derive(Debug, Default)]
 pub(crate) struct Counts {
     refused: [AtomicU64; REASONS.len()],
@@ -14,7 +14,7 @@ pub(crate) struct Counts {
     strangers: AtomicU64,
 }
 
-/// What metrics tell.
+/// A reading of the counts.
 #[cfg(not(feature = "sim"))]
 #[derive(Debug)]
 pub(crate) struct Counted {
@@ -22,7 +22,7 @@ pub(crate) struct Counted {
     pub(crate) refused: Vec<(&'static str, u64)>,
     /// Calls that were denied.
     pub(crate) denied: u64,
-    /// Clients that are connected now and have shown nothing.
+    /// Unauthenticated clients that are connected now.
     pub(crate) strangers: u64,
 }
 
@@ -41,12 +41,12 @@ impl Counts {
         self.denied.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// So many clients are connected that have shown nothing.
+    /// Sets the number of unauthenticated clients.
     pub(crate) fn set_strangers(&self, count: u64) {
         self.strangers.store(count, Ordering::Relaxed);
     }
 
-    /// What was counted. Simulated nodes have no metrics.
+    /// Reads the counts. Simulated nodes have no metrics.
     #[cfg(not(feature = "sim"))]
     pub(crate) fn read(&self) -> Counted {
         let refused = REASONS.iter().zip(&self.refused);

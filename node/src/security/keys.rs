@@ -1,7 +1,8 @@
-//! What TLS needs on either side, as it follows from the secrets of a node.
+//! The TLS configurations of both sides, derived from a node's secrets.
 //!
-//! There are several while one takes the place of another: the first is used, and the others are believed. So nodes with the
-//! same lines in another order accept each other. Next: `authority` for certificates, `client::tls` for the algorithms.
+//! During a rotation there are several secrets: the first is active, and all are trusted. So nodes with the same
+//! secrets in a different order accept each other. Next: `authority` for certificates, `client::tls` for the
+//! algorithms.
 
 use super::authority::{Authority, fresh_key};
 use super::own::Own;
@@ -16,26 +17,26 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::{ClientConfig, RootCertStore, ServerConfig, version};
 use std::sync::Arc;
 
-/// The token of whoever has the secret, among all that follows from it.
+/// The label that derives the administrator's token from the secret.
 pub(super) const ADMINISTRATOR_TOKEN: &str = "token of admin";
 
-/// What follows from a node's secrets.
+/// Everything derived from a node's secrets.
 pub(super) struct Keys {
-    /// Of the one that is used.
+    /// The fingerprint of the active secret.
     pub(super) fingerprint: String,
     /// The certificate of its authority, in PEM.
     pub(super) authority: String,
-    /// Of administrators, by any of the secrets.
+    /// The administrator's token hash for each secret.
     pub(super) tokens: Vec<TokenHash>,
     pub(super) for_nodes: Arc<ServerConfig>,
-    /// By the fingerprint that clients ask for; the one that is used comes first.
+    /// By the fingerprint that clients request; the active secret comes first.
     pub(super) for_clients: Vec<(String, Arc<ServerConfig>)>,
     pub(super) calling: Arc<ClientConfig>,
-    /// For callers who ask for no name of ours.
+    /// The operator-supplied certificate, for server names outside `.posthaste`.
     for_others: Option<Arc<ServerConfig>>,
-    /// When that certificate ends, in seconds since 1970.
+    /// When that certificate expires, in seconds since 1970.
     pub(super) ends_at: Option<u64>,
-    /// Tells certificates of the cluster's authority from those that operators bring.
+    /// Accepts only the cluster's authorities, not operator-supplied ones.
     own_verifier: Arc<dyn ClientCertVerifier>,
 }
 
@@ -83,17 +84,17 @@ impl Issued {
 
 fn serving() -> rustls::ConfigBuilder<ServerConfig, rustls::WantsVerifier> {
     let builder = ServerConfig::builder_with_provider(tls::provider());
-    builder.with_protocol_versions(&[&version::TLS13]).expect("the provider has it")
+    builder.with_protocol_versions(&[&version::TLS13]).expect("the provider supports TLS 1.3")
 }
 
 fn finished(mut config: ServerConfig) -> Arc<ServerConfig> {
-    // Connections last, and are seldom made anew.
+    // Connections are long-lived, so session resumption gains little.
     config.send_tls13_tickets = 0;
     Arc::new(config)
 }
 
 impl Keys {
-    /// Those of at least one secret.
+    /// `secrets` must not be empty.
     pub(super) fn new(
         secrets: &[Secret],
         identity: &Identity,
@@ -109,7 +110,7 @@ impl Keys {
         let roots = Arc::new(roots);
         let verify = |roots| WebPkiClientVerifier::builder_with_provider(roots, tls::provider());
         let verifier = verify(roots.clone()).build().map_err(broken)?;
-        // Clients mostly show a token instead.
+        // Client certificates are optional: most clients send a token.
         let mut believed = RootCertStore::clone(&roots);
         for authority in &own.clients {
             believed.add(authority.clone()).map_err(broken)?;
@@ -143,8 +144,8 @@ impl Keys {
         })
     }
 
-    /// What a caller is shown that asks for this name: a node has to show who it is, a client sees the authority that it
-    /// trusts.
+    /// Selects the configuration by server name: a peer must present a certificate, and a client gets one from the
+    /// authority that it trusts.
     pub(super) fn for_caller(&self, name: Option<&str>) -> &Arc<ServerConfig> {
         let asked = name.and_then(|name| name.strip_suffix(".posthaste"));
         let of_client = |asked| self.for_clients.iter().find(|(known, _)| known == asked);
@@ -155,7 +156,7 @@ impl Keys {
         }
     }
 
-    /// Whether the cluster's authority has issued this, and not one that operators bring.
+    /// Whether the cluster's authority issued this certificate, rather than an operator-supplied one.
     pub(super) fn has_issued(&self, certificate: &CertificateDer<'_>) -> bool {
         self.own_verifier.verify_client_cert(certificate, &[], UnixTime::now()).is_ok()
     }

@@ -1,7 +1,7 @@
-//! What operators bring of a certificate authority of their own: a certificate for browsers and scrapers, and whom to believe
-//! which client is whom.
+//! Operator-supplied TLS material: a server certificate for browsers and scrapers, and authorities for client
+//! certificates.
 //!
-//! Nodes never look at either, so a certificate that has ended costs no majority. Next: `keys` for where both are used.
+//! Peer connections use neither, so an expired certificate cannot break a quorum. Next: `keys`, which uses both.
 
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -9,24 +9,24 @@ use std::path::{Path, PathBuf};
 use std::{fmt, io};
 use yasna::{ASN1Result, BERReader, BERReaderSeq, Tag};
 
-/// Where it stands, in PEM.
+/// The paths of the operator's PEM files.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 #[non_exhaustive]
 pub struct OwnFiles {
-    /// A certificate, and those between it and its authority.
+    /// The server certificate, followed by its intermediates.
     pub certificate: Option<PathBuf>,
-    /// Its key.
+    /// The private key of the server certificate.
     pub key: Option<PathBuf>,
-    /// Certificates of authorities that say who clients are.
+    /// Authorities that are trusted for client certificates.
     pub clients_authority: Option<PathBuf>,
 }
 
-/// What was in the files.
+/// The parsed contents of [`OwnFiles`].
 #[derive(Default)]
 pub struct Own {
     pub(super) shown: Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>,
     pub(super) clients: Vec<CertificateDer<'static>>,
-    /// When the certificate ends, in seconds since 1970.
+    /// When the certificate expires, in seconds since 1970.
     pub(super) ends_at: Option<u64>,
 }
 
@@ -36,36 +36,36 @@ impl fmt::Debug for Own {
     }
 }
 
-/// Why what operators bring cannot be used.
+/// Why the operator's files cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum OwnError {
-    /// The system does not give it.
+    /// A file cannot be read.
     #[error("cannot read {file}: {error}")]
     Io {
-        /// Which.
+        /// The path of the file.
         file: String,
-        /// What the system says.
+        /// The error of the operating system.
         error: io::Error,
     },
-    /// It is something else.
+    /// A file does not hold the expected PEM item.
     #[error("{file} is not {what} in PEM")]
     Form {
-        /// Which.
+        /// The path of the file.
         file: String,
-        /// What it should be.
+        /// The expected kind of content.
         what: &'static str,
     },
-    /// One is no use without the other.
+    /// A certificate was given without a key, or a key without a certificate.
     #[error("tls_certificate and tls_key go together; set both or none")]
     Half,
 }
 
 impl OwnFiles {
-    /// All that is in them.
+    /// Reads and parses the files.
     ///
     /// # Errors
-    /// One cannot be read, or is something else.
+    /// A file is unreadable or malformed, or only one of certificate and key is set.
     pub fn read(&self) -> Result<Own, OwnError> {
         let mut own = Own::default();
         match (&self.certificate, &self.key) {

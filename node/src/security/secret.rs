@@ -1,6 +1,6 @@
-//! The secret that makes a cluster: 32 random bytes, the same on every node, as a line in a file of the data directory.
+//! A cluster's secret: 32 random bytes, the same on every node, stored as a line of a file in the data directory.
 //!
-//! Whoever has it may do everything. Next: `authority` for one of the things that follow from it.
+//! It grants full access. Next: `authority`, which is derived from it.
 
 use ring::hkdf::{HKDF_SHA256, Salt};
 use std::fmt;
@@ -14,13 +14,13 @@ use zeroize::Zeroizing;
 
 /// The file in the data directory.
 const FILE: &str = "secret";
-/// While this one is there as well, those are let in who show nothing.
+/// While this file exists, unauthenticated callers are admitted too.
 const GRADUAL_FILE: &str = "plain";
 /// What every secret begins with.
 const PREFIX: &str = "phs1_";
-/// In the file, what stands behind this is for people.
+/// Starts a comment in the file.
 const NOTE: char = '#';
-/// Tells a secret that was copied in part from another secret.
+/// The length of the checksum that detects a wrongly copied secret.
 const CHECK_BYTES: usize = 4;
 
 /// A cluster's secret.
@@ -37,48 +37,48 @@ impl fmt::Debug for Secret {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SecretError {
-    /// It has another form.
+    /// The text is not a valid secret.
     #[error(
         "this is no secret, or not all of it: it is a line of 77 characters that begins with {PREFIX}, as `init --secure` \
          prints it"
     )]
     Form,
-    /// That of a file has another form.
+    /// A file holds a malformed secret.
     #[error("{file}: {error}")]
     In {
-        /// Which.
+        /// The path of the file.
         file: String,
-        /// What is wrong.
+        /// The parse error.
         error: Box<SecretError>,
     },
-    /// The system does not give or keep it.
+    /// A file cannot be read or written.
     #[error("cannot use {file}: {error}")]
     Io {
-        /// Which file.
+        /// The path of the file.
         file: String,
-        /// What the system says.
+        /// The error of the operating system.
         error: io::Error,
     },
-    /// Others than the node's own user can read it.
+    /// Users other than the file's owner can access it.
     #[error(
         "{file} can be read by other users of this machine, and whoever has it may do everything: chmod 600 {file}"
     )]
     Exposed {
-        /// Which.
+        /// The path of the file.
         file: String,
     },
-    /// A directory has another one.
+    /// The directory already has a different secret.
     #[error(
         "{file} has another secret than the one that was given; leave that out to start with the one in the file"
     )]
     Other {
-        /// Which.
+        /// The path of the file.
         file: String,
     },
     /// No keys can be made.
     #[error("cannot make a key: {reason}")]
     Unusable {
-        /// What the library says.
+        /// The library's error message.
         reason: String,
     },
 }
@@ -95,14 +95,14 @@ impl FromStr for Secret {
         let digits = text.trim().strip_prefix(PREFIX).ok_or(SecretError::Form)?;
         let mut bytes = Zeroizing::new([0; 32 + CHECK_BYTES]);
         hex::decode_to_slice(digits, &mut *bytes).map_err(|_| SecretError::Form)?;
-        let (secret, check) = bytes.split_first_chunk::<32>().expect("it is longer");
+        let (secret, check) = bytes.split_first_chunk::<32>().expect("the buffer exceeds 32 bytes");
         let secret = Self(Zeroizing::new(*secret));
         if check == secret.check() { Ok(secret) } else { Err(SecretError::Form) }
     }
 }
 
 impl Secret {
-    /// A new one.
+    /// Generates a random secret.
     ///
     /// # Errors
     /// The system has no entropy.
@@ -113,7 +113,7 @@ impl Secret {
         Ok(Self(bytes))
     }
 
-    /// That of a data directory; `None` if its node is open.
+    /// The active secret of a data directory; `None` if its cluster is open.
     ///
     /// # Errors
     /// It cannot be read, or others can read it too.
@@ -121,8 +121,7 @@ impl Secret {
         Ok(Self::all_of(data)?.into_iter().next())
     }
 
-    /// All of a data directory, each a line of the file: the one that is used, and those that count besides while one takes
-    /// the place of another.
+    /// All secrets of a data directory: the active one first, then any that are also trusted during a rotation.
     ///
     /// # Errors
     /// They cannot be read, or others can read them too.
@@ -142,12 +141,12 @@ impl Secret {
         secrets.map_err(|error| SecretError::In { file: file(), error: Box::new(error) })
     }
 
-    /// Those in the text of a file, of which there is at least one.
+    /// Parses one secret per line; returns at least one.
     ///
     /// # Errors
-    /// A line is none.
+    /// A line is malformed, or there is no secret.
     pub fn all_in(text: &[u8]) -> Result<Vec<Self>, SecretError> {
-        // Editors put it there, and nobody sees it.
+        // Some editors add an invisible byte order mark.
         let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
         let text = std::str::from_utf8(text).map_err(|_| SecretError::Form)?;
         let lines = text.lines().map(|line| line.split(NOTE).next().unwrap_or(line).trim());
@@ -158,11 +157,10 @@ impl Secret {
         if secrets.is_empty() { Err(SecretError::Form) } else { Ok(secrets) }
     }
 
-    /// Puts these into a data directory, in the place of all that are there. The first is used; `note` stands behind each
-    /// of the others.
+    /// Replaces all secrets of a data directory. The first is active; the others get `note` as a comment.
     ///
     /// # Errors
-    /// The system does not keep them.
+    /// The file cannot be written.
     pub fn keep_all(secrets: &[Self], note: &str, data: &Path) -> Result<(), SecretError> {
         let mut text = Zeroizing::new(String::new());
         for (at, secret) in secrets.iter().enumerate() {
@@ -175,23 +173,23 @@ impl Secret {
         write_private(data, FILE, &text)
     }
 
-    /// Whether this note stands in the file of a data directory.
+    /// Whether the directory's secret file contains this comment.
     #[must_use]
     pub fn has_note(note: &str, data: &Path) -> bool {
         let text = fs::read_to_string(data.join(FILE)).map(Zeroizing::new);
         text.is_ok_and(|text| text.contains(&format!("{NOTE} {note}")))
     }
 
-    /// Whether two are the same.
+    /// Whether two secrets are equal.
     #[must_use]
     pub fn is(&self, other: &Self) -> bool {
         self.0 == other.0
     }
 
-    /// Makes the node of a data directory one of a secured cluster, from its next start on.
+    /// Stores this secret in a data directory, which secures the node from its next start on.
     ///
     /// # Errors
-    /// It has another secret, or the system does not keep this one.
+    /// The directory has a different secret, or the file cannot be written.
     pub fn keep(&self, data: &Path) -> Result<(), SecretError> {
         let kept = Self::all_of(data)?;
         if kept.iter().any(|kept| kept.is(self)) {
@@ -203,16 +201,16 @@ impl Secret {
         Self::keep_all(std::slice::from_ref(self), "", data)
     }
 
-    /// Whether a node of a secured cluster lets in those as well who show nothing.
+    /// Whether this directory's node also admits unauthenticated callers.
     #[must_use]
     pub fn is_gradual(data: &Path) -> bool {
         data.join(GRADUAL_FILE).exists()
     }
 
-    /// Says whether the node of a data directory lets in those as well who show nothing, from its next start on.
+    /// Sets whether this directory's node also admits unauthenticated callers, from its next start on.
     ///
     /// # Errors
-    /// The system refuses.
+    /// The marker file cannot be written or deleted.
     pub fn set_gradual(data: &Path, is_gradual: bool) -> Result<(), SecretError> {
         if is_gradual {
             return write_private(data, GRADUAL_FILE, "Whoever shows nothing is let in as well.\n");
@@ -225,7 +223,7 @@ impl Secret {
         }
     }
 
-    /// The line that people copy.
+    /// The secret as text, with prefix and checksum.
     #[must_use]
     pub fn line(&self) -> Zeroizing<String> {
         let bytes = Zeroizing::new([&self.0[..], &self.check()].concat());
@@ -238,7 +236,7 @@ impl Secret {
         check
     }
 
-    /// 32 bytes that follow from the secret, and from which it does not.
+    /// Derives 32 bytes with HKDF; they do not reveal the secret.
     pub(super) fn derive(&self, label: &str) -> Zeroizing<[u8; 32]> {
         let mut derived = Zeroizing::new([0; 32]);
         let key = Salt::new(HKDF_SHA256, b"posthaste").extract(&*self.0);
@@ -250,7 +248,7 @@ impl Secret {
     }
 }
 
-/// Puts a file into a data directory that nobody else can read, whole or not at all.
+/// Atomically writes a file that only its owner can read.
 pub(super) fn write_private(data: &Path, name: &str, text: &str) -> Result<(), SecretError> {
     let failed = |error| SecretError::Io { file: data.join(name).display().to_string(), error };
     // It is made with mode 0600.

@@ -1,7 +1,7 @@
-//! Where settings come from, and everything that is wrong with them.
+//! Collects settings and their errors from all sources.
 //!
-//! Owns the reading of a settings file and of the environment. Each value is remembered with its place, so that
-//! whoever set it finds it again. Never stops at the first error: a file is mended at once or not at all.
+//! Owns the reading of the settings file and the environment. Remembers the source of each value, for error messages.
+//! Never stops at the first error, so that a file can be fixed in one pass.
 
 use super::{SecuritySettings, Settings, SettingsError, TimeSettings};
 use crate::config::NodeConfig;
@@ -11,27 +11,27 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use toml::de::{DeTable, Error as TomlError};
 
-/// What the variables of the environment begin with; the name of a setting in capitals follows.
+/// The prefix of environment variables; the setting's name follows in capitals.
 const VARIABLE_PREFIX: &str = "POSTHASTE_";
 
-/// Settings with the places that they come from, and what could not be read.
+/// Settings with their sources and parse errors.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Gathered {
-    /// What could be read.
+    /// The general settings.
     pub settings: Settings,
-    /// What could be read about the time.
+    /// The settings of timekeeping.
     pub time: TimeSettings,
-    /// What could be read about who comes in.
+    /// The security settings.
     pub security: SecuritySettings,
-    /// What could not, in the order in which it was written.
+    /// Parse errors, in source order.
     pub errors: Vec<SettingsError>,
-    /// By key: who has set it.
+    /// The source of each key: a flag, a variable, or a file and line.
     places: BTreeMap<&'static str, String>,
 }
 
 impl Gathered {
-    /// Those of a command line.
+    /// Takes the settings of a command line.
     #[must_use]
     pub fn from_flags(settings: Settings) -> Self {
         let mut gathered = Self::default();
@@ -43,7 +43,7 @@ impl Gathered {
         self.places.extend(keys.map(|key| (key, format!("--{}", key.replace('_', "-")))));
     }
 
-    /// The same, with what the command line says about the time.
+    /// Adds the command line's time settings.
     #[must_use]
     pub fn with_time_flags(mut self, time: TimeSettings) -> Self {
         self.note_flags(time.keys_set());
@@ -51,7 +51,7 @@ impl Gathered {
         self
     }
 
-    /// The same, with what the command line says about who comes in.
+    /// Adds the command line's security settings.
     #[must_use]
     pub fn with_security_flags(mut self, security: SecuritySettings) -> Self {
         self.note_flags(security.keys_set());
@@ -59,13 +59,13 @@ impl Gathered {
         self
     }
 
-    /// The names of all settings, as they stand in a file.
+    /// The names of all settings, as written in a file.
     pub fn keys() -> impl Iterator<Item = &'static str> {
         let others = TimeSettings::KEYS.into_iter().chain(SecuritySettings::KEYS);
         Settings::keys().iter().copied().chain(others)
     }
 
-    /// Those of a TOML file; `file` is its name for errors.
+    /// Reads a TOML file; `file` is its name for errors.
     #[must_use]
     pub fn from_file(file: &str, bytes: &[u8]) -> Self {
         let mut gathered = Self::default();
@@ -82,7 +82,7 @@ impl Gathered {
             let line = error.span().map_or(1, |span| line_at(span.start));
             gathered.refuse(place(file, line), error.message().to_owned());
         }
-        // What stands around such an error may mean something else than was meant.
+        // After a syntax error the surrounding values cannot be trusted.
         let Ok(values) = text.parse::<toml::Table>() else { return gathered };
         let keys = table.get_ref().keys();
         let mut keys: Vec<_> = keys.map(|key| (key.span().start, key.get_ref().as_ref())).collect();
@@ -102,9 +102,9 @@ impl Gathered {
         gathered
     }
 
-    /// Those of the environment: `POSTHASTE_LISTEN` is `listen`, and so on. An empty one sets nothing. Others with that
-    /// beginning are somebody else's, as the client's `POSTHASTE_NODES`, or what Kubernetes makes for a service
-    /// `posthaste`; see [`misspelt_variables`](Self::misspelt_variables).
+    /// Reads the environment: `POSTHASTE_LISTEN` is `listen`, and so on. Ignores empty variables, and unknown ones such
+    /// as the client's `POSTHASTE_NODES` or those that Kubernetes creates for a service `posthaste`; see
+    /// [`misspelt_variables`](Self::misspelt_variables).
     #[must_use]
     pub fn from_environment(variables: impl IntoIterator<Item = (OsString, OsString)>) -> Self {
         let variables: BTreeMap<OsString, OsString> = variables.into_iter().collect();
@@ -129,13 +129,13 @@ impl Gathered {
         gathered
     }
 
-    /// The variable of the environment for a setting.
+    /// The environment variable for a setting.
     #[must_use]
     pub fn variable(key: &str) -> String {
         format!("{VARIABLE_PREFIX}{}", key.to_uppercase())
     }
 
-    /// Variables that set nothing and are nearly the name of one that does, with that name.
+    /// Unknown variables that look like typos, each with the name that was probably meant.
     pub fn misspelt_variables(
         variables: impl IntoIterator<Item = OsString>,
     ) -> impl Iterator<Item = (String, String)> {
@@ -143,13 +143,13 @@ impl Gathered {
             let name = name.into_string().ok()?;
             let key = name.strip_prefix(VARIABLE_PREFIX)?.to_lowercase();
             let meant = nearest(&key)?;
-            // `PORT` is no `listen`: only what differs by a letter or two.
+            // Allow only a letter or two of difference, so that names like `PORT` do not match.
             let distance = strsim::damerau_levenshtein(&key, meant);
             ((1..=2).contains(&distance) && key.len() > 5).then(|| (name, Self::variable(meant)))
         })
     }
 
-    /// These, and those of `lower` where there is none here; the errors of both.
+    /// Fills unset settings from `lower`, and keeps the errors of both.
     #[must_use]
     pub fn or(mut self, lower: Self) -> Self {
         self.settings = self.settings.or(lower.settings);
@@ -162,7 +162,7 @@ impl Gathered {
         self
     }
 
-    /// Everything that is wrong, each with its place: what could not be read, and what is outside its range.
+    /// All parse errors and range errors, each with its source.
     #[must_use]
     pub fn check(&self) -> Vec<String> {
         let mut config = some_config();
@@ -177,7 +177,7 @@ impl Gathered {
             SettingsError::Toml { .. } | SettingsError::UnknownKey { .. } => error.to_string(),
         });
         let mut all: Vec<_> = read.chain(told).collect();
-        // One carriage return too many can be an error seven times.
+        // A stray carriage return can cause the same error seven times.
         all.dedup();
         all
     }
@@ -210,7 +210,7 @@ fn place(file: &str, line: usize) -> String {
     format!("{file}, line {line}")
 }
 
-/// The line, from 1, in which what follows these bytes stands.
+/// The line number, from 1, of the byte after `before`.
 fn line_of(before: &[u8]) -> usize {
     1 + before.iter().filter(|byte| **byte == b'\n').count()
 }
@@ -234,11 +234,11 @@ fn decode(bytes: &[u8]) -> Result<&str, (usize, String)> {
 fn nearest(key: &str) -> Option<&'static str> {
     let distance = |candidate: &&str| strsim::damerau_levenshtein(key, candidate);
     let best = Gathered::keys().min_by_key(distance)?;
-    // Half of the letters wrong is a guess and not a typing error.
+    // With more than half of the letters wrong, it is not a typo.
     (distance(&best) * 2 <= key.len().max(2)).then_some(best)
 }
 
-/// That of some node, to try settings on.
+/// A dummy configuration for validating settings.
 fn some_config() -> NodeConfig {
     let members = vec![(NodeId(1), String::new())];
     NodeConfig::new(Identity::founder(ClusterId::default(), GroupId(0), NodeId(1), members))

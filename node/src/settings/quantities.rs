@@ -1,7 +1,7 @@
 //! Quantities as people write them: spans of time, sizes, and how far clocks drift.
 //!
-//! One parser for every program: whatever `posthasted` takes, `posthaste` takes too. What is written reads back as
-//! the same quantity, in the unit that leaves the smallest whole number.
+//! `posthasted` and `posthaste` share this parser. Formatting round-trips, and uses the unit that gives the smallest
+//! whole number.
 
 use engine::time::Micros;
 use serde::de::{Error, Visitor};
@@ -14,7 +14,7 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Span(pub Micros);
 
-/// The first name of a length is the one that is written.
+/// Formatting uses the first name of each unit.
 const SPAN_UNITS: [(&str, u64); 9] = [
     ("us", 1),
     ("µs", 1),
@@ -38,7 +38,7 @@ const HOURS_MAX: u64 = 72 * HOUR;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Size(pub u64);
 
-/// The first name of a size is the one that is written.
+/// Formatting uses the first name of each unit.
 const SIZE_UNITS: [(&str, u64); 13] = [
     ("B", 1),
     ("kB", 1_000),
@@ -55,7 +55,7 @@ const SIZE_UNITS: [(&str, u64); 13] = [
     ("T", 1 << 40),
 ];
 
-/// How much clocks drift apart, in a million, as people write it: `500ppm`.
+/// Clock drift in parts per million, written as `500ppm`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Drift(pub u32);
 
@@ -155,13 +155,13 @@ impl From<Span> for Duration {
 }
 
 impl From<Duration> for Span {
-    /// Without what is less than a microsecond; half a million years at most.
+    /// Truncates to microseconds, and saturates at about half a million years.
     fn from(duration: Duration) -> Self {
         Self(Micros(u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)))
     }
 }
 
-/// What stands in a settings file: a text, or a bare number.
+/// Visits a string or a bare number.
 struct Written<'a> {
     expected: &'a str,
 }
@@ -186,7 +186,7 @@ impl Visitor<'_> for Written<'_> {
     }
 }
 
-/// Reads a list of texts, or a text in which commas part them.
+/// Reads a list of strings, or one comma-separated string.
 pub(super) fn read_written_list<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<Vec<String>>, D::Error> {
@@ -202,7 +202,7 @@ pub(super) fn read_written_list<'de, D: Deserializer<'de>>(
     }))
 }
 
-/// Reads a truth value with or without quotes, as the environment has it.
+/// Reads a boolean, or a string that holds one, as environment variables do.
 pub(super) fn read_written_flag<'de, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<Option<bool>, D::Error> {
@@ -220,7 +220,7 @@ pub(super) fn read_written_flag<'de, D: Deserializer<'de>>(
     }
 }
 
-/// Reads a text or a number as text; `expected` is what an error says of anything else.
+/// Reads a string or a number as a string; `expected` goes into the error for other types.
 pub(super) fn read_written<'de, D: Deserializer<'de>>(
     deserializer: D,
     expected: &str,

@@ -1,4 +1,4 @@
-//! What each setting may be, and where it goes.
+//! The valid range of each setting, and its field in the configuration.
 
 use super::{Drift, Settings, SettingsError, Size, Span};
 use crate::config::NodeConfig;
@@ -9,7 +9,7 @@ const MIB: u64 = 1024 * 1024;
 /// Clocks that drift more than a tenth are broken.
 const READ_LEASES_MAX: Drift = Drift(100_000);
 
-/// Changes `config` as far as anything is set, and says everything that is outside its range.
+/// Applies the settings that have a value to `config`, and returns all range errors.
 pub(super) fn apply(settings: &Settings, config: &mut NodeConfig) -> Vec<SettingsError> {
     let mut ranges = Ranges { errors: Vec::new() };
     ranges.apply_addresses(settings, config);
@@ -52,7 +52,7 @@ impl Ranges {
         if let Some(span) = settings.heartbeat_interval {
             config.heartbeat_interval = span.0;
         } else if let Some(span) = settings.election_timeout {
-            // The default ratio, so that setting the one is enough.
+            // Keep the default ratio, so that setting the election timeout is enough.
             config.heartbeat_interval = Micros(span.0.0 / 5);
         }
         if is_known {
@@ -151,7 +151,7 @@ impl Ranges {
         self.set_count("client_connections_max", settings.client_connections_max, connections);
     }
 
-    /// Notes an error unless the value is right; `told` is the value and the rule.
+    /// Records an error unless `is_right`; `told` returns the value and the rule for it.
     fn check(
         &mut self,
         is_right: bool,

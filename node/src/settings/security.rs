@@ -1,27 +1,27 @@
-//! What people may set of who comes in, besides the secret. See "Who may come in" in docs/operations.md.
+//! Security settings other than the secret. See "Who may come in" in docs/operations.md.
 
 use super::quantities::read_written_flag;
 use crate::security::OwnFiles;
 use serde::Deserialize;
 use std::path::PathBuf;
 
-/// Settings about who comes in, all optional.
+/// Security settings, all optional.
 #[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct SecuritySettings {
-    /// PEM file with a certificate of your own, for browsers and scrapers; nodes and clients need none. A new one in the
-    /// same file is taken within a second.
+    /// PEM file with your own certificate, for browsers and scrapers; nodes and clients need none. Reloaded within a
+    /// second of a change.
     #[arg(long, value_name = "FILE", help_heading = "Security")]
     pub tls_certificate: Option<PathBuf>,
-    /// PEM file with its key.
+    /// PEM file with that certificate's private key.
     #[arg(long, value_name = "FILE", help_heading = "Security")]
     pub tls_key: Option<PathBuf>,
-    /// PEM file with authorities of your own: whoever shows a certificate of theirs for a NAME of `posthaste user set
-    /// USER --certificate NAME` is that user.
+    /// PEM file with your own authorities for clients. Their certificate for NAME authenticates USER after `posthaste
+    /// user set USER --certificate NAME`.
     #[arg(long, value_name = "FILE", help_heading = "Security")]
     pub tls_clients_authority: Option<PathBuf>,
-    /// Say nothing about an open cluster that other machines reach: only those that you trust do.
+    /// Do not warn that other machines can reach an open cluster; for trusted networks.
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     #[arg(value_name = "true|false", help_heading = "Security")]
     #[serde(deserialize_with = "read_written_flag")]
@@ -47,7 +47,7 @@ impl SecuritySettings {
         }
     }
 
-    /// Where operators' own certificates stand.
+    /// The paths of the operator's certificates and key.
     #[must_use]
     pub fn own_files(&self) -> OwnFiles {
         OwnFiles {

@@ -1,4 +1,4 @@
-//! What people may set of the time. See docs/time.md.
+//! Settings of timekeeping. See docs/time.md.
 
 use super::quantities::read_written_list;
 use super::{SettingsError, Span};
@@ -16,13 +16,12 @@ const CLOCK_ERROR: (Span, Span) = (Span(Micros::from_millis(1)), Span(Micros::fr
 #[serde(default)]
 #[non_exhaustive]
 pub struct TimeSettings {
-    /// Whom to ask for the time, HOST or HOST:PORT, up to 8; four are a good number, since one can then fail and one
-    /// lie. A machine that runs chronyd or ntpd names itself: 127.0.0.1 [default: nobody; the nodes' wall clocks
-    /// vote].
+    /// Time servers, HOST or HOST:PORT, up to 8; four tolerate one that fails and one that lies. On a machine that runs
+    /// chronyd or ntpd, give 127.0.0.1 [default: none; the nodes' wall clocks vote].
     #[arg(long, value_name = "ADDR", value_delimiter = ',', help_heading = "Timing")]
     #[serde(deserialize_with = "read_written_list")]
     pub time_servers: Option<Vec<String>>,
-    /// How far this machine's wall clock may be off, as long as no time server says better [default: 250ms].
+    /// Maximum error of this machine's wall clock, unless a time server gives a better bound [default: 250ms].
     #[arg(long, value_name = "SPAN", help_heading = "Timing")]
     pub clock_error: Option<Span>,
 }
@@ -42,7 +41,7 @@ impl TimeSettings {
         }
     }
 
-    /// Everything that is outside its range.
+    /// Returns all range errors.
     pub(super) fn check(&self) -> Vec<SettingsError> {
         let mut errors = Vec::new();
         let mut refuse = |key, value: String, rule: String| {
@@ -64,7 +63,7 @@ impl TimeSettings {
         errors
     }
 
-    /// What a node is run with.
+    /// The run options for these settings.
     #[must_use]
     pub fn options(&self) -> RunOptions {
         RunOptions {

@@ -1,9 +1,7 @@
-//! `node bench backlog`: messages wait, and nobody receives them.
+//! `node bench backlog`: the cost of messages that nobody receives.
 //!
-//! Memory for each message is the growth of the process's resident memory from a tenth of the messages
-//! on until it is at rest, divided by the rest of them; so what a node has for its caches is not counted as
-//! theirs. The
-//! restart is one after `kill -9`.
+//! Memory per message is the growth of resident memory after the first tenth of the messages, divided by the remaining
+//! messages; this leaves out the node's caches. The restart follows a `kill -9`.
 
 use super::super::children::Nodes;
 use super::super::{Failure, STRONG};
@@ -29,12 +27,12 @@ pub(in crate::cli) struct Backlog {
     /// How many messages. Ten million of 1 KiB take 11 GiB of disk and some minutes.
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1_000..=100_000_000))]
     messages: u64,
-    /// Address space that the node's process is limited to, such as 2GiB; it ends if that does not do.
+    /// Limit on the node's address space, such as 2GiB; the node dies if it needs more.
     #[arg(long, value_name = "SIZE")]
     memory_max: Option<Size>,
 }
 
-/// So many looks in a row at memory that does not fall, half a second apart, are rest.
+/// Memory is at rest after this many samples without a decrease, half a second apart.
 const LOOKS_AT_REST: u32 = 6;
 
 /// What was measured, in the order in which it is printed.
@@ -43,7 +41,7 @@ struct Report {
     messages: u64,
     payload: u32,
     send_s: f64,
-    /// Resident when all were sent and the last snapshot was written, the most that was, and for each message.
+    /// Resident memory after the last send and snapshot; then its peak, and its share per message.
     resident_bytes: u64,
     resident_bytes_max: u64,
     bytes_per_message: f64,
@@ -110,7 +108,7 @@ impl Backlog {
         Ok(ExitCode::SUCCESS)
     }
 
-    /// Starts the node, and says what it has of memory once it leads.
+    /// Starts the node, and returns its resident memory once it leads.
     async fn start(&self, nodes: &mut Nodes) -> Result<u64, Failure> {
         nodes.start_all()?;
         let process = only(nodes).process_id().ok_or("the node has ended")?;
@@ -134,7 +132,7 @@ impl Backlog {
         }
     }
 
-    /// Sends everything; says how long it took, seconds, and what the process had after a tenth.
+    /// Sends all messages. Returns the seconds taken, and the resident memory after the first tenth.
     async fn fill(&self, nodes: &mut Nodes) -> Result<(f64, u64), Failure> {
         let process = only(nodes).process_id().ok_or("the node has ended")?;
         let style = "{bar:40} {human_pos}/{human_len} messages, {per_sec}, {eta} left";
@@ -205,8 +203,7 @@ impl Backlog {
     }
 }
 
-/// Resident memory once it falls no more: after the last message a snapshot may still be on its way to the
-/// disk, which is in memory until it is there.
+/// Resident memory once it stops falling: a snapshot that is still being written stays in memory until it is done.
 async fn at_rest(process: u32) -> Result<u64, Failure> {
     let mut least = memory_bytes(process, "VmRSS:")?;
     let mut looks_left = LOOKS_AT_REST;
@@ -219,7 +216,7 @@ async fn at_rest(process: u32) -> Result<u64, Failure> {
     Ok(least)
 }
 
-/// What the node's log says of its last opening.
+/// How long the last recovery took, according to the node's log.
 fn opened_ms(nodes: &mut Nodes) -> Option<u64> {
     let log = fs::read_to_string(only(nodes).log()).ok()?;
     let (_, after) = log.rsplit_once("opened_in_ms=")?;

@@ -1,8 +1,7 @@
-//! `node bench`: what a node takes of memory, disk and time, measured on a process of its own.
+//! `node bench`: a node's use of memory, disk and time, measured on a separate process.
 //!
-//! Owns a cluster of one in a directory of its own, so that what is measured is one node's. What a
-//! running cluster does as its clients see it is measured by `posthaste bench`. Next: `backlog` for
-//! memory and restarts, `space` for the disk.
+//! Owns a single-node cluster in its own directory. `posthaste bench` measures a running cluster from the client side.
+//! Next: `backlog` for memory and restarts, `space` for the disk.
 
 mod backlog;
 mod space;
@@ -27,13 +26,13 @@ const SENDERS: u64 = 4;
 /// Measures a node process that it starts itself.
 #[derive(Debug, Subcommand)]
 pub(super) enum Bench {
-    /// Let messages wait: memory for each, disk for all, and how long a restart takes then
+    /// Build a backlog, and measure memory per message, disk use and restart time
     Backlog(backlog::Backlog),
-    /// Send, receive and acknowledge steadily: bytes on the disk against bytes that wait
+    /// Send, receive and acknowledge steadily, and compare disk use with the backlog's size
     Space(space::Space),
 }
 
-/// What both are given.
+/// Flags common to both benchmarks.
 #[derive(Debug, clap::Args)]
 struct Shared {
     /// Where to keep the data directory; without it, the data is temporary and removed at the end.
@@ -55,7 +54,7 @@ impl Shared {
         }
     }
 
-    /// So many messages of this size fit into one call.
+    /// How many messages of this size fit into one call.
     fn batch(&self) -> usize {
         BATCH.min(4 * 1024 * 1024 / (self.payload as usize + 128)).max(1)
     }
@@ -95,7 +94,7 @@ async fn connect(nodes: &Nodes, timeout: Duration) -> Result<Client, Failure> {
     Ok(Client::connect(&nodes.addresses(), options).await?)
 }
 
-/// A value of the process's status, bytes: `VmRSS` is what it has now, `VmHWM` the most that it had.
+/// A field of the process's status, in bytes: `VmRSS` is its resident memory, `VmHWM` the peak.
 fn memory_bytes(process: u32, key: &str) -> Result<u64, Failure> {
     let file = format!("/proc/{process}/status");
     let text = fs::read_to_string(&file).map_err(|error| format!("cannot read {file}: {error}"))?;
@@ -104,7 +103,7 @@ fn memory_bytes(process: u32, key: &str) -> Result<u64, Failure> {
     Ok(kilobytes.ok_or_else(|| format!("{file} does not tell {key}"))? * 1024)
 }
 
-/// Bytes of the files in a data directory. A file that goes meanwhile counts no more.
+/// The total size of a data directory's files, skipping any that are deleted meanwhile.
 fn disk_bytes(data: &Path) -> Result<u64, Failure> {
     let files =
         fs::read_dir(data).map_err(|error| format!("cannot list {}: {error}", data.display()))?;

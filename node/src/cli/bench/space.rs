@@ -1,7 +1,7 @@
-//! `node bench space`: as much is acknowledged as is sent, and what was is to leave the disk.
+//! `node bench space`: checks that acknowledged messages leave the disk under steady load.
 //!
-//! Live are the bodies of the messages that wait, and nothing else. A part of the messages is kept for as
-//! long as the run takes, spread over it, which is what keeps old segments from going as they are.
+//! Live bytes are the bodies of waiting messages. Some messages, spread over the run, are kept until its end, so that
+//! old segments must be cleaned and cannot simply be deleted.
 
 use super::super::children::Nodes;
 use super::super::{Failure, STRONG};
@@ -12,24 +12,24 @@ use std::process::ExitCode;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// How often the disk is looked at.
+/// How often disk use is sampled.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
-/// While more than this waits beyond the backlog, nothing is sent.
+/// Sending pauses while the queue exceeds the backlog by more than this.
 const AHEAD_MAX: u64 = 4_096;
 
-/// Keeps a backlog waiting while messages are sent, received and acknowledged as fast as goes, and
-/// compares the bytes on the disk with those that wait.
+/// Keeps a backlog while messages are sent, received and acknowledged at full speed, and compares disk use with the
+/// backlog's size.
 #[derive(Debug, clap::Args)]
 pub(in crate::cli) struct Space {
     #[command(flatten)]
     shared: Shared,
-    /// How long, seconds.
+    /// Duration in seconds.
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(2..))]
     seconds: u64,
     /// Messages that always wait.
     #[arg(long, default_value_t = 100_000)]
     backlog: u64,
-    /// Of so many messages one is put off and waits until the end.
+    /// One message in this many is delayed until the end.
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(2..))]
     keep_one_in: u64,
 }
@@ -44,7 +44,7 @@ struct Report {
     live_bytes: u64,
     disk_bytes: u64,
     disk_bytes_max: u64,
-    /// The most that the disk had beyond twice the live bytes.
+    /// The peak of disk use beyond twice the live bytes.
     beyond_twice_bytes_max: u64,
     /// The greatest ratio in the second half of the run.
     ratio_max: f64,
@@ -181,7 +181,7 @@ impl Space {
     }
 }
 
-/// A node that cleans its disk is no reason to fail.
+/// Long enough that cleaning on the node causes no timeout.
 const fn client_patience() -> Duration {
     Duration::from_secs(60)
 }

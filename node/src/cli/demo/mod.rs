@@ -22,7 +22,7 @@ use tally::Tally;
 use tokio::time::timeout;
 use traffic::Traffic;
 
-/// How long a restarted node may take to have what the others have.
+/// How long a restarted node may take to catch up.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Show a cluster that survives the crash of its leader, and count every message.
@@ -40,12 +40,12 @@ pub(super) struct Demo {
     /// Keep the data directories.
     #[arg(long)]
     keep: bool,
-    /// End with one line of JSON on standard output, and tell the story on standard error.
+    /// Print a final line of JSON on standard output, and the progress on standard error.
     #[arg(long)]
     json: bool,
 }
 
-/// Tells the story: on a terminal around a progress bar.
+/// Prints progress lines without disturbing the progress bar.
 struct Teller {
     began: Instant,
     bar: ProgressBar,
@@ -63,7 +63,7 @@ impl Teller {
         });
     }
 
-    /// A line with the time since the beginning.
+    /// Prints a line with the elapsed time.
     fn at(&self, line: std::fmt::Arguments<'_>) {
         self.tell(format_args!("{:>6.2} s  {line}", self.began.elapsed().as_secs_f64()));
     }
@@ -124,7 +124,7 @@ impl Demo {
             "{STRONG}kill -9 of node {leader}, the leader{STRONG:#}; the senders go on"
         ));
         let (new_leader, term) = wait_for_successor(&client, nodes, term).await?;
-        // Acknowledged after the election: what was under way from the old leader has come by now.
+        // Wait for an acknowledgement by the new leader; the old leader's have all arrived by now.
         let before = tally.borrow().acknowledged();
         traffic.acknowledged(before + 1, nodes).await?;
         teller.at(format_args!("node {new_leader} leads, in term {term}; sends are stored again"));
@@ -183,7 +183,7 @@ impl Demo {
     }
 }
 
-/// Waits until somebody leads in a later term than `term`, and says who, and in which.
+/// Waits for a leader in a term after `term`, and returns both.
 async fn wait_for_successor(
     client: &Client,
     nodes: &mut Nodes,
@@ -203,7 +203,7 @@ async fn wait_for_successor(
     }
 }
 
-/// Waits until `node` has applied what the leader has committed, and says up to where.
+/// Waits until `node` has applied what the leader has committed, and returns its applied index.
 async fn wait_until_caught_up(
     client: &Client,
     nodes: &mut Nodes,

@@ -1,4 +1,4 @@
-//! Counts what the demo saw, so that its last line can be believed.
+//! The counts behind the demo's summary line.
 //!
 //! Knows only what senders were promised and what the receiver got; asks the cluster nothing.
 
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 /// What was sent, acknowledged and received.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
-    /// Different messages handed to a client.
+    /// Distinct messages handed to a client.
     pub(super) sent: u64,
     acknowledged: HashMap<MessageId, Position>,
     received: HashSet<MessageId>,
@@ -72,12 +72,12 @@ impl Tally {
         *last_sequence = sequence;
     }
 
-    /// Messages that a sender was promised to be stored.
+    /// Messages whose send was acknowledged.
     pub(super) fn acknowledged(&self) -> u64 {
         self.acknowledged.len() as u64
     }
 
-    /// Different messages that the receiver got.
+    /// Distinct messages that the receiver got.
     pub(super) fn received(&self) -> u64 {
         self.received.len() as u64
     }

@@ -1,8 +1,7 @@
 //! The demo's senders and its receiver.
 //!
-//! Each sender is a client of its own, numbers its messages and keeps a window of them on their way.
-//! Some ids are sent twice at once, as an impatient application would, and some once more at the end
-//! by a client with another session, as an application would that was restarted.
+//! Each sender has its own client, numbers its messages and keeps a window of them in flight. Some ids are sent twice
+//! at once, as by an impatient application, and again at the end from another session, as by a restarted one.
 
 use super::tally::Tally;
 use crate::cli::Failure;
@@ -21,11 +20,11 @@ pub(super) const QUEUE: &str = "demo";
 const SENDERS: u64 = 4;
 /// Unanswered sends of one sender.
 const WINDOW: usize = 128;
-/// Every so many messages are sent twice.
+/// One message in this many is sent twice.
 const REPEAT_EVERY: u64 = 20;
 const RECEIVE_MAX: usize = 1_024;
 const LEASE_MILLIS: u64 = 30_000;
-/// A send has this long, which is much longer than any fail-over.
+/// Much longer than any fail-over.
 const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Senders at work.
@@ -73,7 +72,7 @@ impl Traffic {
                 return Err(words.into());
             }
             if self.senders.iter().all(JoinHandle::is_finished) {
-                // An error of theirs is told by `finish`.
+                // `finish` reports their errors.
                 break;
             }
             let _ = tokio::time::timeout(CHECK_INTERVAL, self.progress.notified()).await;
@@ -111,7 +110,7 @@ struct Sender {
     bar: ProgressBar,
 }
 
-/// A send on its way.
+/// A send in flight.
 struct Underway {
     id: MessageId,
     is_repetition: bool,
@@ -119,7 +118,7 @@ struct Underway {
 }
 
 impl Sender {
-    /// Sends everything; returns some messages to be sent once more by somebody else.
+    /// Sends all messages; returns some for another session to repeat.
     async fn run(self) -> Result<Vec<NewMessage>, Failure> {
         let (underway, answers) = mpsc::channel(WINDOW);
         let answered = self.take_answers(answers);
@@ -187,7 +186,7 @@ pub(super) async fn receive_all(
         let handles: Vec<_> = deliveries.iter().map(|delivery| delivery.handle).collect();
         for delivery in deliveries {
             let message = delivery.message;
-            // A body that is not a number is none that was sent; it counts as out of order.
+            // No sender sent a non-numeric body; it counts as out of order.
             let sequence = String::from_utf8_lossy(&message.body).parse().unwrap_or(0);
             let position = delivery.handle.0.position;
             tally.borrow_mut().on_received(message.id, position, &message.from, sequence);

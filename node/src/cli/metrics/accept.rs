@@ -4,8 +4,8 @@ use super::page::Format;
 use hyper::HeaderMap;
 use hyper::header::ACCEPT;
 
-/// The format for whoever sends these headers: that of OpenMetrics if it is asked for by name, and no less than the
-/// older one. Who says nothing at all gets it too: it has always been so.
+/// Chooses OpenMetrics if it is named with at least the quality of `text/plain`, and also, for compatibility, if there
+/// is no `Accept` header.
 pub(super) fn format_for(headers: &HeaderMap) -> Format {
     let mut accepts = headers.get_all(ACCEPT).iter().peekable();
     if accepts.peek().is_none() {
@@ -28,7 +28,7 @@ pub(super) fn format_for(headers: &HeaderMap) -> Format {
     }
 }
 
-/// A media range without its parameters, and how much it is wanted.
+/// A media range without its parameters, and its quality value.
 fn read_range(range: &str) -> (String, f32) {
     let mut parts = range.split(';').map(str::trim);
     let kind = parts.next().unwrap_or_default().to_ascii_lowercase();

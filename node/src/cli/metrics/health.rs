@@ -1,25 +1,28 @@
-//! Whether a node is ready: what a load balancer sends clients by, and Kubernetes an update from node to node.
+//! The readiness probe, which load balancers use for routing and Kubernetes for rolling updates.
 //!
-//! Next: docs/operations.md, which tells operators the same.
+//! Next: docs/operations.md, which describes it for operators.
 
 use engine::engine::Status;
 use engine::ids::LogIndex;
 
-/// A node that serves lags by what is on its way to it. With more than this it is being brought up to date, and a
-/// majority should not have to wait for it.
+/// A healthy node lags only by the entries in flight. Beyond this it is catching up, and a quorum should not depend on
+/// it.
 const LAG_ENTRIES_MAX: u64 = 1_000;
 
-/// Whether clients are served well by a node.
+/// Whether a node is ready to serve clients.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Health {
-    /// They are; `remark` follows the word.
-    Ready { remark: &'static str },
-    /// They are not.
-    NotReady { reason: String },
+    /// `remark` is appended to "ready" in the response.
+    Ready {
+        remark: &'static str,
+    },
+    NotReady {
+        reason: String,
+    },
 }
 
 impl Health {
-    /// That of a node which heard of a leader that had committed up to `leader_commit`.
+    /// `leader_commit` is the highest commit index that the node has heard from a leader.
     pub(super) fn of(status: &Status, leader_commit: LogIndex) -> Self {
         let commit = status.commit_index.max(leader_commit);
         let lag = commit.0.saturating_sub(status.applied_index.0);
@@ -36,7 +39,7 @@ impl Health {
             "the node's disk, its clock or its state machine does not keep up; see its log"
                 .to_owned()
         } else {
-            // Short of space it serves all but sends. Were it taken away, nobody could receive the messages that take
+            // A node that is short of space serves everything but sends. It must stay ready, so that receivers can free
             // the space.
             let remark = if status.room.shortage.is_some() {
                 ", but the cluster refuses sends for want of disk space"

@@ -1,9 +1,9 @@
-//! What a node says over HTTP: its metrics, whether it lives, and whether it is ready.
+//! The HTTP endpoint: metrics, liveness and readiness.
 //!
-//! Owns the endpoint, and the observer that answers it out of the node's loop. Between two questions nothing
-//! is gathered but the number of flushes and how far the leader is. Belongs to the binary: simulated nodes have none
-//! of this. In a secured cluster figures are for whoever may observe, by HTTPS; health is no secret. Next: `page` for what
-//! there is to see, `health` for who is ready, `accept` for the format.
+//! Owns the endpoint, and the observer that answers it from the node's loop. Between requests it tracks only the number
+//! of flushes and the leader's commit index. Simulated nodes have none of this. In a secured cluster metrics require
+//! HTTPS and the right to observe; the probes are public. Next: `page` for the metrics, `health` for readiness,
+//! `accept` for the format.
 
 mod accept;
 mod health;
@@ -31,7 +31,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
-use page::{Format, Seen};
+use page::{Format, Sample};
 use std::convert::Infallible;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -40,7 +40,7 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
-/// Questions at a time; further ones wait.
+/// Concurrent requests; further ones wait.
 const QUESTIONS_MAX: usize = 8;
 /// A connection ends after this, answered or not. A node's loop turns several times a second.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -52,14 +52,14 @@ const PROMETHEUS: HeaderValue =
     HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
 const PLAIN: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
 
-/// What somebody waits for, out of the node's loop.
+/// A request to the node's loop.
 enum Question {
-    /// `None` is told to whoever may not observe.
-    Metrics(Option<[u8; 32]>, oneshot::Sender<Option<Seen>>),
+    /// Answered with `None` if the token gives no right to observe.
+    Metrics(Option<[u8; 32]>, oneshot::Sender<Option<Sample>>),
     Health(oneshot::Sender<Health>),
 }
 
-/// Offers all this at this address for as long as the process lives. What it returns has to watch the node.
+/// Serves the endpoint until the process ends. The returned observer must be attached to the node.
 pub(super) fn offer(
     address: &str,
     security: Arc<OnceLock<Security>>,
@@ -74,8 +74,8 @@ pub(super) fn offer(
     let (flushes, leader_commit, is_open) = (0, LogIndex::ZERO, node.is_open.clone());
     let watcher = Watcher { asked, flushes, leader_commit, is_open, security };
     let runtime = super::runtime()?;
-    // On a thread of its own: while the node opens a long log it can do nothing else, and whoever asks whether it
-    // lives would have it killed.
+    // Use a separate thread, so that liveness probes are answered while the node opens a long log; otherwise it would
+    // be killed.
     let serve = move || {
         runtime.block_on(async {
             match TcpListener::from_std(listener) {
@@ -88,17 +88,17 @@ pub(super) fn offer(
     Ok(Box::new(watcher))
 }
 
-/// Looks at the node when somebody asks.
+/// Answers pending requests at the end of each turn.
 struct Watcher {
     asked: mpsc::Receiver<Question>,
     flushes: u64,
-    /// The highest commit index that a leader has told of: how far the node should be.
+    /// The highest commit index heard from a leader.
     leader_commit: LogIndex,
     is_open: Arc<AtomicBool>,
     security: Arc<OnceLock<Security>>,
 }
 
-/// Whether whoever shows this token may see figures.
+/// Whether this token grants access to the metrics.
 fn may_observe(security: &Security, access: &Access, token: Option<[u8; 32]>) -> bool {
     let Some(token) = token else { return security.is_gradual() };
     let user = access.users().find(|user| is_among(&user.tokens, &token));
@@ -125,13 +125,13 @@ impl Observer for Watcher {
 
     fn on_turn(&mut self, now: Now, replica: &Replica<Queues>) {
         while let Ok(question) = self.asked.try_recv() {
-            // Whoever has gone meanwhile needs no answer.
+            // A failed send only means that the requester has gone.
             match question {
                 Question::Metrics(token, scrape) => {
                     let security = self.security.get();
                     let may = security.is_none_or(|it| may_observe(it, replica.access(), token));
-                    let seen = may.then(|| Seen::of(now, replica, self.flushes, security));
-                    let _ = scrape.send(seen);
+                    let sample = may.then(|| Sample::of(now, replica, self.flushes, security));
+                    let _ = scrape.send(sample);
                 }
                 Question::Health(probe) => {
                     let _ = probe.send(Health::of(&replica.status(), self.leader_commit));
@@ -145,27 +145,27 @@ impl Observer for Watcher {
     }
 }
 
-/// The node, for whoever asks about it.
+/// The HTTP side's handle to the node.
 #[derive(Clone)]
 struct Node {
     questions: mpsc::Sender<Question>,
-    /// Its log is recovered, so that its loop turns.
+    /// Whether recovery has finished and the loop runs.
     is_open: Arc<AtomicBool>,
-    /// Known once the node runs; before that there is nothing to see.
+    /// Set when a secured node starts to run; before that there are no metrics to protect.
     security: Arc<OnceLock<Security>>,
 }
 
 async fn accept_all(listener: TcpListener, node: Node) {
     let places = Arc::new(Semaphore::new(QUESTIONS_MAX));
     loop {
-        let place = places.clone().acquire_owned().await.expect("never closed");
+        let place = places.clone().acquire_owned().await.expect("the semaphore stays open");
         let Ok((stream, _)) = listener.accept().await else {
             tokio::time::sleep(ACCEPT_PAUSE).await;
             continue;
         };
         let node = node.clone();
         tokio::spawn(async move {
-            // Whether it failed is for whoever asked to say.
+            // Reporting a failure is left to the HTTP client.
             let _ = tokio::time::timeout(CONNECTION_TIMEOUT, node.serve(stream)).await;
             drop(place);
         });
@@ -195,7 +195,7 @@ impl Node {
             let known = "there is only GET /metrics, /healthz and /readyz\n";
             return plain(StatusCode::NOT_FOUND, known);
         }
-        // Of the answer to HEAD only the head is sent, which is the HTTP library's work.
+        // The HTTP library drops the body of a response to HEAD.
         if !matches!(*request.method(), Method::GET | Method::HEAD) {
             let mut refusal = plain(StatusCode::METHOD_NOT_ALLOWED, "there is only GET and HEAD\n");
             refusal.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
@@ -214,16 +214,16 @@ impl Node {
 
     async fn metrics(&self, headers: &HeaderMap) -> Response<String> {
         let (format, token) = (format_for(headers), token_in(headers));
-        let seen = self.ask(|scrape| Question::Metrics(token, scrape)).await;
-        let Some(seen) = seen else { return stopping() };
-        let Some(seen) = seen else {
+        let sample = self.ask(|scrape| Question::Metrics(token, scrape)).await;
+        let Some(sample) = sample else { return stopping() };
+        let Some(sample) = sample else {
             let way = "show who you are, with `Authorization: Bearer TOKEN`: `posthaste pass token` prints it, and the user \
                        needs `--observe`\n";
             let mut refusal = plain(StatusCode::UNAUTHORIZED, way);
             refusal.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
             return refusal;
         };
-        let mut page = Response::new(page::write(seen, format));
+        let mut page = Response::new(page::write(sample, format));
         let kind = match format {
             Format::OpenMetrics => OPEN_METRICS,
             Format::Prometheus => PROMETHEUS,
@@ -233,7 +233,7 @@ impl Node {
         page
     }
 
-    /// Whether the process does its work: if not, starting it again may help.
+    /// Liveness: if this fails, a restart may help.
     async fn healthz(&self) -> Response<String> {
         if !self.is_open() {
             return plain(StatusCode::OK, "alive: the node is starting\n");
@@ -244,7 +244,7 @@ impl Node {
         }
     }
 
-    /// Whether clients are served well here.
+    /// Readiness: whether this node should get clients.
     async fn readyz(&self) -> Response<String> {
         if !self.is_open() {
             return plain(
@@ -273,7 +273,7 @@ impl Node {
     }
 }
 
-/// What a scraper shows of itself.
+/// The bearer token of a request.
 fn token_in(headers: &HeaderMap) -> Option<[u8; 32]> {
     let (scheme, digits) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     let mut token = [0; 32];

@@ -1,8 +1,8 @@
 //! The metrics themselves: their names, what they mean, and where they come from.
 //!
-//! Owns two lists, of the node and of its queues, and what each metric means. Names are as Prometheus
-//! wants them (<https://prometheus.io/docs/practices/naming/>): what only rises ends in `_total`, and units
-//! are part of the name. Next: `engine::api` for what is counted.
+//! Owns the lists of node and queue metrics, with their help texts. Names follow Prometheus conventions
+//! (<https://prometheus.io/docs/practices/naming/>): counters end in `_total`, and units are part of the name. Next:
+//! `engine::api` for what is counted.
 
 use crate::security::{Counted, Security};
 use engine::api::Wear;
@@ -20,12 +20,12 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 use std::fmt;
 
-/// Queues that have metrics of their own, the first by name: whoever scrapes keeps each for weeks.
+/// Only this many queues, the first by name, get their own metrics: a scraper stores each series for weeks.
 const QUEUES_MAX: u32 = 1_000;
 
-/// A node at a moment.
+/// The values of one scrape.
 #[derive(Debug)]
-pub(super) struct Seen {
+pub(super) struct Sample {
     status: Status,
     wear: Wear,
     messages: u64,
@@ -37,9 +37,9 @@ pub(super) struct Seen {
     level: u16,
     clocks: [ClockMetric; 5],
     queues: Vec<QueueInfo>,
-    /// Who was turned away; `None`: nobody, ever.
+    /// Refusals and denials; `None` in an open cluster.
     turned_away: Option<Counted>,
-    /// Until the certificate ends that operators have brought.
+    /// Seconds until the operator-supplied certificate expires.
     certificate_seconds: Option<u64>,
 }
 
@@ -64,7 +64,7 @@ fn of_clocks(now: Now, replica: &Replica<Queues>) -> [ClockMetric; 5] {
     ]
 }
 
-impl Seen {
+impl Sample {
     pub(super) fn of(
         now: Now,
         replica: &Replica<Queues>,
@@ -150,8 +150,8 @@ fn of_queue(queue: &QueueInfo) -> [Metric; 7] {
     ]
 }
 
-/// How the page is written. Samples look the same in both; what describes a counter has its `_total` only in the
-/// older one, where readers of that find it.
+/// The text format. Samples are the same in both; a counter's HELP and TYPE lines include `_total` only in the
+/// Prometheus format, whose parsers expect it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Format {
     /// <https://prometheus.io/docs/specs/om/open_metrics_spec/>
@@ -161,19 +161,19 @@ pub(super) enum Format {
 }
 
 /// The page that is scraped.
-pub(super) fn write(seen: Seen, format: Format) -> String {
+pub(super) fn write(sample: Sample, format: Format) -> String {
     let mut registry = Registry::default();
-    registry.register_collector(Box::new(seen));
+    registry.register_collector(Box::new(sample));
     let mut page = String::new();
     let written = match format {
         Format::OpenMetrics => text::encode(&mut page, &registry),
         Format::Prometheus => prometheus_text::encode(&mut page, &registry),
     };
-    written.expect("a string takes everything");
+    written.expect("writing to a string cannot fail");
     page
 }
 
-impl Collector for Seen {
+impl Collector for Sample {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         for (name, meaning, value) in self.of_node() {
             let (mut metric, kind) = describe(&mut encoder, name, meaning)?;
@@ -191,7 +191,7 @@ impl Collector for Seen {
                 write_value(&mut metric.encode_family(&[("reason", *reason)])?, kind, *count)?;
             }
         }
-        // All queues' values of one metric stand together.
+        // The samples of one metric must be adjacent.
         let of_queues: Vec<_> = self.queues.iter().map(|queue| (queue, of_queue(queue))).collect();
         let Some((_, first)) = of_queues.first() else { return Ok(()) };
         for (at, (name, meaning, _)) in first.iter().enumerate() {
@@ -206,14 +206,14 @@ impl Collector for Seen {
     }
 }
 
-/// The name says what kind it is.
+/// Writes a metric's descriptor; its name determines its type.
 fn describe<'e>(
     encoder: &'e mut DescriptorEncoder<'_>,
     name: &'e str,
     meaning: &str,
 ) -> Result<(MetricEncoder<'e>, MetricType), fmt::Error> {
     let (name, kind) = match name.strip_suffix("_total") {
-        // The encoder puts it back.
+        // The encoder adds the suffix again.
         Some(name) => (name, MetricType::Counter),
         None => (name, MetricType::Gauge),
     };

@@ -1,27 +1,27 @@
-//! `node secure --replace`: another secret takes the place of a cluster's, while its nodes run.
+//! `node secure --replace`: rotates a cluster's secret while its nodes run.
 //!
-//! At every moment each node believes what any other shows: first all get to know the new secret, then all use it, and then
-//! they forget the old one. Owns the steps. Next: `watch` for how a running node notices them.
+//! Every node trusts every other throughout: first all learn the new secret, then all use it, then all forget the old
+//! one. Owns the steps. Next: `watch` for how a running node notices them.
 
-use super::watch::LOOK_EVERY;
+use super::watch::POLL_INTERVAL;
 use crate::cli::{Failure, STRONG};
 use crate::program::program;
 use crate::security::Secret;
 use std::path::Path;
 use std::process::ExitCode;
 
-/// Notes in the file.
+/// Comments that mark the inactive secret in the file.
 const NEW: &str = "is used after `--replace switch`";
 const OLD: &str = "counts until `--replace end`";
 
-/// A step on the way to another secret.
+/// A step of the rotation.
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
 pub(super) enum Step {
-    /// Know a new secret besides the one that is used.
+    /// Trust a new secret besides the active one.
     Begin,
-    /// Use the new one, and know the old one still.
+    /// Use the new secret, and still trust the old one.
     Switch,
-    /// Forget the old one. Passes that were made with it fit no more.
+    /// Forget the old secret. Passes made with it no longer work.
     End,
 }
 
@@ -40,10 +40,10 @@ impl Step {
                 format!("the node in {} is not there yet: {missing}", data.display()).into()
             );
         }
-        // Each may be repeated.
+        // Repeating `begin` or `switch` changes nothing.
         match self {
             Self::Begin if secrets.len() == 1 => {
-                // What another node knows already stands last in its file.
+                // In a file copied from another node, the new secret is the last.
                 let new = given.into_iter().next_back().map_or_else(Secret::mint, Ok)?;
                 if secrets[0].is(&new) {
                     return Err(
@@ -68,7 +68,7 @@ impl Step {
     }
 
     fn tell(self, secrets: &[Secret]) {
-        let (program, seconds) = (program(), LOOK_EVERY.as_secs());
+        let (program, seconds) = (program(), POLL_INTERVAL.as_secs());
         let next = match self {
             Self::Begin => {
                 let line = secrets[secrets.len() - 1].line();

@@ -1,6 +1,6 @@
-//! How a running node notices another secret in its directory, and certificates that operators have renewed.
+//! Reloads changed secrets and renewed certificates while the node runs.
 //!
-//! What cannot be used changes nothing: the node goes on with what it had, and says so.
+//! If a file is invalid, the node logs an error and keeps its previous keys.
 
 use super::nodes;
 use crate::cli::Failure;
@@ -10,10 +10,10 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// How soon a change counts.
-pub(super) const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// How often the files are polled.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const DAY: u64 = 86_400;
-/// A certificate that ends within so many days is told of each day, and then as an error.
+/// From this many days before a certificate expires there is a daily warning, and later a daily error.
 const DAYS_TO_WARN: u64 = 30;
 const DAYS_TO_COMPLAIN: u64 = 7;
 
@@ -24,19 +24,19 @@ struct Watcher {
     security: Security,
     secrets: Vec<Secret>,
     own: Own,
-    /// What the files held: that of the secrets, and the others.
+    /// The last contents of the secret file and of the operator's files.
     seen: (Option<Vec<u8>>, [Option<Vec<u8>>; 3]),
-    /// The last day, since 1970, on which an ending certificate was told of.
+    /// The day of the last expiry warning, counted from 1970.
     told_on: u64,
 }
 
-/// The bytes of the operators' files, to notice changes by.
+/// The contents of the operator's files, for detecting changes.
 fn contents(files: &OwnFiles) -> [Option<Vec<u8>>; 3] {
     [&files.certificate, &files.key, &files.clients_authority]
         .map(|file| std::fs::read(file.as_ref()?).ok())
 }
 
-/// Sees to it that a running node goes by the secrets of its directory, and by these files.
+/// Loads these files, and starts a thread that reloads them and the directory's secrets on change.
 pub(in crate::cli) fn watch(
     data: &Path,
     identity: &Identity,
@@ -52,9 +52,9 @@ pub(in crate::cli) fn watch(
     let mut watcher = Watcher { data, nodes, files, security, secrets, own, seen, told_on: 0 };
     let look = move || loop {
         watcher.look();
-        thread::sleep(LOOK_EVERY);
+        thread::sleep(POLL_INTERVAL);
     };
-    // It ends with the process. Without it, a change counts from the next start on.
+    // The thread ends with the process. If it cannot start, changes take effect at the next start.
     let _ = thread::Builder::new().name("secrets".to_owned()).spawn(look);
     Ok(())
 }
@@ -85,7 +85,7 @@ impl Watcher {
                 }
             }
         }
-        self.warn_of_the_end();
+        self.warn_of_expiry();
     }
 
     fn take_secrets(&mut self) -> Result<(), Failure> {
@@ -104,8 +104,8 @@ impl Watcher {
         Ok(())
     }
 
-    /// Once a day.
-    fn warn_of_the_end(&mut self) {
+    /// Warns once a day if the certificate expires soon.
+    fn warn_of_expiry(&mut self) {
         let Some(end) = self.security.certificate_ends_at() else { return };
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let days = end.saturating_sub(now) / DAY;

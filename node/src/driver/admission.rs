@@ -1,7 +1,7 @@
-//! Clients who say that they are users: let in, sent away, or told why not.
+//! Authenticates users: admits them, denies them, and disconnects them when their access is revoked.
 //!
-//! *No* is said only from a state that is new: a node that does not know a user, or what it shows, asks the leader first. So a
-//! pass works on every node from the moment at which it is there. Next: `security` for what is looked at before.
+//! Denies only on up-to-date state: a node that does not know a user or its credentials first catches up with the
+//! leader. So a new pass works on every node at once. Next: `security` for the earlier checks.
 
 use super::Driver;
 use super::audit::Deed;
@@ -21,40 +21,40 @@ use engine::wire::operator::Question;
 use std::collections::BTreeMap;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The lower half of the tokens of the node's own questions; `clients` never gives out so high a slot.
+/// The low half of the tokens of the node's own requests; `clients` never allocates such a high slot.
 const SLOT: u64 = u32::MAX as u64 - 1;
 
-/// Who is not known yet, and what is known of users.
+/// The state of authentication.
 #[derive(Debug, Default)]
-pub(super) struct Entrance {
-    /// By the number of the question that the node has asked about each.
+pub(super) struct Admission {
+    /// Clients that wait for a decision, by the number of the read issued for each.
     unknown: BTreeMap<u64, (Newcomer, Claimed)>,
     last: u64,
-    /// The last change of users that connections were held against.
+    /// The last change of users against which connections were checked.
     seen: LogIndex,
 }
 
-/// Checksums of the names for which a certificate makes its holder this user.
+/// Checksums of the certificate names that authenticate this user.
 fn names_of(user: &User) -> impl Iterator<Item = u64> {
     let names = user.rights.certificates.iter().cloned().chain([certified_name(user)]);
     names.map(|name| xxh3_64(name.as_bytes()))
 }
 
-impl Entrance {
+impl Admission {
     pub(super) fn on_closed(&mut self, connection: ConnectionId) {
         self.unknown.retain(|_, (newcomer, _)| newcomer.connection != connection);
     }
 }
 
 impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
-    /// A client has come, and says who it is.
+    /// Handles a new client and its claimed identity.
     pub(super) fn on_claimed(&mut self, newcomer: Newcomer, claimed: Claimed) {
         match claimed {
             Claimed::Nobody => self.let_in(newcomer, Standing::Anybody),
             Claimed::Administrator => self.let_in(newcomer, Standing::Administrator),
             Claimed::User(_) | Claimed::Certified(..) => match self.standing_of(&claimed) {
                 Ok(standing) => self.let_in(newcomer, standing),
-                Err(_) => self.make_sure(newcomer, claimed),
+                Err(_) => self.recheck_after_read(newcomer, claimed),
             },
         }
     }
@@ -86,21 +86,21 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         Ok(Standing::User(known.id, proof))
     }
 
-    /// This node may lag behind: what it has applied once this is answered, is new enough.
-    fn make_sure(&mut self, newcomer: Newcomer, claimed: Claimed) {
-        self.entrance.last = self.entrance.last.wrapping_add(1) & u64::from(u32::MAX);
-        let number = self.entrance.last;
-        self.entrance.unknown.insert(number, (newcomer, claimed));
+    /// Issues a linearizable read, since this node may lag: once it is answered, the applied state is recent enough.
+    fn recheck_after_read(&mut self, newcomer: Newcomer, claimed: Claimed) {
+        self.admission.last = self.admission.last.wrapping_add(1) & u64::from(u32::MAX);
+        let number = self.admission.last;
+        self.admission.unknown.insert(number, (newcomer, claimed));
         let request = Request::QueryHere(Bytes::new());
         self.step(Input::Client { token: Token(number << 32 | SLOT), request });
     }
 
-    /// Whether `token` names a question of this node's own, of which this is the answer.
+    /// Handles the response if `token` belongs to a request of this module, and returns whether it does.
     pub(super) fn is_about_users(&mut self, token: Token, response: &Response<ReplyOf<S>>) -> bool {
         if token.0 & u64::from(u32::MAX) != SLOT {
             return false;
         }
-        let Some((newcomer, claimed)) = self.entrance.unknown.remove(&(token.0 >> 32)) else {
+        let Some((newcomer, claimed)) = self.admission.unknown.remove(&(token.0 >> 32)) else {
             return true;
         };
         match (response, self.standing_of(&claimed)) {
@@ -111,15 +111,15 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                 }
                 self.clients.deny(self.now.monotonic, &newcomer, &denial);
             }
-            // Another node may know.
+            // The read failed. Close without a denial, so that the client tries another node.
             (_, Err(_)) => newcomer.outbound.finish(),
         }
         true
     }
 
-    /// A cluster that was secured before its first start lets no strangers in, and has its log say so: its backups tell it
-    /// then, and receivers know that senders are who they say. A node that joined cannot know whether the others are still
-    /// being secured.
+    /// If the cluster was secured before its first start, records in the log that authentication is required. Backups
+    /// then carry this, and receivers know that senders are verified. Only founders do so: a node that joined cannot
+    /// know whether the others are still being secured.
     fn keep_strangers_out(&mut self) {
         let Some(security) = &self.dialling.security else { return };
         if self.replica.access().admits_strangers.is_none()
@@ -134,17 +134,17 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         }
     }
 
-    /// Sends away whoever is not known any more, as of what is applied here.
+    /// Disconnects clients whose access is revoked in the applied state.
     pub(super) fn watch_users(&mut self) {
         self.keep_strangers_out();
         if let Some(security) = &self.dialling.security {
             security.counts().set_strangers(self.clients.stranger_count());
         }
         let access = self.replica.access();
-        if access.changed_at == self.entrance.seen {
+        if access.changed_at == self.admission.seen {
             return;
         }
-        self.entrance.seen = access.changed_at;
+        self.admission.seen = access.changed_at;
         let Some(security) = &self.dialling.security else { return };
         if let Some(admits) = access.admits_strangers {
             security.set_gradual(admits);
@@ -179,7 +179,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         let who = self.clients.who(connection);
         let is_about_users = matches!(question, Question::Users | Question::Ask(Ask::Access(_)));
         if is_about_users && who == Who::Anybody {
-            // What a stranger changed would outlive the day on which strangers are sent away.
+            // Changes by an unauthenticated client would remain after authentication becomes required.
             return Err(AskError::Denied(
                 "only an administrator sees and changes users: show a pass, as the one in admin.pass of a node's data \
                  directory; if there is none, the cluster is open, and `posthasted secure --help` tells how to secure it"

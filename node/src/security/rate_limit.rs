@@ -1,4 +1,4 @@
-//! How many handshakes begin in a second. They come from whoever likes, and take more of the node's thread than messages do.
+//! Rate-limits TLS handshakes: anyone can start one, and they cost the node's thread more than messages do.
 
 use super::NO_PANIC;
 use std::io::{self, ErrorKind};
@@ -6,17 +6,17 @@ use std::sync::Mutex;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// Whoever would have to wait longer is sent away at once, and comes back.
+/// A caller that would wait longer is refused at once, and retries.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// One after the other, at even spans.
+/// Spaces handshakes at even intervals.
 #[derive(Debug)]
-pub(super) struct Pace {
+pub(super) struct RateLimit {
     span: Duration,
     next: Mutex<Option<Instant>>,
 }
 
-impl Pace {
+impl RateLimit {
     pub(super) fn new(per_second: u32) -> Self {
         Self { span: Duration::from_secs(1) / per_second, next: Mutex::new(None) }
     }
@@ -52,9 +52,9 @@ mod tests {
     fn who_comes_too_fast_waits_and_who_would_wait_too_long_is_sent_away() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
         runtime.expect("a runtime").block_on(async {
-            let pace = Pace::new(1);
+            let rate_limit = RateLimit::new(1);
             let poll = || {
-                let mut waiting = pin!(pace.wait());
+                let mut waiting = pin!(rate_limit.wait());
                 waiting.as_mut().poll(&mut Context::from_waker(Waker::noop()))
             };
             assert!(matches!(poll(), Poll::Ready(Ok(()))));

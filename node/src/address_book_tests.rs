@@ -1,0 +1,94 @@
+//! Which address wins when the reached, advertised and registered ones differ.
+
+use super::*;
+
+const START: Micros = Micros::from_secs(1);
+const LATER: Micros = Micros::from_secs(3);
+
+fn address(name: &str) -> String {
+    format!("{name}:7400")
+}
+
+fn membership(names: [&str; 3]) -> Membership {
+    Membership::founding((1..).map(NodeId).zip(names.map(address)).collect())
+}
+
+fn reached(at: &str, own: Option<&str>, caller: &str) -> Reached {
+    Reached { at: address(at), own: own.map(address), caller: Some(address(caller)) }
+}
+
+/// Node 1, started with these addresses.
+fn begin(own: &str, given: GivenAddresses) -> AddressBook {
+    let mut address_book = AddressBook::new(NodeId(1), address(own), given);
+    assert!(!address_book.on_membership(START, &membership(["a", "b", "c"])));
+    address_book
+}
+
+fn places(address_book: &AddressBook, node: u64) -> Vec<String> {
+    let places = address_book.places(NodeId(node)).into_iter();
+    places.map(|address| address.trim_end_matches(":7400").to_owned()).collect()
+}
+
+#[test]
+fn a_member_is_looked_for_where_it_answered_then_where_it_says_then_where_others_say() {
+    let others = BTreeMap::from([(NodeId(2), address("told"))]);
+    let mut address_book = begin("a", GivenAddresses { is_own: false, others });
+    assert_eq!(places(&address_book, 2), ["told", "b"]);
+    address_book.on_called(NodeId(2), address("said"));
+    assert_eq!(places(&address_book, 2), ["said", "told", "b"]);
+    address_book.on_reached(START, NodeId(2), &reached("b", None, "a"));
+    assert_eq!(places(&address_book, 2), ["b", "said", "told"]);
+    assert_eq!(places(&address_book, 3), ["c"]);
+}
+
+#[test]
+fn only_who_says_itself_that_it_is_where_it_answers_belongs_into_the_membership() {
+    let found = |own: Option<&str>| {
+        let mut address_book = begin("a", GivenAddresses::default());
+        address_book.on_reached(START, NodeId(2), &reached("b2", own, "a"));
+        address_book
+    };
+    let misplaced = |address_book: &AddressBook| address_book.misplaced(LATER, |_| true);
+    assert_eq!(misplaced(&found(None)), [], "an older build repeats the membership");
+    assert_eq!(misplaced(&found(Some("b3"))), []);
+    let mut address_book = found(Some("b2"));
+    let expected = [(NodeId(2), address("b2"))];
+    assert_eq!(misplaced(&address_book), expected);
+    assert_eq!(address_book.misplaced(LATER, |_| false), [], "it is gone again");
+    assert_eq!(address_book.shown(NodeId(2)), address("b2"));
+
+    // An operator changes the address, and the member adopts it once it learns of the change.
+    address_book.on_membership(LATER, &membership(["a", "b4", "c"]));
+    assert_eq!(misplaced(&address_book), [], "it may not have heard");
+    let much_later = LATER + LATER;
+    assert_eq!(address_book.misplaced(much_later, |_| true), expected, "it insists");
+    address_book.on_called(NodeId(2), address("b4"));
+    assert_eq!(address_book.misplaced(much_later, |_| true), []);
+}
+
+#[test]
+fn a_node_takes_up_what_the_cluster_says_of_it_unless_it_was_started_with_an_address() {
+    let moved = membership(["a2", "b", "c"]);
+    let mut address_book = begin("a", GivenAddresses::default());
+    assert!(address_book.on_membership(START, &moved));
+    assert_eq!(address_book.own(), address("a2"));
+    let mut address_book = begin("a", GivenAddresses { is_own: true, ..GivenAddresses::default() });
+    assert!(!address_book.on_membership(START, &moved));
+    assert_eq!(address_book.own(), address("a"));
+    // Another change repeats what the membership said before the node moved.
+    let mut address_book = begin("a2", GivenAddresses::default());
+    assert!(!address_book.on_membership(START, &membership(["a", "b2", "c"])));
+    assert_eq!(address_book.own(), address("a2"));
+}
+
+#[test]
+fn a_leader_puts_itself_elsewhere_only_once_another_member_reaches_it_there() {
+    let mut address_book =
+        begin("a2", GivenAddresses { is_own: true, ..GivenAddresses::default() });
+    assert!(address_book.is_own_misplaced() && address_book.is_own_doubtful());
+    address_book.on_reached(START, NodeId(2), &reached("b", Some("b"), "a"));
+    assert_eq!(address_book.misplaced(LATER, |_| true), []);
+    address_book.on_reached(START, NodeId(3), &reached("c", Some("c"), "a2"));
+    assert!(!address_book.is_own_doubtful());
+    assert_eq!(address_book.misplaced(LATER, |_| true), [(NodeId(1), address("a2"))]);
+}
