@@ -1,12 +1,12 @@
-//! Runs the recovery target over inputs that nothing steers: `random SEED RUNS`.
+//! Runs the recovery target on random inputs, without coverage guidance: `random SEED RUNS`.
 //!
-//! Same seed, same inputs, on every machine and at any speed, so a figure can be repeated. Long inputs of
-//! this kind reach states that a run that is steered by coverage passes by. A failing input is left in
-//! `fuzz/artifacts/recovery/`, for `fuzz/smoke FILE recovery`.
+//! A seed gives the same inputs on every machine and at any speed, so results are reproducible. Long random inputs
+//! reach states that a coverage-guided run misses. A failing input is saved in `fuzz/artifacts/recovery/`, for
+//! `fuzz/smoke FILE recovery`.
 
 use std::path::Path;
 
-/// Marsaglia's xorshift64: all that is wanted is that equal seeds are equal runs.
+/// Marsaglia's xorshift64: the only requirement is that equal seeds give equal runs.
 fn next(state: &mut u64) -> u64 {
     *state ^= *state << 13;
     *state ^= *state >> 7;
@@ -14,7 +14,7 @@ fn next(state: &mut u64) -> u64 {
     *state
 }
 
-/// Small numbers and runs of any bytes, in turns: a choice takes one of the former.
+/// A mix of small numbers, which serve as choices, and runs of arbitrary bytes.
 fn input(state: &mut u64) -> Vec<u8> {
     let mut bytes = Vec::new();
     let len = 20 + next(state) as usize % 900;

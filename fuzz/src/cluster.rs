@@ -1,9 +1,8 @@
-//! Three replicas, with the fuzzer as network, disk, clock, client and fate.
+//! Three replicas whose network, disks, clock, client and crashes the fuzzer controls.
 //!
-//! Every message may be lost, doubled, delayed and overtaken, every disk job may wait, every node may
-//! lose its power in the middle of a write. Claims: at most one leader a term; what one node applies
-//! at an index all apply there; equal logs give equal queues; a token is answered at most once; and
-//! when the faults end, the cluster answers again.
+//! Any message may be dropped, duplicated, delayed or reordered, any disk job may be delayed, and any node may lose
+//! power in the middle of a write. Claims: at most one leader per term; all nodes apply the same entry at an index;
+//! equal logs give equal queues; a token is answered at most once; and when the faults end, the cluster answers again.
 
 use crate::host::{Host, MEMBERS};
 use arbitrary::{Arbitrary, Unstructured};
@@ -20,14 +19,14 @@ use engine::time::Micros;
 use sim::disk::Fate;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Time passes in these while the cluster is left alone.
+/// The duration of one calm round.
 const ROUND: Micros = Micros::from_millis(10);
 /// Rounds within which a healed cluster must answer: 6 s, twenty times the longest election timeout.
 const ROUNDS_TO_HEAL: usize = 600;
 
 #[derive(Arbitrary, Debug)]
 enum Action {
-    /// Deliver a message, and keep it if it is to come again.
+    /// Delivers a message; with `again`, a duplicate stays in flight.
     Deliver {
         which: u16,
         again: bool,
@@ -67,18 +66,18 @@ enum Action {
         node: u8,
         token: u8,
     },
-    /// For a while nothing goes wrong but this.
+    /// Runs some rounds with no fault other than `trouble`.
     Calm {
         rounds: u8,
         trouble: Trouble,
     },
 }
 
-/// What lasts through calm rounds.
+/// A fault that persists during calm rounds.
 #[derive(Arbitrary, Debug, Clone, Copy)]
 enum Trouble {
     None,
-    /// Nothing reaches this node, and nothing of it reaches others.
+    /// All messages to and from this node are dropped.
     CutOff {
         node: u8,
     },
@@ -99,17 +98,17 @@ enum Call {
     CloseSession {
         session: u8,
     },
-    /// Commands of a session; a retry and a gap are as likely as what should come next.
+    /// Commands of a session; a retry or a gap is as likely as the next sequence number.
     Commands {
         session: u8,
         sequence: u8,
         acked_below: u8,
-        commands: Vec<Asked>,
+        commands: Vec<CommandSpec>,
     },
 }
 
 #[derive(Arbitrary, Debug)]
-enum Asked {
+enum CommandSpec {
     Send { ids: Vec<u8>, body_bytes: u8 },
     Take { max: u8 },
     Lease { max: u8, millis: u8 },
@@ -156,7 +155,7 @@ impl Cluster {
         }
     }
 
-    /// A leader and an open session, so that the fuzzer begins where it matters.
+    /// Elects a leader and opens a session, so that fuzzing starts from a working cluster.
     fn elect(&mut self) {
         let answered = (0..ROUNDS_TO_HEAL).any(|_| {
             let leader =
@@ -254,7 +253,7 @@ impl Cluster {
         self.hosts.insert(at, host);
     }
 
-    /// Lets a host do something, then looks at what came of it.
+    /// Runs `act` on a host, then collects and checks its output.
     fn with(&mut self, node: u8, act: impl FnOnce(&mut Host)) {
         let at = usize::from(node) % self.hosts.len();
         let host = &mut self.hosts[at];
@@ -300,8 +299,7 @@ impl Cluster {
         }
     }
 
-    /// A round of a cluster that works, but for the trouble: what is under way arrives, what is to be
-    /// written is.
+    /// Delivers all messages in flight and completes all disk jobs, except where `trouble` prevents it.
     fn calm_round(&mut self, trouble: Trouble) {
         let count = self.hosts.len();
         let place = |node: u8| Some(usize::from(node) % count);
@@ -327,7 +325,7 @@ impl Cluster {
         }
     }
 
-    /// The faults end. Somebody must lead and answer, and all must come to the same state.
+    /// Ends the faults. A leader must answer, and all members must converge on the same state.
     fn heal(&mut self) {
         let answered = (0..ROUNDS_TO_HEAL).any(|round| {
             if round % 64 == 0 {
@@ -370,7 +368,7 @@ impl Cluster {
         }
     }
 
-    /// One of the open sessions, or one that never was.
+    /// A session that was opened, or an arbitrary id if there is none.
     fn session(&self, which: u8) -> SessionId {
         let opened = usize::from(which).checked_rem(self.sessions.len());
         opened.map_or(SessionId(which.into()), |at| self.sessions[at])
@@ -382,10 +380,10 @@ fn held(index: u8, offset: u8, token: u8) -> Vec<Held> {
     vec![Held { position, token: LeaseToken(token.into()) }]
 }
 
-fn write_command(asked: &Asked, out: &mut Vec<u8>) {
+fn write_command(spec: &CommandSpec, out: &mut Vec<u8>) {
     let queue = || "q".to_owned();
-    let command = match asked {
-        Asked::Send { ids, body_bytes } => Command::Send {
+    let command = match spec {
+        CommandSpec::Send { ids, body_bytes } => Command::Send {
             messages: ids
                 .iter()
                 .take(4)
@@ -399,24 +397,24 @@ fn write_command(asked: &Asked, out: &mut Vec<u8>) {
                 })
                 .collect(),
         },
-        Asked::Take { max } => {
+        CommandSpec::Take { max } => {
             Command::Receive { queue: queue(), max: (*max).into(), mode: ReceiveMode::Take }
         }
-        Asked::Lease { max, millis } => Command::Receive {
+        CommandSpec::Lease { max, millis } => Command::Receive {
             queue: queue(),
             max: (*max).into(),
             mode: ReceiveMode::Lease { millis: (*millis).into() },
         },
-        Asked::Acknowledge { index, offset, token } => {
+        CommandSpec::Acknowledge { index, offset, token } => {
             Command::Acknowledge { queue: queue(), held: held(*index, *offset, *token) }
         }
-        Asked::Nack { index, offset, token, millis } => Command::Nack {
+        CommandSpec::Nack { index, offset, token, millis } => Command::Nack {
             queue: queue(),
             held: held(*index, *offset, *token),
             delay_millis: (*millis).into(),
         },
-        Asked::Purge => Command::Purge { queue: queue() },
-        Asked::Nonsense(bytes) => {
+        CommandSpec::Purge => Command::Purge { queue: queue() },
+        CommandSpec::Nonsense(bytes) => {
             out.extend_from_slice(bytes);
             return;
         }

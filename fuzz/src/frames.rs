@@ -1,7 +1,7 @@
-//! Frames from a byte stream that is cut anywhere, damaged anywhere, and may be no frames at all.
+//! Reads frames from a byte stream that may be split anywhere, damaged anywhere, or plain garbage.
 //!
-//! Claims: what was written comes out again whatever the cuts; a damaged frame never comes out
-//! different from how it went in; a reader is always told to wait for at least one byte more.
+//! Claims: frames read back unchanged however the stream is split; a damaged frame is never returned with altered
+//! contents; an incomplete frame always reports at least one missing byte.
 
 use arbitrary::{Arbitrary, Unstructured};
 use bytes::{Bytes, BytesMut};
@@ -19,7 +19,7 @@ struct Sent {
 #[derive(Arbitrary, Debug)]
 struct Stream {
     sent: Vec<Sent>,
-    /// Bytes of no frame at the end.
+    /// Arbitrary bytes after the last frame.
     garbage: Vec<u8>,
     /// The lengths of the pieces in which the stream arrives, used in turn.
     cuts: Vec<u8>,
@@ -47,7 +47,7 @@ pub fn run(bytes: &[u8]) {
     }
 }
 
-/// Appends the frame to the wire, damage done, and returns it as it should come out.
+/// Appends the frame to the wire, with its bit flipped if any, and returns the undamaged frame.
 fn write(sent: &Sent, wire: &mut Vec<u8>) -> Frame {
     let tail: Vec<Bytes> = sent.tail.iter().cloned().map(Bytes::from).collect();
     let mut out = BytesMut::new();
@@ -60,7 +60,7 @@ fn write(sent: &Sent, wire: &mut Vec<u8>) -> Frame {
     Frame { head: encode(&sent.head).into(), tail: tail.concat().into() }
 }
 
-/// What a connection's reader makes of the wire: the frames, and whether it gave up at the end.
+/// Reads the wire as a connection does. Returns the frames, and whether reading ended in an error.
 fn read(wire: &[u8], cuts: &[u8]) -> (Vec<Frame>, bool) {
     let mut cuts = cuts.iter().map(|cut| usize::from(*cut).max(1)).cycle();
     let mut rest = wire;
@@ -79,7 +79,10 @@ fn read(wire: &[u8], cuts: &[u8]) -> (Vec<Frame>, bool) {
                 }
                 Ok(None) => {
                     assert_eq!(buffer.len(), before, "an incomplete frame lost bytes");
-                    assert!(missing_bytes(&buffer) > 0, "a reader would wait for nothing");
+                    assert!(
+                        missing_bytes(&buffer) > 0,
+                        "an incomplete frame reports no missing bytes"
+                    );
                     break;
                 }
                 Err(_) => return (frames, true),

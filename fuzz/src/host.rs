@@ -1,7 +1,7 @@
-//! One replica with its simulated disk, driven by hand: what comes out is kept until it is asked for.
+//! One replica with its simulated disk, driven step by step. Its output is buffered for the caller.
 //!
-//! Owns the order in which a real driver may do things: write jobs one after another, read jobs in
-//! any order, everything else whenever. Checks the replica's invariants after every input.
+//! Owns the ordering that a real driver guarantees: write jobs in sequence, read jobs in any order, everything else at
+//! any time. Checks the replica's invariants after every input.
 
 use engine::api::{Response, Token};
 use engine::engine::Config;
@@ -20,21 +20,20 @@ use std::collections::VecDeque;
 pub(crate) const CLUSTER: ClusterId = ClusterId([7; 16]);
 /// Its only group.
 pub(crate) const GROUP: GroupId = GroupId(0);
-/// Its members, numbered from 1.
+/// The number of members; their ids start at 1.
 pub(crate) const MEMBERS: u64 = 3;
 
 /// The wall clock at the start of every run; it then moves with the monotonic one.
 const WALL_AT_START: Micros = Micros::from_secs(1_700_000_000);
 
-/// A replica, its disk, and what it wants done.
+/// A replica, its disk, and its pending effects.
 pub(crate) struct Host {
-    /// The replica.
     pub(crate) replica: Replica<Queues>,
     /// Messages to other members, oldest first.
     pub(crate) sent: Vec<(NodeId, Message)>,
     /// Answers to clients.
     pub(crate) answered: Vec<(Token, Response<Reply>)>,
-    /// What else happened.
+    /// Events that the replica reported, oldest first.
     pub(crate) events: Vec<Event>,
     node: NodeId,
     disk: SimDisk,
@@ -43,7 +42,7 @@ pub(crate) struct Host {
     effects: Vec<Effect<Reply>>,
 }
 
-/// The instant at which a run's clocks say `monotonic`.
+/// The clock readings at monotonic time `monotonic`.
 #[must_use]
 pub(crate) fn at(monotonic: Micros) -> Now {
     Now { monotonic, wall: WALL_AT_START + monotonic, wall_error: Micros::ZERO }
@@ -105,15 +104,14 @@ impl Host {
         }
     }
 
-    /// The power fails, `decide` says what becomes of each write that was not synced, and the node
-    /// starts again.
+    /// Simulates a power failure and restarts the node. `decide` picks the fate of each unsynced write.
     #[must_use]
     pub(crate) fn crash(mut self, now: Micros, mut decide: impl FnMut() -> Fate) -> Self {
         self.disk.crash_with(|_, _| decide());
         Self::open(self.node, self.disk, now)
     }
 
-    /// Hands in an input and collects what follows.
+    /// Feeds the replica an input and collects the effects.
     pub(crate) fn step(&mut self, now: Micros, input: Input) {
         self.replica.step(at(now), input, &mut self.effects);
         self.replica.check_invariants();

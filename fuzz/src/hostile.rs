@@ -1,9 +1,9 @@
-//! One replica among members that say anything at all.
+//! One replica whose peers send arbitrary messages.
 //!
-//! Raft promises nothing when members lie, and neither do we, but a message that decodes must never
-//! bring a node down: it is refused, or it is believed. Claims: no panic, and after every input the
-//! replica's own invariants hold. What a leader checks before it seals a record is taken for granted:
-//! the payload is whole blocks, and stamps rise with the index.
+//! Raft guarantees nothing when members lie, and neither do we, but a message that decodes must never crash a node: it
+//! is either rejected or accepted. Claims: no panic, and the replica's invariants hold after every input. Records
+//! satisfy the checks that a leader makes before sealing: the payload consists of whole blocks, and stamps increase
+//! with the index.
 
 use crate::host::{CLUSTER, GROUP, Host};
 use arbitrary::{Arbitrary, Unstructured};
@@ -18,7 +18,7 @@ use engine::time::Micros;
 
 #[derive(Arbitrary, Debug)]
 enum Action {
-    Peer { from: u8, term: Number, say: Say },
+    Peer { from: u8, term: Number, spec: PeerBody },
     Propose(Vec<u8>),
     Query(Vec<u8>),
     Watch { query: Vec<u8>, millis: u8 },
@@ -27,7 +27,7 @@ enum Action {
     Read,
 }
 
-/// Mostly small, so that numbers meet each other, but any number can come.
+/// Usually small, so that terms and indexes often coincide, but any value is possible.
 #[derive(Arbitrary, Debug, Clone, Copy)]
 enum Number {
     Small(u8),
@@ -44,12 +44,12 @@ impl Number {
 }
 
 #[derive(Arbitrary, Debug)]
-enum Say {
+enum PeerBody {
     PreVoteRequest(Place),
     PreVoteResponse(bool),
     VoteRequest(Place),
     VoteResponse(bool),
-    Append { previous: Place, commit: Number, round: Number, records: Vec<Said> },
+    Append { previous: Place, commit: Number, round: Number, records: Vec<RecordSpec> },
     Matched { round: Number, match_index: Number },
     Rejected { round: Number, previous_index: Number, hint: Place },
 }
@@ -60,18 +60,18 @@ struct Place {
     index: Number,
 }
 
-/// A record: where the one before it ends, unless it says otherwise.
+/// A record to seal. Without an `index` it follows the previous record.
 #[derive(Arbitrary, Debug)]
-struct Said {
+struct RecordSpec {
     index: Option<Number>,
     term: Number,
     is_commands: bool,
-    blocks: Vec<SaidBlock>,
+    blocks: Vec<BlockSpec>,
 }
 
-/// A block: of a session, sequence and commands that may be any.
+/// A block with an arbitrary session, sequence and commands.
 #[derive(Arbitrary, Debug)]
-enum SaidBlock {
+enum BlockSpec {
     Open,
     Close { session: u8 },
     Commands { session: u8, first_sequence: u8, acked_below: Number, commands: Vec<Vec<u8>> },
@@ -88,8 +88,8 @@ pub fn run(bytes: &[u8]) {
         tokens += 1;
         let token = Token(tokens);
         match action {
-            Action::Peer { from, term, say } => {
-                let message = Message { term: Term(term.value()), body: body(say) };
+            Action::Peer { from, term, spec } => {
+                let message = Message { term: Term(term.value()), body: body(spec) };
                 host.step(now, Input::Peer { from: NodeId(u64::from(from % 5)), message });
             }
             Action::Propose(block) => {
@@ -116,24 +116,24 @@ pub fn run(bytes: &[u8]) {
 const STANDING: Standing =
     Standing { priority: 0, is_fit: true, is_complete: true, is_short: false, promise_ms: 0 };
 
-fn body(say: Say) -> Body {
-    match say {
-        Say::PreVoteRequest(last) => Body::PreVoteRequest { last: place(&last) },
-        Say::PreVoteResponse(granted) => Body::PreVoteResponse { granted },
-        Say::VoteRequest(last) => Body::VoteRequest { last: place(&last), is_transfer: false },
-        Say::VoteResponse(granted) => Body::VoteResponse { granted },
-        Say::Append { previous, commit, round, records } => Body::Append {
+fn body(spec: PeerBody) -> Body {
+    match spec {
+        PeerBody::PreVoteRequest(last) => Body::PreVoteRequest { last: place(&last) },
+        PeerBody::PreVoteResponse(granted) => Body::PreVoteResponse { granted },
+        PeerBody::VoteRequest(last) => Body::VoteRequest { last: place(&last), is_transfer: false },
+        PeerBody::VoteResponse(granted) => Body::VoteResponse { granted },
+        PeerBody::Append { previous, commit, round, records } => Body::Append {
             previous: place(&previous),
             commit: LogIndex(commit.value()),
             round: round.value(),
             records: sealed(previous.index.value(), &records),
         },
-        Say::Matched { round, match_index } => Body::AppendResponse {
+        PeerBody::Matched { round, match_index } => Body::AppendResponse {
             standing: STANDING,
             round: round.value(),
             outcome: AppendOutcome::Matched { match_index: LogIndex(match_index.value()) },
         },
-        Say::Rejected { round, previous_index, hint } => Body::AppendResponse {
+        PeerBody::Rejected { round, previous_index, hint } => Body::AppendResponse {
             standing: STANDING,
             round: round.value(),
             outcome: AppendOutcome::Rejected {
@@ -148,29 +148,29 @@ fn place(place: &Place) -> LogPosition {
     LogPosition { term: Term(place.term.value()), index: LogIndex(place.index.value()) }
 }
 
-fn sealed(mut index: u64, records: &[Said]) -> Vec<Record> {
+fn sealed(mut index: u64, records: &[RecordSpec]) -> Vec<Record> {
     let seed = ChecksumSeed::of(CLUSTER, GROUP);
-    let seal = |said: &Said| {
-        index = said.index.map_or(index.wrapping_add(1), Number::value);
+    let seal = |spec: &RecordSpec| {
+        index = spec.index.map_or(index.wrapping_add(1), Number::value);
         let mut builder = RecordBuilder::default();
-        if said.is_commands {
-            for block in said.blocks.iter().take(4).map(block) {
+        if spec.is_commands {
+            for block in spec.blocks.iter().take(4).map(block) {
                 builder.payload_mut().extend_from_slice(&(block.len() as u32).to_le_bytes());
                 builder.payload_mut().extend_from_slice(&block);
             }
         }
-        let kind = if said.is_commands { EntryKind::Commands } else { EntryKind::Tick };
-        let (term, hlc) = (Term(said.term.value()), Hlc(index.saturating_mul(1_000)));
+        let kind = if spec.is_commands { EntryKind::Commands } else { EntryKind::Tick };
+        let (term, hlc) = (Term(spec.term.value()), Hlc(index.saturating_mul(1_000)));
         builder.seal(seed, GROUP, LogIndex(index), term, hlc, kind)
     };
     records.iter().take(8).map(seal).collect()
 }
 
-fn block(said: &SaidBlock) -> Vec<u8> {
-    match said {
-        SaidBlock::Open => BlockBuilder::open_session(),
-        SaidBlock::Close { session } => BlockBuilder::close_session(session_of(*session)),
-        SaidBlock::Commands { session, first_sequence, acked_below, commands } => {
+fn block(spec: &BlockSpec) -> Vec<u8> {
+    match spec {
+        BlockSpec::Open => BlockBuilder::open_session(),
+        BlockSpec::Close { session } => BlockBuilder::close_session(session_of(*session)),
+        BlockSpec::Commands { session, first_sequence, acked_below, commands } => {
             let mut block = BlockBuilder::commands(
                 session_of(*session),
                 Sequence(u64::from(*first_sequence).max(1)),
@@ -185,7 +185,7 @@ fn block(said: &SaidBlock) -> Vec<u8> {
     }
 }
 
-/// Sessions are numbered from 1; small numbers are those that were opened.
+/// Session ids start at 1, so small ids are likely to be open.
 fn session_of(which: u8) -> SessionId {
     SessionId(u64::from(which % 8) + 1)
 }

@@ -1,8 +1,7 @@
-//! Every decoder of what others send or what lies in the log, over bytes that mean nothing.
+//! Feeds arbitrary bytes to every decoder of network or log data.
 //!
-//! Claims: a decoder never panics; what it accepts comes back equal when it is written and read
-//! again; the queues answer any command and any query, and refuse by `validate` exactly what they
-//! would answer as invalid.
+//! Claims: a decoder never panics; an accepted value survives a round trip; the queues answer any command and any
+//! query, and `validate` rejects exactly the commands that `apply` answers as invalid.
 
 use arbitrary::{Arbitrary, Unstructured};
 use bytes::{Bytes, BytesMut};
@@ -35,7 +34,7 @@ enum Case {
     Query(Vec<u8>),
 }
 
-/// A record to seal: the checksum holds, the content is anything.
+/// A record to seal: arbitrary content under a valid checksum.
 #[derive(Arbitrary, Debug)]
 struct Entry {
     index: u64,
@@ -65,7 +64,7 @@ fn seed() -> ChecksumSeed {
     ChecksumSeed::of(ClusterId([7; 16]), GROUP)
 }
 
-/// What a reader finds in the only frame that was written.
+/// Decodes the single frame in `wire`.
 fn only_frame(mut wire: BytesMut) -> Frame {
     let frame = take_frame(&mut wire).expect("we wrote it").expect("it is whole");
     assert!(wire.is_empty(), "{} bytes follow the only frame", wire.len());
@@ -73,7 +72,7 @@ fn only_frame(mut wire: BytesMut) -> Frame {
 }
 
 fn handshake(head: &[u8]) {
-    // What stands behind a hello and a refusal.
+    // The tails of a hello and of a refusal.
     if let Ok(credentials) = wire::decode::<Credentials>("credentials", head) {
         let again = wire::decode("credentials", &wire::encode(&credentials));
         assert_eq!(again, Ok(credentials));
@@ -179,7 +178,7 @@ fn message(bytes: &[u8]) {
     assert_eq!(Message::decode(&message.encode()).expect("we encoded it"), message);
 }
 
-/// Commands that mean nothing, one entry each: `validate` and `apply` must agree about them.
+/// Arbitrary commands, one per entry: `validate` and `apply` must agree on them.
 fn queue_commands(commands: &[Vec<u8>]) {
     let mut queues = Queues::new(&Limits::default());
     let mut log_time = Hlc::from_millis(1_000);

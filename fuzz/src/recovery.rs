@@ -1,12 +1,13 @@
-//! A log on a disk that loses power and rots.
+//! A log on a disk that loses power and damages data.
 //!
-//! The log is written through the store, with a model beside it that remembers what every flush made
-//! durable. Claims: after a power failure the log opens, as it was after the last synced flush or
-//! after the one under way; after a flipped bit it opens as it was after the last or the last but one;
-//! whatever else is done to the files, it opens as it once was, or not at all. Where damage was found, some
-//! of that may be missing, and then the node knows where its log ended. What opens can be read, written and
-//! opened again. A snapshot that is found is one that was handed over,
-//! and the log goes on from it.
+//! The log is written through the store, while a model records the state that each flush made durable. Claims:
+//!
+//! - After a power failure the log opens as of the last synced flush or of the flush in progress.
+//! - After a flipped bit it opens as of the last flush or the one before.
+//! - After any other change to the files it opens in a state that it once had, or not at all.
+//! - If damage was found, entries may be missing, but the node knows where its log ended.
+//! - A log that opens can be read, written and reopened.
+//! - A recovered snapshot is one that was saved, and the log continues from it.
 
 use crate::host::{CLUSTER, GROUP};
 use arbitrary::{Arbitrary, Unstructured};
@@ -29,12 +30,12 @@ const PIECE_BYTES_MAX: usize = 96;
 #[derive(Arbitrary, Debug)]
 struct Case {
     written: Vec<Written>,
-    /// How many disk operations of the last flush are performed before the end comes.
+    /// How many disk operations of the last flush are performed before `end`.
     operations: u8,
     end: End,
 }
 
-/// A persist, and whether those so far are flushed.
+/// A persist, and whether a flush follows it.
 #[derive(Arbitrary, Debug)]
 struct Written {
     /// How many entries are replaced.
@@ -45,16 +46,16 @@ struct Written {
     then: Then,
 }
 
-/// What happens besides.
+/// An extra action after a persist.
 #[derive(Arbitrary, Debug)]
 enum Then {
     Nothing,
-    /// A snapshot is made, of the log up to some entries before its end, which needs some before that.
+    /// Saves a snapshot that ends `back` entries before the log's end and needs `kept` entries before that.
     Save {
         back: u8,
         kept: u8,
     },
-    /// A leader sends one of more entries than there are, and some of those after its base.
+    /// Installs a leader's snapshot that is ahead of the log, with `sent` entries after its base.
     Install {
         ahead: u8,
         kept: u8,
@@ -85,7 +86,7 @@ enum Damage {
 #[derive(Clone, PartialEq, Debug, Default)]
 struct State {
     hard_state: HardState,
-    /// It begins after this.
+    /// The position before the first record.
     base: LogPosition,
     records: Vec<Record>,
 }
@@ -100,7 +101,7 @@ impl State {
         self.records.get(at as usize)
     }
 
-    /// A place in it, if it is there.
+    /// The position of `index`, if it is the base or in the log.
     fn position(&self, index: LogIndex) -> Option<LogPosition> {
         let own = self.at(index.0).map(|record| LogPosition { term: record.term(), index });
         own.or((index == self.base.index).then_some(self.base))
@@ -125,12 +126,12 @@ pub fn run(bytes: &[u8]) {
             let mut fates = fates.iter().copied();
             disk.crash_with(|_, _| fate(fates.next().unwrap_or(0)));
             let opened = open(&mut disk).expect("a power failure makes no log unusable");
-            assert!(read_all(&opened, &disk).iter().all(Option::is_some), "a record has gone");
+            assert!(read_all(&opened, &disk).iter().all(Option::is_some), "a record is missing");
             let last_synced = states.len() - if reached { 2 } else { 1 };
             check_is_one_of(&opened, &states[last_synced..], &snapshots, &disk);
         }
         End::Flip { file, bit } => {
-            // Only what is durable can rot; an unfinished flush is the other case.
+            // Only durable data is damaged here; `End::Crash` covers torn flushes.
             damage(&mut disk, &Damage::Flip { file, bit });
             if let Ok(opened) = open(&mut disk) {
                 let lost_at_most = if reached { 3 } else { 2 };
@@ -160,13 +161,13 @@ struct Log {
     jobs: u64,
     term: Term,
     present: State,
-    /// After each persist that no flush has taken yet.
+    /// The state after each persist that is not flushed yet.
     waiting: VecDeque<(IoId, State)>,
-    /// After each flush.
+    /// The state after each flush.
     states: Vec<State>,
     snapshots: Vec<Snapshot>,
-    /// The log up to the last entry of the newest snapshot, from the very first entry on. It is
-    /// committed: nothing of it is ever replaced, and every later leader has it.
+    /// All entries from the very first to the end of the newest snapshot. They are committed: never replaced, and held
+    /// by every later leader.
     settled: Vec<Record>,
 }
 
@@ -204,21 +205,21 @@ impl Log {
             self.term = self.term.next();
         }
         let new: Vec<Record> = if last < self.settled() {
-            // What the snapshot stands for already comes as it was.
+            // Entries that the snapshot covers are resent unchanged.
             self.settled.get(last as usize).into_iter().cloned().collect()
         } else {
             let new = written.payloads.iter().take(8).zip(kept + 1..);
             new.map(|(payload, index)| self.seal(index, *payload)).collect()
         };
         self.present.records.truncate((kept - self.present.base.index.0) as usize);
-        // What is committed is never replaced, and a leader's log here may replace everything.
+        // The commit index stays 0: committed entries are never replaced, and here any entry may be.
         self.persist(None, 0, new);
     }
 
     fn persist(&mut self, reset: Option<Reset>, commit: u64, new: Vec<Record>) {
         self.present.records.extend(new.iter().cloned());
         self.jobs += 1;
-        // The vote tells one persist from every other.
+        // A unique vote identifies each persist.
         let voted_for = Some(NodeId(self.jobs));
         self.present.hard_state =
             HardState { term: self.term, voted_for, commit: LogIndex(commit) };
@@ -274,7 +275,11 @@ impl Log {
     }
 
     fn save(&mut self, snapshot: Snapshot) {
-        assert_eq!(snapshot.meta.last.index.0, self.settled(), "it is settled before");
+        assert_eq!(
+            snapshot.meta.last.index.0,
+            self.settled(),
+            "the snapshot ends at the last settled entry"
+        );
         self.snapshots.push(snapshot.clone());
         self.store.save_snapshot(snapshot);
     }
@@ -292,7 +297,7 @@ impl Log {
         self.store.next_write(JobId(self.jobs))
     }
 
-    /// Flushes whatever waits; one flush may not take all of it.
+    /// Flushes all queued persists, which may take several flushes.
     fn flush(&mut self) {
         while let Some(job) = self.next_flush() {
             job.perform(&mut self.disk).result.expect("the disk works");
@@ -300,8 +305,8 @@ impl Log {
         }
     }
 
-    /// Performs the first operations of one more flush, and says whether there was one. What it would
-    /// have made durable is the last state then. A job without a flush makes no state durable.
+    /// Performs the first `operations` of the next write job, and returns whether it held a flush. If so, the state
+    /// that the flush would have made durable is appended to `states`.
     fn flush_partly(&mut self, operations: usize) -> bool {
         let Some(job) = self.next_flush() else { return false };
         for op in job.ops.iter().take(operations) {
@@ -399,15 +404,15 @@ fn damage(disk: &mut SimDisk, damage: &Damage) {
     }
 }
 
-/// One of the files that are there.
+/// Picks an existing file; returns its name and contents.
 fn pick(disk: &mut SimDisk, which: u8) -> Option<(FileName, Vec<u8>)> {
     let files = disk.list().expect("the disk works");
     let (file, _) = files[usize::from(which).checked_rem(files.len())?];
     disk.contents(file).map(|bytes| (file, bytes.to_vec()))
 }
 
-/// The opened log is one that was, it reads back byte for byte, and it goes on from there. Of what the
-/// snapshot stands for only the indices were read: damage to such a record is found with the record.
+/// Checks that the log opened in an `allowed` state, reads back byte for byte, and reopens. For entries that the
+/// snapshot covers, recovery reads only index files, so damage there shows when the record is read.
 fn check_is_one_of(
     opened: &(Store, Recovered),
     allowed: &[State],
@@ -429,30 +434,30 @@ fn check_is_one_of(
     };
     let found = (0..allowed.len()).any(|at| {
         let state = &allowed[at];
-        is_promised(&allowed[at..], recovered)
+        is_hard_state_of(&allowed[at..], recovered)
             && (is_it(state) || is_part_of(state, recovered, &records))
     });
-    assert!(found, "the log opened as it never was: {recovered:?}");
+    assert!(found, "recovered a state that the log never had: {recovered:?}");
     match &recovered.snapshot {
         Some(snapshot) => {
             assert!(snapshots.contains(snapshot), "a snapshot that nobody made");
             assert!(base <= snapshot.meta.last.index, "entries are missing after the snapshot");
         }
-        None => assert_eq!(base, LogIndex::ZERO, "nothing stands for the log's beginning"),
+        None => assert_eq!(base, LogIndex::ZERO, "no snapshot covers the purged entries"),
     }
     for record in records.iter().flatten() {
         let run = recovered.term_runs.iter().rfind(|(first, _)| *first <= record.index());
         assert_eq!(run.map(|(_, term)| *term), Some(record.term()), "term_runs are wrong");
     }
 
-    let (again, recovered_again) = open(&mut disk).expect("what opened once opens again");
+    let (again, recovered_again) = open(&mut disk).expect("a recovered log reopens");
     let mut expected = Recovered { torn_bytes: 0, ..recovered.clone() };
-    // The first start has written a damaged vote again, and damaged indices where their segments are whole.
+    // The first recovery rewrote a damaged vote file, and the damaged indices of intact segments.
     expected.damaged.retain(|damaged| {
         let is_index = matches!(damaged.file, FileName::Index(_));
         damaged.file != FileName::Vote && (!is_index || recovered_again.damaged.contains(damaged))
     });
-    // In the place of a last segment of which nothing was whole is another, which tells that something is missing.
+    // A wholly damaged last segment was replaced by a new one, which records that data is missing.
     for (damaged, again) in expected.damaged.iter_mut().zip(&recovered_again.damaged) {
         if damaged.damage == storage::Damage::SegmentHeader && damaged.file == again.file {
             *damaged = *again;
@@ -462,12 +467,12 @@ fn check_is_one_of(
     again.check_invariants();
 }
 
-/// Whether this is the hard state of the first of these. Term and vote may be those of a later one: they stand
-/// a second time beside the log, and outlive its end. How far it was committed does not: a log without a whole
-/// flush says nothing of that, and the snapshot has to.
+/// Whether the recovered hard state is that of `states[0]`. Term and vote may come from a later state, since the vote
+/// file outlives the log's tail. The commit index has no such copy: without an intact flush, only the snapshot provides
+/// it.
 ///
-/// Who has forgotten a vote in the term of its snapshot has voted for itself.
-fn is_promised(states: &[State], recovered: &Recovered) -> bool {
+/// A node that has forgotten its vote in its snapshot's term acts as if it had voted for itself.
+fn is_hard_state_of(states: &[State], recovered: &Recovered) -> bool {
     let HardState { term, voted_for, commit } = recovered.hard_state;
     let is_vote =
         |state: &State| (state.hard_state.term, state.hard_state.voted_for) == (term, voted_for);
@@ -479,13 +484,13 @@ fn is_promised(states: &[State], recovered: &Recovered) -> bool {
     (is_silent || states[0].hard_state.commit == commit) && (is_own || states.iter().any(is_vote))
 }
 
-/// Whether the disk has lost some of this log, and the node knows: it has nothing else, and knows where
-/// the log ended.
+/// Whether the recovered log is `state` with entries missing: the node has no other entries, and knows where the log
+/// ended.
 fn is_part_of(state: &State, recovered: &Recovered, records: &[Option<Record>]) -> bool {
     let last = state.position(LogIndex(state.last_index())).unwrap_or_default();
     let has_snapshot_only =
         records.is_empty() && recovered.snapshot.as_ref().is_some_and(|it| it.meta.last >= last);
-    // A first segment or a snapshot that is gone leaves no trace but what was vouched for.
+    // A missing first segment or snapshot leaves no trace except `vouched`.
     (!recovered.damaged.is_empty()
         || recovered.vouched > LogPosition::default()
         || has_snapshot_only)
@@ -496,12 +501,12 @@ fn is_part_of(state: &State, recovered: &Recovered, records: &[Option<Record>]) 
         })
 }
 
-/// Whether what was read is this record, as far as it could be read.
+/// Whether `read` equals `record`; a damaged record (`None`) matches anything.
 fn is_same(record: &Record, read: Option<&Record>) -> bool {
     read.is_none_or(|read| read == record)
 }
 
-/// The records of an opened log; `None` for such as turn out to be damaged.
+/// The records of an opened log; `None` for each damaged record.
 fn read_all((store, recovered): &(Store, Recovered), disk: &SimDisk) -> Vec<Option<Record>> {
     let mut disk = disk.clone();
     let stands_for = recovered.snapshot.as_ref().map_or(LogIndex::ZERO, |it| it.meta.last.index);
@@ -519,7 +524,7 @@ fn read_all((store, recovered): &(Store, Recovered), disk: &SimDisk) -> Vec<Opti
 
 fn read(store: &Store, disk: &mut SimDisk, index: LogIndex) -> Result<Record, StorageError> {
     let (job, plan) =
-        store.plan_read_one(index, JobId(u64::MAX)).expect("all that opened is there");
+        store.plan_read_one(index, JobId(u64::MAX)).expect("every recovered entry has a location");
     assert_eq!(job.lane, Lane::Read);
     let reads = job.perform(disk).result.expect("the disk works");
     let records = plan.decode(store.record_seed(), &reads)?;

@@ -1,7 +1,7 @@
-//! Snapshots of the queues and of the sessions that nobody wrote.
+//! Restores the queues and the sessions from arbitrary bytes.
 //!
-//! Claims: they are refused, or they are a state whose invariants hold, which is written and read
-//! again as the same one, and which goes on without a panic.
+//! Claims: the bytes are rejected, or they yield a state that satisfies its invariants, survives a round trip through a
+//! snapshot, and handles further commands without a panic.
 
 use arbitrary::{Arbitrary, Unstructured};
 use engine::hlc::Hlc;
@@ -17,7 +17,7 @@ enum Case {
     Sessions { snapshot: Vec<u8> },
 }
 
-/// What is done with restored queues.
+/// An operation on the restored queues.
 #[derive(Arbitrary, Debug)]
 enum Step {
     Receive { queue: String, lease_millis: Option<u16> },
@@ -47,9 +47,9 @@ fn queues(snapshot: &[u8], steps: &[Step]) {
     let mut written = Vec::new();
     queues.snapshot(&mut written);
     let mut twin = restored(&written).expect("we wrote it");
-    assert_eq!(twin.digest(), queues.digest(), "written and read again, the state is another");
+    assert_eq!(twin.digest(), queues.digest(), "a round trip changed the state");
 
-    // Behind every entry and stamp that the bytes may tell.
+    // Later than any index and stamp that the snapshot may contain.
     let index = LogIndex(1 << 63);
     let log_time = Hlc(u64::MAX / 2);
     let mut context = CommandContext { term: Term(1 << 63), index, log_time, offset: 0 };
@@ -61,7 +61,7 @@ fn queues(snapshot: &[u8], steps: &[Step]) {
         assert_eq!(replies[0], replies[1], "two machines in one state answer differently");
         queues.check_invariants();
     }
-    assert_eq!(twin.digest(), queues.digest(), "one state became two");
+    assert_eq!(twin.digest(), queues.digest(), "equal states diverged");
 }
 
 fn perform(queues: &mut Queues, context: CommandContext, step: &Step) -> Option<Reply> {
@@ -97,7 +97,7 @@ fn sessions(snapshot: &[u8]) {
     let mut written = Vec::new();
     sessions.snapshot(&mut written, Queues::write_reply);
     let again = restored(&written).expect("we wrote it");
-    assert!(again.replies().eq(sessions.replies()), "replies were written and came back others");
+    assert!(again.replies().eq(sessions.replies()), "a round trip changed the replies");
     let id = sessions.open(Hlc(u64::MAX));
     assert_eq!(sessions.check(id, Sequence(1)), Verdict::Apply);
     sessions.check_invariants();

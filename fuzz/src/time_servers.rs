@@ -1,7 +1,7 @@
-//! One replica whose time servers answer anything at all.
+//! One replica whose time servers send arbitrary responses.
 //!
-//! Claims: no panic, and what the replica claims of the time is a range, however wide. Answers mostly repeat what they have
-//! to, since nothing else of the others is looked at.
+//! Claims: no panic, and the replica's time claim is a valid range, however wide. Many responses echo the request's
+//! timestamp, because the replica ignores those that do not.
 
 use crate::host::{Host, at};
 use arbitrary::{Arbitrary, Unstructured};
@@ -14,13 +14,13 @@ const SERVERS: usize = 3;
 
 #[derive(Arbitrary, Debug)]
 enum Step {
-    /// Time passes, and the replica may ask.
+    /// Time passes, and the replica may send requests.
     Pass { millis: u16 },
-    /// Bytes come from a server's address.
+    /// A packet arrives from a server's address.
     Answer { server: u8, packet: [u8; PACKET_BYTES], repeats_question: bool, len: u8 },
 }
 
-/// Runs what the bytes say.
+/// One run over the fuzzer's bytes.
 ///
 /// # Panics
 /// If a claim does not hold.
@@ -29,7 +29,7 @@ pub fn run(bytes: &[u8]) {
     let (mut host, mut now) = (Host::new(NodeId(1)), Micros::ZERO);
     host.replica.set_time_servers([Micros::from_millis(500); SERVERS]);
     let mut asked = [[0; 8]; SERVERS];
-    // Of no bytes there are steps without end.
+    // An exhausted input would yield steps forever.
     while !steps.is_empty()
         && let Ok(step) = Step::arbitrary(&mut steps)
     {

@@ -1,9 +1,8 @@
-//! A few replicas on simulated disks, whose messages the test delivers, loses and doubles, and a client
-//! that asks until it has an answer.
+//! A few replicas on simulated disks, whose messages the test delivers, drops and duplicates, and a client that retries
+//! until it gets an answer.
 //!
-//! Every disk job takes a moment, and so does every message. Segments, snapshots and the cache are so small
-//! that a few dozen messages make use of all of them. Next: `group` for Raft without disks, `lone` for a
-//! single node.
+//! Every disk job and every message takes one time step. Segments, snapshots and the cache are so small that a few
+//! dozen messages exercise them all. Next: `group` for Raft without disks, `lone` for a single node.
 
 use bytes::Bytes;
 use engine::access::Who;
@@ -25,13 +24,13 @@ use rand::{RngExt, SeedableRng};
 use sim::disk::{CrashMode, SimDisk};
 use std::collections::BTreeSet;
 
-/// What all members belong to.
+/// The cluster id of all members.
 pub const CLUSTER: ClusterId = ClusterId([1; 16]);
-/// The same.
+/// The group id of all members.
 pub const GROUP: GroupId = GroupId(0);
 const STEP: Micros = Micros::from_millis(5);
 
-/// So small that a few dozen messages make snapshots, and that bodies are read from the disk.
+/// Limits so small that a few dozen messages trigger snapshots and bodies are read from disk.
 #[must_use]
 pub fn small_limits() -> Limits {
     Limits {
@@ -49,47 +48,47 @@ pub fn take() -> Command {
     Command::Receive { queue: "q".into(), max: 1, mode: ReceiveMode::Take }
 }
 
-/// A replica, its disk, and what came of it.
+/// A replica, its disk, and the events that it reported.
 #[derive(Debug)]
 pub struct Member {
-    /// It.
+    /// The replica under test.
     pub replica: Replica<Queues>,
-    /// What it has written.
+    /// The replica's simulated disk.
     pub disk: SimDisk,
     jobs: Vec<Job>,
-    /// Entries that it told are on no member.
+    /// Entries reported as lost: no member has them.
     pub lost: BTreeSet<LogIndex>,
-    /// Entries, and last entries of snapshots, that it told its disk has damaged.
+    /// Each report of damage: the index, and whether it names a snapshot rather than an entry.
     pub damaged: Vec<(LogIndex, bool)>,
-    /// How many entries were there again, each time it told that nothing is missing any more.
+    /// The number of entries in each completed repair.
     pub repaired: Vec<u64>,
-    /// Snapshots that came from a leader.
+    /// How many snapshots were installed from a leader.
     pub installs: usize,
-    /// Why it does nothing more.
+    /// The fatal error that stopped the replica, if any.
     pub failure: Option<String>,
 }
 
 /// Replicas, the network between them, and a client.
 pub struct Cluster {
     members: Vec<Member>,
-    /// Those that members get when they start.
+    /// The limits with which members start or restart.
     pub limits: Limits,
     founders: Vec<(NodeId, String)>,
     network: Vec<(NodeId, NodeId, PeerMessage)>,
-    /// What time it is.
+    /// The current monotonic time.
     pub now: Micros,
     rng: Xoshiro256PlusPlus,
-    /// Nobody hears these, and they hear nobody.
+    /// Isolated members: all messages to and from them are dropped.
     pub cut_off: BTreeSet<u64>,
-    /// Of ten messages so many are lost, and as many doubled.
+    /// How many of ten messages are dropped; the rest are duplicated at the same rate.
     pub trouble: u32,
-    /// Messages that never arrive.
+    /// Selects messages that are always dropped.
     pub is_dropped: fn(&Body) -> bool,
     session: SessionId,
     sequence: u64,
-    /// What requests were answered, until somebody takes it away.
+    /// Responses that the test has not consumed yet.
     pub answers: Vec<(Token, Response<Reply>)>,
-    /// Records that went from member to member beside the log.
+    /// How many records were delivered for repair, outside log replication.
     pub pulled: usize,
 }
 
@@ -103,7 +102,7 @@ fn id(number: u64) -> MessageId {
     MessageId(id)
 }
 
-/// The body of a message, in which its number can be found.
+/// The body of message `number`, which contains the number as a searchable mark.
 #[must_use]
 pub fn body(number: u64) -> Vec<u8> {
     let mut body = mark(number);
@@ -122,10 +121,10 @@ impl Cluster {
         Self::of(seed, 3, small_limits())
     }
 
-    /// So many members, of such limits.
+    /// A cluster of `members` nodes with these limits, a leader and an open session.
     ///
     /// # Panics
-    /// If they do not get as far as a session.
+    /// If no session can be opened.
     #[must_use]
     pub fn of(seed: u64, members: u64, limits: Limits) -> Self {
         let founders = (1..=members).map(|it| (NodeId(it), format!("node{it}:7000"))).collect();
@@ -190,10 +189,10 @@ impl Cluster {
         Replica::open(config, queues, at(self.now), disk).expect("it can be opened")
     }
 
-    /// A new node joins as a learner; its number.
+    /// Adds a new node as a learner and returns its id.
     ///
     /// # Panics
-    /// If it is not taken in.
+    /// If the leader rejects the change.
     pub fn join(&mut self) -> u64 {
         let node = self.members.len() as u64 + 1;
         let address = format!("node{node}:7000");
@@ -206,21 +205,21 @@ impl Cluster {
         node
     }
 
-    /// A member speaks so much from now on, as all members hear.
+    /// Announces to all members that `node` speaks `level`.
     pub fn speak(&mut self, node: u64, level: u16) {
         self.members.iter_mut().for_each(|member| member.replica.note_level(NodeId(node), level));
     }
 
-    /// Every member's level, as of what it has applied.
+    /// Each member's agreed level, as of its applied index.
     #[must_use]
     pub fn levels(&self) -> Vec<u16> {
         self.members.iter().map(|member| member.replica.agreement().level).collect()
     }
 
-    /// What the leader says to something that came with a later level, as long as it takes it.
+    /// Submits `ask` to the leader and waits for the response.
     ///
     /// # Errors
-    /// It refuses.
+    /// If the leader rejects the request.
     ///
     /// # Panics
     /// If there is no answer.
@@ -233,10 +232,10 @@ impl Cluster {
         Ok(self.answers.pop().expect("just seen").1)
     }
 
-    /// Asks a leader the same, and goes on at once: the answer will be among the others.
+    /// Like [`Self::agree`], but does not wait: the response will appear in `answers`.
     ///
     /// # Errors
-    /// It refuses.
+    /// If the leader rejects the request.
     pub fn begin_to_agree(&mut self, leader: u64, ask: &Ask) -> Result<(), AskError> {
         let (token, now) = (Token(self.now.0), at(self.now));
         self.member(leader).replica.ask(now, token, ask)
@@ -256,13 +255,13 @@ impl Cluster {
         &self.members
     }
 
-    /// How a member is.
+    /// The status that member `node` reports.
     #[must_use]
     pub fn status(&self, node: u64) -> Status {
         self.members[node as usize - 1].replica.status()
     }
 
-    /// Who leads, of those that others hear.
+    /// The leader with the highest term among the members that are not cut off.
     #[must_use]
     pub fn leader(&self) -> Option<u64> {
         let leads = |node: &u64| !self.cut_off.contains(node) && self.raft(*node).is_leader();
@@ -282,7 +281,7 @@ impl Cluster {
         self.perform(node, effects);
     }
 
-    /// Hands a member a request of somebody whose rights it knows.
+    /// Submits a request to a member on behalf of `who`.
     pub fn request_of(&mut self, node: u64, who: Who, request: Request) {
         let now = at(self.now);
         let asked = (Token(self.now.0), request);
@@ -311,7 +310,7 @@ impl Cluster {
         }
     }
 
-    /// A moment passes: one job of each disk is done, and what is under way arrives, or not.
+    /// Advances one time step: each disk completes one job, and messages in flight are delivered or dropped.
     pub fn pass(&mut self) {
         self.now = self.now + STEP;
         for node in self.nodes() {
@@ -348,7 +347,7 @@ impl Cluster {
         }
     }
 
-    /// Lets time pass until something has come about.
+    /// Advances time until `is_done` holds.
     ///
     /// # Panics
     /// If it does not within 100 s, or if a member fails.
@@ -384,7 +383,7 @@ impl Cluster {
         Some(self.answers.pop()?.1)
     }
 
-    /// The leader's answer to a request, asked for until there is one that is final.
+    /// Sends a request to the leader, and retries until the response is final.
     fn ask_leader(&mut self, request: &Request) -> Response<Reply> {
         for _ in 1..1_000 {
             self.run_until("a leader", |cluster| cluster.leader().is_some());
@@ -406,7 +405,7 @@ impl Cluster {
         self.ask_leader(&Request::Propose(Bytes::copy_from_slice(block)))
     }
 
-    /// A block of one command, the next of the session.
+    /// Builds a block of one command with the session's next sequence number.
     pub fn block(&mut self, command: &Command) -> Bytes {
         let sequence = Sequence(self.sequence);
         self.sequence += 1;
@@ -415,7 +414,7 @@ impl Cluster {
         block.finish().into()
     }
 
-    /// The last command was refused and is not sent again: the next one takes its number.
+    /// Makes the next command reuse the last sequence number, as after a rejected command.
     pub fn forget_command(&mut self) {
         self.sequence -= 1;
     }
@@ -469,10 +468,10 @@ impl Cluster {
         self.command(&take())
     }
 
-    /// Takes a message each, which must be these, with their bodies.
+    /// Takes one message per number and checks that it has that number's body.
     ///
     /// # Panics
-    /// If they are not.
+    /// If a message or its body differs.
     pub fn take_all(&mut self, numbers: impl IntoIterator<Item = u64>) {
         for number in numbers {
             let response = self.take();
@@ -483,7 +482,7 @@ impl Cluster {
         }
     }
 
-    /// The messages that a member finds with their bodies, without asking the leader, in order.
+    /// The numbers of the messages that a stale read on `node` returns, in order.
     ///
     /// # Panics
     /// If it does not answer with all bodies.
@@ -499,7 +498,7 @@ impl Cluster {
         bodies.iter().map(number).collect()
     }
 
-    /// The power of a member fails, and it is there again.
+    /// Simulates a power failure on a member and restarts it.
     pub fn crash(&mut self, node: u64) {
         self.member(node).jobs.clear();
         let mut disk = self.member(node).disk.clone();
@@ -510,7 +509,7 @@ impl Cluster {
         self.network.retain(|(from, ..)| from.0 != node);
     }
 
-    /// Where copies of a message's body lie on a member's disk.
+    /// File and offset of every copy of a message's body on a member's disk.
     fn places(&mut self, node: u64, number: u64) -> Vec<(FileName, u64)> {
         let (disk, mark) = (&self.member(node).disk, mark(number));
         let mut places = Vec::new();
@@ -522,7 +521,7 @@ impl Cluster {
         places
     }
 
-    /// Damages every copy of a message's body on a member's disk; how many there were.
+    /// Damages every copy of a message's body on a member's disk; returns the number of copies.
     pub fn rot(&mut self, node: u64, number: u64) -> usize {
         let places = self.places(node, number);
         for (file, at) in &places {
@@ -531,7 +530,7 @@ impl Cluster {
         places.len()
     }
 
-    /// The same, in that it cannot be read any more.
+    /// Like [`Self::rot`], but reads of the copies fail with a disk error.
     pub fn make_unreadable(&mut self, node: u64, number: u64) -> usize {
         let places = self.places(node, number);
         for (file, at) in &places {
@@ -540,8 +539,8 @@ impl Cluster {
         places.len()
     }
 
-    /// In the place of every copy of a message's record on a member's disk stands one of an earlier term, as
-    /// if the write that has replaced it had been lost; how many there were.
+    /// Replaces every copy of a message's record on a member's disk with a valid record of an earlier term, as if the
+    /// disk had dropped an overwrite. Returns the number of copies.
     ///
     /// # Panics
     /// If a copy is damaged.
@@ -567,8 +566,8 @@ impl Cluster {
         places.len()
     }
 
-    /// A cluster in which member 3 missed almost everything of 60 messages, and whose other members have
-    /// left most of it behind.
+    /// A cluster in which member 3 has missed almost all of 60 messages, and the others have purged most of those
+    /// entries from their logs.
     #[must_use]
     pub fn with_laggard(seed: u64) -> Self {
         let mut cluster = Self::new(seed);
@@ -579,7 +578,7 @@ impl Cluster {
         cluster.cut_off.insert(3);
         cluster.send(4..=60);
         let behind = cluster.status(3).last_index;
-        cluster.run_until("the log's beginning goes", |cluster| {
+        cluster.run_until("the log is purged", |cluster| {
             let leader = cluster.leader().expect("two of three");
             cluster.status(leader).first_index.0 > behind.0 + 20
         });
@@ -587,7 +586,7 @@ impl Cluster {
         cluster
     }
 
-    /// Asks for another leader until it leads.
+    /// Requests leadership transfers until `to` leads.
     pub fn hand_over(&mut self, to: u64) {
         for token in (10_000..10_200).map(Token) {
             self.run_until("a leader", |cluster| cluster.leader().is_some());
@@ -602,7 +601,7 @@ impl Cluster {
         panic!("node {to} does not get to lead");
     }
 
-    /// Whether a member has applied what the leader has, and lacks nothing.
+    /// Whether a member has applied up to the leader's commit index, with no missing or lost entries.
     #[must_use]
     pub fn is_complete(&self, node: u64) -> bool {
         let status = self.status(node);

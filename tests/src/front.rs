@@ -1,5 +1,4 @@
-//! One engine that leads, or follows, in a group whose other members the test plays: for claims about
-//! what clients are told.
+//! One engine, leader or follower, whose peers the test plays. For claims about responses to clients.
 
 use crate::messages::{matched, pre_vote_response, vote_response};
 use bytes::Bytes;
@@ -15,15 +14,15 @@ use engine::time::{Micros, Now};
 
 /// Member 1 of a group. Its disk is instant.
 pub struct Front {
-    /// The engine itself.
+    /// The engine under test.
     pub engine: Engine<Queues>,
-    /// What its clocks say.
+    /// The engine's clock readings.
     pub now: Now,
-    /// What it sent: to whom and what.
+    /// Messages sent, each with its recipient.
     pub sent: Vec<(u64, Message)>,
-    /// What clients were told.
+    /// Responses to clients, each with its token.
     pub answers: Vec<(u64, Response<Reply>)>,
-    /// What it made durable.
+    /// All persists so far, oldest first.
     pub persists: Vec<Persist>,
     members: u64,
 }
@@ -52,7 +51,7 @@ impl Front {
         Self::configured(config(members, limits), members)
     }
 
-    /// The same with a configuration of the test's own.
+    /// Like [`Self::new`], with a custom configuration.
     #[must_use]
     pub fn configured(config: Config, members: u64) -> Self {
         let start = Micros::from_secs(1);
@@ -76,7 +75,7 @@ impl Front {
         front
     }
 
-    /// Its time is over, the others vote for it and take its first entry.
+    /// Fires the election timeout; the peers grant their votes and acknowledge the first entry.
     pub fn lead(&mut self) {
         let deadline = self.engine.next_deadline().expect("an election");
         self.wait_until(deadline);
@@ -112,29 +111,29 @@ impl Front {
         self.engine.check_invariants();
     }
 
-    /// A message of `from` arrives.
+    /// Delivers a message from `from`.
     pub fn hear(&mut self, from: u64, message: Message) {
         self.step(Input::Peer { from: NodeId(from), message });
     }
 
-    /// A client asks for something; what it was told at once, if anything, comes back.
+    /// Submits a client request and returns the immediate response, if any.
     pub fn ask(&mut self, token: u64, request: Request) -> Option<Response<Reply>> {
         self.step(Input::Client { token: Token(token), request });
         self.answer(token)
     }
 
-    /// What `token` was told, if anything; it is told once.
+    /// Removes and returns the response to `token`, if any.
     pub fn answer(&mut self, token: u64) -> Option<Response<Reply>> {
         let at = self.answers.iter().position(|(asked, _)| *asked == token)?;
         Some(self.answers.remove(at).1)
     }
 
-    /// A client proposes the smallest block there is.
+    /// Proposes the smallest possible block, which opens a session.
     pub fn propose(&mut self, token: u64) -> Option<Response<Reply>> {
         self.ask(token, Request::Propose(Bytes::from(BlockBuilder::open_session())))
     }
 
-    /// Every other member has the whole log of the leader.
+    /// Every follower acknowledges the leader's whole log.
     pub fn acknowledge_all(&mut self) {
         for follower in 2..=self.members {
             let raft = self.engine.raft();
@@ -143,7 +142,7 @@ impl Front {
         }
     }
 
-    /// Time passes on all clocks, and the loop turns.
+    /// Advances all clocks to `at` and runs one turn.
     pub fn wait_until(&mut self, at: Micros) {
         let span = at.since(self.now.monotonic);
         self.now.monotonic = self.now.monotonic + span;
@@ -151,7 +150,7 @@ impl Front {
         self.step(Input::Turn);
     }
 
-    /// The same for a span.
+    /// Advances all clocks by `millis` and runs one turn.
     pub fn wait(&mut self, millis: u64) {
         self.wait_until(self.now.monotonic + Micros::from_millis(millis));
     }

@@ -18,30 +18,30 @@ use std::collections::BTreeMap;
 const STANDING: Standing =
     Standing { priority: 0, is_fit: true, is_complete: true, is_short: false, promise_ms: 0 };
 
-/// One of them.
+/// One member of the group, with its disk and recorded outputs.
 pub struct Member {
-    /// The member itself.
+    /// The Raft core under test.
     pub raft: Raft,
-    /// What its disk holds for certain.
+    /// The durable contents of the member's disk.
     pub image: Image,
-    /// Persists under way, oldest first.
+    /// Persists in flight, oldest first.
     pub unsynced: Vec<Persist>,
-    /// Everything this member ever had in its log and did not cut off: what it would read back.
+    /// The disk including unsynced persists; fetches read from it.
     shadow: Image,
-    /// Reads that may be answered: token, and what must be applied.
+    /// Confirmed reads: the token, and the index that must be applied first.
     pub reads: Vec<(u64, LogIndex)>,
-    /// Reads that will not be answered.
+    /// Tokens of the reads that failed.
     pub reads_failed: Vec<u64>,
-    /// Why leadership was not handed over, each time.
+    /// The error of each failed leadership transfer.
     pub transfers_ended: Vec<TransferError>,
-    /// What it was told that it has acknowledged, and its log does not reach.
+    /// An entry beyond the member's log that, according to a leader, it once acknowledged.
     pub older_than: Option<LogPosition>,
-    /// Whether it has crashed and not come back: it hears and does nothing.
+    /// Whether the member has crashed and not restarted; it then ignores all input.
     pub is_down: bool,
 }
 
 impl Member {
-    /// The state in its newest snapshot from `offset` on; nothing if the snapshot is another.
+    /// Up to `len` bytes of the newest snapshot from `offset`; empty unless that snapshot ends at `index`.
     fn snapshot_chunk(&self, index: LogIndex, offset: u64, len: usize) -> Bytes {
         let snapshot = self.image.snapshot.as_ref().filter(|it| it.meta.last.index == index);
         let bytes = snapshot.map_or(Bytes::new(), |it| it.bytes.clone());
@@ -50,37 +50,37 @@ impl Member {
     }
 }
 
-/// A message under way.
+/// A message in flight.
 #[derive(Debug)]
 pub struct Packet {
-    /// Who sent it.
+    /// The sending member.
     pub from: NodeId,
-    /// To whom.
+    /// The receiving member.
     pub to: NodeId,
-    /// What.
+    /// The Raft message to deliver.
     pub message: Message,
 }
 
-/// Members 1 to n and everything between them.
+/// Members 1 to n and the network between them.
 pub struct Group {
-    /// In the order of their ids.
+    /// All members, ordered by id.
     pub members: Vec<Member>,
-    /// Messages under way, oldest first.
+    /// Messages in flight, oldest first.
     pub network: Vec<Packet>,
-    /// The time, one for all.
+    /// The current time, shared by all members.
     pub now: Micros,
-    /// How many entries a leader gets at once when it reads some back for a follower.
+    /// The maximum number of entries that one fetch for a follower returns.
     pub read_back_records: usize,
     /// Whether deadlines that have passed wait for [`Group::time_out`].
     has_manual_timers: bool,
-    /// Members 1 to this many were there from the beginning.
+    /// Members 1 to `founders` form the initial membership.
     founders: u64,
     proposals: u64,
     restarts: u64,
     leaders: BTreeMap<Term, NodeId>,
-    /// What was ever committed: index by index.
+    /// Every entry ever committed, in index order.
     committed: Vec<(Term, Hlc)>,
-    /// What was committed when each read of a schedule came in: it must see at least that.
+    /// The highest committed index when each read arrived; the read must see at least that.
     read_floors: BTreeMap<Token, LogIndex>,
 }
 
@@ -112,7 +112,7 @@ impl Group {
         Self::on_disks((0..members).map(|_| Image::default()).collect())
     }
 
-    /// One member for each disk, started on what it holds.
+    /// Starts one member on each disk image.
     #[must_use]
     pub fn on_disks(images: Vec<Image>) -> Self {
         let now = Micros::from_secs(1);
@@ -144,8 +144,7 @@ impl Group {
         }
     }
 
-    /// The same with timers that fire when the test says so and not by themselves: time may pass
-    /// for one member without the others' campaigning too.
+    /// Makes timers fire only on request, so that one member can time out without the others campaigning too.
     #[must_use]
     pub fn with_manual_timers(mut self) -> Self {
         self.has_manual_timers = true;
@@ -189,7 +188,7 @@ impl Group {
             self.append_membership(node, &membership);
         }
         let raft = &mut self.member(node).raft;
-        // Who was just elected says so at once, which is a heartbeat that is due.
+        // A new leader announces itself at once, so its heartbeat timer must fire.
         let just_before = Micros(raft.next_deadline().0 - 1);
         let turn_at = if may_fire || is_newly_elected { now } else { now.min(just_before) };
         raft.on_turn(turn_at, &mut out);
@@ -224,9 +223,9 @@ impl Group {
                     raft.on_snapshot_read(follower, index, offset, chunk, now, out);
                 });
             }
-            // Taken when the test says so.
+            // Snapshots are made only when the test calls `snapshot`.
             Output::WantSnapshot { .. } => {}
-            // A snapshot is handed over before the persist that rests on it, and is durable first.
+            // A snapshot is issued, and becomes durable, before the persist that depends on it.
             Output::Install(snapshot) => self.member(node).image.snapshot = Some(*snapshot),
             Output::TransferEnded(error) => self.member(node).transfers_ended.push(error),
             Output::ReadsReady { tokens, index } => {
@@ -249,7 +248,7 @@ impl Group {
         }
     }
 
-    /// An answer of the disk comes within the same turn.
+    /// Passes the result of a disk read to the member within the same turn.
     fn feed(&mut self, node: u64, act: impl FnOnce(&mut Raft, Micros, &mut Vec<Output>)) {
         let (mut out, now) = (Vec::new(), self.now);
         act(&mut self.member(node).raft, now, &mut out);
@@ -258,8 +257,8 @@ impl Group {
         }
     }
 
-    /// What a member promises in its present term is on its disk (Figure 2: "updated on stable
-    /// storage before responding"). A promise of an earlier term may have been overtaken since.
+    /// Checks that a promise in the member's current term is durable (Figure 2: "updated on stable storage before
+    /// responding"). A promise from an earlier term may have been superseded.
     fn check_promise(&mut self, node: u64, to: NodeId, message: &Message) {
         let member = self.member(node);
         if message.term != member.raft.term() {
@@ -318,10 +317,10 @@ impl Group {
         (raft.next_index().0, raft.term().0, stamp)
     }
 
-    /// The leader is asked for a change of the membership.
+    /// Requests a membership change from the leader `node`.
     ///
     /// # Errors
-    /// As the leader says.
+    /// If the leader rejects the change.
     pub fn change(&mut self, node: u64, request: &ChangeRequest) -> Result<(), ChangeError> {
         let now = self.now;
         if let Planned::Append(membership) = self.member(node).raft.plan_change(request, now)? {
@@ -331,10 +330,10 @@ impl Group {
         Ok(())
     }
 
-    /// The leader is asked to hand over; `None` if there is nothing to hand over.
+    /// Requests a leadership transfer; returns the target, or `None` if no transfer is needed.
     ///
     /// # Errors
-    /// As the leader says.
+    /// If the leader rejects the transfer.
     pub fn transfer(&mut self, node: u64, to: Option<u64>) -> Result<Option<u64>, TransferError> {
         let now = self.now;
         let mut out = Vec::new();
@@ -346,7 +345,7 @@ impl Group {
         begun.map(|to| to.map(|node| node.0))
     }
 
-    /// A node starts that was no founder; its id is the next one.
+    /// Starts a node that is not a founder and returns its id, the next unused one.
     pub fn join(&mut self) -> u64 {
         let node = self.members.len() as u64 + 1;
         let image = Image::default();
@@ -364,8 +363,8 @@ impl Group {
         node
     }
 
-    /// The member makes a snapshot of `bytes` of state up to what is committed and durable; it is
-    /// durable at once. The log before the previous one goes.
+    /// Makes a snapshot with `bytes` of state at the last committed, durable entry. It is durable at once, and the log
+    /// is purged up to the previous snapshot.
     pub fn snapshot(&mut self, node: u64, bytes: usize) {
         let Member { raft, image, shadow, .. } = self.member(node);
         let last = raft.commit_index().min(raft.durable_index());
@@ -408,17 +407,17 @@ impl Group {
         self.deliver(at);
     }
 
-    /// The member's next deadline passes. Time is one for all here.
+    /// Advances the shared clock to the member's next deadline and fires its timer.
     pub fn time_out(&mut self, node: u64) {
         if self.member(node).raft.next_deadline() == Micros::MAX {
-            // Whoever never campaigns has no timer.
+            // A member that never campaigns has no timer.
             return;
         }
         self.now = self.now.max(self.member(node).raft.next_deadline());
         self.act_with_timers(node, true, |_, _, _| {});
     }
 
-    /// Time passes: everybody's timers fire, and whatever is said arrives among the `reachable`.
+    /// Runs for `millis`: all timers fire, and messages are delivered among the `reachable` members.
     pub fn run_among(&mut self, reachable: &[u64], millis: u64) {
         let end = self.now + Micros::from_millis(millis);
         while self.now < end {
@@ -432,12 +431,12 @@ impl Group {
         }
     }
 
-    /// The member's loop turns.
+    /// Runs one turn of the member's event loop.
     pub fn turn(&mut self, node: u64) {
         self.act(node, |_, _, _| {});
     }
 
-    /// The `packet`th message under way arrives; at a member that is down it is lost.
+    /// The `packet`th message in flight arrives; at a member that is down it is lost.
     pub fn deliver(&mut self, packet: usize) {
         let Packet { from, to, message } = self.network.remove(packet);
         if to.0 > self.members.len() as u64 {
@@ -447,20 +446,20 @@ impl Group {
         self.act(to.0, |raft, now, out| raft.on_message(from, message, now, out));
     }
 
-    /// A message arrives that the test makes up, before everything that is under way.
+    /// Delivers a message built by the test, ahead of all messages in flight.
     pub fn say(&mut self, from: u64, to: u64, message: Message) {
         self.network.insert(0, Packet { from: NodeId(from), to: NodeId(to), message });
         self.deliver(0);
     }
 
-    /// The network makes a second copy of the `packet`th message under way.
+    /// The network makes a second copy of the `packet`th message in flight.
     pub fn duplicate(&mut self, packet: usize) {
         let Packet { from, to, message } = &self.network[packet];
         let copy = Packet { from: *from, to: *to, message: message.clone() };
         self.network.push(copy);
     }
 
-    /// The first `count` persists under way become durable and are reported as one.
+    /// The first `count` persists in flight become durable and are reported as one.
     pub fn flush(&mut self, node: u64, count: usize) {
         let member = self.member(node);
         let count = count.min(member.unsynced.len());
@@ -474,14 +473,13 @@ impl Group {
         }
     }
 
-    /// The member dies and comes back; of what was under way the first `kept` persists happen to be
-    /// on the disk.
+    /// Crashes and restarts the member; the first `kept` unsynced persists survive.
     pub fn crash(&mut self, node: u64, kept: usize) {
         self.kill(node, kept);
         self.restart(node);
     }
 
-    /// The member dies; of what was under way the first `kept` persists happen to be on the disk.
+    /// Crashes the member; the first `kept` unsynced persists survive.
     pub fn kill(&mut self, node: u64, kept: usize) {
         let member = self.member(node);
         let kept = kept.min(member.unsynced.len());
@@ -492,14 +490,14 @@ impl Group {
         member.is_down = true;
     }
 
-    /// The member dies, its disk damages the entries from `first` on, and it comes back.
+    /// Crashes the member, damages its entries from `first` on, and restarts it.
     pub fn rot(&mut self, node: u64, first: u64) {
         self.kill(node, usize::MAX);
         self.member(node).image.rot(LogIndex(first));
         self.restart(node);
     }
 
-    /// A member that was killed comes back with what its disk holds.
+    /// Restarts a killed member from its disk.
     pub fn restart(&mut self, node: u64) {
         self.restarts += 1;
         let (now, seed) = (self.now, self.restarts * 64 + node);
@@ -511,13 +509,13 @@ impl Group {
         member.is_down = false;
     }
 
-    /// Delivers and flushes everything until nothing moves.
+    /// Delivers and flushes everything until the group is idle.
     pub fn settle(&mut self) {
         let everybody: Vec<u64> = (1..=self.members.len() as u64).collect();
         self.settle_among(&everybody);
     }
 
-    /// The same while only `reachable` members hear one another and all other messages are lost.
+    /// Like [`Self::settle`], but drops all messages except those between `reachable` members.
     pub fn settle_among(&mut self, reachable: &[u64]) {
         for _ in 0..10_000 {
             let is_in = |id: NodeId| reachable.contains(&id.0);
@@ -537,12 +535,12 @@ impl Group {
         panic!("the group does not come to rest");
     }
 
-    /// As if `node` had been cut off meanwhile.
+    /// Drops all messages in flight to or from `node`.
     pub fn drop_packets_of(&mut self, node: u64) {
         self.network.retain(|packet| packet.from.0 != node && packet.to.0 != node);
     }
 
-    /// Loses what is under way between two members.
+    /// Drops all messages in flight between two members.
     pub fn drop_packets_between(&mut self, a: u64, b: u64) {
         let is_between = |from, to| (from, to) == (a, b) || (from, to) == (b, a);
         self.network.retain(|packet| !is_between(packet.from.0, packet.to.0));
@@ -606,7 +604,7 @@ impl Group {
         }
         for member in &self.members {
             let raft = &member.raft;
-            // What lies before the base is gone, and after a snapshot not all has come yet.
+            // Entries before the base are purged, and after an install the log may end below the commit index.
             let known = raft.base().index.0.max(1)..=raft.commit_index().min(raft.last_index()).0;
             for index in known {
                 let term = raft.term_at(LogIndex(index)).expect("after the base, before the end");
@@ -618,7 +616,7 @@ impl Group {
                 }
             }
         }
-        // Leader completeness: whoever leads the highest term ever seen has all that was committed.
+        // Leader completeness: the leader of the highest term seen has every committed entry.
         let Some((term, node)) = self.leaders.last_key_value() else { return };
         let Member { raft: leader, is_down, .. } = &self.members[node.0 as usize - 1];
         if !is_down && leader.is_leader() && leader.term() == *term {

@@ -6,18 +6,18 @@ use engine::raft::{LogPosition, Membership, Snapshot};
 use engine::record::{ChecksumSeed, EntryKind, Record, RecordBuilder};
 use engine::storage::{HardState, Persist, Recovered};
 
-/// What a member's disk holds for certain.
+/// The durable contents of a member's disk.
 #[derive(Clone, Default, Debug)]
 pub struct Image {
     /// Term, vote and known commit index.
     pub hard_state: HardState,
     /// The newest snapshot.
     pub snapshot: Option<Snapshot>,
-    /// The place before the first entry of `log`.
+    /// The position before the first entry of `log`.
     pub base: LogPosition,
     /// All entries after `base`.
     pub log: Vec<Record>,
-    /// Where the log ended before it rotted, until it reaches that again.
+    /// Where the log ended before it was damaged; cleared when the log reaches that position again.
     pub vouched: LogPosition,
 }
 
@@ -29,7 +29,7 @@ impl Image {
         Self { hard_state, log: records(1, terms), ..Self::default() }
     }
 
-    /// A persist has become durable.
+    /// Applies a persist that has become durable.
     pub fn take(&mut self, persist: &Persist) {
         self.hard_state = persist.hard_state;
         if let Some(reset) = &persist.reset {
@@ -51,7 +51,7 @@ impl Image {
         self.log.truncate(self.offset(first));
     }
 
-    /// The place of the last entry.
+    /// The position of the last entry.
     #[must_use]
     pub fn last(&self) -> LogPosition {
         let last = self.log.last();
@@ -63,7 +63,7 @@ impl Image {
         (index.0 - self.base.index.next().0) as usize
     }
 
-    /// Entries before `first` go.
+    /// Removes the entries before `first`.
     pub fn purge(&mut self, first: LogIndex) {
         if first.previous() > self.base.index {
             let last_gone = &self.log[self.offset(first.previous())];
@@ -80,13 +80,13 @@ impl Image {
         from.iter().take(count).cloned().collect()
     }
 
-    /// The last entry.
+    /// The index of the last entry.
     #[must_use]
     pub fn last_index(&self) -> LogIndex {
         LogIndex(self.base.index.0 + self.log.len() as u64)
     }
 
-    /// What a member finds when it starts on this disk.
+    /// The state that a member recovers from this disk.
     #[must_use]
     pub fn recovered(&self) -> Recovered {
         let mut term_runs: Vec<(LogIndex, Term)> = Vec::new();
@@ -129,7 +129,7 @@ pub fn sized_record(index: u64, term: u64, stamp: Hlc, payload_bytes: usize) -> 
     builder.seal(seed, GroupId(0), index, term, stamp, EntryKind::Tick)
 }
 
-/// An entry that makes `membership` count.
+/// An entry that puts `membership` into effect.
 #[must_use]
 pub fn membership_record(index: u64, term: u64, stamp: Hlc, membership: &Membership) -> Record {
     let seed = ChecksumSeed::of(ClusterId([7; 16]), GroupId(0));

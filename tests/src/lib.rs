@@ -1,10 +1,9 @@
-//! What the integration tests in `tests/tests/` share: Raft members whose every message, flush and
-//! timeout is a decision of the test. Each suite says in its header what it covers.
+//! Shared fixtures of the integration tests in `tests/tests/`: Raft members whose every message, flush and timeout the
+//! test controls. Each suite's header says what it covers.
 //!
-//! `group` is several members with a network between them; `solo` is one member that is handed its
-//! messages directly, and `front` the same with an engine around it; `messages` and `image` make what
-//! they need. `lone` is a whole node without any other, and `cluster` several of them with their disks.
-//! `scenarios` runs what must end well in the simulator's worlds.
+//! `group` is several members with a network between them; `solo` is one member that gets its messages directly, and
+//! `front` the same inside an engine; `messages` and `image` build their inputs. `lone` is a complete single node, and
+//! `cluster` several nodes with their disks. `scenarios` runs simulator scenarios that must pass.
 
 pub mod cluster;
 pub mod front;

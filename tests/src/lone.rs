@@ -1,6 +1,6 @@
-//! The only voter of a cluster, on a simulated disk that is done at once.
+//! The only voter of a cluster, on a simulated disk that completes every job at once.
 //!
-//! Asks its replica what a client would, and gets the answer. Next: `sim::disk` for the disk.
+//! Submits client requests to the replica and returns the responses. Next: `sim::disk` for the disk.
 
 use bytes::Bytes;
 use engine::api::{CommandError, Request, Response, Token};
@@ -19,7 +19,7 @@ use sim::disk::SimDisk;
 
 const GROUP: GroupId = GroupId(0);
 
-/// The identity of the one founder of a cluster, whose id follows from `random`.
+/// The identity of a cluster's only founder; the cluster id is derived from `random`.
 #[must_use]
 pub fn identity(random: u8, node: u64) -> Identity {
     let members = vec![(NodeId(node), format!("localhost:{node}"))];
@@ -27,22 +27,22 @@ pub fn identity(random: u8, node: u64) -> Identity {
     Identity::founder(cluster, GROUP, NodeId(node), members)
 }
 
-/// So small that a few dozen messages make snapshots and purge segments.
+/// Limits so small that a few dozen messages trigger snapshots and purge segments.
 #[must_use]
 pub fn small_limits() -> Limits {
     Limits { segment_bytes_max: 2_048, snapshot_log_bytes: 4_096, ..Limits::default() }
 }
 
-/// Such a node.
+/// A single-node cluster.
 #[derive(Debug)]
 pub struct Lone {
-    /// What it has written.
+    /// The node's simulated disk.
     pub disk: SimDisk,
-    /// It.
+    /// The replica under test.
     pub replica: Replica<Queues>,
-    /// The time that it is told.
+    /// The clock readings passed to the replica.
     pub now: Now,
-    /// Reads from the disk since it started.
+    /// The number of disk reads since the node started.
     pub reads: u64,
 }
 
@@ -50,16 +50,16 @@ impl Lone {
     /// A node with an empty disk.
     ///
     /// # Panics
-    /// If it cannot be made.
+    /// If the log cannot be created.
     #[must_use]
     pub fn new(identity: &Identity) -> Self {
         Self::with_limits(identity, small_limits())
     }
 
-    /// The same with other limits.
+    /// Like [`Self::new`], with custom limits.
     ///
     /// # Panics
-    /// If it cannot be made.
+    /// If the log cannot be created.
     #[must_use]
     pub fn with_limits(identity: &Identity, limits: Limits) -> Self {
         let mut disk = SimDisk::new();
@@ -76,7 +76,7 @@ impl Lone {
         Self::start_with(disk, identity, small_limits())
     }
 
-    /// The same with other limits.
+    /// Like [`Self::start`], with custom limits.
     ///
     /// # Panics
     /// If the log cannot be opened.
@@ -102,7 +102,7 @@ impl Lone {
         node
     }
 
-    /// Steps until nothing is left to do; the last answer.
+    /// Feeds an input and steps until the node is idle; returns the last response.
     ///
     /// # Panics
     /// If the node fails.
@@ -133,10 +133,10 @@ impl Lone {
         answer
     }
 
-    /// Asks, and gets the answer.
+    /// Submits a request and returns the response.
     ///
     /// # Panics
-    /// If there is none.
+    /// If the node does not respond at once.
     pub fn ask(&mut self, request: Request) -> Response<Reply> {
         self.step(Input::Client { token: Token(1), request }).expect("it answers at once")
     }
@@ -150,7 +150,7 @@ impl Lone {
     /// Opens a session.
     ///
     /// # Panics
-    /// If the answer is another.
+    /// If the response is not `SessionOpened`.
     pub fn open_session(&mut self) -> SessionId {
         match self.ask(Request::Propose(Bytes::from(BlockBuilder::open_session()))) {
             Response::SessionOpened(session) => session,
@@ -161,7 +161,7 @@ impl Lone {
     /// Applies a command, the `sequence`th of its session, and gets its result with the bodies.
     ///
     /// # Panics
-    /// If the answer is another.
+    /// If the response is not `Applied`.
     pub fn command(
         &mut self,
         session: SessionId,
@@ -191,7 +191,7 @@ pub fn send(queue: &str, ordinal: u64, bytes: usize) -> Command {
     send_many(queue, ordinal..ordinal + 1, bytes)
 }
 
-/// One command that sends such messages of these ordinals.
+/// A command that sends one message per ordinal, each with a body of `bytes` bytes.
 #[must_use]
 pub fn send_many(queue: &str, ordinals: std::ops::Range<u64>, bytes: usize) -> Command {
     let message = |ordinal| {

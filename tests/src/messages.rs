@@ -1,38 +1,38 @@
-//! Messages as other members would send them, in few words.
+//! Short constructors for the messages that peers send.
 
 use engine::ids::{LogIndex, Term};
 use engine::raft::{AppendOutcome, Body, LogPosition, Message, Snapshot, Standing};
 use engine::record::Record;
 
-/// A follower that may lead.
+/// The standing of a follower that is fit to lead.
 pub const STANDING: Standing =
     Standing { priority: 0, is_fit: true, is_complete: true, is_short: false, promise_ms: 0 };
 
-/// The place of an entry; `(0, 0)` is before the first.
+/// The position of an entry; `(0, 0)` is before the first.
 #[must_use]
 pub fn position(term: u64, index: u64) -> LogPosition {
     LogPosition { term: Term(term), index: LogIndex(index) }
 }
 
-/// A question whether a vote would be given in `term`.
+/// A pre-vote request for `term`, from a member whose log ends at `last`.
 #[must_use]
 pub fn pre_vote_request(term: u64, last: LogPosition) -> Message {
     Message { term: Term(term), body: Body::PreVoteRequest { last } }
 }
 
-/// Its answer.
+/// The response to a pre-vote request.
 #[must_use]
 pub fn pre_vote_response(term: u64, granted: bool) -> Message {
     Message { term: Term(term), body: Body::PreVoteResponse { granted } }
 }
 
-/// A candidate's request, whose log ends at `last`.
+/// A vote request from a candidate whose log ends at `last`.
 #[must_use]
 pub fn vote_request(term: u64, last: LogPosition) -> Message {
     Message { term: Term(term), body: Body::VoteRequest { last, is_transfer: false } }
 }
 
-/// Its answer.
+/// The response to a vote request.
 #[must_use]
 pub fn vote_response(term: u64, granted: bool) -> Message {
     Message { term: Term(term), body: Body::VoteResponse { granted } }
@@ -65,7 +65,7 @@ fn append_response(term: u64, outcome: AppendOutcome) -> Message {
     }
 }
 
-/// The same as [`matched`] in the answer to an append of a read round.
+/// Like [`matched`], in response to an append of read round `round`.
 #[must_use]
 pub fn matched_in_round(term: u64, index: u64, round: u64) -> Message {
     let outcome = AppendOutcome::Matched { match_index: LogIndex(index) };
@@ -73,14 +73,14 @@ pub fn matched_in_round(term: u64, index: u64, round: u64) -> Message {
     Message { term: Term(term), body }
 }
 
-/// A follower says of itself how fit it is to lead, and that it has everything up to `index`.
+/// Like [`matched`], from a follower that reports `standing`.
 #[must_use]
 pub fn matched_by(term: u64, index: u64, standing: Standing) -> Message {
     let outcome = AppendOutcome::Matched { match_index: LogIndex(index) };
     Message { term: Term(term), body: Body::AppendResponse { round: 0, standing, outcome } }
 }
 
-/// The append that is answered was of an earlier term.
+/// The response to an append from an earlier term.
 #[must_use]
 pub fn stale_term(term: u64) -> Message {
     append_response(term, AppendOutcome::StaleTerm)
@@ -92,38 +92,38 @@ pub fn wants_snapshot(term: u64, at_least: u64) -> Message {
     append_response(term, AppendOutcome::WantsSnapshot { at_least: LogIndex(at_least) })
 }
 
-/// A follower lacks the entry at `previous`, and has lost what it had after `hint`.
+/// A follower lacks the entry at `previous`; the entries that it had after `hint` are missing.
 #[must_use]
 pub fn lost(term: u64, previous: u64, hint: LogPosition) -> Message {
     let outcome = AppendOutcome::Lost { previous_index: LogIndex(previous), hint };
     append_response(term, outcome)
 }
 
-/// A request for votes by order of the leader.
+/// A vote request caused by a leadership transfer.
 #[must_use]
 pub fn transfer_vote_request(term: u64, last: LogPosition) -> Message {
     Message { term: Term(term), body: Body::VoteRequest { last, is_transfer: true } }
 }
 
-/// The leader hands over.
+/// The leader's order to campaign at once, for a leadership transfer.
 #[must_use]
 pub fn timeout_now(term: u64) -> Message {
     Message { term: Term(term), body: Body::TimeoutNow }
 }
 
-/// A follower asks from which entry on it may answer.
+/// A follower's request for a read index.
 #[must_use]
 pub fn read_request(term: u64, id: u64) -> Message {
     Message { term: Term(term), body: Body::ReadRequest { id } }
 }
 
-/// The leader's answer.
+/// The leader's response with the read index.
 #[must_use]
 pub fn read_response(term: u64, id: u64, index: u64) -> Message {
     Message { term: Term(term), body: Body::ReadResponse { id, index: LogIndex(index) } }
 }
 
-/// Another member tells that the entry at `index` took the receiver out.
+/// Notifies the receiver that the entry at `index` removed it from the membership.
 #[must_use]
 pub fn removed(term: u64, index: u64) -> Message {
     Message { term: Term(term), body: Body::Removed { membership_index: LogIndex(index) } }
@@ -144,7 +144,7 @@ pub fn piece_response(term: u64, last: LogPosition, next_offset: u64) -> Message
     Message { term: Term(term), body }
 }
 
-/// How a follower answered an append, if the message is that.
+/// The outcome in an append response; `None` for other messages.
 #[must_use]
 pub fn outcome_of(message: &Message) -> Option<AppendOutcome> {
     match &message.body {
@@ -153,8 +153,7 @@ pub fn outcome_of(message: &Message) -> Option<AppendOutcome> {
     }
 }
 
-/// What an append carries, if the message is one: the place before the entries, the commit index,
-/// and the entries' indexes.
+/// An append's previous position, commit index and entry indexes; `None` for other messages.
 #[must_use]
 pub fn append_of(message: &Message) -> Option<(LogPosition, u64, Vec<u64>)> {
     match &message.body {

@@ -1,7 +1,7 @@
-//! Scenarios that must end well, and how one that does not is seen again.
+//! Runs scenarios that must pass, and prints how to reproduce a failure.
 //!
-//! Owns the directories of regressions beside the tests, one for each simulated world: a file that is put
-//! there is run from then on. Next: `sim::scenario` for what a file says.
+//! Owns the regression directories beside the tests, one per simulated world: every file in them is run. Next:
+//! `sim::scenario` for the file format.
 
 use sim::cli::World;
 use sim::outcome::{Outcome, Verdict};
@@ -9,10 +9,10 @@ use sim::scenario::Scenario;
 use sim::sweep::{guarded, run_guarded};
 use std::path::{Path, PathBuf};
 
-/// Runs a scenario and gives what `run` does.
+/// Runs a scenario and returns the result of `run`.
 ///
 /// # Panics
-/// If the run does not end well, with the scenario and the commands that replay it and make it short.
+/// If the run fails. The message has the scenario and the commands that replay and shrink it.
 pub fn run_well<R>(
     scenario: &Scenario,
     world: World,
@@ -31,27 +31,27 @@ pub fn run_well<R>(
     run.expect("it did not panic")
 }
 
-/// What to do with a seed or a file that fails.
+/// The commands that replay and shrink a failing seed or file.
 fn commands(subject: &str, world: World) -> String {
     let (replay, shrink) = (world.replay_command(subject), world.shrink_command(subject));
     format!("replay: {replay}\nmake it short: {shrink}")
 }
 
-/// A scenario as the commands take it: its seed, or a file that is written for them if no seed draws it.
+/// The command-line argument for a scenario: its seed if that generates it, otherwise a temporary file.
 fn subject(scenario: &Scenario) -> String {
     if *scenario == Scenario::from_seed(scenario.seed) {
         return scenario.seed.to_string();
     }
     let test = std::thread::current().name().unwrap_or("scenario").replace("::", "-");
     let file = std::env::temp_dir().join(format!("{test}-{}.toml", scenario.seed));
-    std::fs::write(&file, scenario.to_text()).expect("a file in the directory for such files");
+    std::fs::write(&file, scenario.to_text()).expect("the temporary directory is writable");
     file.display().to_string()
 }
 
-/// Runs every scenario of `directory`, which is beside the tests, and says how many there are.
+/// Runs every scenario in `directory`, which is beside the tests, and returns their number.
 ///
 /// # Panics
-/// If one does not end well, with the commands that replay it and make it short.
+/// If a scenario fails. The message has the commands that replay and shrink it.
 pub fn run_regressions(directory: &str, world: World, run: fn(&Scenario) -> Outcome) -> usize {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests").join(directory);
     let files = std::fs::read_dir(directory).expect("the directory is part of the sources");

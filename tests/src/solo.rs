@@ -1,5 +1,5 @@
-//! One Raft member that is handed its messages directly, on a disk that is as fast or as slow as the
-//! test wants. For claims about what one member answers; `group` is for what several come to.
+//! One Raft member that gets its messages directly, on a disk whose speed the test controls. For claims about one
+//! member's responses; `group` is for the interplay of several.
 
 use crate::group::settings;
 use crate::image::{Image, membership_record, sized_record};
@@ -15,39 +15,39 @@ use engine::record::Record;
 use engine::storage::{HardState, IoId, Persist};
 use engine::time::Micros;
 
-/// Member 1 of a group whose others are played by the test.
+/// Member 1 of a group whose other members the test plays.
 pub struct Solo {
-    /// The member itself.
+    /// The Raft core under test.
     pub raft: Raft,
-    /// The time.
+    /// The current monotonic time.
     pub now: Micros,
     /// Whether persists wait for [`Solo::flush`]; otherwise they are durable at once.
     pub is_disk_slow: bool,
-    /// What it sent since [`Solo::take_sent`]: to whom and what.
+    /// Messages sent since [`Solo::take_sent`], each with its recipient.
     pub sent: Vec<(u64, Message)>,
-    /// Persists under way, oldest first.
+    /// Persists in flight, oldest first.
     pub unsynced: Vec<Persist>,
-    /// What its disk holds for certain.
+    /// The durable contents of the member's disk.
     pub image: Image,
     /// Fetches it asked for: the follower, and the first entry.
     pub fetches: Vec<(u64, u64)>,
-    /// From where on entries were cut off, in order.
+    /// The first removed index of each truncation, in order.
     pub truncations: Vec<u64>,
-    /// Reads that may be answered: token, and what must be applied.
+    /// Confirmed reads: the token, and the index that must be applied first.
     pub reads: Vec<(u64, u64)>,
-    /// Reads that will not be answered.
+    /// Tokens of the reads that failed.
     pub reads_failed: Vec<u64>,
-    /// Why leadership was not handed over, each time.
+    /// The error of each failed leadership transfer.
     pub transfers_ended: Vec<TransferError>,
-    /// Bytes of the snapshots that were not taken because they are too large.
+    /// The size in bytes of each snapshot that was rejected as too large.
     pub too_large: Vec<u64>,
-    /// Told that the log ends before what this member has acknowledged.
+    /// An entry beyond the member's log that, according to a leader, it once acknowledged.
     pub older_than: Option<LogPosition>,
-    /// Pieces of its snapshot that it asked for: follower, last entry, offset and length.
+    /// Pending snapshot reads: follower, last entry, offset and length.
     pub pieces: Vec<(u64, u64, u64, usize)>,
-    /// Entries of which a snapshot is wanted.
+    /// The minimum index of each snapshot that the member asked to have made.
     pub wanted: Vec<u64>,
-    /// Snapshots that came.
+    /// Snapshots installed from a leader.
     pub installed: Vec<Snapshot>,
 }
 
@@ -64,7 +64,7 @@ impl Solo {
         Self::on_disk(settings(1, members, 1), Image::with_log(term, terms))
     }
 
-    /// A member of any settings, started on what the disk holds.
+    /// Starts a member with custom settings on a disk image.
     #[must_use]
     pub fn on_disk(settings: Settings, image: Image) -> Self {
         Self::started(settings, image, Micros::from_secs(1))
@@ -111,7 +111,7 @@ impl Solo {
         solo
     }
 
-    /// A leader of term 1 with settings of the test's own; its first entry is not replicated yet.
+    /// A leader of term 1 with custom settings; its first entry is not replicated yet.
     #[must_use]
     pub fn leader(settings: Settings, members: u64) -> Self {
         let mut solo = Self::on_disk(settings, Image::default());
@@ -121,7 +121,7 @@ impl Solo {
         solo
     }
 
-    /// Its time is over, and the others promise it their votes and give them, as far as is needed.
+    /// Fires the election timeout; the peers grant as many pre-votes and votes as are needed.
     pub fn campaign(&mut self, members: u64) {
         self.time_out();
         self.win_pre_votes(members);
@@ -146,8 +146,8 @@ impl Solo {
         }
     }
 
-    /// A leader of `term` whose followers have its whole log, the first entry of the term too, which
-    /// is committed; everything later is sent to them as it comes.
+    /// A leader of `term` whose whole log, including the term's first entry, is on all followers and committed. New
+    /// entries are sent to them at once.
     #[must_use]
     pub fn replicating(members: u64, term: u64, terms: &[u64]) -> Self {
         let mut solo = Self::in_role(RoleName::Leader, members, term, terms);
@@ -196,7 +196,7 @@ impl Solo {
                 self.pieces.push((follower.0, index.0, offset, len));
             }
             Output::WantSnapshot { at_least } => self.wanted.push(at_least.0),
-            // It is durable before the persist that rests on it.
+            // The snapshot is durable before the persist that depends on it.
             Output::Install(snapshot) => {
                 self.image.snapshot = Some(Snapshot::clone(&snapshot));
                 self.installed.push(*snapshot);
@@ -213,10 +213,10 @@ impl Solo {
         self.raft.append(membership_record(index, term, stamp, membership));
     }
 
-    /// A leader is asked for a change of the membership.
+    /// Requests a membership change from the leader.
     ///
     /// # Errors
-    /// As the leader says.
+    /// If the leader rejects the change.
     pub fn change(&mut self, request: &ChangeRequest) -> Result<(), ChangeError> {
         if let Planned::Append(membership) = self.raft.plan_change(request, self.now)? {
             self.append_membership(&membership);
@@ -225,10 +225,10 @@ impl Solo {
         Ok(())
     }
 
-    /// A member is reached elsewhere, as somebody tells a leader.
+    /// Asks the leader to change a member's address.
     ///
     /// # Errors
-    /// As the leader says.
+    /// If the leader rejects the change.
     pub fn relocate(&mut self, node: u64, address: &str) -> Result<(), ChangeError> {
         let places = [(NodeId(node), address.to_owned())];
         if let Planned::Append(membership) = self.raft.plan_move(&places)? {
@@ -238,32 +238,32 @@ impl Solo {
         Ok(())
     }
 
-    /// A leader is asked to hand over.
+    /// Requests a leadership transfer; returns the target, or `None` if no transfer is needed.
     ///
     /// # Errors
-    /// As the leader says.
+    /// If the leader rejects the transfer.
     pub fn transfer(&mut self, to: Option<u64>) -> Result<Option<u64>, TransferError> {
         let mut begun = Ok(None);
         self.act(|raft, now, out| begun = raft.transfer(to.map(NodeId), now, out));
         begun.map(|to| to.map(|node| node.0))
     }
 
-    /// A client of this member reads.
+    /// Starts a linearizable read on this member.
     pub fn read(&mut self, token: u64) {
         self.act(|raft, _, out| raft.read_here(Token(token), out));
     }
 
-    /// The next piece of its snapshot that it asked for was read.
+    /// Completes the oldest pending snapshot read.
     pub fn read_piece(&mut self) {
         let (follower, index, offset, len) = self.pieces.remove(0);
-        let snapshot = self.image.snapshot.as_ref().expect("it asked for it");
+        let snapshot = self.image.snapshot.as_ref().expect("a snapshot exists");
         let chunk = snapshot.bytes.slice(offset as usize..offset as usize + len);
         let (follower, index) = (NodeId(follower), LogIndex(index));
         self.act(|raft, now, out| raft.on_snapshot_read(follower, index, offset, chunk, now, out));
     }
 
-    /// The member makes a snapshot of `bytes` of state up to what is committed; it is durable at once.
-    /// The log before the previous one goes.
+    /// Makes a snapshot with `bytes` of state at the commit index. It is durable at once, and the log is purged up to
+    /// the previous snapshot.
     pub fn snapshot(&mut self, bytes: usize) {
         let last = self.raft.commit_index();
         let stamp = self.image.read(last, 1).first().map_or(Hlc::ZERO, Record::hlc);
@@ -273,25 +273,24 @@ impl Solo {
         self.image.purge(first);
     }
 
-    /// Entries that were asked for were read from the disk.
+    /// Completes a fetch for `follower` with these records.
     pub fn fetched(&mut self, follower: u64, records: Vec<Record>) {
         self.act(|raft, _, out| raft.on_fetched(NodeId(follower), records, out));
     }
 
-    /// A message of `from` arrives.
+    /// Delivers a message from `from`.
     pub fn hear(&mut self, from: u64, message: Message) {
         self.act(|raft, now, out| raft.on_message(NodeId(from), message, now, out));
     }
 
-    /// A message of `from` arrives; what is sent because of it comes back, and what was sent before
-    /// is dropped.
+    /// Delivers a message from `from` and returns the messages sent in response. Earlier ones are discarded.
     pub fn ask(&mut self, from: u64, message: Message) -> Vec<(u64, Message)> {
         self.sent.clear();
         self.hear(from, message);
         self.take_sent()
     }
 
-    /// What was sent since this was called last.
+    /// Returns the messages sent since the last call.
     pub fn take_sent(&mut self) -> Vec<(u64, Message)> {
         std::mem::take(&mut self.sent)
     }
@@ -305,7 +304,7 @@ impl Solo {
         entries.map(|(_, _, indexes)| indexes).filter(|indexes| !indexes.is_empty()).collect()
     }
 
-    /// The first `count` persists under way become durable and are reported as one.
+    /// The first `count` persists in flight become durable and are reported as one.
     pub fn flush(&mut self, count: usize) {
         let count = count.min(self.unsynced.len());
         let done: Vec<Persist> = self.unsynced.drain(..count).collect();
@@ -317,18 +316,18 @@ impl Solo {
         }
     }
 
-    /// The disk says that everything up to `io` is durable.
+    /// Reports all persists up to `io` as durable.
     pub fn report(&mut self, io: IoId) {
         self.act(|raft, now, out| raft.on_persisted(io, now, out));
     }
 
-    /// The member's loop turns, `millis` later.
+    /// Advances the clock by `millis` and runs one turn.
     pub fn wait(&mut self, millis: u64) {
         self.now = self.now + Micros::from_millis(millis);
         self.act(|_, _, _| {});
     }
 
-    /// The next deadline passes.
+    /// Advances the clock to the next deadline and runs one turn.
     pub fn time_out(&mut self) {
         self.now = self.now.max(self.raft.next_deadline());
         self.act(|_, _, _| {});
@@ -339,7 +338,7 @@ impl Solo {
         self.propose_sized(0);
     }
 
-    /// The same with a payload of `payload_bytes`.
+    /// Like [`Self::propose`], with a payload of `payload_bytes`.
     pub fn propose_sized(&mut self, payload_bytes: usize) {
         self.append_sized(payload_bytes);
         self.act(|_, _, _| {});
@@ -352,7 +351,7 @@ impl Solo {
         self.raft.append(sized_record(index, term, stamp, payload_bytes));
     }
 
-    /// The member dies with what was under way and starts again on what its disk holds.
+    /// Crashes the member, discarding unsynced persists, and restarts it from its disk.
     #[must_use]
     pub fn restarted(self, settings: Settings) -> Self {
         Self::started(settings, self.image, self.now)
@@ -377,7 +376,7 @@ impl Solo {
         self.raft.commit_index().0
     }
 
-    /// On a leader, up to where it knows each other member's log to be equal.
+    /// On a leader, each follower's id and match index.
     #[must_use]
     pub fn matched(&self) -> Vec<(u64, u64)> {
         let followers = self.raft.followers();

@@ -11,7 +11,7 @@ use engine::queue::{Command, Message, Query, Reply};
 use engine::time::Micros;
 use tests::cluster::Cluster;
 
-/// Members that know users, and one that may send to `q`.
+/// A cluster whose level supports users, and a user who may send to `q`.
 fn with_shop(seed: u64) -> (Cluster, Who) {
     let mut cluster = Cluster::new(seed);
     (1..=3).for_each(|node| cluster.speak(node, LEVEL_MAX));
@@ -39,7 +39,7 @@ fn change(cluster: &mut Cluster, change: AccessChange) {
     assert!(matches!(changed, Response::Changed { .. }), "{changed:?}");
 }
 
-/// What becomes of a request to the leader.
+/// Submits a request to the leader on behalf of `who` and waits for the response.
 fn ask(cluster: &mut Cluster, who: Who, request: Request) -> Response<Reply> {
     cluster.run_until("a leader", |cluster| cluster.leader().is_some());
     let leader = cluster.leader().unwrap();
@@ -49,7 +49,7 @@ fn ask(cluster: &mut Cluster, who: Who, request: Request) -> Response<Reply> {
     cluster.answers.pop().unwrap().1
 }
 
-/// Who may not do what, if that is the answer.
+/// The denial in a response, if access was denied.
 fn denied(response: &Response<Reply>) -> Option<Denied> {
     let Response::Rejected(Rejection::Malformed { reason }) = response else { return None };
     Denied::of_text(reason)
@@ -106,7 +106,7 @@ fn no_leader_goes_by_a_right_that_was_withdrawn_before_the_request() {
         let session = open(&mut cluster, shop);
         assert!(is_applied(&ask(&mut cluster, shop, send(session, 1))));
         change(&mut cluster, AccessChange::SetRights { name: "shop".into(), rights: to_send("r") });
-        // Whoever leads next has the entry, and need not know yet that it is committed.
+        // The next leader has the entry, but may not know yet that it is committed.
         let leader = cluster.leader().unwrap();
         cluster.cut_off.insert(leader);
         cluster.run_until("the next leader", |cluster| cluster.leader().is_some());
@@ -135,7 +135,7 @@ fn nobody_uses_a_session_of_somebody_else() {
         (other, session),
         (Who::Administrator, session),
         (Who::Anybody, session),
-        // The next one that will be opened.
+        // The id of the next session to be opened.
         (other, session.next()),
     ] {
         let answer = ask(&mut cluster, who, send(session, 1));
@@ -238,7 +238,7 @@ fn nothing_of_a_stranger_comes_behind_the_entry_that_sends_strangers_away() {
             if sequence == 32 && seed % 2 == 0 {
                 cluster.cut_off.insert(leader);
             }
-            // Some come together in one turn.
+            // Some requests arrive in the same turn.
             if sequence % (1 + seed % 4) == 0 {
                 cluster.pass();
             }
@@ -264,7 +264,7 @@ fn since_when_senders_are_known_outlives_snapshots_and_ends_when_strangers_come_
     let (mut cluster, _) = with_shop(8);
     change(&mut cluster, AccessChange::AdmitStrangers(false));
     let since = verified_since(&cluster)[0].unwrap();
-    // Said again, it has been so all along.
+    // Repeating the change does not move `since`.
     change(&mut cluster, AccessChange::AdmitStrangers(false));
     cluster.send(1..=60);
     let learner = cluster.join();

@@ -1,5 +1,5 @@
-//! What the members agree on: the level rises when all are there and can speak it, and the settings that decide what
-//! the state does are the same everywhere, whatever a node was started with.
+//! The members' agreement: the level rises once all members are reachable and support it, and the settings that affect
+//! the state machine are equal on all nodes, however a node was started.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use engine::agreement::{Agreement, LEVEL_MAX, LEVEL_MIN, LEVEL_SETTINGS, SettingsChange};
@@ -13,7 +13,7 @@ use sim::scenario::Scenario;
 use sim::trace::Trace;
 use tests::cluster::{Cluster, small_limits};
 
-/// Members that all speak what this build does, and have agreed on it.
+/// A cluster that has agreed on this build's highest level.
 fn agreed(seed: u64, limits: Limits) -> Cluster {
     let mut cluster = Cluster::of(seed, 3, limits);
     (1..=3).for_each(|node| cluster.speak(node, LEVEL_MAX));
@@ -33,7 +33,7 @@ fn the_level_rises_when_every_member_is_there_and_speaks_it() {
     cluster.speak(1, LEVEL_MAX);
     cluster.speak(2, LEVEL_MAX);
     cluster.wait(Micros::from_secs(2));
-    assert_eq!(cluster.levels(), [LEVEL_MIN; 3], "of node 3 nothing is known");
+    assert_eq!(cluster.levels(), [LEVEL_MIN; 3], "node 3's level is unknown");
     let leader = cluster.leader().unwrap();
     let other = if leader == 3 { 2 } else { 3 };
     cluster.cut_off.insert(other);
@@ -93,8 +93,8 @@ fn settings_outlive_leaders_snapshots_and_what_a_node_is_started_with() {
     }
 }
 
-/// The ids of what was taken are forgotten after the window. Nodes that went by windows of their own would not agree
-/// on whether a message that comes again is new.
+/// The ids of taken messages expire after the dedup window. Nodes with different windows would disagree on whether a
+/// resent message is new.
 #[test]
 fn a_message_that_comes_again_is_judged_alike_by_nodes_that_were_started_with_other_windows() {
     for (seed, restarted_with) in [(4, 1_000), (5, 3_600_000)] {
@@ -110,7 +110,7 @@ fn a_message_that_comes_again_is_judged_alike_by_nodes_that_were_started_with_ot
             cluster.send([node]);
         }
         cluster.send(6..=9);
-        cluster.run_until("all have all", |cluster| (1..=3).all(|it| cluster.is_complete(it)));
+        cluster.run_until("all caught up", |cluster| (1..=3).all(|it| cluster.is_complete(it)));
         let found: Vec<_> = (1..=3).map(|node| cluster.browse(node)).collect();
         assert_eq!(found, vec![vec![6, 7, 8, 9]; 3], "restarted with {restarted_with} ms");
     }
@@ -132,7 +132,7 @@ fn a_member_that_comes_after_the_first_agreement_gets_the_state_and_not_the_log_
     assert_eq!(cluster.browse(learner), [1, 2, 3, 4, 5]);
 }
 
-/// What later builds agree on means nothing to this one: it must not go on as if nothing had been said.
+/// A build cannot interpret an agreement on a higher level, and must not ignore it.
 #[test]
 fn a_build_stops_at_an_agreement_on_more_than_it_speaks() {
     let mut cluster = Cluster::new(7);

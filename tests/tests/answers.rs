@@ -1,4 +1,4 @@
-//! What a client can make a node answer is bounded, and what does not fit is said and not lost.
+//! The size of a response is bounded, and an oversized response is reported rather than dropped.
 
 use bytes::{Bytes, BytesMut};
 use engine::api::{Bounded, Rejection, Request, Response, Token};
@@ -18,8 +18,8 @@ use tests::lone::{self, Lone};
 const BODY_BYTES: usize = 6 * 1024 * 1024;
 const MESSAGES: u64 = 4;
 
-/// A cluster of one, whose writes are done at once, and whose reads when the test says so.
-struct Alone {
+/// A single-node cluster. Writes complete at once, reads when the test calls `read`.
+struct SingleEngine {
     engine: Engine<Queues>,
     now: Now,
     session: SessionId,
@@ -27,7 +27,7 @@ struct Alone {
     fetches: Vec<Fetch>,
 }
 
-impl Alone {
+impl SingleEngine {
     fn new() -> Self {
         Self::with(Limits { body_bytes_max: limits::BODY_BYTES_MAX, ..Limits::default() })
     }
@@ -50,14 +50,14 @@ impl Alone {
         let now = Now { monotonic: Micros::from_secs(1), ..Now::default() };
         let engine = Engine::new(config, machine, &recovered, Now::default()).expect("no snapshot");
         let (session, log, fetches) = (SessionId::ZERO, Vec::new(), Vec::new());
-        let mut alone = Self { engine, now, session, log, fetches };
-        let opened = alone.call(BlockBuilder::open_session());
+        let mut single = Self { engine, now, session, log, fetches };
+        let opened = single.call(BlockBuilder::open_session());
         let Some(Response::SessionOpened(session)) = opened else { panic!("{opened:?}") };
-        alone.session = session;
-        alone
+        single.session = session;
+        single
     }
 
-    /// Turns until nothing is to be made durable, and gives the answer, if there was one.
+    /// Runs turns until no persist is pending; returns the response, if any.
     fn turn(&mut self) -> Option<Response<Reply>> {
         let mut answer = None;
         let mut inputs = vec![Input::Turn];
@@ -98,7 +98,7 @@ impl Alone {
         }
     }
 
-    /// Everything that was asked of the disk is read, an entry at a time; gives the answers.
+    /// Completes all pending fetches, one entry at a time; returns the responses.
     fn read(&mut self) -> Vec<Response<Reply>> {
         let mut answers = Vec::new();
         while let Some(Fetch { id, first, .. }) = self.fetches.pop() {
@@ -116,7 +116,7 @@ impl Alone {
         answers
     }
 
-    /// Commands of consecutive sequences; the client says that it has no reply yet.
+    /// Proposes commands with consecutive sequence numbers, acknowledging no earlier reply.
     fn commands(&mut self, first: u64, commands: &[Command]) -> Response<Reply> {
         self.propose(first, commands).expect("a cluster of one answers at once")
     }
@@ -150,18 +150,18 @@ fn send(ordinal: u64) -> Command {
 
 #[test]
 fn receives_that_outgrow_an_answer_took_effect_and_are_answered_in_parts() {
-    let mut alone = Alone::new();
+    let mut single = SingleEngine::new();
     for ordinal in 1..=MESSAGES {
-        let sent = alone.commands(ordinal, &[send(ordinal)]);
+        let sent = single.commands(ordinal, &[send(ordinal)]);
         assert!(matches!(sent, Response::Applied { .. }), "{sent:?}");
     }
     let takes = vec![take(); MESSAGES as usize];
-    let refused = alone.commands(MESSAGES + 1, &takes);
+    let refused = single.commands(MESSAGES + 1, &takes);
     let Response::TooLarge { bytes, max } = refused else { panic!("{refused:?}") };
     assert!(bytes > max && max == limits::ANSWER_BODIES_BYTES_MAX as u64);
-    assert_eq!(alone.engine.machine().message_count(), 0, "all were taken");
+    assert_eq!(single.engine.machine().message_count(), 0, "all were taken");
     for ordinal in 1..=MESSAGES {
-        let again = alone.commands(MESSAGES + ordinal, &[take()]);
+        let again = single.commands(MESSAGES + ordinal, &[take()]);
         let Response::Applied { bodies, .. } = again else { panic!("{again:?}") };
         assert!(bodies.len() == 1 && bodies[0].len() > BODY_BYTES);
     }
@@ -174,22 +174,22 @@ fn answers_that_wait_for_the_disk_are_bounded_and_nothing_more_is_admitted_meanw
     let log_cache_bytes_max = 1024;
     let limits =
         Limits { waiting_bytes_max, body_bytes_max, log_cache_bytes_max, ..Limits::default() };
-    let mut alone = Alone::with(limits);
+    let mut single = SingleEngine::with(limits);
     for ordinal in 1..=MESSAGES {
-        let sent = alone.commands(ordinal, &[send(ordinal)]);
+        let sent = single.commands(ordinal, &[send(ordinal)]);
         assert!(matches!(sent, Response::Applied { .. }), "{sent:?}");
     }
-    assert_eq!(alone.propose(MESSAGES + 1, &[take()]), None, "its body is on the disk");
-    assert_eq!(alone.propose(MESSAGES + 2, &[take()]), None);
-    let refused = alone.commands(MESSAGES + 3, &[take()]);
+    assert_eq!(single.propose(MESSAGES + 1, &[take()]), None, "its body is on the disk");
+    assert_eq!(single.propose(MESSAGES + 2, &[take()]), None);
+    let refused = single.commands(MESSAGES + 3, &[take()]);
     let Response::Rejected(Rejection::Full { what, used, max }) = refused else {
         panic!("{refused:?}")
     };
     assert_eq!((what, max), (Bounded::WaitingBytes, waiting_bytes_max as u64));
     assert!(used >= max);
-    assert_eq!(alone.read().len(), 2, "both are answered when the disk has read");
-    assert_eq!(alone.propose(MESSAGES + 3, &[take()]), None, "and the next is admitted");
-    assert_eq!(alone.read().len(), 1);
+    assert_eq!(single.read().len(), 2, "both are answered when the disk has read");
+    assert_eq!(single.propose(MESSAGES + 3, &[take()]), None, "and the next is admitted");
+    assert_eq!(single.read().len(), 1);
 }
 
 #[test]
@@ -209,7 +209,7 @@ fn a_head_that_outgrows_a_frame_is_replaced_by_the_news_of_that() {
     assert!(bytes > max && max == limits::FRAME_HEAD_BYTES_MAX as u64);
 }
 
-/// Who keeps up is served from memory; only a backlog is read back.
+/// A receiver that keeps up is served from memory; only a backlog is read from disk.
 #[test]
 fn a_receiver_that_keeps_up_never_reads_the_disk() {
     let identity = lone::identity(1, 1);

@@ -1,4 +1,4 @@
-//! What a member applies that has to read its log back from the disk first.
+//! Applying entries that a member must first read back from its disk.
 //!
 //! Owns cases that fuzzing found. Next: `engine::engine`'s fetches.
 
@@ -63,7 +63,7 @@ fn open(disk: &mut SimDisk) -> Replica<Queues> {
     Replica::open(config, Queues::new(&limits), NOW, disk).expect("the directory is in order")
 }
 
-/// Hands in an append and a turn, and returns the jobs that follow.
+/// Feeds the replica an append and a turn, and returns the resulting disk jobs.
 fn append(
     replica: &mut Replica<Queues>,
     (from, term): (u64, u64),

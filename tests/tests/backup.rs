@@ -1,5 +1,4 @@
-//! Backups: what is in one is what was there when it began, whatever happens meanwhile, and no damage to
-//! a file stays unseen.
+//! A backup holds the state as of its start, whatever happens meanwhile, and any damage to its file is detected.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use bytes::Bytes;
@@ -20,7 +19,7 @@ use tests::lone::{Lone, id, identity, send, send_many, small_limits};
 const BACKUP: u64 = 77;
 const BODY_BYTES: usize = 150;
 
-/// A node in whose queue messages wait, of which some were taken: enough for several snapshots.
+/// A node with queued messages, some already taken; enough traffic for several snapshots.
 struct Loaded {
     node: Lone,
     session: SessionId,
@@ -97,7 +96,7 @@ fn backup(node: &mut Lone, request: BackupRequest) -> (BackupAnswer, Vec<Bytes>)
     }
 }
 
-/// Asks until the snapshot is ready.
+/// Begins a backup, and polls until its snapshot is ready.
 fn begin(node: &mut Lone, backup_name: u64) -> Result<SnapshotMeta, BackupAnswer> {
     let begin =
         BackupRequest::Begin { backup: backup_name, at_least: node.replica.applied_index() };
@@ -126,7 +125,7 @@ fn check_bytes(file: &[u8]) -> Result<Contents, FormatError> {
     })
 }
 
-/// A node with so small a slack that it moves what little is left of old entries.
+/// A node whose slack is so small that it relocates the few live bodies of old entries.
 fn thinned() -> Loaded {
     let limits = Limits { slack_bytes: 4_096, ..small_limits() };
     let mut node = Lone::with_limits(&identity(1, 1), limits);
@@ -140,7 +139,7 @@ fn thinned() -> Loaded {
     loaded
 }
 
-/// A backup that was pulled while nothing happened.
+/// A backup pulled from an idle node.
 static FILE: LazyLock<Vec<u8>> = LazyLock::new(|| {
     let mut loaded = Loaded::new();
     let meta = loaded.begin();
@@ -153,7 +152,7 @@ fn a_backup_holds_what_was_there_when_it_began_whatever_is_taken_and_sent_meanwh
     let meta = loaded.begin();
     let mut ordinal = 1_000;
     let file = loaded.pull(meta.clone(), |loaded| {
-        // More than makes a snapshot, and all of what the backup consists of is taken at once.
+        // Takes every message that is in the backup, and sends enough to trigger a snapshot.
         loaded.take(100);
         (0..40).for_each(|at| loaded.send(ordinal + at));
         ordinal += 40;
@@ -185,7 +184,7 @@ fn what_a_backup_holds_is_there_once_and_in_order_in_a_new_cluster() {
     let mut node = restored(&FILE);
     let session = node.open_session();
     for sequence in 1..=2 {
-        // What was sent before the backup is known, whether it still waits or was taken.
+        // Messages sent before the backup are deduplicated, whether still queued or already taken.
         let ordinal = if sequence == 1 { 5 } else { 50 };
         let (reply, _) = node.command(session, sequence, &send("q", ordinal, BODY_BYTES));
         assert!(matches!(reply, Ok(Reply::SentOne(sent)) if sent.duplicate));
@@ -195,7 +194,7 @@ fn what_a_backup_holds_is_there_once_and_in_order_in_a_new_cluster() {
     let bodies: Vec<_> = bodies.iter().map(|body| Message::decode(body).unwrap().body).collect();
     let expected: Vec<_> = (30..90_u8).map(|ordinal| vec![ordinal; BODY_BYTES]).collect();
     assert_eq!(bodies, expected);
-    // It lives on: more snapshots, and another start.
+    // The node keeps working through more snapshots and a restart.
     (4..100).for_each(|sequence| {
         let (reply, _) = node.command(session, sequence, &send("q", 10_000 + sequence, BODY_BYTES));
         reply.unwrap();
@@ -246,7 +245,7 @@ fn a_backup_has_at_least_what_its_client_had_seen() {
     let mut loaded = Loaded::new();
     let applied = loaded.node.replica.applied_index();
     assert!(loaded.begin().last.index >= applied);
-    // Nobody can promise what is not applied here.
+    // The backup is not ready until this node has applied `at_least`.
     let (backup, at_least) = (BACKUP, applied.next().next());
     let (answer, _) = loaded.backup(BackupRequest::Begin { backup, at_least });
     assert_eq!(answer, BackupAnswer::Preparing { applied });
@@ -263,7 +262,7 @@ fn a_member_serves_one_backup_at_a_time_and_forgets_one_that_nobody_pulls() {
     assert_eq!(loaded.backup(state.clone()).0, BackupAnswer::State);
     loaded.node.wait(limits::BACKUP_PATIENCE);
     assert_eq!(loaded.backup(state).0, BackupAnswer::Gone);
-    // And the log is cut short again.
+    // Log compaction resumes.
     (2_000..2_100).for_each(|ordinal| loaded.send(ordinal));
     assert!(loaded.node.replica.status().snapshot_index > meta.last.index);
     assert!(begin(&mut loaded.node, BACKUP + 1).is_ok());

@@ -1,4 +1,4 @@
-//! Claims about messages that come back too often; random histories of them are in `queue_model`.
+//! Claims about messages that reach their delivery limit; `queue_model` covers random histories.
 
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
@@ -38,7 +38,7 @@ impl Fed {
         self.machine.check_invariants();
     }
 
-    /// From now on ids count in each queue by itself.
+    /// Applies the agreement that scopes message ids per queue.
     fn agree(&mut self) {
         self.wait(1);
         self.machine.agree(self.context.index, &Agreement::newest(&Limits::default()));
@@ -82,7 +82,7 @@ impl Fed {
         assert_eq!(reply, Reply::Settled(vec![true; count]));
     }
 
-    /// Receives all that there is and gives it back at once.
+    /// Leases all available messages and nacks them at once.
     fn fail(&mut self, queue: &str) {
         let (held, _) = self.lease(queue);
         self.nack(queue, held, 0);
@@ -110,7 +110,7 @@ impl Fed {
         self.browse(queue, None, 100).iter().map(|found| found.receipt.position).collect()
     }
 
-    /// Where the message with this id was sent to, if it is in the queue.
+    /// The log position of message `number`, if it is in the queue.
     fn get(&self, queue: &str, number: u64) -> Option<Position> {
         let query = Query::Get { queue: queue.into(), id: message(queue, number).id };
         match self.machine.query(&query.encode()) {
@@ -238,7 +238,7 @@ fn a_browse_goes_through_dead_letters_page_by_page_and_so_it_does_after_a_restar
             fed.fail("orders");
         }
     }
-    // The window is over for the ids of some of them.
+    // The dedup window expires for some of the ids.
     fed.wait(Limits::default().dedup_window_millis - 400);
     let all = fed.browse("dead", None, 4_000);
     assert!(all.len() == 700 && all.is_sorted_by(|one, other| one.place < other.place));
@@ -293,7 +293,7 @@ fn of_messages_with_one_id_in_a_dead_letter_queue_the_first_is_meant() {
     };
     fed.set("invoices", retention);
     fed.agree();
-    // Sent in one order, given up in another, and one that is no dead letter between them.
+    // Dead-lettered in reverse order of sending, with a directly sent message in between.
     let order = fed.send("orders", 1).receipt.position;
     let invoice = fed.send("invoices", 1).receipt.position;
     fed.fail("invoices");
@@ -322,7 +322,7 @@ fn a_snapshot_tells_where_a_dead_letter_was_sent_to() {
     fed.fail("orders");
     let mut bytes = Vec::new();
     fed.machine.snapshot(&mut bytes);
-    // After two deliveries, to the second queue.
+    // Two earlier deliveries; originally sent to the second queue.
     assert!(bytes.ends_with(&[2, 1]), "{bytes:?}");
     *bytes.last_mut().unwrap() = 2;
     let what = "where a dead letter was sent to";
@@ -347,7 +347,7 @@ fn a_dead_letter_in_a_snapshot_is_pinned() {
         &[0; 15],
         // Entry 2 of term 1 at 3 ms, byte 46;
         &[2, 1, 252, 0, 0, 3, 0, 46, len],
-        // not delivered since it is a dead letter: by entry 6, 4 ms later, after two deliveries.
+        // not delivered since it became a dead letter: in entry 6, 4 ms later, after two deliveries.
         &[1, 4, 40, 252, 0, 0, 4, 0, 2],
     ];
     assert_eq!(bytes[1..], expected.concat(), "whatever the version");

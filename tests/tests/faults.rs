@@ -1,4 +1,4 @@
-//! What the lockstep world can do to a cluster: each thing happens, and the cluster bears it.
+//! The faults of the lockstep world: each one takes effect, and the cluster tolerates it.
 
 use sim::cli::World;
 use sim::corpus::Corpus;
@@ -115,7 +115,7 @@ fn every_injection_point_changes_the_run_and_breaks_nothing() {
     };
     let without: Vec<_> = (0..8).map(|seed| run(&calm(seed, Vec::new())).trace_hash).collect();
     for point in Point::ALL {
-        // In a calm run it may be that no two inputs meet whose order can be seen.
+        // A calm run may have no two simultaneous inputs whose order is observable.
         let differs = |(seed, without): (u64, &u64)| hash(seed, point, 300_000) != *without;
         assert!((0..).zip(&without).any(differs), "{point:?}");
         assert_eq!(hash(0, point, 0), without[0], "{point:?} is off");
@@ -136,14 +136,14 @@ fn what_a_running_node_cannot_read_it_gets_from_the_others() {
     }
 }
 
-/// The seed, and so what is drawn, is another one for each run; the disks have other files, too.
+/// Each run has a different seed, and thus different random draws and different files.
 #[test]
 fn a_disk_is_struck_where_the_tape_says() {
     let rot = |at_ms, how| at(at_ms, Fault::DiskRot { node: 2, how });
     let misdirect = at(1_000, Fault::DiskMisdirect { node: 2 });
     let faults = vec![misdirect, rot(2_000, Decay::Bit), rot(3_000, Decay::Page)];
     let mut scenario = calm(1, faults);
-    // Of what a leader writes there is no other copy yet, so it is spared.
+    // Node 2 must not lead: a leader's writes have no other copy yet, so they are spared.
     scenario.engine.priorities = vec![1, 0, 0];
     let struck = |scenario: &Scenario| {
         let read = Scenario::parse(&scenario.to_text()).expect("a scenario");
@@ -164,7 +164,7 @@ fn a_disk_is_struck_where_the_tape_says() {
         taped.engine.segment_bytes_max = 8_192 * seed;
         assert_eq!(struck(&taped), edited, "seed {seed}");
         let flips = |line: &String| line.contains("bit 5 of byte 77 of ");
-        assert!(lines(&taped).iter().any(flips), "seed {seed}: it is not only said");
+        assert!(lines(&taped).iter().any(flips), "seed {seed}: the bit is really flipped");
     }
     taped.tape.get_or_insert_default().damages.clear();
     let from_seed = struck(&taped);
@@ -185,7 +185,7 @@ fn recovered(scenario: &Scenario) -> u64 {
     found.iter().next().expect("it starts again")
 }
 
-/// The seed, and so what it would leave, is another one for each run.
+/// Each run has a different seed, which without the tape would give a different crash state.
 #[test]
 fn a_power_failure_leaves_what_the_tape_says() {
     let fault = Fault::CrashAtWrite { node: 2, operations: 1, for_ms: 300 };
@@ -211,7 +211,7 @@ fn a_power_failure_leaves_what_the_tape_says() {
         taped.tape.get_or_insert_default().crashes.clear();
         drawn.extend(record(&taped).1.crashes.iter().map(ToString::to_string));
     }
-    assert!(drawn.len() > 2, "the seeds leave all the same: {drawn:?}");
+    assert!(drawn.len() > 2, "too few distinct crash states: {drawn:?}");
 }
 
 #[test]

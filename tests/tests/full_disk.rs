@@ -1,6 +1,6 @@
-//! Disks without space: at any byte of anything that a node writes, and for a quorum of a cluster. Space
-//! comes back, and service with it; a failed sync is never followed by one that vouches for the lost page.
-//! The sweeps of both worlds fill disks as well.
+//! Full disks: at any byte of any write, and on a quorum of a cluster. Service resumes when space is freed. A failed
+//! sync is never followed by another, which would report the dropped page as durable. The sweeps of both worlds fill
+//! disks as well.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use bytes::Bytes;
@@ -50,7 +50,7 @@ struct Node {
     answers: Vec<Response<Reply>>,
     session: SessionId,
     syncs_after_failure: usize,
-    /// Jobs that delete several segments: what is tried again on a full disk begins like that.
+    /// The number of jobs that delete several segments, as a retry on a full disk does first.
     clearances: usize,
 }
 
@@ -134,8 +134,8 @@ impl Node {
         self.step(Input::Client { token: Token(1), request });
     }
 
-    /// Opens the session, and then does what the script says, until an answer does not come at once.
-    /// Of what is sent, three of four messages are taken again, so that old segments go.
+    /// Opens the session and runs the script until a command gets no immediate response. Three of every four messages
+    /// are taken, so that old segments are deleted.
     fn run_script(&mut self) {
         self.propose(BlockBuilder::open_session());
         match self.answers.pop() {
@@ -175,13 +175,13 @@ fn send(ordinal: u64) -> Command {
     Command::Send { messages: vec![Message { id, from, to, sent_at, headers, body }] }
 }
 
-/// How many messages are there at least after so many answers: one more receive may be under way.
+/// The minimum number of queued messages after `answers` responses; one more receive may be in flight.
 fn least_left(answers: usize) -> u64 {
     let (answers, takes) = (answers as u64, answers as u64 / 5);
     (answers - takes).saturating_sub((takes + 1) * 3)
 }
 
-/// Everything that a run of the script writes beyond an empty node.
+/// The space in bytes that a run of the script needs, with a margin.
 fn script_bytes() -> u64 {
     let mut node = Node::new();
     node.run_script();
@@ -189,8 +189,8 @@ fn script_bytes() -> u64 {
     node.replica.store_size().1 + 4_000
 }
 
-/// Scenario 28. The room ends in the middle of a record, of a segment's header, of a snapshot's piece:
-/// wherever it does, the node lives, acknowledges nothing meanwhile, and goes on by itself.
+/// Space runs out in the middle of a record, a segment header or a snapshot piece. In each case the node stays up,
+/// acknowledges nothing meanwhile, and resumes by itself.
 #[test]
 fn a_disk_that_fills_up_at_any_byte_holds_a_node_up_and_nothing_more() {
     let mut expected = Node::new();
@@ -208,7 +208,7 @@ fn a_disk_that_fills_up_at_any_byte_holds_a_node_up_and_nothing_more() {
         held_up += 1;
         let writes_snapshot = node.disk.contents(FileName::SnapshotTemporary).is_some();
         in_snapshots += usize::from(writes_snapshot);
-        // However often it is tried, there is no room.
+        // Every retry still finds the disk full.
         for _ in 0..5 {
             node.wait(limits::SPACE_CHECK_INTERVAL);
         }
@@ -216,14 +216,14 @@ fn a_disk_that_fills_up_at_any_byte_holds_a_node_up_and_nothing_more() {
         let status = node.replica.status();
         assert!(status.room.is_short && !status.is_fit, "room for {room} bytes");
 
-        // The power may fail now: what was acknowledged is there, and the node starts.
+        // After a power failure now, the node starts and has all acknowledged messages.
         let mut left = node.disk.clone();
         left.crash_with(|_, _| Fate::Lost);
         let left = Node::start(left);
         assert!(left.messages() >= least_left(acknowledged), "room for {room} bytes");
 
         node.disk.set_room(None);
-        // What was held up is done at once, and sends are taken again a little later.
+        // The blocked write completes at once, and sends are accepted again a little later.
         for _ in 0..5 {
             node.wait(limits::SPACE_CHECK_INTERVAL);
         }
@@ -246,8 +246,8 @@ fn a_disk_that_fills_up_at_any_byte_holds_a_node_up_and_nothing_more() {
     println!("{clearances} times a full disk was cleared of several segments");
 }
 
-/// Scenario 24. Whatever a sync failed of, the node ends with it: no other sync follows that could
-/// vouch for what the failed one dropped, and what was acknowledged survives the power failure after.
+/// Any failed sync stops the node, since a later sync could report the dropped data as durable. Acknowledged messages
+/// survive a subsequent power failure.
 #[test]
 fn a_failed_sync_is_never_followed_by_one_that_vouches_for_the_lost_page() {
     let mut failed = 0;
@@ -264,7 +264,7 @@ fn a_failed_sync_is_never_followed_by_one_that_vouches_for_the_lost_page() {
             assert_eq!(node.syncs_after_failure, 0, "{reason}");
             let acknowledged = node.answers.len();
             node.wait(Micros::from_secs(5));
-            assert_eq!(node.answers.len(), acknowledged, "it answers nobody any more");
+            assert_eq!(node.answers.len(), acknowledged, "a stopped node sends no responses");
             let mut left = node.disk.clone();
             left.crash_with(|_, _| Fate::Lost);
             let again = Node::start(left);
@@ -283,7 +283,7 @@ fn leading() -> Front {
 const ROOMY: Standing = STANDING;
 const SHORT: Standing = Standing { is_short: true, ..STANDING };
 
-/// Both followers have everything and say how they are, for `millis`.
+/// For `millis`, both followers acknowledge the whole log and report these standings.
 fn hear(front: &mut Front, standings: [Standing; 2], millis: u64) {
     for _ in 0..millis / 20 {
         for (follower, standing) in (2..).zip(standings) {
@@ -350,11 +350,11 @@ fn a_quorum_that_needs_short_nodes_refuses_sends_and_nothing_else_until_there_is
     assert_eq!(refused, Some(Response::Rejected(Rejection::NoSpace(shortage.clone()))));
     let text = shortage.to_string();
     assert!(text.contains("2 of 3 voters") && text.contains("node 2, 3"), "{text}");
-    // What takes away is taken, and a read is answered.
+    // Commands that free space are accepted, and reads are answered.
     assert_eq!(ask(&mut front, session, 1, &purge()), None);
     hear(&mut front, [SHORT, SHORT], 20);
     assert!(matches!(front.answer(101), Some(Response::Applied { .. })));
-    // What was applied is answered again, though it was a send in another life.
+    // A retry of an applied sequence number is answered, even if it holds a send.
     assert_eq!(ask(&mut front, session, 1, &send(1)), None);
     hear(&mut front, [SHORT, SHORT], 20);
     assert!(matches!(front.answer(101), Some(Response::Applied { .. })));
@@ -401,7 +401,7 @@ fn disks_that_are_all_full_refuse_sends_though_the_fact_cannot_be_stored() {
     let session = open_session(&mut front);
     let last = front.engine.raft().last_index().0;
     front.engine.set_space(Space { free_bytes: 0, is_refusing: true });
-    // They answer, and store nothing.
+    // The followers respond, but store nothing.
     for _ in 0..50 {
         let term = front.engine.raft().term().0;
         for follower in 2..=3 {
@@ -415,7 +415,7 @@ fn disks_that_are_all_full_refuse_sends_though_the_fact_cannot_be_stored() {
     assert_eq!(refused, Some(Response::Rejected(Rejection::NoSpace(shortage))));
 }
 
-/// A cluster whose disks are all down to their reserve: everything that is no send goes on, on real logs.
+/// With all disks down to their reserve, everything except sends still works, on real logs.
 #[test]
 fn on_full_disks_everything_but_sends_works_and_then_sends_too() {
     let reserve_bytes = 200_000;
@@ -451,7 +451,7 @@ fn on_full_disks_everything_but_sends_works_and_then_sends_too() {
     assert_eq!(settled, Reply::Settled(vec![true; 2]));
     cluster.delete([3, 4]);
 
-    // An election, and not a leader's help.
+    // Leadership changes by election, not by transfer.
     let old = cluster.leader().unwrap();
     cluster.cut_off.insert(old);
     cluster.run_until("another leads", |cluster| cluster.leader().is_some_and(|it| it != old));
@@ -471,7 +471,7 @@ fn on_full_disks_everything_but_sends_works_and_then_sends_too() {
     cluster.take_all(6..=13);
 }
 
-/// The replica asks its disk, and a quota counts as the disk's end.
+/// The replica queries its disk for free space, which the quota caps.
 #[test]
 fn a_quota_makes_a_node_short_as_a_small_disk_does() {
     let identity = identity();

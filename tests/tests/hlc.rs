@@ -11,7 +11,7 @@ struct Use {
     elapsed: u64,
     /// The wall clock's milliseconds: anything.
     wall_millis: u64,
-    /// A stamp that came in first, as a distance from the last one; not every time.
+    /// A stamp observed beforehand, if any, as its distance from the last stamp.
     observed: Option<u64>,
 }
 
@@ -50,8 +50,8 @@ proptest! {
         }
     }
 
-    /// So no lease and no window ends early or late by more than an eighth, however a leader's wall
-    /// clock jumps; however often it stamps, rounding is 1 ms at most.
+    /// Leases and dedup windows are thus off by at most an eighth, however a leader's wall clock jumps. The rounding
+    /// error is at most 1 ms, however many stamps are made.
     #[test]
     fn log_time_keeps_the_monotonic_pace_however_the_wall_clock_jumps(uses in uses()) {
         let mut clock = Clock::default();
@@ -66,8 +66,7 @@ proptest! {
         }
     }
 
-    /// A leader that knows nothing but its disk, and has yet to hear what time it is: nothing could take back what its
-    /// wall clock says then.
+    /// A restarted leader does not know cluster time yet. A jump of log time to its wall clock could never be undone.
     #[test]
     fn no_wall_clock_sets_log_time_ahead_once_members_talk_of_time(uses in uses()) {
         let start = 1_000_000;

@@ -32,7 +32,7 @@ fn drawn_clusters_keep_every_rule_and_recover() {
     }
 }
 
-/// Large sends of which little stays, and many snapshots.
+/// Large sends of which few messages stay live, and many snapshots.
 #[test]
 fn what_little_is_left_of_old_entries_is_moved_while_everything_breaks() {
     let moves = |seed| {
@@ -80,8 +80,8 @@ fn a_run_goes_the_same_way_from_its_tape() {
     }
 }
 
-/// Disks that lie on every node lose what was acknowledged when the power fails: one message and one power
-/// failure are enough to show it, and the file that is left shows it too.
+/// If every node's disk lies about syncs, a power failure loses acknowledged messages. One message and one power
+/// failure suffice to show it, and the shrunk file reproduces it.
 #[test]
 fn a_failure_comes_down_to_a_few_events() {
     let mut scenario = Scenario::from_seed(4);
@@ -92,7 +92,7 @@ fn a_failure_comes_down_to_a_few_events() {
         TimedFault { at_ms: 2_000, fault: Fault::CrashAll },
     ];
     let outcome = run_guarded(&scenario, run_scenario);
-    let target = Target::of(&outcome.verdict, false).expect("nothing that was promised is there");
+    let target = Target::of(&outcome.verdict, false).expect("acknowledged data is lost");
     let taped = shrink::on_tape(&scenario, &target).expect("its tape fails as well");
     let events_before = shrink::events(&taped, &outcome);
     let until = Instant::now() + Duration::from_secs(20);
@@ -102,14 +102,14 @@ fn a_failure_comes_down_to_a_few_events() {
     };
     let search = Search::new(run_scenario, target.clone(), (taped, outcome), until, &mut report);
     let (short, outcome, _) = search.run();
-    assert_eq!(found.as_ref(), Some(&short), "whoever waits has it all along");
+    assert_eq!(found.as_ref(), Some(&short), "progress reports include the result");
     let events = shrink::events(&short, &outcome);
     assert!(events_before > 50 && events <= 6, "{events_before} events made {events}");
     let read = Scenario::parse(&short.to_short_text()).expect("a scenario");
     assert!(target.is_hit(&run_guarded(&read, run_scenario).verdict), "{}", shrink::script(&short));
 }
 
-/// The last step of `sim shrink`. A disk is struck before it holds anything, and lies as all others do.
+/// The last step of `sim shrink`. One disk is damaged while still empty, and all disks lie about syncs.
 #[test]
 fn what_was_made_short_says_what_becomes_of_disks() {
     let text = "seed = 1\nnodes = 3\nfaults_ms = 4000\nhealing_ms = 26000\n";
@@ -142,7 +142,7 @@ fn a_reader_of_the_trace_changes_nothing() {
     assert!(lines.iter().count() > 100);
 }
 
-/// Few messages for many who wait, on a network that loses four in ten: the news of a message often reaches nobody.
+/// Few messages for many watchers, with 40% packet loss: a wake-up often reaches nobody.
 #[test]
 fn nobody_waits_behind_a_client_that_was_woken_in_vain() {
     for seed in 1..=6 {
@@ -171,7 +171,7 @@ fn another_seed_for_the_faults_leaves_the_workload_as_it_was() {
     assert_eq!(first(&calm).invoked_us, first(&broken).invoked_us);
 }
 
-/// A few clients that only send, take, browse, delete and purge, so that a search can follow.
+/// A few clients that only send, take, browse, delete and purge, so that the linearizability search is feasible.
 fn small_scenario(seed: u64) -> Scenario {
     let mix = Mix { send: 5, take: 4, browse: 3, delete: 1, purge: 1, ..nothing() };
     let workload = Workload {
@@ -220,7 +220,7 @@ fn small_runs() -> impl Iterator<Item = (u64, Run, Vec<search::Event>)> {
     (0..40).filter_map(|seed| {
         let run = run_traced(&small_scenario(seed), Trace::hash_only());
         assert_eq!(run.outcome.verdict, Verdict::Ok, "seed {seed}");
-        // The search sees positions as little as clients do: browses after a position are left out.
+        // The search, like a client, does not see positions, so browses after a position are left out.
         let events = search::events(&run.history)?;
         Some((seed, run, events))
     })
@@ -253,13 +253,13 @@ fn a_message_that_is_delivered_twice_is_noticed_by_both_checks() {
     assert!(corrupted >= 10, "only {corrupted} histories could be corrupted");
 }
 
-/// Gives what one take got to another take that got nothing.
+/// Copies the result of a non-empty take into an empty take.
 fn deliver_twice(history: &mut History) -> bool {
     let is_take = |ordinal: &usize| {
         let operation = &history.operations[*ordinal];
         let is_command = matches!(&operation.action, Action::Command(command)
             if matches!(command, engine::queue::Command::Receive { .. }));
-        // The probe's queue is its own.
+        // The probe uses a separate queue.
         is_command && operation.client < 3
     };
     let takes: Vec<usize> = (0..history.operations.len()).filter(is_take).collect();

@@ -1,8 +1,7 @@
 //! Faults against the real node and the real client, on a simulated network.
 //!
-//! Each test is a scenario of its own, run by `sim::madsim` and judged twice: by the oracles, which
-//! replay the committed log, and here by what the clients were told alone. Nothing waits for real
-//! time; a scenario that fails once fails always.
+//! Each test is a scenario, run by `sim::madsim` and checked twice: by the oracles, which replay the committed log, and
+//! here from the clients' responses alone. Nothing waits for real time, and every failure is reproducible.
 
 #![cfg(feature = "sim")]
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
@@ -45,13 +44,13 @@ fn scenario(seed: u64, mix: Mix, faults: Vec<(u64, Fault)>) -> Scenario {
     scenario
 }
 
-/// Runs a scenario that must end well.
+/// Runs a scenario that must pass.
 fn run(scenario: &Scenario) -> Run {
     let run = |scenario: &Scenario| run_traced(scenario, Trace::hash_only());
     run_well(scenario, World::Madsim, run, |run| &run.outcome.verdict)
 }
 
-/// Does something to each node in turn, and undoes it a while later.
+/// Injects a fault on each node in turn, and undoes it a while later.
 fn in_turn(what: fn(u64) -> Fault, undo: fn(u64) -> Fault) -> Vec<(u64, Fault)> {
     (0..6)
         .flat_map(|turn| {
@@ -61,7 +60,7 @@ fn in_turn(what: fn(u64) -> Fault, undo: fn(u64) -> Fault) -> Vec<(u64, Fault)> 
         .collect()
 }
 
-/// The messages that clients were told are stored, by their place.
+/// The positions of all messages whose sends were acknowledged.
 fn acknowledged(history: &History) -> BTreeSet<Position> {
     let replies = history.operations.iter().filter_map(Operation::reply);
     replies
@@ -73,7 +72,7 @@ fn acknowledged(history: &History) -> BTreeSet<Position> {
         .collect()
 }
 
-/// The messages that clients took for good, in the order of time.
+/// The positions of the messages that clients took, in chronological order.
 fn taken(history: &History) -> Vec<Position> {
     let takes = history.operations.iter().filter_map(|operation| {
         let Action::Command(Command::Receive { mode: ReceiveMode::Take, .. }) = &operation.action
@@ -117,8 +116,7 @@ fn connections_that_tear_stall_and_fall_silent_lose_and_double_nothing() {
     assert_every_acknowledged_message_came_out_once(&run(&scenario));
 }
 
-/// TCP would not tell for a quarter of an hour. Two such connections between nodes once took a cluster its
-/// majority for as long.
+/// TCP takes a quarter of an hour to detect a half-open connection, and two of them can cost a cluster its majority.
 #[test]
 fn connections_between_nodes_that_fall_half_open_are_made_anew() {
     let mut scenario = scenario(21, Mix { send: 1, ..NOTHING }, Vec::new());
@@ -129,7 +127,7 @@ fn connections_between_nodes_that_fall_half_open_are_made_anew() {
     assert!(sends > 2_000, "only {sends} sends were answered while connections fell half open");
 }
 
-/// Whoever does not read makes a node wait for him, and for nobody else.
+/// A reader that stalls blocks only its own connection.
 #[test]
 fn readers_that_stand_still_or_never_read_hold_up_nobody_else() {
     let mut scenario = scenario(21, Mix { send: 10, get: 1, browse: 1, ..NOTHING }, Vec::new());
@@ -191,7 +189,7 @@ fn a_partitioned_leader_serves_no_stale_read() {
     assert!(reads > 200, "only {reads} reads were answered");
 }
 
-/// Clients that do not reach the leader: other nodes ask it from where on they may answer.
+/// Clients cannot reach the leader, so followers serve their reads with a read index from the leader.
 #[test]
 fn followers_answer_clients_that_do_not_reach_the_leader() {
     let faults = vec![(2_000, Fault::HideFromClients { node: 3 })];
@@ -222,7 +220,7 @@ fn stale_reads_are_answered_by_all_nodes_also_without_a_leader() {
     assert!(reads.len() > 200 && nodes.len() == 3, "{} reads of {nodes:?}", reads.len());
 }
 
-/// The leader asks nobody, and a way there and back is all that a read takes.
+/// The leader needs no heartbeat round, so a read takes a single round trip.
 #[test]
 fn under_a_lease_reads_take_one_round_less() {
     let median_us = |lease_drift_ppm| {
@@ -248,7 +246,7 @@ fn a_slow_link_makes_one_follower_late_and_not_the_other() {
     scenario.workload.read_stale_ppm = 1_000_000;
     scenario.network.poor_links = vec![PoorLink { slower: 200, ..PoorLink::calm(1, 2) }];
     let history = run(&scenario).history;
-    // How old the state was that a node told, on average, but for what the leader's clock is wrong.
+    // The mean age of the state that a node returned, offset by the leader's clock error.
     let age_ms = |node| {
         let reads = history.stale_reads.iter().filter(|read| read.by.0 == NodeId(node));
         let reads = reads.map(|read| (&history.operations[read.operation], read.log_time));
@@ -282,7 +280,7 @@ fn a_retry_through_fail_over_takes_effect_once() {
     let faults = in_turn(|node| Fault::Kill { node }, |node| Fault::Restart { node });
     let mut scenario = scenario(4, Mix { send: 1, ..NOTHING }, faults);
     scenario.workload.request_timeout_ms = 3_000;
-    // A connection that ends after a request has gone out and before the answer is back.
+    // High latency, so that connections break between a request and its response.
     scenario.network.latency_us_min = 5_000;
     scenario.network.latency_us_max = 20_000;
     let run = run(&scenario);
@@ -330,7 +328,7 @@ fn a_node_whose_disk_fails_stops_and_catches_up_after_its_restart() {
     assert_every_acknowledged_message_came_out_once(&run);
 }
 
-/// Scenario 28 with the real driver and the real client, whose sends are refused meanwhile.
+/// Full disks with the real driver and the real client, whose sends are rejected meanwhile.
 #[test]
 fn full_disks_stop_no_process_and_lose_nothing() {
     let full = (1..=3).map(|node| (1_500, Fault::DiskFull { node, room_bytes: 3_000 }));

@@ -1,7 +1,7 @@
-//! The tests that span crates, as one program: it is linked once, and its tests run side by side. Each module is a
-//! suite that says at its beginning what it claims; `cargo test --test suites recovery::` runs one of them.
+//! The tests that span crates, as one program: it is linked once, and its tests run in parallel. Each module is a suite
+//! whose header states its claims; `cargo test --test suites recovery::` runs one of them.
 //!
-//! What the suites share is in the library of this package.
+//! Shared fixtures are in this package's library.
 
 mod access;
 mod agreement;

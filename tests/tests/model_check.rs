@@ -1,9 +1,8 @@
-//! The exhaustive check of small groups, in bounds of seconds; `sim check` takes larger ones.
+//! Exhaustive model checks of small groups, bounded to take seconds; `sim check` runs larger bounds.
 
 use sim::check::{Bounds, End, Limits, Profile, Report, Witness, run};
 
-/// Checks that every state within `bounds` keeps every promise, and that the check came upon what it
-/// is for.
+/// Checks that no state within `bounds` violates an invariant, and that the `expected` situations were reached.
 fn exhaust(bounds: Bounds, expected: &[Witness]) -> Report {
     let report = run(bounds, Limits::default(), |_| {});
     assert_eq!(report.violations, [], "in {bounds:?}");

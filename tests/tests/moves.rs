@@ -1,4 +1,4 @@
-//! Members that are reached elsewhere: the leader puts it into the membership, of its own accord or when it is asked.
+//! Address changes: the leader records them in the membership, automatically or on request.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use engine::api::{Ask, AskError, Rejection, Response, Token};
@@ -12,7 +12,7 @@ fn to(node: u64, address: &str) -> Ask {
     Ask::Move { node: NodeId(node), address: address.to_owned() }
 }
 
-/// Where a member has all members.
+/// All members' addresses, as `node` knows them.
 fn addresses(cluster: &Cluster, node: u64) -> Vec<String> {
     let membership = cluster.status(node).membership;
     membership.members().iter().map(|member| member.address.clone()).collect()
@@ -23,7 +23,7 @@ fn wait_for(cluster: &mut Cluster, expected: &[&str]) {
         .run_until("all know", |cluster| (1..=3).all(|node| addresses(cluster, node) == expected));
 }
 
-/// Every driver finds these members elsewhere, and says so for a second.
+/// For one second, every driver reports that it found these members at these addresses.
 fn find(cluster: &mut Cluster, places: &[(u64, &str)]) {
     let places: Vec<_> =
         places.iter().map(|(node, place)| (NodeId(*node), (*place).to_owned())).collect();
@@ -41,7 +41,7 @@ fn a_leader_puts_right_where_members_are_and_machines_may_change_places() {
     wait_for(&mut cluster, &["node2:7000", "node3:7000", "node1:7000"]);
     let before = cluster.status(1).last_index;
 
-    // Node 2 has the address that node 1 had last, who is somewhere unknown; node 3 is at a new one.
+    // Node 2 is at node 1's last address, node 1's new address is unknown, and node 3 is at a new one.
     find(&mut cluster, &[(2, "node2:7000"), (3, "c:7000")]);
     wait_for(&mut cluster, &["node2:7000", "node3:7000", "c:7000"]);
     assert_eq!(cluster.status(1).last_index, before.next(), "one entry is enough");
@@ -63,14 +63,14 @@ fn a_move_that_makes_no_sense_is_refused_with_the_reason() {
     assert_eq!(refused(&to(7, "g:7000")), ChangeError::Unknown { node: NodeId(7) });
     let empty = cluster.agree(&to(2, "")).unwrap_err().to_string();
     assert!(empty.contains("an address has 1 to 300 bytes"), "{empty}");
-    // The same again is no change, and no error.
+    // Repeating a move is neither a change nor an error.
     for _ in 0..2 {
         assert!(matches!(cluster.agree(&to(2, "b:7000")), Ok(Response::Changed { .. })));
     }
     wait_for(&mut cluster, &["node1:7000", "b:7000", "node3:7000"]);
 }
 
-/// A change of the voters waits for a member that has moved and cannot be reached until the others are told.
+/// A change of voters waits for a member that is unreachable until its new address is known.
 #[test]
 fn a_change_that_waits_for_a_member_which_has_moved_goes_on_when_that_is_said() {
     let mut cluster = Cluster::new(3);

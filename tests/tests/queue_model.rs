@@ -40,7 +40,7 @@ enum Place {
 #[derive(Clone, Debug)]
 struct Known {
     id: MessageId,
-    /// Where it is, or was last.
+    /// The message's current or last queue.
     queue: String,
     sent_to: String,
     receipt: Receipt,
@@ -48,11 +48,11 @@ struct Known {
     attempts: u32,
     place: Place,
     is_in_window: bool,
-    /// Where and when it came to its queue, and how often others had delivered it by then.
+    /// Place and time of arrival in `queue`; `attempts_before` counts the deliveries until then.
     arrival: (Position, Hlc),
     attempts_before: u32,
     encoded: Vec<u8>,
-    /// Where its body lies, if it was moved.
+    /// The position of the body, if it was relocated.
     moved_to: Option<Position>,
 }
 
@@ -73,7 +73,7 @@ impl Known {
 struct Model {
     messages: Vec<Known>,
     window_millis: u64,
-    /// The entry from which on an id counts in each queue by itself.
+    /// The entry from which ids are scoped per queue.
     ids_per_queue_since: Option<LogIndex>,
     sent_totals: BTreeMap<String, u64>,
     retentions: BTreeMap<String, Retention>,
@@ -102,7 +102,7 @@ impl Model {
 
     fn advance(&mut self, index: LogIndex, now: Hlc) {
         self.now = now;
-        // Behind all that the entry before brought.
+        // After every message of the previous entry.
         self.place_next = Position { index: LogIndex(index.0 - 1), offset: 1 << 31 };
         let ends = |(at, message): (usize, &Known)| {
             let until = message.until().filter(|until| *until <= now)?;
@@ -122,7 +122,7 @@ impl Model {
         max.is_some_and(|max| message.attempts - message.attempts_before >= max)
     }
 
-    /// To its old place, or where messages go that come back too often.
+    /// Makes a message available again; at its delivery limit, dead-letters or drops it.
     fn come_back(&mut self, at: usize) {
         let is_spent = self.is_spent(at);
         let message = &mut self.messages[at];
@@ -143,7 +143,7 @@ impl Model {
         self.place_next.offset += 1;
     }
 
-    /// The oldest available messages go until the rest is within the limits.
+    /// Drops the oldest available messages until each queue is within its limits.
     fn drop_excess(&mut self) {
         for (queue, retention) in self.retentions.clone() {
             loop {
@@ -167,7 +167,7 @@ impl Model {
         }
     }
 
-    /// An id is known while its message is in a queue, and within the window.
+    /// An id is remembered while its message is in a queue or within the dedup window.
     fn forget(&mut self) {
         let (now, window_millis) = (self.now, self.window_millis);
         self.messages.retain_mut(|message| {
@@ -176,7 +176,7 @@ impl Model {
         });
     }
 
-    /// The message that a send of this id to this queue would only repeat.
+    /// The message that a send of this id to this queue would duplicate.
     fn repeated(&self, queue: &str, id: MessageId) -> Option<&Known> {
         let mut known = self.messages.iter().filter(|known| known.id == id);
         let Some(since) = self.ids_per_queue_since else { return known.next() };
@@ -420,8 +420,8 @@ impl Model {
         named.iter().map(body).collect()
     }
 
-    /// What a client is told; the bodies that go with it are checked.
-    fn told(&self, mut reply: Reply) -> Reply {
+    /// Converts a reply to the form that a client sees, and checks its bodies.
+    fn client_reply(&self, mut reply: Reply) -> Reply {
         let mut bodies = Vec::new();
         Queues::bodies(&reply, &mut bodies);
         Queues::tell(&mut reply);
@@ -442,7 +442,7 @@ impl Model {
 
 // ---- random histories -----------------------------------------------------------------------------
 
-/// What happens next; refers to what was received before by choice and not by value.
+/// One step of a history. It refers to received messages by a random pick, not by value.
 #[derive(Clone, Debug)]
 enum Step {
     Send(Vec<(u8, usize, usize)>),
@@ -473,12 +473,12 @@ enum Step {
         millis: u64,
     },
     Restore,
-    /// The members agree on how long ids are remembered; and the first time, that they count per queue.
+    /// The members agree on the dedup window; the first agreement also scopes ids per queue.
     Agree {
         window_millis: u64,
     },
-    /// The bodies of these messages lie in an entry of their own from now on; unless it is said of one that
-    /// it lies where it came in, and that is not so any more.
+    /// Relocates these messages' bodies to a new entry. If the flag is set, the source is the original position, so a
+    /// body that has already moved stays where it is.
     Relocate(Vec<(u8, bool)>),
 }
 
@@ -533,7 +533,7 @@ struct Run {
     model: Model,
     machine: Queues,
     twin: Queues,
-    /// What the body changes of `machine` and of `twin` add up to.
+    /// The live entries of `machine` and of `twin`, accumulated from their body changes.
     live: [BTreeSet<LogIndex>; 2],
     context: CommandContext,
     /// The last entry has no commands.
@@ -608,7 +608,7 @@ impl Run {
             Step::Configure { queue, limits, deliveries } => {
                 let [max_age_millis, max_bytes, max_messages] = *limits;
                 let max_deliveries = deliveries.map(|(max, _)| max);
-                // One in three drops what comes back too often.
+                // One time in three there is no dead-letter queue, so messages are dropped at their delivery limit.
                 let dead_letter = deliveries.map(|(_, other)| other).filter(|other| other != queue);
                 let dead_letter = dead_letter.map(|other| name(&other));
                 let retention = Retention {
@@ -645,7 +645,7 @@ impl Run {
         let expected = self.model.apply(self.context, &command);
         let reply = self.machine.apply(self.context, &bytes);
         assert_eq!(self.twin.apply(self.context, &bytes), reply);
-        let reply = self.model.told(reply);
+        let reply = self.model.client_reply(reply);
         assert_eq!(reply, expected, "{command:?}");
         if let Reply::Received { token, deliveries, .. } = &reply {
             let leased = deliveries.iter().filter(|_| *token != LeaseToken::ZERO);
@@ -661,7 +661,7 @@ impl Run {
             let context = self.context;
             let to = Position { index: context.index, offset: context.offset };
             let known = self.model.messages.iter_mut().filter(|known| known.id == id(*number));
-            // Of several with one id any may be the next.
+            // Messages that share an id are relocated in turn.
             let (from, encoded) = match known.min_by_key(|known| known.body_position()) {
                 None => (to, message(*number, 0, 0).encode()),
                 Some(known) => {
@@ -708,7 +708,7 @@ impl Run {
         self.live[0] = live_entries(&self.machine);
     }
 
-    /// Begun without ended is what is live, whenever somebody looks.
+    /// Checks that the entries that have begun and not ended are exactly the live ones.
     fn follow_body_changes(&mut self) {
         for (machine, live) in [&mut self.machine, &mut self.twin].into_iter().zip(&mut self.live) {
             let mut changes = BodyChanges::default();
@@ -728,7 +728,7 @@ impl Run {
         self.machine.check_invariants();
         assert_eq!(self.machine.digest(), self.twin.digest());
         assert_eq!(snapshot(&self.machine), snapshot(&self.twin));
-        let query = |query: Query| self.model.told(self.machine.query(&query.encode()));
+        let query = |query: Query| self.model.client_reply(self.machine.query(&query.encode()));
         let infos = self.model.list();
         assert_eq!(self.machine.queue_count(), infos.len() as u64);
         let in_queues = |info: &QueueInfo| info.available + info.leased + info.delayed;
@@ -736,7 +736,7 @@ impl Run {
         assert_eq!(query(Query::List { after: None, max: 10 }), Reply::Queues(infos.clone()));
         let after_a = infos.iter().filter(|info| *info.name > *"a").take(1).cloned().collect();
         assert_eq!(query(Query::List { after: Some("a".into()), max: 1 }), Reply::Queues(after_a));
-        // What was taken from the front of a queue with limits is looked for when it would have been due.
+        // The deadline may be early: the expiry of a message that was taken from the front is not cancelled.
         match (self.machine.next_deadline(), self.model.next_deadline()) {
             (None, None) => {}
             (Some(deadline), Some(expected)) => assert!(deadline <= expected),
@@ -845,7 +845,7 @@ proptest! {
         for (step, new_entry) in steps.iter().zip(new_entries) {
             run.perform(step, new_entry);
             run.compare();
-            // Now and then several steps, of one entry too, add up first.
+            // Sometimes the changes of several steps, even within one entry, accumulate first.
             if new_entry {
                 run.follow_body_changes();
             }
@@ -906,7 +906,7 @@ proptest! {
         let mut again = Queues::new(&limits());
         again.restore(&snapshot(&run.machine)).unwrap();
         prop_assert_eq!(again.digest(), run.machine.digest());
-        // Behind all entries and stamps that the damaged bytes may tell.
+        // Later than any index and stamp that the damaged snapshot may contain.
         run.context.index = LogIndex(1 << 62);
         run.context.log_time = Hlc(u64::MAX / 2);
         for step in &after {

@@ -1,5 +1,5 @@
-//! What little is left of old entries is put together in new ones, so that the disk stays within its bound;
-//! and a moved body is there as any other is, whatever happens to its node.
+//! The few live bodies of old entries are relocated to new entries, which bounds disk usage. A relocated body is as
+//! available as any other, whatever happens to its node.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -12,7 +12,7 @@ use engine::time::Micros;
 use tests::lone::{Lone, id, identity, send_many};
 
 const SEGMENT_BYTES: u64 = 16 * 1024;
-/// Messages of an entry, of which one stays.
+/// Messages per entry; one of them stays live.
 const BATCH: u64 = 20;
 const BODY_BYTES: usize = 200;
 
@@ -22,7 +22,7 @@ fn limits() -> Limits {
         slack_bytes: 4 * SEGMENT_BYTES,
         snapshot_log_bytes: SEGMENT_BYTES,
         log_cache_bytes_max: 2_000,
-        // Ids that are remembered are in the snapshots.
+        // Remembered ids add to the size of snapshots.
         dedup_window_millis: 1_000,
         ..Limits::default()
     }
@@ -34,7 +34,7 @@ struct Loaded {
     session: SessionId,
     sequence: u64,
     sent: u64,
-    /// What stays, in order.
+    /// The ordinals of the live messages, in order.
     kept: Vec<u64>,
 }
 
@@ -50,13 +50,13 @@ impl Loaded {
         self.repeat(command)
     }
 
-    /// The last command again, under the same number.
+    /// Retries the last command with the same sequence number.
     fn repeat(&mut self, command: &Command) -> (Reply, Vec<Message>) {
         let (reply, bodies) = self.node.command(self.session, self.sequence, command);
         (reply.unwrap(), bodies.iter().map(|body| Message::decode(body).unwrap()).collect())
     }
 
-    /// A batch is sent, and all of it but its first message goes.
+    /// Sends a batch and deletes all but its first message.
     fn round(&mut self) {
         let first = self.sent;
         self.sent += BATCH;
@@ -74,11 +74,11 @@ impl Loaded {
     fn restart(&mut self) {
         let disk = self.node.disk.clone();
         self.node = Lone::start_with(disk, &identity(1, 1), limits());
-        // It is elected, and the session is still open.
+        // Wait for the election; the session is still open.
         self.node.wait(Micros::from_millis(400));
     }
 
-    /// Everything that was to stay is there, in its old order and with its old name.
+    /// Checks that all kept messages are present, in their original order and with their original ids.
     fn check(&mut self) {
         let query = Query::Browse { queue: "q".into(), after: None, max: 4_096 };
         let answer = self.node.ask(Request::QueryStale(query.encode().into()));
@@ -108,7 +108,7 @@ fn one_message_that_stays_of_each_entry_does_not_keep_the_entry() {
         beyond_max = beyond_max.max(loaded.disk_bytes().saturating_sub(2 * live_bytes));
     }
     println!("{beyond_max} bytes beyond twice the live ones at most");
-    // The slack, the log from one snapshot to the next but one, and the snapshots.
+    // The bound covers the slack, two snapshot intervals of log, and the snapshots.
     assert!(beyond_max <= 20 * SEGMENT_BYTES, "{beyond_max} bytes beyond twice the live ones");
     loaded.check();
 }
@@ -120,7 +120,7 @@ fn moved_bodies_are_there_after_a_restart_and_move_again() {
         (0..60).for_each(|_| loaded.round());
         loaded.restart();
         loaded.check();
-        // Of what has moved, little stays.
+        // Deletes most of the relocated messages.
         let stays = |at: &u64| (at / BATCH).is_multiple_of(7);
         let ids = loaded.kept.iter().filter(|at| !stays(at)).map(|at| id(*at)).collect();
         loaded.command(&Command::Delete { queue: "q".into(), ids });

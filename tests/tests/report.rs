@@ -1,4 +1,4 @@
-//! The page that `sim report` writes: what is in it, and what a browser makes of it.
+//! The page that `sim report` writes: its contents, and how a browser renders it.
 
 use sim::lockstep::run_traced;
 use sim::oracle::Rule;
@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 /// Starting a browser on a busy machine takes long.
 const BROWSER_S_MAX: u64 = 120;
-/// Pages are sent around.
+/// Pages must stay small enough to share.
 const PAGE_BYTES_MAX: usize = 4 << 20;
 
 fn page_of(scenario: &Scenario) -> (Outcome, String) {
@@ -52,7 +52,7 @@ fn browser() -> Option<PathBuf> {
     places.flat_map(|place| names.map(|name| place.join(name))).find(|file| file.exists())
 }
 
-/// What a browser has made of a page, as markup. Each test has a `name` and with it a browser of its own.
+/// The page's DOM after a browser has run it. Each test's `name` selects a separate browser profile.
 fn rendered(browser: &Path, name: &str, page: &str, at: &str) -> String {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
     std::fs::create_dir_all(&folder).expect("a folder for tests");
@@ -64,7 +64,7 @@ fn rendered(browser: &Path, name: &str, page: &str, at: &str) -> String {
         .arg(format!("--user-data-dir={}", folder.join("profile").display()))
         .args(["--window-size=1280,900", "--dump-dom"])
         .arg(format!("file://{}#{at}", file.display()))
-        .stdout(File::create(&out).expect("a file for what it makes of it"))
+        .stdout(File::create(&out).expect("a file for the browser's output"))
         .stderr(Stdio::null())
         .spawn()
         .expect("the browser starts");
@@ -76,7 +76,7 @@ fn rendered(browser: &Path, name: &str, page: &str, at: &str) -> String {
         std::thread::sleep(Duration::from_millis(20));
     }
     let text = std::fs::read_to_string(&out).expect("what the browser wrote");
-    // The data are markup of the page as well: only what was made of them counts.
+    // Strips the embedded data, so that only rendered output is matched.
     let (before, data) = text.split_once("<script type=\"application/json\"").expect("the data");
     let (_, after) = data.split_once("</script>").expect("the end of the data");
     format!("{before}{after}")
@@ -95,13 +95,13 @@ fn a_page_tells_the_broken_rule_and_what_nodes_did_before() {
         "\"sends\":".to_owned(),
         "\"state\":".to_owned(),
     ] {
-        assert!(page.contains(&told), "the page does not tell {told}");
+        assert!(page.contains(&told), "the page does not contain {told}");
     }
     let Some(browser) = browser() else {
         return eprintln!("no browser here: what it makes of the page is not looked at");
     };
     let shown = rendered(&browser, "failure", &page, "");
-    assert!(shown.contains("data-shown="), "the page's program has not come to its end");
+    assert!(shown.contains("data-shown="), "the page's script did not finish");
     assert!(shown.contains(&format!("{} is violated", violation.rule)), "no headline");
     // The power of all three fails at 2 s: this is the state of that moment.
     let shown = rendered(&browser, "failure", &page, "2.000000");

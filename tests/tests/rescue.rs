@@ -1,5 +1,5 @@
-//! A cluster of one out of what a survivor has: everything is there, and nothing of the old cluster
-//! ever passes in the new one.
+//! Rescue builds a single-node cluster from a survivor's data. Everything is kept, and the new cluster accepts no file
+//! or record of the old one.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use bytes::Bytes;
@@ -23,7 +23,7 @@ use engine::time::{Micros, Now};
 use sim::disk::{Fate, SimDisk};
 
 const GROUP: GroupId = GroupId(0);
-/// Commands of the first of these sequences leave nothing behind; replies of the others are wanted.
+/// The first `GONE` commands leave nothing behind; the replies to the next `KEPT` stay remembered.
 const GONE: u64 = 60;
 const KEPT: u64 = 60;
 
@@ -35,12 +35,12 @@ fn identity(random: u8, node: u64) -> Identity {
     Identity::founder(cluster, GROUP, NodeId(node), members)
 }
 
-/// So small that a few dozen messages make snapshots and purge segments.
+/// Limits so small that a few dozen messages trigger snapshots and purge segments.
 fn limits() -> Limits {
     Limits { segment_bytes_max: 2_048, snapshot_log_bytes: 4_096, ..Limits::default() }
 }
 
-/// The only voter of a cluster, on a disk that is done at once.
+/// The only voter of a cluster, on a disk that completes every job at once.
 struct Node {
     disk: SimDisk,
     replica: Replica<Queues>,
@@ -69,7 +69,7 @@ impl Node {
         node
     }
 
-    /// Steps until nothing is left to do; the last answer.
+    /// Feeds an input and steps until the node is idle; returns the last response.
     fn step(&mut self, input: Input) -> Option<Response<Reply>> {
         let mut answer = None;
         let mut inputs = vec![input];
@@ -124,14 +124,14 @@ fn send(queue: &str, ordinal: u64) -> Command {
     Command::Send { messages: vec![Message { id, from, to, sent_at, headers, body }] }
 }
 
-/// What a survivor was told and has.
+/// A survivor's disk, with its client's session and receipts.
 struct Survivor {
     disk: SimDisk,
     session: SessionId,
     receipts: Vec<Results>,
 }
 
-/// A member of a cluster that has snapshots, lacks the log's beginning, and has had another member.
+/// A member with snapshots and a purged log, in a cluster to which a second member was added.
 fn survivor() -> Survivor {
     let mut disk = SimDisk::new();
     Store::format(&mut disk, &identity(1, 1)).unwrap();

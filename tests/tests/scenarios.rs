@@ -1,7 +1,6 @@
-//! What broke real systems after their release, as runs of the lockstep world.
+//! Failures of real, released systems, replayed in the lockstep world.
 //!
-//! Every run is judged by all oracles; each test here claims something more about its course. Other failures of the
-//! same kind show better elsewhere:
+//! All oracles check every run, and each test adds claims of its own. Other suites cover similar failures:
 //!
 //! | what broke | suite |
 //! |---|---|
@@ -24,7 +23,7 @@ use sim::trace::Trace;
 /// How long faults last in these runs, milliseconds.
 const FAULTS_MS: u64 = 6_000;
 
-/// A sound network and sound disks, three clients, and these faults.
+/// A healthy network and disks, three clients, and these faults.
 fn scenario(seed: u64, nodes: u64, faults: Vec<(u64, Fault)>) -> Scenario {
     Scenario {
         seed,
@@ -69,7 +68,7 @@ fn assert_calm(run: &Run, seed: u64) {
     assert!(leaders <= 4, "seed {seed}: {leaders} leaders");
 }
 
-/// Scenario 1: a leader that is deposed, and for seconds hears heartbeat answers of its time.
+/// A deposed leader keeps receiving heartbeat responses from its own term for seconds.
 #[test]
 fn a_deposed_leader_that_hears_late_answers_confirms_no_read() {
     for seed in 0..10 {
@@ -84,7 +83,7 @@ fn a_deposed_leader_that_hears_late_answers_confirms_no_read() {
     }
 }
 
-/// Scenario 9: whoever leads is cut off at the moment when the membership becomes joint.
+/// The leader is cut off at the moment when the membership becomes joint.
 #[test]
 fn a_joint_change_outlives_the_leader_that_began_it() {
     let mut changed = 0;
@@ -98,14 +97,13 @@ fn a_joint_change_outlives_the_leader_that_began_it() {
         scenario.faults.sort_by_key(|fault| fault.at_ms);
         scenario.spares = 3;
         scenario.admin.pause_ms = 100;
-        // Convergence says that nobody is left joint, and that all final members agree.
+        // The convergence check ensures that no membership stays joint, and that all final members agree.
         changed += run(&scenario).history.changes.len();
     }
     assert!(changed > 20, "{changed} changes were answered");
 }
 
-/// Scenario 12: 1, 2 and 3 hear one another, 4 hears only 2, and 5 only 3; a chain; a bridge; ways
-/// that go in one direction.
+/// Four topologies: 1, 2 and 3 connected, with 4 linked only to 2 and 5 only to 3; a chain; a bridge; one-way links.
 #[test]
 fn partial_links_lead_to_no_endless_elections() {
     let pair = |one, other| (100, Fault::CutPair { one, other });
@@ -117,7 +115,7 @@ fn partial_links_lead_to_no_endless_elections() {
     for faults in [arms, chain, bridge, ways] {
         for seed in 0..5 {
             let run = run(&scenario(seed, 5, faults.clone()));
-            // Who is served depends on whom a client asks, but somebody is, and to the end.
+            // Service depends on which node a client contacts, but some clients are served until the end.
             let late = answered(&run, FAULTS_MS - 1_000, FAULTS_MS);
             assert!(late > 10, "seed {seed}, {faults:?}: {late} answers in the last second");
             let leaders = run.outcome.counts.leaders;
@@ -126,8 +124,7 @@ fn partial_links_lead_to_no_endless_elections() {
     }
 }
 
-/// Scenario 13: members that are away while the log is purged behind them, again and again, under a
-/// leader that has purged all it may.
+/// Members are repeatedly down while the leader purges as much of the log as it may.
 #[test]
 fn a_member_that_is_away_while_the_log_is_purged_comes_back_by_a_snapshot() {
     for seed in 0..10 {
@@ -149,7 +146,7 @@ fn a_member_that_is_away_while_the_log_is_purged_comes_back_by_a_snapshot() {
     }
 }
 
-/// Scenario 15: the leader's disk takes seconds for everything, and its heartbeats go on.
+/// Every operation on the leader's disk takes seconds, while its heartbeats continue.
 #[test]
 fn a_leader_whose_disk_stalls_hands_leadership_over() {
     for seed in 0..5 {
@@ -163,11 +160,11 @@ fn a_leader_whose_disk_stalls_hands_leadership_over() {
         }
         // One of the three leads when its disk stalls; the others change nothing.
         leaders.sort_unstable();
-        assert_eq!(leaders, [1, 1, 2], "seed {seed}: who leads with a sound disk goes on");
+        assert_eq!(leaders, [1, 1, 2], "seed {seed}: a leader with a healthy disk stays");
     }
 }
 
-/// Scenario 18: all nodes lose power in the same instant, again and again, in the middle of whatever
+/// All nodes lose power in the same instant, again and again, in the middle of whatever
 /// their disks are doing.
 #[test]
 fn power_failures_of_all_nodes_at_once_lose_nothing_acknowledged() {
@@ -185,8 +182,7 @@ fn power_failures_of_all_nodes_at_once_lose_nothing_acknowledged() {
     }
 }
 
-/// Scenario 19: one node loses whatever was not synced, again and again, while the others stand still
-/// in turn.
+/// One node repeatedly loses its unsynced writes, while the others pause in turn.
 #[test]
 fn a_node_that_forgets_what_was_not_synced_lets_nobody_split_the_cluster() {
     for seed in 0..10 {
@@ -202,12 +198,12 @@ fn a_node_that_forgets_what_was_not_synced_lets_nobody_split_the_cluster() {
         let mut scenario = scenario(seed, 3, faults.collect());
         scenario.disk.torn_writes = false;
         scenario.disk.latency_us_max = 20_000;
-        // One leader a term, one vote a term and matching logs: the oracles watch.
+        // The oracles check for one leader per term, one vote per term and matching logs.
         run(&scenario);
     }
 }
 
-/// Damages a disk of each node in turn, each only once the others are whole, and restarts it.
+/// Damages each node's disk in turn, only while the others are intact, and restarts the node.
 fn decaying(seed: u64, how: Decay) -> Run {
     let faults = (0..5).flat_map(|round| {
         let (at_ms, node) = (900 + round * 1_000, 1 + (seed + round) % 3);
@@ -221,11 +217,11 @@ fn decaying(seed: u64, how: Decay) -> Run {
     scenario.engine.segment_bytes_max = 16_384;
     scenario.engine.snapshot_log_bytes = 8_000;
     scenario.engine.snapshot_chunk_bytes_max = 2_000;
-    // All nodes are whole at the end, or else the run has not converged.
+    // The run converges only if all nodes are repaired by its end.
     run(&scenario)
 }
 
-/// Scenario 20: bits flip, pages become zeros and segments are cut, at any place.
+/// Bits flip, pages become zeros and segments are cut, at any place.
 #[test]
 fn a_log_that_decays_on_a_minority_heals_from_the_others() {
     let (mut damaged, mut excused) = (0, 0);
@@ -239,7 +235,7 @@ fn a_log_that_decays_on_a_minority_heals_from_the_others() {
     assert_eq!(excused, 0, "of {damaged} that were damaged");
 }
 
-/// Scenario 21: the same in snapshots.
+/// Bits flip, pages become zeros and files are truncated, in snapshots.
 #[test]
 fn a_snapshot_that_decays_on_a_minority_heals_from_the_others() {
     let (mut damaged, mut excused) = (0, 0);
@@ -253,7 +249,7 @@ fn a_snapshot_that_decays_on_a_minority_heals_from_the_others() {
     assert_eq!(excused, 0, "of {damaged} that were damaged");
 }
 
-/// The same where term and vote stand a second time.
+/// Bits flip in the vote file.
 #[test]
 fn a_vote_that_decays_is_written_again() {
     let (mut damaged, mut excused) = (0, 0);
@@ -265,8 +261,7 @@ fn a_vote_that_decays_is_written_again() {
     assert_eq!(excused, 0, "of {damaged} that were damaged");
 }
 
-/// Scenarios 26 and 27: a machine comes back with an empty disk. Its node refuses to run, whoever asks,
-/// and the others serve.
+/// A machine returns with an empty disk. Its node refuses every start, and the others keep serving.
 #[test]
 fn a_node_whose_disk_vanished_does_not_come_back_under_its_name() {
     for seed in 0..5 {
@@ -287,15 +282,15 @@ fn a_node_whose_disk_vanished_does_not_come_back_under_its_name() {
     }
 }
 
-/// Scenario 28: all disks are full at once, at once or after some more bytes, in the middle of whatever
-/// is being written. Nobody stops; reads are answered; and when there is space, service is back.
+/// All disks fill up together, immediately or after a few more bytes, in the middle of any write. No node stops, reads
+/// are answered, and service resumes when space is freed.
 #[test]
 fn full_disks_everywhere_hold_the_cluster_up_until_there_is_space() {
     for seed in 0..6 {
         for room_bytes in [0, 700, 20_000] {
             let full = (1..=3).map(|node| (1_500, Fault::DiskFull { node, room_bytes }));
             let free = (1..=3).map(|node| (4_000, Fault::DiskFree { node }));
-            // What was written in two attempts must be as durable as anything.
+            // A retried write must be as durable as any other.
             let back = (1..=3).map(|node| (4_600, Fault::Restart { node }));
             let loss = core::iter::once((4_500, Fault::CrashAll)).chain(back);
             let mut scenario = scenario(seed, 3, full.chain(free).chain(loss).collect());
@@ -303,7 +298,7 @@ fn full_disks_everywhere_hold_the_cluster_up_until_there_is_space() {
             scenario.engine.snapshot_log_bytes = 8_000;
             scenario.engine.snapshot_chunk_bytes_max = 500;
             scenario.workload.mix.send = 80;
-            // A client that was refused for long waits three seconds for an answer that the power took.
+            // After many rejections, a client waits three seconds for a response that the power failure dropped.
             scenario.faults_ms = FAULTS_MS + 3_000;
             let run = run(&scenario);
             assert_eq!(run.outcome.counts.lives, 6, "seed {seed}: no process stopped by itself");
@@ -313,7 +308,7 @@ fn full_disks_everywhere_hold_the_cluster_up_until_there_is_space() {
     }
 }
 
-/// Scenario 28: the disk of one node is full, be it the leader's. The others serve.
+/// One node's disk is full, possibly the leader's. The others keep serving.
 #[test]
 fn a_full_disk_on_one_node_stops_nobody() {
     for seed in 0..4 {
@@ -329,8 +324,8 @@ fn a_full_disk_on_one_node_stops_nobody() {
     }
 }
 
-/// Scenario 29: the syncs of one node do nothing, and it loses power, twice. The others have what was
-/// acknowledged, and the node is found out instead of being counted with what it has not.
+/// One node's syncs do nothing, and it loses power twice. The others hold all acknowledged data, and the node is
+/// detected rather than counted for entries that it lacks.
 #[test]
 fn a_lying_disk_on_a_minority_that_loses_power_costs_nothing_acknowledged() {
     for seed in 0..6 {
@@ -347,7 +342,7 @@ fn a_lying_disk_on_a_minority_that_loses_power_costs_nothing_acknowledged() {
     }
 }
 
-/// Scenario 16: a node that hears nobody, or that nobody hears, be it the leader or not.
+/// A node, leader or not, cannot receive or cannot send.
 #[test]
 fn a_deaf_node_and_a_mute_one_do_not_disturb_the_others() {
     for seed in 0..5 {
@@ -359,7 +354,7 @@ fn a_deaf_node_and_a_mute_one_do_not_disturb_the_others() {
     }
 }
 
-/// Scenario 17: nodes are removed while they are cut off, and come back with all they know.
+/// Nodes are removed while they are cut off, and return with their old state.
 #[test]
 fn a_removed_node_that_comes_back_disturbs_nobody() {
     let mut removed = 0;

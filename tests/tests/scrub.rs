@@ -1,4 +1,4 @@
-//! The look at what is kept: how soon it finds what the disk has damaged, and how much it reads for that.
+//! The scrub: how soon it finds damage, and how much it reads.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use engine::limits::{self, Limits};
@@ -8,7 +8,7 @@ use engine::storage::disk::{DiskOp, FileName, Job, Lane};
 use engine::time::Micros;
 use tests::lone::{Lone, id, identity, send, small_limits};
 
-/// A node with so many messages, of which only each `every`th is still there: what is kept lies far apart.
+/// A node that was sent `messages` messages and keeps one in `every`, so that live records are far apart.
 fn node(limits: Limits, messages: u64, every: u64) -> Lone {
     let mut node = Lone::with_limits(&identity(1, 1), limits);
     let session = node.open_session();
@@ -25,21 +25,21 @@ fn node(limits: Limits, messages: u64, every: u64) -> Lone {
         let ids = some.iter().map(|ordinal| id(*ordinal)).collect();
         command(&mut node, &Command::Delete { queue: "q".into(), ids });
     }
-    // Of what is gone nothing is remembered, and the log is short.
+    // Further commands, so that nothing refers to the deleted messages and the log is short.
     for _ in 0..30 {
         command(&mut node, &Command::Purge { queue: "other".into() });
     }
     node
 }
 
-/// Bytes that a job of the scrub reads. Nobody asks for a body here.
+/// The bytes that a scrub job reads. No client reads a body here.
 fn read_bytes(job: &Job) -> u64 {
     let len = |op: &DiskOp| if let DiskOp::Read { len, .. } = op { *len as u64 } else { 0 };
     let is_read = job.lane == Lane::Read;
     job.ops.iter().map(|op| if is_read { len(op) } else { 0 }).sum()
 }
 
-/// Lets so much time pass, and calls `saw` with it, and with what was read and found at that time.
+/// Runs the node for `span`. Calls `saw` with the elapsed time, bytes read and events of each step that has any.
 fn run(node: &mut Lone, span: Micros, mut saw: impl FnMut(Micros, u64, Vec<Event>)) {
     let began = node.now.monotonic;
     while node.now.monotonic < began + span {
@@ -66,7 +66,7 @@ fn run(node: &mut Lone, span: Micros, mut saw: impl FnMut(Micros, u64, Vec<Event
     }
 }
 
-/// A place in the body of a message that is still there.
+/// File and offset of a live message's body.
 fn place_of(node: &Lone, ordinal: u64) -> (FileName, u64) {
     let body = vec![ordinal as u8; 200];
     let places = (1..2_000).map(FileName::Segment).filter_map(|file| {
@@ -95,7 +95,7 @@ fn what_is_damaged_is_found_within_a_round_however_far_apart_records_lie() {
 
 #[test]
 fn a_round_takes_its_time_and_no_more_is_read_than_was_said() {
-    // So slow that a round takes longer than it should, and as fast as it likes.
+    // One rate limit so low that a round overruns, and one that never applies.
     for bytes_per_second in [1, 1_000_000] {
         let limits = Limits { scrub_bytes_per_second: bytes_per_second, ..small_limits() };
         let mut node = node(limits, 600, 1);

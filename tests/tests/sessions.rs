@@ -28,7 +28,7 @@ struct Known {
     forgotten_below: u64,
 }
 
-/// Idlest first.
+/// Sessions, least recently active first.
 #[derive(Default, Debug)]
 struct Model {
     sessions: Vec<Known>,
@@ -101,8 +101,7 @@ enum Step {
     Close {
         id: u64,
     },
-    /// A block of `count` commands that starts at the expected sequence and `behind` below it, or
-    /// at `ahead` above it.
+    /// A block of `count` commands that starts at the expected sequence plus `ahead` minus `behind`.
     Block {
         id: u64,
         behind: u64,
@@ -248,7 +247,7 @@ proptest! {
             sessions.check_invariants();
             let again = restore(&snapshot(&sessions)).unwrap();
             prop_assert_eq!(again.digest(|reply| *reply), sessions.digest(|reply| *reply));
-            // No earlier than any stamp that the damaged bytes may tell.
+            // No earlier than any stamp that the damaged snapshot may contain.
             sessions.advance(Hlc(u64::MAX));
             sessions.open(Hlc(u64::MAX));
             sessions.check_invariants();
@@ -431,7 +430,7 @@ fn digests_tell_apart_sessions_that_differ_in_anything() {
         &|sessions| {
             replied(sessions, 2);
         },
-        // The same as the second but for the sequence that is expected.
+        // Differs from the second state only in the expected sequence.
         &|sessions| {
             let id = replied(sessions, 1);
             sessions.touch(id, Sequence(2), Hlc(1));

@@ -49,7 +49,7 @@ impl Fed {
         self.machine.check_invariants();
     }
 
-    /// From now on ids count in each queue by itself.
+    /// Applies the agreement that scopes message ids per queue.
     fn agree(&mut self) {
         self.wait(1);
         self.machine.agree(self.context.index, &Agreement::newest(&limits()));
@@ -104,7 +104,7 @@ fn message(queue: &str, number: u64) -> Message {
 
 #[test]
 fn equal_states_give_equal_bytes_whatever_their_histories() {
-    // Queues made in another order, other messages that came and were forgotten, so other slots.
+    // The histories create their queues in different orders and expire different messages, so their slots differ.
     let mut histories =
         [("zoo", "ark", 1_000), ("ark", "zoo", 2_000)].map(|(one, other, number)| {
             let mut fed = Fed::new();
@@ -171,7 +171,7 @@ fn messages_past_their_window_keep_their_order_across_queues() {
     original.wait(25);
     let mut restored = original.restored();
     assert_eq!(original.machine.digest(), restored.machine.digest());
-    // An id that is forgotten but in a queue is known; one that is forgotten and gone is not.
+    // After the dedup window, an id is recognised only while its message is in a queue.
     for fed in [&mut original, &mut restored] {
         fed.receive("a", 2, ReceiveMode::Take);
         fed.send("a", 0..12);
@@ -240,7 +240,7 @@ fn a_moved_body_is_named_in_its_new_place_until_its_message_is_gone() {
     let body = message("q", 1).encode();
     assert!(fed.machine.is_live(from, &body));
     fed.machine.relocate(from, fed.context, &body);
-    assert!(!fed.machine.is_live(from, &body), "it is asked for elsewhere");
+    assert!(!fed.machine.is_live(from, &body), "the body has moved");
     let place = Position { index: fed.context.index, offset: fed.context.offset };
     for mut fed in [fed.restored(), fed] {
         let command = Command::Receive { queue: "q".into(), max: 9, mode: ReceiveMode::Take };
@@ -248,13 +248,13 @@ fn a_moved_body_is_named_in_its_new_place_until_its_message_is_gone() {
         let mut bodies = Vec::new();
         Queues::bodies(&reply, &mut bodies);
         assert_eq!(bodies[1].position, place);
-        // As it is remembered, and then told.
+        // First the reply as a session stores it, then as the client sees it.
         let mut bytes = Vec::new();
         Queues::write_reply(&reply, &mut bytes);
         assert_eq!(Queues::read_reply(&mut &bytes[..]).as_ref(), Ok(&reply));
         Queues::tell(&mut reply);
         let Reply::Received { deliveries, .. } = reply else { panic!("{reply:?}") };
-        assert_eq!(deliveries[1].position, from, "its name stays what it was");
+        assert_eq!(deliveries[1].position, from, "the message keeps its position");
         let mut live = Vec::new();
         fed.machine.live_entries(&mut live);
         assert_eq!(live, []);
@@ -328,11 +328,11 @@ fn the_snapshot_of_queues_with_ids_of_their_own_is_pinned() {
         &[1, b'q', 0, 0, 0, 0, 0, 0, 0, 0],
         &[1, b'r', 0, 0, 0, 0, 0, 0, 0, 0],
         &[2],
-        // Sent before: the id itself.
+        // Sent before the agreement: the plain id.
         &[0b0010_1101],
         &id,
         &[1, 3, 252, 0, 0, 2, 0, 46, len],
-        // Sent since: the id under the mask of this queue.
+        // Sent after the agreement: the id under this queue's mask.
         &[0b0001_1101],
         &[194, 172, 32, 141, 37, 252, 77, 150, 169, 53, 115, 195, 164, 249, 7, 225],
         &[2, 0, 252, 0, 0, 2, 0, 46, 1],
@@ -352,7 +352,7 @@ fn a_snapshot_from_before_the_agreement_gives_the_state_that_agrees_later() {
         fed.send("r", 0..3);
     }
     assert_eq!(original.snapshot(), restored.snapshot());
-    // The first is gone, and nobody knows where it was sent to.
+    // The first message was taken and its queue is unknown, so its id is a duplicate in every queue.
     assert_eq!(original.browse("r", None, 9).len(), 2);
 }
 
@@ -413,7 +413,7 @@ fn every_contradiction_between_messages_is_named() {
     const ATTEMPTS: u8 = 64;
     const HOLD: u8 = 128;
     const ENTRY_1: [u8; 4] = [1, 1, 1, 0];
-    /// And a length.
+    /// `ENTRY_1` followed by a length.
     const ENTRY_1_LEN: [u8; 5] = [1, 1, 1, 0, 9];
     let message = |flags: u8, id: u8, rest: &[u8]| [&[flags][..], &[id; 16], rest].concat();
     let first = message(AVAILABLE | REMEMBERED | ENTRY | LEN, 1, &ENTRY_1_LEN);
@@ -421,11 +421,11 @@ fn every_contradiction_between_messages_is_named() {
         let flags = flags | REMEMBERED | ENTRY | LEN | ATTEMPTS;
         message(flags, 1, &[&ENTRY_1_LEN, &[4][..], hold].concat())
     };
-    // Of entry 1 as well; the attempts say that it is a dead letter.
+    // Also in entry 1; the attempts field marks it as a dead letter.
     let letter = |place: [u8; 2], rest: &[u8]| {
         message(AVAILABLE | REMEMBERED | ATTEMPTS, 2, &[&[9, 1][..], &place, rest].concat())
     };
-    // Here they say that its body was moved.
+    // Here the attempts field marks the body as relocated.
     let moved = |place: &[u8]| {
         let flags = AVAILABLE | REMEMBERED | ENTRY | LEN | ATTEMPTS;
         message(flags, 1, &[&ENTRY_1_LEN, &[2][..], place].concat())

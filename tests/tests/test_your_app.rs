@@ -1,5 +1,5 @@
-//! Applications of users on simulated clusters: the example's order service, right and wrong, and that
-//! a run depends on its seed alone. With the feature `sim`.
+//! User applications on simulated clusters: correct and faulty versions of the example order service, and the check
+//! that a run depends only on its seed. Requires the feature `sim`.
 #![cfg(feature = "sim")]
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -45,7 +45,7 @@ fn nothing_fails_on_a_calm_cluster() {
     each_seed(0..3, |seed| Simulation::calm(seed).run(send_and_receive));
 }
 
-/// Receives in a loop that looks after something else each 3 ms, and so drops most receives half way.
+/// Receives with a timeout of about 3 ms, so that most receives are cancelled midway.
 async fn receive_now_and_then(cluster: Cluster) -> Result<(), String> {
     const COUNT: usize = 100;
     let (sender, client) = (cluster.connect().await, cluster.connect().await);

@@ -1,4 +1,4 @@
-//! What the compiler cannot check of the house: that its pages lead somewhere, and that what names a page does too.
+//! Repository checks beyond the compiler's: links in the documentation, and references to it in sources, resolve.
 
 use std::path::{Path, PathBuf};
 
@@ -17,7 +17,7 @@ fn pages() -> Vec<PathBuf> {
     pages
 }
 
-/// Files with one of these extensions; none that git does not know.
+/// Collects the files with one of these extensions, skipping `target` and `.git`.
 fn files_below(folder: &Path, extensions: &[&str], found: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(folder).expect("a folder") {
         let path = entry.expect("readable").path();
@@ -32,7 +32,7 @@ fn files_below(folder: &Path, extensions: &[&str], found: &mut Vec<PathBuf>) {
     }
 }
 
-/// The names by which a page's headings can be linked to, as GitHub makes them.
+/// The anchors that GitHub generates for a page's headings.
 fn anchors(page: &str) -> Vec<String> {
     let headings = page.lines().filter(|line| line.starts_with('#'));
     let anchor = |heading: &str| {
@@ -42,7 +42,7 @@ fn anchors(page: &str) -> Vec<String> {
     headings.map(anchor).collect()
 }
 
-/// Panics unless `link`, a path from `folder` and perhaps a heading, leads somewhere.
+/// Panics unless `link`, a path relative to `folder` with an optional anchor, resolves.
 fn follow(link: &str, folder: &Path, from: &Path) {
     let (file, heading) = link.split_once('#').unwrap_or((link, ""));
     let target = if file.is_empty() { from.to_owned() } else { folder.join(file) };

@@ -21,13 +21,13 @@ const STEP: Micros = Micros::from_millis(1);
 struct Group {
     engines: Vec<Engine<Queues>>,
     inputs: VecDeque<(usize, Input)>,
-    /// What the disks hold.
+    /// The records on each member's disk.
     records: [BTreeMap<LogIndex, Record>; 3],
-    /// Whose disk makes nothing durable any more.
+    /// The member whose persists never complete.
     stalled: Option<usize>,
-    /// Whose disk reads nothing any more.
+    /// The member whose fetches never complete.
     unread: Option<usize>,
-    /// Whose wall clock stands still, and where.
+    /// The member whose wall clock is frozen, and that clock's reading.
     frozen: Option<(usize, Micros)>,
     answers: Vec<Response<Reply>>,
     now: Now,
@@ -126,7 +126,7 @@ impl Group {
         self.run();
     }
 
-    /// Time goes on until somebody leads in the place of `leader`; says how long that took.
+    /// Advances time until another member replaces `leader`; returns the elapsed time.
     fn time_until_another_leads(&mut self, leader: usize) -> Micros {
         let began = self.now.monotonic;
         let leads = |engine: &Engine<Queues>| engine.raft().is_leader();
@@ -155,7 +155,7 @@ fn a_leader_with_a_stalled_disk_still_commits_what_its_followers_store() {
     assert_eq!(group.engines[leader].raft().durable_index(), durable);
 }
 
-/// Until it is noticed, a heartbeat, and a step of ours.
+/// The longest allowed transfer: the detection time, plus a heartbeat and one test step.
 fn hand_over_max(noticed: Micros) -> Micros {
     noticed + HEARTBEAT_INTERVAL + STEP
 }
@@ -170,7 +170,7 @@ fn a_leader_whose_disk_stalls_hands_over_within_two_election_timeouts_and_a_hear
     assert!(took <= hand_over_max(ELECTION_TIMEOUT + ELECTION_TIMEOUT), "{took:?}");
 }
 
-/// What it committed is not in its memory any more, and its disk does not bring it.
+/// The leader's committed entries are no longer cached, and its disk reads hang.
 #[test]
 fn a_leader_that_stops_applying_hands_over_within_two_election_timeouts_and_a_heartbeat() {
     let mut group = Group::new(&Limits { log_cache_bytes_max: 0, ..Limits::default() });
@@ -183,7 +183,7 @@ fn a_leader_that_stops_applying_hands_over_within_two_election_timeouts_and_a_he
     assert!(took <= hand_over_max(ELECTION_TIMEOUT + ELECTION_TIMEOUT), "{took:?}");
 }
 
-/// Two windows of a second say so; of the one that was under way, the first tenth is excused.
+/// Detection takes two one-second windows, plus the tolerated tenth of the window in progress.
 #[test]
 fn a_leader_whose_clock_stands_still_hands_over_within_two_windows_and_a_heartbeat() {
     let mut group = Group::new(&Limits::default());

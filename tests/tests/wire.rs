@@ -1,5 +1,5 @@
-//! Bytes between processes: what is written reads back the same, however the bytes are cut on the
-//! way, and no bytes at all make a reader panic or take what was not written.
+//! The wire format: values survive a round trip however the stream is split, and no input makes a reader panic or
+//! accept data that was not written.
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
 use bytes::{Bytes, BytesMut};
@@ -470,7 +470,7 @@ fn snapshot_piece() -> impl Strategy<Value = Body> {
     )
 }
 
-/// Rising.
+/// Log indexes in ascending order.
 fn indices() -> impl Strategy<Value = Vec<LogIndex>> {
     btree_set(index(), 0..5).prop_map(|indices| indices.into_iter().collect())
 }
@@ -521,7 +521,7 @@ fn peer_message() -> impl Strategy<Value = PeerMessage> {
     (term(), body).prop_map(|(term, body)| PeerMessage { term, body })
 }
 
-/// Anything that can be in a connection, as the frames that carry it.
+/// An encoded frame of any kind.
 fn frames() -> impl Strategy<Value = Vec<u8>> {
     let written = |write: &dyn Fn(&mut BytesMut)| {
         let mut out = BytesMut::new();
@@ -554,7 +554,7 @@ fn framed(write: impl FnOnce(&mut BytesMut)) -> Frame {
     frame
 }
 
-/// Tries every reader of the two conversations; none may panic.
+/// Tries every decoder of the client and peer protocols; none may panic.
 fn read_as_anything(frame: &Frame) {
     let _hello: Result<Hello, _> = decode("a hello", &frame.head);
     let _greeting: Result<Greeting, _> = decode("a greeting", &frame.head);
@@ -679,7 +679,7 @@ proptest! {
         let mut damaged = BytesMut::from(&frame[..]);
         damaged[at.index(frame.len())] ^= 1 << bit;
         match take_frame(&mut damaged) {
-            // A length that grew waits for bytes that never come; the connection's pings end it.
+            // With a larger length the reader waits for bytes that never come, until pings end the connection.
             Err(_) | Ok(None) => {}
             // Records in a tail carry their own checksums; the frame's is 0 for them.
             Ok(Some(taken)) => {

@@ -1,5 +1,5 @@
-//! Check-quorum: a leader without a quorum steps down (thesis §6.2), and nobody who hears a leader
-//! helps to depose it (thesis §4.2.3).
+//! Check-quorum: a leader without a quorum steps down (thesis §6.2), and a member that hears from a leader does not
+//! help to depose it (thesis §4.2.3).
 
 use engine::ids::NodeId;
 use engine::raft::RoleName;
@@ -33,7 +33,7 @@ fn a_leader_that_loses_its_quorum_steps_down() {
     }
 }
 
-/// Thesis §6.2: while a majority, itself included, answers, it leads on; a refusal is an answer too.
+/// Thesis §6.2: a leader stays while a majority, itself included, responds; a rejection counts as a response.
 #[test]
 fn a_leader_stays_while_a_quorum_answers() {
     for (members, answering) in [(1, 0), (2, 1), (3, 1), (5, 2), (7, 3)] {
@@ -79,7 +79,7 @@ fn a_vote_request_is_ignored_while_a_leader_is_heard() {
     }
 }
 
-/// Row: a superseding leader. A candidate gets nowhere while the others hear their leader; once they
+/// Case: a superseding leader. A candidate gets nowhere while the others hear their leader; once they
 /// do not, it is elected, and the old leader follows.
 #[test]
 fn a_leader_is_superseded_once_it_is_not_heard() {
@@ -99,8 +99,8 @@ fn a_leader_is_superseded_once_it_is_not_heard() {
     assert_eq!(group.member(1).raft.leader(), Some(NodeId(3)));
 }
 
-/// Row: a free stuck candidate. One that reached a higher term is ignored by those who hear their
-/// leader; the leader learns of the term from its answer, steps down, and the group goes on in it.
+/// Case: a stuck candidate is freed. Members that hear from their leader ignore a candidate with a higher term. The
+/// leader learns that term from the candidate's response and steps down, and the group adopts it.
 #[test]
 fn a_stuck_candidate_is_freed_by_the_leaders_own_heartbeat() {
     let mut group = Group::new(3).with_manual_timers();
@@ -123,8 +123,8 @@ fn a_stuck_candidate_is_freed_by_the_leaders_own_heartbeat() {
     assert_eq!(group.log(3), group.log(1));
 }
 
-/// Row: disruptive follower. With pre-vote one that does not hear its leader for a while and is well
-/// heard itself raises no term, and so the leader leads on in its own.
+/// Case: disruptive follower. With pre-vote, a follower that can send but not receive for a while raises no term, so
+/// the leader stays.
 #[test]
 fn a_follower_that_is_deaf_for_a_while_does_not_disrupt() {
     let mut group = Group::new(3).with_manual_timers();
@@ -135,7 +135,7 @@ fn a_follower_that_is_deaf_for_a_while_does_not_disrupt() {
         if group.member(3).raft.next_deadline() <= group.now {
             group.time_out(3);
         }
-        // What 3 says arrives; what it is told does not.
+        // Messages from 3 arrive; messages to it do not.
         while let Some(at) = group.network.iter().position(|packet| packet.from.0 == 3) {
             group.deliver(at);
         }

@@ -13,7 +13,7 @@ use tests::solo::Solo;
 
 const TIMEOUT_MS: u64 = 100;
 
-/// To whom each message of `sent` goes, if all of them satisfy `is_such`.
+/// The recipients of `sent`; asserts that every message satisfies `is_such`.
 fn receivers(sent: &[(u64, Message)], is_such: impl Fn(&Body) -> bool) -> Vec<u64> {
     assert!(sent.iter().all(|(_, message)| is_such(&message.body)), "{sent:?}");
     sent.iter().map(|(to, _)| *to).collect()
@@ -59,7 +59,7 @@ fn a_follower_and_a_candidate_start_a_new_election_when_their_time_is_over() {
         assert_eq!((solo.raft.role(), solo.raft.term()), (RoleName::PreCandidate, Term(2)));
         let asked = pre_vote_request(3, position(1, 1));
         assert_eq!(solo.take_sent(), [(2, asked.clone()), (3, asked)]);
-        // With the promise of a quorum it votes for itself and asks for votes, one term later.
+        // With a quorum of pre-votes it increments its term, votes for itself and requests votes.
         let asked = vote_request(3, position(1, 1));
         let sent = solo.ask(3, pre_vote_response(3, true));
         assert_eq!(solo.standing(), (RoleName::Candidate, 3, Some(1)));
@@ -67,7 +67,7 @@ fn a_follower_and_a_candidate_start_a_new_election_when_their_time_is_over() {
     }
 }
 
-/// §5.2: a candidate that hears from nobody stays one, and each attempt asks anew.
+/// §5.2: a candidate that gets no votes keeps campaigning, each time in a new term.
 #[test]
 fn every_election_of_a_candidate_is_in_a_term_of_its_own() {
     let mut solo = Solo::in_role(RoleName::Candidate, 3, 1, &[]);
@@ -148,10 +148,10 @@ fn a_member_votes_for_one_candidate_a_term() {
         assert_eq!(solo.ask(first, request.clone()), [(first, vote_response(2, true))]);
         let answer = solo.ask(second, request.clone());
         assert_eq!(answer, [(second, vote_response(2, is_granted))], "{first} then {second}");
-        // Nor does it forget over a crash (Figure 2: votedFor is persistent).
+        // The vote survives a crash (Figure 2: votedFor is persistent).
         let mut solo = solo.restarted(tests::group::settings(1, 3, 2));
         assert_eq!(solo.ask(second, request), [(second, vote_response(2, is_granted))]);
-        // The next term has a vote of its own.
+        // It may vote again in the next term.
         let next = vote_request(3, position(1, 1));
         assert_eq!(solo.ask(second, next), [(second, vote_response(3, true))]);
     }
@@ -183,15 +183,15 @@ fn a_candidate_falls_back_on_a_leader_of_its_term_or_a_later_one() {
             let mut solo = Solo::in_role(role, 3, 4, &[1]);
             let vote = if term == 4 { solo.standing().2 } else { None };
             solo.hear(3, append(term, position(1, 1), 0, Vec::new()));
-            // In the same term the vote stays with whom it was given.
+            // Within the same term the vote does not change.
             assert_eq!(solo.standing(), (RoleName::Follower, term, vote), "{role:?}");
             assert_eq!(solo.raft.leader(), Some(NodeId(3)));
         }
     }
 }
 
-/// §5.2: "election timeouts are chosen randomly from a fixed interval", here from the shortest to
-/// twice that: none outside, and all over it.
+/// §5.2: "election timeouts are chosen randomly from a fixed interval", here from the minimum to twice that. They cover
+/// the whole interval and never leave it.
 #[test]
 fn election_timeouts_are_spread_over_the_whole_interval() {
     for role in [RoleName::Follower, RoleName::Candidate] {
@@ -229,7 +229,7 @@ fn election_timeouts_rarely_conflict() {
             let mut deadlines: Vec<u64> =
                 (1..=members).map(|node| group.member(node).raft.next_deadline().0).collect();
             deadlines.sort_unstable();
-            // Within a millisecond of the first nobody would hear of its election.
+            // A member that times out within a millisecond of the first would not hear of its election in time.
             conflicts += u64::from(deadlines[1] - deadlines[0] < 1_000);
             group.settle();
         }
@@ -237,7 +237,7 @@ fn election_timeouts_rarely_conflict() {
     }
 }
 
-/// §5.2: a majority of one is itself: no messages, but its own vote must be durable.
+/// §5.2: a single member is its own majority. It sends no messages, but its vote must be durable.
 #[test]
 fn a_single_member_elects_itself_once_its_vote_is_durable() {
     let mut solo = Solo::new(1);
@@ -250,13 +250,12 @@ fn a_single_member_elects_itself_once_its_vote_is_durable() {
     assert_eq!((solo.commit(), solo.take_sent()), (1, Vec::new()));
 }
 
-/// §5.2: two candidates of one term split the votes; neither leads, the next term decides, and who
-/// was cut off meanwhile falls in line.
+/// §5.2: of two candidates in one term, the first to reach the third voter wins, and the other follows it.
 #[test]
 fn duelling_candidates_come_to_one_leader() {
     let disks = [1, 1, 1].map(|term| Image::with_log(term, &[]));
     let mut group = Group::on_disks(disks.to_vec()).with_manual_timers();
-    // Both 1 and 3 hear yes of 2, before either has asked for a vote.
+    // Both 1 and 3 get 2's pre-vote before either has requested a vote.
     group.time_out(1);
     group.time_out(3);
     group.network.clear();
@@ -274,7 +273,7 @@ fn duelling_candidates_come_to_one_leader() {
     assert_eq!(group.member(3).raft.voted_for(), Some(NodeId(3)), "for the whole term");
 }
 
-/// Thesis §9.6: of two who ask at once, the one with the shorter log is told no, and no term is spent.
+/// Thesis §9.6: of two simultaneous pre-candidates, the one with the shorter log is refused, and no term is wasted.
 #[test]
 fn duelling_pre_candidates_spend_no_term() {
     let disks = [&[1, 1][..], &[1, 1], &[1]].map(|terms| Image::with_log(1, terms));
@@ -289,13 +288,13 @@ fn duelling_pre_candidates_spend_no_term() {
     assert_eq!((group.leader(), group.terms()), (Some(1), vec![2, 2, 2]));
 }
 
-/// §5.2: whoever adopts the candidate's term may vote for it, whatever it was. Deviates for a leader,
-/// which hears itself (thesis §4.2.3) and ignores the request.
+/// §5.2: a member in any role may adopt the candidate's term and vote for it. Deviates for a leader, which counts as
+/// hearing from a leader (thesis §4.2.3) and ignores the request.
 #[test]
 fn a_vote_is_given_from_every_role_but_a_leaders() {
     for role in ROLES {
         let mut solo = Solo::in_role(role, 3, 2, &[1]);
-        // Its log must be as good as that of a leader, which has the first entry of its term too.
+        // The candidate's log must be as up to date as a leader's, which includes its term's first entry.
         let answer = solo.ask(2, vote_request(3, position(2, 2)));
         if role == RoleName::Leader {
             assert_eq!(answer, []);
@@ -319,7 +318,7 @@ fn a_vote_is_given_from_every_role_but_a_leaders() {
 fn a_candidate_concedes_and_takes_the_winners_log() {
     let mut group = Group::new(3).with_manual_timers();
     group.elect(1);
-    // Member 3 is cut off, and two rounds of promises from a confused network make it a candidate.
+    // Member 3 is cut off, and a stray pre-vote makes it a candidate.
     let term = group.member(1).raft.term().0;
     group.time_out(3);
     group.network.clear();
@@ -355,8 +354,7 @@ fn leadership_can_pass_through_every_member() {
     assert!(group.log(1).is_sorted());
 }
 
-/// §5.4.1 and §5.3: of divided logs the one with the newest entry wins, and its leader replaces what
-/// the others have instead.
+/// §5.4.1 and §5.3: among diverged logs the most up-to-date one wins, and replaces the others' conflicting entries.
 #[test]
 fn the_newest_log_wins_and_replaces_the_others() {
     let logs: [(u64, &[u64]); 5] = [(1, &[1]), (1, &[1]), (2, &[2]), (2, &[]), (2, &[])];
@@ -365,7 +363,7 @@ fn the_newest_log_wins_and_replaces_the_others() {
     // Members 4 and 5 voted for 3 in term 2 and never heard of its entry.
     group.time_out(1);
     group.settle();
-    assert_eq!(group.leader(), None, "only 2 promises; the others are in term 2 already");
+    assert_eq!(group.leader(), None, "only 2 grants a pre-vote; the others are in term 2");
     group.elect(3);
     assert_eq!(group.leader(), Some(3));
     for node in 1..=5 {
@@ -373,7 +371,7 @@ fn the_newest_log_wins_and_replaces_the_others() {
     }
 }
 
-/// §5.2 and thesis §9.6: one whose term lags behind learns the others' by asking, and then wins.
+/// §5.2 and thesis §9.6: a member with a stale term learns the current one from pre-vote responses, and then wins.
 #[test]
 fn a_member_of_a_smaller_term_can_complete_an_election() {
     let disks = [(2, vec![2]), (8, vec![1]), (5, vec![1])];
@@ -402,7 +400,7 @@ fn a_vote_for_oneself_after_a_lost_election_does_not_count() {
         solo.flush(9);
         assert_eq!(solo.raft.role(), RoleName::Follower);
     }
-    // The same when the next election is its own: only the vote of that one counts.
+    // Likewise when the member campaigns again: only its vote in the new election counts.
     let mut solo = Solo::in_role(RoleName::PreCandidate, 3, 1, &[]);
     solo.is_disk_slow = true;
     solo.hear(2, pre_vote_response(2, true));
@@ -415,7 +413,7 @@ fn a_vote_for_oneself_after_a_lost_election_does_not_count() {
     assert_eq!(solo.standing(), (RoleName::Leader, 3, Some(1)));
 }
 
-/// §5.2: a vote of an earlier term, or a promise of an earlier attempt, does not count in this one.
+/// §5.2: a vote or pre-vote from an earlier election does not count in the current one.
 #[test]
 fn a_late_vote_does_not_count_in_a_later_election() {
     let mut solo = Solo::in_role(RoleName::Candidate, 3, 4, &[]);

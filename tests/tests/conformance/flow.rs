@@ -1,5 +1,5 @@
-//! Flow control: how much goes out to a follower ahead of its answers, and how much clients may ask of
-//! a leader (thesis §10.2.1; no section on the bounds themselves).
+//! Flow control: how much unacknowledged data a follower is sent, and how many client requests a leader accepts (thesis
+//! §10.2.1; no section covers the limits themselves).
 
 use engine::api::{Bounded, Rejection, Request, Response};
 use engine::ids::NodeId;
@@ -17,7 +17,7 @@ fn flow(solo: &Solo, follower: usize) -> FlowStatus {
     solo.raft.followers()[follower - 2].flow
 }
 
-/// Row: progress probe and replicate. A follower begins in probe; a match makes it replicate, and a
+/// Case: progress probe and replicate. A follower begins in probe; a match makes it replicate, and a
 /// refusal of what was sent makes it probe again.
 #[test]
 fn a_match_starts_the_flow_of_entries_and_a_refusal_stops_it() {
@@ -30,7 +30,7 @@ fn a_match_starts_the_flow_of_entries_and_a_refusal_stops_it() {
     assert_eq!(append_of(&answer[0].1), Some((position(1, 1), 0, vec![])), "it asks at once");
 }
 
-/// Row: progress probe. While nothing is known of a follower's log, it gets one empty append for each
+/// Case: progress probe. While nothing is known of a follower's log, it gets one empty append for each
 /// heartbeat, however much there is to send.
 #[test]
 fn a_probed_follower_costs_one_empty_append_a_heartbeat() {
@@ -47,8 +47,8 @@ fn a_probed_follower_costs_one_empty_append_a_heartbeat() {
     }
 }
 
-/// Row: in-flight window by count. No more entries are under way than the window has room for; an
-/// answer makes room for as many as it acknowledges, and one that says nothing new makes none.
+/// Case: in-flight window by count. The window limits the entries in flight. A response frees one slot for each entry
+/// that it newly acknowledges.
 #[test]
 fn the_window_bounds_the_entries_under_way_and_slides() {
     let mut solo = Solo::replicating(3, 1, &[]);
@@ -73,7 +73,7 @@ fn the_window_bounds_the_entries_under_way_and_slides() {
     assert_eq!(solo.entries_sent_to(2), [[12]], "free again");
 }
 
-/// Row: in-flight window. One follower that does not answer holds up nobody else.
+/// Case: in-flight window. One follower that does not answer holds up nobody else.
 #[test]
 fn a_full_window_holds_up_its_own_follower_only() {
     let mut solo = Solo::replicating(3, 1, &[]);
@@ -86,7 +86,7 @@ fn a_full_window_holds_up_its_own_follower_only() {
     assert_eq!(solo.entries_sent_to(3).concat(), Vec::from_iter(2..20));
 }
 
-/// Row: in-flight window. If the answers are lost, a heartbeat's answer opens the window.
+/// Case: in-flight window. If the answers are lost, a heartbeat's answer opens the window.
 #[test]
 fn a_heartbeats_answer_opens_a_full_window() {
     let mut solo = Solo::replicating(3, 1, &[]);
@@ -105,8 +105,8 @@ fn narrow_settings(inflight_bytes_max: usize) -> Settings {
     Settings { limits, ..settings(1, 3, 1) }
 }
 
-/// Row: in-flight window by bytes. Nothing further is sent while as many bytes are under way as may be;
-/// the last message may exceed the bound, so that any entry gets through.
+/// Case: in-flight window by bytes. Sending pauses while the bytes in flight are at the limit. The last message may
+/// exceed the limit, so that an entry of any size gets through.
 #[test]
 fn the_window_bounds_the_bytes_under_way() {
     let mut solo = Solo::leader(narrow_settings(1_000), 3);
@@ -121,7 +121,7 @@ fn the_window_bounds_the_bytes_under_way() {
         solo.entries_sent_to(2)
     };
     assert_eq!(sent(&mut solo, 2), [[5, 6]], "two were under way, and a message has room for two");
-    assert_eq!(sent(&mut solo, 3), [[0; 0]; 0], "three are");
+    assert_eq!(sent(&mut solo, 3), [[0; 0]; 0], "three are in flight");
     assert_eq!(sent(&mut solo, 6), [[7, 8], [9, 10]]);
     assert_eq!(sent(&mut solo, 10), [[11]]);
     // An entry that is larger than the whole window goes out alone.
@@ -134,7 +134,7 @@ fn the_window_bounds_the_bytes_under_way() {
     assert_eq!(solo.entries_sent_to(2), [[2], [3]]);
 }
 
-/// Row: in-flight window. What was under way when a refusal came is not waited for.
+/// Case: in-flight window. A rejection empties the window.
 #[test]
 fn a_refusal_forgets_what_was_under_way() {
     let mut solo = Solo::replicating(3, 1, &[]);
@@ -147,8 +147,8 @@ fn a_refusal_forgets_what_was_under_way() {
     assert_eq!(solo.entries_sent_to(2), [[3, 4, 5, 6]], "the whole window is free");
 }
 
-/// Row: uncommitted size limit. A leader takes no more than so many bytes that are not committed, says
-/// so, and takes on as soon as they are.
+/// Case: uncommitted size limit. At the limit a leader rejects proposals with the reason; it accepts them again as soon
+/// as entries commit.
 #[test]
 fn a_leader_refuses_what_exceeds_the_uncommitted_bytes_it_may_have() {
     let limits = Limits { uncommitted_bytes_max: 320, ..Limits::default() };
@@ -170,8 +170,8 @@ fn a_leader_refuses_what_exceeds_the_uncommitted_bytes_it_may_have() {
     }
 }
 
-/// Row: a bounded log under partition. A leader that is cut off takes no more than the bound, and gives
-/// the rest back when it steps down, each token with an answer.
+/// Case: a bounded log under partition. An isolated leader accepts no more than the limit, and answers every pending
+/// request when it steps down.
 #[test]
 fn the_log_of_a_leader_that_is_cut_off_is_bounded() {
     let limits = Limits { uncommitted_bytes_max: 1_000, ..Limits::default() };
@@ -193,7 +193,7 @@ fn the_log_of_a_leader_that_is_cut_off_is_bounded() {
     assert!(front.answers.iter().all(|(_, r)| *r == Response::Unknown { leader: None }));
 }
 
-/// Row: uncommitted size limit, for requests that have no bytes in the log: they are counted.
+/// Case: uncommitted size limit. The number of requests is limited too, since some add no bytes to the log.
 #[test]
 fn a_leader_refuses_more_requests_than_may_wait() {
     let limits = Limits { waiting_requests_max: 3, ..Limits::default() };
@@ -207,7 +207,7 @@ fn a_leader_refuses_more_requests_than_may_wait() {
     assert_eq!(front.propose(4), None);
 }
 
-/// Row: rejection with a hint. Whoever does not lead refuses, and names the leader if it knows one.
+/// Case: rejection with a hint. A non-leader rejects requests, and names the leader if it knows one.
 #[test]
 fn whoever_does_not_lead_names_the_leader() {
     let mut front = Front::new(3, Limits::default());
@@ -224,8 +224,8 @@ fn whoever_does_not_lead_names_the_leader() {
     assert_eq!(front.propose(5), refused(None));
 }
 
-/// Row: rejection with a hint. What a deposed leader had not appended was not proposed, and what it
-/// had may yet be committed: its clients are told which.
+/// Case: rejection with a hint. A deposed leader rejects proposals that it had not appended. Appended ones may still
+/// commit, so it reports their outcome as unknown.
 #[test]
 fn a_deposed_leader_tells_refused_and_unknown_apart() {
     let mut front = Front::leading(3, Limits::default());

@@ -1,5 +1,5 @@
-//! Members whose disks have lost what they vouched for (Alagappan et al., "Protocol-Aware Recovery for
-//! Consensus-Based Storage", FAST 2018): they forget no promise, and get everything back.
+//! Members whose disks have damaged acknowledged entries (Alagappan et al., "Protocol-Aware Recovery for
+//! Consensus-Based Storage", FAST 2018): they keep every promise, and their logs are repaired.
 
 use engine::ids::{LogIndex, Term};
 use engine::raft::{AppendOutcome, Body, LogPosition, RoleName};
@@ -11,7 +11,7 @@ use tests::messages::{append, lost, outcome_of, position, pre_vote_request, vote
 use tests::messages::{matched, rejected, vote_response};
 use tests::solo::Solo;
 
-/// A member whose log of four entries has rotted from `first` on.
+/// A member whose log of four entries is damaged from `first` on.
 fn damaged(first: u64) -> Solo {
     let mut image = Image::with_log(3, &[1, 1, 2, 2]);
     image.rot(LogIndex(first));
@@ -102,8 +102,8 @@ fn an_idle_group_heals_a_member_by_heartbeats_alone() {
     }
 }
 
-/// Entries that one damaged member and a leader that is gone have committed are lost if the damaged
-/// member forgets that it vouched for them.
+/// Entries committed only on a crashed leader and a damaged member would be lost if that member forgot that it had
+/// acknowledged them.
 #[test]
 fn what_was_committed_by_the_word_of_a_damaged_member_is_not_lost_with_the_leader() {
     let mut group = Group::new(3);
@@ -124,7 +124,7 @@ fn what_was_committed_by_the_word_of_a_damaged_member_is_not_lost_with_the_leade
     assert_eq!(group.log(leader)[..4], [1, 1, 1, 1]);
 }
 
-/// A random past of three members.
+/// A group of three after a random sequence of steps.
 fn history(seed: u64) -> Group {
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
     let mut group = Group::new(3);
@@ -151,8 +151,8 @@ fn step(group: &mut Group, rng: &mut Xoshiro256PlusPlus) {
     }
 }
 
-/// Whatever the past, whoever is damaged, wherever, and whatever happens next: the group checks after
-/// every step that nothing committed is lost, and it becomes live again once all three are up.
+/// For any history, any damaged member and entry, and any later steps: no committed entry is lost (checked after every
+/// step), and the group makes progress once all three members are up.
 #[test]
 fn damage_anywhere_on_one_member_loses_nothing_committed_and_heals() {
     let mut healed = 0;
@@ -189,10 +189,10 @@ fn a_damaged_member_promises_no_vote_to_one_that_lacks_what_it_lost() {
     assert_eq!(sent[0].1.term, Term(3), "refused, in its own term");
 }
 
-/// Long enough for the leader to tell everybody what each member has vouched for.
-const TOLD_MS: u64 = 1_100;
+/// Long enough for the leader to broadcast how far each member has acknowledged.
+const VOUCHED_BROADCAST_MS: u64 = 1_100;
 
-/// A group led by member 1, of which `node` is down and will find its disk as it was `entries` entries ago.
+/// A group led by member 1, in which `node` is down and its disk is rolled back by `entries` entries.
 fn group_with_older_disk(node: u64, entries: usize) -> Group {
     let mut group = Group::new(3);
     group.elect(1);
@@ -202,7 +202,7 @@ fn group_with_older_disk(node: u64, entries: usize) -> Group {
     for _ in 0..entries {
         group.propose(1);
     }
-    group.run_among(&[1, 2, 3], TOLD_MS);
+    group.run_among(&[1, 2, 3], VOUCHED_BROADCAST_MS);
     group.kill(node, usize::MAX);
     group.member(node).image = older;
     group
@@ -216,12 +216,12 @@ fn hand_over(group: &mut Group, successor: u64) {
     assert_eq!(group.leader(), Some(successor));
 }
 
-/// What each member was told that it has acknowledged and does not have.
+/// For each member, the entry that it lacks although, according to a leader, it once acknowledged it.
 fn older_than(group: &Group) -> Vec<Option<LogIndex>> {
     group.members.iter().map(|member| member.older_than.map(|matched| matched.index)).collect()
 }
 
-/// SCENARIOS 26: a directory that was put back from a copy has forgotten what it vouched for.
+/// A directory restored from an older copy lacks entries that its node has acknowledged.
 #[test]
 fn a_member_on_an_older_copy_of_its_directory_is_told_so_by_the_leader_that_counted_on_it() {
     let mut group = group_with_older_disk(2, 3);
@@ -253,7 +253,7 @@ fn a_leader_that_comes_back_on_an_older_copy_is_found_out() {
     assert_eq!(older_than(&group), [Some(last), None, None]);
 }
 
-/// The leader's log begins after all that the copy lacks, so that the copy is to get a snapshot.
+/// The leader has purged the entries that the copy lacks, so it would send a snapshot.
 #[test]
 fn an_older_copy_is_found_out_before_it_gets_a_snapshot() {
     let mut group = group_with_older_disk(2, 3);
@@ -275,7 +275,7 @@ fn a_restart_a_late_answer_or_known_damage_is_not_taken_for_an_older_copy() {
     let mut group = group_with_older_disk(2, 0);
     group.restart(2);
     group.run_among(&[1, 2, 3], 100);
-    // Refusals from before the follower had the entries, which arrive after.
+    // Delayed rejections from before the follower had the entries.
     for _ in 0..3 {
         group.say(2, 1, rejected(1, 1, position(0, 0)));
         group.run_among(&[1, 2, 3], 30);
@@ -291,13 +291,13 @@ fn a_restart_a_late_answer_or_known_damage_is_not_taken_for_an_older_copy() {
     assert_eq!(group.log(2), group.log(1));
 }
 
-/// What is not committed a later leader may replace, and then nobody has it any more.
+/// A later leader may replace uncommitted entries, so a member may rightly lack them.
 #[test]
 fn members_are_told_only_of_committed_entries_that_each_has() {
     let mut solo = Solo::replicating(5, 2, &[1, 1]);
     solo.propose();
     solo.hear(2, matched(2, 4));
-    for _ in 0..TOLD_MS / 10 {
+    for _ in 0..VOUCHED_BROADCAST_MS / 10 {
         (2..=5).for_each(|node| solo.hear(node, matched(2, 1)));
         solo.wait(10);
     }
@@ -310,7 +310,7 @@ fn members_are_told_only_of_committed_entries_that_each_has() {
     assert_eq!(told, [1, 2, 3, 4, 5].map(|node| (node, position(2, 3))));
 }
 
-/// A damaged member has begun its log anew, before what it once had, and gets the rest from another leader.
+/// A snapshot resets a damaged member's log to before its former end; another leader sends the rest.
 #[test]
 fn a_member_that_gets_a_snapshot_while_the_leader_changes_is_not_taken_for_an_older_copy() {
     let mut group = Group::new(3);
@@ -320,7 +320,7 @@ fn a_member_that_gets_a_snapshot_while_the_leader_changes_is_not_taken_for_an_ol
         group.settle();
         (1..=3).for_each(|node| group.snapshot(node, 50));
     }
-    group.run_among(&[1, 2, 3], TOLD_MS);
+    group.run_among(&[1, 2, 3], VOUCHED_BROADCAST_MS);
     let last = group.member(2).raft.last_index();
     group.member(2).raft.request_snapshot();
     while group.member(2).raft.last_index() == last {
@@ -338,8 +338,8 @@ fn a_member_that_gets_a_snapshot_while_the_leader_changes_is_not_taken_for_an_ol
     assert_eq!(group.member(2).raft.last_index(), group.member(3).raft.last_index());
 }
 
-/// Members lag, crash, lead, lose tails that were not committed, get snapshots and heal; each is on its own
-/// directory, and none must be hindered from catching up.
+/// Members lag, crash, lead, drop uncommitted tails, install snapshots and are repaired. Each runs on its current
+/// directory, so none may be kept from catching up.
 #[test]
 fn whatever_happens_nobody_on_the_newest_directory_is_taken_for_an_older_copy() {
     for seed in 0..200 {
@@ -364,7 +364,7 @@ fn whatever_happens_nobody_on_the_newest_directory_is_taken_for_an_older_copy() 
             if group.member(node).is_down {
                 group.restart(node);
             }
-            group.run_among(&[1, 2, 3], TOLD_MS);
+            group.run_among(&[1, 2, 3], VOUCHED_BROADCAST_MS);
             assert_eq!(older_than(&group), [None; 3], "seed {seed}");
             let ends = [1, 2, 3].map(|node| group.member(node).raft.last_index());
             assert_eq!(ends, [ends[0]; 3], "seed {seed}");

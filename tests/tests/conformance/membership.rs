@@ -1,5 +1,5 @@
-//! Changes of the membership: joint consensus (§6, thesis §4.3), learners (thesis §4.2.1), removal
-//! (thesis §4.2.2, §4.2.3). A membership counts from its entry on, committed or not.
+//! Membership changes: joint consensus (§6, thesis §4.3), learners (thesis §4.2.1), removal (thesis §4.2.2, §4.2.3). A
+//! membership takes effect when its entry is appended, committed or not.
 
 use engine::hlc::Hlc;
 use engine::ids::{LogIndex, NodeId};
@@ -56,7 +56,7 @@ fn parts(membership: &Membership) -> (Vec<u64>, Vec<u64>, Vec<u64>) {
     (nodes(membership.incoming()), nodes(membership.outgoing()), nodes(&learners))
 }
 
-/// Every follower has the leader's whole log, and the leader's loop turns.
+/// The `followers` acknowledge the whole log, and the leader runs a turn.
 fn all_match(solo: &mut Solo, followers: &[u64]) {
     for _ in 0..2 {
         let (term, last) = (solo.raft.term().0, solo.raft.last_index().0);
@@ -75,8 +75,8 @@ fn with_learner() -> Solo {
     solo
 }
 
-/// Row: add. A new node gets the next id and is a learner: one plain entry, which counts from its place in
-/// the log on, and needs the voters alone.
+/// Case: add. A new node gets the next id and becomes a learner through one non-joint entry, which takes effect when
+/// appended and is committed by the voters alone.
 #[test]
 fn a_node_is_added_as_a_learner_by_one_plain_entry() {
     let mut solo = Solo::replicating(3, 1, &[]);
@@ -91,7 +91,7 @@ fn a_node_is_added_as_a_learner_by_one_plain_entry() {
     assert!(solo.matched().contains(&(4, 2)), "and gets the log");
 }
 
-/// Row: promote. Only a learner that keeps up becomes a voter, by way of a joint membership.
+/// Case: promote. Only a learner that keeps up becomes a voter, by way of a joint membership.
 #[test]
 fn a_learner_is_promoted_once_it_keeps_up() {
     let mut solo = Solo::replicating(3, 1, &[]);
@@ -122,7 +122,7 @@ fn a_learner_that_no_longer_answers_is_not_promoted() {
     assert!(matches!(outcome, Err(ChangeError::NotCaughtUp { .. })), "{outcome:?}");
 }
 
-/// A learner that keeps up with the log, and lacks records from before it, would be a voter with holes.
+/// A learner that keeps up with the log but is missing archived records would be an incomplete voter.
 #[test]
 fn a_learner_that_lacks_records_is_not_promoted() {
     for is_complete in [false, true] {
@@ -138,7 +138,7 @@ fn a_learner_that_lacks_records_is_not_promoted() {
     }
 }
 
-/// A node that was added as joining becomes a voter without a further word.
+/// A node that was added as joining is promoted without a further request.
 #[test]
 fn a_joining_learner_is_promoted_by_the_leader() {
     let mut solo = Solo::replicating(3, 1, &[]);
@@ -176,7 +176,7 @@ fn a_joint_membership_commits_with_both_majorities_and_is_left() {
     assert_eq!(solo.commit(), index + 1);
 }
 
-/// Row: joint with explicit leave. It stays until the operator ends it, with the new voters or with the
+/// Case: joint with explicit leave. It stays until the operator ends it, with the new voters or with the
 /// old.
 #[test]
 fn an_explicit_joint_membership_stays_until_it_is_left_or_cancelled() {
@@ -202,8 +202,8 @@ fn an_explicit_joint_membership_stays_until_it_is_left_or_cancelled() {
     }
 }
 
-/// Cancelling. While its own joint entry is not committed a leader goes straight back; nobody can have
-/// gone on from it. Afterwards somebody may have, and the way back needs both majorities again.
+/// Cancelling. While its own joint entry is uncommitted, a leader reverts directly, since no member can have left the
+/// joint phase. After the commit one may have, so reverting needs both majorities again.
 #[test]
 fn a_change_is_cancelled_straight_only_before_it_is_committed() {
     let mut solo = Solo::replicating(3, 1, &[]);
@@ -216,7 +216,7 @@ fn a_change_is_cancelled_straight_only_before_it_is_committed() {
     all_match(&mut solo, &[2, 3]);
     solo.change(&ChangeRequest::Cancel).expect("committed");
     assert_eq!(parts(solo.raft.membership()), (vec![1, 2, 3], vec![1, 2], vec![]));
-    // An earlier leader's, of which nobody knows whether it is committed: not yet.
+    // An earlier leader's joint entry may or may not be committed, so it cannot be cancelled yet.
     let voters = [1, 2].map(NodeId).to_vec();
     let joint = Membership::joint(voters, [1, 2, 3].map(NodeId).to_vec());
     let mut solo = Solo::with_log(3, 1, &[1]);
@@ -227,14 +227,14 @@ fn a_change_is_cancelled_straight_only_before_it_is_committed() {
     assert_eq!(solo.change(&ChangeRequest::Cancel), Err(ChangeError::LeaderTooNew));
 }
 
-/// Where a member is changes nobody's vote, so it can be said while a change waits, perhaps for that very member. What
-/// a cancellation may do still depends on the joint entry, and not on the one after it.
+/// An address change affects no vote, so it is allowed while a membership change is pending, perhaps on that very
+/// member. How the change is cancelled still depends on the joint entry, not on the address entry after it.
 #[test]
 fn a_member_moves_while_a_change_is_under_way_and_that_can_be_cancelled_as_before() {
     let mut solo = Solo::replicating(3, 1, &[]);
     solo.change(&explicit(vec![remove(3)])).expect("legal");
     solo.relocate(2, "elsewhere").expect("the change is not committed");
-    assert_eq!(solo.raft.membership().member(NodeId(2)).expect("it is one").address, "elsewhere");
+    assert_eq!(solo.raft.membership().member(NodeId(2)).expect("a member").address, "elsewhere");
     solo.change(&ChangeRequest::Cancel).expect("neither is committed");
     assert_eq!(parts(solo.raft.membership()), (vec![1, 2, 3], vec![], vec![]));
 
@@ -244,15 +244,15 @@ fn a_member_moves_while_a_change_is_under_way_and_that_can_be_cancelled_as_befor
     solo.relocate(2, "elsewhere").expect("it is joint");
     solo.change(&ChangeRequest::Cancel).expect("the change is committed, and the move is not");
     let both = (vec![1, 2, 3], vec![1, 2], vec![]);
-    assert_eq!(parts(solo.raft.membership()), both, "somebody may have gone on from it");
+    assert_eq!(parts(solo.raft.membership()), both, "the joint phase may have been left");
     for _ in 0..3 {
         all_match(&mut solo, &[2, 3]);
     }
     assert_eq!(parts(solo.raft.membership()), (vec![1, 2, 3], vec![], vec![]));
-    assert_eq!(solo.raft.membership().member(NodeId(2)).expect("it is one").address, "elsewhere");
+    assert_eq!(solo.raft.membership().member(NodeId(2)).expect("a member").address, "elsewhere");
 }
 
-/// Row: one at a time (thesis §4.1). A further change waits until the newest membership is committed.
+/// Case: one at a time (thesis §4.1). A further change waits until the newest membership is committed.
 #[test]
 fn changes_are_made_one_at_a_time() {
     let mut solo = Solo::replicating(3, 1, &[]);
@@ -277,7 +277,7 @@ fn a_leader_changes_nothing_before_its_first_commit() {
     assert_eq!(solo.change(&change), Ok(()));
 }
 
-/// Row: demote and replace. Both happen at once, through one joint membership.
+/// Case: demote and replace. Both happen at once, through one joint membership.
 #[test]
 fn a_voter_is_replaced_by_a_learner_in_one_change() {
     let mut solo = with_learner();
@@ -290,8 +290,8 @@ fn a_voter_is_replaced_by_a_learner_in_one_change() {
     assert!(solo.raft.membership().contains(NodeId(3)), "it still gets the log");
 }
 
-/// Row: idempotent re-proposal. What is true already needs no entry; removing what is gone succeeds, and
-/// promoting it does not, as ids never come back.
+/// Case: idempotent re-proposal. A change that is already in effect needs no entry. Removing a removed node succeeds;
+/// promoting it fails, since ids are never reused.
 #[test]
 fn a_repeated_change_makes_no_second_entry() {
     let mut solo = with_learner();
@@ -311,7 +311,7 @@ fn a_repeated_change_makes_no_second_entry() {
     assert_eq!(parts(solo.raft.membership()).2, [5]);
 }
 
-/// What makes no sense is refused with a reason, and nothing is appended.
+/// An invalid change is rejected with a reason, and nothing is appended.
 #[test]
 fn illegal_changes_are_refused() {
     let cases = [
@@ -328,8 +328,8 @@ fn illegal_changes_are_refused() {
     }
 }
 
-/// Row: remove the leader (thesis §4.2.2). It leads on until the last entry is committed, without
-/// counting itself, and then gives way.
+/// Case: remove the leader (thesis §4.2.2). It keeps leading, without counting itself, until the final membership is
+/// committed, and then steps down.
 #[test]
 fn a_leader_that_is_removed_leads_until_that_is_committed_and_does_not_count() {
     for step in [remove(1), demote(1)] {
@@ -348,7 +348,7 @@ fn a_leader_that_is_removed_leads_until_that_is_committed_and_does_not_count() {
         assert_eq!((solo.commit(), solo.raft.role()), (last, RoleName::Follower), "{step:?}");
         let is_out = matches!(step, Step::Remove(_));
         assert_eq!(solo.raft.is_removed(), is_out);
-        // It campaigns no more.
+        // It no longer campaigns.
         for _ in 0..3 {
             solo.wait(300);
             assert_eq!(solo.raft.role(), RoleName::Follower);
@@ -356,7 +356,7 @@ fn a_leader_that_is_removed_leads_until_that_is_committed_and_does_not_count() {
     }
 }
 
-/// Row: commit after removal. With fewer voters to ask, what waited is committed.
+/// Case: commit after removal. Pending entries commit once the quorum is smaller.
 #[test]
 fn what_waited_is_committed_when_the_silent_are_removed() {
     let mut group = Group::new(4).with_manual_timers();
@@ -381,9 +381,9 @@ fn what_waited_is_committed_when_the_silent_are_removed() {
     assert_eq!(group.member(1).raft.commit_index(), group.member(1).raft.last_index());
 }
 
-/// §6: "a server always uses the latest configuration in its log, regardless of whether the entry is
-/// committed", and goes back to the one before if the entry is replaced (row: no campaign on unapplied
-/// configuration, which here cannot be, as it is in force before it is applied).
+/// §6: "a server always uses the latest configuration in its log, regardless of whether the entry is committed", and
+/// reverts to the previous one if the entry is replaced. (The case "no campaign on unapplied configuration" does not
+/// arise, since a membership takes effect before it is applied.)
 #[test]
 fn a_membership_counts_from_its_entry_on_and_is_undone_with_it() {
     let new = Membership::new([1, 2, 3, 4, 5].map(NodeId).to_vec());
@@ -391,7 +391,7 @@ fn a_membership_counts_from_its_entry_on_and_is_undone_with_it() {
     let entry = membership_record(2, 1, Hlc(900), &new);
     solo.hear(2, append(1, position(1, 1), 1, vec![entry]));
     assert_eq!((solo.raft.membership(), solo.commit()), (&new, 1));
-    // It would ask all five.
+    // It campaigns among all five members.
     solo.sent.clear();
     solo.time_out();
     assert_eq!(solo.take_sent().iter().map(|(to, _)| *to).collect::<Vec<_>>(), [2, 3, 4, 5]);
@@ -427,9 +427,8 @@ fn an_election_under_a_joint_membership_needs_both_majorities() {
     }
 }
 
-/// Row: learner election rules (thesis §4.2.1). A learner never campaigns, and its vote counts for
-/// nothing; but it gives it when it is asked, since it may be about to be a voter (row: learners that
-/// are about to be voters may be asked to vote).
+/// Case: learner election rules (thesis §4.2.1). A learner never campaigns, and its vote is not counted. It still votes
+/// on request, since it may be about to become a voter.
 #[test]
 fn a_learner_never_campaigns_and_votes_when_it_is_asked() {
     let founding = Membership::new([2, 3].map(NodeId).to_vec()).with_learners(vec![NodeId(1)]);
@@ -447,7 +446,7 @@ fn a_learner_never_campaigns_and_votes_when_it_is_asked() {
     assert_eq!(answer, [(2, vote_response(2, true))]);
     let answer = solo.ask(3, vote_request(2, position(1, 1)));
     assert_eq!(answer, [(3, vote_response(2, false))], "one vote a term, like everybody");
-    // On the other side:
+    // The candidate's side:
     let founding = Membership::new([1, 2, 3].map(NodeId).to_vec());
     let founding = founding.with_learners(vec![NodeId(4), NodeId(5)]);
     let mut solo = Solo::on_disk(Settings { founding, ..settings(1, 3, 1) }, Default::default());
@@ -467,9 +466,8 @@ fn a_learner_never_campaigns_and_votes_when_it_is_asked() {
     assert!(solo.raft.is_leader());
 }
 
-/// Row: non-promotable voter. A node that does not know of any membership yet never campaigns, takes what
-/// a leader sends, and votes when it is asked; a voter that has not learned that it is one is one all
-/// the same.
+/// Case: non-promotable voter. A node that knows no membership yet never campaigns, but accepts appends and votes on
+/// request: it may be a voter without knowing it.
 #[test]
 fn a_node_that_knows_no_membership_yet_votes_and_follows() {
     let founding = Membership::new(Vec::new());
@@ -488,13 +486,13 @@ fn a_node_that_knows_no_membership_yet_votes_and_follows() {
     assert_eq!((solo.raft.membership(), solo.raft.role()), (&four, RoleName::PreCandidate));
 }
 
-/// Row: a removed node is quiet (thesis §4.2.3). One that heard of its removal never campaigns; one that
-/// did not is told when it asks for votes, and disturbs nobody before.
+/// Case: a removed node is quiet (thesis §4.2.3). If it knows of its removal, it never campaigns. Otherwise it is
+/// notified when it requests votes, and disrupts nothing until then.
 #[test]
 fn a_removed_node_is_quiet() {
     let mut group = Group::new(4).with_manual_timers();
     group.elect(1);
-    // It hears of it:
+    // The node learns of its removal:
     group.change(1, &automatic(vec![remove(4)])).expect("legal");
     for _ in 0..5 {
         group.time_out(1);
@@ -507,7 +505,7 @@ fn a_removed_node_is_quiet() {
         group.turn(4);
         assert_eq!(group.member(4).raft.role(), RoleName::Follower);
     }
-    // It is away meanwhile:
+    // The node is unreachable during its removal:
     let mut group = Group::new(4).with_manual_timers();
     group.elect(1);
     group.change(1, &automatic(vec![remove(4)])).expect("legal");
@@ -530,8 +528,8 @@ fn a_removed_node_is_quiet() {
     assert_eq!(group.member(4).raft.role(), RoleName::Follower);
 }
 
-/// The news of a removal counts against everything but a membership that is committed here and newer. An
-/// entry of its own time that nobody else has does not make a removed member deaf to it.
+/// A member accepts a removal notice unless it has committed a membership that is at least as new. An uncommitted
+/// membership entry of its own does not make it ignore the notice.
 #[test]
 fn the_news_of_a_removal_is_believed_unless_a_newer_membership_is_committed() {
     let members = |nodes: &[u64]| Membership::new(nodes.iter().map(|node| NodeId(*node)).collect());
@@ -541,19 +539,19 @@ fn the_news_of_a_removal_is_believed_unless_a_newer_membership_is_committed() {
         solo.hear(2, append(1, position(1, 1), commit, vec![entry]));
         solo
     };
-    // Committed at 2, and so the removal at 2 is a lie, and at 3 it is news.
+    // The membership at 2 is committed, so a removal at 2 is false and a removal at 3 is credible.
     for (told, is_removed) in [(1, false), (2, false), (3, true)] {
         let mut solo = with_entries(2);
         solo.hear(3, removed(1, told));
         assert_eq!(solo.raft.is_removed(), is_removed, "committed; told of {told}");
     }
-    // Not committed: another leader's entry took its place, and took this member out.
+    // Not committed: another leader's entry replaced it and removed this member.
     let mut solo = with_entries(1);
     solo.hear(3, removed(2, 2));
     assert!(solo.raft.is_removed());
 }
 
-/// A leader goes on sending to those whom it removed until they know that it is committed.
+/// A leader keeps sending to a removed member until that member knows that the removal is committed.
 #[test]
 fn a_removed_member_still_learns_that_it_is_removed() {
     let mut solo = Solo::replicating(3, 1, &[]);
@@ -582,8 +580,7 @@ fn a_removed_member_still_learns_that_it_is_removed() {
     assert!(!sends_to_three(&mut solo), "it knows");
 }
 
-/// A group grows and shrinks by joint consensus while everything is lost and found: from three founders
-/// to three others.
+/// A group grows and shrinks by joint consensus until three new members have replaced the three founders.
 #[test]
 fn a_group_can_be_replaced_member_by_member() {
     let mut group = Group::new(3).with_manual_timers();

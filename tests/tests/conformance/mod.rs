@@ -1,12 +1,12 @@
-//! The behaviours by which the field knows a Raft core, each as a claim on the public door, tied to its
-//! section of the paper ("thesis" is Ongaro's). `cargo test -- --list` prints them all.
+//! The standard behaviours of a Raft core, each tested through the public API and tied to its section of the paper
+//! ("thesis" is Ongaro's). `cargo test -- --list` prints them all.
 //!
 //! Other suites have the rest: `raft` the paper's named cases, `scripts` the same cases step by step for
 //! readers (Figure 7, Figure 8, joint consensus, duelling candidates), `unfit_leader` stalled disks,
 //! `apply_after_restart` committed entries that are read back in parts.
 //!
-//! Not claimed: proposals by proxy. A follower refuses a command and names the leader, and clients go there
-//! themselves, so that no request has two senders.
+//! Not claimed: forwarding of proposals. A follower rejects a command and names the leader, and the client contacts the
+//! leader itself, so that no request has two senders.
 
 mod check_quorum;
 mod election;

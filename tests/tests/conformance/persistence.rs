@@ -1,6 +1,6 @@
-//! Persistence that takes its time (thesis §10.2.1: writing to the leader's disk in parallel; Figure 2:
-//! "updated on stable storage before responding"). Completions come late, several at once, and after
-//! the term has changed; nothing that is said may run ahead of them.
+//! Asynchronous persistence (thesis §10.2.1: writing to the leader's disk in parallel; Figure 2: "updated on stable
+//! storage before responding"). Completions arrive late, coalesced, or after a term change; no message may claim more
+//! than is durable.
 
 use engine::ids::{LogIndex, NodeId};
 use engine::raft::{AppendOutcome, Body, RoleName};
@@ -12,7 +12,7 @@ use tests::messages::{
 };
 use tests::solo::Solo;
 
-/// How far the member said its log to be equal, message by message.
+/// The match index of each acknowledgement sent.
 fn acknowledged(solo: &mut Solo) -> Vec<u64> {
     let sent = solo.take_sent();
     let outcomes = sent.iter().filter_map(|(_, message)| outcome_of(message));
@@ -31,8 +31,8 @@ fn slow_follower() -> Solo {
     solo
 }
 
-/// Figure 2: a follower acknowledges an entry when it is durable, and not before; a heartbeat in
-/// between is answered with what is.
+/// Figure 2: a follower acknowledges an entry only once it is durable. Until then it answers heartbeats with its
+/// durable index.
 #[test]
 fn a_follower_acknowledges_what_is_durable_as_it_becomes_durable() {
     let mut solo = slow_follower();
@@ -49,8 +49,8 @@ fn a_follower_acknowledges_what_is_durable_as_it_becomes_durable() {
     assert_eq!(acknowledged(&mut solo), [4], "two at once are one answer");
 }
 
-/// Row: coalesced and repeated completions. The last one stands for all before it; those that come
-/// after it, again, or of nothing that was issued, change nothing.
+/// Case: coalesced and repeated completions. A completion covers all earlier persists. Late and repeated completions
+/// change nothing, and none covers a persist that is not issued yet.
 #[test]
 fn completions_may_be_coalesced_repeated_and_out_of_order() {
     let mut solo = slow_follower();
@@ -66,13 +66,13 @@ fn completions_may_be_coalesced_repeated_and_out_of_order() {
     }
     solo.report(IoId(ios[2].0 + 99));
     assert_eq!((acknowledged(&mut solo), solo.raft.durable_index()), (vec![4], LogIndex(4)));
-    // What is issued later is not durable by that.
+    // That completion does not cover persists issued later.
     solo.hear(2, append(1, position(1, 4), 1, records(5, &[1])));
     assert_eq!((acknowledged(&mut solo), solo.raft.durable_index()), (vec![], LogIndex(4)));
 }
 
-/// Row: completions out of order with term changes. Entries that were replaced while they were on
-/// their way count for nothing; those that stayed do.
+/// Case: completions out of order with term changes. A completion counts only for the entries that were not replaced
+/// while being written.
 #[test]
 fn a_late_completion_counts_only_for_what_was_not_replaced() {
     let mut solo = slow_follower();
@@ -87,7 +87,7 @@ fn a_late_completion_counts_only_for_what_was_not_replaced() {
     assert_eq!(acknowledged(&mut solo), [2, 3], "one after the other, as the disk had them");
 }
 
-/// Row: the append ABA race. Entries are replaced and then put back by a later leader while all of it
+/// Case: the append ABA race. Entries are replaced and then put back by a later leader while all of it
 /// is on its way to the disk. The first completion must not vouch for the third write: in between the
 /// disk holds the second.
 #[test]
@@ -100,15 +100,15 @@ fn a_completion_does_not_vouch_for_equal_entries_that_were_written_again() {
     for (flushed, durable) in [(1, 1), (1, 1), (1, 3)] {
         solo.flush(flushed);
         assert_eq!(solo.raft.durable_index(), LogIndex(durable));
-        // A crash now keeps at least what was said to be durable.
+        // A crash now keeps at least the entries reported as durable.
         let again = Solo::on_disk(settings(1, 3, 2), solo.image.clone());
         assert_eq!(again.log()[..durable as usize], [1, 1, 1][..durable as usize]);
     }
     assert_eq!(acknowledged(&mut solo), [1, 3]);
 }
 
-/// Row: the same after they were durable. A replacement that is on its way takes back what was durable,
-/// and putting the old entries back makes them durable only when that is written.
+/// Case: the ABA race on durable entries. A pending replacement lowers the durable index, and the old entries, once put
+/// back, are durable only after they are written again.
 #[test]
 fn durable_entries_that_are_being_replaced_are_durable_no_more() {
     let mut solo = slow_follower();
@@ -144,7 +144,7 @@ fn a_leader_counts_itself_only_for_what_is_durable() {
     assert_eq!((solo.commit(), solo.raft.durable_index()), (3, LogIndex(2)));
 }
 
-/// Row: a leader with an unpersisted tail. It crashes, comes back without the tail that the others
+/// Case: a leader with an unpersisted tail. It crashes, comes back without the tail that the others
 /// committed, and gets it from the next leader.
 #[test]
 fn a_leader_that_forgets_its_tail_gets_it_back_from_the_others() {
@@ -167,8 +167,8 @@ fn a_leader_that_forgets_its_tail_gets_it_back_from_the_others() {
     assert_eq!(group.member(1).raft.commit_index(), LogIndex(4));
 }
 
-/// Row: a follower with an unpersisted tail. What it never acknowledged may be lost with it, and the
-/// leader, which did not count it, sends it again.
+/// Case: a follower with an unpersisted tail. A crash may drop its unacknowledged entries; the leader never counted
+/// them, and resends them.
 #[test]
 fn a_follower_that_forgets_its_tail_was_not_counted_for_it() {
     let mut group = Group::new(3).with_manual_timers();
@@ -187,8 +187,8 @@ fn a_follower_that_forgets_its_tail_was_not_counted_for_it() {
     assert_eq!((group.log(2), group.member(1).raft.commit_index()), (vec![1, 1], LogIndex(2)));
 }
 
-/// Row: a new leader with an unpersisted tail. Neither its vote for itself nor its request for others,
-/// which state its log, go out before term, vote and tail are durable.
+/// Case: a new leader with an unpersisted tail. A candidate neither counts its own vote nor sends vote requests, which
+/// describe its log, before term, vote and tail are durable.
 #[test]
 fn a_candidate_with_an_unpersisted_tail_asks_when_it_is_durable() {
     let mut solo = slow_follower();
@@ -207,8 +207,8 @@ fn a_candidate_with_an_unpersisted_tail_asks_when_it_is_durable() {
     assert_eq!((solo.raft.role(), solo.raft.durable_index()), (RoleName::Leader, LogIndex(3)));
 }
 
-/// Row: a new leader with an unpersisted tail. Its own first entry is not durable yet; what the others
-/// acknowledge commits nothing that it would have to count itself for.
+/// Case: a new leader with an unpersisted tail. It does not count towards the quorum for its first entry until that
+/// entry is durable.
 #[test]
 fn a_new_leader_commits_its_first_entry_when_a_majority_has_it_durably() {
     let mut solo = Solo::in_role(RoleName::Candidate, 3, 2, &[1]);
@@ -220,8 +220,8 @@ fn a_new_leader_commits_its_first_entry_when_a_majority_has_it_durably() {
     assert_eq!(solo.commit(), 2);
 }
 
-/// Figure 2: the vote is on the disk before it is sent; the same to two candidates, the second of a
-/// later term, comes out in the order of the terms, and never twice for one term.
+/// Figure 2: a vote is durable before it is sent. Votes for two candidates in successive terms are sent in term order,
+/// one per term.
 #[test]
 fn votes_wait_for_the_disk_each_for_its_own_term() {
     let mut solo = Solo::with_log(3, 1, &[1]);
@@ -250,8 +250,7 @@ fn a_vote_that_was_not_durable_was_not_given() {
     assert_eq!(answer, [(3, vote_response(2, true))]);
 }
 
-/// §5.3: what is committed is known across a restart as far as it was noted, and never taken from what
-/// the disk does not hold.
+/// §5.3: the persisted commit index survives a restart, but is capped at the end of the recovered log.
 #[test]
 fn the_noted_commit_index_never_exceeds_the_recovered_log() {
     let mut image = tests::image::Image::with_log(1, &[1, 1]);

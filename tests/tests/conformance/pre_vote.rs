@@ -9,8 +9,8 @@ use tests::image::Image;
 use tests::messages::{append, position, pre_vote_request, pre_vote_response};
 use tests::solo::Solo;
 
-/// Lets whoever is due first act, and everything arrive among `reachable`, until one of them leads
-/// and all of them follow it. Fails after as many deadlines as would be twenty elections.
+/// Fires the earliest timer and delivers all messages among `reachable`, until they agree on a leader. Fails after
+/// twenty elections' worth of timeouts.
 fn elect_somebody(group: &mut Group, reachable: &[u64]) -> u64 {
     for _ in 0..20 * reachable.len() {
         let due = reachable.iter().min_by_key(|node| group.member(**node).raft.next_deadline());
@@ -25,14 +25,14 @@ fn elect_somebody(group: &mut Group, reachable: &[u64]) -> u64 {
     panic!("no leader: {:?} in {:?}", group.roles(), group.terms());
 }
 
-/// Row: split vote. A pre-vote that half the group answers decides nothing and raises no term; the
+/// Case: split vote. A pre-vote that half the group answers decides nothing and raises no term; the
 /// next one does.
 #[test]
 fn a_split_pre_vote_raises_no_term_and_is_resolved() {
     let mut group = Group::new(4).with_manual_timers();
     group.time_out(1);
     group.time_out(2);
-    // 3 answers only 1, and 4 only 2: two promises each, with their own, of four.
+    // 3 answers only 1, and 4 only 2: each has two of four pre-votes, including its own.
     group.drop_packets_between(1, 2);
     group.drop_packets_between(2, 3);
     group.drop_packets_between(1, 4);
@@ -42,14 +42,13 @@ fn a_split_pre_vote_raises_no_term_and_is_resolved() {
     elect_somebody(&mut group, &[1, 2, 3, 4]);
 }
 
-/// Row: split vote. Candidates that split the real votes go back to asking, so that the terms spent
-/// are those of the votes.
+/// Case: split vote. After a split vote the candidates return to pre-voting, so only real elections use up terms.
 #[test]
 fn a_split_vote_is_resolved_in_a_later_term() {
     let mut group = Group::new(2).with_manual_timers();
     group.time_out(1);
     group.time_out(2);
-    // Each promises the other, and so both vote for themselves in term 1.
+    // Each grants the other a pre-vote, so both vote for themselves in term 1.
     group.settle();
     assert_eq!(group.terms(), [1, 1]);
     assert_eq!(group.roles(), [RoleName::Follower; 2], "each refused the other");
@@ -57,8 +56,8 @@ fn a_split_vote_is_resolved_in_a_later_term() {
     assert_eq!(group.terms(), [2, 2]);
 }
 
-/// Thesis §4.2.3 and §9.6: a promise is refused while a leader was heard within the shortest election
-/// timeout, however good the log, and given after (row: with check-quorum).
+/// Thesis §4.2.3 and §9.6: within the minimum election timeout of hearing from a leader, a pre-vote is refused however
+/// good the log; afterwards it is granted (case: with check-quorum).
 #[test]
 fn no_promise_is_given_while_a_leader_is_heard() {
     for (waited_ms, is_granted) in [(0, false), (99, false), (100, true)] {
@@ -71,7 +70,7 @@ fn no_promise_is_given_while_a_leader_is_heard() {
     }
 }
 
-/// Thesis §9.6: a promise needs a newer term and a log that is as good.
+/// Thesis §9.6: a pre-vote requires a later term and a log that is at least as up to date.
 #[test]
 fn a_promise_needs_a_later_term_and_a_log_as_good() {
     let cases = [
@@ -87,7 +86,7 @@ fn a_promise_needs_a_later_term_and_a_log_as_good() {
     for (term, last, is_granted) in cases {
         let mut solo = Solo::with_log(3, 2, &[1, 2]);
         let answer = solo.ask(3, pre_vote_request(term, last));
-        // A yes speaks of the term that was asked for, a no of the answerer's own (thesis §9.6).
+        // A grant carries the requested term, a refusal the responder's own (thesis §9.6).
         let expected = pre_vote_response(if is_granted { term } else { 2 }, is_granted);
         assert_eq!(answer, [(3, expected)], "{term} {last:?}");
     }
@@ -103,12 +102,12 @@ fn a_majority_of_refusals_ends_the_attempt() {
         solo.hear(voter, pre_vote_response(3, false));
         assert_eq!(solo.standing(), (role, 3, None));
     }
-    // Promises that come now are of an attempt that is over.
+    // Late pre-votes for the finished attempt are ignored.
     solo.hear(5, pre_vote_response(4, true));
     assert_eq!(solo.raft.role(), RoleName::Follower);
 }
 
-/// Thesis §9.6: promises are not votes: a member may promise several, and promises nothing away.
+/// Thesis §9.6: pre-votes are not binding. A member may grant several, and keeps its real vote.
 #[test]
 fn a_promise_binds_to_nothing() {
     let mut solo = Solo::with_log(3, 1, &[]);
@@ -120,8 +119,8 @@ fn a_promise_binds_to_nothing() {
     assert_eq!(solo.durable(), HardState { term: engine::ids::Term(1), ..HardState::default() });
 }
 
-/// Row: migration from no pre-vote. A member that had raised its term without asking, as before there
-/// was pre-vote, takes its leader over the term and comes back into the group.
+/// Case: migration from no pre-vote. A member that raised its term without a pre-vote brings the leader up to that term
+/// and rejoins the group.
 #[test]
 fn a_member_that_campaigned_without_asking_comes_back() {
     let mut group = Group::new(3).with_manual_timers();
@@ -139,15 +138,15 @@ fn a_member_that_campaigned_without_asking_comes_back() {
     assert_eq!(group.member(leader).raft.commit_index(), group.member(leader).raft.last_index());
 }
 
-/// Row: stuck pre-candidate is freed. One whose term is higher than the leader's asks in vain, as all
-/// others hear the leader; its refusal of the leader's heartbeat brings the leader to the term.
+/// Case: stuck pre-candidate is freed. A member with a higher term than the leader's gets no pre-votes, since the
+/// others hear from the leader. The leader learns the term when the member rejects a heartbeat.
 #[test]
 fn a_stuck_pre_candidate_is_freed() {
     let mut group = Group::new(3).with_manual_timers();
     group.elect(1);
     group.member(3).image.hard_state.term = engine::ids::Term(7);
     group.crash(3, 0);
-    // Asking does not help: the others do not even learn of the term.
+    // Pre-vote requests do not help: the others do not even adopt the term.
     group.run_among(&[1, 2], 200);
     for node in [1, 2] {
         group.say(3, node, pre_vote_request(8, position(1, 1)));
@@ -162,7 +161,7 @@ fn a_stuck_pre_candidate_is_freed() {
     assert!(group.member(leader).raft.term().0 > 7);
 }
 
-/// Row: deadlock cases of mixed terms and logs. Whatever terms and logs three members start with, any
+/// Case: deadlock cases of mixed terms and logs. Whatever terms and logs three members start with, any
 /// two of them elect one of those with the newest log.
 #[test]
 fn no_mixture_of_terms_and_logs_is_a_deadlock() {

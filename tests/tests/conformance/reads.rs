@@ -23,7 +23,7 @@ fn rounds(solo: &mut Solo, to: u64) -> Vec<u64> {
     solo.take_sent().into_iter().filter_map(round).collect()
 }
 
-/// The same answer to an append of a read round.
+/// Sets the read round of an append response.
 fn in_round(round: u64, mut answer: Message) -> Message {
     if let Body::AppendResponse { round: answered, .. } = &mut answer.body {
         *answered = round;
@@ -48,8 +48,8 @@ fn a_read_is_answered_once_a_quorum_has_confirmed_its_round() {
     assert_eq!(solo.reads, [(7, 1)]);
 }
 
-/// Thesis §6.4: what was sent before the read came confirms nothing for it; reads that come while a
-/// round is under way share the next.
+/// Thesis §6.4: heartbeats sent before a read arrived do not confirm it. Reads that arrive during a round share the
+/// next round.
 #[test]
 fn a_round_that_began_before_the_read_does_not_count_for_it() {
     let mut solo = Solo::replicating(3, 1, &[]);
@@ -67,14 +67,14 @@ fn a_round_that_began_before_the_read_does_not_count_for_it() {
     assert_eq!(solo.reads, [(1, 1)], "a late answer to the first round");
     solo.hear(3, matched_in_round(1, 1, 2));
     assert_eq!(solo.reads, [(1, 1), (2, 1), (3, 1)]);
-    // Nobody confirms a round that was not begun.
+    // A response for a round that has not begun confirms nothing.
     solo.read(4);
     solo.hear(2, matched_in_round(1, 1, 99));
     assert_eq!(solo.reads.len(), 3);
 }
 
-/// §8 and thesis §6.4: "a leader must have the latest information on which entries are committed" and has
-/// not before its first entry is.
+/// §8 and thesis §6.4: "a leader must have the latest information on which entries are committed", which it lacks until
+/// its first entry is committed.
 #[test]
 fn a_new_leader_answers_no_read_before_its_first_commit() {
     let mut solo = Solo::in_role(RoleName::Leader, 3, 5, &[1, 1]);
@@ -89,7 +89,7 @@ fn a_new_leader_answers_no_read_before_its_first_commit() {
     assert_eq!(solo.reads, [(1, 3)]);
 }
 
-/// A majority of one needs nobody.
+/// A single member is its own majority.
 #[test]
 fn a_single_member_answers_reads_at_once() {
     let mut solo = Solo::replicating(1, 1, &[]);
@@ -97,7 +97,7 @@ fn a_single_member_answers_reads_at_once() {
     assert_eq!(solo.reads, [(1, 1)]);
 }
 
-/// Row: with learners. They get the round and confirm nothing (thesis §4.2.1: "not counted towards
+/// Case: with learners. They get the round and confirm nothing (thesis §4.2.1: "not counted towards
 /// majorities").
 #[test]
 fn learners_do_not_confirm_reads() {
@@ -116,8 +116,8 @@ fn learners_do_not_confirm_reads() {
     assert_eq!(solo.reads, [(1, 1)]);
 }
 
-/// Row: reads released when the quorum shrinks. Once the silent members are gone, what is left of the
-/// quorum is enough, without a further answer.
+/// Case: reads released when the quorum shrinks. Once the silent members are removed, the smaller quorum confirms the
+/// read without a further response.
 #[test]
 fn reads_are_released_when_the_quorum_shrinks() {
     let mut solo = Solo::replicating(3, 1, &[]);
@@ -126,7 +126,7 @@ fn reads_are_released_when_the_quorum_shrinks() {
     let change = Change { steps, leave: Leave::Automatic };
     solo.change(&ChangeRequest::Change(change)).expect("a legal change");
     assert_eq!(solo.reads, []);
-    // Member 2 takes the joint membership; it answers what was sent before the read.
+    // Member 2 acknowledges the joint membership, in a round from before the read.
     solo.hear(2, matched_in_round(1, 2, 0));
     solo.wait(0);
     assert!(!solo.raft.membership().is_joint(), "the leader left the joint membership by itself");
@@ -134,8 +134,7 @@ fn reads_are_released_when_the_quorum_shrinks() {
     assert_eq!(solo.reads.first().map(|(token, _)| *token), Some(1));
 }
 
-/// Row: memory of pending reads is freed. A leader that leads no more fails them all, those under way
-/// and those that wait.
+/// Case: memory of pending reads is freed. A deposed leader fails all reads, both in the current round and queued.
 #[test]
 fn reads_of_a_deposed_leader_fail() {
     for message in [append(2, position(0, 0), 0, Vec::new()), vote_response(2, false)] {
@@ -146,14 +145,13 @@ fn reads_of_a_deposed_leader_fail() {
         solo.hear(2, message);
         solo.reads_failed.sort_unstable();
         assert_eq!((solo.reads_failed.clone(), solo.reads.clone()), (vec![1, 2, 3], vec![]));
-        // The answers to its rounds come to nothing.
+        // Late responses to its rounds have no effect.
         solo.hear(2, matched_in_round(1, 1, 1));
         assert_eq!(solo.reads, []);
     }
 }
 
-/// Rounds count within a term: a leader that is elected again is not confirmed by answers to its former
-/// self.
+/// Rounds are numbered per term: responses from an earlier term do not confirm a re-elected leader.
 #[test]
 fn a_round_of_an_earlier_term_confirms_nothing() {
     let mut solo = Solo::replicating(3, 1, &[]);
@@ -175,7 +173,7 @@ fn follower() -> Solo {
     solo
 }
 
-/// The number of the one request that was sent to member 2.
+/// The id of the only read request sent to member 2.
 fn request_id(solo: &mut Solo) -> u64 {
     match &solo.take_sent()[..] {
         [(2, Message { body: Body::ReadRequest { id }, .. })] => *id,
@@ -207,8 +205,7 @@ fn a_follower_asks_the_leader_from_where_on_it_may_answer() {
     assert_eq!(solo.reads, [(1, 4), (2, 5)]);
 }
 
-/// The same on the leader: the follower's request waits for a round like any read, and a repetition is
-/// answered once.
+/// The leader's side: a follower's request waits for a round like any read, and a duplicated request is answered once.
 #[test]
 fn a_leader_answers_a_follower_after_a_round() {
     let mut solo = Solo::replicating(3, 1, &[]);
@@ -227,8 +224,8 @@ fn a_leader_answers_a_follower_after_a_round() {
     assert_eq!(answers(sent), [(2, read_response(1, 71, 1))]);
 }
 
-/// Row: memory of pending reads is freed, on followers: a new leader does not know of what was asked of
-/// the old one, and who campaigns has no leader to ask.
+/// Case: memory of pending reads is freed, on followers. A new leader knows nothing of requests to the old one, and a
+/// candidate has no leader to ask.
 #[test]
 fn reads_of_a_follower_fail_when_its_leader_is_gone() {
     let mut solo = follower();
@@ -269,7 +266,7 @@ fn lease_settings(drift_ppm: u32) -> Settings {
     Settings { lease_drift_ppm: Some(drift_ppm), ..settings(1, 3, 1) }
 }
 
-/// An answer to an append of a read round, by a follower that promised so much.
+/// An append response in `round`, from a follower that promises to elect no other leader for `promise_ms`.
 fn promising(promise_ms: u32, round: u64) -> Message {
     let standing = Standing { promise_ms, ..STANDING };
     let outcome = AppendOutcome::Matched { match_index: LogIndex(1) };
@@ -286,8 +283,8 @@ fn leaseholder(drift_ppm: u32) -> Solo {
     solo
 }
 
-/// Thesis §6.4.1: with a lease no round is needed, until an election timeout, less the drift of clocks,
-/// after a heartbeat went out that a quorum has confirmed.
+/// Thesis §6.4.1: under a lease no round is needed. The lease lasts one election timeout, minus clock drift, from the
+/// sending of a heartbeat that a quorum confirmed.
 #[test]
 fn under_a_lease_a_read_is_answered_at_once() {
     for (drift_ppm, waited_ms, is_held) in
@@ -300,8 +297,8 @@ fn under_a_lease_a_read_is_answered_at_once() {
     }
 }
 
-/// Thesis §6.4.1: a lease is not relied on where it may not hold: while leadership is handed over and
-/// ever after in the term, with a clock that goes wrong, and before the first commit.
+/// Thesis §6.4.1: a lease is not used where it may be invalid: from the start of a leadership transfer to the end of
+/// the term, with a faulty clock, and before the first commit.
 #[test]
 fn a_lease_is_given_up_with_a_transfer_or_a_bad_clock() {
     let mut solo = leaseholder(0);
@@ -316,7 +313,7 @@ fn a_lease_is_given_up_with_a_transfer_or_a_bad_clock() {
     assert_eq!((solo.transfers_ended.len(), solo.reads.len()), (1, 1));
     solo.read(2);
     assert_eq!(solo.reads.len(), 1, "member 2 may still be told late");
-    // Before the target is told, too.
+    // Even before `TimeoutNow` is sent.
     let mut solo = leaseholder(0);
     solo.propose();
     assert_eq!(solo.transfer(Some(2)), Ok(Some(2)));
@@ -328,8 +325,8 @@ fn a_lease_is_given_up_with_a_transfer_or_a_bad_clock() {
     assert_eq!(solo.reads, []);
 }
 
-/// Thesis §6.4.1 rests on the word of a quorum. While leases are turned on, or an election timeout is
-/// changed, node by node, some have given none, or a shorter one.
+/// Thesis §6.4.1 relies on a quorum's promises. During a rolling change that enables leases or alters the election
+/// timeout, some nodes promise nothing, or a shorter time.
 #[test]
 fn a_lease_rests_on_those_who_promised_as_much() {
     for (promise_ms, is_held) in [(0, false), (99, false), (100, true), (150, true)] {
@@ -342,8 +339,8 @@ fn a_lease_rests_on_those_who_promised_as_much() {
     }
 }
 
-/// Thesis §6.4.1 rests on §4.2.3: who heard a leader elects no other for an election timeout, whatever
-/// happens meanwhile: a message of a later term, or a restart.
+/// Thesis §6.4.1 relies on §4.2.3: a member that heard from a leader elects no other for an election timeout, even
+/// after a message from a later term or a restart.
 #[test]
 fn a_voter_keeps_its_word_to_a_leader_that_reads_under_a_lease() {
     let heard = || {
@@ -354,7 +351,7 @@ fn a_voter_keeps_its_word_to_a_leader_that_reads_under_a_lease() {
     };
     let refuses = |solo: &mut Solo| {
         let term = solo.raft.term().0;
-        // In its own term too, which somebody else may be a candidate of.
+        // Also in its current term, in which another member may be a candidate.
         for asked in [term, term + 1] {
             let promise = solo.ask(3, pre_vote_request(asked, position(9, 9)));
             let vote = solo.ask(3, vote_request(asked, position(9, 9)));
@@ -364,18 +361,18 @@ fn a_voter_keeps_its_word_to_a_leader_that_reads_under_a_lease() {
     };
     let mut solo = heard();
     refuses(&mut solo);
-    // The refusal of an earlier question of its own comes late, in a later term.
+    // A late refusal of its own earlier pre-vote request raises its term.
     let mut solo = heard();
     solo.hear(3, pre_vote_response(9, false));
     assert_eq!(solo.raft.term().0, 9);
     refuses(&mut solo);
-    // It restarts, and cannot know whom it heard.
+    // After a restart it cannot know whether it just heard from a leader.
     let mut solo = heard().restarted(lease_settings(0));
     refuses(&mut solo);
     solo.now = solo.now + Micros::from_millis(100);
     let answer = solo.ask(3, vote_request(2, position(9, 9)));
     assert_eq!(answer, [(3, vote_response(2, true))]);
-    // The leader itself may release it (thesis §3.10), and then relies on no lease.
+    // A transfer releases the voter from its promise (thesis §3.10); the leader then uses no lease.
     let mut solo = heard();
     let answer = solo.ask(3, transfer_vote_request(2, position(9, 9)));
     assert_eq!(answer, [(3, vote_response(2, true))]);

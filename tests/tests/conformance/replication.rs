@@ -21,7 +21,7 @@ fn a_new_entry_goes_out_to_every_follower_at_once() {
 }
 
 /// §5.3: an entry is committed "once the leader that created the entry has replicated it on a majority
-/// of the servers"; the leader is one of them (row: acknowledges commits).
+/// of the servers"; the leader is one of them (case: acknowledges commits).
 #[test]
 fn an_entry_is_committed_once_a_majority_has_it() {
     for (members, has_it, is_committed) in [
@@ -61,8 +61,8 @@ fn the_commit_index_is_what_brute_force_finds_after_any_order_of_answers_and_flu
     }
 }
 
-/// Member 1 leads, with one entry on its disk and two on the way there. Then one member after another, the
-/// leader too, says up to where it stores everything; less than before, if the word is an old one.
+/// Member 1 leads, with one entry durable and two being written. The members, including the leader, then report their
+/// durable indexes in `order`; a stale report may be lower than an earlier one.
 fn check_commits(members: u64, order: &[(u64, u64)]) {
     let mut solo = Solo::in_role(RoleName::Leader, members, 1, &[]);
     solo.is_disk_slow = true;
@@ -97,8 +97,8 @@ fn a_commit_commits_everything_before_it() {
     }
 }
 
-/// §5.3: "once a follower learns that a log entry is committed, it applies the entry": up to what the
-/// leader has committed, and to what this append has shown to be equal (Figure 2).
+/// §5.3: "once a follower learns that a log entry is committed, it applies the entry": up to the leader's commit index,
+/// but only as far as this append has shown the logs to match (Figure 2).
 #[test]
 fn a_follower_commits_what_the_leader_has_and_the_append_validates() {
     for (entries, commit, expected) in [
@@ -112,11 +112,11 @@ fn a_follower_commits_what_the_leader_has_and_the_append_validates() {
         let mut solo = Solo::new(3);
         solo.hear(2, append(1, position(0, 0), commit, records(1, entries)));
         assert_eq!(solo.commit(), expected, "{entries:?}, {commit}");
-        // It never takes a commit back.
+        // The commit index never decreases.
         solo.hear(2, append(1, position(0, 0), 0, Vec::new()));
         assert_eq!(solo.commit(), expected);
     }
-    // Nor does what lies after the validated part count, though the follower has it.
+    // Entries after the validated prefix are not committed, even though the follower has them.
     let mut solo = Solo::with_log(3, 1, &[1, 1, 1]);
     solo.hear(2, append(2, position(1, 1), 3, Vec::new()));
     assert_eq!(solo.commit(), 1);
@@ -125,7 +125,7 @@ fn a_follower_commits_what_the_leader_has_and_the_append_validates() {
 }
 
 /// §5.3: "if the follower does not find an entry in its log with the same index and term, then it
-/// refuses the new entries" (row: the append check). The refusal says up to where the logs may agree.
+/// refuses the new entries" (case: the append check). The refusal says up to where the logs may agree.
 #[test]
 fn entries_are_taken_only_after_an_equal_entry() {
     for (previous, answer) in [
@@ -147,8 +147,8 @@ fn entries_are_taken_only_after_an_equal_entry() {
     }
 }
 
-/// Figure 2, AppendEntries 3 and 4: a conflicting entry goes with all that follow it; entries that are
-/// there already stay, and so do those after them, since the append may be an old one.
+/// Figure 2, AppendEntries 3 and 4: a conflicting entry is deleted with all that follow it. Matching entries stay, and
+/// so do their successors, since the append may be stale.
 #[test]
 fn only_entries_that_conflict_are_replaced() {
     let cases: [(_, &[u64], &[u64], &[u64]); 7] = [
@@ -182,8 +182,8 @@ const FIGURE_7: [&[u64]; 6] = [
 ];
 const FIGURE_7_LEADER: &[u64] = &[1, 1, 1, 4, 4, 5, 5, 6, 6, 6];
 
-/// Delivers what the two say to one another until both are silent. Returns how often the follower
-/// refused, and how many appends with entries it took.
+/// Delivers messages between the two until both are idle. Returns the number of rejections and the number of non-empty
+/// appends.
 fn exchange(leader: &mut Solo, follower: &mut Solo) -> (usize, usize) {
     let (mut refusals, mut appends) = (0, 0);
     let id = follower.raft.node().0;
@@ -194,7 +194,7 @@ fn exchange(leader: &mut Solo, follower: &mut Solo) -> (usize, usize) {
                 follower.hear(1, message);
             }
         }
-        // What the leader no longer has in memory it reads back.
+        // The leader reads uncached entries from its disk.
         for (to, first) in std::mem::take(&mut leader.fetches) {
             if to == id {
                 let read = leader.image.log[first as usize - 1..].iter().take(3).cloned();
@@ -230,7 +230,7 @@ fn every_follower_of_figure_7_is_brought_to_the_leaders_log_by_probing() {
         let (refusals, _) = exchange(&mut leader, &mut follower);
         assert_eq!(follower.log(), leader.log(), "({name})");
         assert_eq!(follower.log(), [1, 1, 1, 4, 4, 5, 5, 6, 6, 6, 8]);
-        // (c) and (d) have the leader's last entry of old; what they have beyond it is replaced.
+        // (c) and (d) have the leader's last entry from before its term; their later entries are replaced.
         let expected = if matches!(name, 'c' | 'd') { 0 } else { 1 };
         assert_eq!(refusals, expected, "({name})");
         assert_eq!(leader.commit(), 11, "the two are a majority of three");
@@ -252,7 +252,7 @@ fn every_follower_of_figure_7_is_brought_to_the_leaders_log_by_replicating() {
         assert_eq!((refusals, appends > 0), (0, true), "({name})");
         assert_eq!(follower.log(), leader.log(), "({name})");
         assert_eq!(leader.commit(), 11);
-        // Nothing that was equal was rewritten.
+        // No matching entry was rewritten.
         let equal = log.iter().zip(leader.log()).take_while(|(a, b)| **a == *b).count() as u64;
         let cut_at = (equal < log.len() as u64).then_some(equal + 1);
         assert_eq!(follower.truncations, Vec::from_iter(cut_at), "({name})");
@@ -295,14 +295,14 @@ fn logs(len: usize, terms: u64) -> Vec<Vec<u64>> {
 
 /// §5.3, its last paragraphs: "the leader can decrement nextIndex to bypass all of the conflicting
 /// entries in that term; one AppendEntries RPC will be required for each term with conflicting
-/// entries, rather than one RPC per entry". For all pairs of small logs that can be.
+/// entries, rather than one RPC per entry". For all pairs of small logs that can occur.
 #[test]
 fn a_refusal_bypasses_a_whole_term_at_once() {
     let all = logs(5, 3);
     let mut pairs = 0;
     for ours in &all {
         for theirs in &all {
-            // Log Matching (Figure 3): what is equal at an index is equal before it.
+            // Log Matching (Figure 3): logs that match at an index match before it.
             let equal = ours.iter().zip(theirs).take_while(|(a, b)| a == b).count();
             let rest = ours.iter().zip(theirs).skip(equal);
             if rest.clone().any(|(a, b)| a == b) {
@@ -336,17 +336,17 @@ fn the_length_of_a_conflict_does_not_matter() {
     assert_eq!((refusals, follower.log()), (1, leader.log()));
 }
 
-/// §5.3: a refusal of something that was sent long ago says nothing of what was found out since.
+/// §5.3: a stale rejection does not override newer knowledge of the follower's log.
 #[test]
 fn a_stale_refusal_is_ignored() {
     let mut solo = Solo::replicating(3, 2, &[1, 1, 1]);
     solo.propose();
     solo.sent.clear();
-    // The follower is known to have these entries; when it lacked them is over.
+    // The follower is known to have these entries by now.
     for previous in 0..=4 {
         assert_eq!(solo.ask(2, rejected(2, previous, position(1, 1))), [], "{previous}");
     }
-    // Nor can it have refused what was not sent.
+    // A rejection of an entry that was never sent is ignored too.
     assert_eq!(solo.ask(2, rejected(2, 99, position(1, 1))), []);
     solo.propose();
     assert_eq!(solo.entries_sent_to(2), [[6]], "it is still replicating");
@@ -358,8 +358,8 @@ fn a_stale_refusal_is_ignored() {
     assert_eq!(solo.ask(2, rejected(2, 3, position(1, 1))), [], "the same once more");
 }
 
-/// Row: pause and resume. A follower whose log is not known is asked once at a time; entries wait until
-/// it has answered, and then all go out.
+/// Case: pause and resume. A follower whose log is unknown gets one probe at a time. Entries wait for its response, and
+/// are then all sent.
 #[test]
 fn replication_pauses_while_probing_and_resumes_with_the_answer() {
     let mut solo = Solo::in_role(RoleName::Leader, 3, 2, &[1]);
@@ -395,7 +395,7 @@ fn appends_in_any_order_end_in_the_leaders_log() {
             for (_, answer) in follower.take_sent().into_iter().rev() {
                 leader.hear(2, answer);
             }
-            // What was refused for coming too early, and forgotten since, shows at the heartbeat.
+            // The next heartbeat reveals the entries that were rejected for arriving too early.
             leader.time_out();
             exchange(&mut leader, &mut follower);
             assert_eq!(follower.log(), [1, 2, 2, 2, 2, 2], "{order:?}");
@@ -404,7 +404,7 @@ fn appends_in_any_order_end_in_the_leaders_log() {
     }
 }
 
-/// Row: reordered messages. An answer that was overtaken takes nothing back.
+/// Case: reordered messages. A stale acknowledgement does not lower the match index.
 #[test]
 fn an_old_acknowledgement_takes_nothing_back() {
     let mut solo = Solo::replicating(3, 2, &[1]);
@@ -419,7 +419,7 @@ fn an_old_acknowledgement_takes_nothing_back() {
     assert_eq!(solo.entries_sent_to(2), [[5]]);
 }
 
-/// Row: old messages. An append of a deposed leader changes nothing, whatever it holds.
+/// Case: old messages. An append of a deposed leader changes nothing, whatever it holds.
 #[test]
 fn an_append_of_a_deposed_leader_changes_nothing() {
     let mut group = Group::new(3).with_manual_timers();
@@ -438,7 +438,7 @@ fn an_append_of_a_deposed_leader_changes_nothing() {
     assert_eq!((group.leader(), group.terms()), (Some(1), vec![3, 3, 3]));
 }
 
-/// Row: a heartbeat response recovers from probing. A probe or its answer may be lost; every heartbeat
+/// Case: a heartbeat response recovers from probing. A probe or its answer may be lost; every heartbeat
 /// asks again, and its answer starts the flow of entries.
 #[test]
 fn a_lost_probe_is_made_good_by_the_next_heartbeat() {
@@ -453,7 +453,7 @@ fn a_lost_probe_is_made_good_by_the_next_heartbeat() {
     assert_eq!(solo.entries_sent_to(2), [[2]]);
 }
 
-/// Row: reordered and lost messages. A lost append shows in the refusal of the next heartbeat, and is
+/// Case: reordered and lost messages. A lost append shows in the refusal of the next heartbeat, and is
 /// sent again.
 #[test]
 fn a_lost_append_is_found_by_the_next_heartbeat() {
@@ -467,7 +467,7 @@ fn a_lost_append_is_found_by_the_next_heartbeat() {
     assert_eq!((refusals, follower.log()), (1, vec![1, 2, 2, 2]));
 }
 
-/// Row: lagging commit is announced. A follower that has every entry and missed that they were
+/// Case: lagging commit is announced. A follower that has every entry and missed that they were
 /// committed learns it by a heartbeat.
 #[test]
 fn a_commit_is_announced_though_no_entry_follows() {
@@ -481,7 +481,7 @@ fn a_commit_is_announced_though_no_entry_follows() {
     assert_eq!(follower.commit(), 2);
 }
 
-/// Row: slow follower. Entries that have left the leader's memory are read from its disk, once, and
+/// Case: slow follower. Entries that have left the leader's memory are read from its disk, once, and
 /// go out like all others; a read that failed is tried again.
 #[test]
 fn entries_that_left_the_memory_are_read_back_for_a_slow_follower() {
@@ -500,14 +500,14 @@ fn entries_that_left_the_memory_are_read_back_for_a_slow_follower() {
     assert_eq!(solo.entries_sent_to(2), [[2, 3]]);
     solo.hear(2, matched(2, 3));
     assert_eq!(std::mem::take(&mut solo.fetches), [(2, 4)]);
-    // What is in memory needs no disk.
+    // Cached entries need no fetch.
     solo.fetched(2, records(4, &[1]));
     solo.hear(2, matched(2, 4));
     assert_eq!((solo.entries_sent_to(2).concat(), solo.fetches), (vec![2, 3, 4, 5, 6], vec![]));
 }
 
-/// Row: stale self-ack after a term change. What a deposed leader's disk reports late never counts for
-/// what it appends when it leads again.
+/// Case: stale self-ack after a term change. A deposed leader's late disk completions never count for entries that it
+/// appends after re-election.
 #[test]
 fn a_late_flush_of_an_earlier_term_does_not_acknowledge_a_new_entry() {
     let mut solo = Solo::replicating(3, 2, &[1]);
@@ -533,8 +533,8 @@ fn a_late_flush_of_an_earlier_term_does_not_acknowledge_a_new_entry() {
     assert_eq!(solo.commit(), 4);
 }
 
-/// §5.3: "the leader never overwrites or deletes entries in its own log" (Leader Append-Only, Figure
-/// 3), and an append of its own term from elsewhere cannot be.
+/// §5.3: "the leader never overwrites or deletes entries in its own log" (Leader Append-Only, Figure 3), and no other
+/// member can legally send an append in its term.
 #[test]
 fn a_leader_takes_no_entries_in_its_own_term() {
     let mut solo = Solo::replicating(3, 2, &[1]);
@@ -542,7 +542,7 @@ fn a_leader_takes_no_entries_in_its_own_term() {
     assert_eq!((solo.log(), solo.commit(), solo.raft.is_leader()), (vec![1, 2], 2, true));
 }
 
-/// No section: an acknowledgement of more than there is can only be damage.
+/// No section: an acknowledgement beyond the end of the log can only be corrupt.
 #[test]
 fn an_acknowledgement_of_what_does_not_exist_is_ignored() {
     let mut solo = Solo::replicating(3, 2, &[1]);
@@ -552,8 +552,7 @@ fn an_acknowledgement_of_what_does_not_exist_is_ignored() {
     assert_eq!(solo.matched()[0], (2, 2));
 }
 
-/// No section: entries that do not follow one another, or whose terms fall or exceed their leader's,
-/// are not taken.
+/// No section: entries are rejected if they are not consecutive, or if their terms decrease or exceed the leader's.
 #[test]
 fn entries_that_no_leader_could_send_are_not_taken() {
     let gap = vec![record(1, 1), record(3, 1)];

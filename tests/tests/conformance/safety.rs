@@ -9,8 +9,8 @@ use tests::messages::{
 };
 use tests::solo::Solo;
 
-/// §5.4.1: "the voter denies its vote if its own log is more up-to-date than that of the candidate":
-/// by the last term, then by the length. Votes and promises alike.
+/// §5.4.1: "the voter denies its vote if its own log is more up-to-date than that of the candidate": by the last term,
+/// then by the length. This holds for votes and pre-votes alike.
 #[test]
 fn a_vote_needs_a_log_as_up_to_date_as_the_voters() {
     let cases: [(&[u64], _, bool); 14] = [
@@ -40,8 +40,8 @@ fn a_vote_needs_a_log_as_up_to_date_as_the_voters() {
     }
 }
 
-/// §5.4.1: what counts is the log, durable or not: an entry that is still on its way to the voter's
-/// disk may be acknowledged by the time the vote is.
+/// §5.4.1: the voter compares its whole log, durable or not, since an entry that is still being written may be
+/// acknowledged by the time the vote is sent.
 #[test]
 fn a_voter_judges_by_its_whole_log_durable_or_not() {
     let mut solo = Solo::with_log(3, 1, &[1]);
@@ -109,7 +109,7 @@ fn figure_8_an_old_entry_on_a_majority_is_not_committed() {
     assert_eq!(group.member(1).raft.commit_index(), LogIndex(0));
 }
 
-/// Figure 8, (d): rightly so, as S5 may still be elected by S2, S3 and S4 and replace it everywhere.
+/// Figure 8, (d): S5 may still be elected by S2, S3 and S4, and replace the entry of term 2 everywhere.
 #[test]
 fn figure_8_an_old_entry_on_a_majority_can_be_replaced() {
     let mut group = figure_8_at_c();
@@ -117,7 +117,7 @@ fn figure_8_an_old_entry_on_a_majority_can_be_replaced() {
     group.network.clear();
     group.now = group.now + engine::time::Micros::from_millis(100);
     for _ in 0..2 {
-        // Its term lags behind: at first it only learns that.
+        // S5's term is stale, so its first attempt only updates the term.
         group.time_out(5);
         group.settle();
     }
@@ -187,8 +187,8 @@ fn nothing_is_committed_without_an_entry_of_the_new_term() {
     assert_eq!(solo.commit(), 5);
 }
 
-/// State Machine Safety (Figure 3): what a follower knows to be committed no append takes away; such a
-/// one cannot come from a correct leader.
+/// State Machine Safety (Figure 3): no append replaces an entry that the follower knows to be committed. A correct
+/// leader never sends such an append.
 #[test]
 fn a_committed_entry_is_never_replaced() {
     let mut solo = Solo::with_log(3, 1, &[1, 1]);
@@ -196,7 +196,7 @@ fn a_committed_entry_is_never_replaced() {
     assert_eq!(solo.commit(), 2);
     solo.hear(3, append(2, position(1, 1), 2, records(2, &[2])));
     assert_eq!((solo.log(), solo.commit()), (vec![1, 1, 1], 2));
-    // What lies after the committed part may go.
+    // Entries after the commit index may be replaced.
     solo.hear(3, append(2, position(1, 2), 2, records(3, &[2])));
     assert_eq!(solo.log(), [1, 1, 2]);
 }

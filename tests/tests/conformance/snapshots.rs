@@ -1,5 +1,5 @@
-//! Snapshots (§7). Entries from before a snapshot's last may be kept, so that a follower goes on from the
-//! snapshot's base and gets the rest as entries.
+//! Snapshots (§7). The log may keep entries that a snapshot covers, so a follower continues from the snapshot's base
+//! and receives the rest as entries.
 
 use engine::ids::{LogIndex, NodeId};
 use engine::limits::SNAPSHOT_BYTES_MAX;
@@ -21,7 +21,7 @@ fn snapshot() -> Snapshot {
     snapshot_at(4, 2)
 }
 
-/// The same at `last`, with one before it at `base`.
+/// Such a leader's snapshot at `last`, after a previous one at `base`.
 fn snapshot_at(last: u64, base: u64) -> Snapshot {
     let mut leader = Solo::replicating(3, 2, &[1, 1]);
     for index in 4..=last {
@@ -51,8 +51,8 @@ fn hear_all(solo: &mut Solo, snapshot: &Snapshot) {
     }
 }
 
-/// Figure 13: the follower "discard[s] the entire log", takes the state, and goes on after the base. It
-/// says so like after an append, and what is in the state is committed.
+/// Figure 13: the follower "discard[s] the entire log", installs the state, and continues after the base. It responds
+/// as to an append, and treats the entries that the snapshot covers as committed.
 #[test]
 fn a_follower_begins_anew_from_a_snapshot() {
     let snapshot = snapshot();
@@ -72,7 +72,7 @@ fn a_follower_begins_anew_from_a_snapshot() {
         // The rest come as entries.
         let sent = solo.ask(2, append(2, position(1, 2), 4, records(3, &[2, 2])));
         assert_eq!((sent, solo.log()), (vec![(2, matched(2, 4))], vec![2, 2]));
-        // So it stands on the disk.
+        // All of this survives a restart.
         let again = solo.restarted(settings(1, 3, 2));
         assert_eq!(
             (again.raft.base(), again.commit(), again.log()),
@@ -81,8 +81,8 @@ fn a_follower_begins_anew_from_a_snapshot() {
     }
 }
 
-/// What would not fit into memory is not begun, and whoever watches is told: nothing else can help this
-/// member.
+/// A snapshot that would not fit into memory is rejected at its first piece and reported, since only the operator can
+/// help this member.
 #[test]
 fn a_snapshot_that_is_too_large_is_refused_aloud() {
     let mut snapshot = snapshot();
@@ -92,7 +92,7 @@ fn a_snapshot_that_is_too_large_is_refused_aloud() {
     assert_eq!(solo.too_large, [SNAPSHOT_BYTES_MAX + 1]);
 }
 
-/// Row: restore with learners and with outgoing voters. The membership of the snapshot counts, whatever
+/// Case: restore with learners and with outgoing voters. The membership of the snapshot counts, whatever
 /// the log said before.
 #[test]
 fn the_membership_of_the_snapshot_counts() {
@@ -113,7 +113,7 @@ fn the_membership_of_the_snapshot_counts() {
     }
 }
 
-/// Figure 13, step 6 and row "ignore an older one": if the log holds the snapshot's last entry, nothing is
+/// Figure 13, step 6 and case "ignore an older one": if the log holds the snapshot's last entry, nothing is
 /// discarded; what it covers is committed.
 #[test]
 fn a_snapshot_of_what_the_log_holds_already_is_not_taken() {
@@ -122,7 +122,7 @@ fn a_snapshot_of_what_the_log_holds_already_is_not_taken() {
     let sent = solo.ask(2, piece(2, &snapshot, 0, 100));
     assert_eq!((solo.commit(), solo.log(), solo.installed.len()), (4, vec![1, 1, 2, 2, 2], 0));
     assert_eq!(sent, [(2, matched(2, 4))], "not one further piece is wanted");
-    // One that is older than what is committed is no news either.
+    // A snapshot below the commit index is ignored too.
     let mut solo = follower(&[1, 1, 2, 2, 2]);
     solo.hear(2, append(2, position(2, 5), 5, Vec::new()));
     hear_all(&mut solo, &snapshot);
@@ -135,8 +135,8 @@ fn a_snapshot_of_what_the_log_holds_already_is_not_taken() {
     assert_eq!((solo.installed.len(), solo.commit()), (1, 6));
 }
 
-/// Row: several snapshots. The second comes while the first is on its way to a slow disk, from the same
-/// leader or from the next. Nobody is told of any entry before the disk has the second.
+/// Case: several snapshots. The second arrives, from the same leader or the next, while a slow disk writes the first.
+/// No entry is acknowledged until the second is durable.
 #[test]
 fn two_snapshots_in_quick_succession_count_for_nothing_until_the_second_is_durable() {
     let (first, second) = (snapshot_at(4, 2), snapshot_at(9, 7));
@@ -156,8 +156,8 @@ fn two_snapshots_in_quick_succession_count_for_nothing_until_the_second_is_durab
     }
 }
 
-/// Until its log has grown up to the snapshot's last entry, a member never campaigns, and gives its vote
-/// only to logs that reach it: it forgets nothing that it ever vouched for.
+/// Until its log reaches the snapshot's last entry, a member never campaigns, and votes only for logs that reach that
+/// entry. It thus honours all its earlier acknowledgements.
 #[test]
 fn a_log_that_lags_behind_its_snapshot_elects_nobody_who_lacks_it() {
     let mut solo = follower(&[]);
@@ -181,7 +181,7 @@ fn a_log_that_lags_behind_its_snapshot_elects_nobody_who_lacks_it() {
     assert_eq!(solo.raft.role(), RoleName::PreCandidate, "now it has all");
 }
 
-/// A snapshot tells the terms of the entries that are still to come; others are not taken for them.
+/// A snapshot records the terms of the entries after its base; entries with other terms are rejected.
 #[test]
 fn entries_up_to_the_snapshots_last_must_be_those_of_the_snapshot() {
     let mut solo = follower(&[]);
@@ -192,8 +192,8 @@ fn entries_up_to_the_snapshots_last_must_be_those_of_the_snapshot() {
     assert_eq!(solo.log(), [2, 2]);
 }
 
-/// Row: slow node restores. Pieces that are lost, doubled or overtaken are asked for again from where the
-/// bytes end.
+/// Case: slow node restores. After a dropped, duplicated or reordered piece, the follower requests the next offset that
+/// it needs.
 #[test]
 fn pieces_in_any_order_make_one_snapshot() {
     let snapshot = snapshot();
@@ -211,8 +211,8 @@ fn pieces_in_any_order_make_one_snapshot() {
     assert_eq!(solo.installed, std::slice::from_ref(&snapshot));
 }
 
-/// Row: snapshot in flight while leadership changes. Equal states have equal bytes, so that the next
-/// leader's pieces go on where the last one's ended; pieces of the deposed leader do not count.
+/// Case: snapshot in flight while leadership changes. Equal states have equal bytes, so the next leader resumes at the
+/// same offset. Pieces from the deposed leader are rejected.
 #[test]
 fn a_transfer_of_a_snapshot_goes_on_under_the_next_leader() {
     let snapshot = snapshot();
@@ -228,15 +228,15 @@ fn a_transfer_of_a_snapshot_goes_on_under_the_next_leader() {
     solo.hear(3, piece(5, &other, 100, 100));
     solo.hear(3, piece(5, &other, 200, 50));
     assert_eq!((solo.installed.len(), solo.raft.base()), (1, position(1, 1)));
-    // A different one starts from the front.
+    // A different snapshot restarts at offset 0.
     let mut solo = follower(&[]);
     solo.hear(2, piece(2, &snapshot, 0, 100));
     let sent = solo.ask(3, piece(5, &snapshot_at(5, 2), 100, 100));
     assert_eq!(sent, [(3, piece_response(5, position(2, 5), 0))]);
 }
 
-/// Row: failure. What is damaged where the leader read it comes no better a second time: the follower asks
-/// for another snapshot, and begins anew with whatever comes.
+/// Case: failure. Resending does not help if the snapshot is damaged on the leader, so the follower requests a newer
+/// one, and starts over with whichever arrives.
 #[test]
 fn a_damaged_snapshot_is_refused_and_a_newer_one_wanted() {
     let snapshot = snapshot();
@@ -253,8 +253,7 @@ fn a_damaged_snapshot_is_refused_and_a_newer_one_wanted() {
     assert_eq!(solo.installed, [snapshot]);
 }
 
-/// A leader of term 2 with six entries, all in its newest snapshot, of which the first five are gone:
-/// the one before it was made then.
+/// A leader of term 2 with snapshots at entries 5 and 6, whose first five entries are purged.
 fn leader() -> Solo {
     let mut solo = Solo::in_role(RoleName::Leader, 3, 2, &[1, 1, 1, 1]);
     solo.hear(3, matched(2, 5));
@@ -280,7 +279,7 @@ fn sent_pieces(solo: &mut Solo) -> Vec<(u64, usize)> {
     pieces.collect()
 }
 
-/// Row: provide while a follower is behind. A follower whose next entry is gone gets the snapshot, piece
+/// Case: provide while a follower is behind. A follower whose next entry is gone gets the snapshot, piece
 /// by piece, and no entries meanwhile; success shows as an answer to an append.
 #[test]
 fn a_follower_whose_next_entry_is_gone_gets_the_snapshot_and_then_entries() {
@@ -300,7 +299,7 @@ fn a_follower_whose_next_entry_is_gone_gets_the_snapshot_and_then_entries() {
     assert_eq!((flow(&solo), solo.entries_sent_to(2)), (FlowStatus::Replicate, vec![vec![7]]));
 }
 
-/// Row: abort. A follower that turns out to have what it needs gets entries, whatever is left of the
+/// Case: abort. A follower that turns out to have what it needs gets entries, whatever is left of the
 /// snapshot.
 #[test]
 fn a_snapshot_is_given_up_when_the_follower_does_without() {
@@ -320,8 +319,8 @@ fn a_snapshot_is_given_up_when_the_follower_does_without() {
     assert_eq!((solo.pieces.clone(), sent_pieces(&mut solo)), (vec![], vec![]));
 }
 
-/// Row: failure. Pieces or answers that were lost go again after an election timeout, from where the
-/// follower's bytes end; one that has restarted begins again.
+/// Case: failure. If pieces or responses are dropped, sending resumes at the follower's offset after an election
+/// timeout; that offset is 0 if the follower has restarted.
 #[test]
 fn lost_pieces_go_again() {
     for (answered, goes_on_at) in [(None, 0), (Some(100), 100), (Some(0), 0)] {
@@ -343,7 +342,7 @@ fn lost_pieces_go_again() {
     }
 }
 
-/// Row: failure. If the snapshot is gone when its next piece is to be read, a newer one has taken its
+/// Case: failure. If the snapshot is gone when its next piece is to be read, a newer one has taken its
 /// place: sending begins anew with that.
 #[test]
 fn a_snapshot_that_is_gone_is_replaced_by_the_newest() {
@@ -361,7 +360,7 @@ fn a_snapshot_that_is_gone_is_replaced_by_the_newest() {
     assert_eq!(solo.pieces.first(), Some(&(2, 7, 0, 100)));
 }
 
-/// Row: provide. A window bounds the pieces under way.
+/// Case: provide. A window bounds the pieces in flight.
 #[test]
 fn pieces_are_sent_ahead_of_the_answers_within_the_window() {
     let mut settings = settings(1, 3, 1);
@@ -385,8 +384,8 @@ fn pieces_are_sent_ahead_of_the_answers_within_the_window() {
     assert_eq!(sent(&mut solo), [(200, 100)]);
 }
 
-/// Row: request by a follower. One that cannot read its own log asks for a snapshot of all that it ever
-/// vouched for, and neither leads nor takes entries until it has it.
+/// Case: request by a follower. A follower with a damaged log requests a snapshot that covers all it ever acknowledged,
+/// and neither campaigns nor accepts entries until the snapshot arrives.
 #[test]
 fn a_member_with_a_damaged_log_asks_for_a_snapshot() {
     let mut solo = follower(&[1, 1, 2, 2]);
@@ -405,8 +404,8 @@ fn a_member_with_a_damaged_log_asks_for_a_snapshot() {
     assert_eq!((solo.installed.len(), solo.commit()), (1, 4));
 }
 
-/// The same on the leader: it has a snapshot made if its own is too old, and sends it though the entries
-/// are there.
+/// The leader's side: it requests a new snapshot if its own is too old, and sends it even though it still has the
+/// entries.
 #[test]
 fn a_leader_serves_a_follower_that_asks_for_a_snapshot() {
     let mut solo = Solo::replicating(3, 2, &[1, 1]);
@@ -415,15 +414,15 @@ fn a_leader_serves_a_follower_that_asks_for_a_snapshot() {
     solo.snapshot(BYTES);
     solo.hear(2, wants_snapshot(2, 3));
     assert!(matches!(flow(&solo), FlowStatus::Snapshot { received: 0, .. }));
-    assert_eq!(solo.matched()[0], (2, 0), "what it had, it has no more");
-    // Asking once more does not begin anew.
+    assert_eq!(solo.matched()[0], (2, 0), "the match index is reset");
+    // A repeated request does not restart the transfer.
     solo.read_piece();
     solo.hear(2, piece_response(2, position(2, 3), 100));
     solo.hear(2, wants_snapshot(2, 3));
     assert!(matches!(flow(&solo), FlowStatus::Snapshot { received: 100, .. }));
 }
 
-/// What a follower matched before its log was damaged, and what of it comes late, counts for nothing.
+/// Acknowledgements from before a follower's log was damaged are void, even if they arrive late.
 #[test]
 fn a_late_match_from_before_the_damage_counts_for_nothing() {
     let mut solo = Solo::replicating(3, 2, &[1, 1]);
@@ -431,16 +430,15 @@ fn a_late_match_from_before_the_damage_counts_for_nothing() {
     solo.hear(2, wants_snapshot(2, 3));
     assert_eq!(solo.matched()[0], (2, 0));
     solo.hear(2, matched(2, 3));
-    assert_eq!(solo.matched()[0], (2, 0), "said before");
+    assert_eq!(solo.matched()[0], (2, 0), "sent before the damage");
     assert!(matches!(flow(&solo), FlowStatus::Snapshot { .. }));
     solo.hear(2, matched_in_round(2, 3, 1));
-    assert_eq!(solo.matched()[0], (2, 3), "said after the snapshot was offered");
+    assert_eq!(solo.matched()[0], (2, 3), "sent after the snapshot was offered");
     assert_eq!(flow(&solo), FlowStatus::Replicate);
 }
 
-/// A follower that comes back answers appends of the term that it missed in the present one. The leader
-/// does not take that for a refusal of its own, which would cost a snapshot. (Found by the simulator in
-/// madsim, seed 7.)
+/// A returning follower answers appends from an earlier term with the current term. The leader must not mistake that
+/// for a rejection of its own append, which would cost a snapshot.
 #[test]
 fn a_refusal_of_an_older_terms_append_says_nothing_of_the_log() {
     let mut solo = Solo::replicating(3, 2, &[1, 1]);
@@ -451,8 +449,8 @@ fn a_refusal_of_an_older_terms_append_says_nothing_of_the_log() {
     }
 }
 
-/// Pieces that arrive after the follower has told that its log reaches the base take nothing back: the
-/// leader counts on what it was told. (The same seed.)
+/// Once a follower has acknowledged entries up to a snapshot's base, late pieces must not reset its log: the leader
+/// relies on the acknowledgement.
 #[test]
 fn a_snapshot_does_not_take_back_what_was_matched_in_this_term() {
     let mut solo = follower(&[1, 1]);
@@ -464,8 +462,8 @@ fn a_snapshot_does_not_take_back_what_was_matched_in_this_term() {
     assert_eq!(solo.installed.len(), 1, "this one is about entries that it lacks");
 }
 
-/// §7 in a group: a member that was away while the log went gets the snapshot, the rest as entries, and
-/// takes part.
+/// §7 in a group: a member that was unreachable while the log was purged gets the snapshot, then the remaining entries,
+/// and participates again.
 #[test]
 fn a_member_that_was_away_catches_up_by_a_snapshot() {
     for away in [2, 3] {
@@ -486,7 +484,7 @@ fn a_member_that_was_away_catches_up_by_a_snapshot() {
             group.settle_among(&others);
         }
         assert!(group.member(1).raft.base().index > LogIndex(20));
-        // What was sent while it was away is lost, and goes again after an election timeout.
+        // The pieces that it missed are resent after an election timeout.
         for _ in 0..15 {
             group.time_out(1);
             group.settle();
@@ -501,7 +499,7 @@ fn a_member_that_was_away_catches_up_by_a_snapshot() {
     }
 }
 
-/// Row: snapshot in flight while leadership changes, in a group; the follower crashes besides.
+/// Case: snapshot in flight while leadership changes, in a group; the follower crashes besides.
 #[test]
 fn a_snapshot_arrives_through_changes_of_leadership_and_crashes() {
     let mut group = Group::new(3).with_manual_timers();
@@ -543,14 +541,14 @@ fn a_snapshot_arrives_through_changes_of_leadership_and_crashes() {
     assert_eq!(raft(&group, 3), raft(&group, 2));
 }
 
-/// Probing goes no further back than the base: what lies before is committed, and so is equal.
+/// Probing stops at the base: earlier entries are committed, so they match.
 #[test]
 fn a_refusal_never_leads_before_the_base() {
     let mut solo = follower(&[]);
     hear_all(&mut solo, &snapshot());
     let sent = solo.ask(2, append(2, position(2, 9), 4, Vec::new()));
     assert_eq!(sent, [(2, lost(2, 9, position(1, 2)))]);
-    // An append from before the base is one from the base.
+    // An append that starts before the base is treated as starting at the base.
     let sent = solo.ask(2, append(2, position(0, 0), 4, records(1, &[1, 1, 2])));
     assert_eq!((sent, solo.log()), (vec![(2, matched(2, 3))], vec![2]));
 }

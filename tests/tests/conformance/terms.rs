@@ -9,7 +9,7 @@ use tests::messages::{
 };
 use tests::solo::Solo;
 
-/// Messages of `term` that bind whoever hears them to the term.
+/// Messages that make their receiver adopt `term`.
 fn binding(term: u64) -> Vec<Message> {
     vec![
         append(term, position(0, 0), 0, Vec::new()),
@@ -35,7 +35,7 @@ fn every_role_adopts_a_higher_term_and_follows() {
     }
 }
 
-/// Thesis §4.2.3: a leader hears itself, so a request for votes does not depose it; all others adopt
+/// Thesis §4.2.3: a leader counts as hearing from a leader, so a vote request does not depose it. All other roles adopt
 /// the candidate's term (Terms: adopt a higher term).
 #[test]
 fn a_vote_request_raises_the_term_of_all_but_a_leader() {
@@ -52,8 +52,8 @@ fn a_vote_request_raises_the_term_of_all_but_a_leader() {
     }
 }
 
-/// Thesis §9.6: "a server only increments its term if it first learns from a majority ... that they
-/// would be willing to grant"; being asked or promised commits nobody to the term.
+/// Thesis §9.6: "a server only increments its term if it first learns from a majority ... that they would be willing to
+/// grant"; neither a pre-vote request nor a grant makes its receiver adopt the term.
 #[test]
 fn pre_votes_raise_nobodys_term() {
     for role in ROLES {
@@ -84,7 +84,7 @@ fn a_message_of_a_stale_term_changes_nothing() {
             solo.hear(2, message.clone());
             assert_eq!(solo.standing(), before, "{role:?}, {message:?}");
             assert_eq!((solo.log(), solo.commit()), (log, commit), "{role:?}, {message:?}");
-            // Whoever lags behind does not put off an election either.
+            // A stale message does not reset the election timer either.
             assert_eq!(solo.raft.next_deadline(), deadline, "{role:?}, {message:?}");
         }
     }
@@ -111,8 +111,8 @@ fn whoever_asks_in_a_stale_term_is_told_the_new_one() {
     }
 }
 
-/// Figure 2, "persistent state ... updated on stable storage before responding": nothing is said in a
-/// new term before the term is durable, and everything once it is.
+/// Figure 2, "persistent state ... updated on stable storage before responding": messages in a new term are held until
+/// the term is durable, and then sent.
 #[test]
 fn a_new_term_is_durable_before_anything_is_said_in_it() {
     for request in [
@@ -131,7 +131,7 @@ fn a_new_term_is_durable_before_anything_is_said_in_it() {
     }
 }
 
-/// No section: a term that no cluster can reach is damage, and believing it would end all elections.
+/// No section: a term that no cluster can reach is corrupt, and adopting it would prevent all further elections.
 #[test]
 fn a_term_beyond_all_reach_is_not_believed() {
     for role in ROLES {

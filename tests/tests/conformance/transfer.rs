@@ -1,4 +1,4 @@
-//! Leadership is handed over (thesis §3.10).
+//! Leadership transfer (thesis §3.10).
 
 use engine::api::{Rejection, Request, Response, TransferError};
 use engine::block::BlockBuilder;
@@ -17,37 +17,40 @@ use tests::messages::{
 };
 use tests::solo::Solo;
 
-/// To whom it was said to campaign since the last time.
-fn told(solo: &mut Solo) -> Vec<u64> {
+/// The recipients of `TimeoutNow` since the last call.
+fn timeout_now_targets(solo: &mut Solo) -> Vec<u64> {
     let sent = solo.take_sent().into_iter();
     let orders = sent.filter(|(_, message)| matches!(message.body, Body::TimeoutNow));
     orders.map(|(to, _)| to).collect()
 }
 
-/// Row: to an up-to-date node: it is told to campaign at once.
+/// Case: to an up-to-date node: it is told to campaign at once.
 #[test]
 fn a_follower_that_has_everything_is_told_at_once() {
     let mut solo = Solo::replicating(3, 1, &[]);
     assert_eq!(solo.transfer(Some(2)), Ok(Some(2)));
-    assert_eq!((told(&mut solo), solo.raft.transferring_to()), (vec![2], Some(NodeId(2))));
+    assert_eq!(
+        (timeout_now_targets(&mut solo), solo.raft.transferring_to()),
+        (vec![2], Some(NodeId(2)))
+    );
     assert!(solo.raft.is_leader(), "until another is");
 }
 
-/// Row: to a slow one: it first gets all entries. The order is repeated, as it may be lost.
+/// Case: to a slow node, which first gets all entries. `TimeoutNow` is repeated, since it may be dropped.
 #[test]
 fn a_follower_that_lags_is_told_when_it_has_everything() {
     let mut solo = Solo::replicating(3, 1, &[]);
     solo.propose();
     solo.sent.clear();
     assert_eq!(solo.transfer(Some(2)), Ok(Some(2)));
-    assert_eq!(told(&mut solo), [0; 0]);
+    assert_eq!(timeout_now_targets(&mut solo), [0; 0]);
     solo.hear(2, matched(1, 2));
     solo.wait(0);
-    assert_eq!(told(&mut solo), [2]);
+    assert_eq!(timeout_now_targets(&mut solo), [2]);
     solo.wait(5);
-    assert_eq!(told(&mut solo), [0; 0]);
+    assert_eq!(timeout_now_targets(&mut solo), [0; 0]);
     solo.wait(5);
-    assert_eq!(told(&mut solo), [2], "once more");
+    assert_eq!(timeout_now_targets(&mut solo), [2], "once more");
 }
 
 /// Thesis §3.10: the target "starts a new election, incrementing its term and becoming a candidate" with
@@ -60,20 +63,19 @@ fn the_target_campaigns_at_once_and_the_others_do_not_stay_true() {
     let asks = transfer_vote_request(2, position(1, 1));
     assert_eq!(sent, [(2, asks.clone()), (3, asks)]);
     assert_eq!(solo.standing(), (RoleName::Candidate, 2, Some(1)));
-    // On the other side:
+    // The voter's side:
     let mut solo = Solo::with_log(3, 1, &[1]);
     solo.hear(2, append(1, position(1, 1), 1, Vec::new()));
     let answer = solo.ask(3, transfer_vote_request(2, position(1, 1)));
     assert_eq!(answer, [(3, vote_response(2, true))]);
-    // A leader too, and a log that is not as good is refused as ever.
+    // A leader handles the request too, and still refuses a less up-to-date log.
     let mut solo = Solo::replicating(3, 1, &[]);
     let answer = solo.ask(3, transfer_vote_request(2, position(0, 0)));
     assert_eq!(answer, [(3, vote_response(2, false))]);
     assert_eq!(solo.standing(), (RoleName::Follower, 2, None));
 }
 
-/// Only the leader of the term gives the order; a late one of an earlier term, or of somebody else, is
-/// nothing.
+/// `TimeoutNow` is ignored unless it comes from the leader of the current term.
 #[test]
 fn only_the_leader_gives_the_order() {
     for (from, term) in [(3, 1), (2, 0), (3, 2)] {
@@ -87,7 +89,7 @@ fn only_the_leader_gives_the_order() {
     assert!(solo.raft.is_leader());
 }
 
-/// Rows: to self, to a stranger, to a learner.
+/// Cases: to self, to a stranger, to a learner.
 #[test]
 fn only_another_voter_can_be_handed_over_to() {
     let founding = Membership::new([1, 2, 3].map(NodeId).to_vec()).with_learners(vec![NodeId(4)]);
@@ -100,10 +102,10 @@ fn only_another_voter_can_be_handed_over_to() {
         let error = TransferError::NotAVoter { to: NodeId(to) };
         assert_eq!(solo.transfer(Some(to)), Err(error));
     }
-    assert_eq!((told(&mut solo), solo.raft.transferring_to()), (vec![], None));
+    assert_eq!((timeout_now_targets(&mut solo), solo.raft.transferring_to()), (vec![], None));
 }
 
-/// Row: timeout. Within an election timeout it has happened, or the leader leads on and says so.
+/// Case: timeout. If the transfer takes longer than an election timeout, the leader stays and reports the failure.
 #[test]
 fn a_transfer_that_does_not_come_about_ends_after_an_election_timeout() {
     let mut solo = Solo::replicating(3, 1, &[]);
@@ -120,14 +122,13 @@ fn a_transfer_that_does_not_come_about_ends_after_an_election_timeout() {
         (solo.transfers_ended.clone(), solo.raft.transferring_to()),
         (vec![timed_out], None)
     );
-    // Nobody is told afterwards.
+    // No `TimeoutNow` is sent afterwards.
     solo.hear(2, matched(1, 2));
     solo.wait(10);
-    assert_eq!((told(&mut solo), solo.raft.is_leader()), (vec![], true));
+    assert_eq!((timeout_now_targets(&mut solo), solo.raft.is_leader()), (vec![], true));
 }
 
-/// Rows: second transfer to the same node, which goes on as it was, and to another, which takes the place
-/// of the first.
+/// Cases: a second transfer to the same node continues the first; one to another node replaces it.
 #[test]
 fn a_second_transfer_goes_on_or_takes_the_place_of_the_first() {
     let mut solo = Solo::replicating(3, 1, &[]);
@@ -138,7 +139,7 @@ fn a_second_transfer_goes_on_or_takes_the_place_of_the_first() {
     solo.hear(3, matched(1, 2));
     assert_eq!(solo.transfers_ended, []);
     solo.wait(40);
-    assert_eq!(solo.transfers_ended.len(), 1, "its time ran on");
+    assert_eq!(solo.transfers_ended.len(), 1, "the timeout was not reset");
     let mut solo = Solo::replicating(3, 1, &[]);
     solo.propose();
     assert_eq!(solo.transfer(Some(2)), Ok(Some(2)));
@@ -147,10 +148,10 @@ fn a_second_transfer_goes_on_or_takes_the_place_of_the_first() {
     solo.hear(2, matched(1, 2));
     solo.hear(3, matched(1, 2));
     solo.wait(0);
-    assert_eq!(told(&mut solo), [3]);
+    assert_eq!(timeout_now_targets(&mut solo), [3]);
 }
 
-/// Row: removed or demoted target. The transfer ends; there is nobody to wait for.
+/// Case: removed or demoted target. The transfer ends; there is nobody to wait for.
 #[test]
 fn a_transfer_ends_when_its_target_votes_no_more() {
     for step in [Step::Remove(NodeId(3)), Step::Demote(NodeId(3))] {
@@ -164,11 +165,11 @@ fn a_transfer_ends_when_its_target_votes_no_more() {
         assert_eq!(solo.transfer(Some(3)), Ok(Some(3)), "it still votes");
         solo.change(&ChangeRequest::Leave).expect("it is joint");
         assert_eq!(solo.transfers_ended, [TransferError::NotAVoter { to: NodeId(3) }]);
-        assert_eq!((solo.raft.transferring_to(), told(&mut solo)), (None, vec![]));
+        assert_eq!((solo.raft.transferring_to(), timeout_now_targets(&mut solo)), (None, vec![]));
     }
 }
 
-/// Row: a higher term arriving. Leadership is gone, and the transfer with it.
+/// Case: a higher term arriving. Leadership is gone, and the transfer with it.
 #[test]
 fn a_transfer_ends_with_the_term() {
     let mut solo = Solo::replicating(3, 1, &[]);
@@ -177,11 +178,10 @@ fn a_transfer_ends_with_the_term() {
     solo.hear(3, vote_response(7, false));
     assert_eq!((solo.raft.role(), solo.raft.transferring_to()), (RoleName::Follower, None));
     solo.hear(2, matched(1, 2));
-    assert_eq!(told(&mut solo), [0; 0]);
+    assert_eq!(timeout_now_targets(&mut solo), [0; 0]);
 }
 
-/// Left to choose, a leader takes the one of the highest priority that is fit and within reach, and of
-/// these the one with most of the log.
+/// Without a target, the leader picks the fit, reachable follower with the highest priority, then the longest log.
 #[test]
 fn the_best_of_those_that_can_lead_is_chosen() {
     let standing = |priority, is_fit| Standing { priority, is_fit, ..STANDING };
@@ -201,13 +201,13 @@ fn the_best_of_those_that_can_lead_is_chosen() {
         let outcome = expected.map(Some).ok_or(TransferError::NoCandidate);
         assert_eq!(solo.transfer(None), outcome, "{answers:?}");
     }
-    // Who has not answered is not within reach.
+    // A follower that has not responded counts as unreachable.
     let mut solo = Solo::leader(settings(1, 3, 1), 3);
     assert_eq!(solo.transfer(None), Err(TransferError::NoCandidate));
 }
 
-/// A leader of lower priority hands over by itself to a fit follower that keeps up, and not again for a
-/// while if that does not come about.
+/// A leader transfers automatically to a fit, caught-up follower with a higher priority, and backs off if the transfer
+/// fails.
 #[test]
 fn leadership_goes_to_the_highest_priority_by_itself() {
     let preferred = Standing { priority: 7, ..STANDING };
@@ -219,7 +219,7 @@ fn leadership_goes_to_the_highest_priority_by_itself() {
     }
     solo.wait(0);
     assert_eq!(solo.raft.transferring_to(), Some(NodeId(2)));
-    assert!(told(&mut solo).contains(&2));
+    assert!(timeout_now_targets(&mut solo).contains(&2));
     let mut attempts = 1;
     for _ in 0..50 {
         let before = solo.raft.transferring_to();
@@ -231,7 +231,7 @@ fn leadership_goes_to_the_highest_priority_by_itself() {
     assert_eq!(attempts, 1, "one in ten election timeouts");
 }
 
-/// Rows: there and back again, in a group.
+/// Cases: there and back again, in a group.
 #[test]
 fn leadership_can_be_handed_there_and_back_again() {
     let mut group = Group::new(3).with_manual_timers();
@@ -251,8 +251,7 @@ fn leadership_can_be_handed_there_and_back_again() {
     assert_eq!(group.log(1), group.log(3));
 }
 
-/// Row: after a snapshot. A target that needs one gets it first; the transfer waits for it within its
-/// time.
+/// Case: after a snapshot. A target that needs a snapshot gets it first, within the transfer's timeout.
 #[test]
 fn a_target_that_needs_a_snapshot_gets_it_first() {
     let mut group = Group::new(3).with_manual_timers();
@@ -266,7 +265,7 @@ fn a_target_that_needs_a_snapshot_gets_it_first() {
         group.settle_among(&[1, 2]);
         group.snapshot(1, 500);
     }
-    // The pieces that were sent while it was away are lost; time passes until they go again.
+    // The target missed the pieces sent so far; wait until they are resent.
     for _ in 0..12 {
         group.time_out(1);
         group.settle_among(&[1, 2]);
@@ -282,8 +281,7 @@ fn a_target_that_needs_a_snapshot_gets_it_first() {
     assert_eq!(group.leader(), Some(3));
 }
 
-/// Row: proposals during a transfer. They are refused with the name of the next leader, and taken again
-/// when it does not come about.
+/// Case: proposals during a transfer. They are rejected with the target's id, and accepted again if the transfer fails.
 #[test]
 fn proposals_during_a_transfer_are_refused_with_its_target() {
     let mut front = Front::leading(3, Limits::default());
@@ -300,14 +298,14 @@ fn proposals_during_a_transfer_are_refused_with_its_target() {
     let timed_out = TransferError::TimedOut { to: NodeId(2) };
     assert_eq!(front.answer(2), Some(Response::Rejected(Rejection::Transfer(timed_out))));
     assert_eq!(front.propose(4), None);
-    // And when it does, whoever asked is told.
+    // A successful transfer is reported to its requester.
     assert_eq!(front.ask(5, Request::Transfer { to: Some(NodeId(3)) }), None);
     front.hear(3, append(2, position(0, 0), 0, Vec::new()));
     assert_eq!(front.answer(5), Some(Response::Transferred { leader: NodeId(3) }));
 }
 
-/// A lease that ends meanwhile is the next leader's to end: an entry of the old one would have to reach the
-/// target first, and log time would never let it go.
+/// The next leader ends a lease that expires during a transfer. Each tick from the old leader would have to reach the
+/// target first, so ticks could delay the transfer forever.
 #[test]
 fn a_lease_that_ends_during_a_transfer_waits_for_the_next_leader() {
     let mut front = Front::leading(3, Limits::default());
@@ -336,13 +334,13 @@ fn a_lease_that_ends_during_a_transfer_waits_for_the_next_leader() {
         front.acknowledge_all();
         assert_eq!(front.engine.raft().last_index(), last_index);
     }
-    // The target did not campaign: this leader leads on, and ends the lease.
+    // The target did not campaign, so this leader stays and ends the lease.
     front.wait(10);
     front.wait(10);
     assert_eq!(front.engine.raft().last_index(), last_index.next());
 }
 
-/// The target may be deaf: within its time the old leader leads on, and nothing is lost.
+/// If the target does not respond, the transfer times out, the old leader stays, and nothing is lost.
 #[test]
 fn a_group_survives_a_target_that_dies() {
     let mut group = Group::new(3).with_manual_timers();

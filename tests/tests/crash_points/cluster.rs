@@ -1,4 +1,4 @@
-//! Three members in one thread whose disks may fail at any operation of the one that is watched.
+//! Three members in one thread, with a callback after each disk operation of the watched member.
 
 use bytes::Bytes;
 use engine::api::{Request, Response, Token};
@@ -22,7 +22,7 @@ pub(crate) const MEMBERS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 pub(crate) const WATCHED: NodeId = NodeId(1);
 /// Small, so that small writes tear in many ways.
 const SECTOR_BYTES: u64 = 128;
-/// A cluster that has not done what it was asked after so many turns is stuck.
+/// A cluster that needs more turns than this to reach a goal is stuck.
 const TURNS_MAX: usize = 20_000;
 
 pub(crate) fn limits() -> Limits {
@@ -51,18 +51,18 @@ fn config(node: NodeId, seed: u64) -> Config {
     }
 }
 
-/// Opens what is on a disk.
+/// Recovers a replica from a disk.
 pub(crate) fn open(disk: &mut SimDisk, node: NodeId, now: Now) -> Replica<Queues> {
     let opened = Replica::open(config(node, 0), Queues::new(&limits()), now, disk);
     opened.unwrap_or_else(|error| panic!("node {node} cannot be opened: {error}"))
 }
 
-/// What must survive, as far as the watched member and all members together have promised it.
+/// Promises of the watched member and of the cluster, which must survive a crash.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Promises {
-    /// The highest term in anything that the watched member said.
+    /// The highest term in any message from the watched member.
     pub(crate) term: Term,
-    /// Whom it has told that they have its vote.
+    /// The watched member's announced vote in each term.
     pub(crate) votes: BTreeMap<Term, NodeId>,
     /// The terms of all entries known to be committed.
     pub(crate) committed: BTreeMap<LogIndex, Term>,
@@ -81,18 +81,18 @@ pub(crate) struct Node {
     is_cut_off: bool,
 }
 
-/// After each operation of the watched member's disk: the disks as they are, and what was promised.
+/// Called after each disk operation of the watched member, with the current disks and promises.
 pub(crate) type Watch<'w> = dyn FnMut(&BTreeMap<NodeId, Node>, &SimDisk, &Promises, Now) + 'w;
 
 pub(crate) struct Cluster<'w> {
     pub(crate) nodes: BTreeMap<NodeId, Node>,
     pub(crate) now: Micros,
     pub(crate) promises: Promises,
-    /// How often the watched member found other entries in the place of its own.
+    /// How often the watched member truncated its log.
     pub(crate) truncations: usize,
-    /// How often it was sent a snapshot.
+    /// How many snapshots the watched member installed.
     pub(crate) installs: usize,
-    /// How often a disk was given an entry of moved bodies.
+    /// How many relocation entries were written, on all disks.
     pub(crate) relocations: usize,
     session: SessionId,
     next_sequence: Sequence,
@@ -150,7 +150,7 @@ impl<'w> Cluster<'w> {
         Now { monotonic: self.now, wall, wall_error: Micros::ZERO }
     }
 
-    /// Everybody's loop turns once. With nothing to do, time passes until somebody's deadline.
+    /// Runs one turn on every member. If all are idle, time first advances to the earliest deadline.
     pub(crate) fn turn(&mut self) {
         let is_idle = self.nodes.values().all(|node| node.inputs.is_empty());
         if is_idle {
@@ -201,7 +201,7 @@ impl<'w> Cluster<'w> {
     fn promise(&mut self, message: &engine::raft::Message, to: NodeId) {
         use engine::raft::Body;
         match message.body {
-            // Of a pre-vote the term is only one that would be.
+            // A pre-vote's term is only a proposal.
             Body::PreVoteRequest { .. } | Body::PreVoteResponse { .. } => return,
             Body::VoteRequest { .. } => {
                 self.promises.votes.insert(message.term, WATCHED);
@@ -260,7 +260,7 @@ impl<'w> Cluster<'w> {
             self.turn();
         }
         let states: Vec<_> = self.nodes.values().map(|node| node.replica.status()).collect();
-        panic!("{what} does not come about: {states:#?}");
+        panic!("timed out waiting for {what}: {states:#?}");
     }
 
     pub(crate) fn leader(&self) -> Option<NodeId> {
@@ -270,7 +270,7 @@ impl<'w> Cluster<'w> {
         leaders.max_by_key(|(_, node)| node.replica.raft().term()).map(|(id, _)| *id)
     }
 
-    /// Whether all who can be reached have applied the same, to the end of the leader's log.
+    /// Whether all reachable members have applied the leader's whole log.
     pub(crate) fn is_settled(&self) -> bool {
         let Some(leader) = self.leader() else { return false };
         let last = self.nodes[&leader].replica.raft().last_index();
@@ -300,7 +300,7 @@ impl<'w> Cluster<'w> {
         let id = waiting.next().expect("a message waits").1.0;
         let disk = &mut self.nodes.get_mut(&node).expect("a member").disk;
         let files = disk.list().expect("the disk works").into_iter().map(|(file, _)| file);
-        // Its last place, if it was moved.
+        // The newest copy, in case the message was relocated.
         let place = files.rev().find_map(|file| {
             let bytes = disk.contents(file).filter(|_| matches!(file, FileName::Segment(_)))?;
             Some((file, bytes.windows(id.len()).rposition(|part| part == id)?))
@@ -309,7 +309,7 @@ impl<'w> Cluster<'w> {
         assert!(disk.flip_bit(file, at as u64, 3));
     }
 
-    /// Hands in a request and returns its token.
+    /// Submits a request and returns its token.
     pub(crate) fn ask(&mut self, node: NodeId, request: Request) -> Token {
         let token = Token(self.next_token);
         self.next_token += 1;
@@ -370,7 +370,7 @@ impl<'w> Cluster<'w> {
         self.promises.waiting.extend(ids.into_iter().map(|id| (queue.to_owned(), id)));
     }
 
-    /// A member is handed a send that nobody will answer.
+    /// Submits a send to `node` without expecting a response.
     pub(crate) fn send_in_vain(&mut self, node: NodeId, queue: &str, body_lens: &[usize]) {
         let (command, _) = self.messages(queue, body_lens);
         let sequence = self.next_sequence;
@@ -379,10 +379,10 @@ impl<'w> Cluster<'w> {
         self.ask(node, Request::Propose(block));
     }
 
-    /// Whether messages are taken away is open until it is answered; afterwards they are gone.
-    pub(crate) fn delete(&mut self, queue: &str, is_to_go: impl Fn(usize) -> bool) {
+    /// Deletes the selected messages. They leave `waiting` first, since the outcome is unknown until the response.
+    pub(crate) fn delete(&mut self, queue: &str, is_selected: impl Fn(usize) -> bool) {
         let of_queue = self.promises.waiting.iter().filter(|(name, _)| name == queue);
-        let ids = of_queue.enumerate().filter(|(at, _)| is_to_go(*at)).map(|(_, (_, id))| *id);
+        let ids = of_queue.enumerate().filter(|(at, _)| is_selected(*at)).map(|(_, (_, id))| *id);
         let ids: Vec<MessageId> = ids.collect();
         for id in &ids {
             self.promises.waiting.remove(&(queue.to_owned(), *id));

@@ -1,12 +1,10 @@
-//! A power failure of the whole cluster after every disk operation of one member, in every way that is
-//! legal for what was not synced: what is left opens, has forgotten nothing and invented nothing, and the
-//! cluster goes on from it.
+//! A cluster-wide power failure after every disk operation of one member, with every legal outcome for unsynced writes.
+//! Each resulting disk must open with nothing forgotten or invented, and the cluster must resume.
 //!
-//! The watched member leads, is deposed and has its entries replaced, makes snapshots, falls behind and
-//! has one installed, pulls what it lacks, repairs what its disk has damaged, and cleans up behind
-//! itself. `recovery` does the same to a store alone, with exact expectations. Every state is opened on
-//! its own; every so many, by the environment variable `CRASH_POINTS_EVERY`, whole clusters are started
-//! from. 1 is all of them.
+//! The watched member leads, is deposed and has its entries replaced, makes snapshots, falls behind and installs one,
+//! fetches missing records, repairs damaged ones, and cleans its segments. `recovery` does the same to a store alone,
+//! with exact expectations. Crash states are opened in isolation, and a whole cluster resumes from every nth. The
+//! environment variable `CRASH_POINTS_EVERY` sets n; 1 means all.
 
 mod cluster;
 
@@ -22,22 +20,22 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Queues of the workload.
 const QUEUES: [&str; 2] = ["old", "new"];
-/// Most states of one operation that are opened unless all are asked for.
+/// The maximum number of crash states opened per operation, unless `CRASH_POINTS_EVERY` is set.
 const STATES_PER_OPERATION: usize = 200;
-/// One of so many opened states is also gone on from unless all are asked for.
-const GO_ON_EVERY: usize = 25;
+/// By default, a whole cluster resumes from one in this many opened states.
+const RESUME_EVERY: usize = 25;
 
-/// What the enumeration came to.
+/// Statistics of the enumeration.
 #[derive(Default, Debug)]
 struct Count {
     /// Disk operations of the watched member.
     operations: usize,
     /// States that a power failure after one of them may leave.
     legal: usize,
-    /// Of these, opened.
+    /// Legal states that were opened.
     opened: usize,
-    /// Of these, gone on from by a whole cluster.
-    gone_on: usize,
+    /// Opened states from which a whole cluster resumed.
+    resumed: usize,
     torn: usize,
     snapshots: usize,
 }
@@ -45,14 +43,14 @@ struct Count {
 /// How thoroughly: every state, or a sample.
 struct Effort {
     states_per_operation: usize,
-    go_on_every: usize,
+    resume_every: usize,
 }
 
 impl Effort {
     fn asked_for() -> Self {
         match std::env::var("CRASH_POINTS_EVERY").ok().and_then(|text| text.parse().ok()) {
-            Some(every) => Self { states_per_operation: usize::MAX, go_on_every: every },
-            None => Self { states_per_operation: STATES_PER_OPERATION, go_on_every: GO_ON_EVERY },
+            Some(every) => Self { states_per_operation: usize::MAX, resume_every: every },
+            None => Self { states_per_operation: STATES_PER_OPERATION, resume_every: RESUME_EVERY },
         }
     }
 }
@@ -65,38 +63,38 @@ fn a_power_failure_after_any_operation_in_any_legal_way_loses_and_invents_nothin
         count.operations += 1;
         let legal = disk.crash_state_count();
         count.legal += legal;
-        // A stride that meets other combinations after each operation.
+        // The start offset varies, so that each operation samples different combinations.
         let stride = legal.div_ceil(effort.states_per_operation).max(1);
         for number in (count.operations % stride..legal).step_by(stride) {
             let left = disk.crash_state(number);
             count.opened += 1;
             check_alone(&nodes[&WATCHED], left.clone(), promises, now, &mut count);
-            if count.opened % effort.go_on_every == 0 {
-                count.gone_on += 1;
-                check_going_on(nodes, left, promises, now);
+            if count.opened % effort.resume_every == 0 {
+                count.resumed += 1;
+                check_cluster_resumes(nodes, left, promises, now);
             }
         }
     };
-    let [truncations, installs, relocations, repairs] = live(Cluster::new(Box::new(&mut watch)));
-    assert!(truncations > 0 && installs > 0, "{truncations} and {installs}: a tame life");
+    let [truncations, installs, relocations, repairs] =
+        run_workload(Cluster::new(Box::new(&mut watch)));
+    assert!(truncations > 0 && installs > 0, "{truncations} truncations, {installs} installs");
     assert!(relocations > 0, "no body has moved");
     assert!(repairs > 0, "nothing was repaired");
     println!("{count:?}");
-    // A little less than there are: a life that has become tame must not pass for a cluster that survives.
+    // Slightly below the actual counts, so that the test fails if the workload gets weaker.
     assert!(count.operations >= 500 && count.legal >= 10_000, "{count:?}");
     assert!(count.opened >= 9_000 && count.torn > 1_000 && count.snapshots > 1_000, "{count:?}");
-    assert_eq!(count.gone_on, count.opened / effort.go_on_every, "{count:?}");
+    assert_eq!(count.resumed, count.opened / effort.resume_every, "{count:?}");
 }
 
-/// The watched member's life. Says how often its log was cut, how often it began anew, how often bodies
-/// were moved, and how many damaged records were repaired.
-fn live(mut cluster: Cluster<'_>) -> [usize; 4] {
+/// Runs the workload. Returns the numbers of truncations, installed snapshots, relocations and repaired records.
+fn run_workload(mut cluster: Cluster<'_>) -> [usize; 4] {
     lead(&mut cluster);
     for round in 0..4 {
         cluster.send(QUEUES[1], &[100 + 30 * round, 0, 300]);
     }
     be_deposed(&mut cluster);
-    // It falls so far behind that it needs a snapshot, and nothing that lies before it.
+    // The watched member falls so far behind that it needs a snapshot, but no archived entries.
     cluster.cut_off(WATCHED, true);
     for round in 0..8 {
         cluster.send(QUEUES[1], &[350, 200, 10 * round]);
@@ -104,7 +102,7 @@ fn live(mut cluster: Cluster<'_>) -> [usize; 4] {
     }
     cluster.cut_off(WATCHED, false);
     cluster.settle();
-    // Snapshots, rolled segments and purges, with much that goes and something that stays.
+    // Snapshots, segment rolls and purges; most messages are deleted and some stay.
     for round in 0..6 {
         cluster.send(QUEUES[0], &[100 + 30 * round, 0, 300]);
     }
@@ -122,7 +120,7 @@ fn live(mut cluster: Cluster<'_>) -> [usize; 4] {
     cluster.settle();
     cluster.idle(3_000);
     let repairs = repair(&mut cluster);
-    // It goes on, makes snapshots of its own, and little of all that was there stays.
+    // It makes snapshots of its own while most remaining messages are deleted.
     for _ in 0..16 {
         cluster.send(QUEUES[1], &[300, 100]);
         cluster.delete(QUEUES[1], |at| at % 5 != 1);
@@ -136,8 +134,8 @@ fn live(mut cluster: Cluster<'_>) -> [usize; 4] {
     [cluster.truncations, cluster.installs, cluster.relocations, repairs]
 }
 
-/// Its disk flips a bit of a message that it keeps. Whoever asks for it gets it all the same, from another
-/// member, and so does the disk. Says how many records were written again.
+/// Flips a bit in a live message on the watched member. Reads still return the message, fetched from a peer, and the
+/// disk is repaired. Returns the number of repaired records.
 fn repair(cluster: &mut Cluster<'_>) -> usize {
     let repaired = |cluster: &Cluster<'_>| cluster.nodes[&WATCHED].replica.wear().repaired;
     let before = repaired(cluster);
@@ -147,7 +145,7 @@ fn repair(cluster: &mut Cluster<'_>) -> usize {
     (repaired(cluster) - before) as usize
 }
 
-/// It is cut off with entries that nobody else has, and finds others in their place.
+/// Isolates the watched member with unreplicated entries, which the next leader replaces.
 fn be_deposed(cluster: &mut Cluster<'_>) {
     cluster.cut_off(WATCHED, true);
     cluster.send_in_vain(WATCHED, QUEUES[1], &[200, 200]);
@@ -158,7 +156,7 @@ fn be_deposed(cluster: &mut Cluster<'_>) {
     cluster.settle();
 }
 
-/// The watched member leads, and there is a session.
+/// Makes the watched member leader and opens a session.
 fn lead(cluster: &mut Cluster<'_>) {
     cluster.run_until("a leader", |cluster| cluster.leader().is_some());
     let leader = cluster.leader().expect("there is one");
@@ -169,7 +167,7 @@ fn lead(cluster: &mut Cluster<'_>) {
     cluster.open_session();
 }
 
-/// What a power failure left of the watched member, opened: it knows what it promised.
+/// Opens the watched member's crash state and checks that it keeps its promises.
 fn check_alone(before: &Node, mut left: SimDisk, promises: &Promises, now: Now, count: &mut Count) {
     let after = open(&mut left, WATCHED, now);
     after.check_invariants();
@@ -177,7 +175,7 @@ fn check_alone(before: &Node, mut left: SimDisk, promises: &Promises, now: Now, 
     let (old, new) = (before.replica.raft(), after.raft());
     assert!(
         new.term() >= promises.term,
-        "it has spoken in {} and is in {}",
+        "it sent messages in term {} but recovered term {}",
         promises.term,
         new.term()
     );
@@ -208,8 +206,13 @@ fn check_alone(before: &Node, mut left: SimDisk, promises: &Promises, now: Now, 
     }
 }
 
-/// Everybody loses power; whatever was promised is there, and life goes on.
-fn check_going_on(nodes: &BTreeMap<NodeId, Node>, left: SimDisk, promises: &Promises, now: Now) {
+/// Restarts all members after a power failure; checks that promises hold and the cluster makes progress.
+fn check_cluster_resumes(
+    nodes: &BTreeMap<NodeId, Node>,
+    left: SimDisk,
+    promises: &Promises,
+    now: Now,
+) {
     let disks = nodes.iter().map(|(id, node)| {
         let disk = if *id == WATCHED {
             left.clone()

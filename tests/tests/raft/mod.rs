@@ -1,5 +1,4 @@
-//! Raft on its public door: the cases that the paper names, and random schedules of everything that
-//! can happen to a group.
+//! Raft through its public API: the cases that the paper names, and random schedules of all possible events.
 
 use engine::api::Token;
 use engine::ids::{LogIndex, NodeId, Term};
@@ -10,7 +9,7 @@ use proptest::prelude::*;
 use tests::group::{self, Group};
 use tests::image::record;
 
-/// A group in which member 1 leads in its first term and nothing is under way.
+/// A group in which member 1 leads in its first term and nothing is in flight.
 fn led_by_one(members: u64) -> Group {
     let mut group = Group::new(members);
     group.elect(1);
@@ -94,7 +93,7 @@ fn an_acknowledgement_waits_for_the_followers_disk() {
         })
     };
     assert!(!acknowledged(&group, 2));
-    // What a heartbeat is answered with does not run ahead of the disk either.
+    // A heartbeat response does not run ahead of the disk either.
     group.time_out(1);
     group.drop_packets_of(3);
     while let Some(to_two) = group.network.iter().position(|packet| packet.to.0 == 2) {
@@ -193,7 +192,7 @@ fn a_follower_commits_only_what_the_append_validated() {
     let entries = vec![record(1, 1), record(2, 1)];
     group.network.push(append(1, 1, LogPosition::default(), 0, entries));
     group.deliver(0);
-    // The leader of term 2 has committed two entries, and only its first is known to be ours.
+    // The leader of term 2 has committed two entries, but only the first is known to match.
     let first = LogPosition { term: Term(1), index: LogIndex(1) };
     group.network.push(append(3, 2, first, 2, Vec::new()));
     group.deliver(0);
@@ -259,7 +258,7 @@ fn a_rejection_at_the_end_of_all_numbers_is_ignored() {
 #[test]
 fn what_waits_for_a_stalled_disk_does_not_pile_up() {
     let mut group = led_by_one(3);
-    // Member 3 learns of a new term, and its disk stands still from then on.
+    // Member 3 learns of a new term, and then its disk stalls.
     let message = Message { term: Term(9), body: Body::VoteResponse { granted: false } };
     group.network.push(group::Packet { from: NodeId(2), to: NodeId(3), message });
     group.deliver(0);
@@ -296,7 +295,7 @@ fn a_member_that_was_cut_off_does_not_raise_the_term_when_it_is_back() {
         group.settle_among(&[1, 2]);
     }
     assert_eq!(group.member(3).raft.role(), RoleName::PreCandidate);
-    // Its log is as good as any, and yet whoever hears the leader refuses it.
+    // Its log is up to date, but members that hear from the leader still refuse the pre-vote.
     let last = LogPosition { term, index: group.member(3).raft.last_index() };
     let message = Message { term: term.next(), body: Body::PreVoteRequest { last } };
     group.network.push(group::Packet { from: NodeId(3), to: NodeId(2), message });
@@ -351,7 +350,7 @@ fn a_fetched_entry_that_the_log_has_replaced_is_not_sent() {
     group.member(1).raft.check_invariants();
 }
 
-/// One thing that can happen.
+/// One event of a random schedule.
 #[derive(Clone, Debug)]
 enum Step {
     Deliver(prop::sample::Index),
@@ -419,7 +418,7 @@ fn perform(group: &mut Group, step: &Step, token: u64) {
         Step::Crash(node, kept) => group.crash(*node, *kept),
         Step::Read(node) => group.read(*node, token),
         Step::Snapshot(node) => group.snapshot(*node, 150),
-        // A node starts; whether its id is given out is another matter.
+        // A node starts, whether or not its id has been assigned.
         Step::Join if group.members.len() < 7 => drop(group.join()),
         Step::Join => {}
         Step::Change(node, change) => {
@@ -428,7 +427,7 @@ fn perform(group: &mut Group, step: &Step, token: u64) {
             }
         }
         Step::Transfer(node, to) => {
-            // Whether it can be, and comes about, is for the leader and the schedule to decide.
+            // The transfer may be rejected or fail, depending on the leader and the schedule.
             if group.member(*node).raft.is_leader() {
                 let _ = group.transfer(*node, Some(*to));
             }
@@ -469,7 +468,7 @@ proptest! {
     }
 }
 
-/// Nothing is lost any more: whoever is due first acts, and all answers arrive.
+/// Ends the faults: timers fire in order, and all messages arrive.
 fn heal(group: &mut Group) {
     group.settle();
     let count = group.members.len() as u64;

@@ -1,4 +1,4 @@
-//! What outlives the log: archived entries, the cleaning of old segments, and the space that is left.
+//! Data that outlives the log: archived entries, the cleaning of old segments, and disk usage.
 
 use super::{CLUSTER, GROUP, NODE, identity, record};
 use bytes::Bytes;
@@ -24,7 +24,7 @@ fn limits(segment_bytes_max: u64) -> Limits {
     Limits { segment_bytes_max, slack_bytes: 2 * segment_bytes_max, ..Limits::default() }
 }
 
-/// Every entry is committed as soon as it is in the log, and what it says follows from its index.
+/// The entry at `index`, whose content depends only on the index. Entries commit as soon as they are appended.
 fn entry(index: u64) -> Record {
     record(index, TERM.0, (index * 89 % 400) as usize)
 }
@@ -51,14 +51,14 @@ fn snapshot(last: u64, base: u64) -> Snapshot {
     Snapshot { meta, bytes: Bytes::from(bytes) }
 }
 
-/// A store, and what its engine would know.
+/// A store, and a model of its engine's state.
 struct World {
     disk: SimDisk,
     store: Store,
     segment_bytes_max: u64,
     next_io: u64,
     jobs: u64,
-    /// The log's last entry, with what is queued.
+    /// The log's last entry, including queued persists.
     last: u64,
     /// The last entry of each persist that is not durable, by its id.
     waiting: BTreeMap<IoId, u64>,
@@ -68,15 +68,15 @@ struct World {
     base: u64,
     /// The last entries of the two newest snapshots that are durable.
     snapshots: (u64, u64),
-    /// The last entry of the newest that was handed over.
+    /// The last entry of the newest snapshot passed to the store.
     saving: u64,
-    /// Entries that can be asked for.
+    /// Entries that are still referenced.
     live: BTreeSet<u64>,
-    /// Entries that ended after they had fallen behind the base.
+    /// Archived entries that are no longer referenced.
     ended: BTreeSet<u64>,
     /// Entries that the store lacks.
     missing: BTreeSet<u64>,
-    /// Entries whose records were handed over and not reported yet.
+    /// Entries passed to `Store::archive` and not yet reported as written.
     archiving: Vec<u64>,
     cleaning: Option<(Job, CleaningPlan)>,
 }
@@ -130,7 +130,7 @@ impl World {
         self.persist(None, self.last, records);
     }
 
-    /// Ends the live entry at a place in the order, if there is any.
+    /// Releases the `at`th live entry, if there is any; `at` wraps.
     fn end(&mut self, at: usize) {
         let at = at % self.live.len().max(1);
         if let Some(index) = self.live.iter().nth(at).copied() {
@@ -149,7 +149,7 @@ impl World {
         }
     }
 
-    /// One that a leader sent, of a log that is longer than this one.
+    /// Installs a leader's snapshot that ends `ahead` entries beyond this log.
     fn install(&mut self, ahead: u64) {
         let end = self.last.max(self.snapshots.1) + ahead;
         let base = self.last.max(self.snapshots.1);
@@ -167,14 +167,14 @@ impl World {
         self.append(end - base);
     }
 
-    /// Tells the store what can be asked for.
+    /// Passes the live entries up to the base to the store, and notes which are missing.
     fn settle(&mut self) {
         self.ended.clear();
         let live: Vec<LogIndex> = self.live.range(..=self.base).copied().map(LogIndex).collect();
         self.missing = self.store.settle(&live).into_iter().map(|index| index.0).collect();
     }
 
-    /// A snapshot is durable: what it and the one before stand for falls behind.
+    /// Handles a durable snapshot: purges the log up to the previous snapshot.
     fn saved(&mut self, index: u64) {
         self.snapshots = (self.snapshots.1, index);
         let first = self.snapshots.0 + 1;
@@ -190,8 +190,7 @@ impl World {
         self.base = first - 1;
     }
 
-    /// Performs the first operations of the next job of the write lane; all of them if there are no
-    /// more than that. Whether a job was begun and done.
+    /// Performs up to `operations` of the next write job. Returns whether a job was completed.
     fn write(&mut self, operations: usize) -> bool {
         let id = self.job();
         let Some(job) = self.store.next_write(id) else { return false };
@@ -221,7 +220,7 @@ impl World {
         }
     }
 
-    /// Performs a job of the write lane, and fails the power after each operation in every way. How often.
+    /// Performs a write job and checks every crash state after each operation. Returns the number of states.
     fn write_with_power_failures(&mut self) -> usize {
         let id = self.job();
         let Some(job) = self.store.next_write(id) else { return 0 };
@@ -257,7 +256,7 @@ impl World {
         }
     }
 
-    /// Another member sends what is missing.
+    /// Supplies the missing records, as a peer would.
     fn repair(&mut self) {
         self.archiving.extend(&self.missing);
         let records = self.missing.iter().map(|index| entry(*index)).collect();
@@ -282,7 +281,7 @@ impl World {
         Some(plan.decode(self.store.record_seed(), &reads).unwrap().remove(0))
     }
 
-    /// Every entry that can be asked for and is not known to be missing reads back as it was.
+    /// Checks that every live entry that is not known to be missing reads back unchanged.
     fn check(&mut self) {
         self.store.check_invariants();
         let in_log = self.base + 1..=self.durable.min(self.last);
@@ -300,7 +299,7 @@ impl World {
         self.restart();
     }
 
-    /// The same node on what a power failure left of its disk.
+    /// Checks that this node recovers from the crash state `disk`.
     fn check_after(&self, mut disk: SimDisk) {
         let (store, _) = open(&mut disk, self.segment_bytes_max);
         let mut world = Self {
@@ -325,7 +324,7 @@ impl World {
         self.archiving.clear();
         self.waiting.clear();
         self.next_io = 1;
-        // What was in the log and durable, or was behind it and not missing, has to be there.
+        // Every entry that was durable in the log, or archived and not missing, must survive.
         let lacked = std::mem::take(&mut self.missing);
         let was_durable = self.durable;
         let base_before = self.base;
@@ -344,7 +343,7 @@ impl World {
         self.check();
     }
 
-    /// Two snapshots: what is there now falls behind the log.
+    /// Makes two snapshots, so that all current entries fall behind the base.
     fn leave_behind(&mut self) {
         for _ in 0..2 {
             self.append(1);
@@ -444,7 +443,7 @@ proptest! {
         world.repair();
         world.work();
         prop_assert!(world.missing.is_empty());
-        // A log that is short, so that what is behind it is what counts.
+        // Shortens the log, so that archived entries dominate the disk usage.
         world.leave_behind();
         prop_assert!(world.archiving.is_empty(), "each record that was handed over is reported");
         let (bytes, live_bytes) = (world.segment_bytes(), world.live_bytes());
@@ -476,7 +475,7 @@ fn power_failure_at_any_operation_of_cleaning_loses_no_live_entry() {
     assert!(!world.store.keeps(FileName::Segment(8)), "segments were cleaned");
 }
 
-/// A store that has left entries behind, most of which have ended since.
+/// A store with 48 archived entries, for tests that release most of them.
 fn sparse() -> World {
     let mut world = World::new();
     for _ in 0..12 {
@@ -487,7 +486,7 @@ fn sparse() -> World {
     world
 }
 
-/// A disk whose oldest segments are gone, with copies of what was live in them.
+/// A disk whose oldest segments were cleaned, with copies of their live records.
 pub(super) fn cleaned() -> SimDisk {
     let mut world = sparse();
     (0..40).for_each(|_| world.end(5));
@@ -536,7 +535,7 @@ fn a_damaged_entry_of_the_log_is_made_good_beside_it() {
     assert_eq!(world.read(4), Some(entry(4)));
     assert_eq!(world.store.settle(&[]), []);
     world.leave_behind();
-    assert_eq!(world.read(4), Some(entry(4)), "it goes on living behind the log");
+    assert_eq!(world.read(4), Some(entry(4)), "the repaired entry is archived");
 }
 
 #[test]
@@ -568,7 +567,7 @@ fn a_flush_takes_along_twice_as_many_moved_bytes_as_it_has_itself() {
         });
         writes.sum()
     };
-    // So that it is worth while: most of what was left behind has ended.
+    // Releases most archived entries, so that cleaning is worthwhile.
     let release: Vec<LogIndex> = (5..=24).map(LogIndex).collect();
     world.store.purge(world.store.first_index(), &[], &release);
     assert!(world.begin_cleaning());
@@ -578,7 +577,7 @@ fn a_flush_takes_along_twice_as_many_moved_bytes_as_it_has_itself() {
     let idle = world.store.next_write(JobId(1)).unwrap();
     assert!((60_000..70_000).contains(&written(&idle)), "one record: {}", written(&idle));
     world.perform(&idle);
-    // Three more wait.
+    // Three more records wait to be copied.
     world.last += 1;
     world.persist(None, world.last, vec![large(world.last)]);
     let busy = world.store.next_write(JobId(2)).unwrap();
@@ -617,8 +616,8 @@ fn each_flush_repeats_what_the_one_before_left_at_the_logs_end() {
     assert_eq!(spans, [(1, 0), (1, 0), (1, 6), (3, 1), (4, 0)]);
 }
 
-/// Five entries more, and others end until so many are live: those at the places that `choose` says. One
-/// cleaning read, and one job of the write lane, to a flush. What the disk has above twice the live bytes.
+/// Appends five entries and releases those picked by `choose` until at most `live_max` are live. Runs one cleaning read
+/// and one write job. Returns the bytes on disk beyond twice the live bytes.
 fn load(world: &mut World, live_max: usize, mut choose: impl FnMut() -> usize) -> u64 {
     let records = (world.last + 1..=world.last + 5).map(|index| record(index, TERM.0, 20_000));
     let records: Vec<Record> = records.collect();
@@ -638,8 +637,7 @@ fn load(world: &mut World, live_max: usize, mut choose: impl FnMut() -> usize) -
     world.store.bytes().saturating_sub(2 * world.store.live_bytes())
 }
 
-/// A queue that is always about as long, of which now this and now that message is taken: every
-/// segment is as sparse as the others.
+/// A queue of steady length from which random messages are taken, so all segments are equally sparse.
 #[test]
 fn in_a_steady_load_the_disk_stays_within_its_bound_all_along() {
     const LIVE_ENTRIES: usize = 400;
@@ -652,8 +650,8 @@ fn in_a_steady_load_the_disk_stays_within_its_bound_all_along() {
     }
 }
 
-/// What nobody receives lies in front, all of it live, and a queue beside it is busy: there is nothing to
-/// win before the whole front has moved.
+/// The oldest segments hold a fully live backlog while another queue is busy. Cleaning frees nothing until the whole
+/// backlog has been copied.
 #[test]
 fn beside_a_large_cold_backlog_the_disk_stays_within_its_bound_all_along() {
     const COLD_ENTRIES: usize = 2_000;

@@ -1,5 +1,5 @@
-//! Headers that decay while the node runs: the look at what is kept finds them, and what the next start
-//! would miss for that is written again before.
+//! Headers that are damaged while the node runs: the scrub finds them, and the records that the next recovery would
+//! miss are rewritten beforehand.
 
 use super::{
     CLUSTER, GROUP, NODE, SEGMENT_BYTES_LARGE, SEGMENT_BYTES_SMALL, identity, limits, record,
@@ -31,7 +31,7 @@ fn open(disk: &mut SimDisk, segment_bytes_max: u64) -> Store {
     store
 }
 
-/// A log of one and two entries a flush, which knows at the end that all of it is committed.
+/// A fully committed log with one or two entries per flush.
 fn log(segment_bytes_max: u64) -> (Store, SimDisk) {
     let mut disk = SimDisk::new();
     Store::format(&mut disk, &identity()).unwrap();
@@ -50,7 +50,7 @@ fn log(segment_bytes_max: u64) -> (Store, SimDisk) {
     unreachable!("it ends")
 }
 
-/// Looks at everything once, as far as the disk brings it; says what was found.
+/// Runs one full scrub, tolerating medium errors; returns the damage found.
 fn scrub(store: &mut Store, disk: &mut SimDisk) -> Vec<Scrubbed> {
     let mut found = Vec::new();
     while let Some((job, plan)) = store.plan_scrub(JobId(1)) {
@@ -64,7 +64,7 @@ fn scrub(store: &mut Store, disk: &mut SimDisk) -> Vec<Scrubbed> {
     found
 }
 
-/// Where all headers of flushes begin.
+/// The location of every flush header.
 fn flushes(disk: &SimDisk) -> Vec<Place> {
     let mut places = Vec::new();
     for segment in 1.. {
@@ -91,7 +91,7 @@ fn has_everything(disk: &mut SimDisk, case: &str) {
 fn a_flush_whose_header_decays_is_found_and_misses_nothing_at_the_next_start() {
     for segment_bytes_max in [SEGMENT_BYTES_SMALL, SEGMENT_BYTES_LARGE] {
         let (mut store, disk) = log(segment_bytes_max);
-        assert_eq!(scrub(&mut store, &mut disk.clone()), [], "of a whole log nothing is told");
+        assert_eq!(scrub(&mut store, &mut disk.clone()), [], "an intact log has no damage");
         for Place { segment, offset } in flushes(&disk) {
             for at in [0, 8, 40, FLUSH_HEADER_BYTES as u64 - 1] {
                 let (file, case) =
@@ -105,12 +105,12 @@ fn a_flush_whose_header_decays_is_found_and_misses_nothing_at_the_next_start() {
                 else {
                     panic!("{case}: {found:?}")
                 };
-                assert_eq!(scrub(&mut store, &mut disk), [], "{case}: it is told once");
+                assert_eq!(scrub(&mut store, &mut disk), [], "{case}: reported once");
                 write_all(&mut store, &mut disk);
                 store.check_invariants();
                 has_everything(&mut disk, &case);
                 let mut store = open(&mut disk, segment_bytes_max);
-                assert_eq!(scrub(&mut store, &mut disk), [], "{case}: the start has told it");
+                assert_eq!(scrub(&mut store, &mut disk), [], "{case}: recovery reported it");
             }
         }
     }
@@ -127,7 +127,7 @@ fn a_flush_whose_header_cannot_be_read_misses_nothing_at_the_next_start() {
         let found = scrub(&mut store, &mut disk);
         assert!(matches!(found[..], [Scrubbed::File(_)]), "{offset}: {found:?}");
         write_all(&mut store, &mut disk);
-        // What cannot be read is written anew by some disks, and comes back as zeros.
+        // Some disks replace an unreadable sector with zeros.
         let mut bytes = disk.contents(file).unwrap().to_vec();
         bytes[offset as usize + 8] = 0;
         disk.set_contents(file, bytes);
@@ -135,11 +135,11 @@ fn a_flush_whose_header_cannot_be_read_misses_nothing_at_the_next_start() {
     }
 }
 
-/// Copies are moved on when their segment is cleaned, and written again when they are damaged.
+/// A record can have several copies: it is copied again when its segment is cleaned or the copy is damaged.
 #[test]
 fn of_two_copies_that_fill_a_hole_the_newer_one_counts() {
     let (_, disk) = log(SEGMENT_BYTES_LARGE);
-    // The last one has no entry, and the one before it the last.
+    // The last flush is empty, and the one before it holds the last entry.
     let places = flushes(&disk);
     let flush = places[places.len() - 3];
     let mut disk = disk.clone();

@@ -1,4 +1,4 @@
-//! Indices of segments: they spare reading, and say nothing that is not so without them.
+//! Segment indices: they save reads, and never change the result of recovery.
 
 use super::{CLUSTER, GROUP, NODE, identity, record};
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use engine::storage::{
 };
 use sim::disk::SimDisk;
 
-/// Segments of some flushes.
+/// Segments that a few flushes fill.
 const SEGMENT_BYTES: u64 = 2_048;
 const TERM: Term = Term(1);
 
@@ -30,7 +30,7 @@ fn open_as(
     Store::open(disk, CLUSTER, GROUP, node, &limits(segment_bytes_max))
 }
 
-/// A disk that counts what is read of the segments.
+/// A disk that counts the bytes read from segments.
 struct Counting<'a> {
     disk: &'a mut SimDisk,
     segment_bytes: u64,
@@ -50,7 +50,7 @@ impl Disk for Counting<'_> {
     }
 }
 
-/// What an opening tells, but for damaged indices; and where it says that each entry lies.
+/// The result of recovery, ignoring damaged indices, and the location of each entry.
 #[derive(PartialEq, Debug)]
 struct Opened {
     recovered: Recovered,
@@ -102,7 +102,7 @@ fn snapshot(last: u64, base: u64) -> Snapshot {
     Snapshot { meta, bytes: Bytes::from(bytes) }
 }
 
-/// A log whose snapshots stand for nearly all of it, and which keeps every other entry.
+/// A log that snapshots cover almost entirely, with every second entry archived.
 struct Log {
     disk: SimDisk,
     store: Store,
@@ -176,7 +176,7 @@ fn opening_reads_indices_of_what_a_snapshot_stands_for_and_not_the_segments() {
     }
     let (with, without, all) = (read_bytes(&log.disk), read_bytes(&without), log.store.bytes());
     assert!(without >= all, "{without} bytes of {all} are read without indices");
-    // The log after entry 180 is a tenth; besides, two headers and the last flush's of each segment.
+    // The log after entry 180 is a tenth. Per segment, two headers and the last flush's header are read too.
     assert!(with < all / 10 + segments * 4 * 104 + 4_096, "{with} bytes of {all} are read");
     assert_adds_nothing(&log.disk, SEGMENT_BYTES);
 }
@@ -227,7 +227,7 @@ fn an_index_that_is_missing_or_damaged_is_written_again_as_it_was() {
     }
 }
 
-/// A segment may be the last one again, and grow, if the next one was only just created.
+/// A closed segment can be reopened, and grow, if a crash tore its newly created successor.
 #[test]
 fn an_index_from_before_a_segment_grew_counts_no_more() {
     let mut log = Log::of(NODE);
@@ -283,7 +283,7 @@ fn when_the_newest_snapshot_is_damaged_nothing_is_taken_from_an_index_on_its_wor
     }
 }
 
-/// Looks at everything once; says what was found.
+/// Runs one full scrub; returns the damage found.
 fn scrub(store: &mut Store, disk: &mut SimDisk) -> Vec<Scrubbed> {
     let mut found = Vec::new();
     while let Some((job, plan)) = store.plan_scrub(JobId(1)) {
@@ -311,7 +311,7 @@ fn a_look_over_the_store_and_an_inspection_find_every_flipped_bit_of_an_index() 
         let mut disk = log.disk.clone();
         assert!(disk.flip_bit(file, at, 5));
         assert_eq!(scrub(&mut store, &mut disk), [Scrubbed::Index(9)], "byte {at}");
-        assert_eq!(scrub(&mut store, &mut disk), [], "it is told once");
+        assert_eq!(scrub(&mut store, &mut disk), [], "it is reported once");
         let found = Inspection::of(&mut disk).unwrap();
         let damaged: Vec<(FileName, Damage)> =
             found.damaged.iter().map(|damaged| (damaged.file, damaged.damage)).collect();
@@ -320,7 +320,7 @@ fn a_look_over_the_store_and_an_inspection_find_every_flipped_bit_of_an_index() 
     }
 }
 
-/// As somebody may do who puts files back from a copy of the directory.
+/// This can happen when an operator restores single files from a copy of the directory.
 #[test]
 fn an_index_of_another_time_is_whole_and_still_not_believed() {
     let log = log_of(NODE);

@@ -1,4 +1,4 @@
-//! The records of a directory, one after another: all that is there, and where something is not.
+//! Listing a directory's records: every intact record appears, and so does each damaged location.
 
 use super::archive::cleaned;
 use super::{CLUSTER, GROUP, SEGMENT_BYTES_SMALL, Writer, small_log};
@@ -57,7 +57,7 @@ fn a_flipped_bit_is_listed_as_damage_and_hides_no_record_of_another_flush() {
             let is_torn = file == last_file && last_header.contains(&offset);
             let is_damaged = found.iter().any(|record| record.content.is_err());
             assert_eq!(is_damaged, !is_torn, "byte {offset} of {file}: {found:?}");
-            // Bytes of a segment's header are of no flush.
+            // A segment's header belongs to no flush.
             let struck = writer.places.iter().rfind(|(of, start)| *of == file && *start <= offset);
             let is_struck = |record: &ListedRecord| {
                 let place = (FileName::Segment(record.segment), record.offset);

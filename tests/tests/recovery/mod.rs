@@ -1,4 +1,4 @@
-//! What the store promises of a data directory, checked against a disk that lies.
+//! The store's guarantees for a data directory, checked against a faulty disk.
 //!
 //! Owns the claims about recovery: every cut, every power failure and every flipped bit of small
 //! logs, and random workloads against a reference. Never looks into the store: it compares what was
@@ -57,7 +57,7 @@ fn record(index: u64, term: u64, payload_len: usize) -> Record {
     builder.seal(seed, GROUP, LogIndex(index), Term(term), hlc, EntryKind::Commands)
 }
 
-/// What a log says: the reference that every recovery is compared with.
+/// The contents of a log: the reference that every recovery is compared with.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 struct State {
     hard_state: HardState,
@@ -73,9 +73,8 @@ impl State {
         self.records.extend(persist.records.iter().cloned());
     }
 
-    /// What is left of this if the log loses its end, but no power failed: the latest term and the vote in it
-    /// stand beside the log, too.
-    fn promising(&self, HardState { term, voted_for, .. }: HardState) -> Self {
+    /// This state with a later term and vote, which the vote file preserves when damage removes the log's tail.
+    fn with_vote_of(&self, HardState { term, voted_for, .. }: HardState) -> Self {
         let hard_state = HardState { term, voted_for, ..self.hard_state };
         Self { hard_state, ..self.clone() }
     }
@@ -90,7 +89,7 @@ fn recover(disk: &mut SimDisk) -> Result<State, StorageError> {
     recover_damaged(disk).map(|(state, _)| state)
 }
 
-/// The same; says too what the node must not forget, if the log is shorter than it was.
+/// Like [`recover`]; also returns where the log used to end, if entries are missing.
 fn recover_damaged(disk: &mut SimDisk) -> Result<(State, LogPosition), StorageError> {
     let (store, recovered) = open(disk, SEGMENT_BYTES_LARGE)?;
     store.check_invariants();
@@ -118,21 +117,20 @@ fn recover_damaged(disk: &mut SimDisk) -> Result<(State, LogPosition), StorageEr
     Ok((State { hard_state: recovered.hard_state, records }, recovered.vouched))
 }
 
-/// Checks that a log which rotted after it was written as `whole` opens with a part of it from the
-/// beginning on, remembers where it ended, and goes on from there through further crashes until it has
-/// everything again.
-fn assert_heals(disk: &SimDisk, whole: &State, case: &str) {
+/// Checks that a log that was written as `whole` and then damaged opens as a prefix, remembers where it ended, and can
+/// be fully repaired despite further crashes.
+fn assert_repairable(disk: &SimDisk, whole: &State, case: &str) {
     let mut disk = disk.clone();
     let (state, vouched) = recover_damaged(&mut disk).unwrap_or_else(|e| panic!("{case}: {e}"));
     assert_eq!(state.hard_state, whole.hard_state, "{case}");
     let kept = state.records.len();
     assert_eq!(whole.records[..kept], state.records, "{case}");
-    let last = whole.records.last().map_or(LogPosition::default(), place_of);
+    let last = whole.records.last().map_or(LogPosition::default(), position_of);
     let expected = if kept < whole.records.len() { last } else { LogPosition::default() };
     assert_eq!(vouched, expected, "{case}");
     let again = recover_damaged(&mut disk);
     assert_eq!(again, Ok((state, vouched)), "{case}: opening changed it");
-    // What is missing comes again, an entry at a time, and the power fails after each.
+    // The missing entries arrive one at a time, and the power fails after each.
     for at in kept..whole.records.len() {
         let (mut store, _) = open(&mut disk, SEGMENT_BYTES_SMALL).unwrap();
         let records = vec![whole.records[at].clone()];
@@ -147,7 +145,7 @@ fn assert_heals(disk: &SimDisk, whole: &State, case: &str) {
     }
 }
 
-fn place_of(record: &Record) -> LogPosition {
+fn position_of(record: &Record) -> LogPosition {
     LogPosition { term: record.term(), index: record.index() }
 }
 
@@ -156,7 +154,7 @@ struct Writer {
     disk: SimDisk,
     store: Store,
     next_io: u64,
-    /// The state with everything that is queued.
+    /// The state including all queued persists.
     latest: State,
     /// `states[n]` is the state after `n` flushes.
     states: Vec<State>,
@@ -177,7 +175,7 @@ impl Writer {
         let hard_state = HardState {
             term: Term(term),
             voted_for: term.is_multiple_of(2).then_some(NodeId(term)),
-            // What is committed is never replaced, and almost everything is here.
+            // Committed entries are never replaced, and these tests replace almost any entry.
             commit: LogIndex::ZERO,
         };
         let indexes = first..;
@@ -224,8 +222,8 @@ impl Writer {
     }
 }
 
-/// A log written by flushes that meet everything a log does: votes alone, empty payloads, paddings
-/// of several lengths, coalesced persists, truncations within and across flushes.
+/// A log whose flushes cover every case: votes alone, empty payloads, padding of several lengths, coalesced persists,
+/// truncations within and across flushes.
 fn small_log(
     sector_bytes: u64,
     segment_bytes_max: u64,
@@ -258,7 +256,7 @@ fn a_log_cut_at_any_byte_recovers_exactly_the_flushes_that_are_whole() {
         let mut disk = writer.disk.clone();
         disk.set_contents(writer.tail(), whole[..cut].to_vec());
         let flushes = ends.iter().filter(|end| **end <= cut as u64).count().saturating_sub(1);
-        let expected = writer.states[flushes].promising(writer.latest.hard_state);
+        let expected = writer.states[flushes].with_vote_of(writer.latest.hard_state);
         assert_eq!(recover(&mut disk).as_ref(), Ok(&expected), "cut at {cut}");
         if cut >= SEGMENT_HEADER_BYTES {
             let len = disk.contents(writer.tail()).unwrap().len() as u64;
@@ -274,7 +272,7 @@ fn only_the_last_segment_may_end_torn_and_every_other_that_is_cut_short_has_a_ho
     let writer = small_log(512, SEGMENT_BYTES_SMALL, Writer::flush);
     assert!(writer.store.segments() >= 3);
     let latest = writer.latest.hard_state;
-    let states: Vec<State> = writer.states.iter().map(|state| state.promising(latest)).collect();
+    let states: Vec<State> = writer.states.iter().map(|state| state.with_vote_of(latest)).collect();
     for segment in 1..=writer.store.segments() {
         let file = FileName::Segment(segment);
         let mut longer = writer.bytes_of(file);
@@ -288,7 +286,7 @@ fn only_the_last_segment_may_end_torn_and_every_other_that_is_cut_short_has_a_ho
                 let lost = usize::from(cut < whole);
                 assert!(states[..states.len() - lost].contains(&recover(&mut disk).unwrap()));
             } else {
-                assert_heals(&disk, states.last().unwrap(), &case);
+                assert_repairable(&disk, states.last().unwrap(), &case);
                 recover(&mut disk).unwrap();
                 assert_eq!(disk.contents(file).unwrap().len(), cut, "nothing is cut");
             }
@@ -427,7 +425,7 @@ fn a_flipped_bit_is_a_hole_or_looks_like_a_torn_tail_but_is_never_served() {
         let (last_file, last_start) = *writer.places.last().unwrap();
         let last_header = last_start..last_start + FLUSH_HEADER_BYTES as u64;
         let before_last = &writer.states[writer.states.len() - 2];
-        let before_last = before_last.promising(writer.latest.hard_state);
+        let before_last = before_last.with_vote_of(writer.latest.hard_state);
         for segment in 1..=writer.store.segments() {
             let file = FileName::Segment(segment);
             let len = writer.bytes_of(file).len();
@@ -443,7 +441,7 @@ fn a_flipped_bit_is_a_hole_or_looks_like_a_torn_tail_but_is_never_served() {
                 assert_ne!(recovered.damaged, [], "{case} was ignored");
                 assert_eq!(disk.contents(file).unwrap().len(), len, "nothing is cut");
                 if bit == 0 {
-                    assert_heals(&disk, writer.states.last().unwrap(), &case);
+                    assert_repairable(&disk, writer.states.last().unwrap(), &case);
                 } else {
                     let (state, vouched) = recover_damaged(&mut disk).unwrap();
                     let whole = writer.states.last().unwrap();
@@ -457,7 +455,7 @@ fn a_flipped_bit_is_a_hole_or_looks_like_a_torn_tail_but_is_never_served() {
     }
 }
 
-/// SCENARIO 22: a corrupt record in the middle is a hole to repair and not a torn tail to cut.
+/// A damaged record in the middle must be repaired, not cut off like a torn tail.
 #[test]
 fn a_corrupt_record_in_the_middle_is_a_hole_and_no_torn_tail() {
     let writer = small_log(512, SEGMENT_BYTES_LARGE, Writer::flush);
@@ -470,7 +468,7 @@ fn a_corrupt_record_in_the_middle_is_a_hole_and_no_torn_tail() {
     assert_eq!(recovered.vouched, LogPosition { term: Term(5), index: LogIndex(4) });
     assert_eq!(disk.contents(file).unwrap().len(), bytes, "nothing is cut");
     assert!(matches!(recovered.damaged[0].damage, Damage::Record { sequence: 4, .. }));
-    assert_heals(&disk, writer.states.last().unwrap(), "the fourth flush");
+    assert_repairable(&disk, writer.states.last().unwrap(), "the fourth flush");
 }
 
 #[test]
@@ -488,7 +486,7 @@ fn a_sealed_flush_that_rots_is_a_hole_and_no_torn_tail() {
     for offset in start..end {
         let mut disk = writer.disk.clone();
         assert!(disk.flip_bit(file, offset, 5));
-        assert_heals(&disk, &writer.latest, &format!("byte {offset} of the last flush"));
+        assert_repairable(&disk, &writer.latest, &format!("byte {offset} of the last flush"));
     }
     let mut disk = writer.disk.clone();
     assert!(disk.flip_bit(file, end + 20, 5));
@@ -527,7 +525,7 @@ fn an_inspection_finds_every_flipped_bit_that_is_no_torn_tail_and_changes_nothin
     }
 }
 
-/// What is torn goes, and with it what proved that the flush before it was durable.
+/// Cutting off a torn tail also removes the proof that the previous flush was durable.
 #[test]
 fn a_damaged_flush_before_a_torn_one_or_a_torn_segment_stays_known_as_durable() {
     let mut writer = Writer::new(SimDisk::new(), SEGMENT_BYTES_LARGE);
@@ -545,7 +543,7 @@ fn a_damaged_flush_before_a_torn_one_or_a_torn_segment_stays_known_as_durable() 
     writer.disk.set_contents(file, writer.bytes_of(file)[..len - 8].to_vec());
     for mut disk in [with_torn_segment, writer.disk] {
         assert!(disk.flip_bit(file, start + FLUSH_HEADER_BYTES as u64 + 60, 3));
-        assert_heals(&disk, &whole, "the second flush");
+        assert_repairable(&disk, &whole, "the second flush");
         for operations in 0.. {
             let mut disk = disk.clone();
             disk.fail_after(operations, false);
@@ -553,7 +551,7 @@ fn a_damaged_flush_before_a_torn_one_or_a_torn_segment_stays_known_as_durable() 
             for mut left in disk.crash_states() {
                 let (state, vouched) = recover_damaged(&mut left).unwrap();
                 assert_eq!(state.records, whole.records[..1]);
-                assert!(vouched >= place_of(&whole.records[1]), "after {operations} operations");
+                assert!(vouched >= position_of(&whole.records[1]), "after {operations} operations");
             }
             if opened.is_ok() {
                 break;
@@ -574,7 +572,7 @@ fn what_a_flush_replaced_itself_is_not_taken_for_what_it_left() {
     for offset in start..writer.places[1].1 {
         let mut disk = writer.disk.clone();
         assert!(disk.flip_bit(file, offset, 4));
-        assert_heals(&disk, &writer.latest, &format!("byte {offset}"));
+        assert_repairable(&disk, &writer.latest, &format!("byte {offset}"));
     }
 }
 
@@ -597,7 +595,11 @@ fn zeroed_pages_and_overwritten_flushes_are_holes() {
                     let mut damaged = bytes.clone();
                     damaged[from..to].fill(filler);
                     disk.set_contents(file, damaged);
-                    assert_heals(&disk, whole, &format!("{file} from {from} to {to} of {filler}"));
+                    assert_repairable(
+                        &disk,
+                        whole,
+                        &format!("{file} from {from} to {to} of {filler}"),
+                    );
                 }
             }
         }
@@ -685,7 +687,7 @@ fn a_valid_record_in_the_place_of_another_is_not_served() {
     writer.disk.set_contents(writer.tail(), bytes);
     let (_, recovered) = open(&mut writer.disk, SEGMENT_BYTES_LARGE).unwrap();
     assert!(matches!(recovered.damaged[0].damage, Damage::Digest { sequence: 1 }));
-    assert_heals(&writer.disk, &writer.latest, "the first record");
+    assert_repairable(&writer.disk, &writer.latest, "the first record");
 }
 
 #[test]
@@ -713,7 +715,7 @@ fn a_missing_segment_is_a_hole_unless_there_is_nothing_after_it() {
         let whole = writer.states.last().unwrap();
         assert_eq!(state.hard_state, whole.hard_state);
         assert_eq!(state.records, whole.records[..state.records.len()]);
-        let last = place_of(whole.records.last().unwrap());
+        let last = position_of(whole.records.last().unwrap());
         let is_shorter = state.records.len() < whole.records.len();
         assert_eq!(vouched, if is_shorter { last } else { LogPosition::default() });
     }
@@ -724,7 +726,7 @@ fn a_missing_segment_is_a_hole_unless_there_is_nothing_after_it() {
     assert_eq!(recover(&mut disk), Err(StorageError::MissingSegment { file }));
 }
 
-/// As [`recover_damaged`], where files are missing that the store counts.
+/// Like [`recover_damaged`], for a directory with missing segment files.
 fn recover_missing(disk: &mut SimDisk) -> (State, LogPosition) {
     let (store, recovered) = open(disk, SEGMENT_BYTES_LARGE).unwrap();
     store.check_invariants();
@@ -746,7 +748,7 @@ fn a_segment_that_lost_whole_flushes_has_a_hole_before_the_next() {
         disk.set_contents(*file, bytes[..*start as usize].to_vec());
         let (_, recovered) = open(&mut disk, SEGMENT_BYTES_SMALL).unwrap();
         assert_ne!(recovered.damaged, []);
-        assert_heals(&disk, writer.states.last().unwrap(), &format!("{file} from {start} on"));
+        assert_repairable(&disk, writer.states.last().unwrap(), &format!("{file} from {start} on"));
     }
 }
 
@@ -844,8 +846,7 @@ enum Step {
     Persist { back: u64, is_new_term: bool, payload_lens: Vec<usize> },
     /// Write all that is queued.
     Flush,
-    /// Kill the process after this many operations of a flush; lose the power as well if there is a
-    /// seed for what that does.
+    /// Kill the process after `operations` of a flush. With a seed in `power_failure`, lose power as well.
     Restart { operations: usize, power_failure: Option<u64> },
 }
 
@@ -864,7 +865,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 struct Model {
     writer: Writer,
     segment_bytes_max: u64,
-    /// What must survive, then what may: the state after each persist that is not durable.
+    /// The legal results of recovery: the durable state, then the state after each unsynced persist.
     candidates: Vec<(IoId, State)>,
 }
 
@@ -897,7 +898,7 @@ impl Model {
         model.reopen();
     }
 
-    /// Performs the first operations of the next flush; whether that was a whole one.
+    /// Performs up to `operations` of the next flush. Returns whether the flush was completed.
     fn flush(&mut self, operations: usize) -> bool {
         let Some(job) = self.writer.store.next_write(JobId(0)) else { return false };
         for op in job.ops.iter().take(operations) {
@@ -956,10 +957,10 @@ proptest! {
         }
         if let Ok((state, vouched)) = recover_damaged(&mut writer.disk) {
             let is_begun = |whole: &State| {
-                whole.promising(latest).hard_state == state.hard_state
+                whole.with_vote_of(latest).hard_state == state.hard_state
                     && whole.records.starts_with(&state.records)
                     && (whole.records.len() == state.records.len()
-                        || whole.records.last().map(place_of) == Some(vouched))
+                        || whole.records.last().map(position_of) == Some(vouched))
             };
             prop_assert!(writer.states.iter().any(is_begun), "{state:?}");
         }
@@ -977,11 +978,11 @@ fn flushes_that_reach_across_the_pieces_in_which_a_segment_is_read_are_whole() {
         writer.flush();
     }
     assert_eq!(recover(&mut writer.disk.clone()), Ok(writer.latest.clone()));
-    // Damage in one that is longer than a piece is still told from a torn write by what comes after it.
+    // Even in a flush longer than one read, later flushes distinguish damage from a torn write.
     let (file, offset) = writer.places[4];
     let mut disk = writer.disk.clone();
     assert!(disk.flip_bit(file, offset + 7 * MIB as u64, 3));
     let (state, vouched) = recover_damaged(&mut disk).unwrap();
     assert_eq!(state.records, writer.latest.records[..4]);
-    assert_eq!(vouched, place_of(&writer.latest.records[7]));
+    assert_eq!(vouched, position_of(&writer.latest.records[7]));
 }

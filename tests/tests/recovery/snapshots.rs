@@ -1,4 +1,4 @@
-//! Snapshots, purges and logs that begin anew, on a disk that lies.
+//! Snapshots, purges and log resets on a faulty disk.
 
 use super::{CLUSTER, GROUP, NODE, SECTOR_BYTES_SMALL, SEGMENT_BYTES_SMALL, identity, record};
 use bytes::Bytes;
@@ -45,13 +45,13 @@ fn members(voters: &[u64]) -> Membership {
     Membership::new(voters.iter().map(|node| NodeId(*node)).collect())
 }
 
-/// A log as it should be.
+/// The expected contents of a log.
 #[derive(Clone, PartialEq, Default, Debug)]
 struct Log {
     hard_state: HardState,
-    /// It begins after this.
+    /// The position before the first record.
     base: LogPosition,
-    /// The snapshot that it began with, unless it began with the first entry of all.
+    /// The snapshot of the latest reset, if there was one.
     began_with: Option<LogIndex>,
     records: Vec<Record>,
 }
@@ -148,11 +148,11 @@ fn read(store: &Store, disk: &mut SimDisk, index: LogIndex) -> Record {
     plan.decode(store.record_seed(), &reads).expect("it was verified").remove(0)
 }
 
-/// A power failure, and what may be found after it.
+/// A disk at a power failure, and the logs that recovery may find.
 struct Crash {
     disk: SimDisk,
     logs: Vec<Log>,
-    /// The newest snapshot of the log's own that was durable.
+    /// The newest durable snapshot made from this log.
     own: Option<LogIndex>,
 }
 
@@ -191,7 +191,7 @@ impl Writer {
 
     fn persist(&mut self, reset: Option<Reset>, term: u64, records: Vec<Record>) {
         let commit = records.first().map_or(self.latest.last_index(), |r| r.index().previous());
-        // The vote tells one persist from every other.
+        // A unique vote identifies each persist.
         self.votes += 1;
         let voted_for = Some(NodeId(self.votes));
         let hard_state = HardState { term: Term(term), voted_for, commit };
@@ -233,7 +233,7 @@ impl Writer {
         while self.waiting.front().is_some_and(|(io, _)| Some(*io) <= written.io) {
             self.durable = self.waiting.pop_front().unwrap().1;
         }
-        if written.snapshot.is_some_and(|index| self.durable.position_is(index)) {
+        if written.snapshot.is_some_and(|index| self.durable.spans(index)) {
             self.own = written.snapshot;
         }
         let last = disks.len() - 1;
@@ -268,8 +268,8 @@ impl Writer {
 }
 
 impl Log {
-    /// Whether a snapshot up to `index` is one that this log itself leads to.
-    fn position_is(&self, index: LogIndex) -> bool {
+    /// Whether a snapshot at `index` lies within this log.
+    fn spans(&self, index: LogIndex) -> bool {
         self.base.index <= index && index <= self.last_index()
     }
 }
@@ -304,7 +304,7 @@ fn log_with_snapshot() -> Writer {
     writer
 }
 
-/// The same with a second snapshot, and without the entries that nobody needs.
+/// [`log_with_snapshot`] after a second snapshot and a purge.
 fn purged_log() -> Writer {
     let mut writer = log_with_snapshot();
     writer.append(2, 7, &[8, 9]);
@@ -321,7 +321,7 @@ fn purged_log() -> Writer {
     writer
 }
 
-/// The same after a leader's snapshot was installed: the log begins anew after entry 16.
+/// [`purged_log`] after a leader's snapshot was installed, which resets the base to entry 16.
 fn installed_log() -> Writer {
     let mut writer = purged_log();
     let leader = leader_log();
@@ -359,7 +359,7 @@ fn power_failure_at_any_operation_leaves_a_log_and_a_snapshot_that_belong_togeth
     assert!(resets > 100, "{resets}");
 }
 
-/// Opens what a power failure left and checks it; returns the log that it is.
+/// Opens and checks a crash state; returns the one of `logs` that it matches.
 fn assert_belongs_together<'a>(
     mut disk: SimDisk,
     logs: &'a [Log],
@@ -401,7 +401,7 @@ fn assert_belongs_together<'a>(
     if recovered_last > log.last_index() {
         return log;
     }
-    // A term that nobody had: an entry is what its index and term say it is.
+    // An unused term, since index and term must identify an entry.
     let term = Term(log.hard_state.term.0 + 1_000);
     let next = record(log.last_index().0 + 1, term.0, 4);
     let hard_state = HardState { term, ..HardState::default() };
@@ -448,7 +448,7 @@ fn a_purge_leaves_what_the_older_snapshot_needs_and_the_last_hard_state() {
     writer.write_all();
     let recovered = writer.reopen();
     assert!(recovered.base.index <= LogIndex(4), "{:?}", recovered.base);
-    // Votes alone, in a segment of their own: its predecessors hold the entries, and may go.
+    // A segment with only votes: the earlier segments hold the entries, and may be deleted.
     let last = writer.latest.last_index();
     for term in 20..30 {
         writer.append(term, last.0 + 1, &[]);
@@ -529,7 +529,7 @@ fn a_damaged_snapshot_is_never_served_and_the_older_one_takes_its_place() {
     }
 }
 
-/// SCENARIO 21: the same in snapshot files, with nothing left to fall back on.
+/// Every snapshot file is damaged or missing, so there is none to fall back on.
 #[test]
 fn a_node_that_has_lost_all_its_snapshots_waits_for_one_and_forgets_no_promise() {
     let mut writer = purged_log();
@@ -579,7 +579,7 @@ fn write_all(store: &mut Store, disk: &mut SimDisk) {
     disk.crash_with(|_, _| Fate::Lost);
 }
 
-/// Looks at everything once; says what was found.
+/// Runs one full scrub; returns the damage found.
 fn scrub(store: &mut Store, disk: &mut SimDisk) -> Vec<Scrubbed> {
     let mut found = Vec::new();
     while let Some((job, plan)) = store.plan_scrub(JobId(1)) {
@@ -614,7 +614,7 @@ fn a_look_over_the_store_finds_every_flipped_bit_that_matters() {
             assert!(disk.flip_bit(file, offset + at, 2));
             let (mut store, _) = open(&mut writer.disk.clone()).unwrap();
             assert_eq!(scrub(&mut store, &mut disk), [Scrubbed::Record(index)]);
-            assert_eq!(store.plan_read_one(index, JobId(1)), None, "it is not there any more");
+            assert_eq!(store.plan_read_one(index, JobId(1)), None, "it is marked as missing");
         }
     }
 }
@@ -627,8 +627,8 @@ fn a_damaged_first_snapshot_is_made_good_by_a_log_that_is_whole() {
     assert_eq!((recovered.snapshot, recovered.base), (None, LogPosition::default()));
 }
 
-/// The snapshot's last entry is the last of its term. Who took what follows for another log's would lose it
-/// again with each start, until there is another snapshot.
+/// The snapshot's last entry is the last of its term. If recovery mistook the later entries for another log's, it would
+/// discard them at every start until the next snapshot.
 #[test]
 fn a_log_that_was_committed_goes_on_behind_a_snapshot_whose_last_record_is_damaged() {
     let mut writer = Writer::new();
@@ -642,7 +642,7 @@ fn a_log_that_was_committed_goes_on_behind_a_snapshot_whose_last_record_is_damag
     let (job, _) = writer.store.plan_read_one(LogIndex(3), JobId(1)).unwrap();
     let [DiskOp::Read { file, offset, .. }] = job.ops[..] else { panic!("one read") };
     assert!(writer.disk.flip_bit(file, offset, 0));
-    // With its index the segment would not be read, and nobody would know yet.
+    // With its index the segment would not be read, so the damage would go unnoticed.
     let FileName::Segment(segment) = file else { panic!("{file:?}") };
     writer.disk.lose_file(FileName::Index(segment));
     let (_, recovered) = open(&mut writer.disk).unwrap();
@@ -712,7 +712,7 @@ fn a_segment_without_a_flush_does_not_take_the_place_of_the_one_with_the_hard_st
     assert_eq!(open(&mut writer.disk).unwrap().1.hard_state.term, Term(9));
 }
 
-/// The log's end went with the vote in it, and the vote's own file too; a snapshot of a later term is left.
+/// The log's tail and the vote file are both missing; a snapshot from a later term remains.
 #[test]
 fn a_node_does_not_vote_again_in_a_term_that_only_its_snapshot_tells_of() {
     let mut writer = log_with_snapshot();
@@ -777,7 +777,7 @@ fn a_large_snapshot_goes_in_pieces_that_commits_wait_for_one_at_a_time() {
         let written = writer.write().unwrap();
         assert_eq!(written.io, Some(io), "no commit waits for the snapshot");
         let operations = writer.crashes.len() - before;
-        // Two of them are for the vote, which is another each time.
+        // Two of them write the vote, which changes each time.
         assert!(operations <= 13, "{operations} operations");
         pieces += 1;
         if written.snapshot.is_some() {
@@ -856,7 +856,7 @@ fn a_deletion_that_a_power_failure_undoes_does_no_harm() {
     let mut writer = installed_log();
     let mut disk = writer.disk.clone();
     for before in writer.crashes.iter().map(|crash| &crash.disk) {
-        // Whatever the newest files are, the oldest segment that ever went comes back.
+        // The deleted segment just before the first remaining one reappears.
         let files = writer.disk.list().unwrap();
         let (file, _) =
             files.iter().find(|(file, _)| matches!(file, FileName::Segment(_))).unwrap();
@@ -872,7 +872,7 @@ fn a_deletion_that_a_power_failure_undoes_does_no_harm() {
     let (mut store, _) = open(&mut disk).unwrap();
     store.next_write(JobId(1)).unwrap().perform(&mut disk).result.unwrap();
     store.write_done();
-    assert_eq!(disk.list().unwrap(), writer.disk.list().unwrap(), "it goes again");
+    assert_eq!(disk.list().unwrap(), writer.disk.list().unwrap(), "the segment is deleted again");
 }
 
 #[test]
@@ -892,13 +892,13 @@ fn a_directory_with_a_snapshot_is_never_formatted() {
 enum Step {
     /// Append records of these payload lengths, `back` entries before the log's end.
     Append { back: u64, payload_lens: Vec<usize> },
-    /// Make a snapshot this far before the log's end, that needs the log this far back.
+    /// Make a snapshot `back` entries before the log's end, with its base `kept` entries earlier.
     Save { back: u64, kept: u64, state_bytes: usize },
-    /// Get a leader's snapshot this far beyond the log's end, and some of the entries after its base.
+    /// Install a snapshot `ahead` entries beyond the log's end, with `sent` entries after its base.
     Install { ahead: u64, kept: u64, sent: u64, state_bytes: usize },
-    /// Let go of entries up to this far before the newest snapshot's end.
+    /// Purge up to `back` entries before the newest snapshot's end.
     Purge { back: u64 },
-    /// Perform so many jobs.
+    /// Perform up to `jobs` write jobs.
     Write { jobs: usize },
     /// Perform a part of a job, lose the power, and start again.
     Restart { operations: usize, power_failure: Option<u64> },
@@ -994,7 +994,7 @@ impl Model {
         self.settled = last;
     }
 
-    /// What a snapshot stands for already comes as it was.
+    /// Appends the next entry that the installed snapshot covers, unchanged.
     fn catch_up(&mut self) {
         let (_, leader) = self.leaders.last().expect("only an installed snapshot is ahead");
         let next =
@@ -1030,7 +1030,7 @@ impl Model {
         while self.leaders.last().is_some_and(|(position, _)| Some(*position) > last) {
             self.leaders.pop();
         }
-        writer.own = newest.filter(|index| writer.durable.position_is(*index));
+        writer.own = newest.filter(|index| writer.durable.spans(*index));
     }
 }
 

@@ -1,5 +1,4 @@
-//! Term and vote survive whatever takes the end of the log with it, as long as one of their two places is
-//! whole.
+//! Term and vote are stored in both the log and the vote file, and survive as long as one copy is intact.
 
 use super::{SEGMENT_BYTES_LARGE, SEGMENT_BYTES_SMALL, State, Writer, open, recover, small_log};
 use engine::ids::NodeId;
@@ -9,7 +8,7 @@ use sim::disk::{Fate, SimDisk};
 
 const DAMAGED: Damaged = Damaged { file: FileName::Vote, offset: 0, damage: Damage::Vote };
 
-/// A log whose last flush has a vote, of one segment or of several.
+/// Two logs whose last flush has a vote: one of several segments, one of a single segment.
 fn logs() -> [Writer; 2] {
     [SEGMENT_BYTES_SMALL, SEGMENT_BYTES_LARGE].map(|segment_bytes_max| {
         let mut writer = small_log(512, segment_bytes_max, Writer::flush);
@@ -20,7 +19,7 @@ fn logs() -> [Writer; 2] {
     })
 }
 
-/// The same, and nothing of its last segment is left.
+/// The writer's disk with its last segment zeroed.
 fn without_last_segment(writer: &Writer) -> SimDisk {
     let mut disk = writer.disk.clone();
     let len = writer.bytes_of(writer.tail()).len();
@@ -37,7 +36,10 @@ fn a_log_that_loses_its_last_segment_keeps_what_was_before_it_and_the_vote() {
         assert_eq!(recovered.damaged[0].file, writer.tail());
         let state = recover(&mut disk).unwrap();
         let latest = writer.latest.hard_state;
-        assert!(writer.states.iter().any(|before| before.promising(latest) == state), "{state:?}");
+        assert!(
+            writer.states.iter().any(|before| before.with_vote_of(latest) == state),
+            "{state:?}"
+        );
         assert_eq!(state.records.is_empty(), writer.store.segments() == 1);
         assert_eq!(
             (state.hard_state.term, state.hard_state.voted_for),
@@ -48,7 +50,7 @@ fn a_log_that_loses_its_last_segment_keeps_what_was_before_it_and_the_vote() {
     }
 }
 
-/// What takes its place is a log like any other.
+/// The replacement segment accepts writes like any other.
 #[test]
 fn a_log_that_lost_its_last_segment_goes_on() {
     for mut writer in logs() {
@@ -119,7 +121,7 @@ fn a_vote_that_decays_while_the_node_runs_is_found_and_written_again() {
     }
 }
 
-/// As before there was such a file.
+/// Directories written by older builds have no vote file.
 #[test]
 fn a_log_without_a_vote_beside_it_gets_one() {
     for writer in logs() {

@@ -1,4 +1,4 @@
-//! Records that the disk has damaged are got from the other members, by whoever meets them.
+//! A member that finds a damaged record fetches it from the other members.
 
 use engine::api::{Request, Response, Token, Wear};
 use engine::engine::Status;
@@ -17,25 +17,25 @@ fn a_rotten_record_is_healed_from_a_follower_and_the_receive_that_waited_is_answ
     for number in [1, 7, 30] {
         let mut cluster = Cluster::new(2);
         cluster.send(1..=40);
-        let leader = cluster.leader().expect("it answers");
+        let leader = cluster.leader().expect("a leader exists");
         assert!(cluster.rot(leader, number) > 0);
         cluster.take_all(1..=40);
         assert_eq!(cluster.pulled, 1, "exactly what was damaged");
-        assert_eq!(cluster.member(leader).damaged.len(), 1, "it is told once");
+        assert_eq!(cluster.member(leader).damaged.len(), 1, "it is reported once");
         cluster.run_until("it is durable again", |cluster| cluster.is_complete(leader));
         assert!(cluster.members().iter().all(|member| member.lost.is_empty()));
     }
 }
 
-/// The write that replaced a record was lost, and the record that stands in its place is whole.
+/// The disk dropped an overwrite, so an older record with a valid checksum remains.
 #[test]
 fn an_earlier_record_in_the_place_of_one_is_damage_and_is_not_served() {
-    // All is in the log, whose terms are known, and little in memory.
+    // All entries stay in the log, where their terms are known, and few are cached.
     let limits = Limits { snapshot_log_bytes: 1 << 20, ..small_limits() };
     for number in [1, 7, 30] {
         let mut cluster = Cluster::of(2, 3, limits.clone());
         cluster.send(1..=40);
-        let leader = cluster.leader().expect("it answers");
+        let leader = cluster.leader().expect("a leader exists");
         assert!(cluster.lose_overwrite(leader, number) > 0);
         cluster.take_all(1..=40);
         assert_eq!(cluster.pulled, 1, "exactly what was lost");
@@ -44,14 +44,14 @@ fn an_earlier_record_in_the_place_of_one_is_damage_and_is_not_served() {
     }
 }
 
-/// What the disk has damaged and what came of it is told once, and counted.
+/// Damage and its repair are each reported once, and counted.
 #[test]
 fn a_repair_is_told_when_nothing_is_missing_any_more() {
-    // Found by a read of a node that runs, and by the start of one that was down.
+    // The damage is found either by a read on a running node or by recovery.
     for is_restarted in [false, true] {
         let mut cluster = Cluster::new(2);
         cluster.send(1..=40);
-        let leader = cluster.leader().expect("it answers");
+        let leader = cluster.leader().expect("a leader exists");
         let node = if is_restarted { leader % 3 + 1 } else { leader };
         cluster.run_until("it has all", |cluster| cluster.is_complete(node));
         assert!(cluster.rot(node, 36) > 0);
@@ -60,7 +60,7 @@ fn a_repair_is_told_when_nothing_is_missing_any_more() {
             assert_eq!(cluster.member(node).replica.damaged_at_start().len(), 1);
         }
         cluster.take_all(1..=40);
-        cluster.run_until("it is told", |cluster| {
+        cluster.run_until("the repair is reported", |cluster| {
             !cluster.members()[node as usize - 1].repaired.is_empty()
         });
         assert_eq!(cluster.status(node).missing, 0, "not before it is true");
@@ -80,7 +80,7 @@ fn what_no_member_has_is_told_and_the_receive_is_refused_by_name() {
     assert!((1..=3).all(|node| cluster.rot(node, 7) > 0));
     cluster.take_all(1..=6);
     let Response::BodyMissing { entry, is_lost: true } = cluster.take() else { panic!("lost") };
-    // Whoever answered may be about to hand over, as it does not know yet that nobody is any better.
+    // The leader may be about to transfer: it does not know yet that its peers lack the entry too.
     cluster.run_until("somebody leads who knows it", |cluster| {
         let status = cluster.leader().map(|leader| cluster.status(leader));
         status.is_some_and(|it| it.lost == 1 && it.missing == 0 && it.is_fit)
@@ -94,14 +94,14 @@ fn what_no_member_has_is_told_and_the_receive_is_refused_by_name() {
 fn nothing_is_lost_while_a_member_that_may_have_it_is_away() {
     let mut cluster = Cluster::new(4);
     cluster.send(1..=40);
-    let leader = cluster.leader().expect("it answers");
+    let leader = cluster.leader().expect("a leader exists");
     let away = leader % 3 + 1;
     assert!((1..=3).filter(|node| *node != away).all(|node| cluster.rot(node, 7) > 0));
     cluster.cut_off.insert(away);
     cluster.take_all(1..=6);
     let block = cluster.block(&take());
     cluster.answers.clear();
-    let leader = cluster.leader().expect("it answers");
+    let leader = cluster.leader().expect("a leader exists");
     cluster.step(leader, Input::Client { token: Token(77), request: Request::Propose(block) });
     cluster.wait(Micros::from_secs(4));
     assert_eq!(cluster.answers, [], "it waits");
@@ -115,7 +115,7 @@ fn nothing_is_lost_while_a_member_that_may_have_it_is_away() {
 fn a_leader_that_cannot_get_what_it_lacks_hands_over_to_one_that_lacks_nothing() {
     let mut cluster = Cluster::new(5);
     cluster.send(1..=40);
-    let leader = cluster.leader().expect("it answers");
+    let leader = cluster.leader().expect("a leader exists");
     assert!(cluster.rot(leader, 7) > 0);
     cluster.take_all(1..=6);
     cluster.is_dropped = |body| matches!(body, Body::Records { .. });
@@ -125,24 +125,24 @@ fn a_leader_that_cannot_get_what_it_lacks_hands_over_to_one_that_lacks_nothing()
         let Status { is_fit, missing, .. } = cluster.status(leader);
         !is_fit && missing == 1
     });
-    // The answer comes of the next leader, as this one never gets the body.
+    // The next leader answers, since this one never gets the body.
     cluster.forget_command();
     cluster.take_all(7..=12);
     assert_ne!(cluster.leader(), Some(leader));
-    // Nobody needs what was taken, and so the first is as fit as any again.
+    // The taken message is no longer needed, so the old leader is fit again.
     cluster.run_until("it lacks nothing", |cluster| cluster.is_complete(leader));
     cluster.is_dropped = |_| false;
     cluster.hand_over(leader);
     cluster.take_all(13..=40);
 }
 
-/// What a follower lacks is read back for it, and one entry of that is damaged on the leader.
+/// One of the entries that the leader reads back for a lagging follower is damaged.
 #[test]
 fn a_follower_catches_up_past_an_entry_that_its_leader_has_to_get_first() {
     for seed in 1..=4 {
         let mut cluster = Cluster::new(seed);
         cluster.send(1..=12);
-        let leader = cluster.leader().expect("it answers");
+        let leader = cluster.leader().expect("a leader exists");
         let follower = leader % 3 + 1;
         cluster.run_until("it has all", |cluster| cluster.is_complete(follower));
         cluster.cut_off.insert(follower);
@@ -153,7 +153,7 @@ fn a_follower_catches_up_past_an_entry_that_its_leader_has_to_get_first() {
         assert!(cluster.rot(leader, 14) > 0);
         let installs = cluster.member(follower).installs;
         cluster.cut_off.clear();
-        // Otherwise it would let another lead, which has all of it.
+        // Otherwise the leader would transfer to a member with an intact log.
         cluster.is_dropped = |body| matches!(body, Body::TimeoutNow);
         cluster.run_until("it has caught up", |cluster| cluster.is_complete(follower));
         assert_eq!(cluster.member(follower).installs, installs, "entry by entry");
@@ -165,11 +165,11 @@ fn a_follower_catches_up_past_an_entry_that_its_leader_has_to_get_first() {
     }
 }
 
-/// A cluster, a follower in it that has yet to apply its log anew, and the number of a message in an entry
-/// of that.
+/// Returns a cluster, a restarted follower that has yet to reapply its log, and the number of a message in one of the
+/// unapplied entries.
 fn with_restarted_follower(seed: u64) -> (Cluster, u64, u64) {
     let mut cluster = Cluster::new(seed);
-    let leader = cluster.leader().expect("it answers");
+    let leader = cluster.leader().expect("a leader exists");
     let follower = leader % 3 + 1;
     let mut last = 0;
     let lags = |cluster: &Cluster| {
@@ -200,7 +200,7 @@ fn an_entry_that_is_damaged_before_it_is_applied_comes_from_the_others() {
     }
 }
 
-/// Whoever sends a record answers for it; but where the term of an entry is known, another one's is not it.
+/// A peer's record is normally trusted, but it is rejected if its term differs from the entry's known term.
 #[test]
 fn a_record_of_another_term_takes_no_damaged_ones_place() {
     let (mut cluster, follower, number) = with_restarted_follower(1);
@@ -223,7 +223,7 @@ fn a_record_of_another_term_takes_no_damaged_ones_place() {
     cluster.take_all(1..=number + 4);
 }
 
-/// Nobody has the entry that a follower has yet to apply: it is in everybody's state all the same.
+/// An entry that a follower has yet to apply is lost, but its effect is in the other members' state.
 #[test]
 fn a_follower_that_can_get_an_entry_nowhere_takes_a_snapshot_instead() {
     for seed in 1..=4 {

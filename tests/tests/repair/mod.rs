@@ -1,6 +1,5 @@
-//! Members that lack records get them from the others: after a snapshot, after damage, and where the disk
-//! does not bring them any more. Replicas on simulated disks, whose messages the test delivers, loses and
-//! doubles.
+//! Members fetch missing records from their peers: after a snapshot, a failed checksum or a read error. The replicas
+//! run on simulated disks, and the test delivers, drops and duplicates their messages.
 
 mod damage;
 mod pull;

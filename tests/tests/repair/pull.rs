@@ -1,4 +1,4 @@
-//! Records of what a snapshot refers to are pulled from the members that have them.
+//! The records that a snapshot references are fetched from the members that have them.
 
 use engine::ids::{LogIndex, NodeId};
 use engine::limits::Limits;
@@ -40,21 +40,21 @@ fn a_pull_survives_crashes_another_leader_and_a_bad_network() {
     }
 }
 
-/// What a node that joins is given is the state; the bodies it pulls, and nobody is promoted without.
+/// A joining node is sent only the state. It fetches the bodies itself, and is not promoted until it has them.
 #[test]
 fn a_learner_that_joins_ends_with_every_body_that_is_live() {
     for seed in 1..=3 {
         let mut cluster = Cluster::new(seed);
         cluster.send(1..=70);
         cluster.take_all(1..=10);
-        let leader = cluster.leader().expect("it answers");
+        let leader = cluster.leader().expect("a leader exists");
         assert!(cluster.status(leader).first_index > LogIndex(40), "the log's beginning is gone");
         let learner = cluster.join();
         cluster.send(71..=80);
         cluster.run_until("it lacks nothing", |cluster| cluster.is_complete(learner));
         assert!(cluster.member(learner).installs > 0 && cluster.pulled >= 30);
         assert_eq!(cluster.browse(learner), (11..=80).collect::<Vec<u64>>());
-        // And so it is after a restart, when nothing is left in memory.
+        // The same holds after a restart, with an empty cache.
         cluster.crash(learner);
         cluster.run_until("it lacks nothing", |cluster| cluster.is_complete(learner));
         let pulled = cluster.pulled;
@@ -63,7 +63,7 @@ fn a_learner_that_joins_ends_with_every_body_that_is_live() {
     }
 }
 
-/// Three members that have moved what little was left of old entries, while one of them was away.
+/// Three members, two of which relocated the live bodies of old entries while member 3 was cut off.
 fn thinned(seed: u64) -> Cluster {
     let limits = Limits { slack_bytes: 4_096, ..small_limits() };
     let mut cluster = Cluster::of(seed, 3, limits);
@@ -87,7 +87,7 @@ fn bodies_that_were_moved_are_pulled_and_repaired_as_all_others() {
         assert!(cluster.member(3).installs > 0);
         assert!(cluster.pulled > 0 && cluster.pulled < 40, "{} records", cluster.pulled);
         let kept: Vec<u64> = (0..400).step_by(10).collect();
-        // What is damaged comes back, although the entry that the message came with is on no disk any more.
+        // The damaged body is repaired, although its original entry is no longer on any disk.
         cluster.rot(3, 50);
         cluster.crash(3);
         cluster.run_until("it is back", |cluster| cluster.is_complete(3));
@@ -98,7 +98,7 @@ fn bodies_that_were_moved_are_pulled_and_repaired_as_all_others() {
     }
 }
 
-/// One member is down for good, and the others did not have at first what one lacks.
+/// One member is down permanently, and the others at first report the missing record as absent.
 #[test]
 fn who_did_not_have_a_record_is_asked_again_though_another_never_answers() {
     for silent in [2, 4] {

@@ -1,4 +1,4 @@
-//! What the disk does not bring any more is damaged, and no more than that: other members have it.
+//! A read error counts as damage and is not fatal: the data is repaired from other members.
 
 use engine::limits::Limits;
 use engine::raft::Body;
@@ -10,23 +10,23 @@ fn a_record_that_cannot_be_read_is_healed_from_a_follower_and_the_node_lives() {
     for number in [1, 7, 30] {
         let mut cluster = Cluster::new(2);
         cluster.send(1..=40);
-        let leader = cluster.leader().expect("it answers");
+        let leader = cluster.leader().expect("a leader exists");
         assert!(cluster.make_unreadable(leader, number) > 0);
         cluster.take_all(1..=40);
-        assert_eq!(cluster.pulled, 1, "of all that was read at once, what could not be");
+        assert_eq!(cluster.pulled, 1, "only the unreadable record is fetched");
         assert_eq!(cluster.member(leader).damaged.len(), 1);
         cluster.run_until("it is durable again", |cluster| cluster.is_complete(leader));
         assert!(cluster.members().iter().all(|member| member.failure.is_none()));
     }
 }
 
-/// Many entries are read at once for a follower that lags; one of them is not brought.
+/// Many entries are read at once for a lagging follower, and one of them is unreadable.
 #[test]
 fn a_follower_gets_what_surrounds_an_entry_that_its_leader_cannot_read() {
     let limits = Limits { segment_bytes_max: 65_536, snapshot_log_bytes: 20_000, ..small_limits() };
     for bad in [2, 17, 31] {
         let mut cluster = Cluster::of(bad, 3, limits.clone());
-        let leader = cluster.leader().expect("it answers");
+        let leader = cluster.leader().expect("a leader exists");
         let follower = leader % 3 + 1;
         cluster.cut_off.insert(follower);
         cluster.send(1..=40);
@@ -49,21 +49,20 @@ fn a_snapshot_that_cannot_be_read_is_made_anew_for_the_follower_that_needs_it() 
     assert!(cluster.member(leader).disk.make_unreadable(newest, bytes / 2, 1));
     cluster.send([61]);
     cluster.run_until("it lacks nothing", |cluster| cluster.is_complete(3));
-    let FileName::Snapshot(index) = newest else { panic!("it is one") };
+    let FileName::Snapshot(index) = newest else { panic!("not a snapshot") };
     assert!(cluster.member(leader).damaged.contains(&(index, true)));
     assert!(cluster.member(3).installs > 0);
     cluster.hand_over(3);
     cluster.take_all(1..=61);
 }
 
-/// Old segments are read to be rewritten elsewhere. What cannot be read there does not stop that, and it
-/// takes nothing with it.
+/// An unreadable record neither stops the cleaning of its segment nor affects its neighbours.
 #[test]
 fn a_segment_is_cleaned_although_one_of_its_records_cannot_be_read() {
     let limits = Limits { slack_bytes: 8_192, ..small_limits() };
     let mut cluster = Cluster::of(3, 3, limits);
     cluster.send(1..=20);
-    let leader = cluster.leader().expect("it answers");
+    let leader = cluster.leader().expect("a leader exists");
     let follower = leader % 3 + 1;
     let first = |cluster: &mut Cluster| {
         let files = cluster.member(follower).disk.list().expect("a simulated directory");
@@ -71,7 +70,7 @@ fn a_segment_is_cleaned_although_one_of_its_records_cannot_be_read() {
     };
     let oldest = first(&mut cluster);
     assert!(cluster.make_unreadable(follower, 3) > 0 && cluster.make_unreadable(follower, 4) > 0);
-    // One in five stays. The first ones stand in the way of all that is gone.
+    // One message in five stays. The first segments must be cleaned before later ones can be freed.
     for first in (21..=140).step_by(20) {
         cluster.send(first..first + 20);
         cluster.delete((first..first + 20).filter(|number| number % 5 > 0));
@@ -83,7 +82,7 @@ fn a_segment_is_cleaned_although_one_of_its_records_cannot_be_read() {
     assert!(first(&mut cluster) > oldest, "it was cleaned");
     let mut damaged = cluster.member(follower).damaged.clone();
     damaged.dedup();
-    assert_eq!(damaged.len(), 2, "each by itself");
+    assert_eq!(damaged.len(), 2, "each record is reported separately");
     assert_eq!(cluster.pulled, 2);
     cluster.hand_over(follower);
     cluster.take_all((1..=140).filter(|number| *number <= 20 || number % 5 == 0));

@@ -1,9 +1,8 @@
-//! Scenario scripts: what a group of members comes to, step by step, for people to read. Each `.txt`
-//! beside this file is run; what its commands print must be what stands below their `----`.
+//! Scenario scripts: a group's behaviour, step by step, for people to read. Each `.txt` beside this file is run, and
+//! the output of its commands must match the text below their `----`.
 //!
-//! `UPDATE_SCRIPTS=1 cargo test --test suites scripts::` writes what was printed into the files; look
-//! at the difference before believing it. `script` reads and writes the files, `world` runs the
-//! commands, which it lists.
+//! `UPDATE_SCRIPTS=1 cargo test --test suites scripts::` writes the actual output into the files; review the diff
+//! before accepting it. `script` reads and writes the files; `world` lists and runs the commands.
 
 mod script;
 mod world;
@@ -22,7 +21,7 @@ fn scripts() -> Vec<PathBuf> {
     paths
 }
 
-/// Runs a script, and returns where it does not come out as written.
+/// Runs a script and records each block's output. An error names the line of the failed command.
 fn run(name: &str, script: &mut Script) -> Result<(), String> {
     let mut world = World::default();
     for block in &mut script.blocks {

@@ -4,21 +4,21 @@
 /// A script, in the order of its file.
 pub(crate) struct Script {
     pub(crate) blocks: Vec<Block>,
-    /// What follows the last block.
+    /// The lines after the last block.
     rest: Vec<String>,
 }
 
 /// Commands and what they print.
 #[derive(Default)]
 pub(crate) struct Block {
-    /// Blank lines and comments before, as they are.
+    /// The blank lines and comments before the block, verbatim.
     before: Vec<String>,
-    /// The lines of the commands as they are, comments among them.
+    /// The command lines and the comments among them, verbatim.
     lines: Vec<String>,
     /// Line number and text of each command.
     pub(crate) commands: Vec<(usize, String)>,
     expected: Vec<String>,
-    /// What it printed when it was run.
+    /// The block's actual output.
     pub(crate) printed: Vec<String>,
 }
 
@@ -65,7 +65,7 @@ impl Script {
         Ok(script)
     }
 
-    /// The script with what was printed in place of what was expected.
+    /// The script's text, with the actual output in place of the expected.
     pub(crate) fn text(&self) -> String {
         let mut lines: Vec<&str> = Vec::new();
         for block in &self.blocks {
@@ -79,7 +79,7 @@ impl Script {
         lines.join("\n") + "\n"
     }
 
-    /// Each block that printed something else, with both.
+    /// The expected and actual output of each block in which they differ.
     pub(crate) fn differences(&self, name: &str) -> Vec<String> {
         let differs = self.blocks.iter().filter(|block| block.printed != block.expected);
         let describe = |block: &Block| {

@@ -7,29 +7,29 @@
 //! | `campaign N` | all forget their leader, and N's election timeout passes |
 //! | `timeout N` | N's next deadline passes: an election, or a leader's heartbeat |
 //! | `elect N [among A B]` | N campaigns, and messages arrive (among those) until it leads |
-//! | `run MILLIS [among A B]` | time passes, all deadlines too, and what is said (among those) arrives |
+//! | `run MILLIS [among A B]` | time passes, timers fire, and messages (among those) arrive |
 //! | `propose N [COUNT]` | N, a leader, appends entries |
 //! | `deliver A->B [COUNT]` | the oldest messages from A to B arrive, all if no count is given |
-//! | `deliver all [among A B]` | messages arrive until nobody (of those) has anything more to say |
-//! | `tell A->B append T U after I term V` | B hears an append of A that the script makes up |
+//! | `deliver all [among A B]` | messages (among those) arrive until none is left |
+//! | `tell A->B append T U after I term V` | B receives an append from A that the script builds |
 //! | `drop A->B`, `drop all` | messages are lost |
-//! | `duplicate A->B` | the network doubles the oldest message from A to B |
-//! | `cut A B \| C D`, `heal` | from now on messages between the two sides are lost; no more |
+//! | `duplicate A->B` | the network duplicates the oldest message from A to B |
+//! | `cut A B \| C D`, `heal` | starts or ends a partition between the two sides |
 //! | `read-back COUNT` | a leader reads that many entries at once for a follower that lags |
-//! | `slow N`, `fast N` | N's disk does what `flush` says; or is instant, as all are at first |
+//! | `slow N`, `fast N` | N's persists wait for `flush`, or complete at once (the default) |
 //! | `flush N [COUNT]` | the oldest persists of N become durable, all if no count is given |
-//! | `crash N [keeping COUNT]` | N dies, and of its persists the oldest happen to be on the disk |
-//! | `restart N` | it comes back with what its disk holds |
+//! | `crash N [keeping COUNT]` | N crashes; its oldest COUNT unsynced persists survive |
+//! | `restart N` | N restarts from its disk |
 //! | `join` | a node starts that knows of no membership; its id is the next one |
 //! | `change N STEP...` | N, a leader, is asked to `add`, `add-joining`, `promote:X`, `demote:X` or `remove:X` |
 //! | `change N explicitly STEP...` | the same, and the joint phase waits to be left |
 //! | `leave N`, `cancel N` | N is asked to end the joint phase, with the new voters or with the old |
 //! | `transfer N X` | N is asked to hand over to X |
-//! | `snapshot N` | N makes a snapshot of what is committed; the log before the one before it goes |
+//! | `snapshot N` | N makes a snapshot at its commit index, and purges up to the previous snapshot |
 //! | `refused COMMAND` | prints why the command is refused |
 //! | `members` | prints each member's newest membership |
 //! | `state` | prints a line for each member |
-//! | `network` | prints each message under way |
+//! | `network` | prints each message in flight |
 
 use engine::ids::{LogIndex, NodeId};
 use engine::raft::{
@@ -41,7 +41,7 @@ use tests::group::{Group, Packet};
 use tests::image::{Image, records};
 use tests::messages::{append, position};
 
-/// More deliveries than any script needs: the members talk without end.
+/// More deliveries than any script needs; reaching this means a livelock.
 const DELIVERIES_MAX: usize = 10_000;
 
 type Outcome<T> = Result<T, String>;
@@ -178,7 +178,7 @@ impl World {
         self.group = Some(Group::on_disks(disks.collect()).with_manual_timers());
     }
 
-    /// Instant disks have done what they were given, and nothing crosses a cut.
+    /// Flushes the fast disks and drops messages that cross a partition.
     fn settle_disks(&mut self) {
         let Some(group) = &mut self.group else { return };
         let is_pending =
@@ -229,7 +229,7 @@ impl World {
         Ok(())
     }
 
-    /// The oldest message arrives, if there is one; others than those `among` are held back.
+    /// Delivers the oldest message between members in `among`; returns whether there was one.
     fn deliver_next(&mut self, among: Option<&[u64]>) -> Outcome<bool> {
         self.settle_disks();
         let group = self.group()?;
