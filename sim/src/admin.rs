@@ -1,24 +1,24 @@
 //! An operator: draws membership changes and transfers of leadership.
 //!
-//! Owns what is asked next, from a seeded stream and the membership as it is. Used by both worlds;
-//! knows nothing of nodes, retries or answers. Addresses are asked for once each, in the order of the
-//! spare nodes, so that the number which the log gives out is that of the machine at the address.
-//! Next: `scenario::Admin` for the numbers.
+//! Owns the choice of the next request, from a seeded stream and the current membership. Used by both simulated worlds;
+//! knows nothing of nodes, retries or answers. Each spare's address is added once, in order, so that the node id that
+//! the log assigns matches the machine at that address.
+//! Next: `scenario::Admin` for the settings.
 
 use crate::scenario::Scenario;
 use crate::streams::Stream;
 use engine::ids::NodeId;
 use engine::raft::{Change, ChangeRequest, Leave, Membership, Step};
 
-/// Voters beyond which no more are made: larger groups only run slower.
+/// No learner is promoted beyond this many voters: larger groups only run slower.
 const VOTERS_MAX: usize = 5;
 
-/// What an operator asks for.
+/// A request of the operator.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Deed {
-    /// Another membership.
+    /// A membership change.
     Change(ChangeRequest),
-    /// Another leader.
+    /// A leadership transfer, to the given node if there is one.
     Transfer(Option<NodeId>),
 }
 
@@ -26,7 +26,7 @@ pub enum Deed {
 #[derive(Clone, Debug)]
 pub struct Operator {
     seed: u64,
-    /// Pauses so far: each begins a deed, which has a stream of its own.
+    /// Number of deeds begun. Each has its own random stream.
     deeds: u64,
     stream: Stream,
     pause_us: u64,
@@ -51,19 +51,19 @@ impl Operator {
         }
     }
 
-    /// Begins a deed: the pause until the one after it, microseconds.
+    /// Begins a deed and returns the pause until the next one, in microseconds.
     pub fn draw_pause_us(&mut self) -> u64 {
         self.deeds += 1;
         self.stream = Stream::decision(self.seed, "deed", [self.deeds]);
         self.stream.between(1, 2 * self.pause_us.max(1))
     }
 
-    /// Whether to ask again what was refused or not answered.
+    /// Whether to retry a request that was refused or not answered.
     pub fn draws_retry(&mut self) -> bool {
         !self.stream.one_in(4)
     }
 
-    /// A node to ask, of `machines`.
+    /// Draws the node to ask, from 1 to `machines`.
     pub fn draw_target(&mut self, machines: u64) -> u64 {
         self.stream.between(1, machines)
     }
@@ -73,7 +73,7 @@ impl Operator {
         self.next_spare = self.spares_end;
     }
 
-    /// The next deed on a membership; none if nothing comes to mind.
+    /// Draws the next deed; `None` if the drawn change is impossible in this membership.
     pub fn draw(&mut self, membership: &Membership) -> Option<Deed> {
         if membership.is_joint() {
             return Some(Deed::Change(self.draw_end()));

@@ -1,11 +1,11 @@
-//! The atlas of faults: which machines' copies are whole, and whose may be damaged now.
+//! The fault atlas: tracks which disks are intact, and decides which may be damaged now.
 //!
-//! Owns the bound within which disks may be destroyed: whatever was committed, and whatever the struck
-//! machine itself vouched for, must be held durably and whole by a quorum of the other voters. If the machine
-//! will know how far its log went, and so elects nobody who has less, one of that quorum is enough to have all
-//! of it. Beyond this no replicated log can keep its promises (Alagappan et al., "Protocol-Aware Recovery for
-//! Consensus-Based Storage", FAST 2018, §3.2). Reads copies of the disks themselves, so it believes no process.
-//! Never damages anything: that is `damage`'s. Next: [`crate::damage`].
+//! Owns the limit on disk damage: every committed entry, and every entry that the victim acknowledged, must be durable
+//! and intact on a quorum of the other voters. If the victim will still know how far its log reached, and so votes for
+//! no shorter log, only one member of that quorum needs all those entries. No replicated log survives more damage than
+//! this (Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018, §3.2). Reads copies of the
+//! disks instead of trusting the running processes.
+//! Never damages anything. Next: [`crate::damage`], which does.
 
 use crate::disk::{Fate, SimDisk};
 use engine::engine::Config;
@@ -16,21 +16,21 @@ use engine::replica::{Input, Replica};
 use engine::time::Now;
 use std::fmt;
 
-/// What a machine's disk holds, opened: all of it whole.
+/// A replica opened on a copy of a machine's disk, with no entry missing or lost.
 #[derive(Debug)]
 pub struct Copy {
     replica: Replica<Queues>,
 }
 
 impl Copy {
-    /// What a power failure now would certainly leave, if it is whole.
+    /// The state that is certain to survive a power failure now; `None` unless it is intact.
     #[must_use]
     pub fn durable(disk: &SimDisk, config: Config) -> Option<Self> {
         Self::open(disk, config, &Fate::Lost)
     }
 
-    /// What the machine's process would find if it were killed now, if it is whole: everything that it
-    /// can have vouched for.
+    /// The state that would survive a kill of the process now, which includes all that it may have acknowledged; `None`
+    /// unless it is intact.
     #[must_use]
     pub fn claimed(disk: &SimDisk, config: Config) -> Option<Self> {
         Self::open(disk, config, &Fate::Kept)
@@ -43,7 +43,7 @@ impl Copy {
         is_whole.then_some(Self { replica })
     }
 
-    /// The term.
+    /// The current term stored on the disk.
     #[must_use]
     pub fn term(&self) -> Term {
         self.replica.raft().term()
@@ -63,18 +63,18 @@ impl Copy {
 pub struct Promises {
     /// The latest term.
     pub term: Term,
-    /// Its vote in it.
+    /// The candidate that it voted for in that term.
     pub voted_for: Option<NodeId>,
-    /// The last entry that it has vouched for, whether its log still reaches that or not.
+    /// The last entry that it acknowledged, even if its log no longer reaches that far.
     pub vouched: LogPosition,
 }
 
 impl Promises {
-    /// Whether the machine's process would know the same of them if its disk were `damaged`: after a power
-    /// failure, and after one of the process alone, which keeps what a lying disk never wrote.
+    /// Whether a process recovers the same promises from `damaged` as from `disk`: both after a power failure and after
+    /// a kill, which keeps the writes that a lying disk never synced.
     #[must_use]
     pub fn outlive(disk: &SimDisk, damaged: &SimDisk, config: &Config) -> bool {
-        // All the same if nothing is there that can be lost.
+        // Without unsynced writes the two cases are equal.
         let fates = if disk.is_durable() { 1 } else { 2 };
         [Fate::Lost, Fate::Kept][..fates].iter().all(|fate| {
             let known = Self::known(disk, config, fate);
@@ -82,8 +82,8 @@ impl Promises {
         })
     }
 
-    /// What the machine's process would know of them if it were killed now, if it started at all: no less
-    /// than it has promised.
+    /// The promises that the process would recover if it were killed now, which include all that it made; `None` if it
+    /// could not start.
     #[must_use]
     pub fn claimed(disk: &SimDisk, config: &Config) -> Option<Self> {
         Self::known(disk, config, &Fate::Kept)
@@ -93,7 +93,7 @@ impl Promises {
         start(disk, config.clone(), fate).map(|replica| Self::of(&replica))
     }
 
-    /// What a process knows of them.
+    /// The promises that a replica knows it has made.
     #[must_use]
     pub fn of(replica: &Replica<Queues>) -> Self {
         let raft = replica.raft();
@@ -108,7 +108,7 @@ fn start(disk: &SimDisk, config: Config, fate: &Fate) -> Option<Replica<Queues>>
     disk.crash_with(|_, _| fate.clone());
     let (queues, now) = (Queues::new(&config.limits), Now::default());
     let mut replica = Replica::open(config, queues, now, &mut disk).ok()?;
-    // With the first turn it looks whether it has all that it needs.
+    // The first turn detects missing entries.
     replica.step(now, Input::Turn, &mut Vec::new());
     Some(replica)
 }
@@ -119,19 +119,19 @@ fn last(replica: &Replica<Queues>) -> LogPosition {
     LogPosition { term: raft.term_at(index).unwrap_or_default(), index }
 }
 
-/// What must stay when a disk is damaged.
+/// The state that must survive damage to a disk.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Needs {
     /// The last entry that anybody knows to be committed.
     pub committed: LogPosition,
-    /// The last entry that the struck machine can have vouched for.
+    /// The last entry that the victim may have acknowledged.
     pub claimed: LogPosition,
     /// The term in which it may have voted.
     pub term: Term,
 }
 
 impl Needs {
-    /// Whether a copy is enough.
+    /// Whether `copy` has both entries and at least this term.
     #[must_use]
     pub fn are_met_by(&self, copy: &Copy) -> bool {
         let mut positions = [self.committed, self.claimed].into_iter();
@@ -142,13 +142,13 @@ impl Needs {
 /// A machine as the atlas sees it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Place {
-    /// Its node.
+    /// The node that runs on the machine.
     pub node: NodeId,
-    /// Whether nothing is missing there that ever was.
+    /// Whether its disk is intact: no entry is missing or lost.
     pub is_whole: bool,
-    /// Whether all that must stay is certain to survive there.
+    /// Whether its durable state meets the [`Needs`].
     pub has_all: bool,
-    /// Whether it is asking for votes: what its term will bring is not settled.
+    /// Whether it is a candidate in an undecided election.
     pub is_campaigning: bool,
 }
 
@@ -159,16 +159,16 @@ pub enum Refusal {
     Joint,
     /// Somebody is asking for votes in a term in which the machine may have voted.
     Campaign {
-        /// Who.
+        /// The node that asks for votes.
         candidate: NodeId,
     },
-    /// Too few others hold everything up to there.
+    /// Too few other voters hold the log up to the needed entry.
     TooFewCopies {
-        /// What must survive.
+        /// The last entry that must survive.
         needed: LogPosition,
-        /// Who holds it, durably and whole.
+        /// The other voters on which it is durable and intact.
         holders: Vec<NodeId>,
-        /// How many must.
+        /// The number of holders required.
         quorum: usize,
     },
 }
@@ -187,11 +187,11 @@ impl fmt::Display for Refusal {
     }
 }
 
-/// Whether the disk of `node` may be damaged now: in any way, or so that the node will still know what it has
-/// promised. `membership` is the newest that is known to be committed.
+/// Checks whether the disk of `node` may be damaged now. `will_remember` means that the damage leaves the node's
+/// [`Promises`] intact. `membership` is the newest one known to be committed.
 ///
 /// # Errors
-/// Why not.
+/// The reason why the damage would be unsafe.
 pub fn may_damage(
     node: NodeId,
     will_remember: bool,

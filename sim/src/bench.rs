@@ -1,11 +1,10 @@
-//! `sim bench space`: bytes on the disk against bytes that wait, over simulated hours.
+//! `sim bench space`: compares disk usage with live bytes over simulated hours.
 //!
-//! Owns one node on a simulated disk, told the time by this module, and its only client: it sends a
-//! batch, receives a batch and acknowledges most of it, at a steady pace; what it puts off is spread
-//! over all of the log and waits to the end. Beside that a cold backlog may lie in the oldest segments, which
-//! nobody receives. The disk is always busy: what the node writes of its own accord goes with what the
-//! client has it write next. Never looks into the node: live is what this client was told that is stored
-//! and has not acknowledged. Next: `engine::storage` (`clean`) for what is measured.
+//! Owns one node with a simulated disk and clock, and its only client. At a steady pace the client sends a batch,
+//! receives a batch and acknowledges most of it. It delays the rest, which stay live to the end, spread over the whole
+//! log. The oldest segments may also hold a cold backlog that is never received. The disk is always busy: the node's
+//! background writes wait for the client's next request. Never looks into the node: a message is live from its receipt
+//! until the client acknowledges it. Next: `engine::storage` for the cleaning that is measured.
 
 use crate::disk::SimDisk;
 use bytes::Bytes;
@@ -23,8 +22,8 @@ use engine::storage::{Identity, Store};
 use engine::time::{Micros, Now};
 use std::collections::VecDeque;
 
-/// What the disk may hold beyond twice the bytes that wait: what is not worth cleaning, the log up to the
-/// older of two snapshots while a third is made, and the snapshots.
+/// Allowed disk usage beyond twice the live bytes: slack that is not worth cleaning, the log back to the older of two
+/// snapshots while a third is made, and the snapshots.
 pub const BEYOND_TWICE_BYTES_MAX: u64 = SLACK_BYTES + 4 * SNAPSHOT_LOG_BYTES;
 
 const QUEUE: &str = "bench";
@@ -32,7 +31,7 @@ const COLD_QUEUE: &str = "cold";
 /// Simulated time between two rounds.
 const ROUND: Micros = Micros::from_secs(1);
 
-/// What load, and for how long.
+/// The load of a run and its duration.
 #[derive(Clone, Copy, Debug)]
 pub struct Load {
     /// Simulated hours.
@@ -41,47 +40,47 @@ pub struct Load {
     pub messages_per_s: u32,
     /// Bytes in each body.
     pub payload: usize,
-    /// Messages that always wait.
+    /// Size of the standing backlog, in messages.
     pub backlog: u64,
     /// Messages that are sent before all others, and that nobody receives.
     pub cold: u64,
-    /// Of so many received messages one is put off until the end.
+    /// One in this many received messages is delayed until the end.
     pub keep_one_in: u64,
 }
 
-/// How it is at one moment.
+/// Disk usage at one moment.
 #[derive(Clone, Copy, PartialEq, Debug, serde::Serialize)]
 pub struct Sample {
     /// Simulated minutes since the beginning.
     pub minute: u64,
-    /// Messages that wait.
+    /// Number of live messages.
     pub waiting: u64,
-    /// Bytes of their encodings.
+    /// Encoded size of the live messages.
     pub live_bytes: u64,
     /// Bytes of the files.
     pub disk_bytes: u64,
-    /// Segment files.
+    /// Number of segment files.
     pub segments: u64,
 }
 
 impl Sample {
-    /// Bytes on the disk for each that waits.
+    /// Disk bytes per live byte.
     #[must_use]
     pub fn ratio(&self) -> f64 {
         self.disk_bytes as f64 / self.live_bytes.max(1) as f64
     }
 
-    /// Bytes on the disk beyond twice those that wait.
+    /// Disk usage beyond twice the live bytes.
     #[must_use]
     pub fn beyond_twice_bytes(&self) -> u64 {
         self.disk_bytes.saturating_sub(2 * self.live_bytes)
     }
 }
 
-/// Runs a load; `tell` hears how it is once a simulated minute.
+/// Runs a load and passes a sample to `tell` once per simulated minute.
 ///
 /// # Panics
-/// If the node answers otherwise than a node does.
+/// If the node gives an unexpected response.
 pub fn space(load: Load, mut tell: impl FnMut(Sample)) {
     let mut node = Node::new();
     while node.cold < load.cold {
@@ -113,7 +112,7 @@ struct Node {
     sequence: u64,
     sent: u64,
     received: u64,
-    /// Messages that wait, but for the cold ones.
+    /// Live messages, excluding the cold ones.
     waiting: u64,
     kept: u64,
     cold: u64,
@@ -235,7 +234,7 @@ impl Node {
         self.step(Input::Client { token: Token(1), request }).expect("it answers at once")
     }
 
-    /// Steps until nothing is left to do but to write; the last answer.
+    /// Steps until only a write is pending, and returns the last response.
     fn step(&mut self, input: Input) -> Option<Response<Reply>> {
         let mut answer = None;
         let mut inputs = VecDeque::from([input]);

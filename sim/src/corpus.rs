@@ -1,9 +1,9 @@
-//! A few scenarios that together reach most of what any run has reached, to start sweeps from.
+//! A few scenarios that together cover most of the states reached so far. Sweeps start from them.
 //!
-//! Owns the scenario files of a directory (`sim/corpus`), how they are chosen, and what a sweep makes of
-//! them. A run that came to a rare state is more likely to come to its neighbours than one drawn anew; so
-//! most seeds of a sweep that starts here take one of these scenarios and change it in some respect.
-//! Next: [`coverage`](crate::coverage) for what counts as reached, `scenario::vary` for the changes.
+//! Owns the scenario files of a directory (`sim/corpus`), their selection, and their use in a sweep. A scenario that
+//! reached a rare state is more likely than a fresh one to reach similar states, so most seeds of such a sweep mutate
+//! one of these scenarios.
+//! Next: [`coverage`](crate::coverage) for what counts as reached, `scenario::mutate` for the changes.
 
 use crate::coverage::Coverage;
 use crate::scenario::Scenario;
@@ -11,7 +11,7 @@ use crate::streams::Stream;
 use std::fs;
 use std::path::Path;
 
-/// One seed in so many draws a scenario of its own, as in a sweep without a corpus.
+/// One seed in this many draws a scenario of its own, as in a sweep without a corpus.
 const FRESH_ONE_IN: u32 = 4;
 
 /// Scenarios worth starting from.
@@ -25,7 +25,7 @@ impl Corpus {
     /// Reads the scenario files of a directory.
     ///
     /// # Errors
-    /// It cannot be read, has none, or one that is none.
+    /// The directory cannot be read, has no scenario file, or has an invalid one.
     pub fn read(directory: &Path) -> Result<Self, String> {
         let cannot = |error| format!("cannot read {}: {error}", directory.display());
         let mut files = Vec::new();
@@ -48,14 +48,13 @@ impl Corpus {
         Ok(Self { scenarios })
     }
 
-    /// Its scenarios.
+    /// The scenarios, sorted by file name.
     #[must_use]
     pub fn scenarios(&self) -> &[Scenario] {
         &self.scenarios
     }
 
-    /// What a seed makes of it: one of these, changed in some respect, or a scenario that has nothing to do
-    /// with them.
+    /// The scenario for a seed: usually a mutation of one in the corpus, otherwise a fresh one.
     #[must_use]
     pub fn vary(&self, seed: u64) -> Scenario {
         let mut stream = Stream::new(seed, "corpus");
@@ -66,14 +65,14 @@ impl Corpus {
     }
 }
 
-/// The ordinals of at most `max` runs that together reach nearly as much as any so many of them: the one that
-/// adds most comes first, then the one that adds most to that, as long as it is at least `gain_min`.
+/// Greedily chooses up to `max` runs and returns their indices. Each step takes the run that adds the most states, as
+/// long as it adds at least `gain_min`.
 #[must_use]
 pub fn choose(reached: &[&Coverage], max: usize, gain_min: usize) -> Vec<usize> {
     let (mut chosen, mut all) = (Vec::new(), Coverage::default());
     while chosen.len() < max {
         let gains = reached.iter().map(|coverage| all.lacks(coverage));
-        // Of equals the first.
+        // Ties go to the first run.
         let best = gains.enumerate().max_by_key(|(ordinal, gain)| (*gain, usize::MAX - ordinal));
         let Some((ordinal, _)) = best.filter(|(_, gain)| *gain >= gain_min.max(1)) else { break };
         all.merge(reached[ordinal]);

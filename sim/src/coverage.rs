@@ -1,16 +1,16 @@
-//! Which states of the protocol runs have met, and which they never came to.
+//! Which protocol states the runs have reached.
 //!
-//! Owns the list of states: what a member is like at the moment at which a message reaches it, and what
-//! the message says. A sweep that finds nothing tells something only if it went where bugs are, and lines of
-//! code do not say that: all of them are reached by one run. Never influences a run.
-//! Next: `lockstep::world`, which observes; [`corpus`](crate::corpus), which keeps what reached much.
+//! Owns the list of states: each combines a message with the condition of the member that receives it. A clean sweep
+//! means something only if it reached the states where bugs hide. Line coverage cannot show that, because one run
+//! covers all lines. Never influences a run.
+//! Next: `lockstep::world`, which observes; [`corpus`](crate::corpus), which keeps scenarios with high coverage.
 
 use crate::clocks::Clocks;
 use core::fmt;
 use engine::engine::RoleName;
 use engine::raft::{AppendOutcome, Body, Message, Raft};
 
-/// What a message says, as far as whoever hears it has to decide something.
+/// The kind of a message, split by the values that affect the receiver's decision.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[allow(missing_docs, reason = "the names are those of `engine::raft::Body`, with its values")]
 pub enum Said {
@@ -100,7 +100,7 @@ impl Said {
     }
 }
 
-/// The message's term, seen from the member's.
+/// The message's term compared with the receiver's.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[allow(missing_docs, reason = "they say what they are")]
 pub enum TermIs {
@@ -109,27 +109,27 @@ pub enum TermIs {
     Later,
 }
 
-/// The member's log, beside that of the member which has spoken, as both are when the message arrives.
+/// The receiver's log compared with the sender's when the message arrives.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LogIs {
-    /// The same.
+    /// The logs are equal.
     Equal,
-    /// The beginning of the other.
+    /// The receiver's log is a prefix of the sender's.
     Shorter,
-    /// The other, and more.
+    /// The sender's log is a prefix of the receiver's.
     Longer,
-    /// One of them will have to give way.
+    /// The logs conflict.
     Forked,
 }
 
-/// A state of the protocol: a member, and what it hears.
+/// A protocol state: a member and the message that it receives.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct State {
     /// The member's role.
     pub role: RoleName,
-    /// What it hears.
+    /// The kind of the message.
     pub said: Said,
-    /// In which term.
+    /// How the terms compare.
     pub term: TermIs,
     /// How the logs compare.
     pub log: LogIs,
@@ -147,7 +147,7 @@ const LOGS: [LogIs; 4] = [LogIs::Equal, LogIs::Shorter, LogIs::Longer, LogIs::Fo
 const STATES: usize = Said::ALL.len() * ROLES.len() * TERMS.len() * LOGS.len() * 4;
 
 impl State {
-    /// What `receiver` is like when this message of `sender` reaches it.
+    /// The state of `receiver` when this message from `sender` arrives.
     #[must_use]
     pub fn of(receiver: &Raft, sender: &Raft, message: &Message) -> Self {
         let (mine, others) = (receiver.last_index(), sender.last_index());
@@ -195,8 +195,8 @@ impl State {
         (0..STATES).map(Self::from_ordinal)
     }
 
-    /// Why no member can be in this state, if that is so. A disk that has forgotten what it vouched for may
-    /// bring it there all the same.
+    /// The reason why this state is impossible, if it is. A member whose disk dropped acknowledged writes may still
+    /// reach it.
     #[must_use]
     pub fn is_impossible(self) -> Option<&'static str> {
         let is_of_leader = matches!(
@@ -245,10 +245,10 @@ impl fmt::Display for State {
     }
 }
 
-/// A set of states, and how well the clusters in them knew the time.
+/// A set of reached states, and the clock accuracy of the same runs.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Coverage {
-    /// A bit for each; empty if there is none.
+    /// One bit per state; empty until a state is added.
     words: Vec<u64>,
     clocks: Clocks,
 }
@@ -270,13 +270,13 @@ impl Coverage {
         self.words[at / 64] |= 1 << (at % 64);
     }
 
-    /// How well the clusters knew the time.
+    /// The clock accuracy of the runs.
     #[must_use]
     pub fn clocks(&self) -> &Clocks {
         &self.clocks
     }
 
-    /// The same with what these clusters knew.
+    /// Adds clock samples.
     #[must_use]
     pub fn with_clocks(mut self, clocks: &Clocks) -> Self {
         self.clocks.merge(clocks);
@@ -292,7 +292,7 @@ impl Coverage {
         }
     }
 
-    /// How many states of `other` are not in it.
+    /// The number of states in `other` that this set lacks.
     #[must_use]
     pub fn lacks(&self, other: &Self) -> usize {
         let mine = self.words.iter().copied().chain(std::iter::repeat(0));
@@ -306,7 +306,7 @@ impl Coverage {
         self.words.iter().map(|word| word.count_ones() as usize).sum()
     }
 
-    /// Whether it has none.
+    /// Whether no state was reached.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0

@@ -1,8 +1,8 @@
-//! Whether two runs are the same, and where they part.
+//! Checks that two runs are identical, and finds where they diverge.
 //!
-//! Owns the comparison. The runs go on side by side, and each event of one is held against that of the other as
-//! they come. So nothing is kept but the last few lines, and nothing is run a third time, which would go
-//! a third way. Next: `trace` for what is compared, `cli::replay` for a user.
+//! Owns the comparison. The runs execute concurrently and their events are compared as they arrive. So only the last
+//! few lines are kept, and no third run is needed, which might differ from both. Next: `trace` for what is compared,
+//! `cli::replay` for a caller.
 
 use crate::trace::{Mark, Step, Trace};
 use core::fmt;
@@ -10,31 +10,31 @@ use std::collections::VecDeque;
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::thread;
 
-/// One run is at most so many events ahead of the other.
+/// One run is at most this many events ahead of the other.
 const AHEAD_MAX: usize = 1_024;
-/// Lines that are shown from before the runs part.
+/// Lines shown from before the divergence.
 const BEFORE_MAX: usize = 8;
-/// What is shown of each from there on.
+/// Lines shown of each run after the divergence.
 const AFTER_MAX: usize = 4;
 
-/// Where two runs part.
+/// The point where two runs diverge.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Parting {
     /// Events that they have in common.
     pub events: u64,
     /// The last lines that they have in common.
     pub before: Vec<String>,
-    /// How each goes on; nothing if it ends here.
+    /// The next lines of each run; empty if the run ends here.
     pub after: [Vec<String>; 2],
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-enum Told {
+enum TraceItem {
     Event(Mark),
     Step(Step),
 }
 
-impl fmt::Display for Told {
+impl fmt::Display for TraceItem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Event(mark) => write!(f, "{mark}"),
@@ -59,17 +59,17 @@ impl fmt::Display for Parting {
     }
 }
 
-/// Runs something twice at the same time. Gives what came out, and where the two part, if they do; `read`
-/// gets the steps that they have in common.
+/// Calls `run` twice concurrently. Returns both results and the divergence, if any. `read` gets the steps that the runs
+/// have in common.
 ///
 /// # Panics
-/// If a run does.
+/// If a run panics.
 pub fn side_by_side<T: Send>(
     run: impl Fn(Trace) -> T + Sync,
     mut read: impl FnMut(Step),
 ) -> ([T; 2], Option<Parting>) {
     thread::scope(|scope| {
-        let [(one, first), (other, second)] = [teller(), teller()];
+        let [(one, first), (other, second)] = [trace_channel(), trace_channel()];
         let run = &run;
         let runs = [one, other].map(|trace| scope.spawn(move || run(trace)));
         let parting = compare([first, second], &mut read);
@@ -77,20 +77,20 @@ pub fn side_by_side<T: Send>(
     })
 }
 
-/// A trace, and what it tells. Once nobody listens any more, its run goes on alone.
-fn teller() -> (Trace, Receiver<Told>) {
+/// A trace and the receiver of its output. Once the receiver is dropped, the run continues without blocking.
+fn trace_channel() -> (Trace, Receiver<TraceItem>) {
     let (events, told) = sync_channel(AHEAD_MAX);
     let steps = events.clone();
     let trace = Trace::read_by(Box::new(move |step| {
-        let _ = steps.send(Told::Step(step));
+        let _ = steps.send(TraceItem::Step(step));
     }));
     let marks = Box::new(move |mark| {
-        let _ = events.send(Told::Event(mark));
+        let _ = events.send(TraceItem::Event(mark));
     });
     (trace.marked(marks), told)
 }
 
-fn compare(told: [Receiver<Told>; 2], read: &mut dyn FnMut(Step)) -> Option<Parting> {
+fn compare(told: [Receiver<TraceItem>; 2], read: &mut dyn FnMut(Step)) -> Option<Parting> {
     let (mut before, mut events) = (VecDeque::new(), 0);
     loop {
         let next = [0, 1].map(|run: usize| told[run].recv().ok());
@@ -104,8 +104,8 @@ fn compare(told: [Receiver<Told>; 2], read: &mut dyn FnMut(Step)) -> Option<Part
         }
         let [next, _] = next;
         match next? {
-            Told::Event(_) => events += 1,
-            Told::Step(step) => {
+            TraceItem::Event(_) => events += 1,
+            TraceItem::Step(step) => {
                 before.extend(step.words().map(|_| step.to_string()));
                 if before.len() > BEFORE_MAX {
                     before.pop_front();
@@ -122,7 +122,7 @@ mod tests {
     use crate::trace::{Party, What};
     use std::sync::atomic::{AtomicU64, Ordering};
 
-    /// Tells 10,000 events, and one of them by how often it was called.
+    /// Emits 10,000 events. With `odd`, one of them depends on the number of earlier calls.
     fn run(mut trace: Trace, odd: Option<&AtomicU64>) -> u64 {
         for at_us in 0..10_000 {
             let odd =

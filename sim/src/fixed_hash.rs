@@ -1,13 +1,13 @@
 //! Hashes that are the same in every run.
 //!
-//! No table with such hashes is ever iterated, so that nothing hangs on the order in one.
+//! Tables with these hashes are never iterated, so nothing depends on their order.
 
 use std::hash::{BuildHasherDefault, Hasher};
 
 /// Makes hash tables quick and runs repeatable.
 pub(crate) type FixedHash = BuildHasherDefault<Mixer>;
 
-/// Folds what it is given into one number: quick, and good enough for ids that nobody chooses in bad faith.
+/// A fast hasher, good enough for ids that no attacker chooses.
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Mixer(u64);
 

@@ -6,8 +6,8 @@
 //! They are deterministic to the bit: neither reads a clock, entropy or the order of a hash map. The third
 //! runs real processes in real time, with feature `processes` and without `sim`.
 //!
-//! Users test what is theirs here too: [`state_machine`] is for those that the engine replicates, `app` (with
-//! feature `sim`) for clients.
+//! Users can test their own code here too: [`state_machine`] is for replicated state machines, `app` (with feature
+//! `sim`) for client applications.
 
 pub mod admin;
 pub mod atlas;

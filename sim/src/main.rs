@@ -12,7 +12,7 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-/// With it the oracles judge a sixth more operations a second than with the system's allocator.
+/// The oracles check a sixth more operations per second with mimalloc than with the system allocator.
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 
@@ -32,9 +32,9 @@ enum Command {
     Replay(replay::Arguments),
     /// Run one seed or scenario file and write a page that shows what happened, for any browser.
     Report(report::Arguments),
-    /// Make a seed or a scenario file that fails short: a few events that still break the same rule.
+    /// Shrink a failing seed or scenario file to a few events that still break the same rule.
     Shrink(shrink::Arguments),
-    /// Run the scenarios that `shrink` tries, which come in line by line.
+    /// Run the candidates of `shrink`, one per line of standard input.
     #[command(hide = true)]
     Candidates {
         /// Where to run them.
@@ -44,30 +44,29 @@ enum Command {
     /// Visit every state of small groups: every order of deliveries, losses, timeouts, flushes and
     /// crashes within bounds. Fails if a promise is broken in any, and prints how.
     Check(check::command::Arguments),
-    /// Plant bugs that real systems had into a copy of this workspace, one at a time, and measure how soon
-    /// each is found. Fails if one is not, or does not apply any more.
+    /// Plant bugs that real systems had into a copy of this workspace, one at a time, and measure how soon each is
+    /// found. Fails if a bug is not found or its patch no longer applies.
     Mutants(mutants::command::Arguments),
     /// Measure a simulated node.
     #[command(subcommand)]
     Bench(bench::Bench),
     /// Print the scenario that a seed draws, as a file that `run` takes.
     Show {
-        /// The seed.
+        /// The seed to draw the scenario from.
         seed: u64,
-        /// The directory that the sweep started from, if it did.
+        /// The corpus directory of the sweep, if it used one.
         #[arg(long, value_name = "DIR")]
         corpus: Option<PathBuf>,
     },
-    /// Choose the scenarios that sweeps start from: the few that together reach most.
+    /// Choose the scenarios that sweeps start from: the few that together cover the most states.
     Corpus(corpus::Arguments),
 }
 
-/// The allocator gives memory back when it was not used for so long, milliseconds. With its own 10 ms a sweep spends
-/// a tenth of its time on getting and clearing the same memory again.
+/// Milliseconds after which the allocator releases unused memory. With the default of 10, a sweep spends a tenth of its
+/// time reacquiring and zeroing the same memory.
 const PURGE_DELAY: (&str, &str) = ("MIMALLOC_PURGE_DELAY", "1000");
 
-/// The allocator reads its settings before anything else runs, and only from the environment: so this process
-/// begins anew with them.
+/// Re-executes this process with the allocator's settings, which are read only from the environment at startup.
 fn set_allocator() -> std::io::Result<()> {
     if std::env::var_os(PURGE_DELAY.0).is_some() {
         return Ok(());
@@ -77,7 +76,7 @@ fn set_allocator() -> std::io::Result<()> {
 }
 
 fn main() -> ExitCode {
-    // Without it all is the same, and slower.
+    // A failure only makes the program slower.
     let _ = set_allocator();
     let arguments = Arguments::parse();
     let result = match arguments.command {

@@ -16,7 +16,7 @@ pub enum Verdict {
     Liveness(Violation),
     /// Our own code panicked.
     Crash {
-        /// Where and why.
+        /// The panic's location and message.
         message: String,
     },
 }
@@ -50,7 +50,7 @@ impl Verdict {
     }
 }
 
-/// The name of the invariant that a panic's message ends its first line with, or what it says instead.
+/// The invariant named at the end of a panic's first line of text, or else that whole line.
 ///
 /// The message is `panicked at FILE:LINE:COLUMN:`, and what was asserted on the lines after it.
 fn panicked(message: &str) -> String {
@@ -102,7 +102,7 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// What a run did, for people who wonder whether it did anything.
+/// Counters that show how much a run exercised.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Counts {
     /// Events of the world: messages, disk jobs, turns, wake-ups, faults.
@@ -111,7 +111,7 @@ pub struct Counts {
     pub simulated_us: u64,
     /// Operations of clients.
     pub operations: u64,
-    /// Of these, answered.
+    /// Operations that were answered.
     pub answered: u64,
     /// Entries committed.
     pub entries: u64,
@@ -119,13 +119,13 @@ pub struct Counts {
     pub leaders: u64,
     /// Changes of the membership that were answered.
     pub changes: u64,
-    /// Snapshots that took the place of a node's state.
+    /// Snapshots that nodes installed.
     pub installs: u64,
-    /// Lives of processes, all nodes together.
+    /// Process starts, over all nodes.
     pub lives: u64,
-    /// Disks that were damaged, with what the atlas of faults refused left out.
+    /// Disks that were damaged, excluding attempts that the fault atlas refused.
     pub damaged: u64,
-    /// Nodes that refused to run at the end, for what was done to their disks.
+    /// Nodes that refused to run at the end because of disk damage.
     pub excused: u64,
 }
 
@@ -136,16 +136,16 @@ pub struct Outcome {
     pub seed: u64,
     /// How it ended.
     pub verdict: Verdict,
-    /// Of all events; equal for equal runs. 0 after a crash, which has no end.
+    /// Hash of all events; equal for equal runs. 0 after a panic.
     pub trace_hash: u64,
-    /// What it did.
+    /// How much the run exercised.
     pub counts: Counts,
-    /// Where it went; empty of worlds that do not look.
+    /// The protocol states reached; empty in worlds that do not track them.
     pub coverage: Coverage,
 }
 
 impl Outcome {
-    /// Of a run that a panic ended.
+    /// The outcome of a run that panicked.
     #[must_use]
     pub fn crashed(seed: u64, message: String) -> Self {
         let verdict = Verdict::Crash { message };

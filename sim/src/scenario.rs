@@ -9,12 +9,12 @@
 mod draw;
 mod fault;
 mod levels;
+mod mutate;
 mod network;
 mod plan;
 mod point;
 mod streams;
 pub mod tape;
-mod vary;
 
 pub use fault::{Blow, Fault, Moment, TimedFault, follow_time_server};
 pub use network::{Network, PoorLink, Shape};
@@ -38,8 +38,7 @@ pub struct Scenario {
     pub seed: u64,
     /// Members of the cluster at its beginning, 1 to 7; their ids are 1 to this.
     pub nodes: u64,
-    /// Machines that are no members and can become some, with the ids that follow; all together at
-    /// most 14.
+    /// Machines that can be added as members later; their ids follow the founders'. At most 14 machines in total.
     #[serde(default)]
     pub spares: u64,
     /// Length of the phase with faults and workload, simulated milliseconds.
@@ -58,7 +57,7 @@ pub struct Scenario {
     /// The network in the fault phase.
     #[serde(default)]
     pub network: Network,
-    /// The connections in the fault phase, where there are any: in the madsim world.
+    /// TCP faults in the fault phase; only the madsim world has them.
     #[serde(default)]
     pub streams: Streams,
     /// The disks in the fault phase.
@@ -70,8 +69,8 @@ pub struct Scenario {
     /// What breaks and when, in the order of time.
     #[serde(default)]
     pub faults: Vec<TimedFault>,
-    /// What else happens, if it is not to be drawn. The lockstep world follows it, and real processes are asked
-    /// what clients ask there; the madsim world refuses it.
+    /// Scripted events that replace random ones. The lockstep world follows the whole tape, real processes only its
+    /// client operations; the madsim world refuses it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tape: Option<Tape>,
 }
@@ -97,11 +96,10 @@ pub struct EngineSettings {
     pub segment_bytes_max: u64,
     pub snapshot_log_bytes: u64,
     pub snapshot_chunk_bytes_max: usize,
-    /// Priorities of the nodes, in the order of their ids, again from the first where they end; all 0
-    /// if there are none.
+    /// Priorities of the nodes in id order, repeated if the list is too short; all 0 if it is empty.
     pub priorities: Vec<u8>,
-    /// How much the nodes' clocks may differ in speed if leaders answer reads by a lease, in a
-    /// million; they ask a quorum if this is not given.
+    /// Enables read leases with this bound on clock drift, in parts per million. Without it, leaders confirm reads with
+    /// a quorum.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lease_drift_ppm: Option<u32>,
 }
@@ -110,7 +108,7 @@ pub struct EngineSettings {
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Admin {
-    /// Mean pause between two deeds, milliseconds; nothing is done if it is 0.
+    /// Mean pause between two requests, in milliseconds; 0 disables the operator.
     pub pause_ms: u64,
 }
 
@@ -143,17 +141,17 @@ impl Default for EngineSettings {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Workload {
-    /// How many.
+    /// Number of clients, 0 to 1,000.
     pub clients: u64,
     /// Queues that they share, named `q0`, `q1`, ...
     pub queues: u64,
-    /// Probability that an operation is about `q0` whatever queues there are, in a million.
+    /// Probability that an operation targets `q0` instead of a random queue, in parts per million.
     pub hot_queue_ppm: u32,
     /// Mean pause between two operations of a client, microseconds.
     pub pause_us: u64,
-    /// Probability that a client rests before its next operation, whatever it has leased, in a million.
+    /// Probability that a client rests before its next operation, even with open leases, in parts per million.
     pub rest_ppm: u32,
-    /// For how long at most, milliseconds.
+    /// Longest rest, in milliseconds.
     pub rest_ms_max: u64,
     /// Most unanswered commands of a client, 1 to 4,096.
     pub window: usize,
@@ -167,20 +165,20 @@ pub struct Workload {
     pub receive_max: u64,
     /// Longest lease asked for, milliseconds.
     pub lease_ms_max: u64,
-    /// A client gives up a request after this and tries again, milliseconds.
+    /// Timeout after which a client retries a request, in milliseconds.
     pub request_timeout_ms: u64,
-    /// Probability of sending a message with an id that was sent before, in a million.
+    /// Probability of sending a message with an id that was sent before, in parts per million.
     pub duplicate_id_ppm: u32,
-    /// Probability that a session is closed and a new one opened, for each operation, in a million.
+    /// Probability that a session is closed and a new one opened, for each operation, in parts per million.
     pub session_churn_ppm: u32,
-    /// Probability that a client's process dies and comes back in its old session, for each operation, in
-    /// a million. The real client library keeps no session on a disk, and comes back in a new one.
+    /// Probability that a client's process dies and comes back in its old session, for each operation, in parts
+    /// per million. The real client library keeps no session on a disk, and comes back in a new one.
     pub session_resume_ppm: u32,
-    /// Probability that a read is asked of any node, which answers it linearizably, in a million.
+    /// Probability that a read is a linearizable read on a random node, in parts per million.
     pub read_here_ppm: u32,
-    /// Probability that a read is asked of any node, which answers as things are there, in a million.
+    /// Probability that a read is a stale read on a random node, in parts per million.
     pub read_stale_ppm: u32,
-    /// What is done how often.
+    /// Relative frequencies of the operations.
     pub mix: Mix,
 }
 
@@ -278,13 +276,13 @@ impl Default for Workload {
 pub struct DiskSettings {
     /// Shortest time that a job takes, microseconds.
     pub latency_us_min: u64,
-    /// Longest ordinary time.
+    /// Longest time of a job that does not stall, in microseconds.
     pub latency_us_max: u64,
-    /// Probability that a job takes longer, in a million.
+    /// Probability that a job takes longer, in parts per million.
     pub stall_ppm: u32,
-    /// At most so long, microseconds.
+    /// Longest stall, in microseconds.
     pub stall_us_max: u64,
-    /// Whether a crash may leave a write half done (or else not at all, or wholly).
+    /// Whether a crash may tear a write. Otherwise each write is kept or dropped as a whole.
     pub torn_writes: bool,
     /// Whether syncs return without doing anything. No replicated system survives this on a
     /// majority; it is there to see that the oracles notice.
@@ -308,10 +306,9 @@ impl Default for DiskSettings {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Turns {
-    /// An input waits at most so long, microseconds, until the node's loop turns and takes in
-    /// everything that is waiting by then.
+    /// Longest wait of an input, in microseconds, before the node's next turn handles all waiting inputs.
     pub delay_us_max: u64,
-    /// Where rare branches get help.
+    /// Injection points that make rare branches more likely.
     pub points: Points,
 }
 
@@ -324,24 +321,24 @@ impl Default for Turns {
 /// Why a scenario cannot be run.
 #[derive(Debug, thiserror::Error)]
 pub enum ScenarioError {
-    /// The file is not what a scenario looks like.
+    /// The file is not valid TOML or has the wrong fields.
     #[error("not a scenario: {0}")]
     Parse(#[from] toml::de::Error),
     /// A value is outside its range.
     #[error("{field} is {value}; it must be {range}")]
     Range {
-        /// Which.
+        /// The field's name.
         field: &'static str,
-        /// As given.
+        /// The rejected value.
         value: u64,
-        /// As it should be.
+        /// The allowed range, in words.
         range: &'static str,
     },
 }
 
 /// The cluster that all simulated nodes belong to.
 pub const CLUSTER: ClusterId = ClusterId(*b"simulated ph 001");
-/// Their group.
+/// The group of all simulated nodes.
 pub const GROUP: GroupId = GroupId(0);
 
 impl Scenario {
@@ -364,7 +361,7 @@ impl Scenario {
         toml::to_string_pretty(self).expect("numbers, names and lists of tables fit the format")
     }
 
-    /// The same, but what a tape speaks of is no longer drawn.
+    /// A copy that follows `tape`, with the random events that a tape replaces turned off.
     #[must_use]
     pub fn with_tape(&self, tape: Tape) -> Self {
         let mut scenario = Self { tape: Some(tape), admin: Admin::default(), ..self.clone() };
@@ -378,7 +375,7 @@ impl Scenario {
         scenario
     }
 
-    /// Writes a scenario file without the lines that say what would be anyway.
+    /// Writes a scenario file without the settings that have their default value.
     ///
     /// # Panics
     /// As [`to_text`](Self::to_text).
@@ -394,7 +391,7 @@ impl Scenario {
         toml::to_string_pretty(&own).expect("as in `to_text`")
     }
 
-    /// Whether it can be run.
+    /// Checks that the scenario can be run.
     ///
     /// # Errors
     /// A value is outside its range.
@@ -517,7 +514,7 @@ impl Scenario {
             waiting_requests_max: engine.waiting_requests_max,
             dedup_window_millis: engine.dedup_window_millis,
             segment_bytes_max: engine.segment_bytes_max,
-            // So little that old segments are cleaned, and old entries emptied, where snapshots are frequent.
+            // Small enough to trigger cleaning and relocation in runs with frequent snapshots.
             slack_bytes: engine.snapshot_log_bytes / 2,
             snapshot_log_bytes: engine.snapshot_log_bytes,
             snapshot_chunk_bytes_max: engine.snapshot_chunk_bytes_max,
@@ -562,7 +559,7 @@ impl Scenario {
     }
 }
 
-/// Takes out of a table what another has as well.
+/// Removes from `own` the values that equal those in `usual`.
 fn leave_out(own: &mut toml::Table, usual: &toml::Table) {
     own.retain(|key, value| match (value, usual.get(key)) {
         (toml::Value::Table(own), Some(toml::Value::Table(usual))) => {

@@ -1,15 +1,15 @@
-//! Makes a scenario that fails short: what is left is what the failure needs.
+//! Shrinks a failing scenario to the parts that the failure needs.
 //!
-//! Owns the search. It takes lines out (faults, what clients and the operator ask, messages that fared
-//! unlike others), machines, time and settings, and keeps whatever still breaks the same rule. A run is put
-//! [on tape](crate::scenario::tape) first, so that each of these is a line that can go.
+//! Owns the search. It removes lines (faults, requests of clients and the operator, message faults), machines, time and
+//! settings, and keeps each candidate that still breaks the same rule. The run is first put [on
+//! tape](crate::scenario::tape), so that each event is a removable line.
 //!
-//! Less happens, and so the dice fall otherwise: what was lucky in the long run need not be in the short
-//! one. Therefore each candidate gets several throws, that is seeds, and more of them the shorter it is: a
-//! short run takes less than a millisecond, and there is time for thousands.
+//! Removing events changes the timing, so a seed that failed in the long run may pass in the short one. Each candidate
+//! therefore gets several seeds ("throws"), and more as it gets shorter: a short run takes less than a millisecond, so
+//! there is time for thousands.
 //!
-//! Next: [`thin`] for how lines go, `steps` for everything else that is made simpler, `text` for people,
-//! [`apart`] for candidates that take more than themselves down.
+//! Next: [`thin`] for removing lines, `steps` for the other simplifications, `text` for the printed script, [`apart`]
+//! for candidates that hang or abort.
 
 pub mod apart;
 mod lines;
@@ -28,13 +28,13 @@ use crate::sweep::{guarded, run_guarded};
 use std::ops::Range;
 use std::time::Instant;
 
-/// Throws that a candidate gets before it is given up for good.
+/// Seeds tried on a candidate before it is finally rejected.
 const THROWS_MAX: u64 = 256;
 
 /// How a scenario is run.
 pub type Runner = fn(&Scenario) -> Outcome;
 
-/// What a candidate has to do.
+/// The failure that a candidate must reproduce.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Target {
     oracle: String,
@@ -42,31 +42,31 @@ pub struct Target {
 }
 
 impl Target {
-    /// To fail as `verdict` did: by the same rule, or else by any rule of safety. Nothing if it did not fail.
+    /// Targets the rule that `verdict` broke, and with `is_any` every safety rule too. `None` if it did not fail.
     #[must_use]
     pub fn of(verdict: &Verdict, is_any: bool) -> Option<Self> {
-        Some(Self { oracle: essence(&verdict.oracle()?), is_any })
+        Some(Self { oracle: without_digits(&verdict.oracle()?), is_any })
     }
 
-    /// Whether this is such a failure.
+    /// Whether `verdict` reproduces the failure.
     #[must_use]
     pub fn is_hit(&self, verdict: &Verdict) -> bool {
         match verdict {
             Verdict::Ok => false,
             Verdict::Safety(_) if self.is_any => true,
             Verdict::Safety(_) | Verdict::Liveness(_) | Verdict::Crash { .. } => {
-                verdict.oracle().is_some_and(|oracle| essence(&oracle) == self.oracle)
+                verdict.oracle().is_some_and(|oracle| without_digits(&oracle) == self.oracle)
             }
         }
     }
 }
 
-/// What a panic says without the numbers in it: they are others in each run.
-fn essence(oracle: &str) -> String {
+/// Strips the digits from a panic message, because they differ between runs.
+fn without_digits(oracle: &str) -> String {
     oracle.chars().filter(|char| !char.is_ascii_digit()).collect()
 }
 
-/// How far it has come, for whoever waits.
+/// A progress report of the search.
 #[derive(Clone, Copy, Debug)]
 pub struct Progress<'a> {
     /// Runs so far.
@@ -82,10 +82,10 @@ pub struct Search<'a> {
     runner: Box<dyn FnMut(&Scenario) -> Outcome + 'a>,
     target: Target,
     until: Instant,
-    /// What fails and is the shortest so far, and how it ended.
+    /// The shortest failing scenario so far, and its outcome.
     best: (Scenario, Outcome),
     runs: u64,
-    /// Which seeds a candidate gets; 0 stands for the one that it has.
+    /// The seeds to try on each candidate; 0 means the candidate's own.
     throws: Range<u64>,
     report: &'a mut dyn FnMut(Progress<'_>),
 }
@@ -96,14 +96,14 @@ impl core::fmt::Debug for Search<'_> {
     }
 }
 
-/// Events of a failing run: faults, what was asked, and what the tape says besides.
+/// The number of events in a run: faults, requests and other tape lines.
 #[must_use]
 pub fn events(scenario: &Scenario, outcome: &Outcome) -> u64 {
     let asked = if scenario.tape.is_some() { 0 } else { outcome.counts.operations };
     lines::weight(scenario) + asked
 }
 
-/// The scenario with a tape, if there can be one and it fails in the same way.
+/// Records the scenario on a tape. `None` if it already has one, or if the taped run misses the target.
 #[must_use]
 pub fn on_tape(scenario: &Scenario, target: &Target) -> Option<Scenario> {
     if scenario.tape.is_some() {
@@ -115,9 +115,8 @@ pub fn on_tape(scenario: &Scenario, target: &Target) -> Option<Scenario> {
     is_same.then_some(taped)
 }
 
-/// The scenario with lines on its tape that say where disks are struck and what power failures leave, if it
-/// fails in the same way. The search leaves that to the seed, which means other bytes as soon as a disk has
-/// other files.
+/// Adds tape lines that fix the place of disk damage and the result of power failures; `None` if the run then misses
+/// the target. The search leaves these to the seed, which picks other bytes as soon as the files change.
 #[must_use]
 pub fn with_disks(scenario: &Scenario, target: &Target) -> Option<Scenario> {
     let mut settled = scenario.clone();
@@ -128,7 +127,7 @@ pub fn with_disks(scenario: &Scenario, target: &Target) -> Option<Scenario> {
 }
 
 impl<'a> Search<'a> {
-    /// A search that begins with a scenario that fails, and ends at a time.
+    /// A search that starts from a failing scenario and has the deadline `until`.
     #[must_use]
     pub fn new(
         runner: impl FnMut(&Scenario) -> Outcome + 'a,
@@ -141,8 +140,8 @@ impl<'a> Search<'a> {
         Self { runner, target, until, best: failed, runs: 0, throws: 0..1, report }
     }
 
-    /// Searches until nothing can go any more, or until the time is over. Gives the scenario, how it ends,
-    /// and how many runs it took.
+    /// Searches until nothing more can be removed or the deadline passes. Returns the scenario, its outcome and the
+    /// number of runs.
     #[must_use]
     pub fn run(mut self) -> (Scenario, Outcome, u64) {
         self.cut();
@@ -167,7 +166,7 @@ impl<'a> Search<'a> {
         &self.best.0
     }
 
-    /// Whether a candidate fails as it has to; it is the best one then.
+    /// Whether a candidate reproduces the failure. If so, it becomes the best scenario.
     fn tries(&mut self, candidate: Scenario) -> bool {
         // Another seed alone makes nothing shorter.
         let is_new = Scenario { seed: self.best().seed, ..candidate.clone() } != *self.best();
@@ -187,12 +186,12 @@ impl<'a> Search<'a> {
         if is_hit {
             self.best = (candidate, outcome);
         }
-        self.tell(is_hit);
+        self.report_progress(is_hit);
         is_hit
     }
 
-    /// Tells how far it has come, and the best scenario if that is another now.
-    fn tell(&mut self, is_other: bool) {
+    /// Reports progress, including the best scenario if it has changed.
+    fn report_progress(&mut self, is_other: bool) {
         let (scenario, outcome) = &self.best;
         let events = events(scenario, outcome);
         let found = is_other.then_some((scenario, outcome));

@@ -1,9 +1,9 @@
 //! Seeded randomness, split into named streams.
 //!
-//! Owns the one way to get a random number in this crate: a stream is made of the scenario's seed and
-//! a name, so that drawing more from one (another fault, say) leaves all others as they were. Whatever
-//! is decided often has a stream for each decision, so that a message less leaves the fates of all others
-//! as they were. Never touches the system's entropy. Next: `scenario` draws a whole run from one seed.
+//! Owns this crate's source of random numbers. A stream is derived from the scenario's seed and a name, so drawing more
+//! from one (another fault, say) does not affect the others. Frequent decisions each have their own stream, so removing
+//! one message does not change the fates of the rest. Never touches the system's entropy. Next: `scenario` draws a
+//! whole run from one seed.
 
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, RngExt, SeedableRng};
@@ -32,8 +32,8 @@ impl Stream {
         Self::new(xxh3_64_with_seed(&number.to_le_bytes(), seed), name)
     }
 
-    /// The stream of one decision. It follows from the seed, the kind of the decision, and the numbers
-    /// that tell it from others of its kind: nothing else that is decided, or not, changes it.
+    /// The stream of one decision. It depends only on the seed, the kind of decision and the numbers that identify it,
+    /// and not on any other decision.
     #[must_use]
     pub fn decision<const N: usize>(seed: u64, kind: &str, numbers: [u64; N]) -> Self {
         let kind = xxh3_64_with_seed(kind.as_bytes(), seed);
@@ -41,12 +41,12 @@ impl Stream {
         Self { rng: Xoshiro256PlusPlus::seed_from_u64(seed) }
     }
 
-    /// For those who draw by themselves.
+    /// The underlying generator.
     pub fn rng(&mut self) -> &mut Xoshiro256PlusPlus {
         &mut self.rng
     }
 
-    /// Any number.
+    /// A uniformly distributed number.
     pub fn next_u64(&mut self) -> u64 {
         self.rng.next_u64()
     }
@@ -71,7 +71,7 @@ impl Stream {
 
     /// Whether something of probability `ppm` in a million happens.
     pub fn chance(&mut self, ppm: u32) -> bool {
-        // Nothing is drawn for certainties, which are frequent: faults that a scenario turned off.
+        // Draw nothing for probability 0, which is common: scenarios turn many faults off.
         ppm > 0 && self.rng.random_range(0..MILLION) < ppm
     }
 
@@ -83,7 +83,7 @@ impl Stream {
     /// One of `choices`.
     ///
     /// # Panics
-    /// If there is none.
+    /// If `choices` is empty.
     pub fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
         choices[self.below(choices.len())]
     }

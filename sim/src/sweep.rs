@@ -1,8 +1,7 @@
 //! Runs seeds: one after another or many at once, each guarded against panics.
 //!
-//! Owns the pool, the order of results, how seeds are shared out among machines, and how a user's test goes
-//! through them. A seed is one run in one thread; results come in the order of the seeds whatever thread was
-//! faster. Next: `cli::run` prints them.
+//! Owns the thread pool, sharding across machines, and the seed loop of users' tests. Each seed runs on one thread;
+//! results are reported in seed order. Next: `cli::run` prints them.
 
 use crate::outcome::{Outcome, Verdict};
 use crate::scenario::Scenario;
@@ -21,14 +20,14 @@ pub const SEED_VARIABLE: &str = "POSTHASTE_SEED";
 thread_local! {
     static IS_GUARDED: Cell<bool> = const { Cell::new(false) };
     static PANIC: RefCell<String> = const { RefCell::new(String::new()) };
-    /// Whether what happens in a run that a user's test begins is printed.
-    static IS_TOLD: Cell<bool> = const { Cell::new(false) };
+    /// Whether runs started by a user's test print their trace.
+    static PRINTS_TRACE: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Runs `run` and turns a panic in it into its message and place, without printing it.
 ///
 /// # Errors
-/// What the panic said, and where.
+/// The panic's message and location.
 pub fn guarded<T>(run: impl FnOnce() -> T) -> Result<T, String> {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
@@ -54,18 +53,17 @@ pub fn run_guarded(scenario: &Scenario, world: fn(&Scenario) -> Outcome) -> Outc
     guarded(|| world(scenario)).unwrap_or_else(|message| Outcome::crashed(scenario.seed, message))
 }
 
-/// One machine's part of a sweep that several share: every so-manieth seed, so that all have as much to do
-/// whatever the later seeds are like.
+/// One machine's share of a sweep: every n-th seed, which balances the load even if later seeds are slower.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Shard {
-    /// Which, from 1.
+    /// From 1 to `of`.
     number: u64,
-    /// Of how many.
+    /// Total number of shards.
     of: u64,
 }
 
 impl Shard {
-    /// All of it.
+    /// The shard that has all seeds.
     pub const WHOLE: Self = Self { number: 1, of: 1 };
 }
 
@@ -85,14 +83,14 @@ impl FromStr for Shard {
 /// The seeds of a sweep.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Seeds {
-    /// All of them, on all machines.
+    /// The seeds of all shards together.
     pub range: Range<u64>,
-    /// Those of this machine.
+    /// This machine's share of the range.
     pub shard: Shard,
 }
 
 impl Seeds {
-    /// The seed at an ordinal, from 0, if there are so many.
+    /// The shard's seed with this index, from 0; `None` past the end.
     #[must_use]
     pub fn at(&self, ordinal: u64) -> Option<u64> {
         let after_start = ordinal.checked_mul(self.shard.of)?.checked_add(self.shard.number - 1)?;
@@ -100,7 +98,7 @@ impl Seeds {
         (seed < self.range.end).then_some(seed)
     }
 
-    /// How many there are.
+    /// The number of seeds in the shard.
     #[must_use]
     pub fn count(&self) -> u64 {
         let all = self.range.end.saturating_sub(self.range.start);
@@ -155,30 +153,28 @@ pub fn sweep(
     });
 }
 
-/// The trace of a run that a user's test begins: nobody reads it, but for the second run of a failure that was
-/// asked for by name.
+/// The trace for a run of a user's test. It is printed only when a failing seed from [`SEED_VARIABLE`] is rerun.
 pub(crate) fn users_trace() -> Trace {
-    if IS_TOLD.get() {
+    if PRINTS_TRACE.get() {
         Trace::readable(Box::new(|line| println!("{line}")))
     } else {
         Trace::hash_only()
     }
 }
 
-/// Runs `run` for each seed, or only for the one that the variable [`SEED_VARIABLE`] names; the first one
-/// twice, to see that it depends on nothing but its seed. If the one that is named fails, it runs once more and
-/// all that happens is printed.
+/// Calls `run` for each seed, or only for the seed in [`SEED_VARIABLE`] if that is set. The first seed runs twice to
+/// check determinism. If the seed from the variable fails, it is rerun with its trace printed.
 ///
 /// # Panics
-/// With the first outcome that is not well, and how to have it again; or if two runs of a seed differ.
+/// At the first failure, with the command that reproduces it; or if two runs of a seed differ.
 pub fn each_seed(seeds: Range<u64>, run: impl Fn(u64) -> Outcome) {
     let named = std::env::var(SEED_VARIABLE).ok().map(|seed| {
         seed.parse::<u64>().unwrap_or_else(|_| panic!("{SEED_VARIABLE} is {seed:?}, and no number"))
     });
-    go_through(seeds, named, run);
+    run_seeds(seeds, named, run);
 }
 
-fn go_through(seeds: Range<u64>, named: Option<u64>, run: impl Fn(u64) -> Outcome) {
+fn run_seeds(seeds: Range<u64>, named: Option<u64>, run: impl Fn(u64) -> Outcome) {
     let is_named = named.is_some();
     let seeds = named.map_or(seeds, |seed| seed..seed + 1);
     let first = seeds.start;
@@ -186,9 +182,9 @@ fn go_through(seeds: Range<u64>, named: Option<u64>, run: impl Fn(u64) -> Outcom
         let outcome = run(seed);
         let verdict = &outcome.verdict;
         if !verdict.is_ok() && is_named {
-            IS_TOLD.set(true);
+            PRINTS_TRACE.set(true);
             let again = run(seed);
-            IS_TOLD.set(false);
+            PRINTS_TRACE.set(false);
             assert_equal(seed, &outcome, &again);
             panic!("seed {seed}: {verdict}; what happened is printed above");
         }
@@ -211,7 +207,7 @@ fn assert_equal(seed: u64, first: &Outcome, second: &Outcome) {
     );
 }
 
-/// The first of `seeds` whose run is not well, with its outcome: for a test that plants a bug.
+/// The first failing seed and its verdict, for tests that plant a bug.
 pub fn find_failure(seeds: Range<u64>, run: impl Fn(u64) -> Outcome) -> Option<(u64, Verdict)> {
     seeds.map(|seed| (seed, run(seed).verdict)).find(|(_, verdict)| !verdict.is_ok())
 }
@@ -252,10 +248,10 @@ mod tests {
             is_told.borrow_mut().push((seed, users_trace().is_read()));
             run_guarded(&Scenario::from_seed(seed), world)
         };
-        let message = guarded(|| go_through(2..9, None, unlucky)).expect_err("seed 3 fails");
+        let message = guarded(|| run_seeds(2..9, None, unlucky)).expect_err("seed 3 fails");
         assert!(message.contains("POSTHASTE_SEED=3 cargo test"), "{message}");
         assert_eq!(is_told.take(), [(2, false), (2, false), (3, false)]);
-        let message = guarded(|| go_through(2..9, Some(3), unlucky)).expect_err("seed 3 fails");
+        let message = guarded(|| run_seeds(2..9, Some(3), unlucky)).expect_err("seed 3 fails");
         assert!(message.contains("seed 3 is unlucky") && message.contains("above"), "{message}");
         assert_eq!(is_told.take(), [(3, false), (3, true)]);
     }

@@ -1,7 +1,7 @@
 //! The trace of a run: a hash over all events, and a [`Step`] for each when somebody wants to read it.
 //!
-//! Two runs are the same, bit for bit, if their hashes are. Memory is bounded: steps go out as they
-//! come. Never influences a run. Next: [`step`] for what is told, `lockstep::world` for what is hashed.
+//! Equal hashes mean identical runs. Memory is bounded, because steps are passed on immediately. Never influences a
+//! run. Next: [`step`] for what readers get, `lockstep::world` for what is hashed.
 
 pub mod phrase;
 pub mod step;
@@ -11,10 +11,10 @@ use core::fmt;
 pub use step::{NodeState, Party, Role, Sign, Step, Topic, What};
 use xxhash_rust::xxh3::Xxh3;
 
-/// Takes the lines of a readable trace.
+/// A callback for the lines of a readable trace.
 pub type LineSink = Box<dyn FnMut(&str) + Send>;
 
-/// Takes the steps of a run.
+/// A callback for the steps of a run.
 pub type Reader = Box<dyn FnMut(Step) + Send>;
 
 /// An event as it is hashed.
@@ -22,11 +22,11 @@ pub type Reader = Box<dyn FnMut(Step) + Send>;
 pub struct Mark {
     /// When, simulated microseconds.
     pub time_us: u64,
-    /// What kind it is.
+    /// The kind of event; each world has its own numbering.
     pub kind: u8,
-    /// Whom it concerns.
+    /// The node or client concerned.
     pub who: u64,
-    /// What tells it from others of its kind.
+    /// Details that distinguish events of the same kind.
     pub numbers: [u64; 2],
 }
 
@@ -37,7 +37,7 @@ impl fmt::Display for Mark {
     }
 }
 
-/// Takes events.
+/// A callback for hashed events.
 pub type MarkSink = Box<dyn FnMut(Mark) + Send>;
 
 /// A reader that passes on each step as a line, if there are words for it.
@@ -50,7 +50,7 @@ pub fn in_lines(mut lines: LineSink) -> Reader {
     })
 }
 
-/// Hashes events and, if somebody reads, tells them.
+/// Hashes events, and passes steps to an optional reader.
 pub struct Trace {
     hash: Xxh3,
     events: u64,
@@ -89,14 +89,13 @@ impl Trace {
         Self::read_by(in_lines(lines))
     }
 
-    /// The same, with every event told as it is hashed.
+    /// Also passes every hashed event to `marks`.
     #[must_use]
     pub fn marked(self, marks: MarkSink) -> Self {
         Self { marks: Some(marks), ..self }
     }
 
-    /// Counts and hashes an event: its time, what kind it is, whom it concerns, and two numbers that
-    /// tell it from others of its kind.
+    /// Counts and hashes an event. The arguments are the fields of a [`Mark`].
     pub fn event(&mut self, time_us: u64, kind: u8, who: u64, numbers: [u64; 2]) {
         let mut bytes = [0; 33];
         bytes[..8].copy_from_slice(&time_us.to_le_bytes());
@@ -111,13 +110,13 @@ impl Trace {
         }
     }
 
-    /// Whether somebody reads; if not, nobody needs to make steps.
+    /// Whether there is a reader; without one, callers can skip building steps.
     #[must_use]
     pub fn is_read(&self) -> bool {
         self.reader.is_some()
     }
 
-    /// Tells a step to whoever reads.
+    /// Passes a step to the reader, if there is one.
     pub fn tell(&mut self, step: Step) {
         if let Some(reader) = &mut self.reader {
             reader(step);

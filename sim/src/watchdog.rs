@@ -1,28 +1,27 @@
 //! Notices a run that does not end.
 //!
-//! Owns the only wall clock that a sweep is held to, and a thread that reads it. A step of the engine that
-//! never returns leaves no outcome, and nobody would learn of which seed. Never touches a run: that goes on
-//! as if nobody looked. Next: `cli::run` for what is done about it.
+//! Owns a sweep's only real-time limit, and the thread that checks it. An engine step that never returns leaves no
+//! outcome, so its seed would stay unknown. Never influences a run. Next: `cli::run`, which handles the alarm.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// It looks so many times while a run may last.
+/// Number of checks per timeout period.
 const LOOKS: u32 = 16;
 
-/// When the runs under way have begun, by their seeds.
+/// Start times of the runs in progress, by seed.
 type Begun = Mutex<BTreeMap<u64, Instant>>;
 
-/// Watches over runs for as long as it is there.
+/// Watches runs until it is dropped.
 #[derive(Debug)]
 pub struct Watchdog {
     begun: Arc<Begun>,
 }
 
 impl Watchdog {
-    /// Tells `alarm` the seed of the first run that takes longer than `patience`.
+    /// Calls `alarm` with the seed of the first run that takes longer than `patience`.
     #[must_use]
     pub fn new(patience: Duration, alarm: impl FnOnce(u64) + Send + 'static) -> Self {
         let begun = Arc::new(Begun::default());
@@ -51,7 +50,7 @@ impl Watchdog {
 }
 
 fn lock(begun: &Begun) -> MutexGuard<'_, BTreeMap<u64, Instant>> {
-    begun.lock().expect("nobody panics while it looks")
+    begun.lock().expect("the lock is not poisoned")
 }
 
 #[cfg(test)]

@@ -1,13 +1,13 @@
-//! Lines of words, as scenario files hold them: read word by word, with errors that say what is missing.
+//! A word-by-word parser for lines in scenario files, with errors that name what is missing.
 //!
-//! Owns reading; what each line means is told where its type is. Every type that is written with
-//! [`Display`](core::fmt::Display) here is read back to the same value.
+//! Owns the parsing; each line's meaning is documented at its type. Every line type parses its
+//! [`Display`](core::fmt::Display) output back to the same value.
 
 use core::fmt;
 use core::iter::Peekable;
 use core::str::{FromStr, SplitWhitespace};
 
-/// What is left of a line.
+/// The unparsed rest of a line.
 #[derive(Clone, Debug)]
 pub struct Words<'t> {
     line: &'t str,
@@ -30,12 +30,12 @@ impl<'t> Words<'t> {
     /// The next word.
     ///
     /// # Errors
-    /// There is none; `what` says what it should have been.
+    /// The line has ended; `what` names the expected word.
     pub fn word(&mut self, what: &str) -> Result<&'t str, String> {
         self.rest.next().ok_or_else(|| self.wrong(&format!("ends where {what} is missing")))
     }
 
-    /// Whether `word` comes next; it is taken then.
+    /// Consumes `word` if it comes next, and returns whether it did.
     pub fn takes(&mut self, word: &str) -> bool {
         self.rest.next_if(|next| *next == word).is_some()
     }
@@ -48,10 +48,10 @@ impl<'t> Words<'t> {
         if self.takes(word) { Ok(()) } else { Err(self.wrong(&format!("{word:?} is missing"))) }
     }
 
-    /// A number behind a letter or more, as in `q3`; behind nothing if `sign` is empty.
+    /// Parses a number with the prefix `sign`, as in `q3`. The prefix may be empty.
     ///
     /// # Errors
-    /// It is no such number.
+    /// The next word is missing or has another form.
     pub fn number<T: FromStr>(&mut self, sign: &str) -> Result<T, String> {
         let word = self.word("a number")?;
         let number = word.strip_prefix(sign).and_then(|digits| digits.parse().ok());
@@ -65,10 +65,10 @@ impl<'t> Words<'t> {
         Some(number)
     }
 
-    /// A time in seconds with up to six decimals, in microseconds.
+    /// Parses seconds with up to six decimals, and returns microseconds.
     ///
     /// # Errors
-    /// It is no such time.
+    /// The next word is missing or is not such a time.
     pub fn time_us(&mut self) -> Result<u64, String> {
         let word = self.word("a time")?;
         let (seconds, decimals) = word.split_once('.').unwrap_or((word, "0"));
@@ -80,7 +80,7 @@ impl<'t> Words<'t> {
         time_us.ok_or_else(|| self.wrong(&format!("{word:?} is no time in seconds")))
     }
 
-    /// Whether the line goes on.
+    /// Whether any words remain.
     pub fn has_more(&mut self) -> bool {
         self.rest.peek().is_some()
     }
@@ -117,7 +117,7 @@ pub mod lines {
     /// Writes each value as it is displayed.
     ///
     /// # Errors
-    /// Those of the format.
+    /// The serializer fails.
     pub fn serialize<T: Display, S: Serializer>(
         values: &[T],
         serializer: S,
@@ -128,7 +128,7 @@ pub mod lines {
     /// Reads each value from its line.
     ///
     /// # Errors
-    /// Those of the format, and what is wrong with a line.
+    /// The deserializer fails, or a line cannot be parsed.
     pub fn deserialize<'de, T: FromStr<Err = String>, D: Deserializer<'de>>(
         deserializer: D,
     ) -> Result<Vec<T>, D::Error> {

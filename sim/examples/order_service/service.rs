@@ -1,7 +1,7 @@
 //! An order service: a shop puts orders into a queue, and billing charges each customer once.
 //!
-//! Billing gets an order at least once: if it dies between the charge and the acknowledgement, or its
-//! lease runs out, the order comes again. Two ways to deal with that, of which one is wrong.
+//! Billing gets an order at least once: if it dies between the charge and the acknowledgement, or its lease expires,
+//! the order is redelivered. `Care` has two ways to handle that; one of them is wrong.
 
 use client::{Client, NewMessage, ReceiveOptions};
 use engine::ids::MessageId;
@@ -13,19 +13,19 @@ use std::time::Duration;
 
 /// The queue between the shop and billing.
 const ORDERS: &str = "orders";
-/// What the shop sends.
+/// Number of orders that the shop sends.
 const ORDERS_COUNT: u64 = 20;
 
-/// How billing sees to it that no order is charged twice.
+/// How billing avoids charging an order twice.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Care {
     /// It remembers in memory which orders it has charged.
     Remembers,
-    /// It gives the payment provider the message's id, which charges an id once.
+    /// It passes the message id to the payment provider as an idempotency key.
     GivesTheId,
 }
 
-/// A payment provider far away, whom nothing of ours can break: charges by customer, once for each key.
+/// An external payment provider that no fault affects. Counts charges by customer, once for each key.
 #[derive(Clone, Default)]
 pub(crate) struct Payments(Arc<Mutex<BTreeMap<u64, Charges>>>);
 
@@ -36,7 +36,7 @@ struct Charges {
 }
 
 impl Payments {
-    /// Charges a customer, unless a charge with the same key was made. It takes a moment to be told.
+    /// Charges a customer, unless a charge with the same key was made. The response takes 5 ms.
     pub(crate) async fn charge(&self, customer: u64, key: Option<MessageId>) {
         {
             let mut ledger = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -66,7 +66,7 @@ pub(crate) async fn bill(cluster: Cluster, payments: Payments, care: Care) {
             mode: ReceiveMode::Lease { millis: 2_000 },
             wait: Duration::from_secs(1),
         };
-        // Rejected, or not known to have had an effect: leases run out, and the orders come again.
+        // After an error any leases expire, and the orders are redelivered.
         let Ok(orders) = client.receive(ORDERS, options).await else { continue };
         for order in orders {
             let body: [u8; 8] = order.message.body[..].try_into().expect("the shop sends numbers");
@@ -81,7 +81,7 @@ pub(crate) async fn bill(cluster: Cluster, payments: Payments, care: Care) {
                 Care::GivesTheId => payments.charge(customer, Some(id)).await,
             }
             cluster.note("billing", &format!("has charged customer {customer}"));
-            // If this is not known to have had an effect, the order comes again.
+            // If the acknowledgement is lost, the order is redelivered.
             drop(client.ack(ORDERS, &[order.handle]).await);
         }
     }
@@ -97,7 +97,7 @@ async fn shop(client: &Client, customer: u64) {
 /// What must be true: every customer who has ordered is charged in the end, and nobody twice.
 ///
 /// # Errors
-/// Who was charged how often.
+/// A customer was charged more than once.
 pub(crate) async fn story(cluster: Cluster, payments: Payments) -> Result<(), String> {
     let client = cluster.connect().await;
     let mut pauses = cluster.stream("pauses of the shop");

@@ -13,18 +13,17 @@ use std::time::{Duration, Instant};
 /// What `sim bench` measures.
 #[derive(Subcommand, Clone, Copy, Debug)]
 pub enum Bench {
-    /// Send, receive and acknowledge steadily for hours: bytes on the disk against bytes that wait. Fails if
-    /// the disk ever holds more than twice those and half a gibibyte.
+    /// Send, receive and acknowledge steadily for hours, and compare disk usage with live bytes. Fails if usage ever
+    /// exceeds twice the live bytes plus 512 MiB.
     Space(Space),
-    /// Check what clients saw in many runs, once as after a run and once as while it goes on: operations a
-    /// second on one core.
+    /// Measure how many operations per second the oracles check on one core, both after a run and during it.
     Oracles(Oracles),
 }
 
-/// What `sim bench oracles` takes.
+/// The arguments of `sim bench oracles`.
 #[derive(Args, Clone, Copy, Debug)]
 pub struct Oracles {
-    /// Runs, of the seeds from 0 on.
+    /// Number of runs, starting with seed 0.
     #[arg(long, default_value_t = 300, value_parser = clap::value_parser!(u64).range(1..))]
     runs: u64,
     /// Print one JSON object.
@@ -32,7 +31,7 @@ pub struct Oracles {
     json: bool,
 }
 
-/// What `sim bench space` takes.
+/// The arguments of `sim bench space`.
 #[derive(Args, Clone, Copy, Debug)]
 pub struct Space {
     /// Simulated hours.
@@ -44,13 +43,13 @@ pub struct Space {
     /// Bytes in each body.
     #[arg(long, default_value_t = 1_024, value_parser = clap::value_parser!(u32).range(0..=4_096))]
     payload: u32,
-    /// Messages that always wait.
+    /// Size of the standing backlog, in messages.
     #[arg(long, default_value_t = 100_000)]
     backlog: u64,
     /// Messages that are sent first and that nobody receives.
     #[arg(long, default_value_t = 0)]
     cold: u64,
-    /// Of so many received messages one is put off, and waits among others that are gone.
+    /// Delay one in this many received messages, so that it stays live among acknowledged ones.
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(2..))]
     keep_one_in: u64,
     /// Print one JSON object for every simulated quarter of an hour, and one at the end.
@@ -58,7 +57,7 @@ pub struct Space {
     json: bool,
 }
 
-/// Measures it. Whether all is as it should be, and anybody read what was printed.
+/// Runs the benchmark. Returns false if a check fails or standard output is closed.
 #[must_use]
 pub fn run(what: Bench) -> bool {
     match what {
@@ -71,8 +70,8 @@ pub fn run(what: Bench) -> bool {
     }
 }
 
-/// Runs each seed, and takes the time that its history takes to check, once more than the run itself did: all
-/// at once, as the other worlds do it, and step by step, as this one does it while it runs.
+/// Runs each seed, then times two more checks of its history: all at once, as the other worlds do, and incrementally,
+/// as the lockstep world does during a run.
 fn bench_oracles(Oracles { runs, json }: Oracles) -> bool {
     let bar = progress_bar(runs);
     let (mut operations, mut entries) = (0, 0);
@@ -113,8 +112,7 @@ fn bench_oracles(Oracles { runs, json }: Oracles) -> bool {
     ))
 }
 
-/// Runs a load and prints how much of the disk it took, at most, once the backlog was there. Whether that was
-/// within the bound.
+/// Runs a load and prints its peak disk usage. Returns whether that was within the bound.
 fn bench_space(load: Load, json: bool) -> bool {
     let bar = progress_bar(load.hours * 60);
     let (mut disk_max, mut beyond_max, mut ratio_max) = (0, 0, 0.0_f64);

@@ -10,26 +10,26 @@ use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-/// What `sim corpus` takes.
+/// The arguments of `sim corpus`.
 #[derive(Args, Debug)]
 pub struct Arguments {
-    /// Where the scenario files are; what is there is run first, and stays if nothing reaches more.
+    /// The corpus directory. Its scenarios run first, and are kept unless others cover more.
     directory: PathBuf,
-    /// Seeds to choose from besides, from A up to but without B.
+    /// Additional seeds to choose from, from A up to but excluding B.
     #[arg(long, value_name = "A..B", value_parser = run::parse_seeds)]
     seeds: Range<u64>,
     /// Scenarios to keep at most.
     #[arg(long, value_name = "N", default_value_t = 12)]
     max: usize,
-    /// A scenario is kept if it adds so many states to those before it.
+    /// Keep a scenario only if it covers at least this many new states.
     #[arg(long, value_name = "N", default_value_t = 10)]
     gain_min: usize,
-    /// Threads; as many as there are processors if not given.
+    /// Number of threads; one per processor by default.
     #[arg(long, value_name = "N")]
     jobs: Option<usize>,
 }
 
-/// Runs what is there and the seeds, and keeps those that together reach most.
+/// Runs the existing corpus and the seeds, and keeps the scenarios that together cover the most states.
 ///
 /// # Errors
 /// A file cannot be read or written.
@@ -68,7 +68,7 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
     Ok(true)
 }
 
-/// Writes the scenarios in place of those that are there.
+/// Replaces the scenario files in the directory.
 fn write<'a>(
     directory: &Path,
     scenarios: impl Iterator<Item = &'a Scenario>,

@@ -35,7 +35,7 @@ pub enum World {
 }
 
 impl World {
-    /// As it is given on the command line.
+    /// The world's name on the command line.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -45,7 +45,7 @@ impl World {
         }
     }
 
-    /// What its build needs.
+    /// The Cargo flags needed to build this world.
     #[must_use]
     pub const fn build_flags(self) -> &'static str {
         match self {
@@ -60,13 +60,12 @@ impl World {
         self.command("replay", subject)
     }
 
-    /// The command that makes a seed or a file that fails in this world short.
+    /// The command that shrinks a failing seed or file in this world.
     #[must_use]
     pub fn shrink_command(self, subject: &str) -> String {
         self.command("shrink", subject)
     }
 
-    /// The command that does something with a seed or a file in this world.
     fn command(self, verb: &str, subject: &str) -> String {
         let (flags, world) = (self.build_flags(), self.name());
         format!("cargo run --release{flags} --bin sim -- {verb} {subject} --world {world}")
@@ -75,7 +74,7 @@ impl World {
     /// How this world runs a scenario.
     ///
     /// # Errors
-    /// This build does not have it, or it is not simulated.
+    /// The world is not in this build, or is not simulated.
     pub fn runner(self) -> Result<fn(&Scenario) -> Outcome, String> {
         self.traced()?;
         Ok(match self {
@@ -85,7 +84,7 @@ impl World {
         })
     }
 
-    /// The same, for whoever reads the trace.
+    /// Like [`runner`](Self::runner), but the run writes to a given trace.
     ///
     /// # Errors
     /// As [`runner`](Self::runner).
@@ -111,9 +110,9 @@ impl World {
 /// What a command runs.
 #[derive(Clone, Debug)]
 pub enum Subject {
-    /// What a seed draws.
+    /// The scenario drawn from this seed.
     Seed(u64),
-    /// What a scenario file says.
+    /// The scenario in this file.
     File(PathBuf),
 }
 
@@ -138,7 +137,7 @@ impl Subject {
     /// Its scenario, to be run in `world`.
     ///
     /// # Errors
-    /// The file cannot be read, is no scenario, or is none for this world.
+    /// The file cannot be read, is not a valid scenario, or cannot run in this world.
     pub fn scenario(&self, world: World) -> Result<Scenario, String> {
         match self {
             Self::Seed(seed) => Ok(Scenario::from_seed(*seed)),
@@ -146,7 +145,7 @@ impl Subject {
         }
     }
 
-    /// As it is given on the command line.
+    /// The subject as a command-line argument.
     #[must_use]
     pub fn argument(&self) -> String {
         match self {
@@ -162,7 +161,7 @@ pub struct OneRun {
     /// A seed, or a scenario file.
     #[arg(value_name = "SEED|FILE")]
     subject: Subject,
-    /// Where to run it. What nodes say to each other is seen in the lockstep world only.
+    /// The world to run in. Only the lockstep world shows messages between nodes.
     #[arg(long, value_enum, default_value = "lockstep")]
     world: World,
 }
@@ -181,12 +180,12 @@ fn verdict_json(outcome: &Outcome) -> String {
     .to_string()
 }
 
-/// Threads to run seeds on: what was asked for, or as many as there are processors.
+/// The requested number of threads, or one per processor.
 fn threads(jobs: Option<usize>) -> usize {
     jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from))
 }
 
-/// Prints a line; false once nobody reads any more.
+/// Prints a line; returns false if standard output is closed.
 fn print_line(line: &str) -> bool {
     writeln!(std::io::stdout(), "{line}").is_ok()
 }

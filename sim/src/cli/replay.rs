@@ -1,4 +1,4 @@
-//! `sim replay`: one run twice, compared, and told line by line.
+//! `sim replay`: runs a scenario twice, compares the runs, and prints the trace.
 
 use super::{OneRun, print_line, verdict_json};
 use crate::determinism::side_by_side;
@@ -10,7 +10,7 @@ use crate::trace::{LineSink, Reader, in_lines};
 use clap::Args;
 use std::io::Write;
 
-/// What `sim replay` takes.
+/// The arguments of `sim replay`.
 #[derive(Args, Debug)]
 pub struct Arguments {
     #[command(flatten)]
@@ -18,12 +18,12 @@ pub struct Arguments {
     /// Print the verdict without the trace.
     #[arg(long, conflicts_with = "compact")]
     quiet: bool,
-    /// Print a column for each node and a sign for each of its turning points, without the messages.
+    /// Print a column per node and a symbol for each major event, without the messages.
     #[arg(long)]
     compact: bool,
 }
 
-/// Runs it twice, side by side, and prints what happened. Whether every rule held.
+/// Runs the scenario twice, side by side, and prints the trace. Returns whether every rule held.
 ///
 /// # Errors
 /// The world is not in this build, the file cannot be read, or the two runs differ.
@@ -40,7 +40,7 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
             reader(step);
         }
     });
-    // What it still holds back is printed as it goes.
+    // Dropping the reader flushes its buffered output.
     drop(reader);
     print_line(&format!("{subject}: {}", second.verdict));
     print_line(&verdict_json(&second));

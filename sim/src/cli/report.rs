@@ -1,11 +1,11 @@
-//! `sim report`: one run as a page that shows it.
+//! `sim report`: writes an HTML page about one run.
 
 use super::{OneRun, print_line};
 use crate::report::{self, page::Caption};
 use clap::Args;
 use std::path::PathBuf;
 
-/// What `sim report` takes.
+/// The arguments of `sim report`.
 #[derive(Args, Debug)]
 pub struct Arguments {
     #[command(flatten)]
@@ -15,7 +15,7 @@ pub struct Arguments {
     output: PathBuf,
 }
 
-/// Runs it and writes the page, whether or not every rule held.
+/// Runs the scenario and writes the page, whether or not every rule held.
 ///
 /// # Errors
 /// The world is not in this build, or the file cannot be read or written.

@@ -18,22 +18,22 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// What `sim run` takes.
+/// The arguments of `sim run`.
 #[derive(Args, Debug)]
 pub struct Arguments {
     /// A seed or a scenario file to run.
     #[arg(value_name = "SEED|FILE", conflicts_with = "seeds")]
     subject: Option<Subject>,
-    /// Seeds to run, from A up to but without B.
+    /// Seeds to run, from A up to but excluding B.
     #[arg(long, value_name = "A..B", value_parser = parse_seeds)]
     seeds: Option<Range<u64>>,
-    /// Where to run them.
+    /// The world to run in.
     #[arg(long, value_enum, default_value = "lockstep")]
     world: World,
     /// Print verdicts as JSON, one line each, and the figures as one more.
     #[arg(long)]
     json: bool,
-    /// Threads; as many as there are processors if not given. Processes run one seed after the other.
+    /// Number of threads; one per processor by default. The world `processes` runs one seed at a time.
     #[arg(long, value_name = "N")]
     jobs: Option<usize>,
     /// Run only one machine's part of the seeds: 2/4 is the second of four.
@@ -45,7 +45,7 @@ pub struct Arguments {
         hide_default_value = true
     )]
     shard: Shard,
-    /// Start from the scenarios of this directory, such as sim/corpus: most seeds change one of them.
+    /// Start from the scenarios in this directory, such as sim/corpus: most seeds mutate one of them.
     #[arg(long, value_name = "DIR", requires = "seeds")]
     corpus: Option<PathBuf>,
     /// Write to this file which states of the protocol were reached and which were not.
@@ -54,7 +54,7 @@ pub struct Arguments {
     /// Stop at the first seed that fails.
     #[arg(long)]
     until_failure: bool,
-    /// Give up the sweep once a seed has taken so long on the wall clock, and name it: it hangs.
+    /// Abort the sweep and report a seed as hanging once it has run this long in real time.
     #[arg(long, value_name = "SECONDS", default_value_t = 300, value_parser = clap::value_parser!(u64).range(1..))]
     patience_s: u64,
     /// The `node` binary of the world `processes`; the one beside this program if not given.
@@ -62,11 +62,11 @@ pub struct Arguments {
     node: Option<PathBuf>,
 }
 
-/// What `sim run` alone is told.
+/// The error for `sim run` without a seed or file.
 const NOTHING_TO_RUN: &str = "nothing to run: give many seeds (`sim run --seeds 0..100`), one (`sim run 5`), or a \
                               scenario file";
 
-/// Runs what is asked for. Whether every run was as it must be.
+/// Runs the requested scenarios. Returns whether all passed.
 ///
 /// # Errors
 /// Nothing could be run; says why.
@@ -87,7 +87,7 @@ pub fn run(arguments: Arguments) -> Result<bool, String> {
     if arguments.json {
         print_line(&totals.summary(wall_s));
     } else {
-        // Of one run it was said how it ended.
+        // `run_one` has already printed the verdict of a single run.
         if arguments.subject.is_none() {
             print_line(&totals.verdict());
         }
@@ -114,7 +114,7 @@ pub(super) fn parse_seeds(text: &str) -> Result<Range<u64>, String> {
 struct Totals {
     seeds: u64,
     failed: Vec<u64>,
-    /// Seeds whose members changed.
+    /// Number of runs with a membership change.
     churned: u64,
     counts: Counts,
     coverage: Coverage,
@@ -141,7 +141,7 @@ impl Totals {
         self.counts.excused += outcome.counts.excused;
     }
 
-    /// How the runs ended, for people.
+    /// A readable summary of the verdicts.
     fn verdict(&self) -> String {
         let runs = if self.seeds == 1 { "run" } else { "runs" };
         if self.failed.is_empty() {
@@ -151,7 +151,7 @@ impl Totals {
         format!("{} {runs}: {} FAILED: {}", self.seeds, failed.len(), failed.join(", "))
     }
 
-    /// How well the clusters knew the time, for people.
+    /// A readable summary of clock accuracy.
     fn clocks(&self) -> Option<String> {
         let Clocks { claims, stamps } = self.coverage.clocks();
         let millis = |errors: &Errors, percent| Some(errors.percentile(percent)? as f64 / 1_000.0);
@@ -164,7 +164,7 @@ impl Totals {
         ))
     }
 
-    /// How much was done, for people.
+    /// A readable summary of the work done.
     fn figures(&self, wall_s: f64) -> String {
         let Counts { events, simulated_us, operations, answered, .. } = self.counts;
         format!(
@@ -173,7 +173,7 @@ impl Totals {
         )
     }
 
-    /// The same for programs, and more.
+    /// All totals as one line of JSON.
     fn summary(&self, wall_s: f64) -> String {
         let Counts { events, simulated_us, operations, answered, .. } = self.counts;
         let Counts { entries, leaders, changes, installs, .. } = self.counts;
@@ -240,7 +240,7 @@ fn run_seeds(seeds: &Seeds, arguments: &Arguments) -> Result<Totals, String> {
     Ok(totals)
 }
 
-/// Names the seed that hangs, and ends the process: its thread cannot be ended alone.
+/// Reports a hanging seed and exits the process, because a single thread cannot be killed.
 fn watchdog(arguments: &Arguments, bar: &ProgressBar) -> Watchdog {
     let Arguments { world, corpus, json, patience_s, .. } = arguments;
     let (world, corpus, is_json) = (*world, corpus.clone(), *json);
@@ -267,7 +267,7 @@ fn failure(outcome: &Outcome, world: World, corpus: Option<&Path>) -> String {
     format!("seed {seed}: {verdict}\n{replay}\n  make it short: {shrink}")
 }
 
-/// How to run a seed again; one that has changed a scenario of the corpus needs a file for that.
+/// The commands that replay a seed. A seed that mutated a corpus scenario must first be written to a file.
 fn replay(seed: u64, world: World, corpus: Option<&Path>) -> String {
     let subject = subject(seed, corpus);
     let replay = format!("  replay: {}", world.replay_command(&subject));

@@ -1,4 +1,4 @@
-//! `sim shrink`: makes a scenario that fails short enough to be read.
+//! `sim shrink`: minimises a failing scenario.
 
 use super::{OneRun, World, print_line};
 use crate::outcome::Outcome;
@@ -12,22 +12,22 @@ use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// After this a run hangs, if it is not known how long it takes.
-const FIRST_PATIENCE: Duration = Duration::from_secs(30);
-/// The same for what is to be shorter than a run that hangs or aborts.
-const NEXT_PATIENCE: Duration = Duration::from_secs(3);
-/// Where it is known how long the whole run takes, each gets four times that, and this for a busy machine.
+/// Timeout of the first run, whose duration is not known yet.
+const FIRST_TIMEOUT: Duration = Duration::from_secs(30);
+/// Timeout of a candidate if the first run hung or aborted.
+const TIMEOUT_AFTER_HANG: Duration = Duration::from_secs(3);
+/// If the first run finished, a candidate gets four times its duration, plus this margin for a busy machine.
 const SLACK: Duration = Duration::from_millis(200);
 
-/// What `sim shrink` takes.
+/// The arguments of `sim shrink`.
 #[derive(Args, Debug)]
 pub struct Arguments {
     #[command(flatten)]
     one: OneRun,
-    /// Seconds after which the shortest one so far has to do.
+    /// Stop after this many seconds and keep the shortest scenario found.
     #[arg(long, value_name = "SECONDS", default_value_t = 60)]
     budget_s: u64,
-    /// Take any broken rule of safety for the failure, not only the same one.
+    /// Accept a violation of any safety rule, not only of the original one.
     #[arg(long)]
     any_rule: bool,
     /// Where to write the scenario; `shrunk-SEED.toml` here if not given.
@@ -38,20 +38,21 @@ pub struct Arguments {
     json: bool,
 }
 
-/// Makes a failure short, writes it to a file and prints what happens in it. The file always has the shortest
-/// scenario so far, also if the search is interrupted or a run does not end.
+/// Shrinks a failing scenario, writes it to a file and prints its events. The file always holds the shortest scenario
+/// so far, even if the search is interrupted or a run hangs.
 ///
 /// # Errors
-/// It does not fail, or the file cannot be written.
+/// The scenario does not fail, or the file cannot be written.
 pub fn run(arguments: &Arguments) -> Result<bool, String> {
     let Arguments { one: OneRun { subject, world }, budget_s, any_rule, out, json } = arguments;
     let (mut apart, scenario) = (candidates(*world)?, subject.scenario(*world)?);
     let began = Instant::now();
     let until = began + Duration::from_secs(*budget_s);
     let outcome = apart.run(&scenario);
-    // What takes this process down as well cannot be taken down on a tape.
+    // Tapes are recorded in this process, so a run that hangs or aborts cannot be recorded.
     let has_tape = apart.is_alive() && *world == World::Lockstep;
-    apart.patience = if apart.is_alive() { SLACK + 4 * began.elapsed() } else { NEXT_PATIENCE };
+    apart.patience =
+        if apart.is_alive() { SLACK + 4 * began.elapsed() } else { TIMEOUT_AFTER_HANG };
     let target = Target::of(&outcome.verdict, *any_rule)
         .ok_or_else(|| format!("{subject} does not fail, so there is nothing to make short"))?;
     let taped = if has_tape { shrink::on_tape(&scenario, &target) } else { None };
@@ -69,7 +70,7 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
     let mut report = |Progress { runs, events, found }: Progress<'_>| {
         bar.set_message(format!("{events_before} events, {events} are left after {runs} runs"));
         if let Some((scenario, outcome)) = found {
-            // If it fails now, so does the last write, which says it.
+            // A persistent error is reported by the final write.
             let _ = write(&file, &text(scenario, outcome, &about(events, runs)));
         }
     };
@@ -103,13 +104,13 @@ fn candidates(world: World) -> Result<Apart, String> {
         .map_err(|error| format!("cannot tell where this program is: {error}"))?;
     let program = program.display().to_string();
     let command = [&program, "candidates", "--world", world.name()].map(str::to_owned);
-    Ok(Apart::new(command.into(), FIRST_PATIENCE))
+    Ok(Apart::new(command.into(), FIRST_TIMEOUT))
 }
 
-/// Runs the candidates that another process of this program hands over, until it is gone.
+/// Runs the candidates that the parent process sends, until standard input is closed.
 ///
 /// # Errors
-/// This build does not have the world, or what comes in is no scenario.
+/// The world is not in this build, or the input is not a scenario.
 pub fn serve(world: World) -> Result<bool, String> {
     apart::serve(world.runner()?, std::io::stdin().lock(), std::io::stdout().lock())?;
     Ok(true)
@@ -123,8 +124,8 @@ fn machines(scenario: &Scenario) -> String {
     format!("nodes: {nodes}, spares: {spares}, clients: {clients}{repaired}")
 }
 
-/// Puts the text in the file's place at once: whoever interrupts the search finds one scenario or the next.
-/// What is no plain file, as a link or a device, is written where it is.
+/// Replaces the file atomically, so that an interrupted search leaves a complete scenario. Anything but a regular file,
+/// such as a symlink or a device, is written in place.
 fn write(file: &Path, text: &str) -> Result<(), String> {
     let is_plain = file.symlink_metadata().map_or(true, |found| found.is_file());
     let result = if is_plain {
@@ -136,7 +137,7 @@ fn write(file: &Path, text: &str) -> Result<(), String> {
     result.map_err(|error| format!("cannot write {}: {error}", file.display()))
 }
 
-/// The scenario file, and what it is about.
+/// The scenario file, with `about` and the verdict as a leading comment.
 fn text(scenario: &Scenario, outcome: &Outcome, about: &str) -> String {
     let verdict = outcome.verdict.to_string();
     let comment: String =

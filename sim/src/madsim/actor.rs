@@ -1,9 +1,8 @@
-//! The clients: the real client library, asked by the scenario's workload.
+//! The clients: the real client library, driven by the scenario's workload.
 //!
-//! Each lives on a machine of its own. An [`Actor`] draws operations and has as many under way as
-//! its window allows; now and then its process dies, and comes back. The [`Probe`] comes when everything is
-//! repaired, is served, and empties all queues. Both write down every call and how it ended. Next: `explain`
-//! for what is made of that.
+//! Each runs on its own machine. An [`Actor`] draws operations and keeps as many in flight as its window allows;
+//! occasionally its process dies and restarts. The [`Probe`] starts after the repair, checks that the cluster serves
+//! it, and drains all queues. Both record every call and its result. Next: `explain`, which checks the records.
 
 use super::explain::{Call, End, Source};
 use super::pause::pause_us;
@@ -35,20 +34,20 @@ use std::time::Duration;
 /// Shortest mean pause between operations of all clients together, microseconds: madsim's TCP hands
 /// over one packet a millisecond, and without flow control a faster stream would only queue up.
 const PAUSE_US_MIN: u64 = 3_000;
-/// Longest body, bytes, for the same reason: behind a longer one heartbeats would come too late.
+/// Longest body, in bytes: at that rate a longer one would delay heartbeats too much.
 const BODY_BYTES_MAX: u64 = 100_000;
-/// Most clients: each is a machine with a library of its own, which looks for the leader all the time.
+/// Limit on clients: each is a machine whose library instance keeps searching for the leader.
 pub(super) const CLIENTS_MAX: u64 = 50;
 /// The queue of the probe, which no other client uses.
 const PROBE_QUEUE: &str = "probe";
-/// A pause before the probe tries again or looks again, microseconds.
+/// Retry and polling interval of the probe, in microseconds.
 const PROBE_PAUSE_US: u64 = 100_000;
 /// Most messages that the probe takes at once.
 const PROBE_RECEIVE_MAX: u32 = 100;
 /// Longest delay after which a message is available again, beyond the longest lease.
 const DRAIN_SLACK_US: u64 = 5_000_000;
 
-/// A client's machine, and how it calls from there.
+/// Makes and records the calls of one client.
 #[derive(Clone, Debug)]
 struct Caller {
     shared: Shared,
@@ -77,7 +76,7 @@ impl Caller {
         self.is_asking.load(Ordering::Relaxed)
     }
 
-    /// Connects, however long it takes, unless the client is to stop asking.
+    /// Retries until it is connected; `None` if the client is stopped first.
     async fn connect(&self, workload: &Workload, seed: u64) -> Option<Client> {
         let origin = Instant::now();
         let origin_us = EPOCH_US + self.shared.lock().now_us();
@@ -107,7 +106,7 @@ impl Caller {
         world.event(kind::CALL, self.client, [number as u64, 0]);
         if world.trace.is_read() {
             let what = What::Asks { operation: number, what: phrase::action(action) };
-            world.tell_step(Party::Client(self.client), what);
+            world.trace_step(Party::Client(self.client), what);
         }
         world.calls.push(Call::new(self.client, action.clone(), is_waiting, now_us));
         self.unanswered.fetch_add(1, Ordering::Relaxed);
@@ -129,15 +128,15 @@ impl Caller {
                 End::NoEffect(why) => format!("has no effect: {why}"),
                 End::Unknown => "nobody knows".to_owned(),
             };
-            world.tell_step(Party::Client(self.client), What::IsTold { operation: number, what });
+            world.trace_step(Party::Client(self.client), What::IsTold { operation: number, what });
         }
         world.calls[number].conclude(now_us, end);
         self.unanswered.fetch_sub(1, Ordering::Relaxed);
     }
 
     /// Makes a call and writes down how it ended.
-    async fn call(&self, client: &Client, wish: Wish) -> Option<Reply> {
-        let Wish { mut action, from, wait } = wish;
+    async fn call(&self, client: &Client, spec: CallSpec) -> Option<Reply> {
+        let CallSpec { mut action, from, wait } = spec;
         if self.shared.lock().secret.is_some() {
             sign(&mut action);
         }
@@ -163,7 +162,7 @@ impl Caller {
         reply
     }
 
-    /// The process is killed and started again: nobody will ever know what became of its calls.
+    /// Kills and restarts the process. The outcomes of its pending calls stay unknown.
     fn die(&self) {
         self.unanswered.store(0, Ordering::Relaxed);
         {
@@ -172,7 +171,7 @@ impl Caller {
             world.tell(Party::Client(self.client), format_args!("dies and comes back"));
         }
         let (handle, host) = (Runtime::current(), madsim::plugin::node());
-        // Ends its connections; what runs on the host, this too, goes no further than to its next await.
+        // Closes its connections. Every task on the host, including this one, stops at its next await.
         handle.kill(host);
         handle.restart(host);
     }
@@ -223,13 +222,13 @@ impl Caller {
                 let found = found.into_iter().map(|stored| self.browsed(stored));
                 (Reply::Browsed(found.collect()), source)
             }
-            // The client asks for all there are.
+            // The library always lists all queues.
             Query::List { max, .. } => {
                 let (mut queues, source) = take_apart(reader.list().await?);
                 queues.truncate(usize::try_from(max).expect("lists are bounded"));
                 (Reply::Queues(queues), source)
             }
-            Query::Available { .. } => unreachable!("the library asks this by itself"),
+            Query::Available { .. } => unreachable!("only the library sends this query"),
         };
         let life = self.shared.lock().machine(source.node.0).life_since(since_us);
         Ok(End::Read(reply, Source { life, ..source }))
@@ -245,7 +244,7 @@ impl Caller {
         }
     }
 
-    /// The reply behind deliveries, but for the lengths, which the client does not tell.
+    /// Rebuilds the reply from deliveries. Lengths are 0, because the library does not expose them.
     fn received(&self, deliveries: Vec<Delivery>) -> Reply {
         let first = deliveries.first();
         let token = first.map_or(LeaseToken::ZERO, |delivery| delivery.handle.0.token);
@@ -265,7 +264,7 @@ impl Caller {
     }
 }
 
-/// In a secured cluster messages are from whom their senders are.
+/// In a secured cluster a message's `from` must name the authenticated user.
 fn sign(action: &mut Action) {
     if let Action::Command(Command::Send { messages }) = action {
         messages.iter_mut().for_each(|it| it.from = format!("{ADMINISTRATOR}/{}", it.from));
@@ -287,8 +286,8 @@ async fn send(client: &Client, messages: Vec<Message>) -> Result<Reply, CallErro
     pending.await.map(Reply::SentOne)
 }
 
-/// What is asked, and how.
-struct Wish {
+/// An action and the options of its call.
+struct CallSpec {
     action: Action,
     /// Who answers it, if it is a read.
     from: ReadFrom,
@@ -296,14 +295,14 @@ struct Wish {
     wait: Duration,
 }
 
-impl From<Action> for Wish {
+impl From<Action> for CallSpec {
     fn from(action: Action) -> Self {
         Self { action, from: ReadFrom::Leader, wait: Duration::ZERO }
     }
 }
 
-impl Wish {
-    /// What a client wants, of whom: which node it is the library decides.
+impl CallSpec {
+    /// Maps an intent to a call. The node in `place` is ignored, because the library chooses it.
     fn new(intent: Intent, place: Place) -> Self {
         match (intent, place) {
             (Intent::Command(command), _) => Action::Command(command).into(),
@@ -322,10 +321,10 @@ impl Wish {
     }
 }
 
-/// What a client's process finds again when it comes back.
+/// State that survives a restart of a client's process.
 struct Memory {
     generator: Generator,
-    /// For each session another.
+    /// Yields a new seed for each session.
     seeds: Stream,
 }
 
@@ -361,12 +360,10 @@ impl Actor {
         Self { caller, host: new_host(&Runtime::current(), client).init(life).build() }
     }
 
-    /// Its machine.
     pub(super) fn host(&self) -> Host {
         self.host.id()
     }
 
-    /// Its number.
     pub(super) fn client(&self) -> u64 {
         self.caller.client
     }
@@ -376,7 +373,7 @@ impl Actor {
         self.caller.unanswered.load(Ordering::Relaxed)
     }
 
-    /// Asks nothing new from now on.
+    /// Stops making new calls.
     pub(super) fn stop(&self) {
         self.caller.is_asking.store(false, Ordering::Relaxed);
     }
@@ -385,7 +382,7 @@ impl Actor {
 /// One life of a client's process.
 async fn act(caller: Caller, scenario: Scenario, memory: Arc<Mutex<Memory>>) {
     let (workload, machines) = (&scenario.workload, scenario.machines());
-    let remember = || memory.lock().expect("nothing panics while it draws");
+    let remember = || memory.lock().expect("the lock is not poisoned");
     let mut connection = None;
     loop {
         let span_us = remember().generator.draw_pause_us();
@@ -395,7 +392,7 @@ async fn act(caller: Caller, scenario: Scenario, memory: Arc<Mutex<Memory>>) {
         }
         let churn = remember().generator.draw_churn();
         if churn == Some(Ask::Resume) {
-            // The library keeps no session on a disk: it comes back in another.
+            // The library does not persist sessions, so the restarted client opens a new one.
             remember().generator.forget_leases();
             return caller.die();
         }
@@ -412,27 +409,27 @@ async fn act(caller: Caller, scenario: Scenario, memory: Arc<Mutex<Memory>>) {
             }
         };
         if caller.unanswered.load(Ordering::Relaxed) < 2 * workload.window {
-            let wish = {
+            let spec = {
                 let generator = &mut remember().generator;
                 let intent = generator.draw_intent();
                 let is_read = matches!(intent, Intent::Query(_));
                 let place = if is_read { generator.draw_place(machines) } else { Place::Leader };
-                Wish::new(intent, place)
+                CallSpec::new(intent, place)
             };
-            drop(madsim_tokio::spawn(ask(caller.clone(), client, Arc::clone(&memory), wish)));
+            drop(madsim_tokio::spawn(ask(caller.clone(), client, Arc::clone(&memory), spec)));
         }
     }
 }
 
-async fn ask(caller: Caller, client: Client, memory: Arc<Mutex<Memory>>, wish: Wish) {
-    let action = wish.action.clone();
-    let reply = caller.call(&client, wish).await;
+async fn ask(caller: Caller, client: Client, memory: Arc<Mutex<Memory>>, spec: CallSpec) {
+    let action = spec.action.clone();
+    let reply = caller.call(&client, spec).await;
     if let (Action::Command(command), Some(reply)) = (&action, reply) {
-        memory.lock().expect("nothing panics while it draws").generator.learn(command, &reply);
+        memory.lock().expect("the lock is not poisoned").generator.learn(command, &reply);
     }
 }
 
-/// A client that comes when everything is repaired.
+/// A client that starts after the repair.
 pub(super) struct Probe {
     caller: Caller,
     host: NodeHandle,
@@ -454,12 +451,10 @@ impl Probe {
         }
     }
 
-    /// Its machine.
     pub(super) fn host(&self) -> Host {
         self.host.id()
     }
 
-    /// Its number.
     pub(super) fn client(&self) -> u64 {
         self.caller.client
     }
@@ -488,7 +483,7 @@ impl Probe {
         }));
     }
 
-    /// Nobody else asks any more: takes all that is left.
+    /// Lets the probe drain the queues, once all other clients have finished.
     pub(super) fn drain(&self) {
         self.may_drain.store(true, Ordering::Relaxed);
     }

@@ -1,7 +1,7 @@
 //! The operator in this world: the real client library's calls.
 //!
-//! A change that adds a node is asked again until it is answered: the number that the log gives out
-//! must be that of the machine at the address. Next: `crate::admin` for what is asked.
+//! A change that adds a node is retried, because the node id that the log assigns must match the machine at that
+//! address. Next: `crate::admin` for the requests.
 
 use super::machine::address;
 use super::pause::pause_us;
@@ -20,11 +20,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// A pause before a change is asked for again, microseconds.
+/// Pause before a retry, in microseconds.
 const PAUSE_US: u64 = 100_000;
-/// Tries after which a node is not added any more.
+/// After this many failed attempts to add a node, the operator adds no further nodes.
 const TRIES_MAX: u32 = 20;
-/// A call ends after this.
+/// Timeout of one call.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The operator.
@@ -53,17 +53,16 @@ impl Admin {
         Self { host, is_active, is_busy }
     }
 
-    /// Its machine.
     pub(super) fn host(&self) -> Host {
         self.host.id()
     }
 
-    /// Begins nothing new but what ends a change that waits for it.
+    /// Stops making requests, except to leave a joint membership that must be left explicitly.
     pub(super) fn stop(&self) {
         self.is_active.store(false, Ordering::Relaxed);
     }
 
-    /// Whether it has not come to its end.
+    /// Whether the operator is still running.
     pub(super) fn is_busy(&self) -> bool {
         self.is_busy.load(Ordering::Relaxed)
     }
@@ -98,7 +97,7 @@ impl Acting {
             if !membership.is_joint() || membership.leave() != Leave::Explicit {
                 break;
             }
-            // Refused if somebody else was faster; the next look tells.
+            // Refused if the joint phase has already ended; the next iteration checks.
             drop(self.ask(&client, Deed::Change(ChangeRequest::Leave)).await);
             pause_us(PAUSE_US).await;
         }

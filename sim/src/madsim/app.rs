@@ -28,7 +28,7 @@
 //! hash maps, no threads. [`each_seed`] runs the first seed twice and compares, so that a slip is noticed.
 
 use super::admin::Admin;
-use super::cluster::{AFTERMATH, LOOK_EVERY_US, build_node, run_faults, wait_until};
+use super::cluster::{POLL_INTERVAL_US, TEARDOWN_DELAY, build_node, run_faults, wait_until};
 use super::faults::Faults;
 use super::machine::address;
 use super::world::{Shared, kind};
@@ -54,11 +54,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// Simulated time that a story has from the moment when everything is repaired, unless it is told another.
+/// Default time limit of a story, in simulated time from the repair.
 const STORY_LIMIT: Duration = Duration::from_secs(120);
 /// Shortest time between two deaths of a program, microseconds.
 const KILL_GAP_US_MIN: u64 = 20_000;
-/// A program that was killed is started again after this at most, microseconds.
+/// Longest time before a killed program restarts, in microseconds.
 const DOWN_US_MAX: u64 = 2_000_000;
 
 type Running = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -83,18 +83,17 @@ impl Simulation {
     #[must_use]
     pub fn calm(seed: u64) -> Self {
         let text = format!("seed = {seed}\nnodes = 3\nfaults_ms = 1\nhealing_ms = 20000\n");
-        Self::of(Scenario::parse(&text).expect("it is sound"))
+        Self::of(Scenario::parse(&text).expect("the calm scenario is valid"))
     }
 
-    /// The nodes, network, disks and faults of a scenario. Its own clients stay away.
+    /// Uses the nodes, network, disks and faults of a scenario, but not its clients.
     #[must_use]
     pub fn of(scenario: Scenario) -> Self {
         Self { scenario, programs: Vec::new(), limit: STORY_LIMIT }
     }
 
-    /// Adds a program of yours, on a machine of its own. While there are faults its process is killed
-    /// now and then between two of its awaits, and started again: what it had in memory is gone. If it
-    /// ends by itself it stays ended until that happens.
+    /// Adds your program, on its own machine. During the fault phase its process is occasionally killed at an await and
+    /// restarted, losing its memory. A program that returns runs again only at such a restart.
     #[must_use]
     pub fn program<F, R>(mut self, name: &str, program: F) -> Self
     where
@@ -105,20 +104,18 @@ impl Simulation {
         self
     }
 
-    /// Gives the story so much simulated time from the moment when everything is repaired; 120 s if it is
-    /// not called.
+    /// Sets the story's time limit, in simulated time from the repair. The default is 120 s.
     #[must_use]
     pub fn limit(mut self, limit: Duration) -> Self {
         self.limit = limit;
         self
     }
 
-    /// Runs everything until the story ends and the cluster has converged. A story that returns an error,
-    /// or an assertion of yours that panics, is the outcome's verdict, and so is any rule of the cluster
-    /// itself that does not hold.
+    /// Runs until the story ends and the cluster has converged. The verdict is a failure if the story returns an error,
+    /// your code panics, or the cluster violates one of its own rules.
     ///
     /// # Panics
-    /// Never for what happens inside the run.
+    /// Never: a panic inside the run becomes the verdict.
     #[must_use]
     pub fn run<F, R, E>(self, story: F) -> Outcome
     where
@@ -129,7 +126,7 @@ impl Simulation {
         self.run_traced(sweep::users_trace(), story)
     }
 
-    /// The same, written to `trace`.
+    /// Like [`run`](Self::run), but writes to `trace`.
     ///
     /// # Panics
     /// As [`run`](Self::run).
@@ -147,8 +144,8 @@ impl Simulation {
             sweep::guarded(|| {
                 let runtime = Runtime::with_seed_and_config(seed, config);
                 let story = |cluster| {
-                    let told = story(cluster);
-                    async { told.await.map_err(|error| error.to_string()) }
+                    let ending = story(cluster);
+                    async { ending.await.map_err(|error| error.to_string()) }
                 };
                 runtime.block_on(self.course(trace, story))
             })
@@ -157,7 +154,10 @@ impl Simulation {
         match run.join() {
             Ok(Ok(outcome)) => outcome,
             Ok(Err(message)) => crashed(message),
-            Err(_) => crashed("the thread of a run ended without a word".to_owned()),
+            Err(_) => crashed(
+                "the thread of a run ended without a word: no result and no panic message"
+                    .to_owned(),
+            ),
         }
     }
 
@@ -175,8 +175,8 @@ impl Simulation {
         let programs = Programs::start(&cluster, programs);
         let hosts = [stage.id(), admin.host()].into_iter().chain(programs.hosts()).collect();
         let mut faults = Faults::new(&shared, nodes, hosts);
-        let told = Told::default();
-        let end = told.clone();
+        let ending = StoryResult::default();
+        let end = ending.clone();
         let running = story(cluster.clone());
         drop(stage.spawn(async move { end.put(running.await) }));
         let ended = Arc::clone(&cluster.is_repaired);
@@ -188,20 +188,20 @@ impl Simulation {
             admin.stop();
             cluster.is_repaired.store(true, Ordering::Relaxed);
             let until_us = scenario.healed_us() + limit.as_micros() as u64;
-            result = converge(&shared, &mut faults, (&told, until_us, &admin)).await;
+            result = converge(&shared, &mut faults, (&ending, until_us, &admin)).await;
         }
         faults.end();
-        sleep(AFTERMATH).await;
+        sleep(TEARDOWN_DELAY).await;
         let world = shared.lock();
         world.outcome(result)
     }
 }
 
-/// What the story came to.
+/// The story's result, once it has ended.
 #[derive(Clone, Default)]
-struct Told(Arc<Mutex<Option<Result<(), String>>>>);
+struct StoryResult(Arc<Mutex<Option<Result<(), String>>>>);
 
-impl Told {
+impl StoryResult {
     fn put(&self, result: Result<(), String>) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(result);
     }
@@ -211,24 +211,24 @@ impl Told {
     }
 }
 
-/// After the repair: the story ends, and all nodes come to the same state.
+/// After the repair: waits until the story ends and all nodes reach the same state.
 async fn converge(
     shared: &Shared,
     faults: &mut Faults,
-    (told, until_us, admin): (&Told, u64, &Admin),
+    (ending, until_us, admin): (&StoryResult, u64, &Admin),
 ) -> Result<(), Violation> {
-    let mut is_told = false;
+    let mut has_ended = false;
     loop {
         let now_us = shared.lock().now_us();
-        wait_until(shared, now_us + LOOK_EVERY_US).await?;
-        match told.take() {
-            Some(Ok(())) => is_told = true,
+        wait_until(shared, now_us + POLL_INTERVAL_US).await?;
+        match ending.take() {
+            Some(Ok(())) => has_ended = true,
             Some(Err(what)) => {
                 return Err(Violation::new(Rule::Application, shared.lock().now_us(), what));
             }
             None => {}
         }
-        faults.restart_the_late();
+        faults.restart_failed_or_outdated();
         let (now_us, healed_us, mut found) = {
             let world = shared.lock();
             (world.now_us(), world.scenario.healed_us(), world.obstacles(&[], true))
@@ -236,7 +236,7 @@ async fn converge(
         if admin.is_busy() {
             found.push("the operator waits for an answer".to_owned());
         }
-        if !is_told {
+        if !has_ended {
             found.insert(0, "the story has not come to its end".to_owned());
         }
         if found.is_empty() {
@@ -254,7 +254,7 @@ fn ip(number: usize) -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(10, 0, 3, last))
 }
 
-/// What your code sees of the cluster it runs on. Clones are the same.
+/// Your code's handle on the simulated cluster. Clones share their state.
 #[derive(Clone, Debug)]
 pub struct Cluster {
     shared: Shared,
@@ -286,7 +286,7 @@ impl Cluster {
         (1..=machines).map(address).collect()
     }
 
-    /// Options for a client whose entropy and clock are those of the run; each call gives other entropy.
+    /// Client options that use the run's entropy and clock. Each call returns a different seed.
     #[must_use]
     pub fn options(&self) -> Options {
         let number = self.clients.fetch_add(1, Ordering::Relaxed);
@@ -332,7 +332,7 @@ impl Cluster {
     /// Waits until the faults are over and everything is repaired.
     pub async fn repaired(&self) {
         while !self.is_repaired() {
-            pause_us(LOOK_EVERY_US).await;
+            pause_us(POLL_INTERVAL_US).await;
         }
     }
 
@@ -364,18 +364,18 @@ impl Programs {
         self.hosts.iter().map(|(_, host)| host.id()).collect()
     }
 
-    /// Kills and restarts them until everything is repaired; then all of them are there again.
+    /// Kills and restarts programs until the repair, then restarts any that are down.
     async fn live(self, scenario: Scenario, is_repaired: Arc<AtomicBool>) {
         let handle = Handle::current();
         let mut stream = Stream::new(scenario.seed, "programs");
         let gap_us_max = (scenario.healed_us() / 2).max(KILL_GAP_US_MIN);
-        // When something next happens to each, and whether it runs.
+        // For each program: the time of its next kill or restart, and whether it is running.
         let mut lives: Vec<(u64, bool)> = Vec::new();
         for _ in &self.hosts {
             lives.push((stream.skewed(KILL_GAP_US_MIN, gap_us_max), true));
         }
         while !is_repaired.load(Ordering::Relaxed) {
-            // Deaths are on odd microseconds as often as between milliseconds.
+            // A random pause, so that kills do not fall only on whole milliseconds.
             pause_us(stream.between(100, 2_000)).await;
             let now_us = self.cluster.shared.lock().now_us();
             for (number, (due_us, is_alive)) in lives.iter_mut().enumerate() {
@@ -398,7 +398,7 @@ impl Programs {
         }
     }
 
-    /// What happens to a program's machine.
+    /// Traces a program's kill or restart, and returns its machine.
     fn tell(&self, number: usize, is_alive: bool) -> &NodeHandle {
         let (name, host) = &self.hosts[number];
         let mut world = self.cluster.shared.lock();

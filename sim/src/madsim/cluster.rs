@@ -7,11 +7,11 @@ use super::actor::{Actor, CLIENTS_MAX, Probe};
 use super::admin::Admin;
 use super::disk::DiskOfMachine;
 use super::faults::Faults;
+use super::flow_control::Writer;
 use super::machine::{Process, WallClock, address_behind};
 use super::watcher::Watcher;
-use super::windows::Writer;
 use super::world::{Shared, World, is_secured, kind};
-use super::{Run, explain, rough, stranger, time_servers};
+use super::{Run, explain, stranger, tcp_faults, time_servers};
 use crate::history::History;
 use crate::oracle::excuses::{self, Excuse};
 use crate::oracle::progress::{ClientState, stuck};
@@ -31,10 +31,10 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A pause between two looks at how the cluster does, microseconds.
-pub(super) const LOOK_EVERY_US: u64 = 20_000;
-/// Killed tasks are dropped when the runtime next comes round to them.
-pub(super) const AFTERMATH: Duration = Duration::from_millis(2);
+/// Interval between checks of the cluster, in microseconds.
+pub(super) const POLL_INTERVAL_US: u64 = 20_000;
+/// Time for the runtime to drop killed tasks.
+pub(super) const TEARDOWN_DELAY: Duration = Duration::from_millis(2);
 
 /// Runs a scenario, from the start to the verdict.
 pub(super) async fn run(scenario: Scenario, trace: Trace) -> Run {
@@ -58,7 +58,7 @@ pub(super) async fn run(scenario: Scenario, trace: Trace) -> Run {
         result = converge(&shared, &mut faults, (&actors, &probe, &admin), &scenario).await;
     }
     faults.end();
-    sleep(AFTERMATH).await;
+    sleep(TEARDOWN_DELAY).await;
     judge(&mut shared.lock(), result)
 }
 
@@ -84,10 +84,10 @@ async fn live(shared: Shared, node: u64) {
         options.level_max = world.scenario.level(NodeId(node), life);
         options.time_servers = time_servers::names(world.time_servers.len());
         options.security = world.secret.as_ref().map(|secret| {
-            Security::new(secret, &config.identity, false).expect("keys need no chance here")
+            Security::new(secret, &config.identity, false).expect("deriving keys needs no entropy")
         });
         world.event(kind::START, node, [life, seed]);
-        world.tell_turn(node, Sign::Starts, &format!("starts, life {life}"));
+        world.trace_sign(node, Sign::Starts, &format!("starts, life {life}"));
         let ports = Ports {
             disk: DiskOfMachine::new(&shared, node),
             claims: Claims::default(),
@@ -98,9 +98,9 @@ async fn live(shared: Shared, node: u64) {
                 .then(|| Arc::new(Writer { shared: shared.clone(), node }) as Arc<_>),
             observer: Some(Box::new(Watcher::new(&shared, NodeId(node), life)) as Box<_>),
         };
-        let relay = rough::needs_relays(&world.scenario).then(|| {
+        let relay = tcp_faults::needs_relays(&world.scenario).then(|| {
             let public = core::mem::replace(&mut config.listen, address_behind(node));
-            rough::relay(shared.clone(), node, life, public, config.listen.clone())
+            tcp_faults::relay(shared.clone(), node, life, public, config.listen.clone())
         });
         (config, ports, options, relay)
     };
@@ -108,20 +108,20 @@ async fn live(shared: Shared, node: u64) {
     let result = node::run_with(config, ports, options).await;
     relay.inspect(|relay| relay.abort());
     let mut world = shared.lock();
-    world.tell_turn(node, Sign::Refuses, &format!("ends: {result:?}"));
+    world.trace_sign(node, Sign::Refuses, &format!("ends: {result:?}"));
     world.event(kind::STOP, node, [3, 0]);
     let result = end(&mut world, node, result);
     world.judge(result);
 }
 
-/// A process has ended by itself, which is right only if a fault made its disk fail.
+/// Handles a process that exited by itself, which is allowed only after a disk fault.
 fn end(world: &mut World, node: u64, result: Result<(), NodeError>) -> Result<(), Violation> {
     let now_us = world.now_us();
     let machine = world.machine(node);
     let violation = |what: String| Err(Violation::new(Rule::Recovery, now_us, what));
     match result {
         Err(NodeError::Disk { reason }) if machine.has_broken_disk || machine.is_struck => {
-            // Started once more it would find the same: somebody has to replace it.
+            // The same failure twice means that restarts do not help: the node must be replaced.
             let stopped_before = machine.last_failure.as_ref() == Some(&reason);
             machine.last_failure = Some(reason.clone());
             machine.end_life(match stopped_before {
@@ -156,14 +156,14 @@ pub(super) async fn run_faults(
         }
         wait_until(shared, at_ms * 1_000).await?;
         for (after_ms, end) in faults.inject(ordinal, &fault) {
-            let ordinal = ordinals.next().expect("there is always a next");
+            let ordinal = ordinals.next().expect("the range is unbounded");
             due.insert((at_ms + after_ms, ordinal), end);
         }
     }
     wait_until(shared, scenario.healed_us()).await
 }
 
-/// Waits for a time, and looks now and then whether a rule was broken meanwhile.
+/// Waits until `until_us`, polling for violations.
 pub(super) async fn wait_until(shared: &Shared, until_us: u64) -> Result<(), Violation> {
     loop {
         let now_us = {
@@ -174,7 +174,7 @@ pub(super) async fn wait_until(shared: &Shared, until_us: u64) -> Result<(), Vio
         let Some(left_us) = until_us.checked_sub(now_us).filter(|left_us| *left_us > 0) else {
             return Ok(());
         };
-        sleep(Duration::from_micros(left_us.min(LOOK_EVERY_US))).await;
+        sleep(Duration::from_micros(left_us.min(POLL_INTERVAL_US))).await;
     }
 }
 
@@ -191,7 +191,7 @@ async fn converge(
     let mut is_draining = false;
     loop {
         let now_us = shared.lock().now_us();
-        wait_until(shared, now_us + LOOK_EVERY_US).await?;
+        wait_until(shared, now_us + POLL_INTERVAL_US).await?;
         let unanswered = actors.iter().map(|actor| (actor.client(), actor.unanswered()));
         let unanswered: Vec<(u64, usize)> =
             unanswered.chain([(probe.client(), probe.unanswered())]).collect();
@@ -199,7 +199,7 @@ async fn converge(
             is_draining = true;
             probe.drain();
         }
-        faults.restart_the_late();
+        faults.restart_failed_or_outdated();
         let clients: Vec<ClientState> = unanswered
             .into_iter()
             .map(|(client, unanswered)| ClientState { client, unanswered })
@@ -218,7 +218,7 @@ async fn converge(
     }
 }
 
-/// All rules over the whole run.
+/// Checks all rules over the whole run.
 fn judge(world: &mut World, result: Result<(), Violation>) -> Run {
     let explained = explain::explain(
         &world.calls,
@@ -231,7 +231,7 @@ fn judge(world: &mut World, result: Result<(), Violation>) -> Run {
         Ok(history) => (history, Ok(())),
         Err(violation) => (History::default(), Err(violation)),
     };
-    // What is unsafe matters more than what is slow.
+    // A safety violation takes precedence over a liveness violation.
     let is_slow = result.as_ref().is_err_and(|violation| violation.rule == Rule::Progress);
     let verdict = match result {
         Err(violation) if !is_slow => Err(violation),

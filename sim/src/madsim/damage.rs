@@ -12,7 +12,7 @@ use engine::raft::LogPosition;
 use engine::storage::disk::DiskOp;
 
 impl World {
-    /// Whether everything on a machine's disk may be lost now; if so, its votes are forgotten, too.
+    /// Whether the node's disk may be damaged in any way now. If so, marks it as struck and forgives its past votes.
     pub(super) fn strike(&mut self, node: u64) -> bool {
         let verdict = self.may_damage(node);
         match &verdict {
@@ -27,7 +27,7 @@ impl World {
         verdict.is_ok()
     }
 
-    /// Whether a disk that was struck is not whole.
+    /// Whether the disk was struck and is not intact now.
     pub(super) fn is_damaged(&self, node: u64) -> bool {
         let machine = &self.machines[usize::try_from(node - 1).expect("nodes are few")];
         machine.is_struck && Copy::claimed(&machine.disk, self.config(machine)).is_none()
@@ -43,7 +43,7 @@ impl World {
         let promises = Promises::claimed(&machine.disk, &self.config(machine));
         let Promises { vouched: claimed, term, .. } = promises.unwrap_or_default();
         let needs = Needs { committed, claimed, term };
-        // A term that nobody leads yet is one in which somebody may be asking for votes.
+        // A term without a leader may still have an election in progress.
         let led = self.last_leader.map_or(Term::ZERO, |(term, _)| term);
         let place = |machine: &Machine| {
             let copy = Copy::durable(&machine.disk, self.config(machine));
@@ -62,8 +62,8 @@ impl World {
         self.scenario.engine_config(machine.id, address, 0)
     }
 
-    /// A write lands elsewhere, if one is to and this is one that may: what it would have made durable is
-    /// then nothing that others lack.
+    /// Misdirects this write if that fault is pending and the other nodes hold all that the write would have made
+    /// durable. Returns whether it did.
     pub(super) fn misdirect(&mut self, node: u64, op: &DiskOp) -> bool {
         if self.machine(node).misdirects == 0 || !matches!(op, DiskOp::Write { .. }) {
             return false;
@@ -78,7 +78,7 @@ impl World {
 }
 
 impl Machine {
-    /// Durable bytes decay somewhere; says where, if there are any of that kind.
+    /// Damages durable bytes and describes where; `None` if the disk has no bytes of that kind.
     pub(super) fn decay(&mut self, how: Decay) -> Option<String> {
         damage::decay(&mut self.disk, how, &mut self.stream)
     }
@@ -88,13 +88,13 @@ impl Machine {
         damage::misdirect(&mut self.disk, op, &mut self.stream).is_some()
     }
 
-    /// Another disk takes the place of its disk.
+    /// Replaces the disk with an empty one.
     pub(super) fn vanish(&mut self) {
         self.disk.vanish();
         self.disk.set_sync_lying(self.is_lying);
     }
 
-    /// Whether syncs do nothing from now on. When they are honest again, everything is durable.
+    /// Sets whether syncs do nothing. Turning this off makes all earlier writes durable.
     pub(super) fn set_lying(&mut self, is_lying: bool) {
         self.is_lying = is_lying;
         if !is_lying {

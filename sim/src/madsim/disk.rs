@@ -57,7 +57,7 @@ impl DiskPort for DiskOfMachine {
         let running = self.running.as_ref().expect("jobs follow the start");
         self.access.show_records(&job);
         match job.lane {
-            // The receiver ends with the process, and so does whoever waits for the job.
+            // Sending fails only if the process has ended, and then nothing waits for the job.
             Lane::Write => drop(running.writes.send(job)),
             Lane::Read => {
                 let (access, done) = (self.access.clone(), running.done.clone());
@@ -112,7 +112,7 @@ impl Access {
         world.machine(self.node).disk.perform(op)
     }
 
-    /// Shows the records of a write to the rule that logs match.
+    /// Passes the records of a write to the log-matching oracle.
     fn show_records(&self, job: &Job) {
         let seed = ChecksumSeed::of(CLUSTER, GROUP);
         let mut world = self.shared.lock();

@@ -1,16 +1,14 @@
-//! Tells calls of the client library from the committed log.
+//! Explains the calls of the client library by the committed log.
 //!
-//! The library hides under which session and sequence a command went; that is its job. The log shows all
-//! that took effect, and when. So each command that took effect is matched with a call that asked for just
-//! this, was under way just then, and was answered just so. Of a read the library tells after which entry it
-//! was true: that must have been the last one at some moment while it was under way, or before that if any
-//! state would do. What then has a name goes into a [`History`], which the oracles of all worlds judge; what
-//! cannot be explained is a violation by itself:
+//! The library hides a command's session and sequence, but the log shows every command that took effect, and when. So
+//! each such command is matched with a call that had the same content, was in flight at that time, and got the same
+//! reply. A read reports the index at which it was answered. That must have been the last applied index at some moment
+//! during the call; for a stale read it may be older. Matched calls go into a [`History`], which the oracles of all
+//! worlds judge. Anything unexplained is itself a violation:
 //!
-//! - an answer without an effect was lost, or never was;
-//! - a read that was not true after its entry was stale, or saw what never was;
-//! - an effect without a call took place twice, or though its caller was told that it would not
-//!   (found by `oracle::replay`, which misses the sender).
+//! - an answered command that is not in the log was lost or never executed;
+//! - a read that does not match the state at its index was stale or returned false data;
+//! - an effect without a call was applied twice, or despite a rejection (`oracle::replay` finds no sender for it).
 //!
 //! Never looks at a node. Next: `matching` for the search, `oracle::check_history` for the judgement.
 
@@ -26,29 +24,29 @@ use engine::record::EntryKind;
 use engine::state_machine::CommandContext;
 use std::collections::BTreeMap;
 
-/// How a call ended. Of replies the lengths of messages are 0.
+/// How a call ended. Message lengths in replies are 0.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum End {
     /// A command was answered with this.
     Answered(Reply),
-    /// A read was.
+    /// A read was answered with this.
     Read(Reply, Source),
     /// Rejected: it has no effect, now or later.
     NoEffect(String),
-    /// Nobody knows.
+    /// The outcome is unknown.
     Unknown,
 }
 
 /// Where the answer to a read is from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Source {
-    /// The entry after which it was true.
+    /// The applied index at which the read was answered.
     pub(super) at: LogIndex,
-    /// That entry's stamp, if any state would do.
+    /// That entry's stamp, for a stale read.
     pub(super) log_time: Option<Hlc>,
     /// Who answered.
     pub(super) node: NodeId,
-    /// In which life of its process, if there was only one during the call.
+    /// The life of the node's process, unless it restarted during the call.
     pub(super) life: Option<u64>,
 }
 
@@ -57,7 +55,7 @@ pub(super) struct Source {
 pub(super) struct Call {
     pub(super) client: u64,
     pub(super) action: Action,
-    /// A receive that waits asks again and again: until the last time it gets nothing.
+    /// Whether this is a waiting receive. It may send several commands, of which all but the last get nothing.
     pub(super) is_waiting: bool,
     invoked_us: u64,
     returned_us: u64,
@@ -65,15 +63,14 @@ pub(super) struct Call {
 }
 
 impl Call {
-    /// A call that begins.
     pub(super) fn new(client: u64, action: Action, is_waiting: bool, now_us: u64) -> Self {
         let (invoked_us, returned_us) = (now_us, u64::MAX);
         Self { client, action, is_waiting, invoked_us, returned_us, end: End::Unknown }
     }
 
-    /// It has ended.
+    /// Records the end of the call.
     pub(super) fn conclude(&mut self, now_us: u64, end: End) {
-        assert!(now_us >= self.invoked_us, "no answer before its question");
+        assert!(now_us >= self.invoked_us, "a call cannot return before it begins");
         (self.returned_us, self.end) = (now_us, end);
     }
 
@@ -87,7 +84,7 @@ impl Call {
         self.invoked_us <= at_us && at_us <= self.open_until_us()
     }
 
-    /// Whether a command that took effect at a time with this reply, as far as it is told, may be it.
+    /// Whether this call may have caused an effect at `at_us`, with `reply` as the library exposes it.
     pub(super) fn fits(&self, at_us: u64, reply: &Reply) -> bool {
         self.is_under_way(at_us)
             && match &self.end {
@@ -97,7 +94,7 @@ impl Call {
             }
     }
 
-    /// Until when it may take effect: a caller that gave up does not end it.
+    /// The latest time at which the call may take effect; unbounded if it was not answered.
     pub(super) fn open_until_us(&self) -> u64 {
         if self.is_answered() { self.returned_us } else { u64::MAX }
     }
@@ -110,16 +107,14 @@ pub(super) struct Effect {
     pub(super) at_us: u64,
     pub(super) index: LogIndex,
     pub(super) name: (SessionId, Sequence),
-    /// What it was.
     pub(super) command: Command,
-    /// What it gave.
     pub(super) reply: Reply,
 }
 
-/// What the log has to say about calls.
+/// The result of replaying the log.
 struct Explanation {
     effects: Vec<Effect>,
-    /// For each call that is a read and was answered truly: the whole reply.
+    /// The full reply of each correctly answered read, by call number.
     reads: BTreeMap<usize, Reply>,
 }
 
@@ -164,7 +159,7 @@ fn unexplained(number: usize, call: &Call) -> Violation {
     Violation::new(rule, *returned_us, what)
 }
 
-/// Replays the log; asks the model the clients' questions on the way.
+/// Replays the log on the model, and checks each read at its index.
 fn walk(
     calls: &[Call],
     log: &CommittedLog,
@@ -204,17 +199,17 @@ fn walk(
     Ok(explanation)
 }
 
-/// Reads that were answered, by the entries after which that was true.
+/// Answered reads, by the index at which they were answered.
 struct Reads<'a>(BTreeMap<LogIndex, Vec<(usize, &'a Query, &'a Reply)>>);
 
 impl<'a> Reads<'a> {
-    /// All but those that tell of an entry which they cannot be from.
+    /// Collects the reads, omitting any whose index is impossible for the time of its call.
     fn new(calls: &'a [Call], applied_us: &[u64]) -> Self {
         let mut reads: BTreeMap<LogIndex, Vec<_>> = BTreeMap::new();
         for (number, call) in calls.iter().enumerate() {
             let End::Read(reply, Source { at, .. }) = &call.end else { continue };
-            // What was applied anywhere before the call must be seen, unless any state will do; what was
-            // applied nowhere when it returned cannot have been.
+            // A linearizable read must see every entry applied anywhere before the call. No read can see an entry that
+            // was first applied after it returned.
             let applied_by = |us: u64| applied_us.partition_point(|at_us| *at_us <= us) as u64;
             let (query, first) = match &call.action {
                 Action::Query(query) => {
@@ -230,7 +225,7 @@ impl<'a> Reads<'a> {
         Self(reads)
     }
 
-    /// Compares the answers that are from an entry with the model's after it.
+    /// Compares the reads answered at `index` with the model's answers.
     fn check(&self, index: LogIndex, model: &Model, is_true: &mut BTreeMap<usize, Reply>) {
         for (number, query, reply) in self.0.get(&index).into_iter().flatten() {
             let expected = model.queues.query(query);
@@ -241,7 +236,7 @@ impl<'a> Reads<'a> {
     }
 }
 
-/// A reply with the lengths of messages, which the client library does not tell, set to 0.
+/// Sets the message lengths in a reply to 0, because the client library does not expose them.
 pub(super) fn without_lengths(reply: &Reply) -> Reply {
     let mut reply = reply.clone();
     match &mut reply {
@@ -272,7 +267,7 @@ fn write_history(calls: &[Call], explanation: &Explanation, matched: &Matched) -
             client,
             command: Some(effect.name),
             action: Action::Command(effect.command.clone()),
-            // Nobody was told when it began or ended, so it precedes and follows nothing.
+            // No caller saw it begin or end, so it is concurrent with all other operations.
             invoked_us: 0,
             returned_us: u64::MAX,
             outcome: Outcome::Unknown,
@@ -296,7 +291,7 @@ fn write_history(calls: &[Call], explanation: &Explanation, matched: &Matched) -
             (&call.end, explanation.reads.get(&number))
         {
             operation.outcome = replied(call, source.at, reply);
-            // Of an answer that may be from either of two lives nobody can say whether it goes back.
+            // Monotonicity cannot be checked if the answer may be from either of two lives.
             if let (Some(log_time), Some(life)) = (source.log_time, source.life) {
                 let by = (source.node, life);
                 let operation = history.operations.len();

@@ -1,8 +1,7 @@
-//! Breaking things on time, and repairing everything at the end of the fault phase.
+//! Injects faults on schedule, and repairs everything at the end of the fault phase.
 //!
-//! Owns the links and the lives of processes. A power failure stops a node's tasks where they stand
-//! and drops them at the restart: madsim tells peers of a killed node at once, and of a machine
-//! without power nobody is told.
+//! Owns the links and the lives of processes. A power failure pauses a node's tasks and drops them only at the restart:
+//! madsim notifies the peers of a killed node at once, but a real power failure is silent.
 
 use super::machine::{Machine, Process};
 use super::world::{Shared, kind};
@@ -16,14 +15,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How many writes in a row are looked at for one that may land elsewhere.
+/// Number of consecutive writes that are tried for a misdirection.
 const MISDIRECTIONS_TRIED_MAX: u32 = 20;
 
-/// Longest way in a network that was repaired: no leader can be elected if a round trip takes
+/// Highest latency after the repair: no leader can be elected if a round trip takes
 /// longer than the election timeout.
 const HEALED_LATENCY_MAX: Duration = Duration::from_millis(2);
 
-/// What faults are done to.
+/// The fault injector.
 pub(super) struct Faults {
     shared: Shared,
     handle: Handle,
@@ -51,14 +50,13 @@ impl Faults {
         self.nodes[usize::try_from(node - 1).expect("nodes are numbered from 1")]
     }
 
-    /// Something breaks, or is repaired. Says what follows from it by itself, and after how many
-    /// milliseconds each.
+    /// Injects a fault or a repair. Returns the follow-up faults, each with its delay in milliseconds.
     pub(super) fn inject(&mut self, ordinal: usize, fault: &Fault) -> Vec<(u64, Fault)> {
         {
             let mut world = self.shared.lock();
             world.event(kind::FAULT, 0, [ordinal as u64, 0]);
             if world.trace.is_read() {
-                world.tell_step(Party::World, What::Fault(phrase::fault(fault)));
+                world.trace_step(Party::World, What::Fault(phrase::fault(fault)));
             }
         }
         match *fault {
@@ -86,8 +84,7 @@ impl Faults {
                     nodes.iter().skip(at + 2).for_each(|other| self.cut_pair(*one, *other));
                 }
             }
-            // A cut only holds up what TCP carries. So a node that hears nothing for the time hears all
-            // of it afterwards, late.
+            // A cut link only delays TCP data, so a temporary cut simulates lag.
             Fault::Lag { node, by_ms: 0, .. } => self.hear(node),
             Fault::Lag { node, by_ms, .. } => {
                 self.cut_all(node, |it, other| (other, it));
@@ -106,7 +103,7 @@ impl Faults {
             Fault::Restart { node } => self.restart(node),
             Fault::Pause { node } => self.pause(node),
             Fault::Resume { node } => self.resume(node),
-            // A task cannot be made slow, but it can stand still for a while.
+            // A task cannot be slowed down, so it is paused instead.
             Fault::TurnSlow { node, by_us: 0 } => self.resume(node),
             Fault::TurnSlow { node, by_us } => {
                 self.pause(node);
@@ -172,8 +169,8 @@ impl Faults {
         }
     }
 
-    /// Cuts off whoever is on the other side. Each client lives beside one of the nodes and shares its
-    /// side: without clients that see only a deposed leader nobody would notice what it still serves.
+    /// Cuts all links between the group and the rest. Each client is on the side of one node: only clients that reach
+    /// nothing but a deposed leader can detect its stale answers.
     fn partition(&mut self, group: &[u64]) {
         let count = self.nodes.len();
         let is_inside = |ordinal: usize| group.contains(&((ordinal % count) as u64 + 1));
@@ -190,8 +187,8 @@ impl Faults {
         }
     }
 
-    /// Cuts off the leader that was elected last. Faults are on a timetable here, so the moment after
-    /// an election is met only by chance, and nobody loses power in it.
+    /// Isolates the latest leader. Faults follow a fixed schedule in this world, so the moment after an election is hit
+    /// only by chance, and no follower loses power.
     fn ambush(&mut self) {
         self.heal();
         let leader = self.shared.lock().last_leader;
@@ -203,16 +200,16 @@ impl Faults {
     /// All links of a node work again.
     fn rejoin(&mut self, node: u64) {
         let host = self.host(node);
-        self.mend(|from, to| from == host || to == host);
+        self.repair_links(|from, to| from == host || to == host);
     }
 
     /// A node hears all others again.
     fn hear(&mut self, node: u64) {
         let host = self.host(node);
-        self.mend(|_, to| to == host);
+        self.repair_links(|_, to| to == host);
     }
 
-    fn mend(&mut self, is_meant: impl Fn(Host, Host) -> bool) {
+    fn repair_links(&mut self, is_meant: impl Fn(Host, Host) -> bool) {
         let (again, still) =
             std::mem::take(&mut self.cut).into_iter().partition(|(from, to)| is_meant(*from, *to));
         self.cut = still;
@@ -235,7 +232,7 @@ impl Faults {
         }
     }
 
-    /// Bytes at rest decay. Of a file that goes as a whole no process holds on to what is left.
+    /// Damages durable bytes. If a whole file disappears, the process is killed first, so that it has no open handle.
     fn rot(&mut self, node: u64, how: Decay) {
         if !self.shared.lock().strike(node) {
             return;
@@ -257,9 +254,8 @@ impl Faults {
         }
     }
 
-    /// The power fails, if it has not failed before. A process that is gone already loses what its
-    /// machine had not written. A machine whose syncs lie loses what it vouched for: only if others
-    /// have that, or else its process is killed.
+    /// Cuts the power. Unsynced writes are at risk even if the process is already dead. A lying disk also drops
+    /// acknowledged writes, so unless other nodes hold them, the process is only killed.
     fn crash(&mut self, node: u64) {
         let is_lying = self.shared.lock().machine(node).is_lying;
         if is_lying && !self.shared.lock().strike(node) {
@@ -271,7 +267,7 @@ impl Faults {
         if machine.is_alive() {
             machine.end_life(Process::PowerLost);
             self.handle.pause(self.host(node));
-            world.tell_turn(node, Sign::Crashes, "loses power");
+            world.trace_sign(node, Sign::Crashes, "loses power");
         }
         world.machine(node).lose_power(is_torn);
         world.event(kind::STOP, node, [1, 0]);
@@ -285,7 +281,7 @@ impl Faults {
             if is_alive {
                 world.machine(node).end_life(Process::Killed);
                 world.event(kind::STOP, node, [2, 0]);
-                world.tell_turn(node, Sign::Crashes, "is killed");
+                world.trace_sign(node, Sign::Crashes, "is killed");
             }
             is_alive
         };
@@ -294,11 +290,11 @@ impl Faults {
         }
     }
 
-    /// A process that is not there comes back.
+    /// Restarts the process if it is dead.
     pub(super) fn restart(&mut self, node: u64) {
         let is_alive = self.shared.lock().machine(node).is_alive();
         if !is_alive {
-            // Frees the ports: of a process that ended by itself madsim keeps them.
+            // Frees the ports, which madsim keeps bound after a process exits by itself.
             self.handle.kill(self.host(node));
             self.handle.restart(self.host(node));
         }
@@ -310,7 +306,7 @@ impl Faults {
         if machine.process == Process::Running {
             machine.process = Process::Paused;
             self.handle.pause(self.host(node));
-            world.tell_turn(node, Sign::Pauses, "stands still");
+            world.trace_sign(node, Sign::Pauses, "stands still");
         }
     }
 
@@ -320,7 +316,7 @@ impl Faults {
         if machine.process == Process::Paused {
             machine.process = Process::Running;
             self.handle.resume(self.host(node));
-            world.tell_turn(node, Sign::Resumes, "goes on");
+            world.trace_sign(node, Sign::Resumes, "goes on");
         }
     }
 
@@ -351,7 +347,7 @@ impl Faults {
                 world.event(kind::REPAIR, node, [0, 0]);
             }
             self.resume(node);
-            // A process that has not noticed what became of its disk is restarted, and so looks.
+            // Restart a process that may not have noticed its damage, so that recovery finds it.
             if self.shared.lock().is_damaged(node) {
                 self.kill(node);
             }
@@ -359,9 +355,9 @@ impl Faults {
         }
     }
 
-    /// A node whose failed disk was found out only after the repair gets its restart, too; and one whose build is too old
-    /// for the cluster gets the new one.
-    pub(super) fn restart_the_late(&mut self) {
+    /// Restarts nodes whose disk failure surfaced only after the repair, and upgrades nodes whose build is too old for
+    /// the cluster.
+    pub(super) fn restart_failed_or_outdated(&mut self) {
         for node in 1..=self.nodes.len() as u64 {
             let (process, is_too_old) = {
                 let mut world = self.shared.lock();

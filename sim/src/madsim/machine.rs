@@ -26,9 +26,8 @@ const HEALED_LATENCY_US_MAX: u64 = 500;
 /// Whether a node's process runs, and if not, why.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Process {
-    /// It runs.
     Running,
-    /// It stands still (SIGSTOP).
+    /// Stopped, as by SIGSTOP.
     Paused,
     /// The power is gone. Its tasks stand still until the restart, so that peers learn nothing.
     PowerLost,
@@ -36,14 +35,14 @@ pub(super) enum Process {
     Killed,
     /// It stopped by itself, because a fault made its disk fail.
     DiskFailed(String),
-    /// It refuses to run on what was done to its disk.
+    /// It refuses to run on its damaged disk.
     Refuses(Excuse),
 }
 
 /// Questions about all queues, and what a node's queues answered.
 pub(super) type Answers = Arc<Vec<(Query, Reply)>>;
 
-/// What was last seen of a node.
+/// The last observed state of a node.
 #[derive(Clone, Debug)]
 pub(super) struct Seen {
     /// Its indices, leader and digest.
@@ -52,20 +51,16 @@ pub(super) struct Seen {
     pub(super) answers: Answers,
 }
 
-/// A machine.
 #[derive(Debug)]
 pub(super) struct Machine {
-    /// Its node.
     pub(super) id: NodeId,
     /// Counts the lives of its process.
     pub(super) life: u64,
-    /// When the present one began, or the last one, microseconds.
+    /// Start of the latest life, in microseconds.
     began_us: u64,
-    /// Its clocks; only the wall clock is read.
+    /// Its wall clock and steady clock.
     pub(super) clock: Clock,
-    /// Its disk.
     pub(super) disk: SimDisk,
-    /// Its process.
     pub(super) process: Process,
     /// What was last seen in this life.
     pub(super) seen: Option<Seen>,
@@ -77,7 +72,7 @@ pub(super) struct Machine {
     pub(super) fails_next_operation: bool,
     /// Whether a fault has ever made its disk fail.
     pub(super) has_broken_disk: bool,
-    /// So many of its next writes are looked at for one that may land elsewhere.
+    /// Number of upcoming writes that are tried for a misdirection.
     pub(super) misdirects: u32,
     /// Whether a fault makes its syncs do nothing.
     pub(super) is_lying: bool,
@@ -106,7 +101,7 @@ pub(super) fn node_at(ip: IpAddr) -> Option<u64> {
     }
 }
 
-/// Where it listens if a relay stands before it.
+/// Where a node listens if it is behind a relay.
 pub(super) fn address_behind(node: u64) -> String {
     format!("10.0.0.{node}:{}", PORT + 1)
 }
@@ -146,7 +141,7 @@ impl Machine {
         }
     }
 
-    /// A process starts: its configuration and its seed.
+    /// Begins a life of the process, and returns its configuration and seed.
     pub(super) fn begin_life(&mut self, scenario: &Scenario, now_us: u64) -> (NodeConfig, u64) {
         self.life += 1;
         self.began_us = now_us;
@@ -164,12 +159,12 @@ impl Machine {
         (config, seed)
     }
 
-    /// The life of its process, if it is the same since a time.
+    /// The current life, unless the process has restarted since `since_us`.
     pub(super) fn life_since(&self, since_us: u64) -> Option<u64> {
         (self.began_us <= since_us).then_some(self.life)
     }
 
-    /// The process is gone, and what it had in memory.
+    /// Records the end of the process.
     pub(super) fn end_life(&mut self, why: Process) {
         self.process = why;
         self.seen = None;
@@ -182,18 +177,18 @@ impl Machine {
         self.disk.crash(mode, self.stream.rng());
     }
 
-    /// Whether there is a process that runs or could go on.
+    /// Whether the process is running or paused.
     pub(super) fn is_alive(&self) -> bool {
         matches!(self.process, Process::Running | Process::Paused)
     }
 
-    /// Whether it refuses to run on what was done to its disk.
+    /// Whether the node refuses to run on its damaged disk.
     pub(super) fn is_excused(&self) -> bool {
         matches!(self.process, Process::Refuses(_))
     }
 
-    /// Whether its disk holds an entry, as far as the term of its last one tells: if that is later, another may
-    /// stand there. What a struck disk was made to vouch for it may have lost.
+    /// Whether the disk may hold the entry, judged only by its last durable entry: if that has a later term, the entry
+    /// at `index` may differ. Always true for a struck disk, which may have dropped acknowledged entries.
     pub(super) fn holds(&self, index: LogIndex, term: Term) -> bool {
         let (last, durable) = self.durable;
         self.is_struck || durable >= index && last.is_none_or(|last| last >= term)
@@ -211,7 +206,7 @@ impl Machine {
         latency_us + stall_us + self.disk_slow_us
     }
 
-    /// How it is, for the rule of progress.
+    /// The node's state, for the progress oracle.
     pub(super) fn state(&self) -> NodeState {
         match (&self.process, &self.seen) {
             (Process::Refuses(excuse), _) => NodeState::Excused(*excuse),

@@ -1,10 +1,9 @@
 //! Which call asked for which effect.
 //!
-//! A matching of intervals and points: a call may have caused an effect that came while it was under
-//! way, is of the same content and was replied to just so. Found greedily first, earliest return
-//! first, which is right wherever all calls are of one kind; where receives that wait, or calls whose
-//! outcome is unknown, let the greedy choice go wrong, it is repaired by augmenting paths
-//! (Kuhn, 1955), so that what can be explained is. Next: `explain`.
+//! A matching of intervals and points: a call may have caused an effect that occurred while it was in flight and has
+//! the same content and reply. A greedy pass, earliest return first, is optimal if all calls are of one kind. Waiting
+//! receives and calls with unknown outcome can mislead it, so augmenting paths (Kuhn, 1955) then complete the matching.
+//! Next: `explain`.
 
 use super::explain::{Call, Effect, without_lengths};
 use crate::history::Action;
@@ -13,20 +12,19 @@ use engine::ids::LeaseToken;
 use engine::queue::{Command, Reply};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The queue from which the client library deletes a message that never was, in place of a command
-/// that nobody waits for any more.
+/// The client library replaces an abandoned command with a delete of a nonexistent message from this queue.
 const PLACEHOLDER_QUEUE: &str = "-";
 
 /// Who an effect belongs to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Owner {
-    /// Nobody that is known.
+    /// No call is matched yet.
     Nobody,
-    /// The call with this number, which ended with it or may have.
+    /// The call with this number.
     Call(usize),
-    /// A receive that waited, which asked in vain; any number of effects may be its.
-    Vain(usize),
-    /// The client library itself, in place of a command that nobody waited for.
+    /// An empty attempt of this waiting receive, which may own any number of such effects.
+    EmptyAttempt(usize),
+    /// A placeholder that the client library sent for an abandoned command.
     Library,
 }
 
@@ -41,8 +39,8 @@ struct Group {
 pub(super) struct Matched<'a> {
     calls: &'a [Call],
     effects: &'a [Effect],
-    /// The replies to the effects as far as the client library tells them.
-    told: Vec<Reply>,
+    /// The reply of each effect, as the client library exposes it.
+    exposed: Vec<Reply>,
     owners: Vec<Owner>,
     by_call: BTreeMap<usize, usize>,
 }
@@ -50,9 +48,9 @@ pub(super) struct Matched<'a> {
 impl<'a> Matched<'a> {
     /// Matches effects, which are in the order of the log, with calls.
     pub(super) fn new(calls: &'a [Call], effects: &'a [Effect]) -> Self {
-        let told = effects.iter().map(|effect| told(&effect.reply)).collect();
+        let exposed = effects.iter().map(|effect| exposed(&effect.reply)).collect();
         let owners = vec![Owner::Nobody; effects.len()];
-        let mut matched = Self { calls, effects, told, owners, by_call: BTreeMap::new() };
+        let mut matched = Self { calls, effects, exposed, owners, by_call: BTreeMap::new() };
         let mut groups: BTreeMap<Vec<u8>, Group> = BTreeMap::new();
         for (number, call) in calls.iter().enumerate() {
             if let Action::Command(command) = &call.action {
@@ -75,10 +73,10 @@ impl<'a> Matched<'a> {
         self.by_call.get(&call).copied()
     }
 
-    /// Effects that no single call answers for, with the client as far as it is known.
+    /// Empty attempts and placeholders, each with its client (0 if unknown).
     pub(super) fn others(&self) -> impl Iterator<Item = (usize, u64)> {
         self.owners.iter().enumerate().filter_map(|(ordinal, owner)| match owner {
-            Owner::Vain(call) => Some((ordinal, self.calls[*call].client)),
+            Owner::EmptyAttempt(call) => Some((ordinal, self.calls[*call].client)),
             Owner::Library => Some((ordinal, 0)),
             Owner::Nobody | Owner::Call(_) => None,
         })
@@ -101,25 +99,25 @@ impl<'a> Matched<'a> {
     }
 
     fn fits(&self, call: usize, effect: usize) -> bool {
-        self.calls[call].fits(self.effects[effect].at_us, &self.told[effect])
+        self.calls[call].fits(self.effects[effect].at_us, &self.exposed[effect])
     }
 
     fn match_greedily(&mut self, group: &Group, effect: usize) {
         let free = group.calls.iter().copied().filter(|call| !self.by_call.contains_key(call));
         let fitting = free.filter(|call| self.fits(*call, effect));
         let best = fitting.min_by_key(|call| (self.calls[*call].open_until_us(), *call));
-        match (best, self.asked_in_vain(group, effect)) {
+        match (best, self.waiting_receive_for(group, effect)) {
             (Some(call), None) => self.assign(call, effect),
             (Some(call), Some(_)) if self.calls[call].is_answered() => self.assign(call, effect),
-            (_, Some(call)) => self.owners[effect] = Owner::Vain(call),
+            (_, Some(call)) => self.owners[effect] = Owner::EmptyAttempt(call),
             (None, None) => {}
         }
     }
 
-    /// A receive that waited when this effect gave somebody nothing.
-    fn asked_in_vain(&self, group: &Group, effect: usize) -> Option<usize> {
+    /// If the effect is an empty receive, a waiting receive that was in flight at that time.
+    fn waiting_receive_for(&self, group: &Group, effect: usize) -> Option<usize> {
         let at_us = self.effects[effect].at_us;
-        let is_empty = matches!(&self.told[effect], Reply::Received { deliveries, .. } if deliveries.is_empty());
+        let is_empty = matches!(&self.exposed[effect], Reply::Received { deliveries, .. } if deliveries.is_empty());
         let mut waiting = group.calls.iter().filter(|call| self.calls[**call].is_waiting);
         waiting.find(|call| is_empty && self.calls[**call].is_under_way(at_us)).copied()
     }
@@ -129,7 +127,7 @@ impl<'a> Matched<'a> {
         self.by_call.insert(call, effect);
     }
 
-    /// Finds a call for an effect, letting calls change their effects for it.
+    /// Finds a call for an effect along an augmenting path.
     fn find_call(&mut self, group: &Group, effect: usize, seen: &mut BTreeSet<usize>) -> bool {
         for call in group.calls.iter().copied() {
             if !self.fits(call, effect) || !seen.insert(call) {
@@ -137,9 +135,9 @@ impl<'a> Matched<'a> {
             }
             let is_free = match self.by_call.get(&call).copied() {
                 None => true,
-                Some(other) => match self.asked_in_vain(group, other) {
+                Some(other) => match self.waiting_receive_for(group, other) {
                     Some(waiting) => {
-                        self.owners[other] = Owner::Vain(waiting);
+                        self.owners[other] = Owner::EmptyAttempt(waiting);
                         true
                     }
                     None => self.find_call(group, other, seen),
@@ -153,14 +151,14 @@ impl<'a> Matched<'a> {
         false
     }
 
-    /// Finds an effect for a call, letting effects change their calls for it.
+    /// Finds an effect for a call along an augmenting path.
     fn find_effect(&mut self, group: &Group, call: usize, seen: &mut BTreeSet<usize>) -> bool {
         for effect in group.effects.iter().copied() {
             if !self.fits(call, effect) || !seen.insert(effect) {
                 continue;
             }
             let is_free = match self.owners[effect] {
-                Owner::Nobody | Owner::Vain(_) | Owner::Library => true,
+                Owner::Nobody | Owner::EmptyAttempt(_) | Owner::Library => true,
                 Owner::Call(other) if !self.calls[other].is_answered() => {
                     self.by_call.remove(&other);
                     true
@@ -191,8 +189,8 @@ fn content(command: &Command) -> Vec<u8> {
     bytes
 }
 
-/// A reply as far as the client library tells it.
-fn told(reply: &Reply) -> Reply {
+/// A reply as the client library exposes it.
+fn exposed(reply: &Reply) -> Reply {
     match reply {
         Reply::Received { deliveries, .. } if deliveries.is_empty() => {
             let token = LeaseToken::ZERO;

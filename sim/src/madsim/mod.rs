@@ -3,13 +3,11 @@
 //! Runs `node::run` and `client::Client` as they are, on madsim's single-threaded runtime, with
 //! disks, clocks and entropy of our own: every decision comes from the scenario's seed, so equal
 //! scenarios give equal runs. Scenarios, histories and oracles are those of the lockstep world.
-//! What madsim's TCP does not do (lose, double or reorder single messages) is the lockstep world's
-//! business; what the lockstep world does not run (framing, sockets, dialers, the driver's loop, the
-//! client's session and fail-over) is this one's.
+//! Only the lockstep world loses, duplicates and reorders single messages. Only this world simulates framing, sockets,
+//! dialers, the driver's loop, and the client's session and failover.
 //!
-//! Next: `cluster` for the course of a run, `machine` for a node's world, `watcher` for what is seen of
-//! it, `actor` for the clients, `explain` for how calls are told from the log; [`app`] runs applications of
-//! users in the place of our own clients.
+//! Next: `cluster` for the phases of a run, `machine` for a node's environment, `watcher` for its observer, `actor` for
+//! the clients, `explain` for matching calls with the log; [`app`] runs users' applications instead of our clients.
 
 mod actor;
 mod admin;
@@ -19,14 +17,14 @@ mod damage;
 mod disk;
 mod explain;
 mod faults;
+mod flow_control;
 mod machine;
 mod matching;
 mod pause;
-mod rough;
 mod stranger;
+mod tcp_faults;
 mod time_servers;
 mod watcher;
-mod windows;
 mod world;
 
 use crate::history::{CommittedLog, History};
@@ -37,12 +35,12 @@ use crate::trace::Trace;
 use ::madsim::runtime::Runtime;
 use std::time::Duration;
 
-/// A run with all that it leaves behind.
+/// The results of a run.
 #[derive(Debug)]
 pub struct Run {
     /// How it ended.
     pub outcome: Outcome,
-    /// What clients saw, with every command under the name that it has in the log.
+    /// The clients' operations, each command with its session and sequence from the log.
     pub history: History,
     /// What was committed.
     pub log: CommittedLog,
@@ -51,8 +49,7 @@ pub struct Run {
 /// Runs a scenario.
 ///
 /// # Panics
-/// If a node or a client does: invariants are checked after every turn. See
-/// [`crate::sweep::guarded`].
+/// If a node or a client panics; invariants are checked after every turn. See [`crate::sweep::guarded`].
 #[must_use]
 pub fn run_scenario(scenario: &Scenario) -> Outcome {
     run_traced(scenario, Trace::hash_only()).outcome
@@ -76,14 +73,16 @@ pub fn run_traced(scenario: &Scenario, trace: Trace) -> Run {
     match run.join() {
         Ok(Ok(run)) => run,
         Ok(Err(message)) => panic!("{message}"),
-        Err(_) => panic!("the thread of a run ended without a word"),
+        Err(_) => {
+            panic!("the thread of a run ended without a word: no result and no panic message")
+        }
     }
 }
 
-/// The network of the fault phase. Loss delays: TCP sends again. Where there are relays, ways and losses are
-/// theirs, as this network has one kind of link.
+/// The network of the fault phase. Loss only delays, because TCP retransmits. If there are relays, they add the latency
+/// and loss instead, because madsim treats all links alike.
 fn network(scenario: &Scenario) -> ::madsim::net::Config {
-    if rough::needs_relays(scenario) {
+    if tcp_faults::needs_relays(scenario) {
         let (from, until) = (Duration::ZERO, Duration::from_micros(1));
         return ::madsim::net::Config { packet_loss_rate: 0.0, send_latency: from..until };
     }

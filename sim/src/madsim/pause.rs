@@ -4,15 +4,15 @@ use madsim_tokio::time::{Instant, sleep_until};
 use std::pin::pin;
 use std::time::Duration;
 
-/// Sleeps for so many microseconds.
+/// Sleeps for this many microseconds.
 pub(super) async fn pause_us(span_us: u64) {
     pause_until(Instant::now() + Duration::from_micros(span_us)).await;
 }
 
-/// Sleeps until then.
+/// Sleeps until the deadline, without rounding.
 pub(super) async fn pause_until(until: Instant) {
     let mut sleep = pin!(sleep_until(until));
-    // Only a deadline that is given anew is taken as it is.
+    // madsim does not round a deadline that is set by `reset`.
     sleep.as_mut().reset(until);
     sleep.await;
 }

@@ -1,7 +1,7 @@
-//! Who has no business in a secured cluster, and tries to get in: without a pass, with one of another cluster, and with
-//! a token that nobody has.
+//! An unauthorised client that tries to connect to a secured cluster: without a pass, with another cluster's pass, and
+//! with an invalid token.
 //!
-//! Whoever belongs there uses the same library and the same network, so a refusal is the only right answer.
+//! It uses the same library and network as the authorised clients. Every attempt must fail.
 
 use super::machine::address;
 use super::pause::pause_us;
@@ -17,10 +17,10 @@ use std::time::Duration;
 
 /// Longest pause between two attempts, microseconds.
 const PAUSE_US_MAX: u64 = 2_000_000;
-/// An attempt ends after this.
+/// Timeout of one attempt.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Starts one, if the cluster is secured. It goes on until the run ends.
+/// Starts the stranger if the cluster is secured. It keeps trying until the run ends.
 pub(super) fn start(shared: &Shared) -> Option<NodeHandle> {
     let secret = shared.lock().secret.clone()?;
     let ip = IpAddr::V4(Ipv4Addr::new(10, 0, 2, 2));
@@ -62,7 +62,7 @@ async fn connect_as(
     nodes: Vec<String>,
     options: Options,
 ) -> Result<Client, ConnectError> {
-    let pass = secret.administrator(nodes).expect("keys need no chance here");
+    let pass = secret.administrator(nodes).expect("deriving keys needs no entropy");
     Client::connect_as(pass, options).await
 }
 
@@ -71,8 +71,8 @@ async fn connect_falsely(
     nodes: Vec<String>,
     options: Options,
 ) -> Result<Client, ConnectError> {
-    let right = secret.administrator(nodes.clone()).expect("keys need no chance here");
+    let right = secret.administrator(nodes.clone()).expect("deriving keys needs no entropy");
     let (user, token) = (ADMINISTRATOR.to_owned(), [9; 32].into());
     let pass = Pass::new(nodes, user, token, right.authority().to_owned());
-    Client::connect_as(pass.expect("the authority is a right one"), options).await
+    Client::connect_as(pass.expect("the authority is from a valid pass"), options).await
 }

@@ -8,16 +8,16 @@ use madsim_tokio::net::UdpSocket;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 fn address(server: usize) -> SocketAddr {
-    let last = u8::try_from(server + 1).expect("there are a few");
+    let last = u8::try_from(server + 1).expect("time servers are few");
     SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 0, 3, last)), 123)
 }
 
-/// What each node is told of them.
+/// The servers' addresses, for the nodes' configuration.
 pub(super) fn names(count: usize) -> Vec<String> {
     (0..count).map(|server| address(server).to_string()).collect()
 }
 
-/// Starts them all. They go on until the run ends.
+/// Starts all time servers, for the rest of the run.
 pub(super) fn start(shared: &Shared) -> Vec<NodeHandle> {
     let (handle, count) = (Handle::current(), shared.lock().time_servers.len());
     let start = |server| {
@@ -40,7 +40,7 @@ async fn serve(shared: Shared, server: usize) {
             question.ok().and_then(|it| world.time_servers.answer(server, it, world.now_us()))
         };
         if let Some(answer) = answer {
-            // It may be lost on its way as well.
+            // A failed send is just another lost datagram.
             let _sent = socket.send_to(from, &answer).await;
         }
     }

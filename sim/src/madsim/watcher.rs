@@ -1,4 +1,4 @@
-//! Looks over a node's shoulder and lets the oracles know.
+//! Observes a node and reports to the oracles.
 //!
 //! One for each life of a process. Next: `crate::oracle` for the rules.
 
@@ -33,24 +33,23 @@ pub(super) struct Watcher {
     node: NodeId,
     life: u64,
     indices: Indices,
-    /// The term that the node told last.
+    /// The term of the node's last role event.
     term: Term,
     /// The latest term in which this life was seen to lead.
     led: Term,
     pace: Pace,
     wake_ups: WakeUps,
-    /// The memberships that the node may have counted by: as of its last turn, and now.
+    /// The memberships that the node may have used for quorums: that of its last turn, and the current one.
     memberships: [Membership; 2],
-    /// Whether the node knows that it is no member any more.
+    /// Whether the node knows that it was removed.
     is_removed: bool,
-    /// The digest and the answers of a healing cluster, and after which entry they were true.
+    /// Cached after the repair: an applied index, and the digest and answers at that index.
     settled: Option<(LogIndex, u64, Answers)>,
-    /// What whoever reads the trace was told last.
-    told: NodeNumbers,
+    /// The state last written to the trace.
+    traced: NodeNumbers,
 }
 
 impl Watcher {
-    /// A watcher of a life.
     pub(super) fn new(shared: &Shared, node: NodeId, life: u64) -> Self {
         Self {
             shared: shared.clone(),
@@ -64,7 +63,7 @@ impl Watcher {
             memberships: Default::default(),
             is_removed: false,
             settled: None,
-            told: NodeNumbers::default(),
+            traced: NodeNumbers::default(),
         }
     }
 
@@ -127,7 +126,7 @@ impl Watcher {
         Ok(())
     }
 
-    /// Disks that lie are excused from having anything.
+    /// Checks that a quorum holds the committed entry, unless the disks lie about syncs.
     fn check_commit(&self, world: &World, term: Term) -> Result<(), Violation> {
         if world.scenario.disk.lying_sync {
             return Ok(());
@@ -140,7 +139,7 @@ impl Watcher {
         quorums::check_commit(world.now_us(), self.node, commit, [before, now], holds)
     }
 
-    /// Tells whoever reads the trace what has changed.
+    /// Traces the node's state if it has changed.
     fn tell(&mut self, world: &mut World, now: Now, replica: &Replica<Queues>) {
         let wall_us = i64::try_from(now.wall.0).expect("wall times fit");
         let true_us = i64::try_from(EPOCH_US + world.now_us()).expect("runs are short");
@@ -151,10 +150,10 @@ impl Watcher {
             RoleName::Leader => Role::Leader,
         };
         let (life, clock_ms) = (self.life, (wall_us - true_us) / 1_000);
-        let numbers = NodeNumbers { role, life, clock_ms, ..self.told }.with_numbers_of(replica);
-        if numbers.differs_from(&self.told) {
-            self.told = numbers;
-            world.tell_step(Party::Node(self.node.0), What::State(numbers));
+        let numbers = NodeNumbers { role, life, clock_ms, ..self.traced }.with_numbers_of(replica);
+        if numbers.differs_from(&self.traced) {
+            self.traced = numbers;
+            world.trace_step(Party::Node(self.node.0), What::State(numbers));
         }
     }
 
@@ -181,7 +180,7 @@ impl Watcher {
     }
 }
 
-/// All that the queues have to say of themselves.
+/// Lists all queues and browses each.
 fn answers(machine: &Queues) -> Answers {
     let list = Query::List { after: None, max: BROWSE_MAX };
     let listed = machine.query(&list.encode());
@@ -200,8 +199,8 @@ fn answers(machine: &Queues) -> Answers {
 }
 
 impl Watcher {
-    /// What a node says, the oracles may hold against it.
-    fn overhear(&self, world: &mut World, to: NodeId, message: &Message) -> Result<(), Violation> {
+    /// Passes an outgoing message to the oracles.
+    fn on_send(&self, world: &mut World, to: NodeId, message: &Message) -> Result<(), Violation> {
         let (now_us, node, term) = (world.now_us(), self.node, message.term);
         match &message.body {
             Body::Append { records, .. } | Body::Records { records, .. } => {
@@ -241,8 +240,10 @@ impl Watcher {
     fn on_event(&mut self, world: &mut World, event: &Event) {
         let node = self.node.0;
         if world.trace.is_read() {
-            world
-                .tell_step(Party::Node(node), phrase::event(event, self.told.role == Role::Leader));
+            world.trace_step(
+                Party::Node(node),
+                phrase::event(event, self.traced.role == Role::Leader),
+            );
         }
         match event {
             Event::Role { role, term, leader } => {
@@ -311,7 +312,7 @@ impl Observer for Watcher {
         let shared = self.shared.clone();
         let world = &mut *shared.lock();
         let result = match effect {
-            Effect::Send { to, message } => self.overhear(world, *to, message),
+            Effect::Send { to, message } => self.on_send(world, *to, message),
             Effect::Respond { token, response } => {
                 self.wake_ups.answered(world.now_us(), self.node, *token, response)
             }

@@ -4,8 +4,8 @@
 //! fills it, `cluster` for who judges.
 
 use super::explain::Call;
+use super::flow_control::Windows;
 use super::machine::{Machine, address};
-use super::windows::Windows;
 use crate::coverage::Coverage;
 use crate::history::ChangeAnswer;
 use crate::lockstep::time_servers::TimeServers;
@@ -58,7 +58,7 @@ pub(super) struct World {
     /// When each committed entry was first applied anywhere, by index from 1, microseconds.
     pub(super) applied_us: Vec<u64>,
     pub(super) leaders: Leaders,
-    /// The highest term that anybody was seen to lead, and who.
+    /// The highest term with an observed leader, and that leader.
     pub(super) last_leader: Option<(Term, u64)>,
     pub(super) digests: Digests,
     pub(super) votes: Votes,
@@ -68,9 +68,9 @@ pub(super) struct World {
     pub(super) changes: Vec<ChangeAnswer>,
     pub(super) trace: Trace,
     pub(super) windows: Windows,
-    /// What every node asks for the time.
+    /// The time servers, which all nodes query.
     pub(super) time_servers: TimeServers,
-    /// What makes the cluster a secured one, if it is.
+    /// The cluster's secret, if it is secured.
     pub(super) secret: Option<Secret>,
     /// The first rule that did not hold.
     pub(super) violation: Option<Violation>,
@@ -111,14 +111,14 @@ impl Shared {
         })))
     }
 
-    /// Looks at the world. Never keep the guard across an await.
+    /// Locks the world. Never keep the guard across an await.
     pub(super) fn lock(&self) -> MutexGuard<'_, World> {
         self.0.lock().expect("a run that panicked is not looked at again")
     }
 }
 
-/// Whether the nodes and clients of a scenario talk to each other encrypted. Older builds cannot, and the bytes that a
-/// stream has room for are counted as they are written.
+/// Whether the scenario's connections are encrypted. Never with old builds, which cannot encrypt, or with flow control,
+/// which counts bytes as they are written.
 pub(super) fn is_secured(scenario: &Scenario) -> bool {
     let is_new = |node| (1..=3).all(|life| scenario.level(NodeId(node), life) == LEVEL_MAX);
     Stream::new(scenario.seed, "secured").one_in(4)
@@ -127,7 +127,7 @@ pub(super) fn is_secured(scenario: &Scenario) -> bool {
 }
 
 impl Shared {
-    /// The real client library, as whoever may do everything.
+    /// Connects the real client library, as the administrator if the cluster is secured.
     pub(super) async fn connect(&self, options: Options) -> Result<Client, ConnectError> {
         let (nodes, secret) = {
             let world = self.lock();
@@ -137,7 +137,7 @@ impl Shared {
         match secret {
             None => Client::connect(&nodes, options).await,
             Some(secret) => {
-                let pass = secret.administrator(nodes).expect("keys need no chance here");
+                let pass = secret.administrator(nodes).expect("deriving keys needs no entropy");
                 Client::connect_as(pass, options).await
             }
         }
@@ -161,22 +161,22 @@ impl World {
         self.trace.event(now_us, kind, who, numbers);
     }
 
-    /// Tells whoever reads the trace something in words.
+    /// Traces a line of text, if the trace has a reader.
     pub(super) fn tell(&mut self, who: Party, what: std::fmt::Arguments<'_>) {
         if self.trace.is_read() {
-            self.tell_step(who, What::Words(what.to_string()));
+            self.trace_step(who, What::Words(what.to_string()));
         }
     }
 
-    /// Tells whoever reads the trace that a node comes to a turning point.
-    pub(super) fn tell_turn(&mut self, node: u64, sign: Sign, words: &str) {
+    /// Traces a major event of a node, if the trace has a reader.
+    pub(super) fn trace_sign(&mut self, node: u64, sign: Sign, words: &str) {
         if self.trace.is_read() {
-            self.tell_step(Party::Node(node), What::Turn(sign, words.to_owned()));
+            self.trace_step(Party::Node(node), What::Turn(sign, words.to_owned()));
         }
     }
 
-    /// Tells whoever reads the trace a step.
-    pub(super) fn tell_step(&mut self, who: Party, what: What) {
+    /// Traces a step at the current time.
+    pub(super) fn trace_step(&mut self, who: Party, what: What) {
         let at_us = self.now_us();
         self.trace.tell(Step { at_us, who, role: ' ', what });
     }

@@ -1,10 +1,10 @@
 //! `sim mutants`: its arguments, the order of work, and what it prints.
 //!
-//! One thread builds, as a build takes the whole target directory; as many as are asked for search in what
-//! was built. At the end the program that nothing was planted into runs every seed that a search needed, and
-//! every suite that one was found by: what fails there too proves nothing.
+//! One thread builds, because a build locks the target directory; `--jobs` threads search in the built programs. At the
+//! end an unpatched control build runs every seed and suite that the searches used: a failure that also occurs there
+//! proves nothing.
 //!
-//! With `--json` each planted bug has a line as soon as it is done with:
+//! With `--json` a line is printed for each planted bug as soon as its searches end:
 //!
 //! | key | what it says |
 //! |---|---|
@@ -27,19 +27,19 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::sync::{Mutex, mpsc};
 
-/// What `sim mutants` takes.
+/// The arguments of `sim mutants`.
 #[derive(Args, Debug)]
 pub struct Arguments {
     /// Only this planted bug; may be repeated.
     #[arg(long, value_name = "NAME")]
     only: Vec<String>,
-    /// Only the few that every build looks for, from fewer starts.
+    /// Only the few bugs that every CI build checks, with fewer searches for each.
     #[arg(long, conflicts_with = "only")]
     short: bool,
     /// Print one JSON object for each planted bug, and one at the end.
     #[arg(long)]
     json: bool,
-    /// Searches at a time; as many as there are processors if not given.
+    /// Number of parallel searches; one per processor by default.
     #[arg(long, value_name = "N")]
     jobs: Option<usize>,
     /// Searches for each planted bug, each from seeds of its own.
@@ -48,7 +48,7 @@ pub struct Arguments {
     /// Seeds of one search, at most.
     #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(1..=100_000))]
     seeds_max: u64,
-    /// Do not make what is found small.
+    /// Do not shrink the failures.
     #[arg(long)]
     no_shrink: bool,
     /// Where to copy and build; `target/mutants` of the workspace if not given.
@@ -84,10 +84,10 @@ struct Built {
     program: PathBuf,
 }
 
-/// What one mutant came to: its searches, and to how many events the failure was made short.
+/// The result for one mutant: its searches, and the number of events left after shrinking.
 type Hunted = Result<(Vec<Trial>, Option<u64>), Error>;
 
-/// Looks for all planted bugs that `arguments` name and prints the score. Says whether all were found and
+/// Looks for all planted bugs that `arguments` name and prints the score. Returns whether all were found and
 /// the control run was clean.
 ///
 /// # Errors
@@ -97,7 +97,7 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
     let workspace = scratch::workspace().map_err(say)?;
     let directory = arguments.dir.clone().unwrap_or_else(|| workspace.join("target/mutants"));
     let mut mutants = arguments.choose(patch::catalogue(&workspace).map_err(say)?)?;
-    // Those of one kind of build after one another.
+    // Group the mutants by kind of build.
     mutants.sort_by_key(|mutant| kind_of(&mutant.finder));
     let scratch = Scratch::new(&workspace, &directory).map_err(say)?;
     scratch.restore().map_err(say)?;
@@ -150,7 +150,7 @@ fn product_of(finder: &Finder) -> Product<'_> {
     }
 }
 
-/// The programs that nothing was planted into, by the world.
+/// The unpatched programs, by finder.
 type Controls = Vec<(Finder, PathBuf)>;
 
 fn build_controls(scratch: &Scratch, mutants: &[Mutant]) -> Result<Controls, Error> {
@@ -184,7 +184,7 @@ fn hunt_all(
     effort: Effort,
     mut take: impl FnMut(Mutant, Hunted),
 ) {
-    // One waits ready-built for each search: more would only fill the disk.
+    // Queue one built program per search thread: more would only fill the disk.
     let (ready, waiting) = mpsc::sync_channel::<Built>(jobs);
     let waiting = Mutex::new(waiting);
     let (sender, results) = mpsc::channel();
@@ -205,7 +205,7 @@ fn hunt_all(
             let (waiting, sender) = (&waiting, sender.clone());
             scope.spawn(move || {
                 loop {
-                    let next = waiting.lock().expect("nobody panics while it waits").recv();
+                    let next = waiting.lock().expect("the lock is not poisoned").recv();
                     let Ok(built) = next else { break };
                     let hunted = hunt_one(&built, effort);
                     let _ = std::fs::remove_file(&built.program);
@@ -231,7 +231,7 @@ fn hunt_one(built: &Built, effort: Effort) -> Hunted {
     Ok((trials, shrunk.flatten()))
 }
 
-/// How many seeds the searches from each start needed, by the world.
+/// The most seeds that a successful search needed, by world and starting seed.
 type Needed = BTreeMap<(u8, u64), u64>;
 
 fn note_needed(needed: &mut Needed, finder: &Finder, trials: &[Trial]) {
@@ -243,7 +243,7 @@ fn note_needed(needed: &mut Needed, finder: &Finder, trials: &[Trial]) {
     }
 }
 
-/// Runs every seed that a search needed where nothing is planted, and every suite; names those that fail.
+/// Runs the needed seeds and all suites on the unpatched programs, and returns the names of the failures.
 fn run_controls(controls: &Controls, needed: &Needed, jobs: usize) -> Result<Vec<String>, Error> {
     let work: Vec<_> = controls
         .iter()
@@ -260,7 +260,7 @@ fn run_controls(controls: &Controls, needed: &Needed, jobs: usize) -> Result<Vec
         for _ in 0..jobs {
             scope.spawn(|| {
                 loop {
-                    let taken = next.lock().expect("nobody panics with it").next();
+                    let taken = next.lock().expect("the lock is not poisoned").next();
                     let Some((finder, program, start, seeds)) = taken else { break };
                     let named = if finder.has_seeds() {
                         let name = |seed: &u64| format!("{} seed {seed}", finder.name());
@@ -270,12 +270,12 @@ fn run_controls(controls: &Controls, needed: &Needed, jobs: usize) -> Result<Vec
                         let found = hunt::search(program, finder, *start, *seeds);
                         found.map(|trial| trial.oracle.into_iter().collect())
                     };
-                    results.lock().expect("nobody panics with it").push(named);
+                    results.lock().expect("the lock is not poisoned").push(named);
                 }
             });
         }
     });
-    let results = results.into_inner().expect("nobody panics with it");
+    let results = results.into_inner().expect("the lock is not poisoned");
     let lists = results.into_iter().collect::<Result<Vec<_>, Error>>()?;
     let mut failed = lists.concat();
     failed.sort();
@@ -312,7 +312,7 @@ fn print_end(arguments: &Arguments, scores: &[Score], broken: usize, failed: &[S
     failed.iter().for_each(|seed| print_line(&format!("  {seed}")));
 }
 
-/// Prints a line; nobody may be reading any more.
+/// Prints a line, ignoring a closed standard output.
 fn print_line(line: &str) {
     let _ = writeln!(std::io::stdout(), "{line}");
 }

@@ -1,8 +1,8 @@
 //! The search for one planted bug: runs the program that it was built into, and counts.
 //!
-//! Owns the child processes. Each is run by `sh`, which bounds its CPU time and tells how much it took;
-//! so a mutant that never ends costs no more than its bound.
-//! Next: [`score`](super::score) for what becomes of it.
+//! Owns the child processes. Each runs under `sh`, which limits and reports its CPU time, so a mutant that loops
+//! forever has a bounded cost.
+//! Next: [`score`](super::score), which sums up the results.
 
 use super::Error;
 use super::patch::Finder;
@@ -10,34 +10,34 @@ use serde_json::Value;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// Starting seeds lie this far apart, so that no two searches meet.
+/// Distance between starting seeds, so that searches do not overlap.
 const SEEDS_BETWEEN_STARTS: u64 = 100_000;
-/// CPU seconds after which a child is given up.
+/// CPU limit of a child, in seconds.
 const CPU_S_MAX: u64 = 300;
-/// Seconds after which a seed hangs, and is found: well before the whole search is given up.
+/// A seed that runs this many seconds hangs, which counts as finding the bug. Well below the CPU limit.
 const HANGS_AFTER_S: &str = "60";
-/// CPU seconds for a failure to be made small.
+/// CPU limit for shrinking a failure, in seconds.
 const SHRINK_CPU_S_MAX: u64 = 120;
 
 /// How much a search may cost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Effort {
-    /// Searches, each from a start of its own.
+    /// Number of searches, each from its own starting seed.
     pub starts: u64,
     /// Seeds of one search, at most.
     pub seeds_max: u64,
-    /// Whether what is found is made small.
+    /// Whether to shrink a failure.
     pub shrinks: bool,
 }
 
-/// What one search came to.
+/// The result of one search.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Trial {
     /// The first seed.
     pub start: u64,
-    /// What saw it, if anything did.
+    /// The rule or test that detected the bug, if any.
     pub oracle: Option<String>,
-    /// Seeds that were run, with the one that failed; none for a finder without seeds.
+    /// Number of seeds run, including the failing one; `None` for a finder without seeds.
     pub seeds: Option<u64>,
     /// CPU seconds, user and system.
     pub cpu_s: f64,
@@ -71,7 +71,7 @@ impl Child {
         const SCRIPT: &str = "ulimit -t \"$0\"; \"$@\"; status=$?; times >&2; exit $status";
         let mut shell = Command::new("sh");
         shell.args(["-c", SCRIPT, &cpu_s_max.to_string()]).arg(program).args(arguments);
-        // What fails here fails on purpose, and is no case for the tests of the workspace to keep.
+        // These failures are deliberate, so proptest must not save them as regression cases.
         let output = shell
             .env("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "1")
             .stdin(Stdio::null())
@@ -109,7 +109,7 @@ fn words(words: &[&str]) -> Vec<String> {
 /// Looks for the bug in `program` from one start.
 ///
 /// # Errors
-/// The program cannot be run, or says neither that it found something nor that it did not.
+/// The program cannot be run, or ends without a result.
 pub fn search(program: &Path, finder: &Finder, start: u64, seeds_max: u64) -> Result<Trial, Error> {
     match finder {
         Finder::Lockstep | Finder::Madsim => sweep(program, finder, start, seeds_max),
@@ -117,7 +117,7 @@ pub fn search(program: &Path, finder: &Finder, start: u64, seeds_max: u64) -> Re
             let arguments = words(&["check", "--profile", profile, "--threads", "1"]);
             let child = Child::run(program, &arguments, CPU_S_MAX)?;
             let property = child.lines.iter().find_map(|line| line.strip_prefix("VIOLATED: "));
-            // What it says after the name of the promise is where that is written down.
+            // Keep the property's name and drop the reference after it.
             let oracle = property.map(|it| it.split(':').next().unwrap_or(it).to_owned());
             Ok(Trial { start, oracle, seeds: None, cpu_s: child.cpu_s })
         }
@@ -161,8 +161,8 @@ fn sweep(program: &Path, finder: &Finder, start: u64, seeds_max: u64) -> Result<
     Ok(Trial { start, oracle, seeds: Some(run), cpu_s: child.cpu_s })
 }
 
-/// How many events a failing seed comes down to; none if it cannot be made smaller here. The scenario is left
-/// beside the program.
+/// Shrinks a failing seed and returns the number of events left; `None` if shrinking fails. The scenario is written
+/// next to the program.
 ///
 /// # Errors
 /// The program cannot be run.
@@ -174,7 +174,7 @@ pub fn shrink(program: &Path, finder: &Finder, seed: u64) -> Result<Option<u64>,
     Ok(child.json().rev().find_map(|line| line["shrunk_events"].as_u64()))
 }
 
-/// Runs `seeds` of the program that nothing was planted into; says which of them fail.
+/// Runs `seeds` seeds from `start` on the unpatched program, and returns the failing ones.
 ///
 /// # Errors
 /// The program cannot be run, or did not run all of them.

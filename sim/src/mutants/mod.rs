@@ -4,8 +4,8 @@
 //! Owns the catalogue (`sim/mutants/NAME.patch`), the scratch copy, and what is counted. The production
 //! code has no switches for bugs: a patch is applied to the copy, the copy is built, and the simulator that
 //! comes out is run as a child process. Never touches the workspace itself.
-//! Next: [`patch`] for what a patch says of itself, [`scratch`] for the copy, [`hunt`] for the search,
-//! [`score`] for the figures, [`command`] for `sim mutants`.
+//! Next: [`patch`] for patch headers, [`scratch`] for the copy, [`hunt`] for the search, [`score`] for the figures,
+//! [`command`] for `sim mutants`.
 
 pub mod command;
 pub mod hunt;
@@ -19,27 +19,27 @@ pub enum Error {
     /// A file of the workspace or of the scratch copy cannot be read or written.
     #[error("{what}: {error}")]
     File {
-        /// Which, and what was wanted of it.
+        /// The file and the failed operation.
         what: String,
-        /// What the system says.
+        /// The operating system's error.
         error: std::io::Error,
     },
-    /// A patch does not say what it has to.
+    /// A patch's header is incomplete or invalid.
     #[error("{name}.patch: {reason}")]
     Header {
-        /// The mutant.
+        /// The mutant's name.
         name: String,
         /// What is missing, and how to write it.
         reason: String,
     },
-    /// The code that the patch changes has changed.
+    /// The patch no longer applies.
     #[error(
         "{name}.patch does not apply any more: make the same mistake in the present code.\n{output}"
     )]
     Apply {
-        /// The mutant.
+        /// The mutant's name.
         name: String,
-        /// What git said.
+        /// The output of git.
         output: String,
     },
     /// The patched code does not compile.
@@ -47,13 +47,13 @@ pub enum Error {
     Build {
         /// The mutant, or `control`.
         name: String,
-        /// What cargo said.
+        /// The output of Cargo.
         output: String,
     },
-    /// A program did something else than was asked of it.
+    /// A child program behaved unexpectedly.
     #[error("{what}:\n{output}")]
     Program {
-        /// Which, and what was expected.
+        /// The program and what was expected of it.
         what: String,
         /// What it printed.
         output: String,

@@ -1,4 +1,4 @@
-//! What a patch says of itself, in the text before its first `diff`.
+//! The header of a patch: the text before its first `diff`.
 //!
 //! ```text
 //! What is wrong, in a sentence.
@@ -40,13 +40,13 @@ impl Finder {
         }
     }
 
-    /// Whether seeds are what is counted.
+    /// Whether the search runs and counts seeds.
     #[must_use]
     pub const fn has_seeds(&self) -> bool {
         matches!(self, Self::Lockstep | Self::Madsim)
     }
 
-    /// As it is written in a patch.
+    /// The finder's name in a patch header.
     #[must_use]
     pub fn name(&self) -> String {
         match self {
@@ -65,7 +65,7 @@ pub struct Mutant {
     pub name: String,
     /// What is wrong.
     pub what: String,
-    /// Whose bug it was.
+    /// The real bug that it imitates.
     pub stands_for: String,
     /// The rules that should see it.
     pub seen_by: String,
@@ -76,7 +76,7 @@ pub struct Mutant {
 }
 
 impl Mutant {
-    /// What `text`, the patch of that name, says of itself.
+    /// Parses the header of the patch `text`.
     ///
     /// # Errors
     /// A field is missing or cannot be read.
@@ -122,7 +122,7 @@ impl Mutant {
 /// All patches of a workspace, by name.
 ///
 /// # Errors
-/// One cannot be read, or does not say what it has to.
+/// A patch cannot be read or has an invalid header.
 pub fn catalogue(workspace: &Path) -> Result<Vec<Mutant>, Error> {
     let directory = workspace.join("sim/mutants");
     let cannot = || Error::file(format!("cannot list {}", directory.display()));

@@ -12,29 +12,29 @@ use std::collections::BTreeMap;
 /// The score of one mutant.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Score {
-    /// Its name.
+    /// The mutant's name.
     pub mutant: String,
     /// How it was looked for.
     pub finder: String,
-    /// What saw it, in most searches; none if the median search saw nothing.
+    /// The rule that detected it most often; `None` if the median search found nothing.
     pub oracle: Option<String>,
-    /// Searches that saw it.
+    /// Number of searches that found it.
     pub found: usize,
-    /// Searches.
+    /// Total number of searches.
     pub trials: usize,
     /// Seeds to the first detection, the median; none for a finder without seeds.
     pub seeds: Option<u64>,
     /// CPU seconds to the first detection, the median.
     pub cpu_s: Option<f64>,
-    /// Events that a failure comes down to; none if it was not made small.
+    /// Events left after shrinking; `None` if the failure was not shrunk.
     pub shrunk_events: Option<u64>,
 }
 
 impl Score {
-    /// What `trials`, at least one, come to.
+    /// Sums up the searches for a mutant.
     ///
     /// # Panics
-    /// If there are none.
+    /// If `trials` is empty.
     #[must_use]
     pub fn of(mutant: &Mutant, trials: &[Trial], shrunk_events: Option<u64>) -> Self {
         let middle = median_trial(trials);
@@ -79,7 +79,7 @@ impl Score {
     }
 }
 
-/// The JSON object of a mutant that does not apply or build any more, or whose searches could not be run.
+/// The JSON object of a mutant that no longer applies or builds, or whose searches could not be run.
 #[must_use]
 pub fn not_tried(mutant: &Mutant, error: &Error) -> Value {
     json!({
@@ -90,11 +90,10 @@ pub fn not_tried(mutant: &Mutant, error: &Error) -> Value {
     })
 }
 
-/// The median by how soon it was found, those that found nothing last; of an even number the later of the
-/// two in the middle.
+/// The median trial by effort to detection, with unsuccessful trials last; the upper median for an even count.
 ///
 /// # Panics
-/// If there are none.
+/// If `trials` is empty.
 #[must_use]
 pub fn median_trial(trials: &[Trial]) -> &Trial {
     let mut sorted: Vec<&Trial> = trials.iter().collect();
@@ -113,7 +112,7 @@ fn cell<T: ToString>(value: Option<T>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
-/// A table as Markdown has it, which is legible on a terminal too.
+/// A Markdown table, aligned for reading on a terminal.
 #[must_use]
 pub fn table(scores: &[Score]) -> String {
     let head = ["planted bug", "found by", "rule", "searches", "seeds", "CPU s", "events"];

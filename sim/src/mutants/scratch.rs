@@ -1,9 +1,8 @@
 //! The scratch copy: the files of the workspace that git knows, in a directory of their own, with a target
 //! directory beside them.
 //!
-//! Owns that directory. A file is written only where its content differs, so that each mutant costs no
-//! more than an incremental build of what it changes; and whatever the last one left is undone that way,
-//! also if the run before was interrupted.
+//! Owns that directory. Only files whose content differs are written, so each mutant costs one incremental build. This
+//! also undoes the previous patch, even after an interrupted run.
 
 use super::Error;
 use super::patch::Mutant;
@@ -11,15 +10,15 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
-/// What is built of a copy.
+/// A program to build from the copy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Product<'a> {
     /// `sim` with the lockstep world and the model check.
     Sim,
     /// `sim` with the madsim world too.
     SimWithMadsim,
-    /// The program of the package `tests`, which has this suite among others; or that with the unit tests of a package,
-    /// as in `node/security`.
+    /// The test binary that contains this suite: that of the package `tests`, or a package's unit tests for a name like
+    /// `node/security`.
     Test(&'a str),
 }
 
@@ -28,14 +27,14 @@ pub enum Product<'a> {
 pub struct Scratch {
     /// Absolute; holds `tree`, `target` and `bin`.
     directory: PathBuf,
-    /// As they were in the workspace at the start: it may be worked on meanwhile.
+    /// The workspace's files as of the start, so that it can be edited during the run.
     files: BTreeMap<PathBuf, Vec<u8>>,
 }
 
 /// The workspace that the current directory is in.
 ///
 /// # Errors
-/// It is in none.
+/// The current directory is not in a git checkout.
 pub fn workspace() -> Result<PathBuf, Error> {
     let mut git = Command::new("git");
     let output = run(git.args(["rev-parse", "--show-toplevel"]), "git")?;
@@ -73,7 +72,7 @@ impl Scratch {
         let directory = directory
             .canonicalize()
             .map_err(Error::file(format!("cannot find {}", directory.display())))?;
-        // New files too, that are not committed yet.
+        // Include untracked files.
         const LIST: [&str; 5] = ["ls-files", "-z", "--cached", "--others", "--exclude-standard"];
         let mut git = Command::new("git");
         let output = run(git.args(LIST).current_dir(workspace), "git ls-files")?;
@@ -81,7 +80,7 @@ impl Scratch {
         let mut files = BTreeMap::new();
         for name in listed.split('\0').filter(|name| !name.is_empty()) {
             let path = workspace.join(name);
-            // One that is deleted, and not committed so, is listed too.
+            // git also lists files whose deletion is not staged.
             if path.is_file() {
                 let content = std::fs::read(&path)
                     .map_err(Error::file(format!("cannot read {}", path.display())))?;
@@ -89,7 +88,7 @@ impl Scratch {
             }
         }
         let scratch = Self { directory, files };
-        scratch.remove_strangers()?;
+        scratch.remove_stale_files()?;
         Ok(scratch)
     }
 
@@ -115,8 +114,8 @@ impl Scratch {
         Ok(())
     }
 
-    /// Takes away what an earlier state of the workspace had: a stray source file may be compiled.
-    fn remove_strangers(&self) -> Result<(), Error> {
+    /// Deletes files that the workspace no longer has: a stray source file might be compiled.
+    fn remove_stale_files(&self) -> Result<(), Error> {
         let tree = self.tree();
         let mut waiting = vec![tree.clone()];
         while let Some(directory) = waiting.pop() {
@@ -140,7 +139,7 @@ impl Scratch {
     /// [`Error::Apply`].
     pub fn apply(&self, mutant: &Mutant) -> Result<(), Error> {
         let mut git = Command::new("git");
-        // Without a repository around it: git would take the paths for those of the workspace.
+        // Hide the enclosing repository, or git would resolve the paths against the workspace.
         git.args(["apply", "--whitespace=nowarn"])
             .arg(format!("sim/mutants/{}.patch", mutant.name))
             .current_dir(self.tree())
@@ -152,8 +151,7 @@ impl Scratch {
         Err(Error::Apply { name: mutant.name.clone(), output: printed(&output) })
     }
 
-    /// Builds the copy as it is, and keeps the program under a name of its own, so that the next build
-    /// does not take it away.
+    /// Builds the copy and saves the program under its own name, so that the next build does not overwrite it.
     ///
     /// # Errors
     /// [`Error::Build`].
@@ -172,7 +170,7 @@ impl Scratch {
                 None => cargo.args(["test", "-p", "tests", "--no-run", "--test", "suites"]),
             },
         };
-        // What is built is run for seconds: the time to build it is what counts.
+        // The program runs for seconds only, so optimise for build time.
         cargo
             .args([
                 "--release",
@@ -198,9 +196,9 @@ impl Scratch {
             let what = format!("cargo named no program for {name}");
             return Err(Error::Program { what, output: printed(&output) });
         };
-        // A module is named with a slash.
+        // The name of a unit-test suite contains a slash.
         let kept = self.directory.join("bin").join(name.replace('/', "-"));
-        // Another file, and not the same one rewritten: a program may be running from it.
+        // Unlink instead of overwriting: the old program may still be running.
         let _ = std::fs::remove_file(&kept);
         std::fs::copy(&built, &kept)
             .map_err(Error::file(format!("cannot keep {}", built.display())))?;

@@ -1,9 +1,8 @@
-//! The clients: the real client library, asked by the scenario's workload in real time.
+//! The clients: the real client library, driven by the scenario's workload in real time.
 //!
-//! What they ask follows from the scenario's seed and what they are told; when, from the machine. An
-//! [`Actor`] has as many operations under way as its window allows, or asks what stands on the tape; the
-//! [`Probe`] comes when everything is repaired, is served, and empties all queues. What is noted is noted by
-//! `tap`, not here.
+//! Their requests follow from the seed and the replies; the timing depends on the machine. An [`Actor`] keeps as many
+//! operations in flight as its window allows, or plays the tape. The [`Probe`] starts after the repair, checks that the
+//! cluster serves it, and drains all queues. The history is recorded by `tap`.
 
 use crate::scenario::tape::{Operation, Place};
 use crate::scenario::{Scenario, Workload};
@@ -24,17 +23,17 @@ use tokio::time::{Instant, sleep, sleep_until};
 const PAUSE_US_MIN: u64 = 3_000;
 /// The queue of the probe, which no other client uses.
 const PROBE_QUEUE: &str = "probe";
-/// A pause before the probe tries again or looks again.
+/// Retry and polling interval of the probe.
 const PROBE_PAUSE: Duration = Duration::from_millis(50);
 /// Most messages that the probe takes at once.
 const PROBE_RECEIVE_MAX: usize = 100;
 
-/// A client, and how it calls.
+/// The connection settings and call counter of one client.
 #[derive(Clone, Debug)]
 struct Caller {
     client: u64,
     cluster: ClusterId,
-    /// Its own addresses of the nodes.
+    /// This client's proxy address for each node.
     addresses: Vec<String>,
     is_asking: Arc<AtomicBool>,
     unanswered: Arc<AtomicUsize>,
@@ -50,7 +49,7 @@ impl Caller {
         self.is_asking.load(Ordering::Relaxed)
     }
 
-    /// Connects, however long it takes, unless the client is to stop asking.
+    /// Retries until it is connected; `None` if the client is stopped first.
     async fn connect(&self, workload: &Workload, seeds: &mut Stream) -> Option<Client> {
         loop {
             let options = Options {
@@ -69,7 +68,7 @@ impl Caller {
     }
 }
 
-/// What a client learns from a command, as far as it is used: receipts and lengths are not.
+/// Runs a command and rebuilds as much of its reply as the workload uses; lengths are 0.
 async fn command(client: &Client, command: Command, wait: Duration) -> Result<Reply, CallError> {
     let handles = |held: Vec<Held>| held.into_iter().map(Handle).collect::<Vec<Handle>>();
     match command {
@@ -130,7 +129,7 @@ async fn query(client: &Client, from: ReadFrom, query: Query) -> Result<(), Call
 pub(super) struct Actor(Caller);
 
 impl Actor {
-    /// Starts a client that reaches the nodes at these addresses, in a run that began then.
+    /// Starts a client that reaches the nodes at `addresses`. Tape times count from `began`.
     pub(super) fn start(
         scenario: &Scenario,
         client: u64,
@@ -150,7 +149,6 @@ impl Actor {
         Self(caller)
     }
 
-    /// Its number.
     pub(super) fn client(&self) -> u64 {
         self.0.client
     }
@@ -160,7 +158,7 @@ impl Actor {
         self.0.unanswered.load(Ordering::Relaxed)
     }
 
-    /// Asks nothing new from now on.
+    /// Stops making new calls.
     pub(super) fn stop(&self) {
         self.0.is_asking.store(false, Ordering::Relaxed);
     }
@@ -173,7 +171,7 @@ async fn act(caller: Caller, scenario: Scenario) {
     let mut reads = Stream::of(scenario.seed, "reads", caller.client);
     let generator = Generator::new(scenario.seed, caller.client, &workload);
     let generator = Arc::new(Mutex::new(generator));
-    let draw = || generator.lock().expect("nothing panics while it draws");
+    let draw = || generator.lock().expect("the lock is not poisoned");
     let mut connection = None;
     loop {
         let pause_us = draw().draw_pause_us();
@@ -210,7 +208,7 @@ async fn act(caller: Caller, scenario: Scenario) {
     }
 }
 
-/// Asks what stands on the tape, each at its time, and all of it: a short run may be over before a real cluster
+/// Plays each operation of the tape at its time, even after `stop`: a short fault phase may end before a real cluster
 /// has a leader.
 async fn play(caller: Caller, scenario: Scenario, operations: Vec<Operation>, began: Instant) {
     let mut seeds = Stream::of(scenario.seed, "client library", caller.client);
@@ -221,13 +219,13 @@ async fn play(caller: Caller, scenario: Scenario, operations: Vec<Operation>, be
         sleep_until(began + Duration::from_micros(at_us)).await;
         match asked {
             Ask::Leave | Ask::Resume => connection = None,
-            // It can settle only what it was told of.
+            // Wait for pending receives: a client can settle only leases that it knows of.
             Ask::Acknowledge { .. } | Ask::Nack { .. } | Ask::Extend { .. } => {
                 while calls.join_next().await.is_some() {}
             }
             _ => {}
         }
-        let intent = generator.lock().expect("nothing panics while it draws").intent(&asked);
+        let intent = generator.lock().expect("the lock is not poisoned").intent(&asked);
         let Some(intent) = intent else {
             caller.unanswered.fetch_sub(1, Ordering::Relaxed);
             continue;
@@ -251,7 +249,7 @@ async fn play(caller: Caller, scenario: Scenario, operations: Vec<Operation>, be
 }
 
 async fn ask(client: &Client, generator: &Mutex<Generator>, intent: Intent, from: ReadFrom) {
-    let draw = || generator.lock().expect("nothing panics while it draws");
+    let draw = || generator.lock().expect("the lock is not poisoned");
     let (asked, wait) = match intent {
         Intent::Command(command) => (command, Duration::ZERO),
         Intent::Query(asked) => {
@@ -266,7 +264,7 @@ async fn ask(client: &Client, generator: &Mutex<Generator>, intent: Intent, from
     }
 }
 
-/// A client that comes when everything is repaired.
+/// A client that starts after the repair.
 #[derive(Debug)]
 pub(super) struct Probe {
     caller: Caller,
@@ -304,7 +302,7 @@ impl Probe {
         probe
     }
 
-    /// Nobody else asks any more: takes all that is left.
+    /// Lets the probe drain the queues, once all other clients have finished.
     pub(super) fn drain(&self) {
         self.may_drain.store(true, Ordering::Relaxed);
     }
@@ -329,7 +327,7 @@ async fn drain(client: &Client) {
         }
         for queue in names {
             let (max, mode, wait) = (PROBE_RECEIVE_MAX, ReceiveMode::Take, Duration::ZERO);
-            // What it got, if it did, is in the history; what is left is seen by the next round.
+            // `tap` records the result, and the next round finds any remaining messages.
             let _ = client.receive(&queue, ReceiveOptions { max, mode, wait }).await;
         }
     }

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 /// The `node` binary beside this program, unless another is given.
 ///
 /// # Errors
-/// There is none.
+/// The binary does not exist.
 pub fn node_binary(given: Option<PathBuf>) -> Result<PathBuf, String> {
     let beside = || {
         let program = std::env::current_exe().ok()?;
@@ -29,11 +29,11 @@ pub fn node_binary(given: Option<PathBuf>) -> Result<PathBuf, String> {
     ))
 }
 
-/// Runs scenarios one after the other, each under its name, and prints how they ended; on request no more
-/// after the first that fails. Whether all rules held in all of them.
+/// Runs named scenarios in sequence and prints their results; `until_failure` stops at the first failure. Returns
+/// whether all passed.
 ///
 /// # Errors
-/// The machine does not let it.
+/// A run cannot be set up on this machine.
 pub fn run(
     scenarios: impl Iterator<Item = (String, Scenario)>,
     binary: &Path,

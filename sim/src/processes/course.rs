@@ -27,13 +27,13 @@ use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// A pause between two looks at how the cluster does.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// What convergence may take beyond the scenario's time, microseconds: a real machine has other things to
-/// do. Longest delays of messages beyond their leases are in it.
+/// Interval between checks of the cluster.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Extra time for convergence, in microseconds, because a real machine has other load. It also covers the longest delay
+/// of a message beyond its lease.
 const SLACK_US: u64 = 20_000_000;
 
-/// Everything that a run owns. Processes are killed before their directory goes.
+/// Everything that a run owns. The field order kills the processes before their directory is deleted.
 struct Stage<'a> {
     scenario: &'a Scenario,
     faults: Faults,
@@ -46,7 +46,7 @@ struct Stage<'a> {
     home: TempDir,
 }
 
-/// Why a run is over before its end: a rule that does not hold, or a machine that does not let it.
+/// Why a run ended early: a violation, or an error of the host machine.
 enum Halt {
     Violation(Violation),
     Machine(String),
@@ -74,7 +74,7 @@ pub(super) async fn run(scenario: &Scenario, binary: &Path) -> Result<Report, St
     }
 }
 
-/// What all nodes said at the end, and after which entry.
+/// The final answers of all nodes, and their common applied index.
 struct Settled {
     at: LogIndex,
     answers: Vec<(NodeId, Questions)>,
@@ -132,12 +132,12 @@ impl<'a> Stage<'a> {
     }
 
     fn now_us(&self) -> u64 {
-        self.recorder.lock().expect("nobody panics with it").now_us()
+        self.recorder.lock().expect("the lock is not poisoned").now_us()
     }
 
     /// Everything up to the verdict.
     async fn play(&mut self) -> Result<Settled, Halt> {
-        *self.recorder.lock().expect("nobody panics with it") = Recorder::new();
+        *self.recorder.lock().expect("the lock is not poisoned") = Recorder::new();
         for node in 1..=self.scenario.nodes {
             self.inject(&Fault::Restart { node }).await?;
         }
@@ -163,7 +163,7 @@ impl<'a> Stage<'a> {
     }
 
     fn note_lives(&self) {
-        let mut recorder = self.recorder.lock().expect("nobody panics with it");
+        let mut recorder = self.recorder.lock().expect("the lock is not poisoned");
         for member in &self.faults.members {
             recorder.lives(member.node, member.lives);
         }
@@ -181,18 +181,18 @@ impl<'a> Stage<'a> {
             }
             self.wait_until(at_ms * 1_000).await?;
             for (after_ms, end) in self.inject(&fault).await? {
-                let ordinal = ordinals.next().expect("there is always a next");
+                let ordinal = ordinals.next().expect("the range is unbounded");
                 due.insert((at_ms + after_ms, ordinal), end);
             }
         }
         self.wait_until(self.scenario.healed_us()).await
     }
 
-    /// Waits for a time, and looks now and then whether a rule was broken meanwhile.
+    /// Waits until `until_us`, polling for violations.
     async fn wait_until(&mut self, until_us: u64) -> Result<(), Halt> {
         loop {
             let (now_us, violation) = {
-                let recorder = self.recorder.lock().expect("nobody panics with it");
+                let recorder = self.recorder.lock().expect("the lock is not poisoned");
                 (recorder.now_us(), recorder.violation())
             };
             violation.map_or(Ok(()), Err)?;
@@ -202,7 +202,7 @@ impl<'a> Stage<'a> {
             let Some(left_us) = until_us.checked_sub(now_us).filter(|left_us| *left_us > 0) else {
                 return Ok(());
             };
-            sleep(Duration::from_micros(left_us).min(LOOK_EVERY)).await;
+            sleep(Duration::from_micros(left_us).min(POLL_INTERVAL)).await;
         }
     }
 
@@ -216,7 +216,7 @@ impl<'a> Stage<'a> {
         let deadline_us = scenario.end_us() + scenario.workload.lease_ms_max * 1_000 + SLACK_US;
         loop {
             let now_us = self.now_us();
-            self.wait_until(now_us + LOOK_EVERY.as_micros() as u64).await?;
+            self.wait_until(now_us + POLL_INTERVAL.as_micros() as u64).await?;
             let clients = actors.iter().map(|actor| ClientState {
                 client: actor.client(),
                 unanswered: actor.unanswered(),
@@ -252,7 +252,7 @@ impl<'a> Stage<'a> {
         states
     }
 
-    /// What all nodes say of all queues, if it is after one and the same entry.
+    /// Reads all queues on all nodes. Fails unless all answer at the same index.
     async fn answers(&self) -> Result<Settled, String> {
         let mut at = BTreeSet::new();
         let mut answers = Vec::new();
@@ -281,10 +281,11 @@ impl<'a> Stage<'a> {
             Ok(log) => (log, Ok(())),
             Err(violation) => (CommittedLog::default(), Err(violation)),
         };
-        let counts = self.recorder.lock().expect("nobody panics with it").counts();
-        let (history, placeholders) = self.recorder.lock().expect("nobody panics with it").take();
+        let counts = self.recorder.lock().expect("the lock is not poisoned").counts();
+        let (history, placeholders) =
+            self.recorder.lock().expect("the lock is not poisoned").take();
         let limits = (self.dedup_window_millis, self.scenario.engine.sessions_max);
-        let history = judge::tell_placeholders(history, &placeholders, &log, limits);
+        let history = judge::resolve_placeholders(history, &placeholders, &log, limits);
         let evidence = Evidence {
             history,
             log,
@@ -293,7 +294,7 @@ impl<'a> Stage<'a> {
             answers,
             at_us,
         };
-        // What is unsafe matters more than what is slow.
+        // A safety violation takes precedence over a liveness violation.
         let is_slow = result.as_ref().is_err_and(|violation| violation.rule == Rule::Progress);
         let verdict = match result {
             Err(violation) if !is_slow => Err(violation),
@@ -301,7 +302,7 @@ impl<'a> Stage<'a> {
         };
         let outcome = self.outcome(verdict, counts, &evidence);
         let kept = (!outcome.verdict.is_ok()).then(|| {
-            judge::write_down(self.home.path(), self.scenario, &evidence, &outcome.verdict);
+            judge::write_evidence(self.home.path(), self.scenario, &evidence, &outcome.verdict);
             self.home.keep()
         });
         let Faults { skipped, replaced, .. } = self.faults;
@@ -335,8 +336,8 @@ impl<'a> Stage<'a> {
     }
 }
 
-/// What a node says of itself. There is no digest on the wire; what stands for it is all that it counts,
-/// and what its queues say is compared at the end.
+/// Converts a node's status. The status has no digest, so a hash of its counters is used; queue contents are compared
+/// at the end.
 fn state_of(status: &NodeStatus) -> NodeState {
     let NodeStatus { messages, queues, sessions, log_time, .. } = *status;
     let numbers = [messages, queues, sessions, log_time].map(u64::to_le_bytes);

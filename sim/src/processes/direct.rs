@@ -1,7 +1,6 @@
-//! One question to one node, past the proxy: how it is, and what its queues say.
+//! Requests that bypass the proxy: a node's status and the contents of its queues.
 //!
-//! Speaks the clients' protocol in the plainest way, a connection for each question. What is asked here is
-//! in no history. Next: `course`, which asks.
+//! A minimal client with one connection per request. These requests are not in the history. Next: `course`, the caller.
 
 use bytes::{Bytes, BytesMut};
 use engine::ids::LogIndex;
@@ -16,21 +15,21 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// A node that does not answer within this is taken for one that cannot.
-const PATIENCE: Duration = Duration::from_millis(500);
+/// Request timeout.
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// How a node is, by its own account; nothing if it does not say.
+/// A node's status; `None` if it does not answer.
 pub(super) async fn status(address: &str) -> Option<NodeStatus> {
-    match timeout(PATIENCE, ask(address, Call::Status, Bytes::new())).await.ok()?? {
+    match timeout(REQUEST_TIMEOUT, ask(address, Call::Status, Bytes::new())).await.ok()?? {
         ServerFrame::Status { status, .. } => Some(*status),
         _ => None,
     }
 }
 
-/// What a node's queues say, and after which entry.
+/// A stale read: the node's applied index and its reply.
 pub(super) async fn query(address: &str, query: &Query) -> Option<(LogIndex, Reply)> {
     let asked = ask(address, Call::QueryStale, query.encode().into());
-    match timeout(PATIENCE, asked).await.ok()?? {
+    match timeout(REQUEST_TIMEOUT, asked).await.ok()?? {
         ServerFrame::Response { answer: Answer::Stale { at, reply, .. }, .. } => Some((at, reply)),
         _ => None,
     }

@@ -1,6 +1,6 @@
-//! Breaking things on time, and repairing everything at the end of the fault phase.
+//! Injects faults on schedule, and repairs everything at the end of the fault phase.
 //!
-//! Owns what a fault of a scenario means to processes and links, and the list of what it cannot mean.
+//! Owns the mapping of a scenario's faults to processes and links, and the list of unsupported faults.
 //! Next: `links` and `nodes` for what is done.
 
 use super::direct;
@@ -15,21 +15,21 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// Of so many cuts one begins with a reset of the connections; the others are silent.
+/// One in this many cuts resets the connections; the others are silent.
 const RESET_ONE_IN: u32 = 4;
-/// A node that is gone from `lag` on is out of it after this at the latest.
+/// Longest duration of a `lag` fault.
 const LAG_MAX: Duration = Duration::from_secs(600);
 
-/// What faults are done to.
+/// The fault injector.
 pub(super) struct Faults {
     links: Arc<Links>,
     /// The nodes, in the order of their numbers.
     pub(super) members: Vec<Member>,
     clients: u64,
     stream: Stream,
-    /// What was left out, by name.
+    /// Counts of skipped faults and settings, by name.
     pub(super) skipped: BTreeMap<String, u64>,
-    /// What was done otherwise, by name and how.
+    /// Counts of approximated faults and operations, by name and substitute.
     pub(super) replaced: BTreeMap<String, u64>,
 }
 
@@ -42,7 +42,7 @@ impl Faults {
         clients: u64,
     ) -> Self {
         let stream = Stream::new(scenario.seed, "resets");
-        let (skipped, replaced) = (unsupported(scenario), otherwise(scenario));
+        let (skipped, replaced) = (unsupported(scenario), approximated(scenario));
         Self { links, members, clients, stream, skipped, replaced }
     }
 
@@ -62,8 +62,7 @@ impl Faults {
         *self.replaced.entry(how.to_owned()).or_default() += 1;
     }
 
-    /// Something breaks, or is repaired. Says what follows from it by itself, and after how many
-    /// milliseconds each.
+    /// Injects a fault or a repair. Returns the follow-up faults, each with its delay in milliseconds.
     ///
     /// # Errors
     /// A process cannot be started.
@@ -79,7 +78,7 @@ impl Faults {
             }
             Fault::Ambush { .. } => {
                 self.replace("ambush, by cutting off whoever leads at that time");
-                self.links.mend(|_, _| true);
+                self.links.repair_where(|_, _| true);
                 if let Some(leader) = self.leader().await {
                     self.partition(&[leader]);
                 }
@@ -124,7 +123,7 @@ impl Faults {
             Fault::DiskMisdirect { .. } => self.skip("disk_misdirect"),
             Fault::DiskLies { .. } => self.skip("disk_lies"),
             Fault::DiskVanish { .. } => self.skip("disk_vanish"),
-            // Repairs of what was left out.
+            // These repair faults that were skipped.
             Fault::ClockRepair { .. } | Fault::DiskFree { .. } => {}
         }
         Ok(Vec::new())
@@ -161,9 +160,9 @@ impl Faults {
             Fault::Rejoin { node } => {
                 self.links.catch_up(node);
                 let node = End::Node(node);
-                self.links.mend(|from, to| from == node || to == node);
+                self.links.repair_where(|from, to| from == node || to == node);
             }
-            _ => self.links.mend(|_, _| true),
+            _ => self.links.repair_where(|_, _| true),
         }
     }
 
@@ -179,8 +178,8 @@ impl Faults {
         self.cut(one, other);
     }
 
-    /// Cuts off whoever is on the other side. Each client lives beside one of the nodes and shares its
-    /// side: without clients that see only a deposed leader nobody would notice what it still serves.
+    /// Cuts all links between the group and the rest. Each client is on the side of one node: only clients that reach
+    /// nothing but a deposed leader can detect its stale answers.
     fn partition(&mut self, group: &[u64]) {
         let count = self.count();
         let nodes = (1..=count).map(|node| (End::Node(node), group.contains(&node)));
@@ -195,7 +194,7 @@ impl Faults {
         }
     }
 
-    /// Who leads, by the account of those who can be asked.
+    /// The leader with the highest term among the nodes that answer.
     async fn leader(&self) -> Option<u64> {
         let mut asked = JoinSet::new();
         for member in self.members.iter().filter(|member| member.is_alive()) {
@@ -207,7 +206,7 @@ impl Faults {
         leaders.max_by_key(|status| status.term).map(|status| status.node.0)
     }
 
-    /// The first process that ended though nobody asked it to, with what it said at last.
+    /// Describes the first process that exited unexpectedly, with the end of its log.
     pub(super) fn ended(&mut self) -> Option<String> {
         self.members.iter_mut().find_map(Member::ended)
     }
@@ -226,7 +225,7 @@ impl Faults {
     }
 }
 
-/// What a scenario asks for, besides faults, that processes cannot carry.
+/// The scenario's settings and tape lines that real processes do not support.
 fn unsupported(scenario: &Scenario) -> BTreeMap<String, u64> {
     let tape = scenario.tape.as_ref();
     let on_tape = |count: fn(&Tape) -> usize| tape.map_or(0, |tape| count(tape) as u64);
@@ -246,8 +245,8 @@ fn unsupported(scenario: &Scenario) -> BTreeMap<String, u64> {
     counted(asked)
 }
 
-/// What clients ask on a tape that the client library does in its own way.
-fn otherwise(scenario: &Scenario) -> BTreeMap<String, u64> {
+/// Tape operations that the client library can only approximate.
+fn approximated(scenario: &Scenario) -> BTreeMap<String, u64> {
     let operations = || scenario.tape.iter().flat_map(|tape| &tape.operations);
     let placed = operations().filter(|operation| operation.place.node().is_some());
     let resumed = operations().filter(|operation| operation.ask == Ask::Resume);
@@ -257,7 +256,7 @@ fn otherwise(scenario: &Scenario) -> BTreeMap<String, u64> {
     ])
 }
 
-/// What there is at all.
+/// Keeps the nonzero counts.
 fn counted<const N: usize>(counts: [(&str, u64); N]) -> BTreeMap<String, u64> {
     let counts = counts.into_iter().filter(|(_, count)| *count > 0);
     counts.map(|(name, count)| (name.to_owned(), count)).collect()

@@ -1,9 +1,8 @@
 //! The verdict: the committed log from the data directories, the history from the wire, and all rules.
 //!
-//! The log that is taken for the committed one is that of the node with the most up-to-date log of all,
-//! which has every committed entry (Raft §5.4.1); where the cluster has converged, it ends with the entry
-//! at which all nodes have, and all others must have the same up to there. What lies behind the last
-//! committed entry of a cluster that has not converged does no harm: nobody was answered from it.
+//! The most up-to-date log serves as the committed log, because it has every committed entry (Raft §5.4.1). If the
+//! cluster has converged, it is cut at the common applied index, and all other logs must match up to there. Otherwise
+//! it may end in uncommitted entries, which is harmless: no client was answered from them.
 //! Next: `crate::oracle` for the rules.
 
 use super::direct;
@@ -37,9 +36,9 @@ pub struct Evidence {
     pub history: History,
     /// What was committed.
     pub log: CommittedLog,
-    /// In force on all nodes.
+    /// The dedup window of all nodes.
     pub dedup_window_millis: u64,
-    /// In force on all nodes.
+    /// The session limit of all nodes.
     pub sessions_max: usize,
     /// What each node's queues said after the log's last entry; empty if the cluster has not converged.
     pub answers: Vec<(NodeId, Vec<(Query, Reply)>)>,
@@ -64,9 +63,9 @@ pub fn judge(evidence: &Evidence) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Puts what took effect, by the log, in the place of what was sent first, wherever the client library has
-/// sent a placeholder under the same name. What never took effect stays as it is.
-pub(super) fn tell_placeholders(
+/// Where the client library sent both a command and a placeholder under one session and sequence, records the one that
+/// took effect in the log. If neither did, the operation is unchanged.
+pub(super) fn resolve_placeholders(
     mut history: History,
     placeholders: &BTreeMap<OperationId, Vec<Command>>,
     log: &CommittedLog,
@@ -77,7 +76,7 @@ pub(super) fn tell_placeholders(
     for entry in log.entries() {
         model.advance(entry);
         let payload = if entry.kind == EntryKind::Commands { &entry.payload[..] } else { &[] };
-        // What is no block ends the walk here, and is a violation of integrity to `check_history`.
+        // Stop at a malformed block; `check_history` reports it as an integrity violation.
         for (start, _, block) in blocks(payload).map_while(|block| block) {
             let context = CommandContext {
                 term: entry.term,
@@ -103,7 +102,7 @@ pub(super) fn tell_placeholders(
     history
 }
 
-/// Asks a node for all queues and all that is in them, with the entries after which it answered.
+/// Lists and browses all queues of a node. Also returns the index of each answer.
 pub(super) async fn question(address: &str) -> Option<(Vec<LogIndex>, Questions)> {
     let list = Query::List { after: None, max: QUESTION_MAX };
     let (at, listed) = direct::query(address, &list).await?;
@@ -121,7 +120,7 @@ pub(super) async fn question(address: &str) -> Option<(Vec<LogIndex>, Questions)
     Some((places, questions))
 }
 
-/// The committed log, by what the nodes have on their disks, up to `settled` if all had come that far.
+/// Reads the committed log from the nodes' disks, up to `settled` if the cluster has converged.
 pub(super) fn committed_log(
     at_us: u64,
     members: &[Member],
@@ -136,7 +135,7 @@ pub(super) fn committed_log(
     compare(at_us, &logs, settled)
 }
 
-/// Compares logs, each from its first entry on, and gives the one that has all that is committed.
+/// Compares complete logs and returns the most up-to-date one.
 fn compare(
     at_us: u64,
     logs: &[(NodeId, Vec<Record>)],
@@ -193,7 +192,12 @@ fn compare(
 }
 
 /// Writes the scenario, the verdict and the history beside the data directories, for people.
-pub(super) fn write_down(home: &Path, scenario: &Scenario, evidence: &Evidence, verdict: &Verdict) {
+pub(super) fn write_evidence(
+    home: &Path,
+    scenario: &Scenario,
+    evidence: &Evidence,
+    verdict: &Verdict,
+) {
     let mut text = format!("{verdict}\n\n");
     for (number, operation) in evidence.history.operations.iter().enumerate() {
         // Writing to a string does not fail.

@@ -1,7 +1,7 @@
-//! The state of all links: what is cut, what lags, and how long the way is.
+//! The state of all links: cuts, lag and latency.
 //!
-//! Owns no socket. A link goes one way, from one end to another; what is cut waits, as it does in TCP
-//! until somebody gives up, and nobody is told. Next: `proxy`, which asks before every piece it passes on.
+//! Owns no socket. A link has one direction. Data on a cut link waits silently, as in TCP, until one end gives up.
+//! Next: `proxy`, which consults the links for every piece that it forwards.
 
 use crate::scenario::{Network, Shape};
 use crate::streams::{MILLION, Stream};
@@ -11,9 +11,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// TCP sends again after this at the earliest, whatever was lost.
+/// TCP's minimum retransmission timeout.
 const RESEND_AFTER: Duration = Duration::from_millis(200);
-/// Longest way in a network that was repaired, microseconds.
+/// Highest latency after the repair, in microseconds.
 const HEALED_LATENCY_US_MAX: u64 = 2_000;
 
 /// Who is at the end of a link.
@@ -25,7 +25,7 @@ pub(super) enum End {
     Client(u64),
 }
 
-/// What a node hears comes ever later.
+/// A growing delay on a node's incoming traffic.
 #[derive(Clone, Copy, Debug)]
 struct Lag {
     since: Instant,
@@ -67,10 +67,10 @@ impl Links {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("nobody panics with it")
+        self.state.lock().expect("the lock is not poisoned")
     }
 
-    /// When a piece that sets out now arrives at the earliest.
+    /// The earliest arrival time of a piece sent now.
     pub(super) fn due(&self, from: End, to: End) -> Instant {
         let now = Instant::now();
         let mut state = self.lock();
@@ -93,7 +93,7 @@ impl Links {
         }
     }
 
-    /// Pieces that have set out so far.
+    /// Number of pieces sent so far.
     pub(super) fn pieces(&self) -> u64 {
         self.lock().pieces
     }
@@ -119,7 +119,7 @@ impl Links {
         while self.resets(one, other) == before && changed.changed().await.is_ok() {}
     }
 
-    fn tell(&self) {
+    fn notify(&self) {
         self.changed.send_replace(());
     }
 
@@ -130,19 +130,19 @@ impl Links {
         }
     }
 
-    /// Ends the connections between two ends at once, as a firewall does that was restarted.
+    /// Resets the connections between two ends, as a restarted firewall does.
     pub(super) fn reset(&self, one: End, other: End) {
         *self.lock().resets.entry(pair(one, other)).or_default() += 1;
-        self.tell();
+        self.notify();
     }
 
-    /// Links work again.
-    pub(super) fn mend(&self, is_meant: impl Fn(End, End) -> bool) {
+    /// Repairs the links that match the predicate.
+    pub(super) fn repair_where(&self, is_meant: impl Fn(End, End) -> bool) {
         self.lock().cut.retain(|(from, to)| !is_meant(*from, *to));
-        self.tell();
+        self.notify();
     }
 
-    /// What a node hears from others comes late from now on.
+    /// Starts delaying the traffic from other nodes to `node`.
     pub(super) fn lag(&self, node: u64, by: Duration, lasts: Duration) {
         let since = Instant::now();
         self.lock().lags.insert(node, Lag { since, by, until: since + lasts });
@@ -153,7 +153,7 @@ impl Links {
         self.lock().lags.remove(&node);
     }
 
-    /// Everything works, nothing is lost, and every way is short.
+    /// Ends all cuts, lag and loss, and caps the latency.
     pub(super) fn repair(&self) {
         {
             let state = &mut *self.lock();
@@ -165,7 +165,7 @@ impl Links {
             network.latency_us_min = network.latency_us_min.min(HEALED_LATENCY_US_MAX / 2);
             network.latency_us_max = network.latency_us_max.min(HEALED_LATENCY_US_MAX);
         }
-        self.tell();
+        self.notify();
     }
 }
 

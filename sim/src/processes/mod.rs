@@ -1,19 +1,16 @@
 //! The world of processes: real `node` processes on the loopback interface, with real time.
 //!
-//! Runs a [`Scenario`] file as the simulated worlds do: the same clients' operations, the same timetable
-//! of faults, the same oracles. Between the nodes, and between clients and nodes, stands a proxy that
-//! delays, cuts and resets; processes are killed with SIGKILL and stopped with SIGSTOP. What is said
-//! between clients and nodes is read on the way, so that the history has every command under its name in
-//! the log and every answer with the entry that it came from; the committed log is read from the data
-//! directories once the processes are gone.
+//! Runs a [`Scenario`] as the simulated worlds do: the same client operations, fault schedule and oracles. All traffic
+//! passes through a proxy that delays, cuts and resets; processes are killed with SIGKILL and stopped with SIGSTOP. The
+//! proxy decodes client traffic, so the history has the session and sequence of every command and the index of every
+//! answer. The committed log is read from the data directories after the processes have ended.
 //!
-//! The plan of a run follows from its scenario: what clients ask, when what breaks. Its course does not: it
-//! is the machine's. So a run here cannot be replayed, and a violation leaves its evidence behind. What
-//! processes cannot carry is left out and listed, see [`Report::skipped`]: clocks, disks, doubled messages,
-//! spare nodes and the operator; of a tape everything but what clients ask. `crash` and `crash_all` kill with
-//! SIGKILL, so nothing that was written is lost. Settings are brought to the nearest that a real node takes,
-//! and no snapshots are made, so that the log is there from its first entry on. Not seen is what happens
-//! inside a node: votes, commit indices, digests.
+//! The scenario fixes the requests and the fault schedule, but the timing depends on the machine. So a run cannot be
+//! replayed, and the evidence of a violation is kept on disk. Unsupported features are listed in [`Report::skipped`]:
+//! clock and disk faults, duplicated messages, spare nodes, the operator, and all tape lines except client operations.
+//! `crash` and `crash_all` use SIGKILL, so all writes survive. Settings are clamped to the ranges that a real node
+//! accepts, and snapshots are off, so that the whole log is kept. A node's internals (votes, commit indices, digests)
+//! are not observed.
 //!
 //! Next: `course` for a run from beginning to end, `proxy` and `links` for the network, `tap` for the
 //! history, `nodes` for the processes, `clients` for the workload, [`judge()`] for the verdict.
@@ -39,25 +36,25 @@ use std::path::{Path, PathBuf};
 /// How a run ended, and what it left out.
 #[derive(Debug)]
 pub struct Report {
-    /// As in the other worlds, but for what only a simulation can know. The hash is that of the plan.
+    /// The outcome, without the counts that only a simulation knows. Its hash is that of the scenario.
     pub outcome: Outcome,
-    /// What processes cannot carry, by its name in scenario files, and how often it was left out.
+    /// How often each unsupported feature was skipped, by its name in scenario files.
     pub skipped: BTreeMap<String, u64>,
-    /// What was done in another way than simulated worlds do it, by name, with the way, and how often.
+    /// How often each feature was approximated, by its name and substitute.
     pub replaced: BTreeMap<String, u64>,
     /// What was seen, if the nodes could be started and their disks read.
     pub evidence: Option<Evidence>,
-    /// Where everything is, if a rule did not hold: data directories, logs of the processes, history.
+    /// After a violation, the directory that keeps the nodes' data, their logs and the history.
     pub kept: Option<PathBuf>,
 }
 
-/// Most clients: each has a proxy of its own before every node, and all share the machine.
+/// Limit on clients: each has its own proxy for every node, and all share the machine.
 const CLIENTS_MAX: u64 = 20;
 
-/// Runs a scenario with processes of this `node` binary; takes the scenario's time and more.
+/// Runs a scenario with processes of this `node` binary. Takes at least the fault phase's length in real time.
 ///
 /// # Errors
-/// The machine does not let it: no binary, no ports, no directory, no process.
+/// The binary is missing, or a port, directory or process cannot be created.
 pub fn run_scenario(scenario: &Scenario, node_binary: &Path) -> Result<Report, String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| format!("cannot start a runtime: {error}"))?;

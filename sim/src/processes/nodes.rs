@@ -1,8 +1,7 @@
 //! The processes of a cluster: initialised, started, killed, stopped and continued.
 //!
-//! Owns their data directories and logs. Ports are below the range of outgoing connections, so that none
-//! of those takes a killed node's port. Next: `faults` for when what is done, `judge` for what is read
-//! from the directories afterwards.
+//! Owns their data directories and logs. Ports are below the ephemeral range, so that no outgoing connection takes a
+//! killed node's port. Next: `faults`, which controls the processes; `judge`, which reads their directories.
 
 use crate::scenario::{GROUP, Scenario};
 use engine::ids::{ClusterId, NodeId};
@@ -30,9 +29,8 @@ const READ_BYTES: usize = 1024 * 1024;
 /// A node and its process.
 #[derive(Debug)]
 pub(super) struct Member {
-    /// Its number.
     pub(super) node: u64,
-    /// Where the process listens, past the proxy.
+    /// Where the process listens, behind the proxy.
     pub(super) address: String,
     data: PathBuf,
     binary: PathBuf,
@@ -43,7 +41,7 @@ pub(super) struct Member {
     pub(super) lives: u64,
 }
 
-/// Addresses that nobody has now. All are held until all are found, so that they differ.
+/// Finds free addresses. Each stays bound until all are found, so that they differ.
 pub(super) fn free_addresses(count: u64) -> Result<Vec<String>, String> {
     let mut held = Vec::new();
     for _ in 0..PORT_ATTEMPTS_MAX {
@@ -62,7 +60,7 @@ pub(super) fn free_addresses(count: u64) -> Result<Vec<String>, String> {
     Ok(held.into_iter().map(|(port, _)| format!("127.0.0.1:{port}")).collect())
 }
 
-/// A new cluster of founders, each with the address that the cluster knows it by.
+/// Mints a cluster id from the founders and their advertised addresses.
 pub(super) fn mint_cluster(founders: &[(NodeId, String)]) -> Result<ClusterId, String> {
     let mut random = [0; 8];
     getrandom::fill(&mut random)
@@ -179,7 +177,7 @@ impl Member {
 
     /// All records of the log of a node without a process, from the first entry on.
     pub(super) fn records(&self) -> Result<Vec<Record>, String> {
-        assert!(!self.is_alive(), "a process keeps its directory to itself");
+        assert!(!self.is_alive(), "a live process locks its directory");
         let failed =
             |error: &dyn std::fmt::Display| format!("cannot read {}: {error}", self.data.display());
         let mut disk = FileDisk::open(&self.data).map_err(|error| failed(&error))?;
@@ -208,17 +206,16 @@ impl Drop for Member {
     }
 }
 
-/// What a scenario sets up, as far as real nodes can be set up so.
+/// A scenario's settings, adapted to real nodes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Setup {
-    /// Flags of `node start`, but for the priority.
+    /// Flags of `node start`, except the priority.
     pub(super) flags: Vec<String>,
-    /// In force.
+    /// The dedup window after clamping.
     pub(super) dedup_window_millis: u64,
 }
 
-/// Settings that a real node refuses are brought to the nearest that it takes. No snapshots are made: the
-/// log must be there from its first entry on to be judged.
+/// Clamps settings to the ranges that a real node accepts. Snapshots are off, because the oracles need the whole log.
 pub(super) fn setup(scenario: &Scenario) -> Setup {
     const MIB: usize = 1024 * 1024;
     let engine = &scenario.engine;

@@ -1,10 +1,9 @@
 //! The proxy that everything passes through.
 //!
-//! Each node has one address that the cluster knows it by, and it is the proxy's: whoever calls there
-//! says in its first frame which node it is, so one listener serves the links from all of them. Each client
-//! has addresses of its own, one for each node; at the address that the cluster knows it is turned away, so
-//! that no client finds a way around its own links. Bytes are passed on unchanged, late, or not at all.
-//! Next: `links` for what decides that, `tap` for what is noted of the clients' bytes.
+//! A node's advertised address belongs to the proxy. A peer identifies itself in its first frame, so one listener
+//! serves all peers. Each client has its own address for each node and is refused at the advertised one, so that it
+//! cannot bypass its links. Bytes are delayed or dropped, but never changed.
+//! Next: `links` for the delays and cuts, `tap` for the recording of client traffic.
 
 use super::links::{End, Links};
 use super::tap::{Conversation, Recorder};
@@ -22,17 +21,16 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 /// Bytes of one piece, at most.
 const PIECE_BYTES_MAX: usize = 64 * 1024;
-/// Pieces that are on their way over one link at a time; then the sender has to wait.
+/// Limit on pieces in flight on one link; the sender waits at the limit.
 const PIECES_MAX: usize = 256;
-/// A caller has this long to say who it is.
-const INTRODUCTION: Duration = Duration::from_secs(5);
-/// When one end is gone the other has this long to hang up as well.
-const FAREWELL: Duration = Duration::from_secs(2);
+/// Timeout for a caller's hello.
+const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
+/// After one end closes, the other has this long to close too.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What all connections share.
 #[derive(Clone, Debug)]
 pub(super) struct Proxy {
-    /// The links.
     pub(super) links: Arc<Links>,
     /// Where the clients' conversations are noted.
     pub(super) recorder: Arc<Mutex<Recorder>>,
@@ -47,14 +45,14 @@ pub(super) async fn listen() -> Result<(TcpListener, String), String> {
 }
 
 impl Proxy {
-    /// Passes on what other nodes say to `node`, which listens at `target`.
+    /// Forwards connections from peers to `node`, which listens at `target`.
     pub(super) fn serve_nodes(&self, listener: TcpListener, node: u64, target: String) {
         let proxy = self.clone();
         drop(tokio::spawn(async move {
             while let Ok((mut near, _)) = listener.accept().await {
                 let (proxy, target) = (proxy.clone(), target.clone());
                 drop(tokio::spawn(async move {
-                    let introduced = timeout(INTRODUCTION, introduction(&mut near)).await;
+                    let introduced = timeout(HELLO_TIMEOUT, read_hello(&mut near)).await;
                     if let Ok(Some((from, first))) = introduced {
                         let ends = (End::Node(from), End::Node(node));
                         proxy.connect(near, &target, ends, first).await;
@@ -64,7 +62,7 @@ impl Proxy {
         }));
     }
 
-    /// Passes on what a client says to `node`, which listens at `target`.
+    /// Forwards a client's connections to `node`, which listens at `target`.
     pub(super) fn serve_client(
         &self,
         listener: TcpListener,
@@ -88,7 +86,7 @@ impl Proxy {
     async fn connect(&self, mut near: TcpStream, target: &str, ends: (End, End), first: Bytes) {
         let (from, to) = ends;
         let before = self.links.resets(from, to);
-        // Behind a cut link it is not told, either, whether anybody listens.
+        // While the link is cut, the caller must not learn whether the target is listening.
         self.links.works(from, to).await;
         let Ok(mut far) = TcpStream::connect(target).await else { return };
         if near.set_nodelay(true).is_err() || far.set_nodelay(true).is_err() {
@@ -106,12 +104,12 @@ impl Proxy {
             let (far_reader, far_writer) = far.split();
             let ask = |bytes: &[u8]| {
                 if let Some(conversation) = &conversation {
-                    conversation.lock().expect("nobody panics with it").asked(bytes);
+                    conversation.lock().expect("the lock is not poisoned").asked(bytes);
                 }
             };
             let answer = |bytes: &[u8]| {
                 if let Some(conversation) = &conversation {
-                    conversation.lock().expect("nobody panics with it").answered(bytes);
+                    conversation.lock().expect("the lock is not poisoned").answered(bytes);
                 }
             };
             let there = pass(&self.links, (from, to), near_reader, far_writer, first, ask);
@@ -121,21 +119,21 @@ impl Proxy {
                 () = self.links.is_reset(from, to, before) => true,
                 () = async {
                     tokio::select! {
-                        () = &mut there => drop(timeout(FAREWELL, back).await),
-                        () = &mut back => drop(timeout(FAREWELL, there).await),
+                        () = &mut there => drop(timeout(CLOSE_TIMEOUT, back).await),
+                        () = &mut back => drop(timeout(CLOSE_TIMEOUT, there).await),
                     }
                 } => false,
             }
         };
         if is_reset {
-            // Dropped with this they send a reset; if it fails they end in the ordinary way.
+            // With zero linger, dropping a socket sends a reset. On failure it closes normally.
             let _ = (near.set_zero_linger(), far.set_zero_linger());
         }
     }
 }
 
-/// Which node calls, and all bytes that it has sent so far. Clients are not served here.
-async fn introduction(stream: &mut TcpStream) -> Option<(u64, Bytes)> {
+/// Reads a peer's hello. Returns its node id and all bytes read so far; `None` for a client.
+async fn read_hello(stream: &mut TcpStream) -> Option<(u64, Bytes)> {
     let mut bytes = BytesMut::new();
     loop {
         if stream.read_buf(&mut bytes).await.ok()? == 0 {
@@ -170,7 +168,7 @@ async fn pass(
                 return;
             }
             piece = BytesMut::with_capacity(PIECE_BYTES_MAX);
-            // An end that is gone without a word is one that hangs up, as far as the other is told.
+            // The other end sees a read error as a normal close.
             match reader.read_buf(&mut piece).await {
                 Ok(0) | Err(_) => return,
                 Ok(_) => {}
@@ -181,8 +179,7 @@ async fn pass(
         while let Some((due, piece)) = pieces.recv().await {
             sleep_until(due).await;
             links.works(from, to).await;
-            // From the client's bytes: noted before the node can have them. From the node's: after it
-            // has sent them.
+            // A request is recorded before the node can see it, and a response after the node has sent it.
             note(&piece);
             if writer.write_all(&piece).await.is_err() {
                 return;

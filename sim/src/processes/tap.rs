@@ -1,10 +1,9 @@
 //! The history of a run, read from the clients' connections.
 //!
-//! A command is invoked when the proxy hands its block to a node for the first time, whichever connection
-//! it comes on, and has returned when the first answer to it comes out of a node: so every interval holds
-//! the moment at which it took effect, and none is longer than it must be for the client library's sake.
-//! Blocks name their session and sequence and answers their entry; nothing has to be guessed. Never changes
-//! a byte. Next: `judge` for what is made of it.
+//! A command is invoked when the proxy first hands its block to a node, on any connection, and returns with the first
+//! answer from a node. So each interval contains the moment of effect and excludes delays inside the client library.
+//! Blocks carry their session and sequence, and answers their index, so nothing is guessed. Never changes a byte. Next:
+//! `judge`, which checks the history.
 
 use crate::history::{Action, Answer, History, OpenedSession, OperationId, Outcome, StaleRead};
 use crate::oracle::{Rule, Violation};
@@ -22,8 +21,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-/// The queue from which the client library deletes a message that never was, in place of a command that
-/// nobody waits for any more. The command may be under way still, and then either takes effect.
+/// The client library replaces an abandoned command with a delete of a nonexistent message from this queue. If the
+/// command is still in flight, either of the two may take effect.
 const PLACEHOLDER_QUEUE: &str = "-";
 
 /// What was seen of the clients so far.
@@ -32,7 +31,7 @@ pub(super) struct Recorder {
     origin: Instant,
     history: History,
     operations: BTreeMap<(SessionId, Sequence), OperationId>,
-    /// What else was sent as an operation's command: placeholders, and a command that one overtook.
+    /// Other commands sent under an operation's sequence: placeholders, or the original if a placeholder overtook it.
     placeholders: BTreeMap<OperationId, Vec<Command>>,
     /// By session: the client has said that it has the replies below this.
     acknowledged: BTreeMap<SessionId, Sequence>,
@@ -60,7 +59,7 @@ impl Recorder {
         u64::try_from(self.origin.elapsed().as_micros()).expect("runs are short")
     }
 
-    /// A node's process was started so often.
+    /// Records how often a node's process has been started.
     pub(super) fn lives(&mut self, node: u64, lives: u64) {
         self.lives.insert(node, lives);
     }
@@ -72,19 +71,19 @@ impl Recorder {
         }
     }
 
-    /// The first thing that was wrong in itself.
+    /// The first violation found while recording.
     pub(super) fn violation(&self) -> Option<Violation> {
         self.violation.clone()
     }
 
-    /// Operations, and those of them that were answered.
+    /// The numbers of all operations and of answered ones.
     pub(super) fn counts(&self) -> (u64, u64) {
         let operations = &self.history.operations;
         let answered = operations.iter().filter(|it| it.returned_us != u64::MAX).count();
         (operations.len() as u64, answered as u64)
     }
 
-    /// All that was seen, with what was sent in place of commands.
+    /// Takes the history and the placeholders.
     pub(super) fn take(&mut self) -> (History, BTreeMap<OperationId, Vec<Command>>) {
         (std::mem::take(&mut self.history), std::mem::take(&mut self.placeholders))
     }
@@ -93,7 +92,7 @@ impl Recorder {
         Violation::new(Rule::Integrity, self.now_us(), what)
     }
 
-    /// A block goes to a node.
+    /// Records a block sent to a node.
     fn propose(&mut self, client: u64, bytes: &Bytes) -> Result<Purpose, Violation> {
         let block = Block::parse(bytes).map_err(|error| {
             self.integrity(format!("client {client} sends what is no block: {error}"))
@@ -116,7 +115,7 @@ impl Recorder {
         Ok(Purpose::Block { session, first, bytes: bytes.clone() })
     }
 
-    /// A command goes to a node, for the first time or again.
+    /// Records a command or its retry.
     fn note(
         &mut self,
         (client, now_us): (u64, u64),
@@ -130,14 +129,14 @@ impl Recorder {
             return Ok(());
         };
         let Action::Command(first) = &self.history.operations[operation].action else {
-            unreachable!("names are of commands");
+            unreachable!("only commands have a session and sequence");
         };
         let others = self.placeholders.entry(operation).or_default();
         if *first == command || others.contains(&command) {
             return Ok(());
         }
         others.push(command);
-        // A placeholder may overtake its command, on another connection; but there is one command only.
+        // A placeholder may overtake its command on another connection, but only one real command is allowed.
         let known: Vec<&Command> = others.iter().chain([first]).collect();
         if known.iter().filter(|command| !is_placeholder(command)).count() <= 1 {
             return Ok(());
@@ -149,7 +148,7 @@ impl Recorder {
         Err(Violation::new(Rule::Integrity, now_us, what))
     }
 
-    /// A read goes to a node.
+    /// Records a read sent to a node.
     fn ask(&mut self, client: u64, query: &[u8], is_stale: bool) -> Result<Purpose, Violation> {
         let query = Query::decode(query).map_err(|error| {
             self.integrity(format!("client {client} sends what is no query: {error}"))
@@ -159,7 +158,7 @@ impl Recorder {
         Ok(Purpose::Query(self.history.invoke(client, now_us, None, action)))
     }
 
-    /// A node has answered.
+    /// Records a node's answer.
     fn answer(
         &mut self,
         (client, node): (u64, u64),
@@ -190,7 +189,7 @@ impl Recorder {
                 self.history.stale_reads.push(StaleRead { operation, by, log_time });
                 self.conclude_query(operation, at, reply, bodies)
             }
-            // A refusal ends nothing: the client tries again, or does not.
+            // A refusal does not conclude the operation, because the client may retry.
             (_, _) => Ok(()),
         }
     }
@@ -307,7 +306,7 @@ enum Purpose {
         bytes: Bytes,
     },
     Query(OperationId),
-    /// Watches, the end of a session: nothing in the history.
+    /// A request that is not in the history, such as a watch or the closing of a session.
     Other,
 }
 
@@ -338,12 +337,12 @@ impl Conversation {
         }
     }
 
-    /// Bytes go to the node.
+    /// Records bytes sent to the node.
     pub(super) fn asked(&mut self, bytes: &[u8]) {
         self.asked.extend_from_slice(bytes);
         while let Some(frame) = self.take(0) {
             let recorder = Arc::clone(&self.recorder);
-            let mut recorder = recorder.lock().expect("nobody panics with it");
+            let mut recorder = recorder.lock().expect("the lock is not poisoned");
             let Ok(ClientFrame::Call { request, call }) = read_client_frame(&frame) else {
                 continue;
             };
@@ -364,15 +363,15 @@ impl Conversation {
         }
     }
 
-    /// Bytes come from the node.
+    /// Records bytes received from the node.
     pub(super) fn answered(&mut self, bytes: &[u8]) {
         self.answered.extend_from_slice(bytes);
         while let Some(frame) = self.take(1) {
             let recorder = Arc::clone(&self.recorder);
-            let mut recorder = recorder.lock().expect("nobody panics with it");
+            let mut recorder = recorder.lock().expect("the lock is not poisoned");
             let node = self.node;
             if operator::is_told(&frame) {
-                // What time it is, which no rule here is about.
+                // An answer about the time; only its encoding is checked.
                 if let Err(error) = operator::read_told(&frame) {
                     let what = format!("node {node} answers a question with no answer: {error}");
                     let violation = recorder.integrity(what);
@@ -404,7 +403,7 @@ impl Conversation {
     fn take(&mut self, way: usize) -> Option<Frame> {
         let buffer = if way == 0 { &mut self.asked } else { &mut self.answered };
         loop {
-            // Bytes that are no frame end the connection at whoever reads them; nothing follows them.
+            // The receiver closes the connection at a malformed frame, so nothing follows it.
             let frame = take_frame(buffer).ok()??;
             if std::mem::replace(&mut self.has_greeted[way], true) {
                 return Some(frame);

@@ -10,14 +10,14 @@ use crate::trace::{LineSink, NodeState, Party, Role, Sign, Step, What};
 
 /// Characters of a line, at most.
 const LINE_CHARS_MAX: usize = 120;
-/// So many dull things in a row are printed one by one; more are one line.
+/// Up to this many routine events in a row are printed singly; more are folded into one line.
 const UNFOLDED_MAX: usize = 2;
-/// A line is folded over no longer than this, microseconds.
+/// Longest time that one folded line covers, in microseconds.
 const FOLDED_US_MAX: u64 = 500_000;
-/// Characters between what happened to nodes, what was broken, and what clients did.
+/// Indentation step between node events, faults and client operations.
 const INDENT: usize = 18;
 
-/// What a node was last seen to be.
+/// The last known state of a node.
 #[derive(Clone, Copy, Default)]
 struct Lane {
     state: NodeState,
@@ -25,7 +25,7 @@ struct Lane {
 }
 
 impl Lane {
-    /// What stands in its column while nothing happens to it.
+    /// The character in the node's column while nothing happens to it.
     const fn line(self) -> char {
         match (self.is_paused, self.state.role) {
             (_, Role::Down) => ' ',
@@ -37,8 +37,8 @@ impl Lane {
     }
 }
 
-/// Something that went well.
-struct Dull {
+/// A routine event: a commit, a request or an answer.
+struct Routine {
     at_us: u64,
     who: Party,
     what: String,
@@ -48,9 +48,9 @@ struct Dull {
 /// Prints a compact log as the steps of a run come in.
 pub struct Compact {
     lanes: Vec<Lane>,
-    /// Turning points of an instant, until the numbers that go with them are known.
+    /// Major events of the current instant, buffered until the node's new state is known.
     turns: Vec<(u64, u64, Sign, String)>,
-    dull: Vec<Dull>,
+    routine: Vec<Routine>,
     lines: LineSink,
 }
 
@@ -69,7 +69,7 @@ impl Compact {
         );
         lines(head.trim_end());
         let lanes = (0..machines).map(|_| Lane::default()).collect();
-        Self { lanes, turns: Vec::new(), dull: Vec::new(), lines }
+        Self { lanes, turns: Vec::new(), routine: Vec::new(), lines }
     }
 
     /// Takes the next step.
@@ -91,11 +91,11 @@ impl Compact {
             }
             (What::Asks { operation, what }, who) => {
                 let what = format!("#{operation} {what}");
-                self.add_dull(Dull { at_us, who, what, is_answer: false });
+                self.add_routine(Routine { at_us, who, what, is_answer: false });
             }
             (What::IsTold { operation, what }, who) => {
                 let what = format!("#{operation} = {what}");
-                self.add_dull(Dull { at_us, who, what, is_answer: true });
+                self.add_routine(Routine { at_us, who, what, is_answer: true });
             }
             (
                 What::Turn(..)
@@ -117,15 +117,15 @@ impl Compact {
         self.print_turns();
         if state.commit > before.commit && state.life == before.life {
             let (who, what) = (Party::Node(node), format!("commits {}", state.commit));
-            self.add_dull(Dull { at_us, who, what, is_answer: false });
+            self.add_routine(Routine { at_us, who, what, is_answer: false });
         }
     }
 
-    fn add_dull(&mut self, dull: Dull) {
-        if self.dull.first().is_some_and(|first| dull.at_us - first.at_us > FOLDED_US_MAX) {
+    fn add_routine(&mut self, routine: Routine) {
+        if self.routine.first().is_some_and(|first| routine.at_us - first.at_us > FOLDED_US_MAX) {
             self.fold_up();
         }
-        self.dull.push(dull);
+        self.routine.push(routine);
     }
 
     fn print_turns(&mut self) {
@@ -141,26 +141,26 @@ impl Compact {
         }
     }
 
-    /// Prints what went well since the last line: a few things one by one, more in one line.
+    /// Prints the buffered routine events: a few singly, more as one line.
     fn fold_up(&mut self) {
-        let dull = std::mem::take(&mut self.dull);
-        let Some(last) = dull.last() else { return };
-        if dull.len() <= UNFOLDED_MAX {
-            for Dull { at_us, who, what, .. } in &dull {
+        let routine = std::mem::take(&mut self.routine);
+        let Some(last) = routine.last() else { return };
+        if routine.len() <= UNFOLDED_MAX {
+            for Routine { at_us, who, what, .. } in &routine {
                 let sign = matches!(who, Party::Node(_)).then_some(Sign::Commits);
                 self.print(*at_us, who, sign, what);
             }
             return;
         }
-        let has_committed = |node: u64| dull.iter().any(|one| one.who == Party::Node(node));
+        let has_committed = |node: u64| routine.iter().any(|one| one.who == Party::Node(node));
         let columns = |(node, lane): (u64, &Lane)| {
             let sign = if has_committed(node) { Sign::Commits.meaning().0 } else { lane.line() };
             format!("{sign:>3}")
         };
         let columns: String = (1..).zip(&self.lanes).map(columns).collect();
         let ahead = self.lanes.iter().map(|lane| lane.state).max_by_key(|state| state.commit);
-        let told = dull.iter().filter(|one| one.is_answer).count();
-        let asked = dull.iter().filter(|one| !matches!(one.who, Party::Node(_))).count() - told;
+        let told = routine.iter().filter(|one| one.is_answer).count();
+        let asked = routine.iter().filter(|one| !matches!(one.who, Party::Node(_))).count() - told;
         let clients = format!("{asked} asked, {told} told");
         let clients = if asked + told == 0 { String::new() } else { clients };
         let numbers = numbers(&ahead.unwrap_or_default());
@@ -207,7 +207,7 @@ impl Compact {
 }
 
 impl Drop for Compact {
-    /// A run may end at any step.
+    /// Prints the buffered events, because a run may end at any step.
     fn drop(&mut self) {
         self.fold_up();
         self.print_turns();

@@ -1,4 +1,4 @@
-//! What people read of a run: the compact log, and a page that shows it.
+//! Readable views of a run: the compact log and an HTML page.
 //!
 //! Owns neither the run nor its steps. [`compact`] is printed as the run goes on, [`recording`] keeps
 //! what a page needs of it, and [`page()`] writes that into one self-contained file.
@@ -16,17 +16,17 @@ use recording::Recording;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-/// How a world runs a scenario for whoever reads the trace.
+/// Runs a scenario in some world and writes to the given trace.
 pub type Traced = fn(&Scenario, Trace) -> Outcome;
 
-/// Without a violation there is most to see shortly after the last election, microseconds.
+/// Without a violation, the page focuses on this many microseconds after the last election.
 const AFTER_ELECTION_US: u64 = 20_000;
 
-/// Runs a scenario and writes a page about it. It runs twice: once to learn which moment matters, and
-/// once to keep what is around that.
+/// Runs a scenario and renders its page. It runs twice: to find the moment to focus on, and to record the steps around
+/// it.
 ///
 /// # Panics
-/// If a reader of the trace does.
+/// If a reader of the trace panics.
 #[must_use]
 pub fn report(scenario: &Scenario, caption: &Caption, traced: Traced) -> (Outcome, String) {
     let elected_us = Arc::new(AtomicU64::new(0));
@@ -38,7 +38,7 @@ pub fn report(scenario: &Scenario, caption: &Caption, traced: Traced) -> (Outcom
     });
     let focus_us = match &first.verdict {
         Verdict::Ok => elected_us.load(Ordering::Relaxed) + AFTER_ELECTION_US,
-        // A rule over the whole log knows no moment: then it is the end.
+        // A violation over the whole log has no time; the focus is then the end of the run.
         Verdict::Safety(violation) | Verdict::Liveness(violation) if violation.at_us > 0 => {
             violation.at_us
         }
@@ -47,9 +47,9 @@ pub fn report(scenario: &Scenario, caption: &Caption, traced: Traced) -> (Outcom
     let recording = Arc::new(Mutex::new(Recording::new(scenario.machines(), focus_us)));
     let reader = recording.clone();
     let outcome = run(scenario, traced, move |step| {
-        reader.lock().expect("nobody panics while reading").read(step);
+        reader.lock().expect("the lock is not poisoned").read(step);
     });
-    let recording = recording.lock().expect("nobody panics while reading").clone();
+    let recording = recording.lock().expect("the lock is not poisoned").clone();
     let page = page(caption, &outcome, recording);
     (outcome, page)
 }

@@ -1,7 +1,7 @@
-//! Writes a run as one HTML file, which needs nothing else to be read.
+//! Renders a run as one self-contained HTML file.
 //!
-//! Owns how the data gets into the template `page.html`; what is made of them is in there. Nothing that
-//! comes from a run is markup: it goes in as JSON in which no `<` is left, and comes out as text.
+//! Owns the insertion of data into the template `page.html`, which displays it. Data from a run never becomes markup:
+//! it is embedded as JSON with every `<` escaped, and displayed as text.
 
 use super::recording::Recording;
 use crate::outcome::{Outcome, Verdict};
@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde_json::json;
 
 const TEMPLATE: &str = include_str!("page.html");
-/// Where the data goes.
+/// The template's placeholder for the data.
 const PLACE: &str = "{{RUN}}";
 
 /// What a page says besides the steps of a run.

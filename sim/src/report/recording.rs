@@ -1,19 +1,19 @@
 //! Keeps what a page needs of a run, however long it was.
 //!
-//! Owns the choice: all turning points and faults, the operations nearest to the moment that matters, and
-//! every message and number in a window around it. What is left out is counted. Next: [`page`](mod@super::page).
+//! Owns the selection: major events and faults, the operations nearest to the focus, and every message and state change
+//! in a window around it. Omitted items are counted. Next: [`page`](mod@super::page).
 
 use crate::trace::{NodeState, Party, Role, Sign, Step, What};
 use serde::Serialize;
 use std::collections::{BTreeSet, VecDeque};
 
-/// Steps of the window.
+/// Limit on steps in the window.
 const STEPS_MAX: usize = 11_000;
-/// Of these, up to the moment that matters; what they leave is for those after it.
+/// Limit on steps up to the focus; the rest of the window is for later steps.
 const STEPS_BEFORE_MAX: usize = 9_000;
-/// Turning points and faults.
+/// Limit on major events and faults.
 const TURNS_MAX: usize = 6_000;
-/// Operations of clients.
+/// Limit on client operations.
 const OPERATIONS_MAX: usize = 4_000;
 
 /// An operation as its client sees it.
@@ -21,22 +21,22 @@ const OPERATIONS_MAX: usize = 4_000;
 pub struct Operation {
     /// Its ordinal in the history.
     pub operation: usize,
-    /// Whose.
+    /// The client that made the request.
     pub who: Party,
     /// What was asked for.
     pub what: String,
-    /// When.
+    /// Time of the request, in microseconds.
     pub asked_us: u64,
     /// When it was answered, if it was.
     pub told_us: Option<u64>,
-    /// With what.
+    /// The answer in words; empty if there was none.
     pub answer: String,
 }
 
 /// A run, as far as a page shows it.
 #[derive(Clone, Debug, Serialize)]
 pub struct Recording {
-    /// The moment that matters, microseconds.
+    /// The moment that the page focuses on, in microseconds.
     pub focus_us: u64,
     /// When the last step was.
     pub end_us: u64,
@@ -44,17 +44,16 @@ pub struct Recording {
     pub turns: VecDeque<Step>,
     /// Operations of clients.
     pub operations: Vec<Operation>,
-    /// The numbers of the nodes when the window begins.
+    /// The state of each node at the start of the window.
     pub before: Vec<NodeState>,
     /// Everything in the window.
     pub steps: VecDeque<Step>,
-    /// What there was besides: steps before and after the window, turning points, operations.
+    /// Counts of omitted items: steps before the window, steps after it, major events, operations.
     pub left_out: [u64; 4],
 }
 
 impl Recording {
-    /// Of `machines` nodes; most is kept of what is around `focus_us`, or at the end if the run never
-    /// gets there.
+    /// A recording of `machines` nodes with its window around `focus_us`, or at the end if the run ends earlier.
     #[must_use]
     pub fn new(machines: u64, focus_us: u64) -> Self {
         Self {
@@ -116,7 +115,7 @@ impl Recording {
         }
     }
 
-    /// What a step before the window has made of a node, the window begins with.
+    /// Applies a step that drops out of the window to the window's initial state.
     fn forget(&mut self, step: &Step) {
         let Party::Node(node) = step.who else { return };
         let Some(before) = usize::try_from(node - 1).ok().and_then(|at| self.before.get_mut(at))
@@ -130,8 +129,7 @@ impl Recording {
         }
     }
 
-    /// Keeps of the operations those that a violation is about, and those nearest to the moment that
-    /// matters. To be called once, at the end.
+    /// Keeps the operations involved in a violation and those nearest to the focus. Call it once, at the end.
     pub fn choose_operations(&mut self, about: &[usize]) {
         let about: BTreeSet<usize> = about.iter().copied().collect();
         let distance = |one: &Operation| {

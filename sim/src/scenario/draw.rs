@@ -61,8 +61,8 @@ impl Scenario {
         scenario
     }
 
-    /// Very many clients, in every fifteenth scenario. Together they ask hardly more than a few would, so that
-    /// the run does not take much longer; but each asks a few times.
+    /// Gives one scenario in fifteen very many clients. The total request rate hardly rises, so the run stays short,
+    /// but each client makes a few requests.
     fn draw_crowd(&mut self, stream: &mut Stream) {
         if !stream.one_in(15) {
             return;
@@ -74,8 +74,7 @@ impl Scenario {
         workload.clients = clients;
     }
 
-    /// Bodies up to the usual limit in every fifteenth scenario, and in others a limit that is as low as the
-    /// workload bears.
+    /// One scenario in fifteen gets bodies up to the default limit; four get the lowest limit that the workload allows.
     fn draw_body_limit(&mut self, stream: &mut Stream) {
         let workload = &mut self.workload;
         match stream.weighted(&[1, 4, 10]) {
@@ -110,9 +109,8 @@ impl Scenario {
         }
     }
 
-    /// Minutes in which little happens: leases, delays, dedup windows and sessions end by the clock alone,
-    /// ticks are what moves log time on, and a node may be away for longer than anybody remembers it. The
-    /// members are far apart and patient.
+    /// A quiet run of minutes with long timeouts: leases, delays, dedup windows and sessions expire by time alone,
+    /// ticks advance log time, and a node may be down for a very long time.
     fn into_vigil(mut self) -> Self {
         let mut stream = Stream::new(self.seed, "vigil");
         self.faults_ms = stream.between(100_000, 600_000);
@@ -131,10 +129,9 @@ impl Scenario {
         self
     }
 
-    /// One election after the other: what tells a right consensus from a nearly right one is decided
-    /// where logs differ, and logs differ where leaders fall while their entries are on their way. So
-    /// entries go out one by one over a network that is slow compared with the election timeout, and
-    /// whoever leads is struck before it has caught its breath.
+    /// A storm of elections. Subtle consensus bugs show when logs diverge, and logs diverge when leaders fail with
+    /// entries in flight. So entries are sent one by one over a network that is slow compared with the election
+    /// timeout, and each leader is struck soon after its election.
     fn into_storm(mut self) -> Self {
         let mut stream = Stream::new(self.seed, "storm");
         self.nodes = stream.pick(&[3, 3, 5]);
@@ -170,7 +167,7 @@ impl Scenario {
         self
     }
 
-    /// One leader after the other is deposed and does not notice, while clients look everywhere.
+    /// Successive leaders are deposed without noticing, while clients read from all nodes.
     fn into_delusion(mut self) -> Self {
         let mut stream = Stream::new(self.seed, "delusion");
         self.nodes = stream.pick(&[3, 3, 5]);
@@ -184,7 +181,7 @@ impl Scenario {
         self.workload.request_timeout_ms = stream.pick(&[50, 150, 300]);
         self.workload.mix = Mix { get: 10, browse: 20, list: 20, ..self.workload.mix };
         if stream.one_in(2) {
-            // A leader with a lease that hands over does not notice either, if it is cut off just then.
+            // The same happens to a leader with a read lease that is cut off during a transfer.
             self.engine.lease_drift_ppm = Some(LEASE_DRIFT_PPM);
             self.admin.pause_ms = 50;
             self.workload.read_here_ppm = 0;
@@ -195,7 +192,8 @@ impl Scenario {
         self
     }
 
-    /// Disks that decay, misplace, lie and vanish, in every second scenario where a minority can be spared.
+    /// Adds decay, misdirected writes, lying syncs and vanishing disks to half of the scenarios with at least three
+    /// nodes and no operator.
     fn with_damage(mut self) -> Self {
         let mut stream = Stream::new(self.seed, "damage");
         if self.nodes < 3 || self.admin.pause_ms > 0 || !stream.one_in(2) {
@@ -207,9 +205,9 @@ impl Scenario {
         self
     }
 
-    /// Disks that do not bring what they hold, and files beside the log that decay, in every third of them.
-    /// Little is held in memory, so that much is read; and in every second one nothing else breaks, so that
-    /// the others have what is lost.
+    /// Adds unreadable sectors, and decay of files other than the log, to a third of the scenarios with at least three
+    /// nodes and no operator. A small cache forces many reads. Half of them have no other faults, so that peers hold
+    /// the damaged entries.
     fn with_bad_sectors(mut self) -> Self {
         let mut stream = Stream::new(self.seed, "bad sectors");
         if self.nodes < 3 || self.admin.pause_ms > 0 || !stream.one_in(3) {
@@ -226,13 +224,13 @@ impl Scenario {
     }
 }
 
-/// Clients that are a crowd.
+/// Smallest number of clients that counts as a crowd.
 const CROWD_MIN: u64 = 50;
 /// Longer bodies are drawn in few scenarios, bytes.
 const LONG_BODY_BYTES: u32 = 100_000;
-/// Operations of all clients together where bodies are that long, about.
+/// Approximate total number of operations in a scenario with the longest bodies.
 const LARGE_OPERATIONS: u64 = 200;
-/// Lowest limit of bodies: that of the probe fits, which asks whether a repaired cluster serves anybody.
+/// Lowest body limit: the size of the probe's message, which must still fit.
 const BODY_LIMIT_MIN: u32 = 16;
 
 /// Time for a slow node to catch up over a drawn network, and for leases to run out.
@@ -249,11 +247,11 @@ fn draw_churn(stream: &mut Stream) -> (u64, Admin) {
     (stream.between(0, 4), Admin { pause_ms })
 }
 
-/// A lease is safe as long as no two clocks differ in speed by more than this, in a million.
+/// A lease is safe as long as no two clocks differ in speed by more than this, in parts per million.
 const LEASE_DRIFT_PPM: u32 = 50_000;
 fn draw_engine(stream: &mut Stream) -> EngineSettings {
     let mut engine = EngineSettings::default();
-    // A small bound makes its behaviour frequent; each is drawn on its own.
+    // Small limits are hit often. Each is drawn independently.
     if stream.one_in(3) {
         engine.election_timeout_ms = stream.between(100, 1_000);
         engine.heartbeat_interval_ms = (engine.election_timeout_ms / stream.between(5, 10)).max(1);
@@ -298,7 +296,7 @@ fn draw_engine(stream: &mut Stream) -> EngineSettings {
     engine
 }
 
-/// Ways are spread unevenly only if the longest ordinary one is no longer than this, microseconds.
+/// Latency gets a non-uniform distribution only if `latency_us_max` is at most this.
 const UNEVEN_LATENCY_US_MAX: u64 = 10_000;
 
 fn draw_network(stream: &mut Stream) -> Network {
@@ -340,8 +338,7 @@ fn draw_poor_links(stream: &mut Stream, nodes: u64) -> Vec<PoorLink> {
     links.collect()
 }
 
-/// A poor link may also double and hold up what the others bring once and in time, and spread its ways in
-/// a manner of its own.
+/// A poor link may also duplicate and delay messages, and have its own latency distribution.
 fn draw_poor_ways(stream: &mut Stream, network: &mut Network) {
     for link in &mut network.poor_links {
         if stream.one_in(3) {
@@ -400,7 +397,7 @@ fn draw_workload(stream: &mut Stream) -> Workload {
             }
         }
     }
-    // Queues with limits, and receivers that do not cope.
+    // Queues with limits, and receivers that often nack.
     if stream.one_in(3) {
         mix.configure = stream.pick(&[1, 2, 5]);
         mix.nack = mix.nack.max(10);

@@ -1,7 +1,7 @@
 //! What can be done to a cluster.
 //!
-//! Owns the list of faults and their names in scenario files. Never does any of it: that is each
-//! world's. Next: `draw` for which come when.
+//! Owns the list of faults and their names in scenario files. Never injects them: each world does that. Next: `plan`
+//! for their schedule.
 
 use crate::damage::Decay;
 use serde::{Deserialize, Serialize};
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 pub struct TimedFault {
     /// Milliseconds from the start, below [`Scenario::faults_ms`](super::Scenario::faults_ms).
     pub at_ms: u64,
-    /// What happens.
+    /// The fault to inject.
     #[serde(flatten)]
     pub fault: Fault,
 }
@@ -26,75 +26,72 @@ pub enum Fault {
         /// Nodes on one side.
         group: Vec<u64>,
     },
-    /// One node is not heard by another; the way back works.
+    /// Cuts a link in one direction only.
     OneWay {
-        /// Who is not heard.
+        /// The sender whose messages do not arrive.
         from: u64,
-        /// By whom.
+        /// The receiver that misses them.
         to: u64,
     },
     /// Two nodes don't hear each other.
     CutPair {
-        /// One.
+        /// The node at one end of the link.
         one: u64,
-        /// The other.
+        /// The node at the other end.
         other: u64,
     },
     /// The other nodes fall into two halves, by their ids, which don't hear each other; this node
     /// hears, and is heard by, both.
     Bridge {
-        /// Who stands between them.
+        /// The node that connects the halves.
         node: u64,
     },
     /// Each node hears only the ones before and after it.
     Chain {
-        /// The nodes from end to end; others are as they were.
+        /// The nodes in chain order; other nodes are unaffected.
         nodes: Vec<u64>,
     },
-    /// What a node hears from others comes late, as behind a queue that fills up: the delay grows by
-    /// as much as time passes, up to `by_ms`. What it says arrives as before.
+    /// Delays a node's incoming messages, like a queue that fills up: the delay grows as fast as time passes, up to
+    /// `by_ms`. Outgoing messages are unaffected.
     Lag {
-        /// Which.
+        /// The id of the affected node.
         node: u64,
-        /// At most so late, milliseconds.
+        /// Longest delay, in milliseconds.
         by_ms: u64,
-        /// Over after this, milliseconds; what is under way still comes late.
+        /// Duration in milliseconds; messages in flight at the end still arrive late.
         for_ms: u64,
     },
-    /// Whoever leads at that time is struck, and recovers by itself. Nothing happens while nobody
-    /// leads. What goes wrong around an election goes wrong here.
+    /// Strikes the current leader for a while, to provoke bugs around elections. Has no effect without a leader.
     StrikeLeader {
-        /// How.
+        /// The fault that strikes the leader.
         blow: Blow,
         /// For how long, milliseconds.
         for_ms: u64,
     },
     /// All links of a node work again, and without lag.
     Rejoin {
-        /// Which.
+        /// The id of the affected node.
         node: u64,
     },
     /// A node hears nobody, but is heard.
     Deafen {
-        /// Which.
+        /// The id of the affected node.
         node: u64,
     },
     /// A node hears everybody, but is not heard.
     Mute {
-        /// Which.
+        /// The id of the affected node.
         node: u64,
     },
-    /// Clients don't reach a node, nor it them.
+    /// Cuts the links between a node and all clients.
     HideFromClients {
-        /// Which.
+        /// The id of the affected node.
         node: u64,
     },
-    /// Waits for leaders to come to certain points, one after the other. Each is cut off from the
-    /// other nodes in that instant, and all other links work again. Elections that follow one
-    /// another closely, with little replicated in between, are where Raft is won or lost (§5.4.2,
-    /// Figure 8).
+    /// Waits for a leader to reach each moment in turn, then isolates that leader and repairs all other links.
+    /// Elections in quick succession, with little replicated in between, are Raft's hardest case (§5.4.2, Figure 8).
     Ambush {
-        /// The points, the first one first.
+        /// The moments to wait for, in order.
         moments: Vec<Moment>,
         /// Whether the followers lose power in the same instant and are back at once, and the network
         /// repeats what nodes sent lately.
@@ -102,134 +99,131 @@ pub enum Fault {
     },
     /// All links work again.
     Heal,
-    /// The power goes: the process is gone, and of what was not synced anything may be.
+    /// A power failure: the process dies, and any unsynced write may be dropped.
     Crash {
-        /// Which.
+        /// The id of the affected node.
         node: u64,
     },
-    /// The power goes while the node writes: of its next disk job that writes, so many operations are
-    /// done, and nothing after them. If the job has no more, it is done, and nobody hears of it.
+    /// A power failure during the node's next write job, after `operations` of its operations. If the job has no more
+    /// than that, it completes, but the node never learns of it.
     CrashAtWrite {
-        /// Which.
+        /// The id of the affected node.
         node: u64,
         /// How many of the job's operations are done.
         operations: u64,
-        /// It comes back after this, milliseconds.
+        /// Time until the restart, in milliseconds.
         for_ms: u64,
     },
     /// All nodes lose power in the same instant.
     CrashAll,
     /// The process is killed and the machine lives: all that was written stays.
     Kill {
-        /// Which.
+        /// The id of the affected node.
         node: u64,
     },
     /// A crashed node comes back.
     Restart {
-        /// Which.
+        /// The id of the affected node.
         node: u64,
     },
-    /// The process stands still (SIGSTOP); its clocks go on, and what arrives waits.
+    /// Stops the process (SIGSTOP). Its clocks keep running and its inputs queue up.
     Pause {
-        /// Which.
+        /// The id of the affected node.
         node: u64,
     },
-    /// It goes on.
+    /// Resumes a paused process.
     Resume {
-        /// Which.
+        /// The id of the affected node.
         node: u64,
     },
-    /// Each turn of a node's loop takes this much longer from now on: too little processor, or too much
-    /// to do.
+    /// Slows down each turn of a node's loop, as CPU starvation or overload does.
     TurnSlow {
-        /// Which.
+        /// The id of the affected node.
         node: u64,
-        /// Microseconds on top; 0 for as before.
+        /// Extra microseconds per turn; 0 ends the fault.
         by_us: u64,
     },
-    /// The time server that these nodes follow tells a false time, and they all take it.
+    /// A time server reports a wrong time, and its clients adopt it.
     TimeServer {
-        /// Who follows it.
+        /// The nodes that follow the server.
         nodes: Vec<u64>,
-        /// Ahead of true time, or behind if negative, milliseconds; 0 for the truth.
+        /// Offset from true time in milliseconds, negative if behind; 0 ends the fault.
         by_ms: i64,
-        /// They get there by running so much faster or slower, in a million, as daemons do that never let
-        /// a clock jump; at once if it is 0.
+        /// The rate at which the clocks slew to that time, in parts per million; 0 makes them jump.
         slew_ppm: u32,
     },
     /// The wall clock jumps.
     ClockJump {
-        /// Whose.
+        /// The id of the affected node.
         node: u64,
         /// Ahead, or back if negative, milliseconds.
         by_ms: i64,
     },
     /// Both clocks run at another rate than true time.
     ClockRate {
-        /// Whose.
+        /// The id of the affected node.
         node: u64,
-        /// Too fast, or too slow if negative, in a million; above -1,000,000.
+        /// Too fast, or too slow if negative, in parts per million; above -1,000,000.
         ppm: i64,
     },
     /// The wall clock stands still.
     ClockFreeze {
-        /// Whose.
+        /// The id of the affected node.
         node: u64,
     },
     /// The wall clock tells true time again.
     ClockRepair {
-        /// Whose.
+        /// The id of the affected node.
         node: u64,
     },
     /// Disk jobs take this much longer from now on.
     DiskSlow {
-        /// Whose.
+        /// The id of the affected node.
         node: u64,
-        /// Microseconds on top; 0 for as before.
+        /// Extra microseconds; 0 ends the fault.
         by_us: u64,
     },
     /// The next write or sync fails.
     DiskError {
-        /// Whose.
+        /// The id of the affected node.
         node: u64,
     },
     /// Next to no space is left. A write that needs more writes what fits, and fails.
     DiskFull {
-        /// Whose.
+        /// The id of the affected node.
         node: u64,
-        /// So many bytes may still be written.
+        /// This many bytes may still be written.
         #[serde(default)]
         room_bytes: u64,
     },
     /// There is space again.
     DiskFree {
-        /// Whose.
+        /// The id of the affected node.
         node: u64,
     },
     /// Durable bytes decay, if the [`atlas`](crate::atlas) allows it.
     DiskRot {
-        /// Whose.
+        /// The id of the affected node.
         node: u64,
-        /// How.
+        /// The kind of damage.
         how: Decay,
     },
-    /// A write lands elsewhere: the first one from now on for which the [`atlas`](crate::atlas) allows it.
+    /// Misdirects the next write for which the [`atlas`](crate::atlas) allows it.
     DiskMisdirect {
-        /// Whose.
+        /// The id of the affected node.
         node: u64,
     },
-    /// Syncs say that they are done and do nothing from now on, or are honest again. The power of such a
-    /// machine fails only when the [`atlas`](crate::atlas) allows it; otherwise its process is killed.
+    /// Starts or stops syncs reporting success without doing anything. Such a machine loses power only if the
+    /// [`atlas`](crate::atlas) allows it; otherwise its process is killed.
     DiskLies {
-        /// Whose.
+        /// The id of the affected node.
         node: u64,
-        /// Whether they lie.
+        /// True starts the fault, false ends it.
         lies: bool,
     },
-    /// The power goes, and another disk is in the machine when it comes back: an empty one. If the
-    /// [`atlas`](crate::atlas) allows it.
+    /// The machine goes down and its disk is replaced with an empty one, if the [`atlas`](crate::atlas) allows it.
     DiskVanish {
-        /// Whose.
+        /// The id of the affected node.
         node: u64,
     },
 }
@@ -262,15 +256,14 @@ pub enum Blow {
     Pause,
     /// Cut off from all nodes, but not from clients.
     Isolate,
-    /// Cut off from all nodes, and crashed when half of the time is over: what it wrote meanwhile nobody
-    /// else has.
+    /// Cut off from all nodes, and crashed at half time, with entries that no other node has.
     IsolateAndCrash,
     /// As [`Fault::Deafen`].
     Deafen,
     /// As [`Fault::Mute`].
     Mute,
-    /// It hears ever later, and when it lags by half of the time it falls mute. The others elect
-    /// another leader, and it goes on hearing that it leads for the other half.
+    /// Incoming messages lag more and more, and at half time the leader is muted. The others elect a new leader, while
+    /// delayed responses keep confirming the old one for the second half.
     Delude,
 }
 
@@ -308,7 +301,7 @@ impl Blow {
     }
 }
 
-/// What nodes do that follow a time server: each step with its time from now, milliseconds.
+/// The clock faults by which nodes follow a time server, each with its delay in milliseconds.
 #[must_use]
 pub fn follow_time_server(nodes: &[u64], by_ms: i64, slew_ppm: u32) -> Vec<(u64, Fault)> {
     let mut steps = Vec::new();

@@ -1,7 +1,7 @@
 //! Which build each node runs, as far as it matters to the others: the level that it speaks.
 //!
-//! Owns what a seed draws of this: clusters of one build, old or new, and clusters whose nodes are replaced one after
-//! another while they run, or now and then go back. See `engine::agreement`. Next: `plan` for the restarts.
+//! Owns the random choice of builds: all old, all new, a rolling upgrade, or occasional downgrades. See
+//! `engine::agreement`. Next: `plan` for the restarts.
 
 use super::{Fault, Scenario, TimedFault};
 use crate::streams::Stream;
@@ -28,7 +28,7 @@ impl Scenario {
             0 => Builds::New,
             1 => Builds::Old,
             2 => Builds::Rising,
-            // A node that is removed holds nobody back.
+            // The operator might remove the old node, which would let the level rise.
             _ if self.admin.pause_ms > 0 => Builds::Rising,
             _ => Builds::HeldBack,
         }
@@ -68,8 +68,8 @@ impl Scenario {
         self
     }
 
-    /// In every fifth scenario nodes are away for less time than some messages are on their way: what was said to an
-    /// earlier life of a process, or answers it, comes to a later one.
+    /// One scenario in five has restarts that are faster than some messages, so a process receives messages and
+    /// responses meant for its earlier life.
     pub(super) fn with_quick_restarts(mut self) -> Self {
         let mut stream = Stream::new(self.seed, "quick restarts");
         if !stream.one_in(5) {

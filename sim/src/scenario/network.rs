@@ -1,7 +1,7 @@
 //! The network that a scenario describes.
 //!
-//! Owns how long ways are. Never decides what happens to a message: that is each world's. Next:
-//! `lockstep::network`, `madsim::rough`.
+//! Owns the latency distributions. Never decides what happens to a message: each world does that. Next:
+//! `lockstep::network`, `madsim::tcp_faults`.
 
 use crate::streams::Stream;
 use serde::{Deserialize, Serialize};
@@ -10,19 +10,19 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Network {
-    /// Shortest way, microseconds.
+    /// Lowest one-way latency, in microseconds.
     pub latency_us_min: u64,
-    /// Longest ordinary way; a range reorders.
+    /// Highest ordinary latency. If it is above the lowest, messages get reordered.
     pub latency_us_max: u64,
-    /// How ways are spread between the two, and beyond.
+    /// The latency distribution; some shapes exceed `latency_us_max`.
     pub shape: Shape,
-    /// Probability that a message is lost, in a million.
+    /// Probability that a message is lost, in parts per million.
     pub loss_ppm: u32,
     /// Probability that a message comes twice.
     pub duplicate_ppm: u32,
     /// Probability that a message, or its copy, is held up.
     pub straggler_ppm: u32,
-    /// For how long at most, microseconds.
+    /// Longest extra delay of a straggler, in microseconds.
     pub straggler_us_max: u64,
     /// Whether messages between nodes are encoded and decoded on the way.
     pub encode: bool,
@@ -31,18 +31,18 @@ pub struct Network {
     pub poor_links: Vec<PoorLink>,
 }
 
-/// How the lengths of ways are spread.
+/// A latency distribution.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Shape {
-    /// All lengths between the shortest and the longest are as likely.
+    /// Uniform between the lowest and the highest latency.
     #[default]
     Uniform,
-    /// Half of the ways are within a quarter of the range, half of the others within the next quarter, and
-    /// so on, also beyond the longest.
+    /// Half of the latencies fall in the first quarter of the range, half of the rest in the next quarter, and so on,
+    /// even beyond the range.
     Exponential,
-    /// One way in sixteen takes ten to twenty times as long as the longest of the others: a slow path, or a
-    /// packet that had to be sent again.
+    /// One message in sixteen takes 10 to 20 times the highest ordinary latency, as on a slow path or after a
+    /// retransmission.
     Bimodal,
 }
 
@@ -50,21 +50,21 @@ pub enum Shape {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PoorLink {
-    /// From this node.
+    /// The sending node.
     pub from: u64,
-    /// To this one.
+    /// The receiving node.
     pub to: u64,
-    /// Ways take so many times as long.
+    /// Factor by which the latency is multiplied.
     pub slower: u64,
-    /// Probability that a message is lost here, in a million, besides the network's own.
+    /// Additional probability of loss, in parts per million.
     pub loss_ppm: u32,
-    /// Probability that it comes twice, besides the network's own.
+    /// Additional probability of duplication, in parts per million.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub duplicate_ppm: u32,
-    /// Probability that it, or its copy, is held up, besides the network's own; for as long at most as there.
+    /// Additional probability that a message or its copy is delayed, by up to [`Network::straggler_us_max`].
     #[serde(default, skip_serializing_if = "is_zero")]
     pub straggler_ppm: u32,
-    /// How ways are spread here, if not as everywhere.
+    /// The link's latency distribution, if it differs from the network's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shape: Option<Shape>,
 }
@@ -75,13 +75,13 @@ const fn is_zero(ppm: &u32) -> bool {
 }
 
 impl PoorLink {
-    /// One that is as good as the others.
+    /// A link that is no worse than the others.
     #[must_use]
     pub const fn calm(from: u64, to: u64) -> Self {
         Self { from, to, slower: 1, loss_ppm: 0, duplicate_ppm: 0, straggler_ppm: 0, shape: None }
     }
 
-    /// The same way, on which nothing is left to chance but how long it takes.
+    /// The same latency, without loss, duplication or stragglers.
     #[must_use]
     pub const fn without_fates(self) -> Self {
         Self { slower: self.slower, shape: self.shape, ..Self::calm(self.from, self.to) }
@@ -105,7 +105,7 @@ impl Default for Network {
 }
 
 impl Network {
-    /// How long a way takes, microseconds; on a link that is worse than the others, if `poor` is one.
+    /// Draws a one-way latency in microseconds, for the `poor` link if one is given.
     pub fn draw_way_us(&self, poor: Option<&PoorLink>, stream: &mut Stream) -> u64 {
         let shape = poor.and_then(|link| link.shape).unwrap_or(self.shape);
         poor.map_or(1, |link| link.slower) * self.draw_usual_way_us(shape, stream)
@@ -116,7 +116,7 @@ impl Network {
         match shape {
             Shape::Uniform => stream.between(min, max),
             Shape::Exponential => {
-                // In whole numbers: a logarithm may differ from machine to machine.
+                // Integer arithmetic, because floating-point logarithms may differ between machines.
                 let quarter = (max - min).div_ceil(4);
                 let quarters = u64::from(stream.next_u64().leading_zeros());
                 min + quarters * quarter + stream.between(0, quarter)
@@ -126,7 +126,7 @@ impl Network {
         }
     }
 
-    /// Whether ways are not all of one length or another between the shortest and the longest.
+    /// Whether one uniform latency range is not enough to describe this network.
     #[must_use]
     pub fn is_uneven(&self) -> bool {
         self.shape != Shape::Uniform || self.straggler_ppm > 0 || !self.poor_links.is_empty()

@@ -7,10 +7,9 @@ use super::{Blow, Fault, Moment, Scenario, TimedFault};
 use crate::damage::Decay;
 use crate::streams::Stream;
 
-/// Speeds of clocks, too fast by so much in a million.
+/// Clock drifts, in parts per million.
 const CLOCK_RATES_PPM: [i64; 6] = [-200_000, -20_000, -500, 500, 20_000, 200_000];
-/// The same where there are leases: no second of one differs from one of another by more than the
-/// bound.
+/// Clock drifts for runs with read leases: any two differ by less than the lease's drift bound.
 const LEASED_CLOCK_RATES_PPM: [i64; 4] = [-20_000, -500, 500, 20_000];
 
 /// What can be broken; each seed draws its own subset.
@@ -131,7 +130,7 @@ impl FaultPlan {
         self.in_order()
     }
 
-    /// Whoever hands leadership over is cut off as it says so, and comes back.
+    /// Repeatedly isolates a leader just as it begins a transfer, and reconnects it later.
     pub(super) fn draw_lost_transfers(mut self) -> Vec<TimedFault> {
         let timeout_ms = self.election_timeout_ms;
         let mut at_ms = 3 * timeout_ms;
@@ -165,7 +164,7 @@ impl FaultPlan {
                 0 => {
                     let how = self.stream.pick(&Decay::SILENT);
                     self.add(at_ms, Fault::DiskRot { node, how });
-                    // Now and then nobody looks before the damaged bytes are read.
+                    // Sometimes there is no restart, so the damage stays unnoticed until the bytes are read.
                     if !self.stream.one_in(3) {
                         self.add(at_ms, Fault::Kill { node });
                         self.add(until_ms, Fault::Restart { node });
@@ -192,7 +191,7 @@ impl FaultPlan {
         self.in_order()
     }
 
-    /// Mostly a process finds out in the middle of its work; now and then one that starts does.
+    /// Usually a running process finds the damage; sometimes recovery does.
     pub(super) fn draw_bad_sectors(mut self) -> Vec<TimedFault> {
         let mean_pause_ms = self.stream.pick(&[100, 300, 1_000, 3_000]);
         let mut at_ms = self.stream.between(0, 2 * mean_pause_ms);
@@ -247,7 +246,7 @@ impl FaultPlan {
                 self.add(until_ms, Fault::Restart { node });
             }
             FaultClass::CrashesInWrites => {
-                // Few jobs have more operations: a snapshot that is saved, segments that go.
+                // Few jobs have more operations: only saving a snapshot or deleting segments.
                 let operations = self.stream.skewed(0, 8);
                 let for_ms = until_ms - at_ms;
                 self.add(at_ms, Fault::CrashAtWrite { node, operations, for_ms });
@@ -338,7 +337,7 @@ impl FaultPlan {
         self.add(at_ms + count * 4 * self.election_timeout_ms, Fault::Heal);
     }
 
-    /// One after the other is alone, or with a neighbour: whoever was elected meanwhile is next.
+    /// Isolates each node in turn, alone or with a neighbour, so that newly elected leaders are hit too.
     fn draw_rotation(&mut self, at_ms: u64, until_ms: u64) {
         let (first, step_ms) = (self.node(), self.stream.between(1, 3 * self.election_timeout_ms));
         let size = self.stream.between(1, 2);
@@ -354,12 +353,12 @@ impl FaultPlan {
         self.add(step_at_ms, Fault::Heal);
     }
 
-    /// All but some nodes follow a server that lies, and later tells the truth again.
+    /// Most nodes follow a time server that is wrong for a while.
     fn draw_time_server(&mut self, at_ms: u64, until_ms: u64) {
         let nodes: Vec<u64> = (1..=self.nodes).filter(|_| !self.stream.one_in(4)).collect();
         let size = i64::try_from(self.stream.skewed(1, 86_400_000)).expect("a day fits");
         let by_ms = if self.stream.one_in(2) { size } else { -size };
-        // The greater is what some daemons allow themselves; the kernel's own bound is the lesser.
+        // 500 ppm is the kernel's slew limit; some daemons use 20,000.
         let slew_ppm = self.stream.pick(&[0, 0, 500, 20_000]);
         self.add(at_ms, Fault::TimeServer { nodes: nodes.clone(), by_ms, slew_ppm });
         self.add(until_ms, Fault::TimeServer { nodes, by_ms: 0, slew_ppm: 0 });

@@ -1,9 +1,8 @@
-//! Injection points: named places in a simulated node's driver where a rare branch gets help.
+//! Injection points: named places in a simulated node's driver that make a rare branch more likely.
 //!
-//! Owns their names. After FoundationDB's BUGGIFY (Zhou et al., "FoundationDB", SIGMOD 2021, §4): what a
-//! driver is free to do, and hardly ever does, each seed makes some of it do often. The engine and the real
-//! driver have no switches for this; all of it is within what the engine's door allows. Next:
-//! `lockstep::node`, which does it.
+//! Owns their names. Modelled on FoundationDB's BUGGIFY (Zhou et al., "FoundationDB", SIGMOD 2021, §4): each seed makes
+//! some legal but rare driver behaviour frequent. The engine and the real driver have no switches for this; the
+//! engine's interface allows all of it. Next: `lockstep::node` for the implementation.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,22 +10,22 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Point {
-    /// A turn takes in one input, and what else has come waits for the next.
+    /// A turn handles only one input; the others wait for the next turn.
     OneInputATurn,
     /// The inputs of a turn come in another order.
     InputsShuffled,
     /// The reports of disk jobs wait for a later turn, so that several come at once.
     ReportsHeldBack,
-    /// A read of the disk takes long, and those that begin after it are done before.
+    /// A disk read is slow, and later reads finish first.
     ReadsOvertaken,
     /// The write lane is full: a job waits for others' writes before it begins.
     WriteLaneFull,
-    /// The loop turns once more though nothing has come.
+    /// The loop makes an extra turn without input.
     TurnForNothing,
 }
 
 impl Point {
-    /// All of them.
+    /// All injection points.
     pub const ALL: [Self; 6] = [
         Self::OneInputATurn,
         Self::InputsShuffled,
@@ -41,14 +40,14 @@ impl Point {
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Points {
-    /// Probability that one that is on does something when a node comes to it, in a million.
+    /// Probability that an enabled point fires when a node reaches it, in parts per million.
     pub ppm: u32,
-    /// Those that are on.
+    /// The enabled points.
     pub on: Vec<Point>,
 }
 
 impl Points {
-    /// The probability of a point, in a million.
+    /// The probability of a point, in parts per million.
     #[must_use]
     pub fn ppm(&self, point: Point) -> u32 {
         if self.on.contains(&point) { self.ppm } else { 0 }

@@ -1,65 +1,63 @@
 //! What TCP may do to the bytes on a connection.
 //!
-//! Next: `madsim::rough` for who does it.
+//! Next: `madsim::tcp_faults` for the implementation.
 
 use crate::streams::Stream;
 use serde::{Deserialize, Serialize};
 
-/// What befalls the bytes on a connection in the fault phase. Nothing does by default. All probabilities are
-/// for each time that bytes are read off it.
+/// TCP faults in the fault phase; none by default. Probabilities are per read, in parts per million.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Streams {
-    /// Probability that they come in two pieces, cut anywhere, in a million; after the repair too.
+    /// Probability that the bytes are split in two at a random offset. Also applies after the repair.
     pub cut_ppm: u32,
-    /// Probability that the connection is reset, in a million.
+    /// Probability that the connection is reset.
     pub reset_ppm: u32,
-    /// Probability that nothing is read off a direction for a while, in a million.
+    /// Probability that one direction stalls.
     pub stall_ppm: u32,
-    /// For how long at most, microseconds.
+    /// Longest stall, in microseconds.
     pub stall_us_max: u64,
-    /// Probability that nothing comes any more in one direction, and nobody is told, in a million.
+    /// Probability that one direction goes silent without being closed.
     pub half_open_ppm: u32,
-    /// Probability that one of them arrives with other bits, in a million.
+    /// Probability that bits flip.
     pub flip_ppm: u32,
-    /// Bytes that a connection holds for whoever does not read them; then a node that writes has to wait. 0: any
-    /// number.
+    /// Unread bytes that a connection buffers before a writing node has to wait; 0 for no limit.
     pub window_bytes: usize,
 }
 
 impl Streams {
-    /// Whether anything befalls them.
+    /// Whether any TCP fault is enabled.
     #[must_use]
     pub fn are_rough(&self) -> bool {
         *self != Self::default()
     }
 
-    /// Flips a bit of `bytes` now and then, or three: network cards and memory do, and TCP's checksum of 16 bits
-    /// misses some of it. Says whether it did.
+    /// Occasionally flips one or three bits, as faulty network cards and memory do; TCP's 16-bit checksum misses some
+    /// such errors. Returns whether bits were flipped.
     pub fn flip(&self, stream: &mut Stream, bytes: &mut [u8]) -> bool {
         if !stream.chance(self.flip_ppm) {
             return false;
         }
-        // An odd number: together they never come to nothing.
+        // An odd number of flips cannot cancel out.
         for _ in 0..stream.pick(&[1, 1, 1, 3]) {
             bytes[stream.below(bytes.len())] ^= 1 << stream.below(8);
         }
         true
     }
 
-    /// The connections of a seed. Bits flip in a sixth of all scenarios, whatever else befalls the bytes.
+    /// Draws a seed's TCP faults. Bits flip in a sixth of all scenarios, independently of the other faults.
     pub(super) fn draw(seed: u64) -> Self {
         let mut flips = Stream::new(seed, "flipped bits");
         let flip_ppm = if flips.one_in(6) { flips.pick(&[500, 5_000]) } else { 0 };
         let rough = Self::draw_rough(&mut Stream::new(seed, "streams settings"));
         let window = &mut Stream::new(seed, "windows");
-        // A window that is never full would be none.
+        // A window matters only if it can fill up.
         let can_fill = rough.stall_ppm > 0 || rough.half_open_ppm > 0;
         let window_bytes = if can_fill { window.pick(&[0, 1, 4, 64, 1_024]) * 1_024 } else { 0 };
         Self { flip_ppm, window_bytes, ..rough }
     }
 
-    /// Rough ones in a third of all scenarios, each in a few ways.
+    /// A third of all scenarios get a random subset of the faults.
     fn draw_rough(stream: &mut Stream) -> Self {
         if !stream.one_in(3) {
             return Self::default();

@@ -1,11 +1,10 @@
-//! The tape of a run: what is otherwise left to chance, line by line, to be read and edited.
+//! The tape of a run: its random events as lines that can be read and edited.
 //!
-//! Owns the lines and who takes them down. A scenario with a tape draws nothing of what the tape speaks of:
-//! clients and the operator ask what stands there and nothing else, and every message and every disk job
-//! of which it says nothing fares like all others. What is left to the seed are the lengths of ordinary
-//! ways, jobs and pauses, how far the disk comes with the jobs of a process that is killed, and, if no line says
-//! it, what a power failure leaves of unsynced writes and where a fault strikes a disk. Each follows from its
-//! own name, so that a line less changes nothing else. Never runs anything.
+//! Owns the lines and their recorder. With a tape, clients and the operator make exactly the listed requests, and
+//! messages and disk jobs that are not listed behave normally. The seed still decides ordinary latencies and pauses,
+//! and how far a killed process's disk jobs get. Unless a line fixes them, it also decides which unsynced writes
+//! survive a power failure and where a disk is damaged. Each such decision has its own random stream, so removing a
+//! line changes nothing else. Never runs anything.
 //!
 //! | line | what it says |
 //! |---|---|
@@ -17,14 +16,13 @@
 //! | `n2 bit 1 strikes segment~1 byte 1200 bit 3` | where the first fault that flips a bit on node 2 strikes: in the newest segment but one |
 //! | `n2 crash 3 after 2 leaves kept first=312 lost` | what the third power failure of node 2 leaves of unsynced writes: the first, 312 bytes of the second, and no more |
 //!
-//! A line that says where a disk is struck counts such faults of the node from 1, those included that the
-//! disk was spared. If there is no such byte, nothing is struck. In a line about a power failure `after` says
-//! how many operations are done of the disk job under way (`after 2+0`: there are two jobs). `leaves` has a
-//! word for each operation that no sync covers: `kept`, `lost`, `first=312`, or `sectors=0110` if only these
-//! of its sectors are written. The last word holds for all further ones. [`shrink`](crate::shrink) adds both
-//! kinds of lines at its end, and they do not count as events.
+//! A damage line numbers the node's faults of that kind from 1, including those that were not carried out. If the byte
+//! does not exist, nothing is damaged. In a power failure's line, `after` is the number of completed operations of the
+//! running disk job (`after 2+0` for two jobs). `leaves` has a word for each unsynced operation: `kept`, `lost`,
+//! `first=312`, or `sectors=0110` if only these sectors are written. The last word applies to all further operations.
+//! [`shrink`](crate::shrink) adds both kinds of lines when it finishes; they do not count as events.
 //!
-//! Next: [`record`](crate::lockstep::record) makes one, [`shrink`](crate::shrink) makes it short.
+//! Next: [`record`](crate::lockstep::record) makes a tape, [`shrink`](crate::shrink) shortens it.
 
 mod crash;
 mod damage;
@@ -65,7 +63,7 @@ pub struct Tape {
 }
 
 impl Tape {
-    /// How much happens. What a fault does to a disk is a part of the fault, and none of the tape's doing.
+    /// The number of events. Damage and crash lines only describe a fault, so they do not count.
     #[must_use]
     pub const fn len(&self) -> usize {
         self.operations.len() + self.deeds.len() + self.messages.len() + self.stalls.len()
@@ -78,25 +76,25 @@ impl Tape {
     }
 }
 
-/// Takes a run down. What it has heard outlives a run that panics.
+/// Records a run's tape. The recording survives a panic of the run.
 #[derive(Clone, Default, Debug)]
 pub struct Recorder(Option<Arc<Mutex<Tape>>>);
 
 impl Recorder {
-    /// One that listens; the default does not.
+    /// An active recorder; the default one records nothing.
     #[must_use]
     pub fn new() -> Self {
         Self(Some(Arc::default()))
     }
 
-    /// Adds a line, if somebody listens.
+    /// Adds a line, if the recorder is active.
     pub fn note(&self, add: impl FnOnce(&mut Tape)) {
         if let Some(tape) = &self.0 {
             add(&mut tape.lock().unwrap_or_else(PoisonError::into_inner));
         }
     }
 
-    /// What it has heard.
+    /// The tape recorded so far.
     #[must_use]
     pub fn tape(&self) -> Tape {
         let mut heard = Tape::default();

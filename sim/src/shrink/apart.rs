@@ -1,8 +1,7 @@
-//! Runs scenarios in a process apart: one that hangs, aborts or takes too much memory ends that process, and not
-//! the search.
+//! Runs scenarios in a child process, so that the search survives a run that hangs, aborts or exhausts memory.
 //!
-//! Owns the other process and the lines between the two: a scenario there, how it ended back. A panic comes back
-//! as any other end does. Never judges: a run that was lost is a [`Verdict::Crash`] that says how.
+//! Owns the child and its protocol: one line with a scenario, one line back with the result, even after a panic. Never
+//! judges: a run without a result becomes a [`Verdict::Crash`] with the reason.
 
 use super::Runner;
 use crate::coverage::Coverage;
@@ -15,10 +14,10 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::thread;
 use std::time::Duration;
 
-/// Address space of a run, KiB. What is not there is an allocation that fails, and no machine that stands still.
+/// Address space limit of a run, in KiB, so that a runaway allocation fails instead of freezing the machine.
 const MEMORY_KIB_MAX: u64 = 8 << 20;
 
-/// How a run ended: all that is told, as nobody asks where a candidate went.
+/// A run's verdict, counts and trace hash. The search does not need its coverage.
 type End = (Verdict, Counts, u64);
 
 /// Another process that runs scenarios one after the other, as [`serve`] does.
@@ -47,19 +46,19 @@ impl Drop for Worker {
 }
 
 impl Apart {
-    /// Runs with this program and its arguments, which are those of a process that calls [`serve`].
+    /// `command` is the program and arguments of a child that calls [`serve`].
     #[must_use]
     pub const fn new(command: Vec<String>, patience: Duration) -> Self {
         Self { command, patience, worker: None }
     }
 
-    /// Whether the last run came back, and did not take its process with it.
+    /// Whether the child survived the last run.
     #[must_use]
     pub const fn is_alive(&self) -> bool {
         self.worker.is_some()
     }
 
-    /// Runs a scenario. The next one gets another process if this one does not come back.
+    /// Runs a scenario. If the child hangs or dies, the next run starts a new one.
     pub fn run(&mut self, scenario: &Scenario) -> Outcome {
         self.ask(scenario).unwrap_or_else(|message| Outcome::crashed(scenario.seed, message))
     }
@@ -71,7 +70,7 @@ impl Apart {
                 .map_err(|error| format!("cannot start {:?}: {error}", self.command))?,
         };
         let line = serde_json::to_string(scenario).expect("a scenario is numbers, names and lists");
-        // If it cannot be told, it has ended, and says why below.
+        // A failed write means that the child has exited, which is reported below.
         let _ = writeln!(worker.scenarios, "{line}");
         let end = match worker.ends.recv_timeout(self.patience) {
             Ok(end) => end,
@@ -88,7 +87,7 @@ impl Apart {
 
 impl Worker {
     fn start(command: &[String]) -> std::io::Result<Self> {
-        // Where there is no such limit, it runs without.
+        // If the system does not support the limit, the child runs without it.
         const SCRIPT: &str = "ulimit -v \"$0\" 2>/dev/null; ulimit -c 0; exec \"$@\"";
         let mut child = Command::new("sh")
             .args(["-c", SCRIPT, &MEMORY_KIB_MAX.to_string()])
@@ -107,11 +106,11 @@ impl Worker {
         Ok(Self { child, scenarios, ends })
     }
 
-    /// What it said before it ended, or else how it did.
+    /// The first line of the child's standard error, or else its exit status.
     fn last_words(mut self) -> String {
         let mut said = String::new();
         if let Some(mut errors) = self.child.stderr.take() {
-            // What cannot be read is not told.
+            // On a read error the exit status is reported instead.
             let _ = errors.read_to_string(&mut said);
         }
         let status = self.child.wait().map_or_else(|error| error.to_string(), |it| it.to_string());
@@ -119,10 +118,10 @@ impl Worker {
     }
 }
 
-/// Runs the scenarios that come in, a line of JSON each, until there are no more, and tells how each ended.
+/// Runs one JSON scenario per input line, and writes one result line for each.
 ///
 /// # Errors
-/// What comes in is no scenario, or nobody reads any more.
+/// A line is not a scenario, or the output is closed.
 pub fn serve(runner: Runner, input: impl BufRead, mut output: impl Write) -> Result<(), String> {
     for line in input.lines() {
         let line = line.map_err(|error| format!("cannot read a scenario: {error}"))?;
@@ -151,7 +150,7 @@ mod tests {
         Outcome { seed: scenario.seed, verdict, trace_hash: u64::MAX, counts, coverage }
     }
 
-    /// Answers as `serve` does, but for some scenarios.
+    /// A fake child that runs `script` for each scenario and then gives a fixed answer.
     fn worker(script: &str, patience: Duration) -> Apart {
         let answer = |seed| {
             let mut answer = Vec::new();
@@ -187,7 +186,7 @@ mod tests {
 
     #[test]
     fn a_search_goes_on_after_candidates_that_abort_and_takes_them_for_other_failures() {
-        // Without faults this one aborts, and so they have to stay.
+        // This child aborts on scenarios without faults, so one fault must remain.
         let script =
             "case $line in *'\"faults\":[]'*) echo out of memory >&2; kill -ABRT $$;; esac";
         let mut apart = worker(script, Duration::from_secs(60));

@@ -3,7 +3,7 @@
 use crate::scenario::tape::Tape;
 use crate::scenario::{Fault, Scenario};
 
-/// Something that happens, by its place in its list.
+/// An event, identified by its index in its list.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Line {
     Crash(usize),
@@ -15,7 +15,7 @@ pub(super) enum Line {
     Fault(usize),
 }
 
-/// All of them.
+/// All removable lines of a scenario.
 pub(super) fn lines(scenario: &Scenario) -> Vec<Line> {
     let mut lines = Vec::new();
     if let Some(tape) = &scenario.tape {
@@ -30,7 +30,7 @@ pub(super) fn lines(scenario: &Scenario) -> Vec<Line> {
     lines
 }
 
-/// The scenario with no others than these, which come in the order of [`lines`].
+/// The scenario with only these lines, which must be in the order of [`lines`].
 pub(super) fn only(scenario: &Scenario, lines: &[Line]) -> Scenario {
     let mut faults = Vec::new();
     let (from, mut tape) = (scenario.tape.clone().unwrap_or_default(), Tape::default());
@@ -49,7 +49,7 @@ pub(super) fn only(scenario: &Scenario, lines: &[Line]) -> Scenario {
     Scenario { faults, tape, ..scenario.clone() }
 }
 
-/// How much happens: an ambush counts once for each leader that it waits for.
+/// The number of events. An ambush counts once for each of its moments.
 pub(super) fn weight(scenario: &Scenario) -> u64 {
     let weight_of = |fault: &Fault| match fault {
         Fault::Ambush { moments, .. } => moments.len().max(1),

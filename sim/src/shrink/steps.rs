@@ -8,15 +8,15 @@ use crate::scenario::{Admin, EngineSettings, Fault, PoorLink, Scenario};
 use crate::workload::{Ask, Letter, Receive};
 use std::collections::BTreeMap;
 
-/// Lines of which every two are tried together.
+/// Pairs of lines are removed only from scenarios with at most this many lines.
 const PAIRED_LINES_MAX: usize = 24;
-/// Pauses that nobody minds, microseconds.
+/// Gaps up to this many microseconds are not worth shortening.
 const GAP_US_MIN: u64 = 10_000;
-/// Sections of a scenario file in which every line that is missing has a calm value.
+/// Sections of a scenario file whose defaults are calm.
 const SECTIONS: [&str; 6] = ["engine", "network", "streams", "disk", "turns", "workload"];
 
 impl Search<'_> {
-    /// Tries everything once. Whether anything became simpler.
+    /// Tries every simplification once. Returns whether any succeeded.
     pub(super) fn round(&mut self) -> bool {
         let before = self.best().clone();
         self.tighten();
@@ -26,18 +26,18 @@ impl Search<'_> {
         self.drop_clients();
         if self.throws.start == 0 {
             self.calm_down();
-            self.mend_links();
-            self.ask_less();
+            self.simplify_links();
+            self.simplify_operations();
             self.cut();
-            self.pull_together();
+            self.compress_time();
         } else {
             self.drop_pairs();
         }
         *self.best() != before
     }
 
-    /// With tighter bounds the same may take less: a snapshot comes after one entry, and not after a thousand.
-    /// They stay only where less is left for them, so that this and [`calm_down`](Self::calm_down) come to an end.
+    /// Tighter limits may need fewer events to fail: a snapshot follows one entry instead of a thousand. They are kept
+    /// only if they save events, so that this and [`calm_down`](Self::calm_down) do not undo each other forever.
     fn tighten(&mut self) {
         for tighter in TIGHTER {
             let before = self.best.clone();
@@ -48,7 +48,7 @@ impl Search<'_> {
                 self.drop_lines();
                 if events(&self.best.0, &self.best.1) >= events(&before.0, &before.1) {
                     self.best = before;
-                    self.tell(true);
+                    self.report_progress(true);
                 }
             }
         }
@@ -59,7 +59,7 @@ impl Search<'_> {
         thin(&lines(&whole), |left| self.tries(only(&whole, left)));
     }
 
-    /// A crash without its restart, or a lease without its acknowledgement, may be worse than both.
+    /// Some lines can only be removed together: a crash and its restart, or a lease and its acknowledgement.
     fn drop_pairs(&mut self) {
         let mut first = 0;
         loop {
@@ -75,7 +75,7 @@ impl Search<'_> {
         }
     }
 
-    /// Leaders that an ambush waits for.
+    /// Removes moments from ambushes.
     fn drop_moments(&mut self) {
         for at in 0..self.best().faults.len() {
             let whole = self.best().clone();
@@ -99,7 +99,7 @@ impl Search<'_> {
         }
     }
 
-    /// What one client asks, another may ask as well.
+    /// Uses fewer clients; on a tape, by giving one client's operations to another.
     fn drop_clients(&mut self) {
         let clients = self.best().workload.clients;
         if self.best().tape.is_none() {
@@ -121,7 +121,7 @@ impl Search<'_> {
         }
     }
 
-    /// Settings go back to their defaults: whole sections, or else line by line. What is drawn becomes less.
+    /// Resets settings to their defaults, by section and then by key. Without a tape, also reduces random events.
     fn calm_down(&mut self) {
         let is_taped = self.best().tape.is_some();
         for section in SECTIONS.into_iter().filter(|section| is_taped || *section != "workload") {
@@ -141,8 +141,8 @@ impl Search<'_> {
         }
     }
 
-    /// Poor links go, or else become as good as the others in one respect.
-    fn mend_links(&mut self) {
+    /// Removes poor links, or else their defects one by one.
+    fn simplify_links(&mut self) {
         let whole = self.best().clone();
         thin(&whole.network.poor_links, |left| {
             let mut candidate = whole.clone();
@@ -165,7 +165,7 @@ impl Search<'_> {
             _ => table.remove(path[0]),
         };
         let clients = self.best().workload.clients;
-        // What it leaves out may be what another line needs.
+        // Another setting may depend on the removed one.
         let Ok(mut candidate) = table.try_into::<Scenario>() else { return };
         candidate.workload.clients = clients;
         if candidate.check().is_ok() {
@@ -173,8 +173,8 @@ impl Search<'_> {
         }
     }
 
-    /// Smaller operations in the place of larger ones.
-    fn ask_less(&mut self) {
+    /// Replaces operations with smaller ones.
+    fn simplify_operations(&mut self) {
         let count = self.best().tape.as_ref().map_or(0, |tape| tape.operations.len());
         for at in 0..count {
             let operation = |scenario: &Scenario| {
@@ -191,7 +191,7 @@ impl Search<'_> {
         }
     }
 
-    /// The phase of faults ends as soon as it may.
+    /// Ends the fault phase as early as possible.
     pub(super) fn cut(&mut self) {
         if let Verdict::Safety(violation) = &self.best.1.verdict {
             let just_after_ms = violation.at_us / 1_000 + 1;
@@ -208,8 +208,8 @@ impl Search<'_> {
         }
     }
 
-    /// Less time passes before everything, and between any two things.
-    fn pull_together(&mut self) {
+    /// Shortens the time before the first event and between events.
+    fn compress_time(&mut self) {
         while self.tries(retimed(self.best(), |at_us| at_us / 2)) {}
         while self.closes_a_gap() {}
         self.tries(retimed(self.best(), |at_us| at_us / 1_000 * 1_000));
@@ -225,14 +225,14 @@ impl Search<'_> {
     }
 }
 
-/// The least that every node bears: a snapshot after each entry, the smallest segments.
+/// The tightest limits that a node supports: a snapshot after each entry, and the smallest segments.
 const TIGHTER: [fn(&mut EngineSettings); 3] = [
     |it| (it.snapshot_log_bytes, it.segment_bytes_max) = (1, 4_096),
     |it| it.snapshot_log_bytes = 1,
     |it| it.segment_bytes_max = 4_096,
 ];
 
-/// For scenarios that draw what happens.
+/// Simplifications for scenarios without a tape.
 const CALMER: [fn(&mut Scenario); 9] = [
     |it| it.admin = Admin::default(),
     |it| it.network.loss_ppm = 0,
@@ -281,7 +281,7 @@ fn with_machines(scenario: &Scenario, nodes: u64, spares: u64) -> Scenario {
     fewer
 }
 
-/// The scenario with operations of some clients given to others, and no more clients than ask.
+/// Reassigns operations to clients by `given_to`, and removes the clients left without any.
 fn with_clients(scenario: &Scenario, given_to: impl Fn(u64) -> u64) -> Scenario {
     let mut fewer = scenario.clone();
     let tape = fewer.tape.get_or_insert_default();
@@ -317,7 +317,7 @@ fn retimed(scenario: &Scenario, at: impl Fn(u64) -> u64) -> Scenario {
     other
 }
 
-/// What may do instead of an operation. Each is smaller, so that this comes to an end.
+/// Possible replacements for an operation. Each is strictly smaller, so the search terminates.
 fn simpler(operation: &Operation) -> Vec<Operation> {
     let mut simpler: Vec<Operation> = Vec::new();
     if operation.place != Place::Leader {
@@ -393,6 +393,6 @@ mod tests {
         let (short, _, _) = Search::new(broken_snapshots, target, failed, until, &mut report).run();
         assert_eq!(short.tape.as_ref().map(Tape::len), Some(1));
         assert_eq!(short.engine.segment_bytes_max, EngineSettings::default().segment_bytes_max);
-        assert_eq!(told, Some(short), "what was taken back is not what is told");
+        assert_eq!(told, Some(short), "the last report has the final scenario");
     }
 }

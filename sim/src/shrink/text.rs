@@ -4,7 +4,7 @@ use crate::scenario::{Fault, Scenario};
 use crate::words::Seconds;
 use std::fmt::Write;
 
-/// What happens in a scenario, for people. What has no time of its own comes last.
+/// A readable list of a scenario's events. Lines without a time come last.
 #[must_use]
 pub fn script(scenario: &Scenario) -> String {
     let mut lines: Vec<(u64, String)> = Vec::new();

@@ -1,8 +1,8 @@
 //! Delta debugging: takes out of a list whatever is not needed (Zeller and Hildebrandt, "Simplifying and
 //! Isolating Failure-Inducing Input", IEEE TSE 2002).
 
-/// Takes items out of a list as long as `is_enough` says that those which are left will do: all at once, each
-/// half, each quarter, and so on to single ones. `is_enough` is not asked about the whole list.
+/// Removes items while `is_enough` accepts the remainder: first all at once, then each half, each quarter, and so on
+/// down to single items. `is_enough` is never called with the whole list.
 ///
 /// Deviates from the paper's ddmin: a piece that was needed is not tried again until the pieces are
 /// smaller. What that misses, the next call finds.

@@ -1,7 +1,6 @@
-//! Words for what travels and what is asked, short enough for a line of a trace.
+//! Formats messages, requests and events briefly enough for a trace line.
 //!
-//! Owns no step: it only says what one of them is about. Bytes of messages are never shown. Next:
-//! [`step`](super::step) for what is told with these words.
+//! Owns only the wording. Never shows message bodies. Next: [`step`](super::step) for the steps that carry these texts.
 
 use super::step::{Sign, Topic, What};
 use crate::history::{Action, Outcome};
@@ -15,7 +14,7 @@ use engine::raft::{AppendOutcome, Body, LogPosition, Membership, Message};
 use engine::replica::Event;
 use serde_json::Value;
 
-/// What a node told; `has_led` says whether it led before.
+/// Describes a node's event; `has_led` is whether the node was leader before it.
 #[must_use]
 pub fn event(event: &Event, has_led: bool) -> What {
     let (sign, words) = match event {
@@ -185,7 +184,7 @@ pub fn block(bytes: &[u8]) -> String {
     }
 }
 
-/// A message id of the simulated clients, which is whose it is and its number.
+/// Formats a simulated client's message id as `client/ordinal`.
 fn id(id: MessageId) -> String {
     let (client, ordinal) = id.0.split_at(8);
     let number = |half: &[u8]| half.iter().fold(0_u64, |sum, byte| sum << 8 | u64::from(*byte));
@@ -223,7 +222,7 @@ fn command(command: &Command) -> String {
     }
 }
 
-/// A read.
+/// Describes a read.
 #[must_use]
 pub fn query(query: &Query) -> String {
     match query {

@@ -1,7 +1,7 @@
 //! What happens in a run, as values: one [`Step`] for each thing that somebody may want to see.
 //!
 //! Owns the words and the signs that all readers share: the trace that is read line by line, the compact
-//! log and the report are made of these. Never influences a run. Next: `lockstep::telling` for who makes
+//! log and the report are made of these. Never influences a run. Next: `lockstep::tracing` for who makes
 //! them, `report` for who reads them.
 
 use core::fmt;
@@ -9,13 +9,13 @@ use engine::replica::Replica;
 use engine::state_machine::StateMachine;
 use serde::{Serialize, Serializer};
 
-/// A wall clock that has moved by less against true time is not worth a step, milliseconds.
+/// Smallest change in a wall clock's offset that is traced, in milliseconds.
 const CLOCK_MOVED_MS_MIN: u64 = 5;
 
-/// Who does something, or has it done to him.
+/// The subject of a step.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Party {
-    /// What breaks and repairs things.
+    /// The simulator, which injects and repairs faults.
     World,
     /// A node, from 1.
     Node(u64),
@@ -23,7 +23,7 @@ pub enum Party {
     Client(u64),
     /// The operator.
     Operator,
-    /// A program of a user's, by its name.
+    /// A user's program, by name.
     Program(String),
 }
 
@@ -45,7 +45,7 @@ impl Serialize for Party {
     }
 }
 
-/// A turning point in the life of a node.
+/// A major event in the life of a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Sign {
@@ -55,11 +55,11 @@ pub enum Sign {
     Crashes,
     /// It stops by itself, or cannot start.
     Refuses,
-    /// Its process stands still.
+    /// Its process is paused.
     Pauses,
-    /// Its process goes on.
+    /// Its process resumes.
     Resumes,
-    /// It asks who would vote for it.
+    /// It starts a pre-vote.
     Sounds,
     /// It asks for votes in a new term.
     Campaigns,
@@ -67,7 +67,7 @@ pub enum Sign {
     Votes,
     /// It is elected.
     Leads,
-    /// It leads no more.
+    /// It is no longer the leader.
     StepsDown,
     /// It has found the leader of a term.
     Follows,
@@ -77,20 +77,20 @@ pub enum Sign {
     Commits,
     /// It cuts entries off its log that another leader replaces.
     Truncates,
-    /// It takes a snapshot in place of its log.
+    /// It installs a snapshot in place of its log.
     Installs,
-    /// It goes by another membership.
+    /// It adopts another membership.
     Members,
-    /// It is a member no more.
+    /// It was removed from the cluster.
     Leaves,
-    /// Its disk lacks something, or is damaged.
+    /// It finds or repairs damage.
     Damage,
-    /// Space runs out, or is there again.
+    /// Space runs out, or is available again.
     Space,
 }
 
 impl Sign {
-    /// All of them, in the order of a legend.
+    /// All signs, in the order of the legend.
     pub const ALL: [Self; 19] = [
         Self::Starts,
         Self::Crashes,
@@ -140,14 +140,14 @@ impl Sign {
     }
 }
 
-/// What a node is at an instant.
+/// A node's Raft role, or why it has none.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
-    /// Its process is not there.
+    /// Its process is not running.
     #[default]
     Down,
-    /// Its process stands still.
+    /// Its process is paused.
     Paused,
     /// It follows.
     Follower,
@@ -160,7 +160,7 @@ pub enum Role {
 }
 
 impl Role {
-    /// A letter for it.
+    /// The role's letter in a trace line.
     #[must_use]
     pub const fn letter(self) -> char {
         match self {
@@ -174,22 +174,22 @@ impl Role {
     }
 }
 
-/// The numbers of a node at an instant.
+/// The state of a node at an instant.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize)]
 pub struct NodeState {
-    /// What it is.
+    /// Its Raft role, or whether it is down or paused.
     pub role: Role,
     /// How often its process was started.
     pub life: u64,
-    /// Its term.
+    /// Its current Raft term.
     pub term: u64,
     /// The leader of this term, 0 if it knows none.
     pub leader: u64,
     /// Whom it voted for in this term, 0 if nobody.
     pub vote: u64,
-    /// The last entry that a snapshot stands for, and the last one of its log.
+    /// The base index and the last index of its log.
     pub log: (u64, u64),
-    /// The term of that last one.
+    /// The term of its last entry.
     pub log_term: u64,
     /// The last entry that is durable on its disk.
     pub durable: u64,
@@ -204,7 +204,7 @@ pub struct NodeState {
 }
 
 impl NodeState {
-    /// These, with the numbers of a replica that runs.
+    /// A copy with the terms, vote, leader and indices of a running replica.
     #[must_use]
     pub fn with_numbers_of<S: StateMachine>(self, replica: &Replica<S>) -> Self {
         let raft = replica.raft();
@@ -221,7 +221,7 @@ impl NodeState {
         }
     }
 
-    /// Whether anybody should be told. A clock that drifts alone is told now and then.
+    /// Whether the change is worth tracing. Clock drift alone counts only once it has added up.
     #[must_use]
     pub fn differs_from(&self, before: &Self) -> bool {
         let has_clock_moved = self.clock_ms.abs_diff(before.clock_ms) >= CLOCK_MOVED_MS_MIN;
@@ -233,7 +233,7 @@ impl NodeState {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Topic {
-    /// Who leads.
+    /// Votes and leadership transfers.
     Election,
     /// Entries, heartbeats, and the answers to them.
     Log,
@@ -241,7 +241,7 @@ pub enum Topic {
     Snapshot,
     /// A read round.
     Read,
-    /// What clients and the operator ask, and are told.
+    /// Requests of clients and the operator, and their responses.
     Client,
 }
 
@@ -249,48 +249,48 @@ pub enum Topic {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum What {
-    /// Something that has only words.
+    /// Free text.
     Words(String),
     /// A fault, or its end.
     Fault(String),
-    /// A node comes to a turning point.
+    /// A major event of a node.
     Turn(Sign, String),
     /// A node applies an entry.
     Applies(u64),
-    /// The numbers of a node are others than before.
+    /// A node's state has changed.
     State(NodeState),
     /// A message is sent, and arrives at these times; lost if there are none.
     Sends {
-        /// To whom.
+        /// The receiver of the message.
         to: Party,
         /// What it is about.
         topic: Topic,
-        /// What it says.
+        /// The message in words.
         what: String,
         /// When it arrives, microseconds: once for each copy.
         arrives_us: Vec<u64>,
     },
     /// A message arrives.
     Hears {
-        /// From whom.
+        /// The sender of the message.
         from: Party,
         /// What it is about.
         topic: Topic,
-        /// What it says.
+        /// The message in words.
         what: String,
     },
     /// An operation begins.
     Asks {
         /// Its ordinal in the history.
         operation: usize,
-        /// What it is.
+        /// The request in words.
         what: String,
     },
     /// An operation ends.
     IsTold {
         /// Its ordinal in the history.
         operation: usize,
-        /// With what.
+        /// The result in words.
         what: String,
     },
 }
@@ -302,15 +302,14 @@ pub struct Step {
     pub at_us: u64,
     /// Who did it, or to whom it was done.
     pub who: Party,
-    /// What a node was at the moment; a space for others.
+    /// The letter of the node's role at that moment; otherwise a space.
     pub role: char,
-    /// What.
+    /// The event itself.
     pub what: What,
 }
 
 impl Step {
-    /// The words for it, if it has any: numbers that changed have none, nor have messages until they
-    /// arrive or are lost.
+    /// The step's text. `None` for a state change, and for the sending of a message that will arrive.
     #[must_use]
     pub fn words(&self) -> Option<String> {
         Some(match &self.what {

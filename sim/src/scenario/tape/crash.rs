@@ -9,25 +9,25 @@ use core::str::FromStr;
 /// covered.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Crash {
-    /// The node.
+    /// The node that loses power.
     pub node: u64,
     /// Which of its power failures it is, from 1.
     pub ordinal: u64,
-    /// So many operations are done of each write job that is under way; of further jobs none.
+    /// The number of completed operations of each running write job; 0 for jobs not listed.
     pub done: Vec<u64>,
-    /// What becomes of each operation that is not durable then, in order. The last one holds for all further
-    /// ones, too; if there is none, all are lost.
+    /// The fate of each unsynced operation, in order. The last fate applies to all further operations; if the list is
+    /// empty, all are lost.
     pub fates: Vec<Fate>,
 }
 
 impl Crash {
-    /// What becomes of an operation, by its place among those that are not durable.
+    /// The fate of the unsynced operation with index `at`.
     #[must_use]
     pub fn fate(&self, at: usize) -> Fate {
         self.fates.get(at).or(self.fates.last()).cloned().unwrap_or(Fate::Lost)
     }
 
-    /// Leaves out fates that the one before them stands for.
+    /// Removes repetitions of the last fate.
     pub fn shorten(&mut self) {
         while let [.., before, last] = &self.fates[..]
             && before == last

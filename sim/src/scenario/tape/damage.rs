@@ -8,13 +8,13 @@ use core::str::FromStr;
 /// `n2 bit 1 strikes segment~1 byte 1200 bit 3`: which bytes a fault of a disk strikes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Damage {
-    /// The node.
+    /// The node whose disk is damaged.
     pub node: u64,
     /// What the fault does.
     pub harm: Harm,
-    /// Which of such faults of this node it is, from 1.
+    /// The fault's number among this node's faults of that kind, from 1.
     pub ordinal: u64,
-    /// Where.
+    /// The file and offset of the damage.
     pub spot: Spot,
 }
 

@@ -1,4 +1,4 @@
-//! The names of messages, and what becomes of those that the network does not treat as all others.
+//! Names of messages, and the tape lines for messages that are lost, late or duplicated.
 //!
 //! Owns who sends what to whom, as people read and write it: `n1>n3 append 17` is the seventeenth append
 //! that node 1 sends to node 3. A name says nothing of when or why a message was sent, and so survives
@@ -52,7 +52,7 @@ impl fmt::Display for Address {
     }
 }
 
-/// What a message is. The numbers are part of what is left to chance: a new kind gets a new one.
+/// The kind of a message. The numbers seed random streams: never change or reuse one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Kind {
     /// From a client or the operator to a node.
@@ -142,7 +142,7 @@ impl Kind {
         }
     }
 
-    /// As it is written.
+    /// The kind's name on a tape.
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {
@@ -172,13 +172,13 @@ impl Kind {
 /// The name of a message.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct MessageName {
-    /// Who sends it.
+    /// The sender of the message.
     pub from: Address,
-    /// To whom.
+    /// The receiver of the message.
     pub to: Address,
-    /// What it is.
+    /// The kind of the message.
     pub kind: Kind,
-    /// Which of this kind on this way, from 1.
+    /// Its number among the messages of this kind on this link, from 1.
     pub ordinal: u64,
 }
 
@@ -208,25 +208,25 @@ impl fmt::Display for MessageName {
     }
 }
 
-/// How much later than others a message and its copy arrive, microseconds, if they do.
+/// The extra delays of a message and its duplicate, in microseconds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Fate {
-    /// The message.
+    /// Extra delay of the original; `None` if it is lost.
     pub first: Option<u64>,
-    /// Its copy.
+    /// Extra delay of the duplicate; `None` if there is none.
     pub copy: Option<u64>,
 }
 
 impl Fate {
-    /// It arrives, once and like others.
+    /// The message arrives once, without extra delay.
     pub const CALM: Self = Self { first: Some(0), copy: None };
 }
 
-/// `n1>n3 append 17 lost`: a message that does not fare like others. It is `lost`, or `late 300 us`, or
-/// comes `again`, or again and `late 300 us`.
+/// `n1>n3 append 17 lost`: a fault of one message. It is `lost`, `late 300 us`, duplicated (`again`), or duplicated
+/// with a delay (`again late 300 us`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct MessageFate {
-    /// Which.
+    /// The affected message.
     pub name: MessageName,
     /// What becomes of it.
     pub fate: Fate,
@@ -236,7 +236,7 @@ impl fmt::Display for MessageFate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { name, fate: Fate { first, copy } } = self;
         write!(f, "{name}")?;
-        // If only one of two arrives, nobody can tell which.
+        // A duplicate that arrives alone is indistinguishable from the original.
         let (first, copy) = if first.is_none() { (copy, &None) } else { (first, copy) };
         match first {
             None => f.write_str(" lost")?,

@@ -14,9 +14,9 @@ use engine::raft::{Change, ChangeRequest, Leave, Step};
 pub struct Operation {
     /// Microseconds from the start.
     pub at_us: u64,
-    /// Who.
+    /// The client's number, from 0.
     pub client: u64,
-    /// What.
+    /// The client's request.
     pub ask: Ask,
     /// Who is to answer, if it is a read.
     pub place: Place,
@@ -25,14 +25,14 @@ pub struct Operation {
 /// Who is to answer a read.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum Place {
-    /// Whoever the client thinks leads.
+    /// The node that the client believes to be the leader.
     #[default]
     Leader,
     /// `from n2`: this node, if it leads.
     From(u64),
     /// `here n2`: this node, linearizably.
     Here(u64),
-    /// `stale n2`: this node, as things are there.
+    /// `stale n2`: this node, from its local state.
     Stale(u64),
 }
 
@@ -41,7 +41,7 @@ pub enum Place {
 pub struct TimedDeed {
     /// Microseconds from the start.
     pub at_us: u64,
-    /// What.
+    /// The operator's request.
     pub deed: Deed,
 }
 
@@ -50,7 +50,7 @@ pub struct TimedDeed {
 pub struct Stall {
     /// The node, the life of its process, and the job's number in it, all from 1.
     pub job: [u64; 3],
-    /// So much longer, microseconds.
+    /// Extra latency, in microseconds.
     pub by_us: u64,
 }
 
@@ -116,7 +116,7 @@ impl fmt::Display for TimedDeed {
             Deed::Change(ChangeRequest::Cancel) => f.write_str("cancel"),
             Deed::Change(ChangeRequest::Change(change)) => {
                 let steps: Vec<String> = change.steps.iter().map(step_text).collect();
-                // Whoever changes in stages ends the joint phase by a deed of its own.
+                // After `stage`, a separate deed ends the joint phase.
                 let verb = if change.leave == Leave::Explicit { "stage" } else { "change" };
                 write!(f, "{verb} {}", steps.join(" and "))
             }

@@ -1,10 +1,9 @@
-//! How many bytes a connection holds that its other end has not read: what makes a node wait for a slow reader,
-//! and for one that never reads.
+//! TCP flow control: limits the unread bytes on a connection, so that a slow or stalled reader blocks the writer.
 //!
-//! The simulated network takes in whatever is written. So a node asks here before it writes, and the relay that
-//! reads at the other end says what it took. Next: `rough` for that relay, and for when it does not read.
+//! madsim's network buffers without limit. So a node asks here for room before it writes, and the relay at the other
+//! end reports what it has read. Next: `tcp_faults` for the relay and its stalls.
 
-use super::rough::tell;
+use super::tcp_faults::tell;
 use super::world::Shared;
 use madsim_tokio::sync::Notify;
 use node::{Room, WindowPort};
@@ -12,7 +11,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// What nodes have written to their connections and nobody has read, bytes, by who made the connection.
+/// Bytes that nodes have written and relays have not read, by the caller's address.
 #[derive(Debug, Default)]
 pub(super) struct Windows {
     unread: BTreeMap<SocketAddr, usize>,
@@ -20,7 +19,7 @@ pub(super) struct Windows {
 }
 
 impl Windows {
-    /// The other end has read so many bytes.
+    /// The other end has read this many bytes.
     fn take(&mut self, caller: SocketAddr, bytes: usize) {
         if let Some(unread) = self.unread.get_mut(&caller) {
             // What was written before the connection was known is not counted.
@@ -30,7 +29,7 @@ impl Windows {
     }
 }
 
-/// A connection of which a relay reads what a node writes, for as long as this is kept.
+/// The relay's side of a connection. Flow control applies until this is dropped.
 #[derive(Debug)]
 pub(super) struct Reader {
     shared: Shared,
@@ -38,13 +37,13 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    /// Of the connection that came from `caller`.
+    /// Registers the connection from `caller`.
     pub(super) fn new(shared: &Shared, caller: SocketAddr) -> Self {
         shared.lock().windows.unread.insert(caller, 0);
         Self { shared: shared.clone(), caller }
     }
 
-    /// Has read so many bytes.
+    /// Reports that the relay has read this many bytes.
     pub(super) fn take(&self, bytes: usize) {
         self.shared.lock().windows.take(self.caller, bytes);
     }
@@ -52,7 +51,7 @@ impl Reader {
 
 impl Drop for Reader {
     fn drop(&mut self) {
-        // A run that has panicked has nobody left who waits.
+        // After a panic no writer is left to wake.
         if std::thread::panicking() {
             return;
         }
@@ -92,7 +91,7 @@ async fn wait_for_room(shared: Shared, node: u64, caller: SocketAddr, wanted: us
             }
             world.windows.read.clone()
         };
-        // Created before the lock is let go of, it would miss nothing; there is one thread.
+        // No wake-up is missed after the unlock, because there is only one thread.
         let read = read.notified();
         if !std::mem::replace(&mut is_held, true) {
             tell(&shared, node, "takes nothing more: nobody reads");

@@ -1,4 +1,4 @@
-//! Changes a scenario in some respects: another run in the same neighbourhood.
+//! Mutates a scenario to get a similar run.
 //!
 //! Owns what may be changed without making a scenario that no cluster could survive. Next:
 //! [`corpus`](crate::corpus), whose scenarios are changed.
@@ -8,7 +8,7 @@ use super::{Fault, Scenario, TimedFault};
 use crate::streams::Stream;
 
 impl Scenario {
-    /// The same with other chances, and some of its settings and faults drawn anew.
+    /// A copy with another seed, and with some settings and faults redrawn.
     #[must_use]
     pub fn vary(&self, seed: u64) -> Self {
         let mut stream = Stream::new(seed, "variation");
@@ -36,7 +36,7 @@ impl Scenario {
         }
         varied.make_room();
         varied.healing_ms = healing_ms(&varied.engine);
-        // Clocks that keep no bound are nothing for leases.
+        // Read leases are unsafe if clocks drift beyond the bound.
         let has_wild_clock = |timed: &TimedFault| match &timed.fault {
             Fault::ClockRate { ppm, .. } => ppm.unsigned_abs() > 20_000,
             Fault::TimeServer { slew_ppm, .. } => *slew_ppm > 20_000,
@@ -48,7 +48,7 @@ impl Scenario {
         varied
     }
 
-    /// Some of the faults do not come, and the others a little earlier or later.
+    /// Drops some faults and moves the others a little earlier or later.
     fn shift_faults(&mut self, stream: &mut Stream) {
         let by_ms_max = 2 * self.engine.election_timeout_ms;
         let last_ms = self.faults_ms - 1;

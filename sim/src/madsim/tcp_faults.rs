@@ -1,15 +1,13 @@
-//! Connections as they are on a bad day: far away, cut into pieces, held up, reset, half open, with wrong bits.
+//! TCP faults: latency, fragmentation, stalls, resets, half-open connections and bit flips.
 //!
-//! Owns a relay before each node, on the node's own machine and as mortal as its process. Everybody reaches
-//! the node through it, so the node and its callers run as they are, and see what TCP may do to them and the
-//! simulated network never does: ways of any length, each link with its own, a frame that comes byte by byte,
-//! a reset in the middle of one, a stream on which nothing comes any more and that nobody ends, bits that flip
-//! and whose checksum is right all the same. Bytes are never skipped, nor do they overtake each other. Next:
-//! `faults` for what befalls whole links.
+//! Owns a relay in front of each node, which runs on the node's machine and dies with its process. All connections pass
+//! through it, so unmodified nodes and clients meet faults that madsim's network lacks: latency per link, frames that
+//! arrive byte by byte, a reset in mid-frame, a stream that goes silent without closing, and bit flips that pass TCP's
+//! checksum. Bytes are never skipped or reordered. Next: `faults` for faults of whole links.
 
+use super::flow_control::Reader;
 use super::machine::node_at;
 use super::pause::pause_until;
-use super::windows::Reader;
 use super::world::{Shared, kind};
 use crate::scenario::{Network, PoorLink, Scenario, Streams};
 use crate::streams::Stream;
@@ -25,16 +23,16 @@ use std::time::Duration;
 
 /// Bytes read at a time.
 const BUFFER_BYTES: usize = 4 * 1024;
-/// Pieces that are on their way in one direction of a connection; then no more are read.
+/// Limit on pieces in flight in one direction of a connection; reading pauses at the limit.
 const PIECES_MAX: usize = 256;
-/// How often a stream that is half open looks whether the network was repaired.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// Longest way of a piece, microseconds: what is behind it has to wait, also when all is repaired.
+/// How often a half-open stream checks whether the network was repaired.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Longest delay of a piece, in microseconds. Later pieces wait behind it, even after the repair.
 const WAY_US_MAX: u64 = 2_000_000;
-/// Longest way in a network that was repaired, microseconds.
+/// Longest delay after the repair, in microseconds.
 const HEALED_WAY_US_MAX: u64 = 1_000;
 
-/// Whether a scenario has what only relays do.
+/// Whether the scenario has faults that only relays can inject.
 pub(super) fn needs_relays(scenario: &Scenario) -> bool {
     scenario.streams.are_rough() || scenario.network.is_uneven()
 }
@@ -48,13 +46,13 @@ pub(super) async fn relay(shared: Shared, node: u64, life: u64, address: String,
         let Ok((caller, from)) = listener.accept().await else { continue };
         let (shared, behind, seed) = (shared.clone(), behind.clone(), connections.next_u64());
         madsim_tokio::spawn(async move {
-            // However a connection ends, both ends learn of it by its end.
+            // The error needs no handling: both ends see the connection close.
             let _ = join(shared, (node_at(from.ip()), node), caller, behind, seed).await;
         });
     }
 }
 
-/// Passes on what either side says until one of them ends the connection, or fate does.
+/// Forwards bytes in both directions until one side or a fault closes the connection.
 async fn join(
     shared: Shared,
     (from, node): (Option<u64>, u64),
@@ -64,7 +62,7 @@ async fn join(
 ) -> io::Result<()> {
     let caller_at = caller.peer_addr()?;
     let callee = TcpStream::connect(behind).await?;
-    // Nodes write to whom they call, and to whoever calls them.
+    // Flow control applies only to bytes that a node writes, as caller or as callee.
     let written_there = from.map(|_| Reader::new(&shared, caller_at));
     let written_back = Some(Reader::new(&shared, callee.local_addr()?));
     let (from_caller, to_caller) = split(caller);
@@ -92,21 +90,21 @@ async fn join(
 /// One direction of a connection.
 struct Pipe {
     shared: Shared,
-    /// Tells the node that writes into it how far it was read.
+    /// Opens the send window of the writing node as bytes are read.
     reader: Option<Reader>,
-    /// Whose connection it is.
+    /// The node behind the relay.
     node: u64,
     settings: Streams,
     network: Network,
     /// What is wrong with the link, if anything.
     poor: Option<PoorLink>,
     stream: Stream,
-    /// Which bits flip: of its own, so that all else goes on as it would without.
+    /// A separate stream for bit flips, so that they do not change the other random decisions.
     flips: Stream,
 }
 
 impl Pipe {
-    /// When one end hangs up, what is on its way still arrives; what ends by fate is lost.
+    /// Bytes in flight still arrive after a normal close, but are dropped if a fault ends the connection.
     async fn pass_on(
         self,
         from: impl AsyncRead + Unpin,
@@ -127,10 +125,10 @@ impl Pipe {
             if count == 0 {
                 return Ok(());
             }
-            self.meet_fate(&mut buffer[..count]).await?;
+            self.inject_faults(&mut buffer[..count]).await?;
             self.reader.iter().for_each(|reader| reader.take(count));
             let due = Instant::now() + Duration::from_micros(self.draw_way_us());
-            // That streams are cut anywhere is no fault, and goes on after the repair.
+            // Fragmentation is normal for TCP, so it continues after the repair.
             let is_cut = count > 1 && self.stream.chance(self.settings.cut_ppm);
             let cut = if is_cut { 1 + self.stream.below(count - 1) } else { count };
             let pieces = [&buffer[..cut], &buffer[cut..count]].into_iter();
@@ -141,8 +139,7 @@ impl Pipe {
         }
     }
 
-    /// How long the next bytes take. What is lost TCP sends again: when it learns of it, which takes a way
-    /// there and back, and twice as long each further time.
+    /// The delay of the next bytes. A retransmission after loss costs a round trip, doubled for each further one.
     fn draw_way_us(&mut self) -> u64 {
         let Network { latency_us_min, mut loss_ppm, mut straggler_ppm, straggler_us_max, .. } =
             self.network;
@@ -165,8 +162,8 @@ impl Pipe {
         way_us.min(WAY_US_MAX)
     }
 
-    /// What befalls the connection, and the bytes that were read, before they are passed on.
-    async fn meet_fate(&mut self, bytes: &mut [u8]) -> io::Result<()> {
+    /// Injects faults into the connection and into the bytes just read.
+    async fn inject_faults(&mut self, bytes: &mut [u8]) -> io::Result<()> {
         if self.shared.lock().is_healed {
             return Ok(());
         }
@@ -186,7 +183,7 @@ impl Pipe {
         if self.stream.chance(half_open_ppm) {
             self.tell("is half open");
             while !self.shared.lock().is_healed {
-                sleep(LOOK_EVERY).await;
+                sleep(POLL_INTERVAL).await;
             }
             return Err(io::ErrorKind::TimedOut.into());
         }
@@ -198,7 +195,7 @@ impl Pipe {
     }
 }
 
-/// Notes what befalls a connection of a node.
+/// Traces a fault on a node's connection.
 pub(super) fn tell(shared: &Shared, node: u64, what: &str) {
     let mut world = shared.lock();
     world.event(kind::STREAM, node, [what.len() as u64, 0]);
@@ -213,7 +210,7 @@ async fn deliver(
     while let Some((due, piece)) = pieces.recv().await {
         pause_until(due).await;
         to.write_all(&piece).await?;
-        // Only what is flushed leaves, and comes in one piece.
+        // Only flushed bytes are sent, and they arrive as one piece.
         to.flush().await?;
     }
     Ok(())
@@ -242,11 +239,11 @@ mod tests {
                 flips: Stream::new(1, "flips"),
             };
             let mut bytes = [0; 100];
-            pipe.meet_fate(&mut bytes).await.expect("nothing else befalls them");
+            pipe.inject_faults(&mut bytes).await.expect("nothing else befalls them");
             assert_ne!(bytes, [0; 100]);
             shared.lock().is_healed = true;
             let arrived = bytes;
-            pipe.meet_fate(&mut bytes).await.expect("nothing befalls them");
+            pipe.inject_faults(&mut bytes).await.expect("nothing befalls them");
             assert_eq!(bytes, arrived);
         });
     }
