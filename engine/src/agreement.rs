@@ -13,6 +13,7 @@
 //! | 3 | members exchange time claims, and the log records the error bounds of its stamps |
 //! | 4 | the log has users with rights, and sessions belong to them |
 //! | 5 | the state records from which entry senders are verified |
+//! | 6 | a queue keeps its waiting room after it has returned to log order |
 //!
 //! Owns the values. Next: `engine::agreement` for when the level is raised, `wire::operator` for the related requests.
 
@@ -36,6 +37,9 @@ pub const LEVEL_TIME: u16 = 3;
 pub const LEVEL_ACCESS: u16 = 4;
 /// The first level with [`VerifiedSenders`](crate::access::VerifiedSenders).
 pub const LEVEL_SENDERS: u16 = 5;
+/// From this level on, purge, delete, get and list reach the messages in a queue's waiting room even after the queue
+/// has returned to log order; see [`order_by_sent_at`](crate::queue::order_by_sent_at).
+pub const LEVEL_LASTING_ROOMS: u16 = 6;
 
 /// Settings that decide what the replicated state does, and so are the same on every member.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]

@@ -11,9 +11,10 @@ pub use ask::{Ask, Id, Letter, Limit, Receive, queue_name};
 use crate::scenario::Workload;
 use crate::scenario::tape::Place;
 use crate::streams::Stream;
+use ask::FIRST_ROOM;
 use engine::hlc::Hlc;
 use engine::ids::{MessageId, Position};
-use engine::queue::{Command, Held, Message, Query, Reply};
+use engine::queue::{Command, Held, Message, Query, Reply, order_by_sent_at};
 use std::collections::VecDeque;
 
 /// What a client wants next.
@@ -54,6 +55,9 @@ pub struct Generator {
     minted: u64,
     sent: VecDeque<(u64, Id)>,
     held: VecDeque<(String, Held)>,
+    /// Whether this seed orders queues by `sent_at`.
+    orders: bool,
+    sent_at: Hlc,
 }
 
 /// The id of a client's `ordinal`th message.
@@ -112,6 +116,18 @@ impl Generator {
             minted: 0,
             sent: VecDeque::new(),
             held: VecDeque::new(),
+            orders: workload.mix.configure > 0 && Stream::new(seed, "ordered queues").one_in(3),
+            sent_at: Hlc::ZERO,
+        }
+    }
+
+    /// Sets the `sent_at` of the next messages, for clients that do not use the client library. Each client's clock is
+    /// up to 100 ms off. Seeds that order no queue leave it zero.
+    pub(crate) fn set_time(&mut self, utc_us: u64) {
+        if self.orders {
+            let skew_ms =
+                Stream::decision(self.seed, "sender's clock", [self.client]).between(0, 200);
+            self.sent_at = Hlc::from_millis(utc_us / 1_000 + skew_ms - 100);
         }
     }
 
@@ -172,6 +188,9 @@ impl Generator {
                 let is_take = self.stream.one_in(3);
                 Ask::Watch { timeout_ms, then: self.receive(queue, is_take) }
             }
+            12 if self.orders && self.stream.one_in(2) => {
+                Ask::order(queue, self.stream.pick(&[0, 1, 30, 300, 2_000]))
+            }
             12 => self.limit(queue),
             _ => self.send(),
         }
@@ -226,6 +245,12 @@ impl Generator {
                 Command::Delete { queue: queue_name(queue), ids: vec![id.minted()] }
             }
             Ask::Purge { queue } => Command::Purge { queue: queue_name(queue) },
+            Ask::Limit { queue: room @ FIRST_ROOM.., limit: Limit::Millis(window_ms) } => {
+                order_by_sent_at(
+                    &queue_name(room - FIRST_ROOM),
+                    (window_ms > 0).then_some(window_ms),
+                )
+            }
             Ask::Limit { queue, limit } => {
                 Command::Configure { queue: queue_name(queue), retention: limit.retention() }
             }
@@ -321,7 +346,7 @@ impl Generator {
             id,
             from: format!("c{}", self.client),
             to: queue_name(letter.queue),
-            sent_at: Hlc::ZERO,
+            sent_at: self.sent_at,
             headers,
             body: body_of(id, usize::try_from(letter.bytes).expect("bodies are short")),
         }

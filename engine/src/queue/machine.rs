@@ -20,7 +20,7 @@ use super::retention::Excess;
 use super::rights::{check_command, check_query};
 use super::snapshot::SnapshotWriter;
 use crate::access::{Denied, User};
-use crate::agreement::Agreement;
+use crate::agreement::{Agreement, LEVEL_MIN};
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, LogIndex, MessageId, Position};
 use crate::limits::{self, Limits};
@@ -67,8 +67,8 @@ pub struct Queues {
     woken: Vec<u32>,
     /// The snapshot that is being written in pieces.
     pub(super) snapshot: Option<Box<SnapshotWriter>>,
-    /// Whether the members have agreed on queues with waiting rooms.
-    pub(super) has_rooms: bool,
+    /// The level that the members have agreed on.
+    pub(super) level: u16,
     /// Waiting rooms among the lines.
     rooms: u64,
     /// Only for validation: it may differ between nodes.
@@ -100,7 +100,7 @@ impl Queues {
             place_next: Position::default(),
             woken: Vec::new(),
             snapshot: None,
-            has_rooms: false,
+            level: LEVEL_MIN,
             rooms: 0,
             body_bytes_max,
         }
@@ -224,7 +224,7 @@ impl Queues {
         let line = line.unwrap_or_else(|| self.line_of_send(sent.to));
         self.message_count += 1;
         let CommandContext { term, index, log_time: stamp, offset: _ } = context;
-        if let Some(room) = self.lines[line as usize].room {
+        if let Some(room) = self.open_room(line) {
             self.delay_in_room(stamp, number, room, sent.len, sent.sent_at);
         } else {
             self.lines[line as usize].push(&mut self.messages, number, line, sent.len);
@@ -612,7 +612,8 @@ impl StateMachine for Queues {
     fn agree(&mut self, index: LogIndex, agreement: &Agreement) {
         self.dedup.limit(&agreement.settings);
         self.raise_level(index, agreement);
-        self.open_rooms(agreement);
+        self.level = agreement.level;
+        self.attach_rooms();
     }
 
     /// The next expiry of a lease or delay, or the next drop. In the past if more was due than one entry handles: the

@@ -13,7 +13,7 @@ use super::leases::Hold;
 use super::machine::Queues;
 use super::messages::{SlotNo, State};
 use super::reply::QueueInfo;
-use crate::agreement::{Agreement, LEVEL_TIME};
+use crate::agreement::{LEVEL_LASTING_ROOMS, LEVEL_TIME};
 use crate::hlc::Hlc;
 use crate::ids::LeaseToken;
 use crate::limits;
@@ -63,25 +63,45 @@ pub(super) fn strip_room(name: &str) -> &str {
 }
 
 impl Queues {
-    /// Activates the configured waiting rooms, if the agreed level has them.
-    pub(super) fn open_rooms(&mut self, agreement: &Agreement) {
-        self.has_rooms = agreement.level >= LEVEL_TIME;
+    /// Attaches all waiting rooms anew, by the rules of the agreed level.
+    pub(super) fn attach_rooms(&mut self) {
+        if self.level >= LEVEL_LASTING_ROOMS {
+            self.lines.iter_mut().for_each(|line| line.room = None);
+        }
         let rooms = self
             .lines_by_name
             .range::<str, _>((Bound::Included(ROOM), Bound::Unbounded))
             .map(|(_, line)| *line);
         let rooms = rooms.take_while(|line| is_room(&self.lines[*line as usize].name));
-        rooms.collect::<Vec<u32>>().into_iter().for_each(|line| self.open_room(line));
+        rooms.collect::<Vec<u32>>().into_iter().for_each(|line| self.attach_room(line));
     }
 
-    /// If `line` is a waiting room, starts or stops routing its queue's sends through it, as configured.
-    pub(super) fn open_room(&mut self, line: u32) {
+    /// If `line` is a waiting room, attaches it to its queue or detaches it, as configured.
+    pub(super) fn attach_room(&mut self, line: u32) {
         let room = &self.lines[line as usize];
-        let Some(queue) = room.dead_letter.filter(|_| self.has_rooms && is_room(&room.name)) else {
-            return;
+        let Some(name) = room.name.strip_prefix(ROOM) else { return };
+        let (queue, is_attached) = match self.level {
+            ..LEVEL_TIME => return,
+            LEVEL_TIME..LEVEL_LASTING_ROOMS => {
+                (room.dead_letter, room.retention().max_age_millis.is_some())
+            }
+            // Only the queue in the room's name counts, so a restored snapshot yields the same links.
+            LEVEL_LASTING_ROOMS.. => {
+                let queue = self.find_line(name);
+                (queue, room.dead_letter == queue)
+            }
         };
-        let is_open = room.retention().max_age_millis.is_some();
-        self.lines[queue as usize].room = is_open.then_some(line);
+        if let Some(queue) = queue {
+            self.lines[queue as usize].room = is_attached.then_some(line);
+        }
+    }
+
+    /// The waiting room through which sends to `line` pass, if any.
+    #[inline]
+    pub(super) fn open_room(&self, line: u32) -> Option<u32> {
+        let room = self.lines[line as usize].room?;
+        let has_window = self.lines[room as usize].retention().max_age_millis.is_some();
+        (has_window || self.level < LEVEL_LASTING_ROOMS).then_some(room)
     }
 
     /// Delays a newly sent message in the waiting room of its queue.
@@ -112,6 +132,7 @@ impl Queues {
 mod tests {
     use super::super::{Message, Query, ReceiveMode, Reply};
     use super::*;
+    use crate::agreement::Agreement;
     use crate::ids::{LogIndex, MessageId, Position, Term};
     use crate::limits::Limits;
     use crate::state_machine::{CommandContext, StateMachine};
@@ -128,11 +149,15 @@ mod tests {
 
     impl Ordered {
         fn new() -> Self {
+            Self::at_level(LEVEL_LASTING_ROOMS)
+        }
+
+        fn at_level(level: u16) -> Self {
             let limits = Limits::default();
             let log_time = Hlc::from_millis(1_000);
             let context = CommandContext { term: Term(1), index: LogIndex(1), log_time, offset: 8 };
             let mut machine = Queues::new(&limits);
-            machine.agree(LogIndex(1), &Agreement::newest(&limits));
+            machine.agree(LogIndex(1), &Agreement { level, ..Agreement::newest(&limits) });
             let mut ordered = Self { machine, context };
             ordered.apply(&order_by_sent_at("q", Some(WINDOW)));
             ordered
@@ -249,6 +274,32 @@ mod tests {
         assert_eq!(queue.take_all(), [at_once]);
         queue.go_to(2_100);
         assert_eq!(queue.take_all(), [waits]);
+    }
+
+    /// Logs written at the level before must replay as they were applied.
+    #[test]
+    fn a_purge_reaches_the_waiting_room_of_a_queue_that_is_back_in_log_order() {
+        for (level, purged) in [(LEVEL_LASTING_ROOMS - 1, 0), (LEVEL_LASTING_ROOMS, 1)] {
+            let mut queue = Ordered::at_level(level);
+            queue.send(1, 2_000, 2_000);
+            queue.apply(&order_by_sent_at("q", None));
+            assert_eq!(queue.apply(&Command::Purge { queue: "q".into() }), Reply::Purged(purged));
+            queue.go_to(2_100);
+            assert_eq!(queue.take_all().len() as u64, 1 - purged);
+        }
+    }
+
+    #[test]
+    fn a_room_that_is_pointed_at_another_queue_acts_the_same_after_a_restore() {
+        let mut queue = Ordered::new();
+        let Command::Configure { retention, .. } = order_by_sent_at("other", Some(WINDOW)) else {
+            unreachable!()
+        };
+        queue.apply(&Command::Configure { queue: [ROOM, "q"].concat(), retention });
+        for mut queue in [queue.restored(), queue] {
+            let (sent, _) = queue.send(1, 2_000, 2_000);
+            assert_eq!(queue.take_all(), [sent]);
+        }
     }
 
     proptest! {

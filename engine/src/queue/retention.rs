@@ -54,7 +54,7 @@ impl Queues {
             retention.dead_letter.as_deref().map(|name| self.find_or_create_line(name));
         self.lines[line as usize].limit(retention, dead_letter);
         self.register(line, self.due(line));
-        self.open_room(line);
+        self.attach_room(line);
         Reply::Configured
     }
 

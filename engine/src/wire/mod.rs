@@ -37,7 +37,7 @@ pub const MAGIC: u32 = 0x5048_3031; // "PH01"
 /// Oldest protocol that this build speaks.
 pub const PROTOCOL_MIN: u16 = 1;
 /// Newest protocol that this build speaks, which is also its highest [level](crate::agreement).
-pub const PROTOCOL_MAX: u16 = 5;
+pub const PROTOCOL_MAX: u16 = 6;
 
 /// Why a frame or value cannot be decoded.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]

@@ -267,6 +267,7 @@ impl Client {
         } else if operation.ask == Ask::Resume {
             self.restart(around);
         } else if self.script.len() < self.window {
+            self.generator.set_time(super::clock::EPOCH_US + around.now_us);
             let intent = self.generator.intent(&operation.ask);
             self.script.extend(intent.map(|intent| (intent, operation.place)));
         }

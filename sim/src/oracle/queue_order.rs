@@ -2,8 +2,10 @@
 //!
 //! A message's first delivery (attempt 1) must not come after the first delivery of a later message of the same queue:
 //! it was available all the time. Within one reply positions rise, except for dead letters, which join the end of a
-//! queue with their old position.
+//! queue with their old position. Positions say nothing about a queue that is ordered by `sent_at`: the reference model
+//! checks each delivery from such a queue.
 
+use super::queues::ROOM;
 use super::returns::Returns;
 use super::{Rule, Violation};
 use crate::history::{Action, History, Operation, OperationId};
@@ -18,9 +20,13 @@ use std::collections::{BTreeMap, BTreeSet};
 pub fn check(history: &History) -> Result<(), Violation> {
     let mut queues: BTreeMap<&str, FirstDeliveries> = BTreeMap::new();
     let dead_letters: BTreeSet<&str> = history.operations.iter().filter_map(dead_letter).collect();
+    let by_sent_at: BTreeSet<&str> = history.operations.iter().filter_map(ordered).collect();
     for (id, operation) in history.operations.iter().enumerate() {
         let Action::Command(Command::Receive { queue, .. }) = &operation.action else { continue };
         let Some((index, Reply::Received { deliveries, .. })) = operation.reply() else { continue };
+        if by_sent_at.contains(&**queue) {
+            continue;
+        }
         let violation =
             |explanation| Violation::new(Rule::QueueOrder, operation.returned_us, explanation);
         let has_letters = dead_letters.contains(&**queue);
@@ -39,6 +45,12 @@ pub fn check(history: &History) -> Result<(), Violation> {
         }
     }
     Ok(())
+}
+
+/// The queue that an operation orders by `sent_at`, if any.
+fn ordered(operation: &Operation) -> Option<&str> {
+    let Action::Command(Command::Configure { queue, .. }) = &operation.action else { return None };
+    queue.strip_prefix(ROOM)
 }
 
 /// The dead-letter queue that an operation configures, if any.

@@ -7,7 +7,9 @@
 //! Next: `model` adds the sessions.
 
 use crate::fixed_hash::FixedHash;
-use engine::agreement::{Agreement, LEVEL_SETTINGS, LEVEL_TIME, ReplicatedSettings};
+use engine::agreement::{
+    Agreement, LEVEL_LASTING_ROOMS, LEVEL_MIN, LEVEL_SETTINGS, LEVEL_TIME, ReplicatedSettings,
+};
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, MessageId, Position};
 use engine::limits::DELIVERY_BYTES_TARGET;
@@ -20,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
 /// Name prefix of an ordered queue's waiting room. A listing shows waiting rooms only if it starts at or after
 /// `BEFORE_ROOMS`.
-const ROOM: &str = "\0sent at\0";
+pub(super) const ROOM: &str = "\0sent at\0";
 const BEFORE_ROOMS: &str = "\0sent at";
 
 /// Who has a message.
@@ -159,8 +161,8 @@ pub struct QueueModel {
     drops_left: u32,
     /// Whether the same id in two queues is two messages.
     are_ids_per_queue: bool,
-    /// Whether queues can deliver in the order of sending.
-    has_rooms: bool,
+    /// The level that the members have agreed on.
+    level: u16,
     /// The waiting room of each ordered queue.
     rooms: BTreeMap<QueueNumber, QueueNumber>,
     ids: HashMap<Name, KnownId, FixedHash>,
@@ -212,7 +214,7 @@ impl QueueModel {
             limited: Vec::new(),
             drops_left: DROPS_PER_ENTRY_MAX,
             are_ids_per_queue: false,
-            has_rooms: false,
+            level: LEVEL_MIN,
             rooms: BTreeMap::new(),
             ids: HashMap::default(),
             window: VecDeque::new(),
@@ -265,18 +267,21 @@ impl QueueModel {
         self.window_millis = dedup_window_millis;
         self.gone_max = remembered_ids_max;
         self.are_ids_per_queue = agreement.level >= LEVEL_SETTINGS;
-        self.has_rooms = agreement.level >= LEVEL_TIME;
+        self.level = agreement.level;
         self.find_rooms();
     }
 
-    /// Rebuilds `rooms`: a queue with the prefix `ROOM` and an age limit is the waiting room of its dead-letter queue.
+    /// Rebuilds `rooms`: a queue with the prefix `ROOM` is the waiting room of its dead-letter queue.
     fn find_rooms(&mut self) {
-        let rooms =
-            self.numbers.iter().filter(|(name, _)| self.has_rooms && name.starts_with(ROOM));
-        let rooms = rooms.filter_map(|(_, room)| {
+        let rooms = self.numbers.iter().filter_map(|(name, room)| {
             let Retention { max_age_millis, dead_letter, .. } = &self.queues[*room].retention;
-            max_age_millis.as_ref()?;
-            Some((self.numbers[dead_letter.as_ref()?], *room))
+            let (named, queue) = (name.strip_prefix(ROOM)?, dead_letter.as_ref()?);
+            let counts = match self.level {
+                ..LEVEL_TIME => false,
+                LEVEL_TIME..LEVEL_LASTING_ROOMS => max_age_millis.is_some(),
+                LEVEL_LASTING_ROOMS.. => named == queue,
+            };
+            counts.then(|| (self.numbers[queue], *room))
         });
         self.rooms = rooms.collect();
     }
@@ -449,7 +454,8 @@ impl QueueModel {
         }
         let queue = self.find_or_create(&message.to);
         let name = (message.id, self.are_ids_per_queue.then_some(queue));
-        let room = self.rooms.get(&queue).copied();
+        let has_window = |room: &QueueNumber| self.queues[*room].retention.max_age_millis.is_some();
+        let room = self.rooms.get(&queue).copied().filter(has_window);
         let known =
             KnownId { receipt, queue: room.unwrap_or(queue), is_waiting: true, is_in_window: true };
         self.ids.insert(name, known);
@@ -787,7 +793,7 @@ mod tests {
             let settings =
                 ReplicatedSettings::of(&Limits { remembered_ids_max: 2, ..limits.clone() });
             let agreement = wire::encode(&(
-                stream.pick(&[LEVEL_SETTINGS, LEVEL_TIME]),
+                stream.pick(&[LEVEL_SETTINGS, LEVEL_TIME, LEVEL_LASTING_ROOMS]),
                 LogIndex(1),
                 settings,
                 stream.next_u64(),

@@ -11,6 +11,9 @@ use core::str::FromStr;
 use engine::ids::MessageId;
 use engine::queue::{Command, ReceiveMode, Retention};
 
+/// The number of the waiting room of `q0`; those of the other queues follow.
+pub(super) const FIRST_ROOM: u64 = 1 << 63;
+
 /// An operation of a client. Queues are numbered: `q0`, `q1`, ...
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Ask {
@@ -236,6 +239,9 @@ impl fmt::Display for Ask {
             Self::Extend { max, lease_ms } => write!(f, "extend {max} by {lease_ms} ms"),
             Self::Delete { queue, id } => write!(f, "delete q{queue} {id}"),
             Self::Purge { queue } => write!(f, "purge q{queue}"),
+            Self::Limit { queue: room @ FIRST_ROOM.., limit: Limit::Millis(window_ms) } => {
+                write!(f, "order q{} within {window_ms} ms", room - FIRST_ROOM)
+            }
             Self::Limit { queue, limit } => write!(f, "limit q{queue} to {limit}"),
             Self::Get { queue, id } => write!(f, "get q{queue} {id}"),
             Self::Browse { queue, max, is_further: false } => write!(f, "browse q{queue} {max}"),
@@ -286,6 +292,13 @@ fn millis(words: &mut Words<'_>, preposition: &str) -> Result<u64, String> {
 }
 
 impl Ask {
+    /// `order q0 within 200 ms`: the queue delivers in the order of `sent_at`, or with 0 ms in log order again. As in
+    /// the engine, the window is the age limit of the queue's waiting room.
+    #[must_use]
+    pub fn order(queue: u64, window_ms: u64) -> Self {
+        Self::Limit { queue: FIRST_ROOM | queue, limit: Limit::Millis(window_ms) }
+    }
+
     /// Parses one operation, and leaves the remaining words of the line.
     ///
     /// # Errors
@@ -311,6 +324,7 @@ impl Ask {
                 words.expect("to")?;
                 Self::Limit { queue, limit: Limit::read(words)? }
             }
+            "order" => Self::order(words.number("q")?, millis(words, "within")?),
             "get" => Self::Get { queue: words.number("q")?, id: Id::read(words)? },
             word @ ("browse" | "browse-on") => Self::Browse {
                 queue: words.number("q")?,
@@ -364,6 +378,7 @@ mod tests {
             "limit q0 to 20 messages",
             "limit q0 to 5000 bytes",
             "limit q0 to 500 ms",
+            "order q1 within 200 ms",
             "get q0 m1.7",
             "browse q0 5",
             "browse-on q0 5",
