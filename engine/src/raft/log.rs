@@ -7,11 +7,11 @@
 use super::membership::Membership;
 use super::membership_history::MembershipHistory;
 use super::message::LogPosition;
+use super::persist::{HardState, IoId, Persist, Recovered};
 use super::snapshot::{Reset, SnapshotMeta};
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Term};
 use crate::record::{EntryKind, Record};
-use crate::storage::{HardState, IoId, Persist, Recovered};
 use crate::time::Micros;
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;

@@ -3,9 +3,9 @@
 //! Owns their history as far back as a truncation may reach. Next: `membership` for their content.
 
 use super::membership::Membership;
+use super::persist::Recovered;
 use super::snapshot::SnapshotMeta;
 use crate::ids::LogIndex;
-use crate::storage::Recovered;
 use alloc::vec::Vec;
 
 /// Memberships with the indices of their entries, ascending; the founding one has index 0.

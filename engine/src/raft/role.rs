@@ -2,10 +2,10 @@
 //!
 //! Next: `election`, `follower` and `leader` for what each does.
 
+use super::persist::IoId;
 use super::progress::Progress;
 use crate::api::Token;
 use crate::ids::{LogIndex, NodeId};
-use crate::storage::IoId;
 use crate::time::Micros;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;

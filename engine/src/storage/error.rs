@@ -3,8 +3,8 @@
 //! Owns the error types and their messages. Never detects an error: `scan` and `recovery` do. Next: `recovery`.
 
 use super::disk::{DiskError, FileName};
+pub(super) use crate::damage::{Damage, Damaged, SnapshotDamage};
 use crate::ids::{ClusterId, GroupId, LogIndex, NodeId};
-use crate::record::RecordError;
 use alloc::boxed::Box;
 use core::fmt;
 
@@ -23,134 +23,6 @@ impl fmt::Display for Whose {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "node {} of group {} of cluster {}", self.node, self.group, self.cluster)
     }
-}
-
-/// The location and kind of one piece of damage.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Damaged {
-    /// The damaged file.
-    pub file: FileName,
-    /// Bytes from its start.
-    pub offset: u64,
-    /// What is wrong there.
-    pub damage: Damage,
-}
-
-impl fmt::Display for Damaged {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} at byte {}: {}", self.file, self.offset, self.damage)
-    }
-}
-
-/// A kind of damage in a data directory.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
-pub enum Damage {
-    /// The segment's file does not exist, though later ones do.
-    #[error("the segment is missing")]
-    MissingSegment,
-    /// A snapshot is damaged and is not used.
-    #[error("the snapshot is damaged: {0}")]
-    Snapshot(SnapshotDamage),
-    /// The index of a segment is damaged, or disagrees with the segment.
-    #[error("the index of the segment is broken: the segment itself is read instead")]
-    Index,
-    /// The identity file was damaged while the node was running.
-    #[error("it does not say any more whose directory this is, and the node will not start again")]
-    Identity,
-    /// The vote file is damaged.
-    #[error(
-        "it does not say any more whom this node voted for; the log does, and it is written anew"
-    )]
-    Vote,
-    /// The segment's header is damaged.
-    #[error("the segment's header is broken")]
-    SegmentHeader,
-    /// The segment's header is intact but does not continue the previous segment.
-    #[error(
-        "the segment continues at entry {index} and flush {sequence}, but the log before it ends earlier or later"
-    )]
-    Chain {
-        /// The header's first index.
-        index: LogIndex,
-        /// The header's first flush.
-        sequence: u64,
-    },
-    /// A flush's header is damaged.
-    #[error("the header of flush {sequence} is broken")]
-    FlushHeader {
-        /// The sequence of the flush that was expected there.
-        sequence: u64,
-    },
-    /// A flush's header is intact, but has the wrong sequence.
-    #[error("flush {found} stands where flush {expected} was due")]
-    FlushSequence {
-        /// The sequence in the header.
-        found: u64,
-        /// The sequence that should come next.
-        expected: u64,
-    },
-    /// A flush is longer than what is left of the file.
-    #[error("flush {sequence} is cut short")]
-    FlushShort {
-        /// The flush's sequence number.
-        sequence: u64,
-    },
-    /// A record is damaged.
-    #[error("a record of flush {sequence} is broken: {error}")]
-    Record {
-        /// The flush it is in.
-        sequence: u64,
-        /// What is wrong with it.
-        error: RecordError,
-    },
-    /// The records are valid, but do not match the digest in the flush's header.
-    #[error("flush {sequence} holds other records than were written")]
-    Digest {
-        /// The flush's sequence number.
-        sequence: u64,
-    },
-    /// The padding of a flush is not zero.
-    #[error("the padding of flush {sequence} is not zero")]
-    Padding {
-        /// The flush's sequence number.
-        sequence: u64,
-    },
-    /// A valid record does not continue the log.
-    #[error("entry {index} follows entry {last}, or its term is lower")]
-    Order {
-        /// The record's index.
-        index: LogIndex,
-        /// The last index before it.
-        last: LogIndex,
-    },
-}
-
-/// What is wrong with a snapshot.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
-pub enum SnapshotDamage {
-    /// The header is damaged.
-    #[error("its header is broken")]
-    Header,
-    /// The file's name does not match the last entry in its header.
-    #[error("it holds the entries up to {found}: somebody renamed it")]
-    Name {
-        /// The last entry in it.
-        found: LogIndex,
-    },
-    /// The description is damaged.
-    #[error("its description is broken")]
-    Description,
-    /// The state has the wrong length.
-    #[error("its state has {found} bytes instead of {expected}")]
-    Length {
-        /// The length in the description, bytes.
-        expected: u64,
-        /// The length in the file, bytes.
-        found: u64,
-    },
-    /// The state's checksum is wrong.
-    #[error("the checksum of its state is wrong")]
-    State,
 }
 
 /// Why a data directory cannot be made, opened or read.
