@@ -72,7 +72,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    fn append_membership(&mut self, now: Now, membership: &Membership) -> LogIndex {
+    pub(super) fn append_membership(&mut self, now: Now, membership: &Membership) -> LogIndex {
         let mut builder = RecordBuilder::default();
         builder.payload_mut().extend_from_slice(&membership.encode());
         self.append(now, builder, EntryKind::Membership)
@@ -178,12 +178,17 @@ impl<S: StateMachine> Engine<S> {
         now: Now,
         token: Token,
         to: Option<NodeId>,
+        effects: &mut Vec<Effect<S::Reply>>,
     ) -> Result<(), Response<S::Reply>> {
         let refused = |error| Response::Rejected(Rejection::Transfer(error));
         let begun = self.raft.transfer(to, now.monotonic, &mut self.outputs);
         match begun.map_err(refused)? {
             None => Err(Response::Transferred { leader: self.raft.node() }),
             Some(_) => {
+                // Refuse the requests of a replaced transfer before this request joins the list.
+                if !self.outputs.is_empty() {
+                    self.after_raft(now, effects);
+                }
                 self.changes.transfers.push(token);
                 Ok(())
             }

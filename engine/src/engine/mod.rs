@@ -619,7 +619,7 @@ impl<S: StateMachine> Engine<S> {
                 }
                 Request::QueryStale(query) => self.query_stale(token, &query, effects),
                 Request::Change(request) => self.change(now, token, &request, effects),
-                Request::Transfer { to } => self.transfer(now, token, to),
+                Request::Transfer { to } => self.transfer(now, token, to, effects),
                 Request::Watch { query, until } => self.watch(token, &query, until),
                 Request::Backup(request) => self.backup(now, token, request, effects),
             },
@@ -627,7 +627,7 @@ impl<S: StateMachine> Engine<S> {
         if let Err(response) = outcome {
             effects.push(Effect::Respond { token, response });
         }
-        // Raft may have immediate outputs, such as failed reads or a replaced transfer.
+        // Raft may have immediate outputs, such as failed reads.
         if !self.outputs.is_empty() {
             self.after_raft(now, effects);
         }

@@ -1,7 +1,7 @@
 //! Tests of which watchers a message wakes, on a single-member engine with simulated clients.
 
 use super::{Effect, Engine};
-use crate::api::{Request, Response, Token};
+use crate::api::{Rejection, Request, Response, Token, TransferError};
 use crate::block::BlockBuilder;
 use crate::engine::{Config, Input};
 use crate::hlc::Hlc;
@@ -168,4 +168,16 @@ fn those_who_are_gone_are_not_woken_and_their_bytes_are_free() {
     alone.wait(WAKE_UP_TERM);
     assert_eq!(alone.woken, [1, 3]);
     assert_eq!((alone.engine.reads.waiting(), alone.engine.reads.waiting_bytes()), (0, 0));
+}
+
+#[test]
+fn a_transfer_that_replaces_another_is_not_refused_with_it() {
+    let mut alone = Alone::new();
+    let three = Membership::new([1, 2, 3].map(NodeId).into());
+    alone.engine.append_membership(alone.now, &three);
+    alone.ask(1, Request::Transfer { to: Some(NodeId(2)) });
+    alone.ask(2, Request::Transfer { to: Some(NodeId(3)) });
+    let replaced = Rejection::Transfer(TransferError::Replaced { to: NodeId(3) });
+    assert_eq!(alone.answers, [Response::Rejected(replaced)]);
+    assert_eq!(alone.engine.waiting_requests(), 1);
 }
