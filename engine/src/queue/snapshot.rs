@@ -233,11 +233,12 @@ impl SnapshotWriter {
     /// Writes about `bytes_max` bytes, or does equivalent work. Returns whether the snapshot is complete.
     fn write(&mut self, queues: &Queues, bytes_max: usize, out: &mut Vec<u8>) -> bool {
         let (start, mut steps) = (out.len(), 0);
+        let len_max = start.saturating_add(bytes_max);
         while out.len() - start + steps * BYTES_PER_STEP < bytes_max {
             steps += 1;
             self.stage = match core::mem::replace(&mut self.stage, Stage::Done) {
                 Stage::Head => self.write_head(out),
-                Stage::Names(last) => self.write_names(queues, last, start + bytes_max, out),
+                Stage::Names(last) => self.write_names(queues, last, len_max, out),
                 Stage::Firsts(line) => self.look_at_first(queues, line),
                 Stage::Letters(line, NO_SLOT) => Stage::Firsts(line + 1),
                 Stage::Letters(line, number) => {
@@ -245,7 +246,7 @@ impl SnapshotWriter {
                     Stage::Letters(line, self.next(queues, number))
                 }
                 Stage::PastWindow => self.write_past_window(queues, out),
-                Stage::Remembered => self.write_remembered(queues, start + bytes_max, out),
+                Stage::Remembered => self.write_remembered(queues, len_max, out),
                 Stage::Done => return true,
             };
         }

@@ -693,3 +693,13 @@ fn the_id_of_a_send_is_found_without_decoding_the_rest() {
     Command::Purge { queue: "a queue of a long name".to_string() }.encode_into(&mut bytes);
     assert_eq!(Command::first_sent(&bytes), None);
 }
+
+#[test]
+fn a_snapshot_is_appended_to_what_the_buffer_holds() {
+    let mut fed = Fed::new();
+    fed.send(0..2);
+    let (mut alone, mut appended) = (Vec::new(), vec![7]);
+    fed.machine.snapshot(&mut alone);
+    fed.machine.snapshot(&mut appended);
+    assert_eq!(appended[1..], alone);
+}
