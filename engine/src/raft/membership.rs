@@ -186,7 +186,7 @@ impl Membership {
     pub fn founding(mut founders: Vec<(NodeId, String)>) -> Self {
         founders.sort_unstable();
         founders.dedup_by_key(|(node, _)| *node);
-        assert!(founders.len() <= MEMBERS_MAX);
+        assert!(founders.len() <= VOTERS_MAX, "too many voters");
         let voters: Vec<NodeId> = founders.iter().map(|(node, _)| *node).collect();
         let claim = Some(Claim::FOUNDER);
         let member = |(node, address)| Member { node, address, claim, is_joining: false };
@@ -204,11 +204,11 @@ impl Membership {
     /// among the new.
     #[must_use]
     pub fn joint(voters: Vec<NodeId>, outgoing: Vec<NodeId>) -> Self {
-        let all = Self::new(voters.iter().chain(&outgoing).copied().collect());
-        let (new, old) = (Self::new(voters), Self::new(outgoing));
-        let departing = old.voters.iter().copied().filter(|node| !new.is_voter(*node));
-        let departing = departing.collect();
-        Self { voters: new.voters, outgoing: old.voters, departing, ..all }
+        let (new, outgoing) = (Self::new(voters), Self::new(outgoing).voters);
+        let departing: Vec<_> = outgoing.iter().copied().filter(|it| !new.is_voter(*it)).collect();
+        let mut all = new.with_learners(departing.clone());
+        all.members.iter_mut().for_each(|member| member.claim = Some(Claim::FOUNDER));
+        Self { outgoing, departing, ..all }
     }
 
     /// Adds these learners, without addresses.

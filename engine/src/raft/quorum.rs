@@ -178,4 +178,10 @@ mod tests {
         assert_eq!(three.tally(|node| (node.0 < 3).then_some(false)), Tally::Lost);
         assert_eq!(three.tally(|node| (node.0 < 3).then_some(node.0 == 1)), Tally::Open);
     }
+
+    #[test]
+    #[should_panic(expected = "too many voters")]
+    fn no_group_is_founded_with_more_voters_than_a_quorum_can_count() {
+        membership(VOTERS_MAX as u64 + 1);
+    }
 }
