@@ -83,4 +83,11 @@ mod tests {
         assert!(source.claim(Micros(100), Micros(100), &RATE).is_some());
         assert_eq!(source.claim(Micros(101), Micros(100), &RATE), None);
     }
+
+    #[test]
+    fn a_claim_that_ends_before_it_begins_is_not_kept() {
+        let mut source = Source::default();
+        source.record(Micros(0), claim(200, 100), true, &RATE);
+        assert_eq!(source.claim(Micros(0), EVER, &RATE), None);
+    }
 }
