@@ -8,7 +8,6 @@
 
 mod change;
 
-use crate::api::Rejection;
 use crate::ids::{LogIndex, Position, UserId};
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -245,12 +244,6 @@ impl Denied {
             None => return None,
         };
         Some(Self { command, reason: reason.into() })
-    }
-}
-
-impl From<Denied> for Rejection {
-    fn from(denied: Denied) -> Self {
-        Self::Malformed { reason: denied.to_text() }
     }
 }
 

@@ -17,17 +17,18 @@
 //!
 //! Owns the values. Next: `engine::agreement` for when the level is raised, `wire::operator` for the related requests.
 
+use crate::encoding::{self, WireError};
 use crate::ids::{LogIndex, NodeId};
 use crate::limits::{self, Limits};
 use crate::record::EntryKind;
-use crate::wire::{self, WireError};
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
+use core::ops::RangeInclusive;
 
 /// The level that every build speaks, and every cluster begins with.
-pub const LEVEL_MIN: u16 = wire::PROTOCOL_MIN;
+pub const LEVEL_MIN: u16 = 1;
 /// The highest level that this build speaks.
-pub const LEVEL_MAX: u16 = wire::PROTOCOL_MAX;
+pub const LEVEL_MAX: u16 = 6;
 
 /// The first level with replicated settings and per-queue ids.
 pub const LEVEL_SETTINGS: u16 = 2;
@@ -76,36 +77,26 @@ impl ReplicatedSettings {
     /// # Errors
     /// A value is outside its range.
     pub fn changed(&self, change: &SettingsChange) -> Result<Self, OutOfRange> {
-        let mut next = *self;
-        let all = [
-            (
-                "dedup_window_millis",
-                change.dedup_window_millis,
-                &mut next.dedup_window_millis,
-                DEDUP_WINDOW_MILLIS,
-            ),
-            ("sessions_max", change.sessions_max, &mut next.sessions_max, SESSIONS),
-            (
-                "remembered_ids_max",
-                change.remembered_ids_max,
-                &mut next.remembered_ids_max,
-                REMEMBERED_IDS,
-            ),
-        ];
-        for (setting, value, place, (min, max)) in all {
-            let Some(value) = value else { continue };
-            if !(min..=max).contains(&value) {
-                return Err(OutOfRange { setting: setting.into(), value, min, max });
+        let checked = |setting: &str, new: Option<u64>, old, range: RangeInclusive<u64>| match new {
+            Some(value) if !range.contains(&value) => {
+                let (min, max) = range.into_inner();
+                Err(OutOfRange { setting: setting.into(), value, min, max })
             }
-            *place = value;
-        }
-        Ok(next)
+            _ => Ok(new.unwrap_or(old)),
+        };
+        let (new, old) = (change.dedup_window_millis, self.dedup_window_millis);
+        let dedup_window_millis = checked("dedup_window_millis", new, old, DEDUP_WINDOW_MILLIS)?;
+        let (new, old) = (change.sessions_max, self.sessions_max);
+        let sessions_max = checked("sessions_max", new, old, SESSIONS)?;
+        let (new, old) = (change.remembered_ids_max, self.remembered_ids_max);
+        let remembered_ids_max = checked("remembered_ids_max", new, old, REMEMBERED_IDS)?;
+        Ok(Self { dedup_window_millis, sessions_max, remembered_ids_max })
     }
 }
 
-const DEDUP_WINDOW_MILLIS: (u64, u64) = (1_000, 7 * 24 * 60 * 60 * 1_000);
-const SESSIONS: (u64, u64) = (1, limits::SESSIONS_MAX as u64);
-const REMEMBERED_IDS: (u64, u64) = (1, u32::MAX as u64);
+const DEDUP_WINDOW_MILLIS: RangeInclusive<u64> = 1_000..=7 * 24 * 60 * 60 * 1_000;
+const SESSIONS: RangeInclusive<u64> = 1..=limits::SESSIONS_MAX as u64;
+const REMEMBERED_IDS: RangeInclusive<u64> = 1..=u32::MAX as u64;
 
 /// New values for some of the [`ReplicatedSettings`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug, Encode, Decode)]
@@ -164,7 +155,7 @@ impl Agreement {
     /// Appends the payload of the entry that holds this agreement.
     pub(crate) fn write(&self, payload: &mut Vec<u8>) {
         payload.push(PAYLOAD_VERSION);
-        wire::encode_into(self, payload);
+        encoding::encode_into(self, payload);
     }
 
     /// The agreement that an entry holds, if any.

@@ -3,7 +3,7 @@
 //! Every token that comes in with a request resolves exactly once with a [`Response`].
 //! Next: `engine` for how requests are served, `wire::client` for how they travel.
 
-use crate::access::{AccessChange, AccessError};
+use crate::access::{AccessChange, AccessError, Denied};
 use crate::agreement::{OutOfRange, SettingsChange};
 use crate::hlc::Hlc;
 use crate::ids::{GroupId, LogIndex, NodeId, Sequence, SessionId};
@@ -15,9 +15,8 @@ use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 use bytes::Bytes;
 
-/// The caller's id for a request; the engine only hands it back. Unique among pending requests.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct Token(pub u64);
+pub use crate::ids::Token;
+pub use crate::raft::{Shortage, TransferError};
 
 /// A request of a client.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -276,6 +275,19 @@ pub enum Response<R> {
     },
 }
 
+impl<R> Response<R> {
+    /// The bodies, if this kind of response has any.
+    pub(crate) fn bodies_mut(&mut self) -> Option<&mut Vec<Bytes>> {
+        match self {
+            Self::Applied { bodies, .. }
+            | Self::Answer { bodies, .. }
+            | Self::Stale { bodies, .. }
+            | Self::Backup { bodies, .. } => Some(bodies),
+            _ => None,
+        }
+    }
+}
+
 /// Why a single command of an applied block has no reply. Decided in the log, so it is final and the
 /// same on every node.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode, thiserror::Error)]
@@ -315,7 +327,7 @@ pub enum Rejection {
         /// The limit, in the same unit.
         max: u64,
     },
-    /// The request is malformed. Also carries a [`Denied`](crate::access::Denied) as text.
+    /// The request is malformed. Also carries a [`Denied`] as text.
     #[error("malformed request: {reason}")]
     Malformed {
         /// A description of the fault.
@@ -341,26 +353,9 @@ pub enum Rejection {
     ShuttingDown,
 }
 
-/// Every quorum includes a voter that is short of disk space.
-#[derive(Clone, PartialEq, Eq, Hash, Debug, Encode, Decode)]
-pub struct Shortage {
-    /// The voters that are short of space.
-    pub short: Vec<NodeId>,
-    /// How many voters there are.
-    pub voters: u32,
-}
-
-impl core::fmt::Display for Shortage {
-    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        let Self { short, voters } = self;
-        write!(f, "{} of {voters} voters are short of disk space (node", short.len())?;
-        for (at, node) in short.iter().enumerate() {
-            write!(f, "{} {node}", if at == 0 { "" } else { "," })?;
-        }
-        f.write_str(
-            "), so nothing can be added; take, acknowledge, delete or purge messages, or give those \
-             nodes space, and try again",
-        )
+impl From<Denied> for Rejection {
+    fn from(denied: Denied) -> Self {
+        Self::Malformed { reason: denied.to_text() }
     }
 }
 
@@ -399,32 +394,6 @@ pub enum Bounded {
     WaitingRequests,
     /// Bytes of queries, and of answers that wait for the disk.
     WaitingBytes,
-}
-
-/// Why leadership was not handed over.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode, thiserror::Error)]
-pub enum TransferError {
-    /// The target is not a voter.
-    #[error("node {to} does not vote and cannot lead; name a voter")]
-    NotAVoter {
-        /// The requested target.
-        to: NodeId,
-    },
-    /// No other voter can take over.
-    #[error("no other voter is within reach, has caught up and is fit to lead; retry when one is")]
-    NoCandidate,
-    /// The target did not take over in time; this node remains leader.
-    #[error("node {to} did not take over within an election timeout; this node leads on")]
-    TimedOut {
-        /// The target of the transfer.
-        to: NodeId,
-    },
-    /// Another transfer began meanwhile.
-    #[error("a transfer to node {to} took its place")]
-    Replaced {
-        /// The target of the newer transfer.
-        to: NodeId,
-    },
 }
 
 impl core::fmt::Display for Bounded {

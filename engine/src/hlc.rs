@@ -6,7 +6,7 @@
 //! Next: `engine` stamps entries, `queue` measures leases and windows in stamps.
 
 use crate::time::{Micros, Now};
-use crate::timekeeping::Claim;
+use crate::time_claim::Claim;
 use alloc::format;
 use alloc::string::String;
 use bincode::{Decode, Encode};

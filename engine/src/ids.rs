@@ -1,6 +1,6 @@
 //! Identifiers, each with its own type so that they cannot be mixed up.
 //!
-//! Owns no behaviour beyond stepping and printing. Next: `time` for instants, `record` for what
+//! Owns only how they are stepped, looked up and printed. Next: `time` for instants, `record` for what
 //! these numbers look like on disk.
 
 use bincode::{Decode, Encode};
@@ -120,4 +120,24 @@ impl fmt::Display for Position {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}.{}", self.index, self.offset)
     }
+}
+
+/// Term and index of an entry; both 0 before the first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Encode, Decode)]
+pub struct LogPosition {
+    /// The entry's term. Declared first, so that positions compare as §5.4.1 compares logs.
+    pub term: Term,
+    /// The entry's index.
+    pub index: LogIndex,
+}
+
+/// The caller's id for a request; the engine only hands it back. Unique among pending requests.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct Token(pub u64);
+
+/// The term of entry `index`, given the first index and the term of each run of entries; 0 before the first run.
+#[inline]
+pub(crate) fn term_in_runs(runs: &[(LogIndex, Term)], index: LogIndex) -> Term {
+    let after = runs.partition_point(|(first, _)| *first <= index);
+    after.checked_sub(1).map_or(Term::ZERO, |run| runs[run].1)
 }

@@ -15,10 +15,10 @@
 //! Little-endian. The checksum is XXH3-64 over everything after itself, seeded with the cluster and
 //! the group, so that a record of another cluster never passes for one of ours.
 
+use crate::encoding::{self, WireError};
 use crate::hlc::Hlc;
 use crate::ids::{ClusterId, GroupId, LogIndex, Term};
 use crate::limits;
-use crate::wire::{self, WireError};
 use alloc::vec::Vec;
 use bincode::BorrowDecode;
 use bytes::Bytes;
@@ -92,7 +92,7 @@ impl EntryKind {
     ) -> Result<Option<T>, WireError> {
         match payload.split_first() {
             Some((first, rest)) if *first == version && self == Self::Space => {
-                wire::decode(what, rest).map(Some)
+                encoding::decode(what, rest).map(Some)
             }
             _ => Ok(None),
         }

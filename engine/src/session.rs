@@ -8,11 +8,11 @@
 
 use crate::agreement::ReplicatedSettings;
 use crate::api::CommandError;
+use crate::encoding;
 use crate::hlc::Hlc;
 use crate::ids::{Sequence, SessionId, UserId};
 use crate::limits::{self, Limits};
 use crate::state_machine::{RestoreError, SnapshotReader};
-use crate::wire;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use hashbrown::HashTable;
@@ -187,9 +187,9 @@ impl Saved {
     fn write(&self, version: u8, active_at: &mut Hlc, out: &mut Vec<u8>) {
         let since = self.active_at.0 - active_at.0;
         *active_at = self.active_at;
-        wire::encode_into(&(self.id, since, self.expected, self.replies_len), out);
+        encoding::encode_into(&(self.id, since, self.expected, self.replies_len), out);
         if version == SNAPSHOT_VERSION_OWNED {
-            wire::encode_into(&self.owner, out);
+            encoding::encode_into(&self.owner, out);
         }
         out.extend_from_slice(&self.replies);
     }
@@ -362,7 +362,7 @@ impl<R: Clone> Sessions<R> {
     pub fn snapshot(&self, out: &mut Vec<u8>, write_reply: impl Fn(&R, &mut Vec<u8>)) {
         let version = self.snapshot_version();
         out.push(version);
-        wire::encode_into(&(self.id_last, self.len() as u64), out);
+        encoding::encode_into(&(self.id_last, self.len() as u64), out);
         let mut active_at = Hlc::ZERO;
         for session in self.least_recent_first() {
             Saved::new(session, &write_reply).write(version, &mut active_at, out);
@@ -402,7 +402,7 @@ impl<R: Clone> Sessions<R> {
         let end = out.len().saturating_add(bytes_max);
         if writing.written.is_none() {
             out.push(writing.version);
-            wire::encode_into(&(writing.id_last, writing.order.len() as u64), out);
+            encoding::encode_into(&(writing.id_last, writing.order.len() as u64), out);
         }
         let mut written = writing.written.unwrap_or(0);
         while written < writing.order.len() {

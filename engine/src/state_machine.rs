@@ -97,10 +97,10 @@
 
 use crate::access::{Denied, User};
 use crate::agreement::Agreement;
+use crate::encoding;
+use crate::encoding::reader::Reader;
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Position, Term};
-use crate::wire;
-use crate::wire::reader::Reader;
 use alloc::vec::Vec;
 use bincode::{BorrowDecode, Decode, Encode};
 use core::fmt::Debug;
@@ -366,7 +366,7 @@ pub trait StateMachine {
     fn read_reply(bytes: &mut &[u8]) -> Result<Self::Reply, RestoreError>;
 }
 
-/// Reads a value that [`wire::encode_into`] wrote from the front of `bytes`. Useful for implementing
+/// Reads a value that [`encode_into`](crate::wire::encode_into) wrote from the front of `bytes`. Useful for implementing
 /// [`StateMachine::read_reply`].
 ///
 /// # Errors
@@ -375,13 +375,13 @@ pub fn read_value<'a, T: BorrowDecode<'a, ()>>(
     bytes: &mut &'a [u8],
     what: &'static str,
 ) -> Result<T, RestoreError> {
-    let decoded = wire::decode_prefix(what, bytes);
+    let decoded = encoding::decode_prefix(what, bytes);
     let (value, used) = decoded.map_err(|_| RestoreError::Damaged { what, at: 0 })?;
     *bytes = &bytes[used..];
     Ok(value)
 }
 
-/// Reads a snapshot sequentially, in the encoding of [`wire::encode_into`]. Total; each error names the field and its
+/// Reads a snapshot sequentially, in the encoding of [`encode_into`](crate::wire::encode_into). Total; each error names the field and its
 /// offset.
 #[derive(Clone, Copy, Debug)]
 pub struct SnapshotReader<'a> {

@@ -6,10 +6,10 @@
 use super::{
     ADMINISTRATOR, Access, PATTERNS_MAX, Rights, TokenHash, USER_NAME_BYTES_MAX, USERS_MAX, User,
 };
+use crate::encoding::{self, WireError};
 use crate::ids::{LogIndex, UserId};
 use crate::limits;
 use crate::record::EntryKind;
-use crate::wire::{self, WireError};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
@@ -124,7 +124,7 @@ pub enum Decided {
 impl Decided {
     pub(crate) fn write(&self, payload: &mut Vec<u8>) {
         payload.push(PAYLOAD_VERSION);
-        wire::encode_into(self, payload);
+        encoding::encode_into(self, payload);
     }
 
     /// The change to users that an entry holds, if any.

@@ -4,13 +4,13 @@
 //! indices that the state refers to. Next: `state_machine` for `live_entries`.
 
 use super::format::{FormatError, Header, ReadError, Reader, Section};
-use crate::engine::{Parts, split_state};
 use crate::ids::LogIndex;
 use crate::limits::{self, Limits};
 use crate::queue::{Query, QueueInfo, Queues, Reply};
 use crate::raft::SnapshotMeta;
 use crate::record::Record;
 use crate::session::Sessions;
+use crate::snapshot_state::{Parts, split};
 use crate::state_machine::{RestoreError, StateMachine};
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -39,7 +39,7 @@ impl State {
             return Err(RestoreError::Damaged { what, at: bytes.len() });
         }
         let limits = Limits { sessions_max: limits::SESSIONS_MAX, ..Limits::default() };
-        let Parts { sessions, machine, access, .. } = split_state(bytes)?;
+        let Parts { sessions, machine, access, .. } = split(bytes)?;
         let has_users = access.admits_strangers.is_some() || access.users().next().is_some();
         let mut queues = Queues::new(&limits);
         queues.restore(machine)?;

@@ -31,21 +31,21 @@ mod stamping;
 
 pub use crate::raft::RoleName;
 pub use config::{Config, Status};
-pub(crate) use snapshots::{Parts, split as split_state};
 pub use space::Space;
 
 use crate::access::Who;
 use crate::api::{Ask, AskError, Bounded, Rejection, Request, Response, Shortage, Token};
+use crate::damage::Damaged;
 use crate::hlc::{Clock, Hlc};
 use crate::ids::{GroupId, LogIndex, NodeId, Term};
 use crate::limits::Limits;
 use crate::raft::{
-    Body, Handicap, LogPosition, Membership, Message, Output, Raft, Settings, Snapshot,
+    Body, Handicap, IoId, LogPosition, Membership, Message, Output, Persist, Raft, Recovered,
+    Settings, Snapshot,
 };
 use crate::record::{ChecksumSeed, EntryKind, Record, RecordBuilder};
 use crate::session::Sessions;
 use crate::state_machine::{RestoreError, StateMachine};
-use crate::storage::{Damaged, IoId, Persist, Recovered};
 use crate::time::{Micros, Now};
 use crate::timekeeping::Timekeeper;
 use access::AccessState;

@@ -26,11 +26,11 @@
 use super::fetches::body_of;
 use super::{Effect, Engine};
 use crate::block;
+use crate::encoding::reader::Reader;
 use crate::ids::{LogIndex, Position};
 use crate::record::{EntryKind, Record, RecordBuilder};
 use crate::state_machine::{BodyRef, CommandContext, StateMachine};
 use crate::time::{Micros, Now};
-use crate::wire::reader::Reader;
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::format;
 use alloc::vec::Vec;

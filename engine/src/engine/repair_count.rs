@@ -5,11 +5,11 @@
 //! records, Raft replicates the log's end again, `snapshots` replaces a damaged snapshot. Next: `repair`.
 
 use super::{Effect, Engine, Event};
+use crate::damage::Damaged;
+use crate::file_name::FileName;
 use crate::ids::{LogIndex, NodeId};
-use crate::raft::LogPosition;
+use crate::raft::{LogPosition, Recovered};
 use crate::state_machine::StateMachine;
-use crate::storage::disk::FileName;
-use crate::storage::{Damaged, Recovered};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;

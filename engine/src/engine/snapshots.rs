@@ -1,50 +1,25 @@
-//! When snapshots are taken, what they contain, and how they are restored (§7).
+//! When snapshots are taken, and how they are restored (§7).
 //!
-//! Owns the bytes of a snapshot: the space shortage, the state machine, the agreement and the sessions. They are
-//! serialised one slice per turn while entries continue to be applied, yet hold the state as of the entry at which the
-//! snapshot began. Never writes a file.
+//! Owns the schedule. A snapshot is serialised one slice per turn while entries continue to be applied, yet holds the
+//! state as of the entry at which it began. Never writes a file.
 //!
-//! ```text
-//!  +----------+----------------+---------------+-----------+-----+
-//!  | shortage | state machine  | 2 | agreement | sessions  |  n  |
-//!  |  bincode |                |   |  bincode  |           | u64 |
-//!  +----------+----------------+---------------+-----------+-----+
-//!                              |<------- n bytes --------->|
-//! ```
-//!
-//! Little-endian. Level 1 has neither the version byte 2 nor the agreement: sessions begin with a 1. Version 3 (from
-//! level 3) adds the stamp bounds after the agreement, version 4 (from level 4) the users, and version 5 the entry
-//! since which senders are verified.
-//! Next: `raft::snapshot` for the metadata, `storage` for the file.
+//! Next: `snapshot_state` for the layout, `raft::snapshot` for the metadata, `storage` for the file.
 
 use super::referenced::ArchiveChanges;
 use super::{Effect, Engine, Event};
-use crate::access::Access;
-use crate::agreement::{Agreement, LEVEL_ACCESS, LEVEL_MAX, LEVEL_MIN, LEVEL_SENDERS, LEVEL_TIME};
-use crate::api::Shortage;
+use crate::agreement::Agreement;
+use crate::encoding;
 use crate::hlc::Hlc;
 use crate::ids::LogIndex;
 use crate::limits::Limits;
 use crate::raft::{Snapshot, SnapshotMeta};
 use crate::session::Sessions;
-use crate::state_machine::{RestoreError, StateMachine, read_value};
-use crate::timekeeping::StampBounds;
-use crate::wire;
+use crate::snapshot_state::{Parts, encode_agreed, split};
+use crate::state_machine::{RestoreError, StateMachine};
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::vec::Vec;
 use xxhash_rust::xxh3::Xxh3;
-
-/// The size of the trailing length field.
-const LENGTH_BYTES: usize = 8;
-/// The version byte before the agreement, where builds of level 1 expect the version of the sessions.
-const AGREEMENT_VERSION: u8 = 2;
-/// Adds the stamp bounds.
-const TIME_VERSION: u8 = 3;
-/// Adds the users.
-const ACCESS_VERSION: u8 = 4;
-/// Adds the entry since which senders are verified.
-const SENDERS_VERSION: u8 = 5;
 
 /// The most snapshot bytes serialised per turn: 0.5 to 2 ms of work. A smaller snapshot chunk size lowers the limit.
 const SLICE_BYTES_MAX: usize = 128 * 1024;
@@ -72,10 +47,8 @@ struct Writing {
     last: LogIndex,
     stamp: Hlc,
     bytes: Vec<u8>,
-    agreement: Agreement,
-    stamp_bounds: StampBounds,
-    access: Access,
-    verified_since: Option<LogIndex>,
+    /// The encoded agreement, which follows the state machine.
+    agreed: Vec<u8>,
     /// The offset of the agreement and the sessions; set once the state machine is complete.
     sessions_start: Option<usize>,
     /// The running checksum of `bytes`: hashing them all at once would take too long for one turn.
@@ -126,79 +99,6 @@ impl Snapshots {
     }
 }
 
-/// The sections of a snapshot.
-pub(crate) struct Parts<'a> {
-    /// Whether space is short.
-    pub(crate) shortage: Option<Shortage>,
-    /// What the members agree on; `None` at level 1.
-    pub(crate) agreement: Option<Agreement>,
-    /// Bounds on the distance of stamps from true time.
-    pub(crate) stamp_bounds: StampBounds,
-    /// The users and their rights.
-    pub(crate) access: Access,
-    /// The entry since which senders are verified.
-    pub(crate) verified_since: Option<LogIndex>,
-    /// The serialised state machine.
-    pub(crate) machine: &'a [u8],
-    /// The serialised sessions.
-    pub(crate) sessions: &'a [u8],
-}
-
-/// Takes the bytes of a snapshot apart.
-pub(crate) fn split(mut bytes: &[u8]) -> Result<Parts<'_>, RestoreError> {
-    let shortage = read_value(&mut bytes, "whether space is short")?;
-    let damaged = RestoreError::Damaged { what: "the length of its sessions", at: bytes.len() };
-    let (rest, len) = bytes.split_last_chunk::<LENGTH_BYTES>().ok_or(damaged)?;
-    let len = usize::try_from(u64::from_le_bytes(*len)).unwrap_or(usize::MAX);
-    let machine_len = rest.len().checked_sub(len).ok_or(damaged)?;
-    let (machine, mut sessions) = rest.split_at(machine_len);
-    let (mut agreement, mut stamp_bounds) = (None, StampBounds::default());
-    let (mut access, mut verified_since) = (Access::default(), None);
-    if let Some((&version @ AGREEMENT_VERSION..=SENDERS_VERSION, rest)) = sessions.split_first() {
-        sessions = rest;
-        let agreed: Agreement = read_value(&mut sessions, "what the members agree on")?;
-        if agreed.level > LEVEL_MAX {
-            let version = u8::try_from(agreed.level).unwrap_or(u8::MAX);
-            return Err(RestoreError::Version { version });
-        }
-        agreement = Some(agreed);
-        if version >= TIME_VERSION {
-            stamp_bounds = read_value(&mut sessions, "how near to true time stamps are")?;
-        }
-        if version >= ACCESS_VERSION {
-            access = read_value(&mut sessions, "users")?;
-        }
-        if version >= SENDERS_VERSION {
-            verified_since = read_value(&mut sessions, "since when senders are known")?;
-        }
-    }
-    Ok(Parts { shortage, agreement, stamp_bounds, access, verified_since, machine, sessions })
-}
-
-impl Writing {
-    /// Writes the agreement in the format of its level.
-    fn write_agreed(&mut self) {
-        let version = match self.agreement.level {
-            LEVEL_MIN => return,
-            ..LEVEL_TIME => AGREEMENT_VERSION,
-            LEVEL_TIME..LEVEL_ACCESS => TIME_VERSION,
-            LEVEL_ACCESS..LEVEL_SENDERS => ACCESS_VERSION,
-            _ => SENDERS_VERSION,
-        };
-        self.bytes.push(version);
-        wire::encode_into(&self.agreement, &mut self.bytes);
-        if version >= TIME_VERSION {
-            wire::encode_into(&self.stamp_bounds, &mut self.bytes);
-        }
-        if version >= ACCESS_VERSION {
-            wire::encode_into(&self.access, &mut self.bytes);
-        }
-        if version >= SENDERS_VERSION {
-            wire::encode_into(&self.verified_since, &mut self.bytes);
-        }
-    }
-}
-
 impl<S: StateMachine> Engine<S> {
     /// Takes a snapshot if one is due, and purges the entries that the last one made obsolete.
     pub(super) fn keep_snapshots(&mut self, effects: &mut Vec<Effect<S::Reply>>) {
@@ -244,7 +144,7 @@ impl<S: StateMachine> Engine<S> {
         self.sessions.begin_snapshot(S::write_reply);
         self.snapshots.applied_bytes = 0;
         self.snapshots.wanted = None;
-        let shortage = wire::encode(self.shortage());
+        let shortage = encoding::encode(self.shortage());
         let mut checksum = Box::new(Xxh3::new());
         checksum.update(&shortage);
         // A snapshot is usually a little larger than the last one, and growing the buffer would briefly double its
@@ -253,17 +153,12 @@ impl<S: StateMachine> Engine<S> {
         let mut bytes =
             Vec::with_capacity(usize::try_from(expected).unwrap_or(0) + SLICE_BYTES_MAX);
         bytes.extend_from_slice(&shortage);
-        self.snapshots.writing = Some(Writing {
-            last: self.applied_index,
-            stamp: self.applied_stamp,
-            bytes,
-            agreement: *self.agreement(),
-            stamp_bounds: self.stamp_bounds().clone(),
-            access: self.access().clone(),
-            verified_since: self.verified_senders().since,
-            sessions_start: None,
-            checksum,
-        });
+        let verified_since = self.verified_senders().since;
+        let agreed =
+            encode_agreed(self.agreement(), self.stamp_bounds(), self.access(), verified_since);
+        let (last, stamp) = (self.applied_index, self.applied_stamp);
+        self.snapshots.writing =
+            Some(Writing { last, stamp, bytes, agreed, sessions_start: None, checksum });
     }
 
     /// Writes the next slice; after the last the snapshot goes to the disk.
@@ -275,7 +170,7 @@ impl<S: StateMachine> Engine<S> {
             && self.machine.snapshot_piece(slice_bytes, &mut writing.bytes)
         {
             writing.sessions_start = Some(writing.bytes.len());
-            writing.write_agreed();
+            writing.bytes.extend_from_slice(&writing.agreed);
         }
         let left = slice_bytes.saturating_sub(writing.bytes.len() - start);
         let sessions_start = writing.sessions_start.filter(|_| left > 0);

@@ -15,11 +15,11 @@ use super::{Effect, Engine, Event};
 use crate::agreement::Agreement;
 use crate::api::{Rejection, Room, Shortage};
 use crate::block::Block;
+use crate::encoding;
 use crate::ids::{LogIndex, Sequence};
 use crate::record::{EntryKind, RecordBuilder};
 use crate::state_machine::StateMachine;
 use crate::time::{Micros, Now};
-use crate::wire;
 use alloc::format;
 use alloc::vec::Vec;
 
@@ -124,7 +124,7 @@ impl<S: StateMachine> Engine<S> {
         let shortage = is_short.then(|| self.raft.shortage(now.monotonic));
         let mut builder = RecordBuilder::default();
         builder.payload_mut().push(PAYLOAD_VERSION);
-        wire::encode_into(&shortage, builder.payload_mut());
+        encoding::encode_into(&shortage, builder.payload_mut());
         self.space.appended = Some(self.append(now, builder, EntryKind::Space));
     }
 
@@ -148,7 +148,8 @@ impl<S: StateMachine> Engine<S> {
         }
         let shortage = match payload.split_first() {
             Some((&PAYLOAD_VERSION, rest)) => {
-                wire::decode::<Option<Shortage>>("a shortage", rest).map_err(|it| format!("{it}"))
+                encoding::decode::<Option<Shortage>>("a shortage", rest)
+                    .map_err(|it| format!("{it}"))
             }
             Some((version, _)) => Err(format!("version {version} of an entry about space")),
             None => Err("an entry about space without a version".into()),

@@ -17,11 +17,11 @@
 
 use super::command::{Command, Held, Message, Query, ReceiveMode, Retention};
 use super::reply::Invalid;
+use crate::encoding;
+use crate::encoding::reader::Reader;
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, LogIndex, MessageId, Position};
 use crate::limits;
-use crate::wire;
-use crate::wire::reader::Reader;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::marker::PhantomData;
@@ -81,17 +81,17 @@ impl Command {
         out.extend_from_slice(&[tag, COMMAND_VERSION]);
         match self {
             Self::Send { messages } => messages.iter().for_each(|message| append(message, out)),
-            Self::Receive { queue, max, mode } => wire::encode_into(&(queue, max, mode), out),
-            Self::Acknowledge { queue, held } => wire::encode_into(&(queue, held), out),
+            Self::Receive { queue, max, mode } => encoding::encode_into(&(queue, max, mode), out),
+            Self::Acknowledge { queue, held } => encoding::encode_into(&(queue, held), out),
             Self::Nack { queue, held, delay_millis } => {
-                wire::encode_into(&(queue, delay_millis, held), out);
+                encoding::encode_into(&(queue, delay_millis, held), out);
             }
             Self::Extend { queue, held, lease_millis } => {
-                wire::encode_into(&(queue, lease_millis, held), out);
+                encoding::encode_into(&(queue, lease_millis, held), out);
             }
-            Self::Delete { queue, ids } => wire::encode_into(&(queue, ids), out),
-            Self::Purge { queue } => wire::encode_into(queue, out),
-            Self::Configure { queue, retention } => wire::encode_into(&(queue, retention), out),
+            Self::Delete { queue, ids } => encoding::encode_into(&(queue, ids), out),
+            Self::Purge { queue } => encoding::encode_into(queue, out),
+            Self::Configure { queue, retention } => encoding::encode_into(&(queue, retention), out),
         }
     }
 
@@ -147,7 +147,7 @@ fn append(message: &Message, out: &mut Vec<u8>) {
     // Field by field the buffer would grow several times, and end up to twice as large as it needs to be.
     out.reserve(MESSAGE_LENGTH_BYTES + bytes_max(message));
     out.extend_from_slice(&[0; MESSAGE_LENGTH_BYTES]);
-    wire::encode_into(message, out);
+    encoding::encode_into(message, out);
     let len = u32::try_from(out.len() - at - MESSAGE_LENGTH_BYTES).expect("a Vec under 4 GiB");
     out[at..at + MESSAGE_LENGTH_BYTES].copy_from_slice(&len.to_le_bytes());
 }
@@ -157,7 +157,7 @@ impl Query {
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut out = alloc::vec![QUERY_VERSION];
-        wire::encode_into(self, &mut out);
+        encoding::encode_into(self, &mut out);
         out
     }
 
@@ -169,7 +169,7 @@ impl Query {
         let Some((&QUERY_VERSION, rest)) = bytes.split_first() else {
             return Err(Invalid::Undecodable);
         };
-        let query = wire::decode("a query", rest).map_err(|_| Invalid::Undecodable)?;
+        let query = encoding::decode("a query", rest).map_err(|_| Invalid::Undecodable)?;
         match &query {
             Self::Get { queue, .. } | Self::Available { queue } => {
                 check_queue_name(queue.as_bytes())?
@@ -190,15 +190,15 @@ impl Message {
     /// Encodes the message as it is stored in the log and delivered to receivers.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        wire::encode(self)
+        encoding::encode(self)
     }
 
     /// Decodes a delivered message.
     ///
     /// # Errors
     /// The bytes are not a message.
-    pub fn decode(bytes: &[u8]) -> Result<Self, wire::WireError> {
-        wire::decode("a message", bytes)
+    pub fn decode(bytes: &[u8]) -> Result<Self, encoding::WireError> {
+        encoding::decode("a message", bytes)
     }
 }
 

@@ -21,13 +21,13 @@ use super::rights::{check_command, check_query};
 use super::snapshot::SnapshotWriter;
 use crate::access::{Denied, User};
 use crate::agreement::{Agreement, LEVEL_MIN};
+use crate::encoding;
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, LogIndex, MessageId, Position};
 use crate::limits::{self, Limits};
 use crate::state_machine::{
     BodyChanges, BodyRef, CommandContext, RestoreError, StateMachine, Watched, read_value,
 };
-use crate::wire;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -634,28 +634,7 @@ impl StateMachine for Queues {
     }
 
     fn bodies(reply: &Reply, bodies: &mut Vec<BodyRef>) {
-        let browsed =
-            |message: &Browsed| BodyRef { position: message.receipt.position, len: message.len };
-        match reply {
-            Reply::Received { deliveries, .. } => {
-                bodies.extend(deliveries.iter().map(|Delivered { position, len, .. }| BodyRef {
-                    position: *position,
-                    len: *len,
-                }))
-            }
-            Reply::Got(message) => bodies.extend(message.iter().map(|message| browsed(message))),
-            Reply::Browsed(messages) => bodies.extend(messages.iter().map(browsed)),
-            Reply::Moved { bodies: moved, .. } => bodies.extend(moved),
-            Reply::SentOne(_)
-            | Reply::SentMany(_)
-            | Reply::Settled(_)
-            | Reply::Deleted(_)
-            | Reply::Purged(_)
-            | Reply::Queues(_)
-            | Reply::Available(_)
-            | Reply::Invalid(_)
-            | Reply::Configured => {}
-        }
+        reply.bodies(bodies);
     }
 
     fn tell(reply: &mut Reply) {
@@ -762,7 +741,7 @@ impl StateMachine for Queues {
     }
 
     fn write_reply(reply: &Reply, out: &mut Vec<u8>) {
-        wire::encode_into(reply, out);
+        encoding::encode_into(reply, out);
     }
 
     fn read_reply(bytes: &mut &[u8]) -> Result<Reply, RestoreError> {

@@ -21,7 +21,7 @@ use super::keys::Key;
 use super::reply::Receipt;
 use super::slab::{Column, NONE, Numbers, chunk_of};
 use crate::hlc::Hlc;
-use crate::ids::{LogIndex, Position, Term};
+use crate::ids::{LogIndex, Position, Term, term_in_runs};
 use crate::state_machine::{BodyChanges, CommandContext};
 use alloc::vec;
 use alloc::vec::Vec;
@@ -599,8 +599,7 @@ impl Messages {
         {
             return *term;
         }
-        let after = self.terms.partition_point(|(first, _)| *first <= index);
-        after.checked_sub(1).map_or(Term::ZERO, |at| self.terms[at].1)
+        term_in_runs(&self.terms, index)
     }
 
     /// The log position at which a message was sent.

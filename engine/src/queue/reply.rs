@@ -1,11 +1,10 @@
 //! The replies to commands and queries.
 
 use super::command::Retention;
-use super::machine::Queues;
+use crate::encoding;
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, MessageId, Position, Term};
-use crate::state_machine::{BodyRef, StateMachine};
-use crate::wire;
+use crate::state_machine::BodyRef;
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -78,6 +77,29 @@ pub enum Reply {
 }
 
 impl Reply {
+    /// Appends the bodies that go with this reply, in order.
+    #[inline]
+    pub(super) fn bodies(&self, bodies: &mut Vec<BodyRef>) {
+        let delivered = |it: &Delivered| BodyRef { position: it.position, len: it.len };
+        let browsed =
+            |message: &Browsed| BodyRef { position: message.receipt.position, len: message.len };
+        match self {
+            Self::Received { deliveries, .. } => bodies.extend(deliveries.iter().map(delivered)),
+            Self::Got(message) => bodies.extend(message.iter().map(|message| browsed(message))),
+            Self::Browsed(messages) => bodies.extend(messages.iter().map(browsed)),
+            Self::Moved { bodies: moved, .. } => bodies.extend(moved),
+            Self::SentOne(_)
+            | Self::SentMany(_)
+            | Self::Settled(_)
+            | Self::Deleted(_)
+            | Self::Purged(_)
+            | Self::Queues(_)
+            | Self::Available(_)
+            | Self::Invalid(_)
+            | Self::Configured => {}
+        }
+    }
+
     /// Attaches the positions of relocated bodies, each given with its index among this reply's bodies.
     #[inline]
     pub(super) fn with_moved(self, moved: &[(usize, Position)]) -> Self {
@@ -86,15 +108,15 @@ impl Reply {
 
     fn wrapped(self, moved: &[(usize, Position)]) -> Self {
         let mut bodies = Vec::new();
-        Queues::bodies(&self, &mut bodies);
+        self.bodies(&mut bodies);
         moved.iter().for_each(|(at, position)| bodies[*at].position = *position);
-        Self::Moved { bodies, reply: wire::encode(&self) }
+        Self::Moved { bodies, reply: encoding::encode(&self) }
     }
 
     /// Unwraps [`Reply::Moved`] into the reply for the client.
     pub(super) fn forget_moved(&mut self) {
         if let Self::Moved { reply, .. } = self
-            && let Ok(inner) = wire::decode("an answer", reply)
+            && let Ok(inner) = encoding::decode("an answer", reply)
         {
             *self = inner;
         }

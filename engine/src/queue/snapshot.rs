@@ -52,11 +52,11 @@ use super::line::Line;
 use super::machine::Queues;
 use super::messages::{ATTEMPTS_MAX, At, Letter, NO_SLOT, SlotNo, State, Wait};
 use super::reply::Receipt;
+use crate::encoding;
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, LogIndex, Position, Term};
 use crate::limits;
 use crate::state_machine::{BodyChanges, CommandContext, RestoreError, SnapshotReader};
-use crate::wire;
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BinaryHeap};
 use alloc::vec;
@@ -115,7 +115,7 @@ fn put(number: u64, out: &mut Vec<u8>) {
     // Most are small, and then a varint is the number itself.
     match u8::try_from(number) {
         Ok(byte) if byte <= VARINT_BYTE_MAX => out.push(byte),
-        _ => wire::encode_into(&number, out),
+        _ => encoding::encode_into(&number, out),
     }
 }
 
@@ -140,14 +140,14 @@ struct LineHead {
 
 impl LineHead {
     fn write(&self, name: &str, out: &mut Vec<u8>) {
-        wire::encode_into(&name, out);
+        encoding::encode_into(&name, out);
         [self.gone, self.dropped, self.dead_lettered].into_iter().for_each(|count| put(count, out));
         let Retention { max_age_millis, max_bytes, max_messages, max_deliveries, dead_letter } =
             &self.retention;
         for max in [*max_age_millis, *max_bytes, *max_messages, max_deliveries.map(u64::from)] {
             put(max.unwrap_or(0), out);
         }
-        wire::encode_into(&dead_letter.as_deref().unwrap_or(""), out);
+        encoding::encode_into(&dead_letter.as_deref().unwrap_or(""), out);
     }
 }
 

@@ -1,21 +1,13 @@
 //! Elections (§5.2, §5.4.1) with pre-vote (thesis §9.6): a member asks whether it could win before it raises any term,
 //! so that it does not disrupt the others when it returns from a partition.
 //!
-//! Every flush records how far the member has vouched for (acknowledged) entries, so it still knows that position if
-//! part of its log is damaged. Until its log reaches the position again, in the order of §5.4.1, the member *heals*: it
-//! does not campaign, and votes for no candidate whose log ends earlier. It thus votes as it would have with its log
-//! intact (Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018). Once healed it has, by
-//! log matching, every entry that it helped to commit; an uncommitted tail is superseded by the first entry of a later
-//! leader.
-//!
-//! Next: `leader` for what the winner does.
+//! Next: `promises` for when a vote is durable and how a damaged member votes, `leader` for what the winner does.
 
-use super::message::{Body, LogPosition};
+use super::message::{Body, Message};
 use super::quorum::Tally;
 use super::role::{Candidate, PreCandidate, Role, Votes};
 use super::{Output, Raft};
-use crate::ids::{LogIndex, NodeId, Term};
-use crate::limits::VOTERS_MAX;
+use crate::ids::{LogIndex, LogPosition, NodeId, Term};
 use crate::time::Micros;
 use alloc::vec::Vec;
 
@@ -43,43 +35,20 @@ impl Raft {
             && self.is_whole()
     }
 
-    /// Whether the log reaches as far as this member ever vouched for.
-    pub(super) fn is_whole(&self) -> bool {
-        self.damaged_to.is_none() && self.log.last() >= self.vouched_position()
-    }
-
-    /// The furthest position that this member has vouched for: the end of its log, of an installed snapshot that the
-    /// log has not reached yet, or of its log before the disk was damaged.
-    pub(super) fn vouched_position(&self) -> LogPosition {
-        let snapshot = self.snapshot.as_ref().map_or(LogPosition::default(), |meta| meta.last);
-        self.log.last().max(snapshot).max(self.vouched)
-    }
-
-    /// The other voters, copied without allocation.
-    fn other_voters(&self) -> impl Iterator<Item = NodeId> + use<> {
-        let me = self.settings.node;
-        let mut others = [NodeId::ZERO; 2 * VOTERS_MAX];
-        let mut count = 0;
-        for node in self.membership().voters().filter(|node| *node != me) {
-            others[count] = node;
-            count += 1;
-        }
-        others.into_iter().take(count)
+    /// The other voters, copied so that the caller may change `self` while it asks them.
+    fn other_voters(&self) -> Vec<NodeId> {
+        self.membership().voters().filter(|node| *node != self.settings.node).collect()
     }
 
     pub(super) fn become_pre_candidate(&mut self, now: Micros, out: &mut Vec<Output>) {
-        let tokens = self.take_reads();
-        if !tokens.is_empty() {
-            out.push(Output::ReadsFailed { tokens });
-        }
+        self.fail_reads(out);
         let mut votes = Votes::default();
         votes.note(self.settings.node, true);
         let election_at = self.draw_election_deadline(now);
         self.role = Role::PreCandidate(PreCandidate { votes, election_at });
         let last = self.log.last();
         for to in self.other_voters() {
-            let message =
-                super::Message { term: self.term.next(), body: Body::PreVoteRequest { last } };
+            let message = Message { term: self.term.next(), body: Body::PreVoteRequest { last } };
             out.push(Output::Send { to, message });
         }
         self.count_pre_votes(now, out);
@@ -91,14 +60,9 @@ impl Raft {
         now: Micros,
         out: &mut Vec<Output>,
     ) {
-        let tokens = self.take_reads();
-        if !tokens.is_empty() {
-            out.push(Output::ReadsFailed { tokens });
-        }
-        self.term = self.term.next();
-        self.forget_validation();
-        self.voted_for = Some(self.settings.node);
-        self.hard_state_io = self.log.next_io();
+        self.fail_reads(out);
+        self.enter_term(self.term.next());
+        self.vote_for(self.settings.node);
         let election_at = self.draw_election_deadline(now);
         self.role = Role::Candidate(Candidate {
             votes: Votes::default(),
@@ -124,7 +88,7 @@ impl Raft {
     pub(super) fn tell_removed(
         &self,
         from: NodeId,
-        message: &super::Message,
+        message: &Message,
         out: &mut Vec<Output>,
     ) -> bool {
         let (Body::PreVoteRequest { .. } | Body::VoteRequest { .. }) = message.body else {
@@ -160,7 +124,7 @@ impl Raft {
         let granted = asked_term > self.term && self.is_up_to_date(last) && !self.hears_leader(now);
         let body = Body::PreVoteResponse { granted };
         if granted {
-            out.push(Output::Send { to: from, message: super::Message { term: asked_term, body } });
+            out.push(Output::Send { to: from, message: Message { term: asked_term, body } });
         } else {
             // Refuse in our own term, so that a lagging member learns it and retries in a higher one. This unblocks
             // members with long logs and low terms.
@@ -207,8 +171,7 @@ impl Raft {
         let granted = is_free && !is_bound && self.is_up_to_date(last);
         if granted {
             if self.voted_for.is_none() {
-                self.voted_for = Some(from);
-                self.hard_state_io = self.log.next_io();
+                self.vote_for(from);
             }
             let election_at = self.draw_election_deadline(now);
             match &mut self.role {

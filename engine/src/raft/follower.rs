@@ -3,43 +3,38 @@
 //! Next: `leader` for the other side.
 
 use super::membership::Membership;
-use super::message::{AppendOutcome, Body, LogPosition};
+use super::message::{AppendOutcome, Body};
 use super::role::{Follower, Role};
 use super::snapshot::SnapshotMeta;
 use super::{Output, Raft};
-use crate::ids::{LogIndex, NodeId, Term};
+use crate::ids::{LogIndex, LogPosition, NodeId, Term};
 use crate::record::{EntryKind, Record};
 use crate::time::Micros;
 use alloc::vec::Vec;
 
 impl Raft {
-    #[allow(clippy::too_many_arguments, reason = "the fields of one message, taken apart")]
     pub(super) fn on_append(
         &mut self,
         from: NodeId,
-        previous: LogPosition,
+        mut previous: LogPosition,
         commit: LogIndex,
-        round: u64,
-        records: Vec<Record>,
-        now: Micros,
+        mut records: Vec<Record>,
         out: &mut Vec<Output>,
     ) {
-        if !self.hear_leader(from, round, now, out) {
-            return;
-        }
-        if let Some(at_least) = self.damaged_to {
+        if let Some(at_least) = self.promises.damaged_to() {
             let outcome = AppendOutcome::WantsSnapshot { at_least };
             return self.respond_to_append(from, outcome, out);
         }
-        let (previous, records) = self.skip_to_base(previous, records);
+        // Entries up to the base are purged here, and match the leader's because they are committed.
+        if previous.index < self.log.base().index {
+            previous = self.log.base();
+            records.retain(|record| record.index() > previous.index);
+        }
         if !self.log.matches(previous) {
             return self.reject_append(from, previous, out);
         }
         let last_new = LogIndex(previous.index.0 + records.len() as u64);
-        let was_news = match self.take_records(previous, records, out) {
-            Ok(was_news) => was_news,
-            Err(Implausible) => return,
-        };
+        let Ok(was_news) = self.take_records(previous, records, out) else { return };
         self.note_growth();
         self.validated_index = self.validated_index.max(last_new);
         // Only up to the last entry that this append validated: what follows in our log may still
@@ -73,20 +68,6 @@ impl Raft {
         role.election_at = election_at;
         role.round_heard = role.round_heard.max(round);
         true
-    }
-
-    /// Skips entries up to the base: they are purged here, and match the leader's because they are committed.
-    fn skip_to_base(
-        &self,
-        previous: LogPosition,
-        mut records: Vec<Record>,
-    ) -> (LogPosition, Vec<Record>) {
-        let base = self.log.base();
-        if previous.index >= base.index {
-            return (previous, records);
-        }
-        records.retain(|record| record.index() > base.index);
-        (base, records)
     }
 
     /// Appends the new records, and returns whether there were any.

@@ -5,47 +5,18 @@
 //! resume the transfer.
 //! Next: `replicate` for the sender, `snapshot` for the effect on the log.
 
-use super::message::{AppendOutcome, Body, LogPosition};
+use super::message::{AppendOutcome, Body};
 use super::role::Role;
-use super::snapshot::{Snapshot, SnapshotMeta};
+use super::snapshot::{Incoming, Snapshot, SnapshotMeta};
 use super::{Output, Raft};
 use crate::ids::{LogIndex, NodeId};
 use crate::limits;
-use crate::time::Micros;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// A partly received snapshot.
-#[derive(Clone, Hash, Debug)]
-pub(super) struct Incoming {
-    meta: SnapshotMeta,
-    bytes: Vec<u8>,
-}
-
-impl Incoming {
-    fn new(meta: SnapshotMeta) -> Self {
-        Self { meta, bytes: Vec::new() }
-    }
-
-    /// Whether `meta` describes this snapshot. The base is ignored: it may differ between leaders.
-    fn is_of(&self, meta: &SnapshotMeta) -> bool {
-        let identity = |meta: &SnapshotMeta| (meta.last, meta.bytes, meta.checksum);
-        identity(&self.meta) == identity(meta)
-    }
-
-    /// Appends a chunk if it is the next one.
-    fn take(&mut self, offset: u64, chunk: &[u8]) {
-        let fits = (self.bytes.len() + chunk.len()) as u64 <= self.meta.bytes;
-        if offset == self.bytes.len() as u64 && fits {
-            self.bytes.extend_from_slice(chunk);
-        }
-    }
-}
-
 impl Raft {
-    #[allow(clippy::too_many_arguments, reason = "the fields of one message, taken apart")]
     pub(super) fn on_snapshot(
         &mut self,
         from: NodeId,
@@ -53,12 +24,8 @@ impl Raft {
         meta: &SnapshotMeta,
         offset: u64,
         chunk: &Bytes,
-        now: Micros,
         out: &mut Vec<Output>,
     ) {
-        if !self.hear_leader(from, round, now, out) {
-            return;
-        }
         if !meta.is_sound() {
             return;
         }
@@ -94,7 +61,7 @@ impl Raft {
 
     /// Whether this member must install the snapshot.
     fn needs(&self, meta: &SnapshotMeta) -> bool {
-        if let Some(at_least) = self.damaged_to {
+        if let Some(at_least) = self.promises.damaged_to() {
             return meta.last.index >= at_least;
         }
         // Acknowledgements of this term must stay true: resetting the log to an earlier position would drop entries
@@ -110,7 +77,7 @@ impl Raft {
 
     /// §7: answers a snapshot that is not needed. If the log holds its last entry, that entry is committed.
     fn catch_up_with(&mut self, from: NodeId, meta: &SnapshotMeta, out: &mut Vec<Output>) {
-        if self.damaged_to.is_none() && self.log.matches(meta.last) {
+        if self.promises.damaged_to().is_none() && self.log.matches(meta.last) {
             self.commit_index = self.commit_index.max(meta.last.index);
             self.validated_index = self.validated_index.max(meta.last.index);
         }
@@ -123,7 +90,7 @@ impl Raft {
     fn install(&mut self, incoming: Incoming, out: &mut Vec<Output>) {
         let Incoming { meta, bytes } = incoming;
         let base = meta.base;
-        self.damaged_to = None;
+        self.promises.on_installed();
         self.validated_index = base.index;
         if let Role::Follower(role) = &mut self.role {
             role.reported_index = LogIndex::ZERO;
@@ -139,37 +106,5 @@ impl Raft {
             }
         }
         self.note_growth();
-    }
-
-    /// Whether entries that this member vouched for are still missing after disk damage.
-    ///
-    /// A healing member accepts entries like any follower. It votes as if its log were intact and does not campaign, so
-    /// any new leader has every entry that it helped to commit (Alagappan et al., "Protocol-Aware Recovery for
-    /// Consensus-Based Storage", FAST 2018).
-    #[must_use]
-    pub fn is_healing(&self) -> bool {
-        self.vouched > LogPosition::default()
-    }
-
-    /// The position that the log must reach to finish healing; 0 if this member is not healing.
-    #[must_use]
-    pub fn vouched(&self) -> LogPosition {
-        self.vouched
-    }
-
-    /// Ends healing once the log is as up to date (§5.4.1) as before the damage. No committed entry is missing then:
-    /// the last entry came from the leader of its term, and so, by log matching, did all of that leader's earlier
-    /// entries. If the old log ended in the same term, this log is no shorter; if in an earlier term, that leader was
-    /// elected with every entry committed by then.
-    pub(super) fn note_growth(&mut self) {
-        if self.log.last() >= self.vouched {
-            self.vouched = LogPosition::default();
-        }
-    }
-
-    /// Marks the log as damaged. This member requests a snapshot that covers all it vouched for, and neither leads nor
-    /// accepts entries until it is installed.
-    pub fn request_snapshot(&mut self) {
-        self.damaged_to = Some(self.log.last_index());
     }
 }

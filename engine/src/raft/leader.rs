@@ -6,11 +6,11 @@
 //! Next: `replicate` for how entries go out, `reads`, `reconfigure` and `transfer` for the rest of a
 //! leader's work; `engine` applies what becomes committed.
 
-use super::message::{AppendOutcome, Body, LogPosition, Standing};
+use super::message::{AppendOutcome, Body, Standing};
 use super::progress::Progress;
 use super::role::{Leader, Reads, Role};
 use super::{Output, Raft};
-use crate::ids::{LogIndex, NodeId};
+use crate::ids::{LogIndex, LogPosition, NodeId};
 use crate::record::Record;
 use crate::time::Micros;
 use alloc::vec::Vec;
@@ -124,7 +124,8 @@ impl Raft {
     pub(super) fn on_append_response(
         &mut self,
         from: NodeId,
-        (round, standing): (u64, Standing),
+        round: u64,
+        standing: Standing,
         outcome: AppendOutcome,
         now: Micros,
         out: &mut Vec<Output>,

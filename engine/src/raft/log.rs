@@ -6,11 +6,10 @@
 
 use super::membership::Membership;
 use super::membership_history::MembershipHistory;
-use super::message::LogPosition;
 use super::persist::{HardState, IoId, Persist, Recovered};
 use super::snapshot::{Reset, SnapshotMeta};
 use crate::hlc::Hlc;
-use crate::ids::{LogIndex, Term};
+use crate::ids::{LogIndex, LogPosition, Term, term_in_runs};
 use crate::record::{EntryKind, Record};
 use crate::time::Micros;
 use alloc::boxed::Box;
@@ -100,8 +99,7 @@ impl Log {
         if index > self.last_index || index < self.base.index {
             return None;
         }
-        let after = self.term_runs.partition_point(|(first, _)| *first <= index);
-        Some(after.checked_sub(1).map_or(Term::ZERO, |run| self.term_runs[run].1))
+        Some(term_in_runs(&self.term_runs, index))
     }
 
     pub(super) fn matches(&self, position: LogPosition) -> bool {
@@ -297,13 +295,8 @@ impl Log {
         assert!(self.durable_index <= self.last_index, "durable_within_log");
         assert!(self.durable_io <= self.last_io, "completions_follow_issues");
         assert!(self.persist_from <= self.last_index.next(), "persist_within_log");
-        assert!(
-            self.term_runs
-                .iter()
-                .zip(self.term_runs.iter().skip(1))
-                .all(|(a, b)| a < b && a.1 < b.1),
-            "terms_rise_along_the_log"
-        );
+        let do_rise = self.term_runs.is_sorted_by(|a, b| a < b && a.1 < b.1);
+        assert!(do_rise, "terms_rise_along_the_log");
         assert!(
             self.term_runs.last().is_none_or(|(first, _)| *first <= self.last_index),
             "term_runs_within_log"

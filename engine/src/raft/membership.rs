@@ -5,9 +5,9 @@
 //! does, in `reconfigure`. An entry carries the whole membership, so only the newest one in a log matters.
 //! Next: `quorum` for majorities.
 
+use crate::encoding::{self, WireError};
 use crate::ids::NodeId;
 use crate::limits::{MEMBERS_MAX, VOTERS_MAX};
-use crate::wire::{self, WireError};
 use alloc::string::String;
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
@@ -194,9 +194,7 @@ impl Membership {
             node_last: voters.last().copied().unwrap_or_default(),
             members: founders.into_iter().map(member).collect(),
             voters,
-            outgoing: Vec::new(),
-            departing: Vec::new(),
-            leave: Leave::Automatic,
+            ..Self::default()
         }
     }
 
@@ -424,14 +422,9 @@ impl Membership {
     /// # Errors
     /// [`ChangeError::NotJoint`].
     pub fn left(&self) -> Result<Self, ChangeError> {
-        if !self.is_joint() {
-            return Err(ChangeError::NotJoint);
-        }
-        let mut next = self.clone();
+        let mut next = self.ending()?;
         next.members.retain(|member| !self.departing.contains(&member.node));
         next.outgoing.clear();
-        next.departing.clear();
-        next.leave = Leave::Automatic;
         Ok(next)
     }
 
@@ -441,14 +434,7 @@ impl Membership {
     /// # Errors
     /// [`ChangeError::NotJoint`].
     pub fn abandoned(&self) -> Result<Self, ChangeError> {
-        if !self.is_joint() {
-            return Err(ChangeError::NotJoint);
-        }
-        let mut next = self.clone();
-        next.voters = core::mem::take(&mut next.outgoing);
-        next.departing.clear();
-        next.leave = Leave::Automatic;
-        Ok(next)
+        Ok(Self { outgoing: Vec::new(), ..self.reversed()? })
     }
 
     /// Reverses a committed joint membership. The two voter sets are swapped, so quorums still overlap with those of
@@ -457,20 +443,20 @@ impl Membership {
     /// # Errors
     /// [`ChangeError::NotJoint`].
     pub fn reversed(&self) -> Result<Self, ChangeError> {
-        if !self.is_joint() {
-            return Err(ChangeError::NotJoint);
-        }
-        let mut next = self.clone();
-        core::mem::swap(&mut next.voters, &mut next.outgoing);
-        next.departing.clear();
-        next.leave = Leave::Automatic;
-        Ok(next)
+        let next = self.ending()?;
+        Ok(Self { voters: next.outgoing, outgoing: next.voters, ..next })
+    }
+
+    /// What all ends of a joint phase have in common: nobody is left to depart, and no operator is waited for.
+    fn ending(&self) -> Result<Self, ChangeError> {
+        let next = Self { departing: Vec::new(), leave: Leave::Automatic, ..self.clone() };
+        self.is_joint().then_some(next).ok_or(ChangeError::NotJoint)
     }
 
     /// The payload of a membership entry.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        wire::encode(self)
+        encoding::encode(self)
     }
 
     /// The membership that an entry's payload carries.
@@ -478,7 +464,7 @@ impl Membership {
     /// # Errors
     /// The bytes do not decode, or the membership is inconsistent.
     pub fn decode(payload: &[u8]) -> Result<Self, WireError> {
-        let membership: Self = wire::decode("a membership", payload)?;
+        let membership: Self = encoding::decode("a membership", payload)?;
         if membership.is_sound() {
             return Ok(membership);
         }

@@ -4,7 +4,7 @@
 //! Next: `raft` for what each role does with them, `wire::peer` for how they travel.
 
 use super::snapshot::SnapshotMeta;
-use crate::ids::{LogIndex, NodeId, Term};
+use crate::ids::{LogIndex, LogPosition, NodeId, Term};
 use crate::record::Record;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -129,7 +129,7 @@ pub enum Body {
         /// The acknowledged entry.
         matched: LogPosition,
     },
-    /// How far each member has acknowledged the log, for all to remember; see `raft::vouched`.
+    /// How far each member has acknowledged the log, for all to remember; see `raft::promises`.
     Vouched {
         /// For each member, the last committed entry known to have been on its disk.
         by: BTreeMap<NodeId, LogPosition>,
@@ -151,15 +151,6 @@ pub struct Standing {
     /// For how many milliseconds after hearing a leader it votes for no other, even across a restart; 0 without leases
     /// (thesis §6.4.1).
     pub promise_ms: u32,
-}
-
-/// Term and index of an entry; both 0 before the first.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Encode, Decode)]
-pub struct LogPosition {
-    /// The entry's term. Declared first, so that positions compare as §5.4.1 compares logs.
-    pub term: Term,
-    /// The entry's index.
-    pub index: LogIndex,
 }
 
 /// The result of an append.

@@ -6,8 +6,10 @@
 //! here until the write is durable.
 //!
 //! Read `role` for the states, then `election`, `follower` with `install`, and `leader` with `replicate`, `reads`,
-//! `reconfigure` and `transfer`; `log`, `membership_history`, `progress`, `quorum` and `vouched` are their bookkeeping.
+//! `reconfigure` and `transfer`; `log`, `membership_history`, `progress` and `quorum` are their bookkeeping.
+//! `promises` has what a member must never forget, and what waits for the disk.
 
+mod compact;
 mod election;
 mod follower;
 mod install;
@@ -16,8 +18,10 @@ mod log;
 mod membership;
 mod membership_history;
 mod message;
+mod output;
 mod persist;
 mod progress;
+mod promises;
 mod quorum;
 mod reads;
 mod reconfigure;
@@ -27,29 +31,29 @@ mod snapshot;
 mod space;
 mod status;
 mod transfer;
-mod vouched;
 
+pub use crate::ids::LogPosition;
 pub use membership::{Change, ChangeError, ChangeRequest, Claim, Leave, Member, Membership, Step};
-pub use message::{AppendOutcome, Body, LogPosition, Message, Standing};
+pub use message::{AppendOutcome, Body, Message, Standing};
+pub use output::{Output, TransferError};
 pub use persist::{HardState, IoId, Persist, Recovered};
 pub use progress::{FlowStatus, FollowerStatus};
 pub use quorum::Tally;
 pub use reconfigure::Planned;
 pub use snapshot::{Reset, Snapshot, SnapshotMeta};
+pub use space::Shortage;
 
-use crate::api::{Token, TransferError};
 use crate::ids::{LogIndex, NodeId, Term};
 use crate::limits::Limits;
 use crate::time::Micros;
-use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
-use install::Incoming;
 use log::Log;
+use promises::Promises;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
-use role::{Follower, ForwardedReads, Role};
+use role::{Follower, Role};
+use snapshot::Incoming;
 
 /// A term that no cluster reaches: an election every microsecond takes 36,000 years to get there.
 /// A message with a greater one is damaged or malicious, and believing it would end all elections.
@@ -77,79 +81,6 @@ pub struct Settings {
     pub seed: u64,
 }
 
-/// An action for the caller to perform.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Output {
-    /// Send this; it may be lost.
-    Send {
-        /// The receiving member.
-        to: NodeId,
-        /// The message to send.
-        message: Message,
-    },
-    /// Make this durable and report it with [`Raft::on_persisted`].
-    Persist(Persist),
-    /// A follower needs entries that are no longer in memory: read from `first` on and hand them to
-    /// [`Raft::on_fetched`].
-    Fetch {
-        /// The follower that needs the entries.
-        follower: NodeId,
-        /// The first entry to read.
-        first: LogIndex,
-    },
-    /// These reads may be answered from a state that has applied `index`.
-    ReadsReady {
-        /// The tokens of the reads.
-        tokens: Vec<Token>,
-        /// The read index.
-        index: LogIndex,
-    },
-    /// These reads will not be answered: this member's role or term changed, or it is campaigning.
-    ReadsFailed {
-        /// The tokens of the reads.
-        tokens: Vec<Token>,
-    },
-    /// A follower needs a chunk of the newest snapshot: read it and pass it to [`Raft::on_snapshot_read`].
-    ReadSnapshot {
-        /// The follower that needs the chunk.
-        follower: NodeId,
-        /// The last entry in the snapshot.
-        index: LogIndex,
-        /// Byte offset in the snapshot's state.
-        offset: u64,
-        /// Bytes wanted.
-        len: usize,
-    },
-    /// A follower needs a snapshot of at least this entry: take one when it is applied.
-    WantSnapshot {
-        /// The entry that the snapshot must cover.
-        at_least: LogIndex,
-    },
-    /// The leader's snapshot is larger than [`SNAPSHOT_BYTES_MAX`](crate::limits::SNAPSHOT_BYTES_MAX), and
-    /// is refused: this member cannot catch up.
-    SnapshotTooLarge {
-        /// The last entry in the snapshot.
-        index: LogIndex,
-        /// The size of its state, in bytes.
-        bytes: u64,
-    },
-    /// The leader's snapshot has arrived: save it, and restore the state from it.
-    Install(Box<Snapshot>),
-    /// The leadership transfer failed; this member remains leader.
-    TransferEnded(TransferError),
-    /// Entries were truncated because they conflict with those of a later leader.
-    Truncated {
-        /// The first truncated entry.
-        from: LogIndex,
-    },
-    /// The log lacks an entry that this member once acknowledged. If the log's end was damaged, call
-    /// [`heal_up_to`](Raft::heal_up_to); otherwise the member must stop.
-    Forgotten {
-        /// The acknowledged entry.
-        acknowledged: LogPosition,
-    },
-}
-
 /// A member's role, for status reports.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum RoleName {
@@ -161,14 +92,6 @@ pub enum RoleName {
     Candidate,
     /// Replicates the log and decides what is committed.
     Leader,
-}
-
-/// A message that waits for a persist to become durable.
-#[derive(Clone, Hash, Debug)]
-struct Withheld {
-    until: IoId,
-    to: NodeId,
-    message: Message,
 }
 
 /// One member of a group.
@@ -189,12 +112,7 @@ pub struct Raft {
     snapshot: Option<SnapshotMeta>,
     /// The snapshot being received from the leader.
     incoming: Option<Incoming>,
-    /// Set while this member knows its log to be damaged: it needs a snapshot of at least this entry.
-    damaged_to: Option<LogIndex>,
-    /// The position that this member vouched for, while disk damage leaves its log short of it; 0 otherwise.
-    vouched: LogPosition,
-    /// For each member, this one included, the last committed entry known to have been on its disk.
-    vouched_by: BTreeMap<NodeId, LogPosition>,
+    promises: Promises,
     /// The entry that removed this member, as reported by another.
     removed_at: Option<LogIndex>,
     /// The entry since which the members agree on settings; 0 if they do not yet.
@@ -208,7 +126,6 @@ pub struct Raft {
     /// The id of the latest read index request. Starts at random, so that ids are not reused after a restart.
     read_id: u64,
     role: Role,
-    withheld: VecDeque<Withheld>,
 }
 
 /// Reasons why a member should not lead, as detected outside Raft.
@@ -229,12 +146,12 @@ impl Hash for Raft {
     fn hash<H: Hasher>(&self, state: &mut H) {
         let Self { settings, rng: _, term, voted_for, hard_state_io, log, commit_index, .. } = self;
         (settings.node, term, voted_for, hard_state_io, log, commit_index).hash(state);
-        let Self { snapshot, incoming, damaged_to, vouched, vouched_by, removed_at, .. } = self;
-        (snapshot, incoming, damaged_to, vouched, vouched_by, removed_at).hash(state);
+        let Self { snapshot, incoming, promises, removed_at, .. } = self;
+        (snapshot, incoming, promises, removed_at).hash(state);
         let Self { agreed_at, handicap, is_fit, is_short, .. } = self;
         (agreed_at, handicap, is_fit, is_short).hash(state);
-        let Self { validated_index, read_id, role, withheld, .. } = self;
-        (validated_index, read_id, role, withheld).hash(state);
+        let Self { validated_index, read_id, role, .. } = self;
+        (validated_index, read_id, role).hash(state);
     }
 }
 
@@ -257,23 +174,13 @@ impl Raft {
             validated_index: in_log,
             snapshot: recovered.snapshot.as_ref().map(|snapshot| snapshot.meta.clone()),
             incoming: None,
-            damaged_to: None,
-            vouched: recovered.vouched,
-            vouched_by: BTreeMap::new(),
+            promises: Promises::recovered(recovered.vouched),
             removed_at: None,
             agreed_at: LogIndex::ZERO,
             handicap: Handicap::default(),
             is_fit: true,
             is_short: false,
-            role: Role::Follower(Follower {
-                leader: None,
-                leader_heard_at: None,
-                election_at: now,
-                reported_index: LogIndex::ZERO,
-                round_heard: 0,
-                reads: ForwardedReads::default(),
-            }),
-            withheld: VecDeque::new(),
+            role: Role::Follower(Follower::default()),
             settings,
         };
         raft.note_growth();
@@ -309,28 +216,13 @@ impl Raft {
     ) {
         // Accept unknown senders: an entry that has not arrived yet may have made them members (§6).
         let is_nobody = from == self.settings.node || from == NodeId::ZERO;
-        if is_nobody || message.term > TERM_MAX {
+        // Repair messages ignore terms; the engine handles them.
+        let is_repair = matches!(message.body, Body::RecordsRequest { .. } | Body::Records { .. });
+        if is_nobody || is_repair || message.term > TERM_MAX {
             return;
         }
-        match message.body {
-            Body::Removed { membership_index } => {
-                return self.on_removed(membership_index, now, out);
-            }
-            // Repair messages ignore terms; the engine handles them.
-            Body::RecordsRequest { .. } | Body::Records { .. } => return,
-            Body::PreVoteRequest { .. }
-            | Body::PreVoteResponse { .. }
-            | Body::VoteRequest { .. }
-            | Body::VoteResponse { .. }
-            | Body::Append { .. }
-            | Body::AppendResponse { .. }
-            | Body::Snapshot { .. }
-            | Body::SnapshotResponse { .. }
-            | Body::TimeoutNow
-            | Body::ReadRequest { .. }
-            | Body::ReadResponse { .. }
-            | Body::OlderCopy { .. }
-            | Body::Vouched { .. } => {}
+        if let Body::Removed { membership_index } = message.body {
+            return self.on_removed(membership_index, now, out);
         }
         if self.tell_removed(from, &message, out) || !self.admit_term(from, &message, now, out) {
             return;
@@ -347,16 +239,22 @@ impl Raft {
             }
             Body::VoteResponse { granted } => self.on_vote_response(from, granted, now, out),
             Body::Append { previous, commit, round, records } => {
-                self.on_append(from, previous, commit, round, records, now, out);
+                if self.hear_leader(from, round, now, out) {
+                    self.on_append(from, previous, commit, records, out);
+                }
             }
             Body::AppendResponse { round, standing, outcome } => {
-                self.on_append_response(from, (round, standing), outcome, now, out);
+                self.on_append_response(from, round, standing, outcome, now, out);
             }
             Body::Snapshot { round, meta, offset, chunk } => {
-                self.on_snapshot(from, round, &meta, offset, &chunk, now, out);
+                if self.hear_leader(from, round, now, out) {
+                    self.on_snapshot(from, round, &meta, offset, &chunk, out);
+                }
             }
             Body::SnapshotResponse { round, standing, last, next_offset } => {
-                self.on_snapshot_response(from, (round, standing), last, next_offset, now, out);
+                if self.on_response(from, round, standing, now).is_some() {
+                    self.on_snapshot_response(from, last, next_offset, now, out);
+                }
             }
             Body::TimeoutNow => self.on_timeout_now(from, now, out),
             Body::ReadRequest { id } => self.on_read_request(from, id),
@@ -451,20 +349,13 @@ impl Raft {
                 self.on_election_timeout(now, out);
             }
         }
-        if self.log.has_unissued() || self.hard_state_io > self.log.last_io() {
-            let persist = self.log.issue(self.hard_state(), now);
-            out.push(Output::Persist(persist));
-        }
+        self.issue_persist(now, out);
     }
 
     /// Everything up to the persist `io` is durable.
     pub fn on_persisted(&mut self, io: IoId, now: Micros, out: &mut Vec<Output>) {
         self.log.on_persisted(io);
-        let durable_io = self.log.durable_io();
-        while self.withheld.front().is_some_and(|withheld| withheld.until <= durable_io) {
-            let Withheld { to, message, .. } = self.withheld.pop_front().expect("checked above");
-            out.push(Output::Send { to, message });
-        }
+        self.release_withheld(out);
         match &self.role {
             Role::Follower(_) => self.report_progress(out),
             Role::PreCandidate(_) => {}
@@ -503,15 +394,9 @@ impl Raft {
     ) {
         assert!(term >= self.term);
         if term > self.term {
-            self.term = term;
-            self.voted_for = None;
-            self.hard_state_io = self.log.next_io();
-            self.forget_validation();
+            self.enter_term(term);
         }
-        let tokens = self.take_reads();
-        if !tokens.is_empty() {
-            out.push(Output::ReadsFailed { tokens });
-        }
+        self.fail_reads(out);
         // A leader's read lease relies on this member's promise not to vote, in later terms too. A delayed refusal with
         // a higher term must not cancel the promise (thesis §6.4.1).
         let promised_at = match &self.role {
@@ -524,15 +409,8 @@ impl Raft {
             leader,
             leader_heard_at: leader.map(|_| now).or(promised_at),
             election_at: self.draw_election_deadline(now),
-            reported_index: LogIndex::ZERO,
-            round_heard: 0,
-            reads: ForwardedReads::default(),
+            ..Follower::default()
         });
-    }
-
-    /// A new term has a new leader: only committed entries are known to be in its log.
-    fn forget_validation(&mut self) {
-        self.validated_index = self.commit_index.min(self.log.last_index());
     }
 
     /// §5.2: randomised, so that split votes are rare and do not repeat.
@@ -575,33 +453,5 @@ impl Raft {
     fn is_disk_stalled(&self, now: Micros) -> bool {
         let stalled_after = self.settings.election_timeout + self.settings.election_timeout;
         self.log.oldest_issue().is_some_and(|at| now.since(at) >= stalled_after)
-    }
-
-    fn hard_state(&self) -> HardState {
-        HardState { term: self.term, voted_for: self.voted_for, commit: self.commit_index }
-    }
-
-    /// Sends a message that depends only on durable state.
-    fn send_now(&self, to: NodeId, body: Body, out: &mut Vec<Output>) {
-        out.push(Output::Send { to, message: Message { term: self.term, body } });
-    }
-
-    /// Sends a message once the current term and vote are durable. Their persist also carries, or follows, every entry
-    /// that was in the log when they changed.
-    fn send_after_hard_state(&mut self, to: NodeId, body: Body, out: &mut Vec<Output>) {
-        let until = self.hard_state_io;
-        let message = Message { term: self.term, body };
-        if until <= self.log.durable_io() {
-            out.push(Output::Send { to, message });
-            return;
-        }
-        // Messages may be lost, and the newest of a kind supersedes the others. Keeping one per kind and member bounds
-        // the queue, however slow the disk is.
-        let kind = core::mem::discriminant(&message.body);
-        self.withheld
-            .retain(|older| older.to != to || core::mem::discriminant(&older.message.body) != kind);
-        // Sorted by persist, so that releasing can stop at the first message that must wait.
-        let at = self.withheld.partition_point(|withheld| withheld.until <= until);
-        self.withheld.insert(at, Withheld { until, to, message });
     }
 }

@@ -2,10 +2,10 @@
 //!
 //! Owns the types only. Next: `log` issues each [`Persist`] and learns of its completion.
 
-use super::{LogPosition, Membership, Reset, Snapshot};
+use super::{Membership, Reset, Snapshot};
 use crate::damage::Damaged;
 use crate::hlc::Hlc;
-use crate::ids::{LogIndex, NodeId, Term};
+use crate::ids::{LogIndex, LogPosition, NodeId, Term};
 use crate::record::Record;
 use alloc::boxed::Box;
 use alloc::vec::Vec;

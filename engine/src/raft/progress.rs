@@ -209,13 +209,17 @@ impl Progress {
         }
     }
 
+    /// Whether the follower has responded within `timeout`.
+    pub(super) fn is_near(&self, timeout: Micros, now: Micros) -> bool {
+        self.has_responded && now.since(self.responded_at) <= timeout
+    }
+
     /// Whether a further append may be sent.
     pub(super) fn has_room(&self, limits: &Limits) -> bool {
         match &self.flow {
             Flow::Probe | Flow::Snapshot(_) => false,
             Flow::Replicate(window) => {
-                let unanswered = self.next_index.0 - self.match_index.next().0;
-                unanswered < limits.inflight_entries_max && window.bytes < limits.inflight_bytes_max
+                self.room_entries(limits) > 0 && window.bytes < limits.inflight_bytes_max
             }
         }
     }

@@ -8,8 +8,7 @@
 use super::message::Body;
 use super::role::{ReadRequest, ReadRound, Reader, Role};
 use super::{Output, Raft};
-use crate::api::Token;
-use crate::ids::{LogIndex, NodeId};
+use crate::ids::{LogIndex, NodeId, Token};
 use crate::time::Micros;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -39,9 +38,9 @@ impl Raft {
         }
     }
 
-    /// Removes and returns the pending reads of this member's own clients, on a role change.
-    pub(super) fn take_reads(&mut self) -> Vec<Token> {
-        match &mut self.role {
+    /// Fails the pending reads of this member's own clients, on a role change.
+    pub(super) fn fail_reads(&mut self, out: &mut Vec<Output>) {
+        let tokens = match &mut self.role {
             Role::Follower(role) => role.reads.take_tokens(),
             Role::PreCandidate(_) | Role::Candidate(_) => Vec::new(),
             Role::Leader(role) => {
@@ -53,6 +52,9 @@ impl Raft {
                 };
                 readers.filter_map(here).collect()
             }
+        };
+        if !tokens.is_empty() {
+            out.push(Output::ReadsFailed { tokens });
         }
     }
 
@@ -184,8 +186,7 @@ impl Raft {
 
     pub(super) fn on_read_response(&mut self, id: u64, index: LogIndex, out: &mut Vec<Output>) {
         let Role::Follower(role) = &mut self.role else { return };
-        if role.reads.under_way.as_ref().is_some_and(|request| request.id == id) {
-            let request = role.reads.under_way.take().expect("checked above");
+        if let Some(request) = role.reads.under_way.take_if(|request| request.id == id) {
             out.push(Output::ReadsReady { tokens: request.tokens, index });
         }
     }

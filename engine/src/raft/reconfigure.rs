@@ -132,24 +132,22 @@ impl Raft {
     /// If this member does not lead.
     pub fn plan_move(&self, places: &[(NodeId, String)]) -> Result<Planned, ChangeError> {
         assert!(self.is_leader());
-        let next = self.membership().moved(places)?;
-        if next == *self.membership() {
-            return Ok(Planned::Done(self.membership_index()));
-        }
-        Ok(Planned::Append(next))
+        self.membership().moved(places).map(|next| self.plan(next))
+    }
+
+    fn plan(&self, next: Membership) -> Planned {
+        let is_done = next == *self.membership();
+        if is_done { Planned::Done(self.membership_index()) } else { Planned::Append(next) }
     }
 
     fn plan_steps(&self, change: &Change, now: Micros) -> Result<Planned, ChangeError> {
         let next = self.membership().changed(change)?;
-        if next == *self.membership() {
-            return Ok(Planned::Done(self.membership_index()));
-        }
         for node in next.incoming() {
             if !self.membership().is_voter(*node) {
                 self.check_caught_up(*node, now)?;
             }
         }
-        Ok(Planned::Append(next))
+        Ok(self.plan(next))
     }
 
     fn check_caught_up(&self, node: NodeId, now: Micros) -> Result<(), ChangeError> {
@@ -183,11 +181,8 @@ impl Raft {
             return membership.left().ok().filter(|_| is_automatic);
         }
         let joining = membership.members().iter().filter(|member| member.is_joining);
-        let ready = joining.filter(|member| self.check_caught_up(member.node, now).is_ok());
-        let steps: Vec<Step> = ready.map(|member| Step::Promote(member.node)).take(1).collect();
-        if steps.is_empty() {
-            return None;
-        }
+        let mut ready = joining.filter(|member| self.check_caught_up(member.node, now).is_ok());
+        let steps = Vec::from([Step::Promote(ready.next()?.node)]);
         membership.changed(&Change { steps, leave: Leave::Automatic }).ok()
     }
 
@@ -208,7 +203,7 @@ impl Raft {
         let departs_by = now + Micros(self.settings.election_timeout.0 * DEPARTURE_TIMEOUTS);
         let membership = &self.log.memberships().newest().1;
         // A leader lacks an entry that a member has vouched for only if its own disk dropped a synced write.
-        let vouched = |node| self.vouched_by.get(&node).filter(|last| self.log.has_had(**last));
+        let vouched = |node| self.promises.vouched_by(node).filter(|last| self.log.has_had(**last));
         let Role::Leader(role) = &mut self.role else { return };
         for (node, progress) in &mut role.followers {
             if membership.contains(*node) {

@@ -3,12 +3,12 @@
 //! Entries are sent before they are durable here. Entries evicted from the cache are read from the disk asynchronously.
 //! Next: `progress` for flow control.
 
-use super::message::{Body, LogPosition, Standing};
+use super::message::Body;
 use super::progress::{Flow, Sending};
 use super::role::Role;
 use super::snapshot::SnapshotMeta;
 use super::{Output, Raft};
-use crate::ids::{LogIndex, NodeId};
+use crate::ids::{LogIndex, LogPosition, NodeId};
 use crate::limits;
 use crate::record::Record;
 use crate::time::Micros;
@@ -29,7 +29,7 @@ impl Raft {
             // A follower that waits for a snapshot matches only at index 0. It therefore sends no rejection that could
             // reveal an older copy of its directory, and must check for that itself.
             self.send_append(to, LogPosition::default(), Vec::new(), out);
-            if self.vouched_by.contains_key(&to) {
+            if self.vouched_by().contains_key(&to) {
                 self.send_vouched(to, out);
             }
             return;
@@ -38,8 +38,8 @@ impl Raft {
         self.send_append(to, previous, Vec::new(), out);
     }
 
-    fn position(&self, index: LogIndex) -> LogPosition {
-        LogPosition { term: self.log.term_at(index).expect("next_within_log"), index }
+    pub(super) fn position(&self, index: LogIndex) -> LogPosition {
+        LogPosition { term: self.log.term_at(index).expect("the entry is in the log"), index }
     }
 
     /// Sends what the follower's window has room for.
@@ -224,13 +224,12 @@ impl Raft {
     pub(super) fn on_snapshot_response(
         &mut self,
         from: NodeId,
-        (round, standing): (u64, Standing),
         last: LogPosition,
         next_offset: u64,
         now: Micros,
         out: &mut Vec<Output>,
     ) {
-        let Some(progress) = self.on_response(from, round, standing, now) else { return };
+        let Some(progress) = self.progress_mut(from) else { return };
         if let Flow::Snapshot(sending) = &mut progress.flow
             && sending.meta.last == last
         {

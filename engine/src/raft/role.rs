@@ -4,8 +4,7 @@
 
 use super::persist::IoId;
 use super::progress::Progress;
-use crate::api::Token;
-use crate::ids::{LogIndex, NodeId};
+use crate::ids::{LogIndex, NodeId, Token};
 use crate::time::Micros;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -18,7 +17,7 @@ pub(super) enum Role {
     Leader(Leader),
 }
 
-#[derive(Clone, Hash, Debug)]
+#[derive(Clone, Hash, Default, Debug)]
 pub(super) struct Follower {
     /// The leader of this term, once it has been heard.
     pub(super) leader: Option<NodeId>,

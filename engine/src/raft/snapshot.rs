@@ -11,17 +11,14 @@
 //!  <------------ in the snapshot's state --->|
 //! ```
 //!
-//! Next: `install` for how a snapshot is installed, `replicate` for how it is sent.
+//! Next: `compact` for how a snapshot is made, `install` for how it is installed, `replicate` for how it is sent.
 
-use super::Raft;
 use super::membership::Membership;
-use super::message::LogPosition;
 use crate::hlc::Hlc;
-use crate::ids::{LogIndex, Term};
+use crate::ids::{LogIndex, LogPosition, Term, term_in_runs};
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 use bytes::Bytes;
-use xxhash_rust::xxh3::xxh3_64;
 
 /// Which state a snapshot holds, and where the log continues.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Encode, Decode)]
@@ -49,8 +46,7 @@ impl SnapshotMeta {
         if index < self.base.index || index > self.last.index {
             return None;
         }
-        let after = self.term_runs.partition_point(|(first, _)| *first <= index);
-        Some(after.checked_sub(1).map_or(Term::ZERO, |run| self.term_runs[run].1))
+        Some(term_in_runs(&self.term_runs, index))
     }
 
     /// Moves the base forward to `base`, if that is later and within the snapshot.
@@ -95,56 +91,30 @@ pub struct Reset {
     pub base: LogPosition,
 }
 
-impl Raft {
-    /// A snapshot of the state that has applied everything up to `last`. The log is kept from the previous snapshot on,
-    /// so that there is always a fallback.
-    ///
-    /// # Panics
-    /// If `last` is not in the log.
-    #[must_use]
-    pub fn make_snapshot(&self, last: LogIndex, stamp: Hlc, bytes: Vec<u8>) -> Snapshot {
-        let checksum = xxh3_64(&bytes);
-        self.make_summed_snapshot(last, stamp, bytes, checksum)
+/// A partly received snapshot.
+#[derive(Clone, Hash, Debug)]
+pub(super) struct Incoming {
+    pub(super) meta: SnapshotMeta,
+    pub(super) bytes: Vec<u8>,
+}
+
+impl Incoming {
+    pub(super) fn new(meta: SnapshotMeta) -> Self {
+        Self { meta, bytes: Vec::new() }
     }
 
-    /// Like [`make_snapshot`](Self::make_snapshot), with a precomputed XXH3-64: hashing gigabytes at once is slow.
-    ///
-    /// # Panics
-    /// If `last` is not in the log.
-    #[must_use]
-    pub fn make_summed_snapshot(
-        &self,
-        last: LogIndex,
-        stamp: Hlc,
-        bytes: Vec<u8>,
-        checksum: u64,
-    ) -> Snapshot {
-        let position = |index| {
-            let term = self.log.term_at(index).expect("applied entries are in the log");
-            LogPosition { term, index }
-        };
-        let before = self.snapshot.as_ref().map_or(self.log.base().index, |own| own.last.index);
-        let base = position(before.min(last));
-        let meta = SnapshotMeta {
-            last: position(last),
-            stamp,
-            base,
-            term_runs: self.log.term_runs_between(base.index, last),
-            membership: self.log.memberships().at(last).clone(),
-            bytes: bytes.len() as u64,
-            checksum,
-        };
-        Snapshot { meta, bytes: Bytes::from(bytes) }
+    /// Whether `meta` describes this snapshot. The base is ignored: it may differ between leaders.
+    pub(super) fn is_of(&self, meta: &SnapshotMeta) -> bool {
+        let identity = |meta: &SnapshotMeta| (meta.last, meta.bytes, meta.checksum);
+        identity(&self.meta) == identity(meta)
     }
 
-    /// A local snapshot is durable: purges the log up to the previous snapshot, and returns its new first index.
-    pub fn on_snapshot_saved(&mut self, meta: SnapshotMeta) -> LogIndex {
-        let is_newer = self.snapshot.as_ref().is_none_or(|own| own.last < meta.last);
-        if is_newer {
-            self.log.purge(meta.base.index.next());
-            self.snapshot = Some(meta);
+    /// Appends a chunk if it is the next one.
+    pub(super) fn take(&mut self, offset: u64, chunk: &[u8]) {
+        let fits = (self.bytes.len() + chunk.len()) as u64 <= self.meta.bytes;
+        if offset == self.bytes.len() as u64 && fits {
+            self.bytes.extend_from_slice(chunk);
         }
-        self.log.base().index.next()
     }
 }
 

@@ -4,11 +4,34 @@
 //! what follows.
 
 use super::Raft;
-use super::progress::Progress;
 use super::role::Role;
-use crate::api::Shortage;
 use crate::ids::NodeId;
 use crate::time::Micros;
+use alloc::vec::Vec;
+use bincode::{Decode, Encode};
+
+/// Every quorum includes a voter that is short of disk space.
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Encode, Decode)]
+pub struct Shortage {
+    /// The voters that are short of space.
+    pub short: Vec<NodeId>,
+    /// How many voters there are.
+    pub voters: u32,
+}
+
+impl core::fmt::Display for Shortage {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        let Self { short, voters } = self;
+        write!(f, "{} of {voters} voters are short of disk space (node", short.len())?;
+        for (at, node) in short.iter().enumerate() {
+            write!(f, "{} {node}", if at == 0 { "" } else { "," })?;
+        }
+        f.write_str(
+            "), so nothing can be added; take, acknowledge, delete or purge messages, or give those \
+             nodes space, and try again",
+        )
+    }
+}
 
 impl Raft {
     /// Sets whether this member's disk is short of space. Call on every change.
@@ -40,8 +63,7 @@ impl Raft {
     pub fn is_near(&self, node: NodeId, now: Micros) -> bool {
         let Role::Leader(role) = &self.role else { return false };
         let timeout = self.settings.election_timeout;
-        let is_near = |it: &Progress| it.has_responded && now.since(it.responded_at) <= timeout;
-        role.progress(node).is_some_and(is_near)
+        role.progress(node).is_some_and(|progress| progress.is_near(timeout, now))
     }
 
     /// On a leader: whether any member's latest report, however old, is that it is short of space.

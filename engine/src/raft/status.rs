@@ -4,9 +4,9 @@
 
 use super::progress::FollowerStatus;
 use super::role::Role;
-use super::{Handicap, LogPosition, Raft, RoleName, SnapshotMeta};
+use super::{Handicap, Raft, RoleName, SnapshotMeta};
 use crate::hlc::Hlc;
-use crate::ids::{LogIndex, NodeId, Term};
+use crate::ids::{LogIndex, LogPosition, NodeId, Term};
 use crate::record::Record;
 use alloc::vec::Vec;
 
@@ -141,14 +141,7 @@ impl Raft {
         assert!(self.commit_index <= self.log.last_index().max(snapshot_last), "commit_within_log");
         assert!(self.log.base().index <= snapshot_last, "what_is_gone_is_in_a_snapshot");
         assert!(self.log.last().term <= self.term, "no_entry_of_a_later_term");
-        assert!(
-            self.withheld.iter().zip(self.withheld.iter().skip(1)).all(|(a, b)| a.until <= b.until),
-            "withheld_in_order"
-        );
-        assert!(
-            self.withheld.front().is_none_or(|withheld| withheld.until > self.log.durable_io()),
-            "released_when_durable"
-        );
+        self.promises.check_invariants(self.log.durable_io());
         assert!(self.validated_index <= self.log.last_index(), "validated_within_log");
         match &self.role {
             Role::Follower(_) | Role::PreCandidate(_) => {}

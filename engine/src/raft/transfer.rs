@@ -7,8 +7,7 @@
 use super::message::Body;
 use super::progress::Progress;
 use super::role::{Role, Transfer};
-use super::{Output, Raft};
-use crate::api::TransferError;
+use super::{Output, Raft, TransferError};
 use crate::ids::NodeId;
 use crate::time::Micros;
 use alloc::vec::Vec;
@@ -61,7 +60,7 @@ impl Raft {
         let Role::Leader(role) = &self.role else { return None };
         let timeout = self.settings.election_timeout;
         let able = role.followers.iter().filter(|(node, progress)| {
-            let is_near = progress.has_responded && now.since(progress.responded_at) <= timeout;
+            let is_near = progress.is_near(timeout, now);
             is_near && progress.standing.is_fit && self.membership().incoming().contains(node)
         });
         let rank = |progress: &Progress| {
@@ -145,9 +144,7 @@ impl Raft {
 
     /// The leader hands over to this member.
     pub(super) fn on_timeout_now(&mut self, from: NodeId, now: Micros, out: &mut Vec<Output>) {
-        let is_from_leader =
-            matches!(&self.role, Role::Follower(role) if role.leader == Some(from));
-        if is_from_leader && self.may_campaign() && !self.is_disk_stalled(now) {
+        if self.leader() == Some(from) && self.may_campaign() && !self.is_disk_stalled(now) {
             self.become_candidate(true, now, out);
         }
     }

@@ -9,10 +9,10 @@ use super::listing::{ListedRecord, Standing, list_records};
 use super::rescue::ReadOnly;
 use super::store::Store;
 use crate::agreement::Agreement;
-use crate::engine::split_state;
 use crate::ids::LogIndex;
 use crate::limits::Limits;
 use crate::record::{EntryKind, Record};
+use crate::snapshot_state::split;
 
 /// The newest agreement in a stopped node's snapshot and log. An entry at the end of the log may not be committed.
 ///
@@ -25,7 +25,7 @@ pub fn read_agreement(disk: &mut impl Disk) -> Result<Agreement, StorageError> {
     let owner = Owner::new(cluster, group, node);
     let (_, recovered) = Store::open(&mut disk, cluster, group, node, &Limits::default())?;
     let snapshot = recovered.snapshot.as_ref();
-    let of_state = snapshot.and_then(|snapshot| split_state(&snapshot.bytes).ok()?.agreement);
+    let of_state = snapshot.and_then(|snapshot| split(&snapshot.bytes).ok()?.agreement);
     let mut newest = of_state.unwrap_or_else(|| Agreement::of_release(&Limits::default()));
     let mut known = snapshot.map_or(LogIndex::ZERO, |snapshot| snapshot.meta.last.index);
     let mut places = alloc::vec::Vec::new();

@@ -5,10 +5,10 @@
 //! Next: `engine::stamping` for when a leader logs a bound.
 
 use super::ClusterTime;
+use crate::encoding::{self, WireError};
 use crate::ids::LogIndex;
 use crate::record::EntryKind;
 use crate::time::Micros;
-use crate::wire::{self, WireError};
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
@@ -67,7 +67,7 @@ impl StampBound {
     /// Appends the payload of the entry that sets this bound.
     pub(crate) fn write(&self, payload: &mut Vec<u8>) {
         payload.push(PAYLOAD_VERSION);
-        wire::encode_into(&(self.within_millis, self.is_known), payload);
+        encoding::encode_into(&(self.within_millis, self.is_known), payload);
     }
 
     /// The bound that an entry sets, if any.

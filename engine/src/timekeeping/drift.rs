@@ -2,8 +2,8 @@
 //!
 //! Two claims far enough apart give the rate, to within their errors. Next: `claim` for how a rate is used.
 
-use super::claim::{Claim, Rate};
 use crate::time::Micros;
+use crate::time_claim::{Claim, Rate};
 use alloc::collections::VecDeque;
 
 /// The minimum interval between stored claims.

@@ -1,19 +1,18 @@
 //! Time with error bounds: each member's own claim, the voters' combined claim, and which clocks are wrong.
 //!
 //! Owns the exchange of claims between members, the requests to time servers, and cluster time. Order, elections and
-//! exactly-once depend on none of it. Sets no clock. Next: `claim` for the intervals, `bounds` for how the log records
-//! them, `hlc` for the stamps, and docs/time.md for an overview.
+//! exactly-once depend on none of it. Sets no clock. Next: `time_claim` for the intervals, `bounds` for how the log
+//! records them, `hlc` for the stamps, and docs/time.md for an overview.
 
 mod bounds;
-mod claim;
 mod drift;
 mod ntp;
 mod servers;
 mod source;
 mod status;
 
+pub use crate::time_claim::{Claim, Rate, agree};
 pub use bounds::{StampBound, StampBounds};
-pub use claim::{Claim, Rate, agree};
 pub use ntp::PACKET_BYTES;
 pub use status::{MemberTime, TimeStatus};
 
@@ -226,7 +225,7 @@ impl Timekeeper {
             self.agreed = (steady, self.agree(now, voters));
             self.is_stale = false;
         }
-        self.servers.ask((now.monotonic, steady), &mut self.rng, &mut self.effects);
+        self.servers.ask(now.monotonic, steady, &mut self.rng, &mut self.effects);
         for &to in voters.iter().filter(|voter| **voter != self.node) {
             let member = self.members.entry(to).or_default();
             if member.ask_at > now.monotonic {

@@ -3,8 +3,8 @@
 //! Owns the 48 bytes. A request is almost empty, with a random nonce as its transmit timestamp: the nonce reveals
 //! nothing, and the reply must echo it. Next: `servers` for when requests are sent.
 
-use super::claim::{Claim, Rate};
 use crate::time::Micros;
+use crate::time_claim::{Claim, Rate};
 
 /// Bytes of an NTP request or reply.
 pub const PACKET_BYTES: usize = 48;

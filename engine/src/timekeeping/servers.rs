@@ -4,11 +4,11 @@
 //! require. Never opens a socket. Next: `ntp` for the packets.
 
 use super::TimeEffect;
-use super::claim::{Claim, Rate, agree};
 use super::ntp::{self, Answer};
 use super::source::Source;
 use crate::hlc::month_end;
 use crate::time::Micros;
+use crate::time_claim::{Claim, Rate, agree};
 use alloc::vec::Vec;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, RngExt};
@@ -103,7 +103,8 @@ impl Servers {
     /// Polls the servers that are due.
     pub(super) fn ask(
         &mut self,
-        (monotonic, steady): (Micros, Micros),
+        monotonic: Micros,
+        steady: Micros,
         rng: &mut Xoshiro256PlusPlus,
         effects: &mut Vec<TimeEffect>,
     ) {
@@ -222,7 +223,7 @@ mod tests {
         /// Polls the due servers; returns the index and nonce of each.
         fn ask(&mut self) -> Vec<(usize, u64)> {
             let mut effects = Vec::new();
-            self.servers.ask((self.now, self.now), &mut self.rng, &mut effects);
+            self.servers.ask(self.now, self.now, &mut self.rng, &mut effects);
             let asked = effects.into_iter().map(|effect| match effect {
                 TimeEffect::AskServer { server, packet } => {
                     let nonce = packet.last_chunk().copied().map(u64::from_be_bytes);

@@ -1,7 +1,7 @@
 //! The recent claims of one time source: another member, or a time server.
 
-use super::claim::{Claim, Rate};
 use crate::time::Micros;
+use crate::time_claim::{Claim, Rate};
 use alloc::collections::VecDeque;
 
 /// Claims kept per source. The fastest replies give the narrowest claims, so intersecting a few acts as a filter.
@@ -16,7 +16,8 @@ pub(super) struct Source {
 }
 
 impl Source {
-    /// Records a claim. Drops older claims that contradict it: a clock was set, or a server was fixed.
+    /// Records a claim. Drops older claims that contradict it: a clock was set, or a server was fixed. A claim that
+    /// ends before it begins contradicts itself too, so it never reaches `agree`.
     pub(super) fn record(&mut self, at: Micros, claim: Claim, is_known: bool, rate: &Rate) {
         if is_known != self.is_known {
             self.claims.clear();

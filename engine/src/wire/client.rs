@@ -4,169 +4,23 @@
 //! node responds in any order, matched by request number. The node also pushes the list of nodes whenever it changes.
 //! Next: `client` (the crate) and `node::listener` for the two ends.
 
-use super::{Frame, MAGIC, PROTOCOL_MAX, PROTOCOL_MIN, TailCheck, WireError, decode, write_frame};
-use crate::api::{BackupAnswer, BackupRequest, CommandError, Rejection, Response, Room, Wear};
+use super::{Frame, TailCheck, WireError, decode, write_frame};
+use crate::api::{BackupAnswer, BackupRequest, CommandError, Rejection, Response};
 use crate::hlc::Hlc;
-use crate::ids::{ClusterId, GroupId, LogIndex, NodeId, SessionId, Term};
+use crate::ids::{LogIndex, NodeId, SessionId};
 use crate::limits;
 use crate::queue::Reply;
-use crate::raft::{ChangeRequest, Claim, FollowerStatus, Membership};
+use crate::raft::{ChangeRequest, Membership};
 use crate::time::Micros;
 use alloc::boxed::Box;
-use alloc::string::String;
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 use bytes::{Bytes, BytesMut};
 
-/// The first frame on every connection, sent by the caller.
-#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
-pub struct Hello {
-    /// [`MAGIC`].
-    pub magic: u32,
-    /// Oldest protocol that the caller speaks.
-    pub protocol_min: u16,
-    /// Newest protocol that the caller speaks.
-    pub protocol_max: u16,
-    /// Whether the caller is a client or a node.
-    pub caller: Caller,
-}
-
-/// Longest address in a hello, bytes: a host name has at most 253, a port five and a colon.
-pub const PEER_ADDRESS_BYTES_MAX: usize = 300;
-
-/// Who opens a connection.
-#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
-pub enum Caller {
-    /// A client.
-    Client {
-        /// The cluster that the client expects; `None` accepts any.
-        cluster: Option<ClusterId>,
-    },
-    /// Another node. It is refused unless these fields are consistent with the callee.
-    Peer {
-        /// The caller's cluster.
-        cluster: ClusterId,
-        /// The caller's Raft group.
-        group: GroupId,
-        /// The calling node.
-        from: NodeId,
-        /// The node that the caller expects to reach.
-        to: NodeId,
-        /// The caller's address, `host:port`: the callee may have to answer a node that is not yet, or no longer, in
-        /// its membership. At most [`PEER_ADDRESS_BYTES_MAX`] bytes.
-        address: String,
-    },
-}
-
-/// The claims by which two nodes recognise each other's data directories. Sent in the tail of a node's hello frame,
-/// which older builds ignore and leave empty. Clients do not send it.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
-pub struct Acquaintance {
-    /// The caller's claim, which is lost with its directory.
-    pub caller: Claim,
-    /// The callee's claim as the caller recorded it; `None` if the callee has never connected to the caller.
-    pub callee: Option<Claim>,
-}
-
-impl Hello {
-    /// The hello of this build.
-    #[must_use]
-    pub fn new(caller: Caller) -> Self {
-        Self { magic: MAGIC, protocol_min: PROTOCOL_MIN, protocol_max: PROTOCOL_MAX, caller }
-    }
-
-    /// The newest protocol that both sides speak.
-    #[must_use]
-    pub fn common_protocol(&self) -> Option<u16> {
-        let newest = self.protocol_max.min(PROTOCOL_MAX);
-        (self.magic == MAGIC && newest >= self.protocol_min.max(PROTOCOL_MIN)).then_some(newest)
-    }
-}
-
-/// The answer to a hello.
-#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
-pub enum Greeting {
-    /// The connection is accepted.
-    Welcome(Welcome),
-    /// The connection will be closed.
-    Refused(Refusal),
-}
-
-/// The identity of the node that accepted a connection.
-#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
-pub struct Welcome {
-    /// The protocol spoken from here on.
-    pub protocol: u16,
-    /// The node's cluster.
-    pub cluster: ClusterId,
-    /// The answering node.
-    pub node: NodeId,
-    /// The nodes as this one sees them.
-    pub view: ClusterView,
-}
-
-/// Why a connection is refused.
-#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode, thiserror::Error)]
-pub enum Refusal {
-    /// No protocol in common.
-    #[error("this node speaks protocols {min} to {max}; upgrade whichever is older")]
-    Protocol {
-        /// Oldest protocol that the node speaks.
-        min: u16,
-        /// Newest protocol that the node speaks.
-        max: u16,
-    },
-    /// The caller expected another cluster.
-    #[error("this node belongs to cluster {here}, the caller wants {wanted}; check the address")]
-    WrongCluster {
-        /// The cluster of the answering node.
-        here: ClusterId,
-        /// The cluster that the caller expected.
-        wanted: ClusterId,
-    },
-    /// The caller expected another node.
-    #[error("this is node {here}, the caller wants node {wanted}; check the address list")]
-    WrongNode {
-        /// The answering node.
-        here: NodeId,
-        /// The node that the caller expected.
-        wanted: NodeId,
-    },
-    /// A peer of another group, with this node's own number or without a proper address.
-    #[error(
-        "node {caller} cannot be a member of cluster {cluster} beside this node; check its data directory"
-    )]
-    NotAMember {
-        /// The calling node.
-        caller: NodeId,
-        /// The cluster of the answering node.
-        cluster: ClusterId,
-    },
-    /// Too many connections. A limit of 0 means that the node is still waiting for its cluster's founders.
-    #[error("{}", words_of_full(*max))]
-    Full {
-        /// The node's connection limit.
-        max: u64,
-    },
-    /// The caller, or the node that it calls, had another data directory before.
-    #[error(
-        "node {node} had another data directory before, and has forgotten what it promised; it can only come \
-         back as a new node"
-    )]
-    Forgetful {
-        /// The node whose data directory was replaced.
-        node: NodeId,
-    },
-}
-
-fn words_of_full(max: u64) -> String {
-    match max {
-        0 => "this node waits until all founders of its cluster are started".into(),
-        _ => alloc::format!(
-            "this node serves {max} connections already; close some or ask another node"
-        ),
-    }
-}
+pub use super::handshake::{
+    Acquaintance, Caller, Greeting, Hello, PEER_ADDRESS_BYTES_MAX, Refusal, Welcome,
+};
+pub use super::status::{ClusterView, Health, NodeStatus, NodeView};
 
 /// From client to node.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
@@ -257,133 +111,40 @@ pub enum Answer {
     BodyMissing { entry: LogIndex, is_lost: bool },
 }
 
-/// The nodes of a cluster as one of them sees them.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Encode, Decode)]
-pub struct ClusterView {
-    /// The leader, if the node knows one.
-    pub leader: Option<NodeId>,
-    /// The node's term: of two views the one with the higher term is newer.
-    pub term: Term,
-    /// The entry that made the list of members: within a term, the higher one is newer.
-    pub membership_index: LogIndex,
-    /// Every member.
-    pub nodes: Vec<NodeView>,
-}
-
-/// A node as another sees it.
-#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
-pub struct NodeView {
-    /// The member's id.
-    pub node: NodeId,
-    /// Where clients and peers reach it, `host:port`.
-    pub address: String,
-    /// Whether the reporting node can reach it.
-    pub health: Health,
-}
-
-/// The reachability of a node, as seen by the reporting node.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
-pub enum Health {
-    /// The reporting node itself.
-    Itself,
-    /// Heard from recently.
-    Reachable,
-    /// Not heard from for an election timeout or more.
-    Unreachable,
-}
-
-/// A node's report of its own state.
-#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
-pub struct NodeStatus {
-    /// The reporting node.
-    pub node: NodeId,
-    /// The cluster that the node belongs to.
-    pub cluster: ClusterId,
-    /// `follower`, `pre-candidate`, `candidate` or `leader`.
-    pub role: String,
-    /// The node's current Raft term.
-    pub term: Term,
-    /// The current leader, if the node knows it.
-    pub leader: Option<NodeId>,
-    /// First entry in the node's log.
-    pub first_index: LogIndex,
-    /// Last entry in the node's log.
-    pub last_index: LogIndex,
-    /// Last entry that is durable here.
-    pub durable_index: LogIndex,
-    /// Last entry known to be committed.
-    pub commit_index: LogIndex,
-    /// Last entry applied.
-    pub applied_index: LogIndex,
-    /// Stamp of the last applied entry.
-    pub log_time: u64,
-    /// Messages waiting or leased, over all queues.
-    pub messages: u64,
-    /// The number of queues.
-    pub queues: u64,
-    /// The number of open sessions.
-    pub sessions: u64,
-    /// The number of segment files.
-    pub segments: u64,
-    /// Total size of the segment files.
-    pub log_bytes: u64,
-    /// The newest membership in its log.
-    pub membership: Membership,
-    /// The entry that set this membership; 0 for the founding membership.
-    pub membership_index: LogIndex,
-    /// Whether it was removed from the cluster.
-    pub is_removed: bool,
-    /// Whether the node may lead: its disk, clock and state machine keep up, and no entry is missing.
-    pub is_fit: bool,
-    /// The number of missing entries, which the node fetches from other members.
-    pub missing: u64,
-    /// The number of lost entries: the state refers to them, but no member has them.
-    pub lost: u64,
-    /// The last entry in its newest snapshot; 0 if it has none.
-    pub snapshot_index: LogIndex,
-    /// On a leader: the status of each other member.
-    pub followers: Vec<FollowerStatus>,
-    /// On a leader: the target of a transfer in progress.
-    pub transfer: Option<NodeId>,
-    /// The node's priority for leadership.
-    pub priority: u8,
-    /// Time since the process started.
-    pub uptime: Micros,
-    /// The version of the node's build.
-    pub version: String,
-    /// Disk space, on this node and in the cluster.
-    pub room: Room,
-    /// Damage found and repaired since the process started.
-    pub wear: Wear,
-}
-
 /// Splits a machine's response into what goes into a frame's head and its tail.
 #[must_use]
-pub fn split_response(response: Response<Reply>) -> (Answer, Vec<Bytes>) {
+pub fn split_response(mut response: Response<Reply>) -> (Answer, Vec<Bytes>) {
+    let bodies = response.bodies_mut().map(core::mem::take).unwrap_or_default();
+    (head_of(response, |reply| reply, |results, _| results), bodies)
+}
+
+/// A response without its bodies. `one` converts a reply; `all` converts those of a block, so that the queues can pass
+/// theirs on untouched.
+pub(super) fn head_of<R, F: FnMut(R) -> Reply>(
+    response: Response<R>,
+    mut one: F,
+    all: impl FnOnce(Vec<Result<R, CommandError>>, F) -> Vec<Result<Reply, CommandError>>,
+) -> Answer {
     match response {
-        Response::Applied { index, results, bodies } => {
-            (Answer::Applied { index, results }, bodies)
+        Response::Applied { index, results, .. } => {
+            Answer::Applied { index, results: all(results, one) }
         }
-        Response::SessionOpened(session) => (Answer::SessionOpened(session), Vec::new()),
-        Response::SessionClosed => (Answer::SessionClosed, Vec::new()),
-        Response::Answer { at, reply, bodies } => (Answer::Answer { at, reply }, bodies),
-        Response::Stale { at, log_time, reply, bodies } => {
-            (Answer::Stale { at, log_time, reply }, bodies)
+        Response::Answer { at, reply, .. } => Answer::Answer { at, reply: one(reply) },
+        Response::Stale { at, log_time, reply, .. } => {
+            Answer::Stale { at, log_time, reply: one(reply) }
         }
-        Response::Changed { index, membership } => {
-            (Answer::Changed { index, membership }, Vec::new())
-        }
-        Response::Transferred { leader } => (Answer::Transferred { leader }, Vec::new()),
-        Response::Invalid { command, reply } => (Answer::Invalid { command, reply }, Vec::new()),
-        Response::TooLarge { bytes, max } => (Answer::TooLarge { bytes, max }, Vec::new()),
-        Response::Backup { answer, bodies } => (Answer::Backup(answer), bodies),
-        Response::BodyMissing { entry, is_lost } => {
-            (Answer::BodyMissing { entry, is_lost }, Vec::new())
-        }
-        Response::Ready => (Answer::Ready, Vec::new()),
-        Response::TimedOut => (Answer::TimedOut, Vec::new()),
-        Response::Rejected(rejection) => (Answer::Rejected(rejection), Vec::new()),
-        Response::Unknown { leader } => (Answer::Unknown { leader }, Vec::new()),
+        Response::Invalid { command, reply } => Answer::Invalid { command, reply: one(reply) },
+        Response::Backup { answer, .. } => Answer::Backup(answer),
+        Response::SessionOpened(session) => Answer::SessionOpened(session),
+        Response::SessionClosed => Answer::SessionClosed,
+        Response::Changed { index, membership } => Answer::Changed { index, membership },
+        Response::Transferred { leader } => Answer::Transferred { leader },
+        Response::TooLarge { bytes, max } => Answer::TooLarge { bytes, max },
+        Response::BodyMissing { entry, is_lost } => Answer::BodyMissing { entry, is_lost },
+        Response::Ready => Answer::Ready,
+        Response::TimedOut => Answer::TimedOut,
+        Response::Rejected(rejection) => Answer::Rejected(rejection),
+        Response::Unknown { leader } => Answer::Unknown { leader },
     }
 }
 
@@ -429,9 +190,7 @@ pub(super) fn write_answer(out: &mut BytesMut, request: u64, answer: Answer, bod
     if head_bytes as usize > limits::FRAME_HEAD_BYTES_MAX {
         out.truncate(start);
         let (bytes, max) = (u64::from(head_bytes), limits::FRAME_HEAD_BYTES_MAX as u64);
-        let answer = Answer::TooLarge { bytes, max };
-        let frame = ServerFrame::Response { request, answer, body_lens: Vec::new() };
-        write_frame(out, &frame, &[], TailCheck::Frame);
+        write_answer(out, request, Answer::TooLarge { bytes, max }, &[]);
     }
 }
 

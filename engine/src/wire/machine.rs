@@ -14,7 +14,7 @@
 //! Next: `client` for the frames, `client::MachineClient` (the crate) for their reader.
 
 use super::WireError;
-use super::client::{Answer, write_answer};
+use super::client::{Answer, head_of, write_answer};
 use crate::api::{Rejection, Response};
 use crate::limits::ANSWER_BODIES_BYTES_MAX;
 use crate::queue::Reply;
@@ -31,10 +31,18 @@ const COUNT_BYTES: usize = 4;
 pub fn write_response<M: StateMachine>(
     out: &mut BytesMut,
     request: u64,
-    response: Response<M::Reply>,
+    mut response: Response<M::Reply>,
 ) {
-    let mut tail = Tail::default();
-    let mut answer = split_response::<M>(response, &mut tail);
+    let given = response.bodies_mut().map(core::mem::take).unwrap_or_default().into_iter();
+    let mut tail = Tail { given, packed: Vec::new() };
+    let mut answer = head_of(
+        response,
+        |reply| tail.pack::<M>(&reply),
+        |results, mut pack| results.into_iter().map(|it| it.map(&mut pack)).collect(),
+    );
+    if let Answer::Backup(_) = answer {
+        tail.packed.extend(&mut tail.given);
+    }
     let (bytes, max) = (tail.bytes(), ANSWER_BODIES_BYTES_MAX as u64);
     if bytes > max {
         answer = if let Answer::Invalid { command, .. } = answer {
@@ -44,7 +52,7 @@ pub fn write_response<M: StateMachine>(
         } else {
             Answer::TooLarge { bytes, max }
         };
-        tail = Tail::default();
+        tail.packed.clear();
     }
     write_answer(out, request, answer, &tail.packed);
 }
@@ -77,7 +85,6 @@ pub fn read_reply<M: StateMachine>(
 }
 
 /// The bodies of a frame.
-#[derive(Default)]
 struct Tail {
     /// The bodies that the replies refer to, in the order of the replies.
     given: vec::IntoIter<Bytes>,
@@ -101,42 +108,6 @@ impl Tail {
 
     fn bytes(&self) -> u64 {
         self.packed.iter().map(|body| body.len() as u64).sum()
-    }
-}
-
-/// Splits a response into what goes into a frame's head and its tail.
-fn split_response<M: StateMachine>(response: Response<M::Reply>, tail: &mut Tail) -> Answer {
-    match response {
-        Response::Applied { index, results, bodies } => {
-            tail.given = bodies.into_iter();
-            let pack = |result: Result<M::Reply, _>| result.map(|reply| tail.pack::<M>(&reply));
-            Answer::Applied { index, results: results.into_iter().map(pack).collect() }
-        }
-        Response::Answer { at, reply, bodies } => {
-            tail.given = bodies.into_iter();
-            Answer::Answer { at, reply: tail.pack::<M>(&reply) }
-        }
-        Response::Stale { at, log_time, reply, bodies } => {
-            tail.given = bodies.into_iter();
-            Answer::Stale { at, log_time, reply: tail.pack::<M>(&reply) }
-        }
-        Response::Invalid { command, reply } => {
-            Answer::Invalid { command, reply: tail.pack::<M>(&reply) }
-        }
-        Response::Backup { answer, bodies } => {
-            tail.packed = bodies;
-            Answer::Backup(answer)
-        }
-        Response::SessionOpened(session) => Answer::SessionOpened(session),
-        Response::SessionClosed => Answer::SessionClosed,
-        Response::Changed { index, membership } => Answer::Changed { index, membership },
-        Response::Transferred { leader } => Answer::Transferred { leader },
-        Response::TooLarge { bytes, max } => Answer::TooLarge { bytes, max },
-        Response::BodyMissing { entry, is_lost } => Answer::BodyMissing { entry, is_lost },
-        Response::Ready => Answer::Ready,
-        Response::TimedOut => Answer::TimedOut,
-        Response::Rejected(rejection) => Answer::Rejected(rejection),
-        Response::Unknown { leader } => Answer::Unknown { leader },
     }
 }
 

@@ -1,6 +1,6 @@
 //! Bytes between processes: frames, and the structures in their heads.
 //!
-//! The one place that knows bincode. Everything decodes totally: any bytes give a value or a typed
+//! Owns the frame. Everything decodes totally: any bytes give a value or a typed
 //! error, lengths are checked before anything is allocated, and what is left over is an error.
 //! Next: `client` and `peer` for the two protocols, `operator` for extensions of the client protocol.
 //!
@@ -17,15 +17,18 @@
 
 pub mod access;
 pub mod client;
+mod handshake;
 pub mod machine;
 pub mod operator;
 pub mod peer;
-pub(crate) mod reader;
+mod status;
 
+pub use crate::encoding::{WireError, decode, decode_prefix, encode, encode_into};
+
+use crate::agreement::{LEVEL_MAX, LEVEL_MIN};
+use crate::encoding::encode_with;
 use crate::limits;
-use alloc::vec::Vec;
-use bincode::config::{Configuration, Limit, LittleEndian, Varint};
-use bincode::{BorrowDecode, Encode};
+use bincode::Encode;
 use bytes::{Buf, Bytes, BytesMut};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -35,101 +38,9 @@ pub const FRAME_HEADER_BYTES: usize = 24;
 /// First bytes of every handshake head, so that a foreign protocol is detected at once.
 pub const MAGIC: u32 = 0x5048_3031; // "PH01"
 /// Oldest protocol that this build speaks.
-pub const PROTOCOL_MIN: u16 = 1;
+pub const PROTOCOL_MIN: u16 = LEVEL_MIN;
 /// Newest protocol that this build speaks, which is also its highest [level](crate::agreement).
-pub const PROTOCOL_MAX: u16 = 6;
-
-/// Why a frame or value cannot be decoded.
-#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum WireError {
-    /// A frame is longer than any that we send.
-    #[error("frame of {head} + {tail} bytes exceeds {} bytes", limits::FRAME_BYTES_MAX)]
-    TooLong {
-        /// The declared length of the head, in bytes.
-        head: usize,
-        /// The declared length of the tail, in bytes.
-        tail: usize,
-    },
-    /// Damaged on the way, or not our protocol.
-    #[error(
-        "frame checksum does not match its bytes; the peer does not speak this protocol or the bytes were damaged"
-    )]
-    Checksum,
-    /// The structure does not decode.
-    #[error("cannot decode {what}: {reason}")]
-    Decode {
-        /// What was expected.
-        what: &'static str,
-        /// The decoder's error message.
-        reason: alloc::string::String,
-    },
-    /// Bytes are left after the structure.
-    #[error("{extra} bytes are left after {what}")]
-    Trailing {
-        /// What was expected.
-        what: &'static str,
-        /// The number of trailing bytes.
-        extra: usize,
-    },
-    /// The tail is inconsistent with the head.
-    #[error("tail of {bytes} bytes does not fit its head: {reason}")]
-    Tail {
-        /// The length of the tail.
-        bytes: usize,
-        /// A description of the mismatch.
-        reason: alloc::string::String,
-    },
-}
-
-type Config = Configuration<LittleEndian, Varint, Limit<{ limits::FRAME_BYTES_MAX }>>;
-const CONFIG: Config = bincode::config::standard().with_limit::<{ limits::FRAME_BYTES_MAX }>();
-
-/// Appends the encoding of `value`.
-pub fn encode_into(value: &impl Encode, out: &mut Vec<u8>) {
-    struct Sink<'a>(&'a mut Vec<u8>);
-    impl bincode::enc::write::Writer for Sink<'_> {
-        fn write(&mut self, bytes: &[u8]) -> Result<(), bincode::error::EncodeError> {
-            self.0.extend_from_slice(bytes);
-            Ok(())
-        }
-    }
-    bincode::encode_into_writer(value, Sink(out), CONFIG).expect("a Vec takes every byte");
-}
-
-/// The encoding of `value`.
-#[must_use]
-pub fn encode(value: &impl Encode) -> Vec<u8> {
-    let mut out = Vec::new();
-    encode_into(value, &mut out);
-    out
-}
-
-/// Decodes a value from the start of `bytes`, and returns it with the number of bytes read.
-///
-/// # Errors
-/// [`WireError::Decode`].
-pub fn decode_prefix<'a, T: BorrowDecode<'a, ()>>(
-    what: &'static str,
-    bytes: &'a [u8],
-) -> Result<(T, usize), WireError> {
-    bincode::borrow_decode_from_slice(bytes, CONFIG)
-        .map_err(|error| WireError::Decode { what, reason: alloc::format!("{error:?}") })
-}
-
-/// Decodes a value that takes all of `bytes`.
-///
-/// # Errors
-/// [`WireError::Decode`] or [`WireError::Trailing`].
-pub fn decode<'a, T: BorrowDecode<'a, ()>>(
-    what: &'static str,
-    bytes: &'a [u8],
-) -> Result<T, WireError> {
-    let (value, used) = decode_prefix(what, bytes)?;
-    match bytes.len() - used {
-        0 => Ok(value),
-        extra => Err(WireError::Trailing { what, extra }),
-    }
-}
+pub const PROTOCOL_MAX: u16 = LEVEL_MAX;
 
 /// A whole frame, its checksums verified.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -151,16 +62,9 @@ pub enum TailCheck {
 
 /// Appends a frame to `out`: the head is encoded in place, the tail parts are copied once.
 pub fn write_frame(out: &mut BytesMut, head: &impl Encode, tail: &[Bytes], check: TailCheck) {
-    struct Sink<'a>(&'a mut BytesMut);
-    impl bincode::enc::write::Writer for Sink<'_> {
-        fn write(&mut self, bytes: &[u8]) -> Result<(), bincode::error::EncodeError> {
-            self.0.extend_from_slice(bytes);
-            Ok(())
-        }
-    }
     let start = out.len();
     out.extend_from_slice(&[0; FRAME_HEADER_BYTES]);
-    bincode::encode_into_writer(head, Sink(out), CONFIG).expect("a buffer takes every byte");
+    encode_with(head, |bytes| out.extend_from_slice(bytes));
     let head_end = out.len();
     for part in tail {
         out.extend_from_slice(part);

@@ -29,72 +29,26 @@ struct PeerHead {
     body: PeerBody,
 }
 
+/// A [`Body`] without its records or snapshot chunk, which travel in the tail. A type of its own, because its order of
+/// variants and fields is the protocol. `Time` exists since level 3, and ignores the head's term.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 enum PeerBody {
-    PreVoteRequest {
-        last: LogPosition,
-    },
-    PreVoteResponse {
-        granted: bool,
-    },
-    VoteRequest {
-        last: LogPosition,
-        is_transfer: bool,
-    },
-    VoteResponse {
-        granted: bool,
-    },
-    /// The tail is the records.
-    Append {
-        previous: LogPosition,
-        commit: LogIndex,
-        round: u64,
-        records: u32,
-    },
-    AppendResponse {
-        round: u64,
-        standing: Standing,
-        outcome: AppendOutcome,
-    },
-    /// The tail is a chunk of the snapshot.
-    Snapshot {
-        round: u64,
-        meta: Box<SnapshotMeta>,
-        offset: u64,
-    },
-    SnapshotResponse {
-        round: u64,
-        standing: Standing,
-        last: LogPosition,
-        next_offset: u64,
-    },
+    PreVoteRequest { last: LogPosition },
+    PreVoteResponse { granted: bool },
+    VoteRequest { last: LogPosition, is_transfer: bool },
+    VoteResponse { granted: bool },
+    Append { previous: LogPosition, commit: LogIndex, round: u64, records: u32 },
+    AppendResponse { round: u64, standing: Standing, outcome: AppendOutcome },
+    Snapshot { round: u64, meta: Box<SnapshotMeta>, offset: u64 },
+    SnapshotResponse { round: u64, standing: Standing, last: LogPosition, next_offset: u64 },
     TimeoutNow,
-    ReadRequest {
-        id: u64,
-    },
-    ReadResponse {
-        id: u64,
-        index: LogIndex,
-    },
-    Removed {
-        membership_index: LogIndex,
-    },
-    RecordsRequest {
-        indices: Vec<LogIndex>,
-    },
-    /// The tail is the records.
-    Records {
-        records: u32,
-        absent: Vec<LogIndex>,
-        applied: LogIndex,
-    },
-    OlderCopy {
-        matched: LogPosition,
-    },
-    Vouched {
-        by: BTreeMap<NodeId, LogPosition>,
-    },
-    /// Since level 3. The head's term is ignored.
+    ReadRequest { id: u64 },
+    ReadResponse { id: u64, index: LogIndex },
+    Removed { membership_index: LogIndex },
+    RecordsRequest { indices: Vec<LogIndex> },
+    Records { records: u32, absent: Vec<LogIndex>, applied: LogIndex },
+    OlderCopy { matched: LogPosition },
+    Vouched { by: BTreeMap<NodeId, LogPosition> },
     Time(TimeMessage),
 }
 
@@ -118,44 +72,41 @@ pub fn write_time(out: &mut BytesMut, group: GroupId, message: &TimeMessage) {
 pub fn write_message(out: &mut BytesMut, group: GroupId, message: &Message) {
     let mut tail: Vec<Bytes> = Vec::new();
     let mut check = TailCheck::Records;
-    let body = match &message.body {
-        Body::PreVoteRequest { last } => PeerBody::PreVoteRequest { last: *last },
-        Body::PreVoteResponse { granted } => PeerBody::PreVoteResponse { granted: *granted },
-        Body::VoteRequest { last, is_transfer } => {
-            PeerBody::VoteRequest { last: *last, is_transfer: *is_transfer }
-        }
-        Body::VoteResponse { granted } => PeerBody::VoteResponse { granted: *granted },
-        Body::Append { previous, commit, round, records } => {
-            tail.extend(records.iter().map(|record| record.bytes().clone()));
-            let records = u32::try_from(records.len()).expect("bounded by the limits");
-            PeerBody::Append { previous: *previous, commit: *commit, round: *round, records }
+    let mut to_tail = |records: &[Record]| {
+        tail.extend(records.iter().map(|record| record.bytes().clone()));
+        u32::try_from(records.len()).expect("bounded by the limits")
+    };
+    let body = match message.body {
+        Body::PreVoteRequest { last } => PeerBody::PreVoteRequest { last },
+        Body::PreVoteResponse { granted } => PeerBody::PreVoteResponse { granted },
+        Body::VoteRequest { last, is_transfer } => PeerBody::VoteRequest { last, is_transfer },
+        Body::VoteResponse { granted } => PeerBody::VoteResponse { granted },
+        Body::Append { previous, commit, round, ref records } => {
+            PeerBody::Append { previous, commit, round, records: to_tail(records) }
         }
         Body::AppendResponse { round, standing, outcome } => {
-            PeerBody::AppendResponse { round: *round, standing: *standing, outcome: *outcome }
+            PeerBody::AppendResponse { round, standing, outcome }
         }
-        Body::Snapshot { round, meta, offset, chunk } => {
+        Body::Snapshot { round, ref meta, offset, ref chunk } => {
             check = TailCheck::Frame;
             tail.push(chunk.clone());
-            PeerBody::Snapshot { round: *round, meta: meta.clone(), offset: *offset }
+            PeerBody::Snapshot { round, meta: meta.clone(), offset }
         }
         Body::SnapshotResponse { round, standing, last, next_offset } => {
-            let (round, standing, last, next_offset) = (*round, *standing, *last, *next_offset);
             PeerBody::SnapshotResponse { round, standing, last, next_offset }
         }
         Body::TimeoutNow => PeerBody::TimeoutNow,
-        Body::ReadRequest { id } => PeerBody::ReadRequest { id: *id },
-        Body::ReadResponse { id, index } => PeerBody::ReadResponse { id: *id, index: *index },
-        Body::Removed { membership_index } => {
-            PeerBody::Removed { membership_index: *membership_index }
+        Body::ReadRequest { id } => PeerBody::ReadRequest { id },
+        Body::ReadResponse { id, index } => PeerBody::ReadResponse { id, index },
+        Body::Removed { membership_index } => PeerBody::Removed { membership_index },
+        Body::RecordsRequest { ref indices } => {
+            PeerBody::RecordsRequest { indices: indices.clone() }
         }
-        Body::RecordsRequest { indices } => PeerBody::RecordsRequest { indices: indices.clone() },
-        Body::Records { records, absent, applied } => {
-            tail.extend(records.iter().map(|record| record.bytes().clone()));
-            let records = u32::try_from(records.len()).expect("bounded by the limits");
-            PeerBody::Records { records, absent: absent.clone(), applied: *applied }
+        Body::Records { ref records, ref absent, applied } => {
+            PeerBody::Records { records: to_tail(records), absent: absent.clone(), applied }
         }
-        Body::OlderCopy { matched } => PeerBody::OlderCopy { matched: *matched },
-        Body::Vouched { by } => PeerBody::Vouched { by: by.clone() },
+        Body::OlderCopy { matched } => PeerBody::OlderCopy { matched },
+        Body::Vouched { ref by } => PeerBody::Vouched { by: by.clone() },
     };
     write_frame(out, &PeerHead { group, term: message.term, body }, &tail, check);
 }

@@ -1,7 +1,7 @@
 //! Claims: intervals that contain true time.
 //!
 //! An interval can be aged and combined with others without guessing, so each result is a true bound. Everything is
-//! rounded outwards.
+//! rounded outwards. Next: `timekeeping`, which exchanges claims, and `hlc`, which follows them.
 
 use crate::time::Micros;
 use alloc::vec::Vec;

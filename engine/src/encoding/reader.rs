@@ -1,6 +1,6 @@
 //! Reads the few shapes that commands and snapshots are made of, without copying.
 //!
-//! The format is bincode's (little-endian, varint), which `wire` writes; reading it by hand is what
+//! The format is bincode's (little-endian, varint), which `encoding` writes; reading it by hand is what
 //! makes a send cheap enough, several times faster than the general decoder. Total: whatever the
 //! bytes, a method gives a value or `None`. Next: `queue::codec` and `state_machine`.
 

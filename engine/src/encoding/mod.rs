@@ -1,0 +1,110 @@
+//! The encoding of small structures, in frames, entries and snapshots alike. `wire` re-exports it.
+//!
+//! The one place that configures bincode. Decoding is total: any bytes give a value or a typed error, and lengths are
+//! checked before anything is allocated. Next: `reader` for the hot paths, `wire` for frames.
+
+pub(crate) mod reader;
+
+use crate::limits;
+use alloc::vec::Vec;
+use bincode::config::{Configuration, Limit, LittleEndian, Varint};
+use bincode::{BorrowDecode, Encode};
+
+/// Why a frame or value cannot be decoded.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum WireError {
+    /// A frame is longer than any that we send.
+    #[error("frame of {head} + {tail} bytes exceeds {} bytes", limits::FRAME_BYTES_MAX)]
+    TooLong {
+        /// The declared length of the head, in bytes.
+        head: usize,
+        /// The declared length of the tail, in bytes.
+        tail: usize,
+    },
+    /// Damaged on the way, or not our protocol.
+    #[error(
+        "frame checksum does not match its bytes; the peer does not speak this protocol or the bytes were damaged"
+    )]
+    Checksum,
+    /// The structure does not decode.
+    #[error("cannot decode {what}: {reason}")]
+    Decode {
+        /// What was expected.
+        what: &'static str,
+        /// The decoder's error message.
+        reason: alloc::string::String,
+    },
+    /// Bytes are left after the structure.
+    #[error("{extra} bytes are left after {what}")]
+    Trailing {
+        /// What was expected.
+        what: &'static str,
+        /// The number of trailing bytes.
+        extra: usize,
+    },
+    /// The tail is inconsistent with the head.
+    #[error("tail of {bytes} bytes does not fit its head: {reason}")]
+    Tail {
+        /// The length of the tail.
+        bytes: usize,
+        /// A description of the mismatch.
+        reason: alloc::string::String,
+    },
+}
+
+type Config = Configuration<LittleEndian, Varint, Limit<{ limits::FRAME_BYTES_MAX }>>;
+
+const CONFIG: Config = bincode::config::standard().with_limit::<{ limits::FRAME_BYTES_MAX }>();
+
+/// Passes the encoding of `value` to `append`, piece by piece.
+#[inline]
+pub(crate) fn encode_with(value: &impl Encode, append: impl FnMut(&[u8])) {
+    struct Sink<F>(F);
+    impl<F: FnMut(&[u8])> bincode::enc::write::Writer for Sink<F> {
+        fn write(&mut self, bytes: &[u8]) -> Result<(), bincode::error::EncodeError> {
+            self.0(bytes);
+            Ok(())
+        }
+    }
+    bincode::encode_into_writer(value, Sink(append), CONFIG).expect("a buffer takes every byte");
+}
+
+/// Appends the encoding of `value`.
+pub fn encode_into(value: &impl Encode, out: &mut Vec<u8>) {
+    encode_with(value, |bytes| out.extend_from_slice(bytes));
+}
+
+/// The encoding of `value`.
+#[must_use]
+pub fn encode(value: &impl Encode) -> Vec<u8> {
+    let mut out = Vec::new();
+    encode_into(value, &mut out);
+    out
+}
+
+/// Decodes a value from the start of `bytes`, and returns it with the number of bytes read.
+///
+/// # Errors
+/// [`WireError::Decode`].
+pub fn decode_prefix<'a, T: BorrowDecode<'a, ()>>(
+    what: &'static str,
+    bytes: &'a [u8],
+) -> Result<(T, usize), WireError> {
+    bincode::borrow_decode_from_slice(bytes, CONFIG)
+        .map_err(|error| WireError::Decode { what, reason: alloc::format!("{error:?}") })
+}
+
+/// Decodes a value that takes all of `bytes`.
+///
+/// # Errors
+/// [`WireError::Decode`] or [`WireError::Trailing`].
+pub fn decode<'a, T: BorrowDecode<'a, ()>>(
+    what: &'static str,
+    bytes: &'a [u8],
+) -> Result<T, WireError> {
+    let (value, used) = decode_prefix(what, bytes)?;
+    match bytes.len() - used {
+        0 => Ok(value),
+        extra => Err(WireError::Trailing { what, extra }),
+    }
+}

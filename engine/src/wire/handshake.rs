@@ -1,0 +1,160 @@
+//! The first frame in each direction, of clients and peers alike: a [`Hello`], answered by a [`Greeting`].
+//!
+//! Next: `access` for the credentials in their tails, `client` and `peer` for what follows.
+
+use super::status::ClusterView;
+use super::{MAGIC, PROTOCOL_MAX, PROTOCOL_MIN};
+use crate::ids::{ClusterId, GroupId, NodeId};
+use crate::raft::Claim;
+use alloc::string::String;
+use bincode::{Decode, Encode};
+
+/// The first frame on every connection, sent by the caller.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+pub struct Hello {
+    /// [`MAGIC`].
+    pub magic: u32,
+    /// Oldest protocol that the caller speaks.
+    pub protocol_min: u16,
+    /// Newest protocol that the caller speaks.
+    pub protocol_max: u16,
+    /// Whether the caller is a client or a node.
+    pub caller: Caller,
+}
+
+impl Hello {
+    /// The hello of this build.
+    #[must_use]
+    pub fn new(caller: Caller) -> Self {
+        Self { magic: MAGIC, protocol_min: PROTOCOL_MIN, protocol_max: PROTOCOL_MAX, caller }
+    }
+
+    /// The newest protocol that both sides speak.
+    #[must_use]
+    pub fn common_protocol(&self) -> Option<u16> {
+        let newest = self.protocol_max.min(PROTOCOL_MAX);
+        (self.magic == MAGIC && newest >= self.protocol_min.max(PROTOCOL_MIN)).then_some(newest)
+    }
+}
+
+/// Longest address in a hello, bytes: a host name has at most 253, a port five and a colon.
+pub const PEER_ADDRESS_BYTES_MAX: usize = 300;
+
+/// Who opens a connection.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+pub enum Caller {
+    /// A client.
+    Client {
+        /// The cluster that the client expects; `None` accepts any.
+        cluster: Option<ClusterId>,
+    },
+    /// Another node. It is refused unless these fields are consistent with the callee.
+    Peer {
+        /// The caller's cluster.
+        cluster: ClusterId,
+        /// The caller's Raft group.
+        group: GroupId,
+        /// The calling node.
+        from: NodeId,
+        /// The node that the caller expects to reach.
+        to: NodeId,
+        /// The caller's address, `host:port`: the callee may have to answer a node that is not yet, or no longer, in
+        /// its membership. At most [`PEER_ADDRESS_BYTES_MAX`] bytes.
+        address: String,
+    },
+}
+
+/// The claims by which two nodes recognise each other's data directories. Sent in the tail of a node's hello frame,
+/// which older builds ignore and leave empty. Clients do not send it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
+pub struct Acquaintance {
+    /// The caller's claim, which is lost with its directory.
+    pub caller: Claim,
+    /// The callee's claim as the caller recorded it; `None` if the callee has never connected to the caller.
+    pub callee: Option<Claim>,
+}
+
+/// The answer to a hello.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+pub enum Greeting {
+    /// The connection is accepted.
+    Welcome(Welcome),
+    /// The connection will be closed.
+    Refused(Refusal),
+}
+
+/// The identity of the node that accepted a connection.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+pub struct Welcome {
+    /// The protocol spoken from here on.
+    pub protocol: u16,
+    /// The node's cluster.
+    pub cluster: ClusterId,
+    /// The answering node.
+    pub node: NodeId,
+    /// The nodes as this one sees them.
+    pub view: ClusterView,
+}
+
+/// Why a connection is refused.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode, thiserror::Error)]
+pub enum Refusal {
+    /// No protocol in common.
+    #[error("this node speaks protocols {min} to {max}; upgrade whichever is older")]
+    Protocol {
+        /// Oldest protocol that the node speaks.
+        min: u16,
+        /// Newest protocol that the node speaks.
+        max: u16,
+    },
+    /// The caller expected another cluster.
+    #[error("this node belongs to cluster {here}, the caller wants {wanted}; check the address")]
+    WrongCluster {
+        /// The cluster of the answering node.
+        here: ClusterId,
+        /// The cluster that the caller expected.
+        wanted: ClusterId,
+    },
+    /// The caller expected another node.
+    #[error("this is node {here}, the caller wants node {wanted}; check the address list")]
+    WrongNode {
+        /// The answering node.
+        here: NodeId,
+        /// The node that the caller expected.
+        wanted: NodeId,
+    },
+    /// A peer of another group, with this node's own number or without a proper address.
+    #[error(
+        "node {caller} cannot be a member of cluster {cluster} beside this node; check its data directory"
+    )]
+    NotAMember {
+        /// The calling node.
+        caller: NodeId,
+        /// The cluster of the answering node.
+        cluster: ClusterId,
+    },
+    /// Too many connections. A limit of 0 means that the node is still waiting for its cluster's founders.
+    #[error("{}", words_of_full(*max))]
+    Full {
+        /// The node's connection limit.
+        max: u64,
+    },
+    /// The caller, or the node that it calls, had another data directory before.
+    #[error(
+        "node {node} had another data directory before, and has forgotten what it promised; it can only come \
+         back as a new node"
+    )]
+    Forgetful {
+        /// The node whose data directory was replaced.
+        node: NodeId,
+    },
+}
+
+fn words_of_full(max: u64) -> String {
+    match max {
+        0 => "this node waits until all founders of its cluster are started".into(),
+        _ => alloc::format!(
+            "this node serves {max} connections already; close some or ask another node"
+        ),
+    }
+}
