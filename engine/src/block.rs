@@ -144,10 +144,7 @@ impl<'a> Block<'a> {
         let mut at = 0;
         for _ in 0..self.count {
             let short = BlockError::Short { at: BLOCK_HEADER_BYTES + at };
-            let len = self.commands.get(at..at + LENGTH_BYTES).ok_or(short)?;
-            at += LENGTH_BYTES;
-            let len = u32::from_le_bytes(len.try_into().expect("four bytes")) as usize;
-            at = at.checked_add(len).filter(|end| *end <= self.commands.len()).ok_or(short)?;
+            at += LENGTH_BYTES + part_at(self.commands, at).ok_or(short)?.len();
         }
         match self.commands.len() - at {
             0 => Ok(()),
@@ -178,11 +175,9 @@ impl<'a> Block<'a> {
         let commands = self.commands;
         let mut at = 0;
         core::iter::from_fn(move || {
-            let len = commands.get(at..at + LENGTH_BYTES)?;
-            let len = u32::from_le_bytes(len.try_into().expect("four bytes")) as usize;
-            let start = at + LENGTH_BYTES;
-            at = start + len;
-            Some((BLOCK_HEADER_BYTES + start, &commands[start..at]))
+            let (start, command) = (at + LENGTH_BYTES, part_at(commands, at)?);
+            at = start + command.len();
+            Some((BLOCK_HEADER_BYTES + start, command))
         })
     }
 }
@@ -195,19 +190,18 @@ pub fn in_payload(payload: &[u8]) -> impl Iterator<Item = Result<(usize, Block<'
         if at == payload.len() {
             return None;
         }
-        let short = BlockError::Short { at };
-        let rest = payload.get(at + LENGTH_BYTES..);
-        let len = payload.get(at..at + LENGTH_BYTES);
-        let len = len.map(|len| u32::from_le_bytes(len.try_into().expect("four bytes")) as usize);
-        let (Some(rest), Some(len)) = (rest, len) else {
-            at = payload.len();
-            return Some(Err(short));
-        };
-        let start = at + LENGTH_BYTES;
-        let block = rest.get(..len).ok_or(short).and_then(Block::parse);
-        at = if block.is_ok() { start + len } else { payload.len() };
+        let (start, part) = (at + LENGTH_BYTES, part_at(payload, at));
+        let block = part.ok_or(BlockError::Short { at }).and_then(Block::parse);
+        at = part.filter(|_| block.is_ok()).map_or(payload.len(), |part| start + part.len());
         Some(block.map(|block| (start, block)))
     })
+}
+
+/// The block or command whose length stands at `at`; `None` if it is cut short.
+#[inline]
+fn part_at(bytes: &[u8], at: usize) -> Option<&[u8]> {
+    let (len, rest) = bytes.get(at..)?.split_first_chunk::<LENGTH_BYTES>()?;
+    rest.get(..u32::from_le_bytes(*len) as usize)
 }
 
 /// Builds a block.

@@ -11,34 +11,30 @@
 //! }
 //! ```
 //!
-//! Never has more than one write job in flight: writes queued meanwhile share the next job (group commit). A read of a
-//! file that was purged meanwhile is not a failure. Neither is a write to a full disk: it is retried until there is
-//! space. Data that the disk cannot return is damaged, and is fetched from other members. Any other failure is fatal.
+//! Never has more than one write job in flight: writes queued meanwhile share the next job (group commit). A write to
+//! a full disk is retried (`space`), and unreadable data is repaired (`reads`). Any other failure is fatal.
 //! Next: `engine` and `storage` for the two halves.
 
+mod reads;
 mod space;
 
 use crate::access::{Access, Denied, User, VerifiedSenders, Who};
 use crate::agreement::{Agreement, AgreementStatus};
 use crate::api::{Ask, AskError, Rejection, Request, Response, Token, Wear};
-use crate::engine::{self, Config, Engine, Fetch, FetchId, SnapshotRead, Status};
+use crate::engine::{self, Config, Engine, Status};
 use crate::ids::{LogIndex, NodeId, Term};
-use crate::limits::{self, SEAL_AFTER};
+use crate::limits::SEAL_AFTER;
 use crate::raft::{LogPosition, Message, Raft};
 use crate::record::Record;
 use crate::state_machine::{RestoreError, StateMachine};
-use crate::storage::disk::{Disk, DiskError, DiskOp, FileName, Job, JobDone, JobId};
-use crate::storage::{
-    CleaningPlan, Damage, Damaged, ReadPlan, ScrubPlan, Scrubbed, StorageError, Store,
-};
+use crate::storage::disk::{Disk, Job, JobDone, JobId};
+use crate::storage::{Damaged, StorageError, Store};
 use crate::time::{Micros, Now};
 use crate::timekeeping::{ClusterTime, Report, TimeEffect, TimeMessage, TimeStatus};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::{String, ToString};
-use alloc::vec;
 use alloc::vec::Vec;
-use bytes::Bytes;
-
+use reads::Read;
 use space::Room;
 
 pub use crate::engine::Event;
@@ -96,6 +92,9 @@ pub enum Effect<R> {
     Event(Event),
 }
 
+/// The effects of a step, in order.
+type Effects<S> = Vec<Effect<<S as StateMachine>::Reply>>;
+
 /// Why a replica cannot be opened.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum OpenError {
@@ -109,45 +108,25 @@ pub enum OpenError {
 
 /// The delay from startup to the first scrub read.
 const SCRUB_AFTER: Micros = Micros::from_millis(10);
-/// The shortest pause between scrub reads.
-const SCRUB_PAUSE_MIN: Micros = Micros::from_millis(1);
-/// The pause between scrub rounds.
-const SCRUB_REST: Micros = Micros::from_secs(60);
-
-/// A read job under way.
-#[derive(Debug)]
-enum Read {
-    Entries(Fetch, ReadPlan),
-    Snapshot(FetchId, FileName),
-    Cleaning(CleaningPlan),
-    Scrub(ScrubPlan),
-}
-
-impl Read {
-    fn file(&self) -> FileName {
-        match self {
-            Self::Entries(_, plan) => plan.file(),
-            Self::Snapshot(_, file) => *file,
-            Self::Cleaning(plan) => plan.file(),
-            Self::Scrub(plan) => plan.file(),
-        }
-    }
-}
-
-fn read_len(op: &DiskOp) -> u64 {
-    match op {
-        DiskOp::Read { len, .. } => *len as u64,
-        DiskOp::Write { .. }
-        | DiskOp::Truncate { .. }
-        | DiskOp::Sync { .. }
-        | DiskOp::SyncDirectory
-        | DiskOp::Rename { .. }
-        | DiskOp::Delete { .. }
-        | DiskOp::Space => 0,
-    }
-}
 
 /// An engine and its store.
+///
+/// A driver needs only `open`, `step` and `next_deadline`. All methods, by kind and in the order of their calls:
+///
+/// 1. **Opening**, once: [`open`](Self::open) or [`open_telling`](Self::open_telling); then, before the first step,
+///    [`remember_vouched`](Self::remember_vouched), [`set_time_servers`](Self::set_time_servers).
+/// 2. **Inputs**, any number in a turn: [`step`](Self::step), and for what [`Input`] has no variant for,
+///    [`request_of`](Self::request_of), [`ask`](Self::ask), [`on_time_message`](Self::on_time_message),
+///    [`on_time_server`](Self::on_time_server).
+/// 3. **What the driver knows**: [`note_steady`](Self::note_steady) at the start of a turn,
+///    [`note_level`](Self::note_level) at the start and on every connection, [`note_places`](Self::note_places) while
+///    addresses differ.
+/// 4. **Ending a turn**: `step` with [`Input::Turn`], then [`take_time_effects`](Self::take_time_effects) and
+///    [`next_deadline`](Self::next_deadline).
+/// 5. **Looking**, at any time and without effect: all methods that take `&self`, such as [`status`](Self::status),
+///    [`machine`](Self::machine), [`agreement_status`](Self::agreement_status), [`access`](Self::access),
+///    [`time_status`](Self::time_status), [`wear`](Self::wear), [`failure`](Self::failure).
+/// 6. **Checking**, in tests: [`check_invariants`](Self::check_invariants), [`check_latest`](Self::check_latest).
 #[derive(Debug)]
 pub struct Replica<S: StateMachine> {
     engine: Engine<S>,
@@ -168,7 +147,7 @@ pub struct Replica<S: StateMachine> {
     /// When the next scrub read is due.
     scrub_at: Option<Micros>,
     scrub_bytes_per_second: u64,
-    /// Reused from step to step.
+    /// The engine's effects, until they are performed.
     scratch: Vec<engine::Effect<S::Reply>>,
 }
 
@@ -299,10 +278,8 @@ impl<S: StateMachine> Replica<S> {
         if self.engine.failure().is_some() {
             return;
         }
-        let mut scratch = core::mem::take(&mut self.scratch);
-        self.engine.request_of(now, who, asked, &mut scratch);
-        self.perform(&mut scratch, effects);
-        self.scratch = scratch;
+        self.engine.request_of(now, who, asked, &mut self.scratch);
+        self.perform(effects);
         self.step_answers(now, effects);
     }
 
@@ -394,25 +371,21 @@ impl<S: StateMachine> Replica<S> {
         self.engine.is_log_time_settled()
     }
 
-    fn step_engine(&mut self, now: Now, input: engine::Input, effects: &mut Vec<Effect<S::Reply>>) {
+    fn step_engine(&mut self, now: Now, input: engine::Input, effects: &mut Effects<S>) {
         self.answers.push_back(input);
         self.step_answers(now, effects);
     }
 
-    fn step_answers(&mut self, now: Now, effects: &mut Vec<Effect<S::Reply>>) {
-        let mut scratch = core::mem::take(&mut self.scratch);
+    fn step_answers(&mut self, now: Now, effects: &mut Effects<S>) {
         while let Some(input) = self.answers.pop_front() {
-            self.engine.step(now, input, &mut scratch);
-            self.perform(&mut scratch, effects);
+            self.engine.step(now, input, &mut self.scratch);
+            self.perform(effects);
         }
-        self.scratch = scratch;
     }
 
-    fn perform(
-        &mut self,
-        scratch: &mut Vec<engine::Effect<S::Reply>>,
-        effects: &mut Vec<Effect<S::Reply>>,
-    ) {
+    /// Performs the engine's effects on the store, and passes the others on.
+    fn perform(&mut self, effects: &mut Effects<S>) {
+        let mut scratch = core::mem::take(&mut self.scratch);
         for effect in scratch.drain(..) {
             match effect {
                 engine::Effect::Persist(persist) => self.store.persist(persist),
@@ -438,6 +411,7 @@ impl<S: StateMachine> Replica<S> {
                 engine::Effect::Event(event) => effects.push(Effect::Event(event)),
             }
         }
+        self.scratch = scratch;
     }
 
     fn next_job(&mut self) -> JobId {
@@ -445,7 +419,7 @@ impl<S: StateMachine> Replica<S> {
         self.last_job
     }
 
-    fn begin_write(&mut self, effects: &mut Vec<Effect<S::Reply>>) {
+    fn begin_write(&mut self, effects: &mut Effects<S>) {
         let is_busy = self.write.is_some() || self.room.is_refused();
         if is_busy || self.engine.failure().is_some() {
             return;
@@ -458,109 +432,7 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    fn begin_cleaning(&mut self, effects: &mut Vec<Effect<S::Reply>>) {
-        if self.engine.failure().is_some() {
-            return;
-        }
-        let id = self.next_job();
-        if let Some((job, plan)) = self.store.plan_cleaning(id) {
-            self.reads.insert(id, Read::Cleaning(plan));
-            effects.push(Effect::Disk(job));
-        }
-    }
-
-    /// Starts the next scrub read, if it is due. The pause after it is proportional to its share of all stored bytes,
-    /// so a round takes the same time whether reads are large, or small because live records are scattered.
-    fn begin_scrub(&mut self, now: Now, effects: &mut Vec<Effect<S::Reply>>) {
-        if self.scrub_at.is_none_or(|at| at > now.monotonic) || self.engine.failure().is_some() {
-            return;
-        }
-        self.scrub_at = Some(now.monotonic + SCRUB_PAUSE_MIN);
-        if self.reads.values().any(|read| matches!(read, Read::Scrub(_))) {
-            return;
-        }
-        let id = self.next_job();
-        let Some((job, plan)) = self.store.plan_scrub(id) else {
-            self.scrub_at = Some(now.monotonic + SCRUB_REST);
-            return;
-        };
-        let share = u128::from(plan.kept_bytes()) * u128::from(limits::SCRUB_ROUND.0)
-            / u128::from(self.store.scrubbed_bytes().max(1));
-        let by_round = u64::try_from(share).map_or(limits::SCRUB_ROUND, Micros);
-        // The rate limit also counts the gaps that are read between records.
-        let read_bytes: u64 = job.ops.iter().map(read_len).sum();
-        let by_rate = Micros(read_bytes * 1_000_000 / self.scrub_bytes_per_second);
-        self.scrub_at = Some(now.monotonic + by_round.max(by_rate).max(SCRUB_PAUSE_MIN));
-        self.reads.insert(id, Read::Scrub(plan));
-        effects.push(Effect::Disk(job));
-    }
-
-    fn on_scrubbed(&mut self, found: Scrubbed, effects: &mut Vec<Effect<S::Reply>>) {
-        self.damaged_since += u64::from(found != Scrubbed::Whole);
-        let (index, is_snapshot) = match found {
-            Scrubbed::Whole => return,
-            Scrubbed::Record(index) => {
-                self.answers.push_back(engine::Input::Missing(vec![index]));
-                (index, false)
-            }
-            Scrubbed::Index(segment) => {
-                let (file, offset, damage) = (FileName::Index(segment), 0, Damage::Index);
-                let damaged = Damaged { file, offset, damage };
-                effects.push(Effect::Event(Event::FileDamaged(damaged)));
-                return;
-            }
-            Scrubbed::File(damaged) => {
-                effects.push(Effect::Event(Event::FileDamaged(damaged)));
-                return;
-            }
-            Scrubbed::Snapshot(index) => {
-                self.answers.push_back(engine::Input::SnapshotDamaged(index));
-                (index, true)
-            }
-        };
-        effects.push(Effect::Event(Event::Damaged { index, is_snapshot }));
-    }
-
-    /// Reads from the store. The engine fetches missing entries from other members.
-    fn begin_read(&mut self, fetch: Fetch, effects: &mut Vec<Effect<S::Reply>>) {
-        self.begin_read_until(fetch, fetch.end, effects);
-    }
-
-    /// Reads the entries of a fetch before `end`; the engine requests the rest again.
-    fn begin_read_until(
-        &mut self,
-        fetch: Fetch,
-        end: LogIndex,
-        effects: &mut Vec<Effect<S::Reply>>,
-    ) {
-        let id = self.next_job();
-        match self.store.plan_read(fetch.first, end, fetch.bytes_max, id) {
-            Some((job, plan)) => {
-                self.reads.insert(id, Read::Entries(fetch, plan));
-                effects.push(Effect::Disk(job));
-            }
-            None => {
-                let records = Vec::new();
-                self.answers.push_back(engine::Input::Fetched { id: fetch.id, records });
-            }
-        }
-    }
-
-    fn begin_snapshot_read(&mut self, read: SnapshotRead, effects: &mut Vec<Effect<S::Reply>>) {
-        let id = self.next_job();
-        match self.store.plan_snapshot_read(read.index, read.offset, read.len, id) {
-            Some(job) => {
-                self.reads.insert(id, Read::Snapshot(read.id, FileName::Snapshot(read.index)));
-                effects.push(Effect::Disk(job));
-            }
-            None => {
-                let bytes = Bytes::new();
-                self.answers.push_back(engine::Input::SnapshotRead { id: read.id, bytes });
-            }
-        }
-    }
-
-    fn on_disk(&mut self, now: Now, done: JobDone, effects: &mut Vec<Effect<S::Reply>>) {
+    fn on_disk(&mut self, now: Now, done: JobDone, effects: &mut Effects<S>) {
         if self.write == Some(done.id) {
             return match done.result {
                 Ok(_) => self.on_written(now, effects),
@@ -576,102 +448,7 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    fn on_read(
-        &mut self,
-        now: Now,
-        read: Read,
-        result: Result<Vec<Bytes>, DiskError>,
-        effects: &mut Vec<Effect<S::Reply>>,
-    ) {
-        let file = read.file();
-        let reads = match result {
-            Ok(reads) => Some(reads),
-            // The file was deleted meanwhile.
-            Err(_) if !self.store.keeps(file) => None,
-            Err(error) if error.is_damage() => return self.on_unreadable(now, read, effects),
-            Err(error) => return self.fail(error.to_string(), effects),
-        };
-        match (read, reads) {
-            (Read::Entries(fetch, plan), Some(reads)) => {
-                self.on_entries(fetch, &plan, &reads, effects)
-            }
-            // The file's live records have moved; retry at their new location.
-            (Read::Entries(fetch, _), None) => self.begin_read(fetch, effects),
-            (Read::Snapshot(id, _), reads) => {
-                let bytes = reads.and_then(|mut reads| reads.pop()).unwrap_or_default();
-                self.answers.push_back(engine::Input::SnapshotRead { id, bytes });
-            }
-            (Read::Scrub(plan), reads) => {
-                let is_outdated = |record: &Record| self.engine.is_outdated(record);
-                let reads = reads.unwrap_or_default();
-                let found = self.store.take_scrubbed(&plan, &reads, is_outdated);
-                self.on_scrubbed(found, effects);
-            }
-            (Read::Cleaning(plan), reads) => {
-                let damaged = self.store.take_cleaned(&plan, &reads.unwrap_or_default());
-                self.on_damaged(&damaged, effects);
-            }
-        }
-        self.step_answers(now, effects);
-    }
-
-    /// Handles a failed read. A record that cannot be read on its own either counts as damaged, and is fetched from
-    /// another member.
-    fn on_unreadable(&mut self, now: Now, read: Read, effects: &mut Vec<Effect<S::Reply>>) {
-        match read {
-            Read::Entries(fetch, plan) => match plan.half() {
-                Some(end) => self.begin_read_until(fetch, end, effects),
-                None => self.on_entries(fetch, &plan, &[], effects),
-            },
-            Read::Snapshot(id, file) => {
-                if let FileName::Snapshot(index) = file {
-                    self.on_scrubbed(Scrubbed::Snapshot(index), effects);
-                }
-                let bytes = Bytes::new();
-                self.answers.push_back(engine::Input::SnapshotRead { id, bytes });
-            }
-            Read::Scrub(plan) => {
-                let found = self.store.take_unscrubbed(&plan);
-                self.on_scrubbed(found, effects);
-            }
-            Read::Cleaning(plan) => {
-                let damaged = self.store.take_uncleaned(&plan);
-                self.on_damaged(&damaged, effects);
-            }
-        }
-        self.step_answers(now, effects);
-    }
-
-    /// Reports these records as damaged, so that they are repaired.
-    fn on_damaged(&mut self, indices: &[LogIndex], effects: &mut Vec<Effect<S::Reply>>) {
-        for index in indices {
-            self.on_scrubbed(Scrubbed::Record(*index), effects);
-        }
-    }
-
-    /// Passes the entries of a read to the engine, up to the first damaged one.
-    fn on_entries(
-        &mut self,
-        fetch: Fetch,
-        plan: &ReadPlan,
-        reads: &[Bytes],
-        effects: &mut Vec<Effect<S::Reply>>,
-    ) {
-        let is_outdated = |record: &Record| self.engine.is_outdated(record);
-        let seed = self.engine.checksum_seed();
-        let (records, unreadable) = plan.decode_whole(seed, reads, is_outdated);
-        match unreadable {
-            Some(index) if self.store.mark_unreadable(plan, index) => {
-                self.on_damaged(&[index], effects);
-            }
-            // The record has moved, so the bytes read are obsolete.
-            Some(index) if index == fetch.first => return self.begin_read(fetch, effects),
-            Some(_) | None => {}
-        }
-        self.answers.push_back(engine::Input::Fetched { id: fetch.id, records });
-    }
-
-    fn on_written(&mut self, now: Now, effects: &mut Vec<Effect<S::Reply>>) {
+    fn on_written(&mut self, now: Now, effects: &mut Effects<S>) {
         self.write = None;
         self.on_accepted();
         let written = self.store.write_done();
@@ -688,10 +465,9 @@ impl<S: StateMachine> Replica<S> {
         self.seal_at = (!self.store.is_sealed()).then(|| now.monotonic + SEAL_AFTER);
     }
 
-    fn fail(&mut self, reason: String, effects: &mut Vec<Effect<S::Reply>>) {
-        let mut scratch = Vec::new();
-        self.engine.fail(reason, &mut scratch);
-        self.perform(&mut scratch, effects);
+    fn fail(&mut self, reason: String, effects: &mut Effects<S>) {
+        self.engine.fail(reason, &mut self.scratch);
+        self.perform(effects);
     }
 
     /// When [`Input::Turn`] must come at the latest, on the monotonic clock.

@@ -47,6 +47,11 @@ pub struct Session<R> {
 }
 
 impl<R: Clone> Session<R> {
+    fn new(id: SessionId, owner: UserId, active_at: Hlc) -> Self {
+        let (expected, replies) = (Sequence(1), VecDeque::new());
+        Self { id, owner, active_at, expected, replies, older: NONE, newer: NONE, rank: NONE }
+    }
+
     /// The session's id, which is never reused.
     #[must_use]
     pub fn id(&self) -> SessionId {
@@ -239,16 +244,7 @@ impl<R: Clone> Sessions<R> {
     pub fn open_of(&mut self, owner: UserId, now: Hlc) -> SessionId {
         self.id_last = self.id_last.next();
         let id = self.id_last;
-        self.insert(Session {
-            id,
-            owner,
-            active_at: now,
-            expected: Sequence(1),
-            replies: VecDeque::new(),
-            older: NONE,
-            newer: NONE,
-            rank: NONE,
-        });
+        self.insert(Session::new(id, owner, now));
         id
     }
 
@@ -467,17 +463,8 @@ impl<R: Clone> Sessions<R> {
             }
             let is_numbered = id != SessionId::ZERO && expected != Sequence::ZERO;
             reader.check(is_numbered, "a session or its sequence is 0")?;
-            let (owner, older, newer, rank) = (UserId(owner), NONE, NONE, NONE);
-            sessions.insert(Session {
-                id,
-                owner,
-                active_at,
-                expected,
-                replies,
-                older,
-                newer,
-                rank,
-            });
+            let session = Session::new(id, UserId(owner), active_at);
+            sessions.insert(Session { expected, replies, ..session });
         }
         reader.finish()?;
         Ok(sessions)

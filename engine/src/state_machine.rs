@@ -95,17 +95,198 @@
 //! large machine; `examples/` for two small ones, a map and a list, driven by three members in one thread;
 //! `sim::state_machine` to test yours against these rules on a cluster with faults.
 
+mod restore;
+
+pub use restore::{RestoreError, SnapshotReader, read_value};
+
 use crate::access::{Denied, User};
 use crate::agreement::Agreement;
-use crate::encoding;
-use crate::encoding::reader::Reader;
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Position, Term};
 use alloc::vec::Vec;
-use bincode::{BorrowDecode, Decode, Encode};
+use bincode::{Decode, Encode};
 use core::fmt::Debug;
 use core::ops::Range;
 use xxhash_rust::xxh3::xxh3_64;
+
+/// A deterministic state machine: equal sequences of calls give equal states and replies on every
+/// node. It may read nothing but its arguments: no clock, no entropy, no iteration order of hashes.
+///
+/// The first seven methods are all that a machine needs. The others have defaults, and follow in three sections.
+// The sections are not traits of their own: that would break every program that overrides one of their methods.
+#[allow(unused_variables, reason = "the defaults ignore their arguments")]
+pub trait StateMachine {
+    /// The reply to a command or a query. Sessions remember replies, so it should be small and refer to bodies instead
+    /// of holding them.
+    type Reply: Clone + PartialEq + Debug;
+
+    /// Checks a command before it enters the log; a refused command is never proposed.
+    ///
+    /// # Errors
+    /// The reply that tells the caller what is wrong.
+    fn validate(&self, command: &[u8]) -> Result<(), Self::Reply>;
+
+    /// Applies a command. Total: a command that [`validate`](Self::validate) would refuse (another
+    /// version of this code may have let it in) is answered with a reply that says so.
+    fn apply(&mut self, context: CommandContext, command: &[u8]) -> Self::Reply;
+
+    /// Answers a read without changing anything. Total.
+    fn query(&self, query: &[u8]) -> Self::Reply;
+
+    /// Appends the whole state, starting with a version byte. Called between
+    /// entries. Equal states give equal bytes on every node, whatever their histories: no order of
+    /// hashes, no slot numbers, nothing that a restart or a [`restore`](Self::restore) changes.
+    fn snapshot(&self, out: &mut Vec<u8>);
+
+    /// Replaces the whole state, so that this machine behaves like the one that wrote the snapshot. Wakes no watchers.
+    /// Total: any input gives a state or an error, and lengths must be checked against the remaining bytes.
+    /// [`SnapshotReader`] helps with that.
+    ///
+    /// # Errors
+    /// The bytes are invalid. The machine must not be used afterwards.
+    fn restore(&mut self, bytes: &[u8]) -> Result<(), RestoreError>;
+
+    /// Appends a reply that a session remembers. Its format is covered by the version that
+    /// [`snapshot`](Self::snapshot) writes.
+    fn write_reply(reply: &Self::Reply, out: &mut Vec<u8>);
+
+    /// Reads a reply off the front of `bytes`. Total.
+    ///
+    /// # Errors
+    /// The bytes are invalid; the error's offset is relative to `bytes`.
+    fn read_reply(bytes: &mut &[u8]) -> Result<Self::Reply, RestoreError>;
+
+    // ---- Optional, for any machine: time, settings, space, users and watches.
+
+    /// Log time has reached `log_time` with the entry at `index`: expires what is due. Called once for every
+    /// entry, before its commands, with increasing stamps.
+    fn advance(&mut self, index: LogIndex, log_time: Hlc) {}
+
+    /// The log time at which [`advance`](Self::advance) would next change anything. The leader adds
+    /// an entry by then even without traffic.
+    fn next_deadline(&self) -> Option<Hlc> {
+        None
+    }
+
+    /// A new level or new settings take effect at entry `index`, the same point on every member. Also called before the
+    /// first entry, and after a [`restore`](Self::restore) with the snapshot's last index.
+    fn agree(&mut self, index: LogIndex, agreement: &Agreement) {}
+
+    /// Whether a command needs lasting space, in the state or in retained log entries. Such commands are refused while
+    /// disks are short of space, so this must be false for commands that free space. Depends only on the command.
+    fn grows(&self, command: &[u8]) -> bool {
+        false
+    }
+
+    /// Checks that a user of a secured cluster may issue this command. Called on the leader before the command enters
+    /// the log, never when it is applied.
+    ///
+    /// # Errors
+    /// The user lacks a required right.
+    fn permits(user: &User, command: &[u8]) -> Result<(), Denied> {
+        Ok(())
+    }
+
+    /// Checks that a user may run this query. Called when the query is answered, with the rights at that time.
+    ///
+    /// # Errors
+    /// The user lacks a required right.
+    fn permits_query(user: &User, query: &[u8]) -> Result<(), Denied> {
+        Ok(())
+    }
+
+    /// Whether an item that matches `query` is available now, or else which key to wait for.
+    fn watch(&self, query: &[u8]) -> Watched {
+        Watched::Invalid
+    }
+
+    /// Appends the keys that became ready since the last call, once per item that became available.
+    fn take_woken(&mut self, keys: &mut Vec<u64>) {}
+
+    /// Identifies the first available item that matches `query`, by a number that changes only when the item is taken.
+    /// While it stays the same, the engine wakes more watchers. `None` if there is no item, or the machine cannot
+    /// identify it.
+    fn first_ready(&self, query: &[u8]) -> Option<u64> {
+        None
+    }
+
+    // ---- Optional, for a large state.
+
+    /// A checksum of the whole state: equal on two nodes that have applied the same entries. May be
+    /// slow; tests and simulations compare it.
+    fn digest(&self) -> u64 {
+        let mut bytes = Vec::new();
+        self.snapshot(&mut bytes);
+        xxh3_64(&bytes)
+    }
+
+    /// Begins an incremental [`snapshot`](Self::snapshot) of the current state, written in pieces while commands
+    /// continue to be applied. Abandons any unfinished snapshot.
+    fn begin_snapshot(&mut self) {}
+
+    /// Appends about `bytes_max` bytes of the incremental snapshot, and returns true after the last piece. The pieces
+    /// together must equal what `snapshot` would have written at the beginning. The first piece is requested before the
+    /// state changes, so a small machine can write everything then, as the default does.
+    fn snapshot_piece(&mut self, bytes_max: usize, out: &mut Vec<u8>) -> bool {
+        self.snapshot(out);
+        true
+    }
+
+    /// Like [`restore`](Self::restore), with a progress callback: call `tell` periodically with the number of bytes
+    /// restored so far. A machine with a small state can keep the default.
+    ///
+    /// # Errors
+    /// Those of [`restore`](Self::restore).
+    fn restore_telling(
+        &mut self,
+        bytes: &[u8],
+        tell: &mut dyn FnMut(usize),
+    ) -> Result<(), RestoreError> {
+        self.restore(bytes)
+    }
+
+    /// A prefetch hint: this command is about to be applied. A machine whose state exceeds the CPU caches can touch the
+    /// memory that it will need. Called for several commands in a row, so that the cache misses overlap. Changes
+    /// nothing.
+    fn foresee(&self, command: &[u8]) {}
+
+    // ---- Only for machines that leave bodies in the log, as the queues do.
+
+    /// The payload parts that must be sent along with `reply`, in order. Goes with
+    /// [`live_entries`](Self::live_entries) and [`take_body_changes`](Self::take_body_changes).
+    fn bodies(reply: &Self::Reply, bodies: &mut Vec<BodyRef>) {}
+
+    /// Appends the entries that joined or left the [`live_entries`](Self::live_entries) since the last call; an entry
+    /// that did both may be omitted. Called periodically, between entries. The engine itself tracks the bodies of past
+    /// replies.
+    fn take_body_changes(&mut self, changes: &mut BodyChanges) {}
+
+    /// Appends all entries with a body that a later reply may refer to, ascending and without duplicates. Called after
+    /// a [`restore`](Self::restore), which must leave no pending body changes.
+    fn live_entries(&self, entries: &mut Vec<LogIndex>) {}
+
+    /// Appends part number `at` of the [`live_entries`](Self::live_entries): about a thousand entries in any order,
+    /// each with the size of its live bodies. Returns false if `at` is past the last part.
+    fn weigh_entries(&self, at: usize, entries: &mut Vec<(LogIndex, u32)>) -> bool {
+        false
+    }
+
+    /// Appends the byte ranges of a command that may be bodies, in order.
+    fn bodies_of(command: &[u8], bodies: &mut Vec<Range<usize>>) {}
+
+    /// Whether a later reply may refer to `body`, which is stored at `position`.
+    fn is_live(&self, position: Position, body: &[u8]) -> bool {
+        false
+    }
+
+    /// The body at `from` was copied to `context`, and later replies must refer to the copy. Changes nothing else, and
+    /// does nothing if the body at `from` is not live.
+    fn relocate(&mut self, from: Position, context: CommandContext, body: &[u8]) {}
+
+    /// Strips internal data, such as the positions of relocated bodies, from a reply before it is sent. Called after
+    /// [`bodies`](Self::bodies).
+    fn tell(reply: &mut Self::Reply) {}
+}
 
 /// A command's position and time in the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -118,6 +299,17 @@ pub struct CommandContext {
     pub log_time: Hlc,
     /// The command's byte offset in the entry's payload.
     pub offset: u32,
+}
+
+/// The result of starting a watch.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Watched {
+    /// An item is already available.
+    Ready,
+    /// Not yet: wake the watcher when [`StateMachine::take_woken`] yields this key.
+    Wait(u64),
+    /// The watch is malformed. It is answered as ready, so that the caller's next call gets the error.
+    Invalid,
 }
 
 /// A part of an entry's payload that a reply refers to instead of holding a copy.
@@ -136,348 +328,4 @@ pub struct BodyChanges {
     pub begun: Vec<LogIndex>,
     /// Entries that no later reply will ever refer to.
     pub ended: Vec<LogIndex>,
-}
-
-/// The result of starting a watch.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Watched {
-    /// An item is already available.
-    Ready,
-    /// Not yet: wake the watcher when [`StateMachine::take_woken`] yields this key.
-    Wait(u64),
-    /// The watch is malformed. It is answered as ready, so that the caller's next call gets the error.
-    Invalid,
-}
-
-/// Why a snapshot cannot be restored.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub enum RestoreError {
-    /// A newer build wrote the snapshot.
-    #[error("the state's snapshot has version {version}, unknown to this build; upgrade this node")]
-    Version {
-        /// The version in the snapshot's first byte.
-        version: u8,
-    },
-    /// The bytes are not a valid snapshot.
-    #[error("the state's snapshot is damaged at byte {at}: {what}; use another copy of it")]
-    Damaged {
-        /// The field or check that failed.
-        what: &'static str,
-        /// The byte offset at which reading stopped.
-        at: usize,
-    },
-}
-
-/// A deterministic state machine: equal sequences of calls give equal states and replies on every
-/// node. It may read nothing but its arguments: no clock, no entropy, no iteration order of hashes.
-pub trait StateMachine {
-    /// The reply to a command or a query. Sessions remember replies, so it should be small and refer to bodies instead
-    /// of holding them.
-    type Reply: Clone + PartialEq + Debug;
-
-    /// Checks a command before it enters the log; a refused command is never proposed.
-    ///
-    /// # Errors
-    /// The reply that tells the caller what is wrong.
-    fn validate(&self, command: &[u8]) -> Result<(), Self::Reply>;
-
-    /// Whether a command needs lasting space, in the state or in retained log entries. Such commands are refused while
-    /// disks are short of space, so this must be false for commands that free space. Depends only on the command.
-    fn grows(&self, command: &[u8]) -> bool {
-        let _ = command;
-        false
-    }
-
-    /// Applies a command. Total: a command that [`validate`](Self::validate) would refuse (another
-    /// version of this code may have let it in) is answered with a reply that says so.
-    fn apply(&mut self, context: CommandContext, command: &[u8]) -> Self::Reply;
-
-    /// Checks that a user of a secured cluster may issue this command. Called on the leader before the command enters
-    /// the log, never when it is applied.
-    ///
-    /// # Errors
-    /// The user lacks a required right.
-    fn permits(user: &User, command: &[u8]) -> Result<(), Denied> {
-        let _ = (user, command);
-        Ok(())
-    }
-
-    /// Checks that a user may run this query. Called when the query is answered, with the rights at that time.
-    ///
-    /// # Errors
-    /// The user lacks a required right.
-    fn permits_query(user: &User, query: &[u8]) -> Result<(), Denied> {
-        let _ = (user, query);
-        Ok(())
-    }
-
-    /// Log time has reached `log_time` with the entry at `index`: expires what is due. Called once for every
-    /// entry, before its commands, with increasing stamps.
-    fn advance(&mut self, index: LogIndex, log_time: Hlc) {
-        let _ = (index, log_time);
-    }
-
-    /// A new level or new settings take effect at entry `index`, the same point on every member. Also called before the
-    /// first entry, and after a [`restore`](Self::restore) with the snapshot's last index.
-    fn agree(&mut self, index: LogIndex, agreement: &Agreement) {
-        let _ = (index, agreement);
-    }
-
-    /// The log time at which [`advance`](Self::advance) would next change anything. The leader adds
-    /// an entry by then even without traffic.
-    fn next_deadline(&self) -> Option<Hlc> {
-        None
-    }
-
-    /// Answers a read without changing anything. Total.
-    fn query(&self, query: &[u8]) -> Self::Reply;
-
-    /// The payload parts that must be sent along with `reply`, in order. Goes with
-    /// [`live_entries`](Self::live_entries) and [`take_body_changes`](Self::take_body_changes).
-    fn bodies(reply: &Self::Reply, bodies: &mut Vec<BodyRef>) {
-        let _ = (reply, bodies);
-    }
-
-    /// Strips internal data, such as the positions of relocated bodies, from a reply before it is sent. Called after
-    /// [`bodies`](Self::bodies).
-    fn tell(reply: &mut Self::Reply) {
-        let _ = reply;
-    }
-
-    /// Whether an item that matches `query` is available now, or else which key to wait for.
-    fn watch(&self, query: &[u8]) -> Watched {
-        let _ = query;
-        Watched::Invalid
-    }
-
-    /// Identifies the first available item that matches `query`, by a number that changes only when the item is taken.
-    /// While it stays the same, the engine wakes more watchers. `None` if there is no item, or the machine cannot
-    /// identify it.
-    fn first_ready(&self, query: &[u8]) -> Option<u64> {
-        let _ = query;
-        None
-    }
-
-    /// A prefetch hint: this command is about to be applied. A machine whose state exceeds the CPU caches can touch the
-    /// memory that it will need. Called for several commands in a row, so that the cache misses overlap. Changes
-    /// nothing.
-    fn foresee(&self, command: &[u8]) {
-        let _ = command;
-    }
-
-    /// Appends the keys that became ready since the last call, once per item that became available.
-    fn take_woken(&mut self, keys: &mut Vec<u64>) {
-        let _ = keys;
-    }
-
-    /// A checksum of the whole state: equal on two nodes that have applied the same entries. May be
-    /// slow; tests and simulations compare it.
-    fn digest(&self) -> u64 {
-        let mut bytes = Vec::new();
-        self.snapshot(&mut bytes);
-        xxh3_64(&bytes)
-    }
-
-    /// Appends the whole state, starting with a version byte. Called between
-    /// entries. Equal states give equal bytes on every node, whatever their histories: no order of
-    /// hashes, no slot numbers, nothing that a restart or a [`restore`](Self::restore) changes.
-    fn snapshot(&self, out: &mut Vec<u8>);
-
-    /// Begins an incremental [`snapshot`](Self::snapshot) of the current state, written in pieces while commands
-    /// continue to be applied. Abandons any unfinished snapshot.
-    fn begin_snapshot(&mut self) {}
-
-    /// Appends about `bytes_max` bytes of the incremental snapshot, and returns true after the last piece. The pieces
-    /// together must equal what `snapshot` would have written at the beginning. The first piece is requested before the
-    /// state changes, so a small machine can write everything then, as the default does.
-    fn snapshot_piece(&mut self, bytes_max: usize, out: &mut Vec<u8>) -> bool {
-        let _ = bytes_max;
-        self.snapshot(out);
-        true
-    }
-
-    /// Replaces the whole state, so that this machine behaves like the one that wrote the snapshot. Wakes no watchers.
-    /// Total: any input gives a state or an error, and lengths must be checked against the remaining bytes.
-    /// [`SnapshotReader`] helps with that.
-    ///
-    /// # Errors
-    /// The bytes are invalid. The machine must not be used afterwards.
-    fn restore(&mut self, bytes: &[u8]) -> Result<(), RestoreError>;
-
-    /// Like [`restore`](Self::restore), with a progress callback: call `tell` periodically with the number of bytes
-    /// restored so far. A machine with a small state can keep the default.
-    ///
-    /// # Errors
-    /// Those of [`restore`](Self::restore).
-    fn restore_telling(
-        &mut self,
-        bytes: &[u8],
-        tell: &mut dyn FnMut(usize),
-    ) -> Result<(), RestoreError> {
-        let _ = tell;
-        self.restore(bytes)
-    }
-
-    /// Appends the entries that joined or left the [`live_entries`](Self::live_entries) since the last call; an entry
-    /// that did both may be omitted. Called periodically, between entries. The engine itself tracks the bodies of past
-    /// replies.
-    fn take_body_changes(&mut self, changes: &mut BodyChanges) {
-        let _ = changes;
-    }
-
-    /// Appends all entries with a body that a later reply may refer to, ascending and without duplicates. Called after
-    /// a [`restore`](Self::restore), which must leave no pending body changes.
-    fn live_entries(&self, entries: &mut Vec<LogIndex>) {
-        let _ = entries;
-    }
-
-    /// Appends part number `at` of the [`live_entries`](Self::live_entries): about a thousand entries in any order,
-    /// each with the size of its live bodies. Returns false if `at` is past the last part.
-    fn weigh_entries(&self, at: usize, entries: &mut Vec<(LogIndex, u32)>) -> bool {
-        let _ = (at, entries);
-        false
-    }
-
-    /// Appends the byte ranges of a command that may be bodies, in order.
-    fn bodies_of(command: &[u8], bodies: &mut Vec<Range<usize>>) {
-        let _ = (command, bodies);
-    }
-
-    /// Whether a later reply may refer to `body`, which is stored at `position`.
-    fn is_live(&self, position: Position, body: &[u8]) -> bool {
-        let _ = (position, body);
-        false
-    }
-
-    /// The body at `from` was copied to `context`, and later replies must refer to the copy. Changes nothing else, and
-    /// does nothing if the body at `from` is not live.
-    fn relocate(&mut self, from: Position, context: CommandContext, body: &[u8]) {
-        let _ = (from, context, body);
-    }
-
-    /// Appends a reply that a session remembers. Its format is covered by the version that
-    /// [`snapshot`](Self::snapshot) writes.
-    fn write_reply(reply: &Self::Reply, out: &mut Vec<u8>);
-
-    /// Reads a reply off the front of `bytes`. Total.
-    ///
-    /// # Errors
-    /// The bytes are invalid; the error's offset is relative to `bytes`.
-    fn read_reply(bytes: &mut &[u8]) -> Result<Self::Reply, RestoreError>;
-}
-
-/// Reads a value that [`encode_into`](crate::wire::encode_into) wrote from the front of `bytes`. Useful for implementing
-/// [`StateMachine::read_reply`].
-///
-/// # Errors
-/// [`RestoreError::Damaged`] with `what` if the bytes do not decode.
-pub fn read_value<'a, T: BorrowDecode<'a, ()>>(
-    bytes: &mut &'a [u8],
-    what: &'static str,
-) -> Result<T, RestoreError> {
-    let decoded = encoding::decode_prefix(what, bytes);
-    let (value, used) = decoded.map_err(|_| RestoreError::Damaged { what, at: 0 })?;
-    *bytes = &bytes[used..];
-    Ok(value)
-}
-
-/// Reads a snapshot sequentially, in the encoding of [`encode_into`](crate::wire::encode_into). Total; each error names the field and its
-/// offset.
-#[derive(Clone, Copy, Debug)]
-pub struct SnapshotReader<'a> {
-    rest: Reader<'a>,
-    len: usize,
-}
-
-impl<'a> SnapshotReader<'a> {
-    /// Begins with the first byte, which must be `version`.
-    ///
-    /// # Errors
-    /// [`RestoreError::Version`], or [`RestoreError::Damaged`] if `bytes` is empty.
-    pub fn new(bytes: &'a [u8], version: u8) -> Result<Self, RestoreError> {
-        let mut reader = Self { rest: Reader(bytes), len: bytes.len() };
-        match reader.array("its version")? {
-            [found] if found == version => Ok(reader),
-            [version] => Err(RestoreError::Version { version }),
-        }
-    }
-
-    /// Bytes that have been read.
-    #[must_use]
-    pub fn position(&self) -> usize {
-        self.len - self.rest.0.len()
-    }
-
-    /// A [`RestoreError::Damaged`] at the current position.
-    #[must_use]
-    pub fn damaged(&self, what: &'static str) -> RestoreError {
-        RestoreError::Damaged { what, at: self.position() }
-    }
-
-    /// Checks a condition on the values read.
-    ///
-    /// # Errors
-    /// [`RestoreError::Damaged`] if the condition does not hold.
-    pub fn check(&self, holds: bool, what: &'static str) -> Result<(), RestoreError> {
-        if holds { Ok(()) } else { Err(self.damaged(what)) }
-    }
-
-    /// A number from 0 to `max`.
-    ///
-    /// # Errors
-    /// [`RestoreError::Damaged`].
-    pub fn number(&mut self, max: u64, what: &'static str) -> Result<u64, RestoreError> {
-        let number = self.rest.number().filter(|number| *number <= max);
-        number.ok_or_else(|| self.damaged(what))
-    }
-
-    /// Reads `N` bytes.
-    ///
-    /// # Errors
-    /// [`RestoreError::Damaged`] if there are fewer.
-    pub fn array<const N: usize>(&mut self, what: &'static str) -> Result<[u8; N], RestoreError> {
-        self.rest.array().ok_or_else(|| self.damaged(what))
-    }
-
-    /// Reads a length-prefixed UTF-8 string.
-    ///
-    /// # Errors
-    /// [`RestoreError::Damaged`].
-    pub fn text(&mut self, what: &'static str) -> Result<&'a str, RestoreError> {
-        self.rest.string().ok_or_else(|| self.damaged(what))
-    }
-
-    /// Any value that has an encoding.
-    ///
-    /// # Errors
-    /// [`RestoreError::Damaged`].
-    pub fn value<T: BorrowDecode<'a, ()>>(
-        &mut self,
-        what: &'static str,
-    ) -> Result<T, RestoreError> {
-        self.with(|bytes| read_value(bytes, what))
-    }
-
-    /// Runs `read` on the remaining bytes, and advances past those that it consumes.
-    ///
-    /// # Errors
-    /// The error of `read`, with its offset made relative to the whole snapshot.
-    pub fn with<T>(
-        &mut self,
-        read: impl FnOnce(&mut &'a [u8]) -> Result<T, RestoreError>,
-    ) -> Result<T, RestoreError> {
-        let start = self.position();
-        read(&mut self.rest.0).map_err(|error| match error {
-            RestoreError::Damaged { what, at } => RestoreError::Damaged { what, at: start + at },
-            RestoreError::Version { version } => RestoreError::Version { version },
-        })
-    }
-
-    /// Checks that all bytes were read.
-    ///
-    /// # Errors
-    /// [`RestoreError::Damaged`] if bytes are left.
-    pub fn finish(self) -> Result<(), RestoreError> {
-        self.check(self.rest.is_empty(), "bytes are left at its end")
-    }
 }

@@ -10,16 +10,14 @@
 //!
 //! Next: `crate::access` for the values, `apply` for the entry, `snapshots` for their place in a snapshot.
 
-use super::{Effect, Engine};
+use super::{Effect, Engine, Served};
 use crate::access::{Access, AccessChange, Decided, Denied, User, VerifiedSenders, Who};
 use crate::agreement::{LEVEL_ACCESS, LEVEL_SENDERS};
-use crate::api::{AskError, Bounded, CommandError, Rejection, Request, Response, Token};
+use crate::api::{AskError, CommandError, Request, Response, Token};
 use crate::block::{Block, BlockBuilder, BlockKind};
 use crate::ids::{LogIndex, SessionId, UserId};
-use crate::record::{EntryKind, RecordBuilder};
 use crate::state_machine::StateMachine;
 use crate::time::Now;
-use alloc::format;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -41,7 +39,7 @@ impl Default for AccessState {
 
 /// The result of authorising a request.
 enum Judged<R> {
-    Fit,
+    Allowed,
     /// Allowed, but this block, which names the session's owner, is proposed instead.
     Owned(Bytes),
     /// Cannot be decided yet; the client should retry.
@@ -68,11 +66,12 @@ impl<S: StateMachine> Engine<S> {
         &mut self,
         now: Now,
         who: Who,
-        (token, request): (Token, Request),
+        asked: (Token, Request),
         effects: &mut Vec<Effect<S::Reply>>,
     ) {
+        let (token, request) = asked;
         let refusal = match self.judge(who, &request) {
-            Judged::Fit => return self.on_request(now, who, token, request, effects),
+            Judged::Allowed => return self.on_request(now, who, token, request, effects),
             Judged::Owned(block) => {
                 return self.on_request(now, who, token, Request::Propose(block), effects);
             }
@@ -80,7 +79,7 @@ impl<S: StateMachine> Engine<S> {
             // A newer leader may have granted the right.
             Judged::Refused(_) => match self.check_room() {
                 Ok(()) => {
-                    self.confirm_denial(who, token, request);
+                    self.await_read_round(who, token, request);
                     return self.after_raft(now, effects);
                 }
                 Err(rejection) => rejection,
@@ -93,15 +92,8 @@ impl<S: StateMachine> Engine<S> {
     pub(super) fn judge_again(&self, who: Who, request: &Request) -> Response<S::Reply> {
         match self.judge(who, request) {
             Judged::Refused(response) => response,
-            Judged::Fit | Judged::Owned(_) | Judged::NotYet => Response::Rejected(self.busy()),
+            Judged::Allowed | Judged::Owned(_) | Judged::NotYet => Response::Rejected(self.busy()),
         }
-    }
-
-    /// A rejection that makes the client retry shortly.
-    fn busy(&self) -> Rejection {
-        let (used, max) = (self.waiting_requests(), self.limits.waiting_requests_max);
-        let (used, max) = (used as u64, max as u64);
-        Rejection::Full { what: Bounded::WaitingRequests, used, max }
     }
 
     fn judge(&self, who: Who, request: &Request) -> Judged<S::Reply> {
@@ -120,7 +112,7 @@ impl<S: StateMachine> Engine<S> {
         };
         checked.map_or_else(
             |denied| Judged::Refused(Response::Rejected(denied.into())),
-            |()| Judged::Fit,
+            |()| Judged::Allowed,
         )
     }
 
@@ -159,7 +151,7 @@ impl<S: StateMachine> Engine<S> {
             return Judged::NotYet;
         }
         // A malformed block is rejected later, by the usual validation.
-        let Ok(block) = Block::parse(bytes) else { return Judged::Fit };
+        let Ok(block) = Block::parse(bytes) else { return Judged::Allowed };
         let checked = match block.kind {
             BlockKind::CloseSession if !self.may_use(who, block.session) => {
                 return Judged::Refused(Response::SessionClosed);
@@ -177,7 +169,7 @@ impl<S: StateMachine> Engine<S> {
             Ok(()) if block.kind == BlockKind::OpenSession && who.id() != UserId::ZERO => {
                 Judged::Owned(Bytes::from(BlockBuilder::open_session_of(who.id())))
             }
-            Ok(()) => Judged::Fit,
+            Ok(()) => Judged::Allowed,
         }
     }
 
@@ -202,7 +194,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Checks a query against the rights as of the last applied entry.
-    pub(super) fn check_query(&self, who: Who, query: &[u8]) -> Result<(), Response<S::Reply>> {
+    pub(super) fn check_query(&self, who: Who, query: &[u8]) -> Served<S> {
         let checked = self.check(who, |user| S::permits_query(user, query));
         checked.map_err(|denied| Response::Rejected(denied.into()))
     }
@@ -218,29 +210,15 @@ impl<S: StateMachine> Engine<S> {
         self.check_agreeing()?;
         // Commands already accepted from strangers must precede an entry that refuses strangers.
         self.seal_open_batch(now);
-        let mut builder = RecordBuilder::default();
-        self.accessing.access.decide(change)?.write(builder.payload_mut());
-        self.append_awaited(now, builder, token);
+        let decided = self.accessing.access.decide(change)?;
+        self.append_agreed(now, Some(token), |payload| decided.write(payload));
         Ok(())
     }
 
-    /// Applies the payload if it is a change to the users, and returns whether it was.
-    pub(super) fn apply_access(
-        &mut self,
-        index: LogIndex,
-        payload: &[u8],
-        effects: &mut Vec<Effect<S::Reply>>,
-    ) -> bool {
-        match Decided::read(EntryKind::Space, payload) {
-            Ok(None) => return false,
-            Ok(Some(decided)) => {
-                self.accessing.access.apply(index, decided);
-                self.note_verified(index);
-                self.answer_agreed(index, effects);
-            }
-            Err(error) => self.fail_to_apply(index, &format!("{error}"), effects),
-        }
-        true
+    /// An entry with a change to the users is committed.
+    pub(super) fn apply_access(&mut self, index: LogIndex, decided: Decided) {
+        self.accessing.access.apply(index, decided);
+        self.note_verified(index);
     }
 
     /// Updates `verified_since` after entry `index`, which may have changed the level or the admission of strangers.

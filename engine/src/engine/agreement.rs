@@ -4,18 +4,17 @@
 //! settings request. An entry carries the whole agreement, so only the newest matters.
 //! Next: `crate::agreement` for the values, `apply` for the entry, `snapshots` for its place in a snapshot.
 
-use super::{Effect, Engine};
+use super::apply::Unappliable;
+use super::{Effects, Engine, respond_all};
 use crate::agreement::{
-    Agreement, AgreementStatus, LEVEL_MAX, LEVEL_MIN, LEVEL_SETTINGS, MemberLevel,
-    ReplicatedSettings, SettingsChange,
+    Agreement, AgreementStatus, LEVEL_MAX, LEVEL_MIN, LEVEL_SETTINGS, MemberLevel, SettingsChange,
 };
 use crate::api::{AskError, Response, Token};
 use crate::ids::{LogIndex, NodeId};
 use crate::limits::Limits;
-use crate::record::{EntryKind, RecordBuilder};
+use crate::record::EntryKind;
 use crate::state_machine::StateMachine;
 use crate::time::{Micros, Now};
-use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
@@ -121,7 +120,7 @@ impl<S: StateMachine> Engine<S> {
         if next.id_secret == 0 {
             next.id_secret = self.raft.mint().max(1);
         }
-        self.append_agreed(now, next);
+        self.append_agreed(now, None, |payload| next.write(payload));
     }
 
     /// Whether all earlier agreement entries, of any leader, are applied, so that a new one undoes none of them.
@@ -135,10 +134,15 @@ impl<S: StateMachine> Engine<S> {
         self.raft.term_at(self.applied_index) == Some(self.raft.term())
     }
 
-    fn append_agreed(&mut self, now: Now, next: Agreement) {
-        let mut builder = RecordBuilder::default();
-        next.write(builder.payload_mut());
-        self.agreeing.appended = Some(self.append(now, builder, EntryKind::Space));
+    /// Appends an agreement or a change to the users; `token` is answered when it is applied.
+    pub(super) fn append_agreed(
+        &mut self,
+        now: Now,
+        token: Option<Token>,
+        write: impl FnOnce(&mut Vec<u8>),
+    ) {
+        self.agreeing.appended = Some(self.append_with(now, EntryKind::Space, write));
+        self.agreeing.waiting = token.or(self.agreeing.waiting);
     }
 
     /// Proposes an operator's settings change. Answered when it is applied.
@@ -151,9 +155,8 @@ impl<S: StateMachine> Engine<S> {
         self.check_level(now, LEVEL_SETTINGS)?;
         let settings = self.agreeing.agreed.settings.changed(change)?;
         self.check_agreeing()?;
-        let mut builder = RecordBuilder::default();
-        Agreement { settings, ..self.agreeing.agreed }.write(builder.payload_mut());
-        self.append_awaited(now, builder, token);
+        let next = Agreement { settings, ..self.agreeing.agreed };
+        self.append_agreed(now, Some(token), |payload| next.write(payload));
         Ok(())
     }
 
@@ -164,7 +167,7 @@ impl<S: StateMachine> Engine<S> {
             return Ok(());
         }
         // A new leader has yet to hear from the others, and may agree with them in a moment.
-        let patience = self.transfer_patience + self.transfer_patience;
+        let patience = self.patience + self.patience;
         if self.agreeing.leads_since.is_none_or(|since| now.monotonic.since(since) < patience) {
             return Err(AskError::Pending);
         }
@@ -179,38 +182,20 @@ impl<S: StateMachine> Engine<S> {
         may.then_some(()).ok_or(AskError::Pending)
     }
 
-    /// Appends an operator's change; `token` is answered when it is applied.
-    pub(super) fn append_awaited(&mut self, now: Now, builder: RecordBuilder, token: Token) {
-        self.agreeing.appended = Some(self.append(now, builder, EntryKind::Space));
-        self.agreeing.waiting = Some(token);
-    }
-
-    /// An entry with an agreement is committed.
-    pub(super) fn apply_agreement(
-        &mut self,
-        index: LogIndex,
-        agreed: Agreement,
-        effects: &mut Vec<Effect<S::Reply>>,
-    ) {
-        let (level, spoken) = (agreed.level, self.agreeing.own_level.unwrap_or(LEVEL_MAX));
+    /// Checks that this member speaks a level that the members have agreed on.
+    pub(super) fn check_spoken(&self, level: u16) -> Result<(), Unappliable> {
+        let spoken = self.agreeing.own_level.unwrap_or(LEVEL_MAX);
         if level > spoken {
-            let error =
-                format!("the members agree on level {level}, and this build speaks {spoken}");
-            return self.fail_to_apply(index, &error, effects);
+            let why = format!("the members agree on level {level}, and this build speaks {spoken}");
+            return Err(why.into());
         }
-        self.take_agreement(index, agreed);
-        self.answer_agreed(index, effects);
+        Ok(())
     }
 
     /// Answers the request that waits for this entry, if any.
-    pub(super) fn answer_agreed(&mut self, index: LogIndex, effects: &mut Vec<Effect<S::Reply>>) {
-        if let Some(token) =
-            self.agreeing.waiting.take_if(|_| self.agreeing.appended == Some(index))
-        {
-            let membership = Box::new(self.raft.membership().clone());
-            effects
-                .push(Effect::Respond { token, response: Response::Changed { index, membership } });
-        }
+    pub(super) fn answer_agreed(&mut self, index: LogIndex, effects: &mut Effects<S>) {
+        let is_awaited = self.agreeing.appended == Some(index);
+        respond_all(self.agreeing.waiting.take_if(|_| is_awaited), &self.changed(index), effects);
     }
 
     /// Puts `agreed` into effect from entry `index` on.
@@ -222,22 +207,9 @@ impl<S: StateMachine> Engine<S> {
         self.note_verified(index);
     }
 
-    /// This node's limits, overridden by the replicated settings.
-    pub(super) fn limits_of(&self, settings: &ReplicatedSettings) -> Limits {
-        let mut limits = self.limits.clone();
-        settings.apply(&mut limits);
-        limits
-    }
-
     /// Leadership is lost: the outcome of a pending change is unknown.
-    pub(super) fn abandon_settings(
-        &mut self,
-        leader: Option<NodeId>,
-        effects: &mut Vec<Effect<S::Reply>>,
-    ) {
+    pub(super) fn abandon_settings(&mut self, leader: Option<NodeId>, effects: &mut Effects<S>) {
         (self.agreeing.appended, self.agreeing.leads_since) = (None, None);
-        if let Some(token) = self.agreeing.waiting.take() {
-            effects.push(Effect::Respond { token, response: Response::Unknown { leader } });
-        }
+        respond_all(self.agreeing.waiting.take(), &Response::Unknown { leader }, effects);
     }
 }

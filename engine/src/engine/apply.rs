@@ -2,39 +2,37 @@
 //!
 //! Next: `session` decides whether a command takes effect, `fetches` sends what replies refer to.
 
-use super::{Effect, Engine, Event};
+use super::{Effect, Effects, Engine, Event, respond_all};
+use crate::access::Decided;
+use crate::agreement::Agreement;
 use crate::api::{CommandError, Response, Token};
 use crate::block::{self, Block, BlockKind};
-use crate::hlc::Hlc;
-use crate::ids::{LogIndex, Term};
+use crate::ids::LogIndex;
 use crate::record::{EntryKind, Record};
 use crate::session::Verdict;
 use crate::state_machine::{CommandContext, StateMachine};
+use crate::timekeeping::StampBound;
+use alloc::boxed::Box;
 use alloc::format;
 use alloc::vec::Vec;
 
 /// Commands per prefetch batch: about as many memory reads as a processor keeps in flight.
 const PREFETCH_COMMANDS: usize = 16;
 
-/// The entry that is being applied.
-#[derive(Clone, Copy)]
-struct Entry {
-    index: LogIndex,
-    term: Term,
-    stamp: Hlc,
-}
+/// Why an entry cannot be applied. A leader appends only valid entries, so a newer build wrote it.
+pub(super) type Unappliable = Box<dyn core::error::Error>;
 
 impl<S: StateMachine> Engine<S> {
     /// Applies cached committed entries within this turn's budget, and fetches the next entry if it is not cached.
     #[inline]
-    pub(super) fn apply_committed(&mut self, effects: &mut Vec<Effect<S::Reply>>) {
+    pub(super) fn apply_committed(&mut self, effects: &mut Effects<S>) {
         // Most inputs commit nothing.
         if self.has_unapplied() || self.has_applied || !self.reads.confirmed.is_empty() {
             self.apply_and_answer(effects);
         }
     }
 
-    fn apply_and_answer(&mut self, effects: &mut Vec<Effect<S::Reply>>) {
+    fn apply_and_answer(&mut self, effects: &mut Effects<S>) {
         while self.may_apply() && self.apply_budget_bytes > 0 && self.failure.is_none() {
             let next = self.applied_index.next();
             let Some(record) = self.raft.cached(next).cloned() else {
@@ -70,86 +68,93 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Applies the next entry. If that is impossible, the engine stops permanently.
-    pub(super) fn apply_record(&mut self, record: &Record, effects: &mut Vec<Effect<S::Reply>>) {
+    pub(super) fn apply_record(&mut self, record: &Record, effects: &mut Effects<S>) {
         assert_eq!(record.index(), self.applied_index.next());
         self.apply_budget_bytes = self.apply_budget_bytes.saturating_sub(record.bytes().len());
-        let entry = Entry { index: record.index(), term: record.term(), stamp: record.hlc() };
-        self.machine.advance(entry.index, entry.stamp);
-        self.sessions.advance(entry.stamp);
-        match record.kind() {
-            EntryKind::Noop | EntryKind::Tick | EntryKind::Membership => {}
-            EntryKind::Commands => self.apply_blocks(entry, record.payload(), effects),
-            EntryKind::Space => self.apply_space(entry.index, record.payload(), effects),
-            EntryKind::Relocation => self.apply_relocation(record, effects),
+        let (index, term, hlc) = (record.index(), record.term(), record.hlc());
+        self.machine.advance(index, hlc);
+        self.sessions.advance(hlc);
+        let applied = match record.kind() {
+            EntryKind::Noop | EntryKind::Tick | EntryKind::Membership => Ok(()),
+            EntryKind::Commands => self.apply_blocks(record, effects),
+            EntryKind::Space => self.apply_space(record, effects),
+            EntryKind::Relocation => self.apply_relocation(record),
+        };
+        if let Err(error) = applied {
+            // Skipping the entry would make the members diverge.
+            let reason = format!("entry {index} cannot be applied: {error}; upgrade this node");
+            return self.fail(reason, effects);
         }
-        if self.failure.is_some() {
-            return;
-        }
-        self.applied_index = entry.index;
-        self.applied_stamp = entry.stamp;
+        self.applied_index = index;
+        self.applied_stamp = hlc;
         self.has_applied = true;
         self.snapshots.on_applied(record.bytes().len());
-        let Entry { index, term, stamp: hlc } = entry;
         effects.push(Effect::Event(Event::Applied { index, term, hlc }));
     }
 
-    fn apply_blocks(&mut self, entry: Entry, payload: &[u8], effects: &mut Vec<Effect<S::Reply>>) {
-        let mut waiting = self.proposals.take_entry(entry.index);
-        for block in block::in_payload(payload) {
-            match block {
-                Ok((start, block)) => {
-                    let token = (waiting > 0).then(|| self.proposals.take_token());
-                    waiting = waiting.saturating_sub(1);
-                    self.apply_block(entry, start, &block, token, effects);
-                }
-                // A leader seals only valid blocks, so a newer build wrote this one. Skipping it would make this
-                // member's state diverge.
-                Err(error) => {
-                    let index = entry.index;
-                    let reason =
-                        format!("entry {index} cannot be applied: {error}; upgrade this node");
-                    return self.fail(reason, effects);
-                }
-            }
-        }
-    }
-
-    fn apply_block(
+    /// Applies an entry of kind `Space`: a stamp bound, a change to the users, an agreement or a shortage.
+    #[cold]
+    fn apply_space(
         &mut self,
-        entry: Entry,
-        start: usize,
-        block: &Block<'_>,
-        token: Option<Token>,
-        effects: &mut Vec<Effect<S::Reply>>,
-    ) {
-        let response = match block.kind {
-            BlockKind::OpenSession => {
-                Response::SessionOpened(self.sessions.open_of(block.owner(), entry.stamp))
-            }
-            BlockKind::CloseSession => {
-                self.sessions.close(block.session);
-                Response::SessionClosed
-            }
-            BlockKind::Commands => {
-                let results = self.apply_commands(entry, start, block, token.is_some());
-                return self.respond_applied(token, entry.index, results, effects);
-            }
-        };
-        if let Some(token) = token {
-            effects.push(Effect::Respond { token, response });
+        record: &Record,
+        effects: &mut Effects<S>,
+    ) -> Result<(), Unappliable> {
+        let (kind, index, payload) = (record.kind(), record.index(), record.payload());
+        if let Some(bound) = StampBound::read(kind, index, payload)? {
+            self.stamping.bounds.push(bound);
+        } else if let Some(decided) = Decided::read(kind, payload)? {
+            self.apply_access(index, decided);
+            self.answer_agreed(index, effects);
+        } else if let Some(agreed) = Agreement::read(kind, payload)? {
+            self.check_spoken(agreed.level)?;
+            self.take_agreement(index, agreed);
+            self.answer_agreed(index, effects);
+        } else {
+            effects.push(Effect::Event(self.apply_shortage(payload)?));
         }
+        Ok(())
     }
 
-    /// Applies the commands of a block. The results are collected only if somebody waits for them.
+    fn apply_blocks(
+        &mut self,
+        record: &Record,
+        effects: &mut Effects<S>,
+    ) -> Result<(), Unappliable> {
+        let (index, term, log_time) = (record.index(), record.term(), record.hlc());
+        let waiting = self.proposals.take_entry(index);
+        for (at, block) in block::in_payload(record.payload()).enumerate() {
+            let (start, block) = block?;
+            let token = (at < waiting).then(|| self.proposals.take_token());
+            let response = match block.kind {
+                BlockKind::OpenSession => {
+                    Response::SessionOpened(self.sessions.open_of(block.owner(), log_time))
+                }
+                BlockKind::CloseSession => {
+                    self.sessions.close(block.session);
+                    Response::SessionClosed
+                }
+                BlockKind::Commands => {
+                    let offset = u32::try_from(start).expect("bounded by the record");
+                    let start = CommandContext { term, index, log_time, offset };
+                    let results = self.apply_commands(start, &block, token.is_some());
+                    self.respond_applied(token, index, results, effects);
+                    continue;
+                }
+            };
+            respond_all(token, &response, effects);
+        }
+        Ok(())
+    }
+
+    /// Applies the commands of the block at `start`. The results are collected only if somebody waits for them.
     fn apply_commands(
         &mut self,
-        entry: Entry,
-        start: usize,
+        start: CommandContext,
         block: &Block<'_>,
         is_wanted: bool,
     ) -> Vec<Result<S::Reply, CommandError>> {
         let mut results = Vec::with_capacity(if is_wanted { block.len() } else { 0 });
-        let session = self.sessions.touch(block.session, block.acked_below, entry.stamp);
+        let session = self.sessions.touch(block.session, block.acked_below, start.log_time);
         let Some(session) = session else {
             let expired = || Err(CommandError::SessionExpired);
             results.resize_with(if is_wanted { block.len() } else { 0 }, expired);
@@ -164,10 +169,8 @@ impl<S: StateMachine> Engine<S> {
             }
             let result = match session.check(sequence) {
                 Verdict::Apply => {
-                    let offset = u32::try_from(start + offset).expect("bounded by the record");
-                    let Entry { index, term, stamp: log_time } = entry;
-                    let context = CommandContext { term, index, log_time, offset };
-                    let reply = self.machine.apply(context, command);
+                    let offset = start.offset + u32::try_from(offset).expect("within a block");
+                    let reply = self.machine.apply(CommandContext { offset, ..start }, command);
                     session.record(sequence, reply.clone());
                     Ok(reply)
                 }
@@ -187,7 +190,7 @@ impl<S: StateMachine> Engine<S> {
         token: Option<Token>,
         index: LogIndex,
         mut results: Vec<Result<S::Reply, CommandError>>,
-        effects: &mut Vec<Effect<S::Reply>>,
+        effects: &mut Effects<S>,
     ) {
         let Some(token) = token else { return };
         let mut wanted = Vec::new();

@@ -7,7 +7,8 @@
 //!
 //! Next: `crate::backup` for the client's side, `fetches` for the reads.
 
-use super::{Effect, Engine};
+use super::fetches::{Purpose, take_run};
+use super::{Effect, Effects, Engine, Served};
 use crate::api::{BackupAnswer, BackupRequest, Bounded, Rejection, Response, Token};
 use crate::ids::LogIndex;
 use crate::limits;
@@ -88,15 +89,11 @@ impl Backups {
         self.pin.take_if(|pin| pin.until <= now);
     }
 
-    /// Extends the pin if it belongs to `backup`, and returns whether it does.
-    fn touch(&mut self, backup: u64, now: Micros) -> bool {
-        match self.pin.as_mut().filter(|pin| pin.backup == backup) {
-            Some(pin) => {
-                pin.until = now + limits::BACKUP_PATIENCE;
-                true
-            }
-            None => false,
-        }
+    /// Extends the pin if it belongs to `backup`, and then returns the entry that its snapshot must cover.
+    fn touch(&mut self, backup: u64, now: Micros) -> Option<LogIndex> {
+        let pin = self.pin.as_mut().filter(|pin| pin.backup == backup)?;
+        pin.until = now + limits::BACKUP_PATIENCE;
+        Some(pin.wanted)
     }
 }
 
@@ -105,15 +102,14 @@ fn answered<R>(answer: BackupAnswer) -> Response<R> {
 }
 
 impl<S: StateMachine> Engine<S> {
-    /// Serves one backup request. `Err` is an immediate response; after `Ok` the response comes as an effect, once the
-    /// data is read.
+    /// Serves one backup request.
     pub(super) fn backup(
         &mut self,
         now: Now,
         token: Token,
         request: BackupRequest,
-        effects: &mut Vec<Effect<S::Reply>>,
-    ) -> Result<(), Response<S::Reply>> {
+        effects: &mut Effects<S>,
+    ) -> Served<S> {
         let now = now.monotonic;
         self.backups.expire(now);
         match request {
@@ -128,7 +124,7 @@ impl<S: StateMachine> Engine<S> {
                 let index = self.backup_index(now, backup).map_err(answered)?;
                 let pull = self.begin_pull(token, VecDeque::new())?;
                 let len = (len as usize).min(limits::SNAPSHOT_CHUNK_BYTES_MAX);
-                self.read_state_for_backup(pull, (index, offset, len), effects);
+                effects.push(self.fetches.chunk(Purpose::BackupState(pull), index, offset, len));
                 Ok(())
             }
             BackupRequest::Records { backup, indices } => {
@@ -156,11 +152,8 @@ impl<S: StateMachine> Engine<S> {
         if self.applied_index < at_least {
             return preparing;
         }
-        if !self.backups.touch(backup, now) {
-            let until = now + limits::BACKUP_PATIENCE;
-            self.backups.pin = Some(Pin { backup, wanted: self.applied_index, until });
-        }
-        let wanted = self.backups.pin.as_ref().map_or(at_least, |pin| pin.wanted);
+        let wanted = self.backups.touch(backup, now).unwrap_or(self.applied_index);
+        self.backups.pin = Some(Pin { backup, wanted, until: now + limits::BACKUP_PATIENCE });
         match self.raft.snapshot().filter(|meta| meta.last.index >= wanted) {
             Some(meta) => BackupAnswer::Ready { group: self.group, meta: Box::new(meta.clone()) },
             None => preparing,
@@ -169,19 +162,12 @@ impl<S: StateMachine> Engine<S> {
 
     /// The last entry in the snapshot that this backup is pulled from.
     fn backup_index(&mut self, now: Micros, backup: u64) -> Result<LogIndex, BackupAnswer> {
-        if !self.backups.touch(backup, now) {
-            return Err(BackupAnswer::Gone);
-        }
-        let wanted = self.backups.pin.as_ref().map(|pin| pin.wanted);
+        let wanted = self.backups.touch(backup, now).ok_or(BackupAnswer::Gone)?;
         let newest = self.raft.snapshot().map(|meta| meta.last.index);
-        newest.filter(|newest| Some(*newest) >= wanted).ok_or(BackupAnswer::Gone)
+        newest.filter(|newest| *newest >= wanted).ok_or(BackupAnswer::Gone)
     }
 
-    fn begin_pull(
-        &mut self,
-        token: Token,
-        left: VecDeque<LogIndex>,
-    ) -> Result<u64, Response<S::Reply>> {
+    fn begin_pull(&mut self, token: Token, left: VecDeque<LogIndex>) -> Served<S, u64> {
         if self.backups.pulls.len() >= PULLS_MAX {
             let (what, max) = (Bounded::WaitingRequests, PULLS_MAX as u64);
             return Err(Response::Rejected(Rejection::Full { what, used: max, max }));
@@ -193,7 +179,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Reads the next run of records, or answers with the records found so far.
-    fn continue_pull(&mut self, number: u64, effects: &mut Vec<Effect<S::Reply>>) {
+    fn continue_pull(&mut self, number: u64, effects: &mut Effects<S>) {
         let Some(pull) = self.backups.pulls.get_mut(&number) else { return };
         let mut is_full = false;
         while let Some(record) = pull.left.front().and_then(|index| self.raft.cached(*index)) {
@@ -203,21 +189,17 @@ impl<S: StateMachine> Engine<S> {
             }
         }
         let room = limits::DELIVERY_BYTES_TARGET.saturating_sub(pull.bytes);
-        let Some(first) = pull.left.front().copied().filter(|_| room > 0 && !is_full) else {
-            return self.end_pull(number, BackupAnswer::Records, effects);
-        };
-        let mut end = first.next();
-        while pull.left.get((end.0 - first.0) as usize) == Some(&end) {
-            end = end.next();
+        match take_run(&mut pull.left.iter().peekable()).filter(|_| room > 0 && !is_full) {
+            Some(run) => effects.push(self.fetches.entries(Purpose::Backup(number), run, room)),
+            None => self.end_pull(number, BackupAnswer::Records, effects),
         }
-        self.fetch_for_backup(number, (first, end, room), effects);
     }
 
     pub(super) fn on_backup_fetched(
         &mut self,
         number: u64,
         records: Vec<Record>,
-        effects: &mut Vec<Effect<S::Reply>>,
+        effects: &mut Effects<S>,
     ) {
         let Some(pull) = self.backups.pulls.get_mut(&number) else { return };
         let is_any = !records.is_empty();
@@ -230,12 +212,7 @@ impl<S: StateMachine> Engine<S> {
         self.end_pull(number, answer, effects);
     }
 
-    pub(super) fn on_backup_state(
-        &mut self,
-        number: u64,
-        bytes: Bytes,
-        effects: &mut Vec<Effect<S::Reply>>,
-    ) {
+    pub(super) fn on_backup_state(&mut self, number: u64, bytes: Bytes, effects: &mut Effects<S>) {
         if let Some(pull) = self.backups.pulls.get_mut(&number) {
             pull.found = vec![bytes];
             self.end_pull(number, BackupAnswer::State, effects);
@@ -243,7 +220,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Aborts the backup, because a leader's snapshot replaces the data being pulled.
-    pub(super) fn abandon_backup(&mut self, effects: &mut Vec<Effect<S::Reply>>) {
+    pub(super) fn abandon_backup(&mut self, effects: &mut Effects<S>) {
         self.backups.pin = None;
         for pull in core::mem::take(&mut self.backups.pulls).into_values() {
             let response = answered(BackupAnswer::Gone);
@@ -251,7 +228,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    fn end_pull(&mut self, number: u64, answer: BackupAnswer, effects: &mut Vec<Effect<S::Reply>>) {
+    fn end_pull(&mut self, number: u64, answer: BackupAnswer, effects: &mut Effects<S>) {
         let Some(Pull { token, found: bodies, .. }) = self.backups.pulls.remove(&number) else {
             return;
         };

@@ -2,11 +2,11 @@
 //!
 //! Owns the tokens of pending requests. `raft` decides which changes are allowed.
 
-use super::{Effect, Engine, Event};
+use super::{Effect, Effects, Engine, Event, Served, respond_all};
 use crate::api::{AskError, Rejection, Response, Token, TransferError};
 use crate::ids::{LogIndex, NodeId};
 use crate::raft::{ChangeError, ChangeRequest, Leave, Membership, Planned, Raft};
-use crate::record::{EntryKind, RecordBuilder};
+use crate::record::EntryKind;
 use crate::state_machine::StateMachine;
 use crate::time::{Micros, Now};
 use crate::wire::client::PEER_ADDRESS_BYTES_MAX;
@@ -55,17 +55,15 @@ impl<S: StateMachine> Engine<S> {
         now: Now,
         token: Token,
         request: &ChangeRequest,
-        effects: &mut Vec<Effect<S::Reply>>,
-    ) -> Result<(), Response<S::Reply>> {
+        effects: &mut Effects<S>,
+    ) -> Served<S> {
         let refused = |error| Response::Rejected(Rejection::Change(error));
         match self.raft.plan_change(request, now.monotonic).map_err(refused)? {
             Planned::Done(index) => Err(self.changed(index)),
             Planned::Append(membership) => {
                 // Only a cancellation comes while another request waits.
-                if let Some(token) = self.changes.waiting.replace(token) {
-                    let response = Response::Rejected(Rejection::Change(ChangeError::Cancelled));
-                    effects.push(Effect::Respond { token, response });
-                }
+                let cancelled = self.changes.waiting.replace(token);
+                respond_all(cancelled, &refused(ChangeError::Cancelled), effects);
                 self.append_membership(now, &membership);
                 Ok(())
             }
@@ -73,9 +71,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     pub(super) fn append_membership(&mut self, now: Now, membership: &Membership) -> LogIndex {
-        let mut builder = RecordBuilder::default();
-        builder.payload_mut().extend_from_slice(&membership.encode());
-        self.append(now, builder, EntryKind::Membership)
+        self.append_with(now, EntryKind::Membership, |payload| payload.extend(membership.encode()))
     }
 
     /// The end of a joint phase, or the promotion of a learner that has caught up.
@@ -143,11 +139,11 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    fn changed(&self, index: LogIndex) -> Response<S::Reply> {
+    pub(super) fn changed(&self, index: LogIndex) -> Response<S::Reply> {
         Response::Changed { index, membership: Box::new(self.raft.membership().clone()) }
     }
 
-    fn answer_moves(&mut self, effects: &mut Vec<Effect<S::Reply>>) {
+    fn answer_moves(&mut self, effects: &mut Effects<S>) {
         let commit_index = self.raft.commit_index();
         let done = self.changes.moves.partition_point(|(index, _)| *index <= commit_index);
         let membership = self.raft.membership();
@@ -158,7 +154,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Answers the pending change once its last entry is committed by the resulting voters.
-    pub(super) fn answer_change(&mut self, effects: &mut Vec<Effect<S::Reply>>) {
+    pub(super) fn answer_change(&mut self, effects: &mut Effects<S>) {
         self.answer_moves(effects);
         if self.changes.waiting.is_none() {
             return;
@@ -167,9 +163,7 @@ impl<S: StateMachine> Engine<S> {
         let membership = self.raft.membership();
         let is_over = !membership.is_joint() || membership.leave() == Leave::Explicit;
         if is_over && index <= self.raft.commit_index() {
-            let token = self.changes.waiting.take().expect("checked above");
-            let response = self.changed(index);
-            effects.push(Effect::Respond { token, response });
+            respond_all(self.changes.waiting.take(), &self.changed(index), effects);
         }
     }
 
@@ -178,8 +172,8 @@ impl<S: StateMachine> Engine<S> {
         now: Now,
         token: Token,
         to: Option<NodeId>,
-        effects: &mut Vec<Effect<S::Reply>>,
-    ) -> Result<(), Response<S::Reply>> {
+        effects: &mut Effects<S>,
+    ) -> Served<S> {
         let refused = |error| Response::Rejected(Rejection::Transfer(error));
         let begun = self.raft.transfer(to, now.monotonic, &mut self.outputs);
         match begun.map_err(refused)? {
@@ -197,15 +191,9 @@ impl<S: StateMachine> Engine<S> {
 
     /// The transfer failed; this member remains leader.
     #[cold]
-    pub(super) fn end_transfer(
-        &mut self,
-        error: TransferError,
-        effects: &mut Vec<Effect<S::Reply>>,
-    ) {
-        for token in self.changes.transfers.drain(..) {
-            let response = Response::Rejected(Rejection::Transfer(error));
-            effects.push(Effect::Respond { token, response });
-        }
+    pub(super) fn end_transfer(&mut self, error: TransferError, effects: &mut Effects<S>) {
+        let response = Response::Rejected(Rejection::Transfer(error));
+        respond_all(self.changes.transfers.drain(..), &response, effects);
     }
 
     /// Leadership is lost: the outcome of pending changes is unknown.
@@ -213,38 +201,31 @@ impl<S: StateMachine> Engine<S> {
         &mut self,
         now: Now,
         leader: Option<NodeId>,
-        effects: &mut Vec<Effect<S::Reply>>,
+        effects: &mut Effects<S>,
     ) {
-        if let Some(token) = self.changes.waiting.take() {
-            effects.push(Effect::Respond { token, response: Response::Unknown { leader } });
-        }
-        for (_, token) in self.changes.moves.drain(..) {
-            effects.push(Effect::Respond { token, response: Response::Unknown { leader } });
-        }
+        let moves = self.changes.moves.drain(..).map(|(_, token)| token);
+        let tokens = self.changes.waiting.take().into_iter().chain(moves);
+        respond_all(tokens, &Response::Unknown { leader }, effects);
         if !self.changes.transfers.is_empty() {
-            self.changes.transfers_until = Some(now.monotonic + self.transfer_patience);
+            self.changes.transfers_until = Some(now.monotonic + self.patience);
         }
     }
 
     /// Answers transfer requests once a new leader is known, or at their deadline.
-    pub(super) fn answer_transfers(&mut self, now: Now, effects: &mut Vec<Effect<S::Reply>>) {
+    pub(super) fn answer_transfers(&mut self, now: Now, effects: &mut Effects<S>) {
         let Some(until) = self.changes.transfers_until else { return };
         let leader = self.raft.leader();
         if leader.is_none() && now.monotonic < until {
             return;
         }
         self.changes.transfers_until = None;
-        for token in self.changes.transfers.drain(..) {
-            let response = match leader {
-                Some(leader) => Response::Transferred { leader },
-                None => Response::Unknown { leader },
-            };
-            effects.push(Effect::Respond { token, response });
-        }
+        let transferred = leader.map(|leader| Response::Transferred { leader });
+        let response = transferred.unwrap_or(Response::Unknown { leader });
+        respond_all(self.changes.transfers.drain(..), &response, effects);
     }
 
     /// Emits an event when the membership changes, and when this member is removed.
-    pub(super) fn report_membership(&mut self, effects: &mut Vec<Effect<S::Reply>>) {
+    pub(super) fn report_membership(&mut self, effects: &mut Effects<S>) {
         let version = self.raft.membership_version();
         if version != self.changes.told_version {
             self.changes.told_version = version;

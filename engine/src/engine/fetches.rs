@@ -4,7 +4,7 @@
 //! Owns a small cache of fetched entries, since a batch is often delivered in several receives. An answer that needs a
 //! missing entry waits for its repair, up to a timeout. Next: `repair`.
 
-use super::{Effect, Engine, Fetch, FetchId, SnapshotRead};
+use super::{APPLY_BYTES_PER_TURN, Effect, Effects, Engine, Fetch, FetchId, SnapshotRead};
 use crate::api::{Response, Token};
 use crate::ids::{LogIndex, NodeId};
 use crate::limits;
@@ -14,6 +14,8 @@ use crate::time::{Micros, Now};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;
+use core::iter::Peekable;
+use core::ops::Range;
 
 /// The size of the cache of fetched entries.
 const FETCHED_BYTES_MAX: usize = 2 * limits::RECORD_PAYLOAD_BYTES_MAX;
@@ -30,7 +32,7 @@ pub(super) struct Fetches {
 }
 
 #[derive(Debug)]
-enum Purpose {
+pub(super) enum Purpose {
     Apply(LogIndex),
     Follower(NodeId),
     /// For a member that lacks records.
@@ -44,21 +46,54 @@ enum Purpose {
     /// For an entry whose live bodies are being relocated.
     Relocation,
     /// For waiting answers. Holds the range, so that a short read can be continued.
-    Bodies(Fetch),
+    Bodies(Range<LogIndex>),
 }
 
 impl Fetches {
-    fn begin<R>(
-        &mut self,
-        purpose: impl FnOnce(Fetch) -> Purpose,
-        (first, end, bytes_max): (LogIndex, LogIndex, usize),
-        effects: &mut Vec<Effect<R>>,
-    ) {
+    fn begin(&mut self, purpose: Purpose) -> FetchId {
         self.last_id = FetchId(self.last_id.0 + 1);
-        let fetch = Fetch { id: self.last_id, first, end, bytes_max };
-        self.under_way.insert(fetch.id, purpose(fetch));
-        effects.push(Effect::Fetch(fetch));
+        self.under_way.insert(self.last_id, purpose);
+        self.last_id
     }
+
+    /// Begins a read of `entries`, which may stop after `bytes_max`.
+    pub(super) fn entries<R>(
+        &mut self,
+        purpose: Purpose,
+        entries: Range<LogIndex>,
+        bytes_max: usize,
+    ) -> Effect<R> {
+        let Range { start: first, end } = entries;
+        Effect::Fetch(Fetch { id: self.begin(purpose), first, end, bytes_max })
+    }
+
+    fn bodies<R>(&mut self, entries: Range<LogIndex>) -> Effect<R> {
+        self.entries(Purpose::Bodies(entries.clone()), entries, limits::DELIVERY_BYTES_TARGET)
+    }
+
+    /// Begins a read of a chunk of the snapshot whose last entry is `index`.
+    #[cold]
+    pub(super) fn chunk<R>(
+        &mut self,
+        purpose: Purpose,
+        index: LogIndex,
+        offset: u64,
+        len: usize,
+    ) -> Effect<R> {
+        Effect::ReadSnapshot(SnapshotRead { id: self.begin(purpose), index, offset, len })
+    }
+}
+
+/// Takes the first run of consecutive entries off ascending `indices`.
+pub(super) fn take_run<'a>(
+    indices: &mut Peekable<impl Iterator<Item = &'a LogIndex>>,
+) -> Option<Range<LogIndex>> {
+    let first = *indices.next()?;
+    let mut end = first.next();
+    while indices.next_if_eq(&&end).is_some() {
+        end = end.next();
+    }
+    Some(first..end)
 }
 
 /// Answers that wait for bodies, and recently fetched entries.
@@ -199,10 +234,7 @@ pub(super) fn body_of(record: &Record, body: BodyRef) -> Bytes {
 }
 
 fn with_bodies<R>(mut response: Response<R>, found: Vec<Bytes>) -> Response<R> {
-    if let Response::Applied { bodies, .. }
-    | Response::Answer { bodies, .. }
-    | Response::Stale { bodies, .. } = &mut response
-    {
+    if let Some(bodies) = response.bodies_mut() {
         *bodies = found;
     }
     response
@@ -215,7 +247,7 @@ impl<S: StateMachine> Engine<S> {
         token: Token,
         response: Response<S::Reply>,
         wanted: Vec<BodyRef>,
-        effects: &mut Vec<Effect<S::Reply>>,
+        effects: &mut Effects<S>,
     ) {
         if wanted.is_empty() {
             return effects.push(Effect::Respond { token, response });
@@ -262,7 +294,10 @@ impl<S: StateMachine> Engine<S> {
         if is_stuck {
             self.bodies.stuck.push_back((self.turned_at + REPAIR_TIMEOUT, answer));
         }
-        self.fetch_runs(&to_fetch, effects);
+        let mut to_fetch = to_fetch.iter().peekable();
+        while let Some(run) = take_run(&mut to_fetch) {
+            effects.push(self.fetches.bodies(run));
+        }
     }
 
     /// An entry from either cache.
@@ -271,7 +306,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Fails the answers whose wait for a repair has timed out.
-    pub(super) fn expire_bodies(&mut self, now: Micros, effects: &mut Vec<Effect<S::Reply>>) {
+    pub(super) fn expire_bodies(&mut self, now: Micros, effects: &mut Effects<S>) {
         while let Some((until, answer)) = self.bodies.stuck.front().copied() {
             if until > now {
                 break;
@@ -291,7 +326,7 @@ impl<S: StateMachine> Engine<S> {
         &mut self,
         entry: LogIndex,
         is_lost: bool,
-        effects: &mut Vec<Effect<S::Reply>>,
+        effects: &mut Effects<S>,
     ) {
         for (answer, _) in self.bodies.asked.get(&entry).cloned().unwrap_or_default() {
             // An answer is listed twice if it waits for two bodies of the entry.
@@ -301,37 +336,12 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Issues one fetch per run of consecutive entries.
-    fn fetch_runs(&mut self, wanted: &BTreeSet<LogIndex>, effects: &mut Vec<Effect<S::Reply>>) {
-        let mut wanted = wanted.iter().copied();
-        let Some(mut first) = wanted.next() else { return };
-        let mut end = first.next();
-        for index in wanted {
-            if index != end {
-                self.fetch_bodies(first, end, effects);
-                first = index;
-            }
-            end = index.next();
-        }
-        self.fetch_bodies(first, end, effects);
-    }
-
-    fn fetch_bodies(
-        &mut self,
-        first: LogIndex,
-        end: LogIndex,
-        effects: &mut Vec<Effect<S::Reply>>,
-    ) {
-        let range = (first, end, limits::DELIVERY_BYTES_TARGET);
-        self.fetches.begin(Purpose::Bodies, range, effects);
-    }
-
     #[cold]
     pub(super) fn fetch_for_follower(
         &mut self,
         follower: NodeId,
         first: LogIndex,
-        effects: &mut Vec<Effect<S::Reply>>,
+        effects: &mut Effects<S>,
     ) {
         if self.repair.is_missing(first) {
             // Raft retries at the next turn.
@@ -339,34 +349,16 @@ impl<S: StateMachine> Engine<S> {
         }
         let last = LogIndex(first.0 + limits::APPEND_RECORDS_MAX as u64 - 1);
         let end = last.min(self.raft.durable_index()).next();
-        let range = (first, end, limits::APPEND_BYTES_TARGET);
-        self.fetches.begin(|_| Purpose::Follower(follower), range, effects);
-    }
-
-    pub(super) fn fetch_for_member(
-        &mut self,
-        member: NodeId,
-        range: (LogIndex, LogIndex, usize),
-        effects: &mut Vec<Effect<S::Reply>>,
-    ) {
-        self.fetches.begin(|_| Purpose::Member(member), range, effects);
-    }
-
-    pub(super) fn fetch_to_relocate(
-        &mut self,
-        index: LogIndex,
-        effects: &mut Vec<Effect<S::Reply>>,
-    ) {
-        let range = (index, index.next(), limits::RECORD_PAYLOAD_BYTES_MAX);
-        self.fetches.begin(|_| Purpose::Relocation, range, effects);
+        let purpose = Purpose::Follower(follower);
+        effects.push(self.fetches.entries(purpose, first..end, limits::APPEND_BYTES_TARGET));
     }
 
     #[cold]
-    pub(super) fn fetch_to_apply(&mut self, first: LogIndex, effects: &mut Vec<Effect<S::Reply>>) {
+    pub(super) fn fetch_to_apply(&mut self, first: LogIndex, effects: &mut Effects<S>) {
         if !self.fetches.is_applying && !self.repair.is_missing(first) {
             self.fetches.is_applying = true;
-            let range = (first, self.raft.commit_index().next(), super::APPLY_BYTES_PER_TURN);
-            self.fetches.begin(|_| Purpose::Apply(first), range, effects);
+            let run = first..self.raft.commit_index().next();
+            effects.push(self.fetches.entries(Purpose::Apply(first), run, APPLY_BYTES_PER_TURN));
         }
     }
 
@@ -375,7 +367,7 @@ impl<S: StateMachine> Engine<S> {
         now: Now,
         id: FetchId,
         records: Vec<Record>,
-        effects: &mut Vec<Effect<S::Reply>>,
+        effects: &mut Effects<S>,
     ) {
         let Some(purpose) = self.fetches.under_way.remove(&id) else { return };
         match purpose {
@@ -387,7 +379,7 @@ impl<S: StateMachine> Engine<S> {
             }
             Purpose::Member(member) => self.on_fetched_for_member(member, records, effects),
             Purpose::Apply(first) => self.on_fetched_to_apply(first, records, effects),
-            Purpose::Bodies(fetch) => self.on_bodies_fetched(fetch, &records, effects),
+            Purpose::Bodies(run) => self.on_bodies_fetched(run, &records, effects),
             Purpose::Relocation => self.on_fetched_to_relocate(&records),
         }
         if self.failure.is_some() {
@@ -400,7 +392,7 @@ impl<S: StateMachine> Engine<S> {
         &mut self,
         first: LogIndex,
         records: Vec<Record>,
-        effects: &mut Vec<Effect<S::Reply>>,
+        effects: &mut Effects<S>,
     ) {
         self.fetches.is_applying = false;
         let is_next = first == self.applied_index.next() && self.raft.cached(first).is_none();
@@ -420,73 +412,29 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    #[cold]
-    pub(super) fn read_snapshot(
-        &mut self,
-        follower: NodeId,
-        (index, offset, len): (LogIndex, u64, usize),
-        effects: &mut Vec<Effect<S::Reply>>,
-    ) {
-        self.fetches.last_id = FetchId(self.fetches.last_id.0 + 1);
-        let id = self.fetches.last_id;
-        self.fetches.under_way.insert(id, Purpose::Snapshot(follower, index, offset));
-        effects.push(Effect::ReadSnapshot(SnapshotRead { id, index, offset, len }));
-    }
-
-    /// Reads records for a backup's pull: from `first` on, before `end`.
-    pub(super) fn fetch_for_backup(
-        &mut self,
-        pull: u64,
-        range: (LogIndex, LogIndex, usize),
-        effects: &mut Vec<Effect<S::Reply>>,
-    ) {
-        self.fetches.begin(|_| Purpose::Backup(pull), range, effects);
-    }
-
-    /// Reads a snapshot chunk for a backup's pull.
-    pub(super) fn read_state_for_backup(
-        &mut self,
-        pull: u64,
-        (index, offset, len): (LogIndex, u64, usize),
-        effects: &mut Vec<Effect<S::Reply>>,
-    ) {
-        self.fetches.last_id = FetchId(self.fetches.last_id.0 + 1);
-        let id = self.fetches.last_id;
-        self.fetches.under_way.insert(id, Purpose::BackupState(pull));
-        effects.push(Effect::ReadSnapshot(SnapshotRead { id, index, offset, len }));
-    }
-
     pub(super) fn on_snapshot_read(
         &mut self,
         now: Now,
         id: FetchId,
         bytes: Bytes,
-        effects: &mut Vec<Effect<S::Reply>>,
+        effects: &mut Effects<S>,
     ) {
-        let (follower, index, offset) = match self.fetches.under_way.remove(&id) {
-            Some(Purpose::Snapshot(follower, index, offset)) => (follower, index, offset),
-            Some(Purpose::BackupState(pull)) => {
-                return self.on_backup_state(pull, bytes, effects);
+        match self.fetches.under_way.remove(&id) {
+            Some(Purpose::Snapshot(follower, index, offset)) => {
+                let out = &mut self.outputs;
+                self.raft.on_snapshot_read(follower, index, offset, bytes, now.monotonic, out);
+                self.after_raft(now, effects);
             }
-            Some(other) => {
-                self.fetches.under_way.insert(id, other);
-                return;
-            }
-            None => return,
-        };
-        let out = &mut self.outputs;
-        self.raft.on_snapshot_read(follower, index, offset, bytes, now.monotonic, out);
-        self.after_raft(now, effects);
+            Some(Purpose::BackupState(pull)) => self.on_backup_state(pull, bytes, effects),
+            Some(other) => drop(self.fetches.under_way.insert(id, other)),
+            None => {}
+        }
     }
 
     /// Fails all waiting answers: the log is reset, so their entries may be gone.
-    pub(super) fn abandon_bodies(&mut self, effects: &mut Vec<Effect<S::Reply>>) {
-        self.bodies.asked.clear();
-        self.bodies.stuck.clear();
-        self.bodies.bytes = 0;
-        self.bodies.recent = Recent::default();
+    pub(super) fn abandon_bodies(&mut self, effects: &mut Effects<S>) {
         let leader = self.raft.leader();
-        for Waiting { token, .. } in core::mem::take(&mut self.bodies.waiting).into_values() {
+        for Waiting { token, .. } in core::mem::take(&mut self.bodies).waiting.into_values() {
             effects.push(Effect::Respond { token, response: Response::Unknown { leader } });
         }
         self.fetches.under_way.retain(|_, purpose| !matches!(purpose, Purpose::Bodies(_)));
@@ -495,24 +443,24 @@ impl<S: StateMachine> Engine<S> {
     /// Completes a fetch of bodies. `records` is empty if the first entry is missing from the store.
     fn on_bodies_fetched(
         &mut self,
-        fetch: Fetch,
+        run: Range<LogIndex>,
         records: &[Record],
-        effects: &mut Vec<Effect<S::Reply>>,
+        effects: &mut Effects<S>,
     ) {
         for record in records {
             self.bodies.take(record, effects);
         }
         let until = self.turned_at + REPAIR_TIMEOUT;
-        let mut next = records.last().map_or(fetch.first, |last| last.index().next());
+        let mut next = records.last().map_or(run.start, |last| last.index().next());
         if records.is_empty() && self.bodies.asked.contains_key(&next) {
             self.on_missing(&[next]);
         }
-        while next < fetch.end && (self.repair.is_missing(next) || next == fetch.first) {
+        while next < run.end && (self.repair.is_missing(next) || next == run.start) {
             self.bodies.await_repair(next, until);
             next = next.next();
         }
-        if next < fetch.end {
-            self.fetch_bodies(next, fetch.end, effects);
+        if next < run.end {
+            effects.push(self.fetches.bodies(next..run.end));
         }
     }
 }

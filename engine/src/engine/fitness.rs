@@ -43,9 +43,11 @@ impl Fitness {
     pub(super) fn watch(
         &mut self,
         now: Now,
-        (applied_index, commit_index): (LogIndex, LogIndex),
+        applied_index: LogIndex,
+        commit_index: LogIndex,
         stall: Micros,
-        (is_incomplete, cluster): (bool, Option<Claim>),
+        is_incomplete: bool,
+        cluster: Option<Claim>,
     ) -> Handicap {
         self.look_at = now.monotonic + LOOK_EVERY;
         self.is_incomplete = is_incomplete;
@@ -102,13 +104,15 @@ mod tests {
     use super::*;
     use alloc::vec::Vec;
 
+    const STALL: Micros = Micros::from_millis(300);
+
     fn at(monotonic_ms: u64, wall_ms: u64) -> Now {
         let (monotonic, wall) = (Micros::from_millis(monotonic_ms), Micros::from_millis(wall_ms));
         Now { monotonic, wall, wall_error: Micros::ZERO }
     }
 
     fn watch(fitness: &mut Fitness, now: Now) -> Handicap {
-        fitness.watch(now, (LogIndex(1), LogIndex(1)), Micros::from_millis(300), (false, None))
+        fitness.watch(now, LogIndex(1), LogIndex(1), STALL, false, None)
     }
 
     #[test]
@@ -141,10 +145,9 @@ mod tests {
     #[test]
     fn applying_is_stalled_when_something_waits_and_nothing_moves() {
         let mut fitness = Fitness::default();
-        let stall = Micros::from_millis(300);
         let mut watch = |ms, applied, commit| {
-            let indices = (LogIndex(applied), LogIndex(commit));
-            fitness.watch(at(ms, ms), indices, stall, (false, None)).is_apply_stalled
+            let (applied, commit) = (LogIndex(applied), LogIndex(commit));
+            fitness.watch(at(ms, ms), applied, commit, STALL, false, None).is_apply_stalled
         };
         assert!(!watch(0, 5, 5));
         assert!(!watch(1_000, 5, 5), "nothing waits");
@@ -162,9 +165,11 @@ mod tests {
             let claim = Claim::around(Micros::from_secs(second), Micros::from_millis(20));
             let handicap = fitness.watch(
                 at(monotonic, 7),
-                (LogIndex(1), LogIndex(1)),
-                Micros::from_millis(300),
-                (false, Some(claim)),
+                LogIndex(1),
+                LogIndex(1),
+                STALL,
+                false,
+                Some(claim),
             );
             is_bad.push(handicap.is_clock_bad);
         }

@@ -1,23 +1,29 @@
 //! The engine: Raft, sessions and a state machine behind one interface.
 //!
 //! Owns the life cycle of a request: batching, the log, applying, and the answer. Does no IO and reads no clock; a
-//! [`Persist`] or a fetch goes out and its completion comes back. Drivers use `replica`, which adds a store.
+//! persist or a fetch goes out and its completion comes back. Drivers use `replica`, which adds a store.
 //!
-//! `propose` collects commands into batches, `apply` runs committed entries, `read` serves queries and watches,
-//! `fetches` reads old entries, `snapshots` compacts the log, `relocation` empties sparse archived entries, `backups`
-//! serves backups, `change` changes the membership and the leader, `fitness` decides whether this member should lead,
-//! `space` handles full disks, `stamping` stamps entries, `agreement` negotiates levels and settings, and `access`
-//! authorises requests.
+//! | for | read |
+//! |---|---|
+//! | the vocabulary | `io`, `event`, `config` |
+//! | a request, in order | `access`, `admit`, `propose` or `read`, `apply`, `fetches` |
+//! | operators' requests | `change` (members and leader), `agreement` (levels and settings), `backups` |
+//! | a short log | `snapshots`, `referenced`, `relocation` |
+//! | missing entries | `repair`, `repair_server`, `repair_count` |
+//! | clocks and disks | `stamping`, `fitness`, `space` |
 
 mod access;
+mod admit;
 mod agreement;
 mod apply;
 mod backups;
 mod change;
 mod config;
+mod event;
 mod fetches;
 mod fitness;
 mod index_set;
+mod io;
 mod propose;
 mod read;
 mod referenced;
@@ -31,34 +37,30 @@ mod stamping;
 
 pub use crate::raft::RoleName;
 pub use config::{Config, Status};
+pub use event::Event;
+pub use io::{Effect, Fetch, FetchId, Input, SnapshotRead};
 pub use space::Space;
 
 use crate::access::Who;
-use crate::api::{Ask, AskError, Bounded, Rejection, Request, Response, Shortage, Token};
-use crate::damage::Damaged;
 use crate::hlc::{Clock, Hlc};
 use crate::ids::{GroupId, LogIndex, NodeId, Term};
 use crate::limits::Limits;
-use crate::raft::{
-    Body, Handicap, IoId, LogPosition, Membership, Message, Output, Persist, Raft, Recovered,
-    Settings, Snapshot,
-};
-use crate::record::{ChecksumSeed, EntryKind, Record, RecordBuilder};
+use crate::raft::{Body, Handicap, LogPosition, Message, Output, Raft, Recovered, Settings};
+use crate::record::{ChecksumSeed, EntryKind, RecordBuilder};
 use crate::session::Sessions;
 use crate::state_machine::{RestoreError, StateMachine};
 use crate::time::{Micros, Now};
 use crate::timekeeping::Timekeeper;
 use access::AccessState;
 use agreement::AgreementState;
-use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use backups::Backups;
-use bytes::Bytes;
 use change::Changes;
-use fetches::{Bodies, Fetches};
+use fetches::{Bodies, Fetches, Purpose};
 use fitness::Fitness;
+use io::{Effects, Served, not_leader, respond_all};
 use propose::Proposals;
 use read::ReadQueue;
 use referenced::Referenced;
@@ -72,237 +74,6 @@ use stamping::Stamping;
 /// Bytes of entries applied per turn: a millisecond or two of work. A member with a long log to apply, as after a
 /// restart, must still answer heartbeats.
 const APPLY_BYTES_PER_TURN: usize = 256 * 1024;
-
-/// An input to the engine.
-#[derive(Clone, PartialEq, Debug)]
-pub enum Input {
-    /// A message came from another member.
-    Peer {
-        /// The sending member.
-        from: NodeId,
-        /// The received message.
-        message: Message,
-    },
-    /// A client request arrived.
-    Client {
-        /// The caller's id for the request, returned with the response.
-        token: Token,
-        /// The request to serve.
-        request: Request,
-    },
-    /// The caller no longer wants the response to a request.
-    Forget {
-        /// The token of the request.
-        token: Token,
-    },
-    /// Everything up to this persist is durable.
-    Persisted(IoId),
-    /// Completes an [`Effect::Fetch`].
-    Fetched {
-        /// The id of the fetch.
-        id: FetchId,
-        /// The requested entries in order, as far as they could be read.
-        records: Vec<Record>,
-    },
-    /// The snapshot up to this entry is durable, and the newest.
-    SnapshotSaved(LogIndex),
-    /// Completes an [`Effect::ReadSnapshot`].
-    SnapshotRead {
-        /// The id of the read.
-        id: FetchId,
-        /// The chunk; empty if that snapshot is gone.
-        bytes: Bytes,
-    },
-    /// The store is missing these entries (ascending), as found by [`Effect::Settle`], a read or a scrub.
-    Missing(Vec<LogIndex>),
-    /// The saved snapshot up to this entry is damaged and must be replaced.
-    SnapshotDamaged(LogIndex),
-    /// Records that were handed over with [`Effect::Archive`] are durable: the store has these entries again.
-    Archived(Vec<LogIndex>),
-    /// Answers [`Effect::Weigh`]: the entries that are mostly dead, each with its dead bytes.
-    Sparse(Vec<(LogIndex, u64)>),
-    /// Ends a turn of the driver's loop: seals the batch and checks deadlines.
-    Turn,
-}
-
-/// An action that the engine requests. Each is safe to perform at once.
-#[derive(Clone, PartialEq, Debug)]
-pub enum Effect<R> {
-    /// Make this durable, after all earlier ones, and report it.
-    Persist(Persist),
-    /// Read entries from the store.
-    Fetch(Fetch),
-    /// Write this snapshot in the background, make it durable, and report it with
-    /// [`Input::SnapshotSaved`]. A [`Persist`] with a reset that names it waits for it.
-    SaveSnapshot(Box<Snapshot>),
-    /// Read a chunk of a saved snapshot.
-    ReadSnapshot(SnapshotRead),
-    /// Purge the log before `first`. Add the entries in `keep` to the archive, and remove those in `release`.
-    Purge {
-        /// The first entry of the log.
-        first: LogIndex,
-        /// Newly purged entries whose bodies are still needed, ascending.
-        keep: Vec<LogIndex>,
-        /// Archived entries that are no longer needed, ascending.
-        release: Vec<LogIndex>,
-    },
-    /// After recovery or a log reset: keep exactly these entries from before the log. Answer with [`Input::Missing`],
-    /// listing those that the store lacks and any that are missing from the log.
-    Settle {
-        /// The needed entries, ascending.
-        live: Vec<LogIndex>,
-    },
-    /// Make missing records, fetched from another member, durable beside the log, and report that with
-    /// [`Input::Archived`]. They are committed entries, and do not change the log.
-    Archive {
-        /// The records, by ascending index.
-        records: Vec<Record>,
-    },
-    /// Find the archived entries among these in which less than 1/`parts` of the bytes is live.
-    /// Answered with [`Input::Sparse`].
-    Weigh {
-        /// The entries in any order, each with its live bytes.
-        entries: Vec<(LogIndex, u32)>,
-        /// The divisor of the threshold; at least 2.
-        parts: u64,
-    },
-    /// Send this; it may be lost.
-    Send {
-        /// The receiving member.
-        to: NodeId,
-        /// The message to send.
-        message: Message,
-    },
-    /// Send a response to a client.
-    Respond {
-        /// The token that came with the request.
-        token: Token,
-        /// The outcome of the request.
-        response: Response<R>,
-    },
-    /// Report an event.
-    Event(Event),
-}
-
-/// Identifies a fetch.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
-pub struct FetchId(pub u64);
-
-/// A request to read entries from `first` on: at least one, if the store has it.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Fetch {
-    /// Returned in [`Input::Fetched`].
-    pub id: FetchId,
-    /// The first entry.
-    pub first: LogIndex,
-    /// The exclusive end of the range.
-    pub end: LogIndex,
-    /// Reading may stop after this many bytes.
-    pub bytes_max: usize,
-}
-
-/// A request to read a snapshot chunk.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct SnapshotRead {
-    /// Returned in [`Input::SnapshotRead`]; distinct from the ids of fetches.
-    pub id: FetchId,
-    /// The last entry in the snapshot.
-    pub index: LogIndex,
-    /// Byte offset in the snapshot's state.
-    pub offset: u64,
-    /// Bytes wanted.
-    pub len: usize,
-}
-
-/// A notification for operators and oracles.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Event {
-    /// The role, the term or the known leader changed.
-    Role {
-        /// The current role.
-        role: RoleName,
-        /// The current term.
-        term: Term,
-        /// The current leader, if known.
-        leader: Option<NodeId>,
-    },
-    /// An entry was applied.
-    Applied {
-        /// The entry's index.
-        index: LogIndex,
-        /// Its term.
-        term: Term,
-        /// Its stamp.
-        hlc: Hlc,
-    },
-    /// Entries were truncated because they conflict with those of a later leader.
-    Truncated {
-        /// The first truncated entry.
-        from: LogIndex,
-    },
-    /// The newest membership in the log changed, with immediate effect.
-    Membership {
-        /// The index of its entry; 0 for the founding membership.
-        index: LogIndex,
-        /// The membership now in effect.
-        membership: Box<Membership>,
-    },
-    /// This node was removed and goes idle. Its process may be stopped and its data deleted.
-    Removed {
-        /// The membership entry that excludes this node.
-        index: LogIndex,
-    },
-    /// The state was restored from the leader's snapshot.
-    Installed {
-        /// The last entry in the snapshot.
-        index: LogIndex,
-        /// That entry's term.
-        term: Term,
-        /// That entry's stamp.
-        hlc: Hlc,
-    },
-    /// The leader's snapshot is larger than [`SNAPSHOT_BYTES_MAX`](crate::limits::SNAPSHOT_BYTES_MAX), and
-    /// is refused: this member cannot catch up.
-    SnapshotTooLarge {
-        /// The last entry in the snapshot.
-        index: LogIndex,
-        /// The size of its state, in bytes.
-        bytes: u64,
-    },
-    /// A read or a scrub found a damaged record or snapshot. A record is fetched from another member; a snapshot is
-    /// replaced after the next applied entry.
-    Damaged {
-        /// The entry, or the last one in the snapshot.
-        index: LogIndex,
-        /// True for a snapshot, false for a record.
-        is_snapshot: bool,
-    },
-    /// Something other than a record or a snapshot is damaged. No data is missing now; see
-    /// [`Damage`](crate::storage::Damage) for the effect on the next start.
-    FileDamaged(Damaged),
-    /// All damaged or missing data is repaired, except what is lost.
-    Repaired {
-        /// The number of entries repaired since the previous such event.
-        entries: u64,
-    },
-    /// No member has a record that the state refers to. Requests for its bodies are answered as lost.
-    Lost {
-        /// The lost entry.
-        index: LogIndex,
-    },
-    /// The cluster starts or stops refusing commands that grow the store. It refuses them while too many disks are
-    /// nearly full.
-    Space {
-        /// Why they are refused; `None` if they are accepted again.
-        shortage: Option<Shortage>,
-    },
-    /// The disk failed, or an entry cannot be applied. Nothing more is done or answered; the process
-    /// must end. A failed fsync is never retried.
-    Fatal {
-        /// The cause, for the operator.
-        reason: String,
-    },
-}
 
 /// Raft, sessions and a state machine.
 #[derive(Debug)]
@@ -327,11 +98,11 @@ pub struct Engine<S: StateMachine> {
     accessing: AccessState,
     /// How long applying may stall before this member is unfit to lead. Also the timeout of other waits for peers, such
     /// as a transfer request's wait for the new leader.
-    transfer_patience: Micros,
+    patience: Micros,
     /// Bytes of entries that may still be applied in this turn.
     apply_budget_bytes: usize,
     proposals: Proposals,
-    reads: ReadQueue<S::Reply>,
+    reads: ReadQueue,
     bodies: Bodies<S::Reply>,
     fetches: Fetches,
     live: Referenced,
@@ -410,7 +181,7 @@ impl<S: StateMachine> Engine<S> {
             space: SpaceWatch::default(),
             agreeing: AgreementState::new(&config.limits),
             accessing: AccessState::default(),
-            transfer_patience: config.election_timeout + config.election_timeout,
+            patience: config.election_timeout + config.election_timeout,
             apply_budget_bytes: APPLY_BYTES_PER_TURN,
             proposals: Proposals::default(),
             reads: ReadQueue::default(),
@@ -449,7 +220,8 @@ impl<S: StateMachine> Engine<S> {
             Input::Client { token, request } => {
                 self.on_request(now, Who::Anybody, token, request, effects);
             }
-            Input::Forget { token } => self.reads.forget(token),
+            // A query still gets its response.
+            Input::Forget { token } => self.reads.remove_watch(token),
             Input::Persisted(io) => {
                 self.raft.on_persisted(io, now.monotonic, &mut self.outputs);
                 self.after_raft(now, effects);
@@ -466,55 +238,17 @@ impl<S: StateMachine> Engine<S> {
     }
 
     #[inline]
-    fn on_peer(
-        &mut self,
-        now: Now,
-        from: NodeId,
-        message: Message,
-        effects: &mut Vec<Effect<S::Reply>>,
-    ) {
+    fn on_peer(&mut self, now: Now, from: NodeId, message: Message, effects: &mut Effects<S>) {
         match message.body {
             Body::RecordsRequest { indices } => self.on_records_request(from, indices, effects),
             Body::Records { records, absent, applied } => {
-                self.on_records(now.monotonic, from, (records, &absent, applied), effects);
+                self.on_records(now.monotonic, from, records, &absent, applied, effects);
             }
-            Body::PreVoteRequest { .. }
-            | Body::PreVoteResponse { .. }
-            | Body::VoteRequest { .. }
-            | Body::VoteResponse { .. }
-            | Body::Append { .. }
-            | Body::AppendResponse { .. }
-            | Body::Snapshot { .. }
-            | Body::SnapshotResponse { .. }
-            | Body::TimeoutNow
-            | Body::ReadRequest { .. }
-            | Body::ReadResponse { .. }
-            | Body::Removed { .. }
-            | Body::OlderCopy { .. }
-            | Body::Vouched { .. } => {
+            // All but repair is Raft's, which matches every variant.
+            _ => {
                 self.raft.on_message(from, message, now.monotonic, &mut self.outputs);
                 self.after_raft(now, effects);
             }
-        }
-    }
-
-    /// Handles a request of a kind that was introduced after level 1.
-    ///
-    /// # Errors
-    /// The reason why the request is refused.
-    pub fn ask(&mut self, now: Now, token: Token, ask: &Ask) -> Result<(), AskError> {
-        if !self.raft.is_leader() {
-            let leader = self.raft.leader();
-            return Err(Rejection::NotLeader { leader }.into());
-        }
-        if let Some(to) = self.raft.transferring_to() {
-            return Err(Rejection::Transferring { to }.into());
-        }
-        self.check_room()?;
-        match ask {
-            Ask::Settings(change) => self.change_settings(now, token, change),
-            Ask::Move { node, address } => self.move_member(now, token, *node, address),
-            Ask::Access(change) => self.change_access(now, token, change),
         }
     }
 
@@ -547,7 +281,7 @@ impl<S: StateMachine> Engine<S> {
         Some(deadlines.into_iter().flatten().fold(raft, Micros::min))
     }
 
-    fn on_turn(&mut self, now: Now, effects: &mut Vec<Effect<S::Reply>>) {
+    fn on_turn(&mut self, now: Now, effects: &mut Effects<S>) {
         self.apply_budget_bytes = APPLY_BYTES_PER_TURN;
         self.turned_at = now.monotonic;
         self.reads.expire_watches(now.monotonic, effects);
@@ -583,102 +317,16 @@ impl<S: StateMachine> Engine<S> {
         if !self.fitness.is_due(now, is_incomplete) {
             return;
         }
-        let indices = (self.applied_index, self.raft.commit_index());
+        let (applied, commit) = (self.applied_index, self.raft.commit_index());
         let cluster = self.time.cluster_time(now).map(|time| time.claim);
-        let seen = (is_incomplete, cluster);
-        let handicap = self.fitness.watch(now, indices, self.transfer_patience, seen);
+        let handicap =
+            self.fitness.watch(now, applied, commit, self.patience, is_incomplete, cluster);
         let is_disk_full = self.is_disk_refusing();
         self.raft.set_handicap(Handicap { is_disk_full, ..handicap });
     }
 
-    fn on_request(
-        &mut self,
-        now: Now,
-        who: Who,
-        token: Token,
-        request: Request,
-        effects: &mut Vec<Effect<S::Reply>>,
-    ) {
-        let admitted = match &request {
-            Request::QueryHere(_) | Request::QueryStale(_) | Request::Backup(_) => {
-                self.check_room()
-            }
-            Request::Propose(_)
-            | Request::Query(_)
-            | Request::Change(_)
-            | Request::Transfer { .. }
-            | Request::Watch { .. } => self.admit(&request),
-        };
-        let outcome = match admitted {
-            Err(rejection) => Err(Response::Rejected(rejection)),
-            Ok(()) => match request {
-                Request::Propose(block) => self.propose(now, token, &block),
-                Request::Query(query) | Request::QueryHere(query) => {
-                    self.query(who, token, query);
-                    Ok(())
-                }
-                Request::QueryStale(query) => self.query_stale(token, &query, effects),
-                Request::Change(request) => self.change(now, token, &request, effects),
-                Request::Transfer { to } => self.transfer(now, token, to, effects),
-                Request::Watch { query, until } => self.watch(token, &query, until),
-                Request::Backup(request) => self.backup(now, token, request, effects),
-            },
-        };
-        if let Err(response) = outcome {
-            effects.push(Effect::Respond { token, response });
-        }
-        // Raft may have immediate outputs, such as failed reads.
-        if !self.outputs.is_empty() {
-            self.after_raft(now, effects);
-        }
-    }
-
-    /// Admission control for requests that only a leader serves.
-    fn admit(&self, request: &Request) -> Result<(), Rejection> {
-        if !self.raft.is_leader() {
-            return Err(Rejection::NotLeader { leader: self.raft.leader() });
-        }
-        match request {
-            // A new entry would delay the transfer: it must reach the target first.
-            Request::Propose(_) | Request::Change(_) => match self.raft.transferring_to() {
-                Some(to) => Err(Rejection::Transferring { to }),
-                None => self.check_room(),
-            },
-            Request::Query(_)
-            | Request::QueryHere(_)
-            | Request::QueryStale(_)
-            | Request::Watch { .. }
-            | Request::Backup(_)
-            | Request::Transfer { .. } => self.check_room(),
-        }
-    }
-
-    fn check_room(&self) -> Result<(), Rejection> {
-        let (used, max) = (self.waiting_requests(), self.limits.waiting_requests_max);
-        if used >= max {
-            let (used, max) = (used as u64, max as u64);
-            return Err(Rejection::Full { what: Bounded::WaitingRequests, used, max });
-        }
-        // Answers that wait for the disk count as well.
-        let used = self.reads.waiting_bytes() as u64 + self.bodies.waiting_bytes();
-        let max = self.limits.waiting_bytes_max as u64;
-        if used >= max {
-            return Err(Rejection::Full { what: Bounded::WaitingBytes, used, max });
-        }
-        Ok(())
-    }
-
-    fn waiting_requests(&self) -> usize {
-        self.proposals.waiting()
-            + self.reads.waiting()
-            + self.bodies.waiting()
-            + self.backups.waiting()
-            + self.changes.waiting()
-            + self.agreeing.waiting()
-    }
-
     /// Handles Raft's outputs, reports a role change, and applies committed entries.
-    fn after_raft(&mut self, now: Now, effects: &mut Vec<Effect<S::Reply>>) {
+    fn after_raft(&mut self, now: Now, effects: &mut Effects<S>) {
         if !self.outputs.is_empty() {
             let mut outputs = core::mem::take(&mut self.outputs);
             effects.reserve(outputs.len());
@@ -700,7 +348,7 @@ impl<S: StateMachine> Engine<S> {
         self.apply_committed(effects);
     }
 
-    fn on_output(&mut self, output: Output, effects: &mut Vec<Effect<S::Reply>>) {
+    fn on_output(&mut self, output: Output, effects: &mut Effects<S>) {
         match output {
             Output::Send { to, message } => effects.push(Effect::Send { to, message }),
             Output::Persist(persist) => effects.push(Effect::Persist(persist)),
@@ -712,12 +360,12 @@ impl<S: StateMachine> Engine<S> {
                 let leader = self.raft.leader();
                 for token in tokens {
                     self.reads.remove_query(token);
-                    let response = Response::Rejected(Rejection::NotLeader { leader });
-                    effects.push(Effect::Respond { token, response });
+                    effects.push(Effect::Respond { token, response: not_leader(leader) });
                 }
             }
             Output::ReadSnapshot { follower, index, offset, len } => {
-                self.read_snapshot(follower, (index, offset, len), effects);
+                let purpose = Purpose::Snapshot(follower, index, offset);
+                effects.push(self.fetches.chunk(purpose, index, offset, len));
             }
             Output::WantSnapshot { at_least } => self.snapshots.want(at_least),
             Output::Install(snapshot) => self.install(*snapshot, effects),
@@ -733,7 +381,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    fn report_role(&mut self, now: Now, effects: &mut Vec<Effect<S::Reply>>) {
+    fn report_role(&mut self, now: Now, effects: &mut Effects<S>) {
         let (role, term, leader) = (self.raft.role(), self.raft.term(), self.raft.leader());
         if self.told == (role, term, leader) {
             return;
@@ -792,6 +440,17 @@ impl<S: StateMachine> Engine<S> {
         let record = builder.seal(self.seed, self.group, index, self.raft.term(), stamp, kind);
         self.raft.append(record);
         index
+    }
+
+    fn append_with(
+        &mut self,
+        now: Now,
+        kind: EntryKind,
+        write: impl FnOnce(&mut Vec<u8>),
+    ) -> LogIndex {
+        let mut builder = RecordBuilder::default();
+        write(builder.payload_mut());
+        self.append(now, builder, kind)
     }
 }
 

@@ -3,7 +3,7 @@
 //! Owns the open batch and the tokens of blocks that are in the log and not yet applied.
 //! Next: `apply` answers them.
 
-use super::{Effect, Engine};
+use super::{Effects, Engine, Served, not_leader, respond_all};
 use crate::api::{Bounded, Rejection, Response, Token};
 use crate::block::{Block, BlockKind, LENGTH_BYTES};
 use crate::ids::{LogIndex, NodeId, UserId};
@@ -14,7 +14,6 @@ use crate::time::Now;
 use alloc::collections::VecDeque;
 use alloc::format;
 use alloc::string::ToString;
-use alloc::vec::Vec;
 
 #[derive(Debug, Default)]
 pub(super) struct Proposals {
@@ -70,12 +69,7 @@ impl Proposals {
 
 impl<S: StateMachine> Engine<S> {
     /// Adds a block to the batch.
-    pub(super) fn propose(
-        &mut self,
-        now: Now,
-        token: Token,
-        bytes: &[u8],
-    ) -> Result<(), Response<S::Reply>> {
+    pub(super) fn propose(&mut self, now: Now, token: Token, bytes: &[u8]) -> Served<S> {
         let max = self.limits.uncommitted_bytes_max as u64;
         let used = (self.proposals.uncommitted_bytes + self.proposals.batch.payload_len()) as u64;
         if used >= max {
@@ -100,7 +94,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Validates a block before it enters the log.
-    fn check_block(&self, now: Now, bytes: &[u8]) -> Result<(), Response<S::Reply>> {
+    fn check_block(&self, now: Now, bytes: &[u8]) -> Served<S> {
         let block = Block::parse(bytes).map_err(|error| {
             Response::Rejected(Rejection::Malformed { reason: error.to_string() })
         })?;
@@ -112,9 +106,6 @@ impl<S: StateMachine> Engine<S> {
             let reason =
                 format!("user {}, whose session this is to be, is not known", block.owner());
             return Err(Response::Rejected(Rejection::Malformed { reason }));
-        }
-        if block.kind != BlockKind::Commands {
-            return Ok(());
         }
         for (ordinal, (_, command)) in block.commands().enumerate() {
             if let Err(reply) = self.machine.validate(command) {
@@ -159,19 +150,10 @@ impl<S: StateMachine> Engine<S> {
 
     /// Leadership is gone: blocks in the log may or may not survive, the open batch does not.
     #[cold]
-    pub(super) fn abandon_proposals(
-        &mut self,
-        leader: Option<NodeId>,
-        effects: &mut Vec<Effect<S::Reply>>,
-    ) {
+    pub(super) fn abandon_proposals(&mut self, leader: Option<NodeId>, effects: &mut Effects<S>) {
         let mut abandoned = core::mem::take(&mut self.proposals);
         let in_log = abandoned.tokens.len() - abandoned.batch_blocks;
-        for token in abandoned.tokens.drain(..in_log) {
-            effects.push(Effect::Respond { token, response: Response::Unknown { leader } });
-        }
-        for token in abandoned.tokens {
-            let response = Response::Rejected(Rejection::NotLeader { leader });
-            effects.push(Effect::Respond { token, response });
-        }
+        respond_all(abandoned.tokens.drain(..in_log), &Response::Unknown { leader }, effects);
+        respond_all(abandoned.tokens, &not_leader(leader), effects);
     }
 }

@@ -6,9 +6,9 @@
 //!
 //! Next: `fetches` sends what answers refer to.
 
-use super::{Effect, Engine};
+use super::{Effect, Effects, Engine, Served, not_leader};
 use crate::access::Who;
-use crate::api::{Rejection, Request, Response, Token};
+use crate::api::{Request, Response, Token};
 use crate::ids::{LogIndex, NodeId};
 use crate::limits::WAKE_UP_TERM;
 use crate::state_machine::{StateMachine, Watched};
@@ -16,7 +16,6 @@ use crate::time::Micros;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;
-use core::marker::PhantomData;
 
 /// A client that waits for an item to become available.
 #[derive(Debug)]
@@ -39,8 +38,9 @@ struct Announced {
     wake: usize,
 }
 
-#[derive(Debug)]
-pub(super) struct ReadQueue<R> {
+/// The queries and watches that wait.
+#[derive(Debug, Default)]
+pub(super) struct ReadQueue {
     /// Unanswered queries with their callers. Also denied requests, until this member's state is confirmed to be
     /// current.
     queries: BTreeMap<Token, (Who, Request)>,
@@ -58,7 +58,6 @@ pub(super) struct ReadQueue<R> {
     looks: BTreeSet<(Micros, u64)>,
     /// Keys for which a watcher was woken since the last turn.
     woken: Vec<u64>,
-    replies: PhantomData<R>,
 }
 
 fn bytes_of(request: &Request) -> usize {
@@ -72,24 +71,7 @@ fn bytes_of(request: &Request) -> usize {
     }
 }
 
-impl<R> Default for ReadQueue<R> {
-    fn default() -> Self {
-        Self {
-            queries: BTreeMap::new(),
-            bytes: 0,
-            confirmed: VecDeque::new(),
-            watchers: BTreeMap::new(),
-            deadlines: BTreeSet::new(),
-            watches: BTreeMap::new(),
-            announced: BTreeMap::new(),
-            looks: BTreeSet::new(),
-            woken: Vec::new(),
-            replies: PhantomData,
-        }
-    }
-}
-
-impl<R> ReadQueue<R> {
+impl ReadQueue {
     pub(super) fn waiting(&self) -> usize {
         self.queries.len() + self.watches.len()
     }
@@ -97,11 +79,6 @@ impl<R> ReadQueue<R> {
     /// Bytes of queries and watches that wait.
     pub(super) fn waiting_bytes(&self) -> usize {
         self.bytes
-    }
-
-    fn add_query(&mut self, who: Who, token: Token, request: Request) {
-        self.bytes += bytes_of(&request);
-        self.queries.insert(token, (who, request));
     }
 
     pub(super) fn remove_query(&mut self, token: Token) -> Option<(Who, Request)> {
@@ -123,8 +100,8 @@ impl<R> ReadQueue<R> {
         self.watches.insert(token, watch);
     }
 
-    fn remove_watch(&mut self, token: Token) -> bool {
-        let Some(Watch { key, until, query }) = self.watches.remove(&token) else { return false };
+    pub(super) fn remove_watch(&mut self, token: Token) {
+        let Some(Watch { key, until, query }) = self.watches.remove(&token) else { return };
         self.bytes -= query.len();
         self.deadlines.remove(&(until, token));
         if let Some(tokens) = self.watchers.get_mut(&key) {
@@ -137,7 +114,6 @@ impl<R> ReadQueue<R> {
                 self.forget_announced(key);
             }
         }
-        true
     }
 
     /// The token and query of the oldest watcher of `key`.
@@ -147,7 +123,7 @@ impl<R> ReadQueue<R> {
     }
 
     /// Wakes the oldest watcher of `key`.
-    fn wake(&mut self, key: u64, effects: &mut Vec<Effect<R>>) {
+    fn wake<R>(&mut self, key: u64, effects: &mut Vec<Effect<R>>) {
         if let Some((token, _)) = self.longest_waiting(key) {
             self.remove_watch(token);
             effects.push(Effect::Respond { token, response: Response::Ready });
@@ -176,12 +152,7 @@ impl<R> ReadQueue<R> {
         Some((key, self.forget_announced(key)?))
     }
 
-    /// Drops the watch of a client that is gone. A query still gets its response.
-    pub(super) fn forget(&mut self, token: Token) {
-        self.remove_watch(token);
-    }
-
-    pub(super) fn expire_watches(&mut self, now: Micros, effects: &mut Vec<Effect<R>>) {
+    pub(super) fn expire_watches<R>(&mut self, now: Micros, effects: &mut Vec<Effect<R>>) {
         while let Some((until, token)) = self.deadlines.first().copied() {
             if until > now {
                 break;
@@ -191,7 +162,11 @@ impl<R> ReadQueue<R> {
         }
     }
 
-    pub(super) fn abandon_watches(&mut self, leader: Option<NodeId>, effects: &mut Vec<Effect<R>>) {
+    pub(super) fn abandon_watches<R>(
+        &mut self,
+        leader: Option<NodeId>,
+        effects: &mut Vec<Effect<R>>,
+    ) {
         self.watchers.clear();
         self.deadlines.clear();
         self.announced.clear();
@@ -199,15 +174,14 @@ impl<R> ReadQueue<R> {
         self.woken.clear();
         for (token, watch) in core::mem::take(&mut self.watches) {
             self.bytes -= watch.query.len();
-            let response = Response::Rejected(Rejection::NotLeader { leader });
-            effects.push(Effect::Respond { token, response });
+            effects.push(Effect::Respond { token, response: not_leader(leader) });
         }
     }
 }
 
 impl<S: StateMachine> Engine<S> {
     /// Answers the queries that are confirmed and whose entries are applied.
-    pub(super) fn answer_ready_queries(&mut self, effects: &mut Vec<Effect<S::Reply>>) {
+    pub(super) fn answer_ready_queries(&mut self, effects: &mut Effects<S>) {
         if !self.has_bodies() {
             return;
         }
@@ -221,29 +195,21 @@ impl<S: StateMachine> Engine<S> {
                 Request::Query(query) => self.check_query(who, query).map(|()| query),
                 doubted => Err(self.judge_again(who, doubted)),
             };
-            let query = match judged {
-                Ok(query) => query,
-                Err(response) => {
-                    effects.push(Effect::Respond { token, response });
-                    continue;
-                }
-            };
-            let mut reply = self.machine.query(query);
-            let mut wanted = Vec::new();
-            S::bodies(&reply, &mut wanted);
-            S::tell(&mut reply);
-            let response = Response::Answer { at: self.applied_index, reply, bodies: Vec::new() };
-            self.respond_with_bodies(token, response, wanted, effects);
+            let at = self.applied_index;
+            let answer = |reply| Response::Answer { at, reply, bodies: Vec::new() };
+            match judged {
+                Ok(query) => self.answer_query(token, query, answer, effects),
+                Err(response) => effects.push(Effect::Respond { token, response }),
+            }
         }
     }
 
     /// Fails confirmed reads when the leader is gone. This follower may be partitioned or removed, and never reach
     /// their read index.
-    pub(super) fn abandon_reads(&mut self, effects: &mut Vec<Effect<S::Reply>>) {
+    pub(super) fn abandon_reads(&mut self, effects: &mut Effects<S>) {
         for (_, token) in core::mem::take(&mut self.reads.confirmed) {
             if self.reads.remove_query(token).is_some() {
-                let response = Response::Rejected(Rejection::NotLeader { leader: None });
-                effects.push(Effect::Respond { token, response });
+                effects.push(Effect::Respond { token, response: not_leader(None) });
             }
         }
     }
@@ -254,16 +220,12 @@ impl<S: StateMachine> Engine<S> {
         self.applied_index <= self.raft.last_index()
     }
 
-    /// A linearizable query, on the leader or on a follower.
-    pub(super) fn query(&mut self, who: Who, token: Token, query: Bytes) {
+    /// Holds a linearizable query, or a denied request, until a read round confirms that this member's state
+    /// is current.
+    pub(super) fn await_read_round(&mut self, who: Who, token: Token, request: Request) {
         self.raft.read_here(token, &mut self.outputs);
-        self.reads.add_query(who, token, Request::Query(query));
-    }
-
-    /// Holds a denied request until a read round confirms that this member's state is current.
-    pub(super) fn confirm_denial(&mut self, who: Who, token: Token, request: Request) {
-        self.raft.read_here(token, &mut self.outputs);
-        self.reads.add_query(who, token, request);
+        self.reads.bytes += bytes_of(&request);
+        self.reads.queries.insert(token, (who, request));
     }
 
     /// Answers from the local state, however stale.
@@ -271,28 +233,33 @@ impl<S: StateMachine> Engine<S> {
         &mut self,
         token: Token,
         query: &[u8],
-        effects: &mut Vec<Effect<S::Reply>>,
-    ) -> Result<(), Response<S::Reply>> {
+        effects: &mut Effects<S>,
+    ) -> Served<S> {
         if !self.has_bodies() {
-            let leader = self.raft.leader();
-            return Err(Response::Rejected(Rejection::NotLeader { leader }));
+            return Err(not_leader(self.raft.leader()));
         }
+        let (at, log_time) = (self.applied_index, self.applied_stamp);
+        let stale = |reply| Response::Stale { at, log_time, reply, bodies: Vec::new() };
+        self.answer_query(token, query, stale, effects);
+        Ok(())
+    }
+
+    /// Runs a query, and responds once its bodies are read.
+    fn answer_query(
+        &mut self,
+        token: Token,
+        query: &[u8],
+        response: impl FnOnce(S::Reply) -> Response<S::Reply>,
+        effects: &mut Effects<S>,
+    ) {
         let mut reply = self.machine.query(query);
         let mut wanted = Vec::new();
         S::bodies(&reply, &mut wanted);
         S::tell(&mut reply);
-        let (at, log_time) = (self.applied_index, self.applied_stamp);
-        let response = Response::Stale { at, log_time, reply, bodies: Vec::new() };
-        self.respond_with_bodies(token, response, wanted, effects);
-        Ok(())
+        self.respond_with_bodies(token, response(reply), wanted, effects);
     }
 
-    pub(super) fn watch(
-        &mut self,
-        token: Token,
-        query: &[u8],
-        until: Micros,
-    ) -> Result<(), Response<S::Reply>> {
+    pub(super) fn watch(&mut self, token: Token, query: &[u8], until: Micros) -> Served<S> {
         match self.machine.watch(query) {
             Watched::Ready | Watched::Invalid => Err(Response::Ready),
             Watched::Wait(key) => {
@@ -305,7 +272,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Wakes one watcher for each item that became available, oldest first.
-    pub(super) fn wake_watchers(&mut self, effects: &mut Vec<Effect<S::Reply>>) {
+    pub(super) fn wake_watchers(&mut self, effects: &mut Effects<S>) {
         let mut woken = core::mem::take(&mut self.reads.woken);
         let known = woken.len();
         self.machine.take_woken(&mut woken);
@@ -317,7 +284,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Checks whether items were taken within `WAKE_UP_TERM` of a wake-up, and wakes more watchers if not.
-    pub(super) fn check_wake_ups(&mut self, now: Micros, effects: &mut Vec<Effect<S::Reply>>) {
+    pub(super) fn check_wake_ups(&mut self, now: Micros, effects: &mut Effects<S>) {
         while let Some((key, announced)) = self.reads.take_due_look(now) {
             let Some(first) = self.still_ready(key) else { continue };
             let is_fetched = first.is_some() && first != announced.first;

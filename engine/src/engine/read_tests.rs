@@ -1,13 +1,13 @@
-//! Tests of which watchers a message wakes, on a single-member engine with simulated clients.
+//! Tests of which waiting requests are answered, watches above all, on a single-member engine with simulated clients.
 
 use super::{Effect, Engine};
 use crate::api::{Rejection, Request, Response, Token, TransferError};
 use crate::block::BlockBuilder;
 use crate::engine::{Config, Input};
-use crate::hlc::Hlc;
-use crate::ids::{ClusterId, GroupId, MessageId, NodeId, Sequence, SessionId};
+use crate::ids::{ClusterId, GroupId, NodeId, Sequence, SessionId};
 use crate::limits::{self, Limits, WAKE_UP_TERM};
-use crate::queue::{Command, Message, Query, Queues, ReceiveMode, Reply};
+use crate::queue::tests::message;
+use crate::queue::{Command, Query, Queues, ReceiveMode, Reply};
 use crate::raft::{Membership, Recovered};
 use crate::time::{Micros, Now};
 use alloc::vec;
@@ -47,6 +47,14 @@ impl Alone {
         alone.ask(0, Request::Propose(BlockBuilder::open_session().into()));
         let Some(Response::SessionOpened(session)) = alone.answers.pop() else { panic!() };
         alone.session = session;
+        alone
+    }
+
+    /// One message was sent while the clients 1 to `watchers` were waiting.
+    fn with_message_for(watchers: u64) -> Self {
+        let mut alone = Self::new();
+        (1..=watchers).for_each(|token| alone.watch(token));
+        alone.send();
         alone
     }
 
@@ -95,15 +103,7 @@ impl Alone {
     }
 
     fn send(&mut self) {
-        let message = Message {
-            id: MessageId(u128::from(self.sent).to_le_bytes()),
-            from: "test".into(),
-            to: "q".into(),
-            sent_at: Hlc(0),
-            headers: Vec::new(),
-            body: Vec::new(),
-        };
-        self.command(&Command::Send { messages: vec![message] });
+        self.command(&Command::Send { messages: vec![message(self.sent)] });
     }
 
     fn take(&mut self) {
@@ -113,9 +113,7 @@ impl Alone {
 
 #[test]
 fn whoever_hangs_keeps_no_message_from_the_next_in_line() {
-    let mut alone = Alone::new();
-    (1..=3).for_each(|token| alone.watch(token));
-    alone.send();
+    let mut alone = Alone::with_message_for(3);
     assert_eq!(alone.woken, [1]);
     alone.wait(Micros(WAKE_UP_TERM.0 - 1));
     assert_eq!(alone.woken, [1], "the first watcher still has time");
@@ -127,18 +125,14 @@ fn whoever_hangs_keeps_no_message_from_the_next_in_line() {
 
 #[test]
 fn a_hundred_that_are_gone_hold_a_message_up_for_seconds_at_most() {
-    let mut alone = Alone::new();
-    (1..=101).for_each(|token| alone.watch(token));
-    alone.send();
+    let mut alone = Alone::with_message_for(101);
     (0..7).for_each(|_| alone.wait(WAKE_UP_TERM));
     assert_eq!(alone.woken, (1..=101).collect::<Vec<_>>());
 }
 
 #[test]
 fn a_message_that_is_fetched_wakes_nobody_else() {
-    let mut alone = Alone::new();
-    (1..=3).for_each(|token| alone.watch(token));
-    alone.send();
+    let mut alone = Alone::with_message_for(3);
     alone.take();
     (0..5).for_each(|_| alone.wait(WAKE_UP_TERM));
     assert_eq!(alone.woken, [1]);
@@ -147,9 +141,7 @@ fn a_message_that_is_fetched_wakes_nobody_else() {
 
 #[test]
 fn a_queue_that_is_never_empty_wakes_one_for_each_message_while_they_are_fetched() {
-    let mut alone = Alone::new();
-    (1..=100).for_each(|token| alone.watch(token));
-    alone.send();
+    let mut alone = Alone::with_message_for(100);
     for _ in 0..50 {
         alone.wait(Micros(WAKE_UP_TERM.0 / 4));
         alone.send();
@@ -160,9 +152,7 @@ fn a_queue_that_is_never_empty_wakes_one_for_each_message_while_they_are_fetched
 
 #[test]
 fn those_who_are_gone_are_not_woken_and_their_bytes_are_free() {
-    let mut alone = Alone::new();
-    (1..=3).for_each(|token| alone.watch(token));
-    alone.send();
+    let mut alone = Alone::with_message_for(3);
     alone.step(Input::Forget { token: Token(2) });
     alone.wait(WAKE_UP_TERM);
     assert_eq!(alone.woken, [1, 3]);

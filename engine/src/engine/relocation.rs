@@ -23,16 +23,17 @@
 //!
 //! Little-endian. Next: `referenced` for when an entry is released, `storage::clean` for how its space is reclaimed.
 
-use super::fetches::body_of;
-use super::{Effect, Engine};
+use super::apply::Unappliable;
+use super::fetches::{Purpose, body_of};
+use super::{Effect, Effects, Engine};
 use crate::block;
 use crate::encoding::reader::Reader;
 use crate::ids::{LogIndex, Position};
+use crate::limits::RECORD_PAYLOAD_BYTES_MAX;
 use crate::record::{EntryKind, Record, RecordBuilder};
 use crate::state_machine::{BodyRef, CommandContext, StateMachine};
 use crate::time::{Micros, Now};
 use alloc::collections::{BTreeSet, VecDeque};
-use alloc::format;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -170,7 +171,7 @@ fn bodies_in<S: StateMachine>(record: &Record) -> Vec<BodyRef> {
 
 impl<S: StateMachine> Engine<S> {
     /// Continues the pass on a leader; aborts it on any other member.
-    pub(super) fn relocate(&mut self, now: Now, effects: &mut Vec<Effect<S::Reply>>) {
+    pub(super) fn relocate(&mut self, now: Now, effects: &mut Effects<S>) {
         if self.relocation.stage == Stage::Resting {
             return;
         }
@@ -186,7 +187,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    fn weigh(&mut self, at: usize, effects: &mut Vec<Effect<S::Reply>>) {
+    fn weigh(&mut self, at: usize, effects: &mut Effects<S>) {
         let mut entries = Vec::new();
         if !self.machine.weigh_entries(at, &mut entries) {
             return self.relocation.end_weighing(self.limits.slack_bytes / 8);
@@ -223,14 +224,15 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Reads the next sparse entry, or appends the bodies collected so far.
-    fn move_bodies(&mut self, now: Now, effects: &mut Vec<Effect<S::Reply>>) {
+    fn move_bodies(&mut self, now: Now, effects: &mut Effects<S>) {
         let relocation = &mut self.relocation;
         let has_room = relocation.bodies_bytes < ENTRY_BYTES_TARGET && relocation.budget_bytes > 0;
         let next = if has_room { relocation.sparse.pop_first() } else { None };
         if let Some(index) = next {
             let Some(record) = self.in_memory(index).cloned() else {
                 self.relocation.is_reading = true;
-                return self.fetch_to_relocate(index, effects);
+                let (run, bytes_max) = (index..index.next(), RECORD_PAYLOAD_BYTES_MAX);
+                return effects.push(self.fetches.entries(Purpose::Relocation, run, bytes_max));
             };
             return self.collect_bodies(&record);
         }
@@ -263,23 +265,14 @@ impl<S: StateMachine> Engine<S> {
 
     /// An entry of moved bodies is committed.
     #[cold]
-    pub(super) fn apply_relocation(
-        &mut self,
-        record: &Record,
-        effects: &mut Vec<Effect<S::Reply>>,
-    ) {
+    pub(super) fn apply_relocation(&mut self, record: &Record) -> Result<(), Unappliable> {
         let index = record.index();
-        let Some(moved) = moved(record.payload()) else {
-            // Skipping the entry would make the members diverge.
-            let reason = format!(
-                "entry {index} cannot be applied: it moves bodies in an unknown way; upgrade this node"
-            );
-            return self.fail(reason, effects);
-        };
+        let moved = moved(record.payload()).ok_or("it moves bodies in an unknown way")?;
         for Moved { from, offset, body } in moved {
             let (term, log_time) = (record.term(), record.hlc());
             self.machine.relocate(from, CommandContext { term, index, log_time, offset }, body);
         }
+        Ok(())
     }
 
     /// When the pass needs its next turn.

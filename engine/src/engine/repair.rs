@@ -13,7 +13,7 @@
 
 use super::index_set::IndexSet;
 use super::repair_count::RepairCount;
-use super::{Effect, Engine, Event};
+use super::{Effect, Effects, Engine, Event};
 use crate::ids::{LogIndex, NodeId, Term};
 use crate::limits;
 use crate::raft::{Body, Message, Recovered};
@@ -22,6 +22,7 @@ use crate::state_machine::StateMachine;
 use crate::time::Micros;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
+use core::ops::Range;
 
 /// The back-off after requests that made no progress.
 const PAUSE: Micros = Micros::from_millis(200);
@@ -149,7 +150,7 @@ impl Repair {
 
 impl<S: StateMachine> Engine<S> {
     /// Tells the store which archived entries are needed, once it knows the current log.
-    pub(super) fn settle(&mut self, effects: &mut Vec<Effect<S::Reply>>) {
+    pub(super) fn settle(&mut self, effects: &mut Effects<S>) {
         let base = self.raft.base().index;
         // The log can be reset without a restore, when a snapshot only bridges the gap between log and state.
         let has_jumped = base != self.live.base() && !self.is_purge_due();
@@ -173,11 +174,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// The repaired records of these entries are durable.
-    pub(super) fn on_archived(
-        &mut self,
-        indices: &[LogIndex],
-        effects: &mut Vec<Effect<S::Reply>>,
-    ) {
+    pub(super) fn on_archived(&mut self, indices: &[LogIndex], effects: &mut Effects<S>) {
         for index in indices {
             if let Some(bytes) = self.repair.archiving.remove(index) {
                 self.repair.archiving_bytes -= bytes;
@@ -191,11 +188,11 @@ impl<S: StateMachine> Engine<S> {
     /// After a purge: stops searching for entries that were released, or purged and not kept.
     pub(super) fn give_up_missing(
         &mut self,
-        passed: (LogIndex, LogIndex),
+        purged: Range<LogIndex>,
         kept: &[LogIndex],
         released: &[LogIndex],
     ) {
-        let (from, first) = passed;
+        let Range { start: from, end: first } = purged;
         released.iter().for_each(|index| self.repair.forget(*index));
         let passed = self.repair.missing.iter_from(from).take_while(|index| *index < first);
         let unneeded = passed.filter(|index| kept.binary_search(index).is_err());
@@ -213,7 +210,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Requests missing entries, unless a request is in flight.
-    pub(super) fn pull(&mut self, now: Micros, effects: &mut Vec<Effect<S::Reply>>) {
+    pub(super) fn pull(&mut self, now: Micros, effects: &mut Effects<S>) {
         if self.repair.missing.is_empty() {
             return;
         }
@@ -242,7 +239,7 @@ impl<S: StateMachine> Engine<S> {
                     self.repair.absent.clear();
                 }
                 self.repair.turn = turn;
-                let until = now + self.transfer_patience;
+                let until = now + self.patience;
                 self.repair.asked = Some(Asked { to, until });
                 let body = Body::RecordsRequest { indices };
                 let message = Message { term: self.raft.term(), body };
@@ -254,7 +251,7 @@ impl<S: StateMachine> Engine<S> {
 
     /// Forgets missing entries that the state no longer refers to; other members may have released them too. A read
     /// that still waits for one saw an earlier state, and must be retried.
-    fn forget_unreferenced(&mut self, effects: &mut Vec<Effect<S::Reply>>) {
+    fn forget_unreferenced(&mut self, effects: &mut Effects<S>) {
         self.note_body_changes();
         let base = self.live.base();
         let before_log = self.repair.missing.iter_from(LogIndex::ZERO);
@@ -273,7 +270,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Ends a round in which no member had the remaining entries. Those that the state refers to are lost.
-    fn conclude(&mut self, now: Micros, sources: &[NodeId], effects: &mut Vec<Effect<S::Reply>>) {
+    fn conclude(&mut self, now: Micros, sources: &[NodeId], effects: &mut Effects<S>) {
         self.forget_unreferenced(effects);
         let is_everybodys = |absence: &Absence| sources.iter().all(|n| absence.nodes.contains(n));
         let alone = Absence::default();
@@ -328,8 +325,10 @@ impl<S: StateMachine> Engine<S> {
         &mut self,
         now: Micros,
         from: NodeId,
-        (records, absent, applied): (Vec<Record>, &[LogIndex], LogIndex),
-        effects: &mut Vec<Effect<S::Reply>>,
+        records: Vec<Record>,
+        absent: &[LogIndex],
+        applied: LogIndex,
+        effects: &mut Effects<S>,
     ) {
         let is_answer = self.repair.asked.take_if(|asked| asked.to == from).is_some();
         let mut is_news = false;

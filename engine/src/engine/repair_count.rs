@@ -4,7 +4,7 @@
 //! members could notice from an older copy of the directory, which is not repaired. Never repairs: `repair` fetches
 //! records, Raft replicates the log's end again, `snapshots` replaces a damaged snapshot. Next: `repair`.
 
-use super::{Effect, Engine, Event};
+use super::{Effect, Effects, Engine, Event};
 use crate::damage::Damaged;
 use crate::file_name::FileName;
 use crate::ids::{LogIndex, NodeId};
@@ -12,7 +12,6 @@ use crate::raft::{LogPosition, Recovered};
 use crate::state_machine::StateMachine;
 use alloc::format;
 use alloc::string::String;
-use alloc::vec::Vec;
 
 /// Repairs since the engine started.
 #[derive(Debug, Default)]
@@ -69,11 +68,7 @@ impl<S: StateMachine> Engine<S> {
     /// The log lacks an entry that this node once acknowledged. If recovery cut off the log's end, that end was damaged
     /// rather than torn, and the other members have the missing entries.
     #[cold]
-    pub(super) fn on_forgotten(
-        &mut self,
-        acknowledged: LogPosition,
-        effects: &mut Vec<Effect<S::Reply>>,
-    ) {
+    pub(super) fn on_forgotten(&mut self, acknowledged: LogPosition, effects: &mut Effects<S>) {
         let (node, last_index) = (self.raft.node(), self.raft.last_index());
         if !self.repair.count.was_cut {
             return self.fail(older_copy(node, last_index, acknowledged), effects);
@@ -86,7 +81,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Emits `Repaired` once a pending repair is complete.
-    pub(super) fn report_repaired(&mut self, effects: &mut Vec<Effect<S::Reply>>) {
+    pub(super) fn report_repaired(&mut self, effects: &mut Effects<S>) {
         if !self.repair.count.is_awaited || !self.repair.is_done() || self.raft.is_healing() {
             return;
         }

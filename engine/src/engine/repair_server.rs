@@ -3,7 +3,8 @@
 //! Owns the reads for them, one request per member at a time. A further request is dropped, and the member retries.
 //! Next: `repair` for the other side.
 
-use super::{Effect, Engine};
+use super::fetches::{Purpose, take_run};
+use super::{Effect, Effects, Engine};
 use crate::ids::{LogIndex, NodeId};
 use crate::limits;
 use crate::raft::{Body, Message};
@@ -18,7 +19,7 @@ pub(super) struct RepairServer {
     under_way: BTreeMap<NodeId, Serving>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Serving {
     indices: Vec<LogIndex>,
     /// How many of `indices` are handled.
@@ -39,14 +40,6 @@ impl Serving {
         self.absent.push(index);
         self.done += 1;
     }
-
-    /// The next run of consecutive requested entries, as a half-open range.
-    fn next_run(&self) -> (LogIndex, LogIndex) {
-        let rest = &self.indices[self.done..];
-        let first = rest[0];
-        let len = rest.iter().zip(first.0..).take_while(|(index, at)| index.0 == *at).count();
-        (first, LogIndex(first.0 + len as u64))
-    }
 }
 
 impl<S: StateMachine> Engine<S> {
@@ -55,22 +48,16 @@ impl<S: StateMachine> Engine<S> {
         &mut self,
         from: NodeId,
         indices: Vec<LogIndex>,
-        effects: &mut Vec<Effect<S::Reply>>,
+        effects: &mut Effects<S>,
     ) {
         if self.serving.under_way.contains_key(&from) {
             return;
         }
-        let (done, records, bytes, absent) = (0, Vec::new(), 0, Vec::new());
-        self.continue_serving(from, Serving { indices, done, records, bytes, absent }, effects);
+        self.continue_serving(from, Serving { indices, ..Serving::default() }, effects);
     }
 
     /// Collects cached records, then starts the next disk read or sends the answer.
-    fn continue_serving(
-        &mut self,
-        to: NodeId,
-        mut serving: Serving,
-        effects: &mut Vec<Effect<S::Reply>>,
-    ) {
+    fn continue_serving(&mut self, to: NodeId, mut serving: Serving, effects: &mut Effects<S>) {
         while let Some(index) = serving.indices.get(serving.done).copied() {
             // Stop when the message is full, or at an entry not known to be committed, which may still be replaced.
             let is_full = serving.bytes >= limits::APPEND_BYTES_TARGET;
@@ -82,10 +69,11 @@ impl<S: StateMachine> Engine<S> {
             } else if let Some(record) = self.in_memory(index) {
                 serving.take(record.clone());
             } else {
-                let (first, end) = serving.next_run();
+                let mut rest = serving.indices[serving.done..].iter().peekable();
+                let run = take_run(&mut rest).expect("`index` is left");
                 let bytes_max = limits::APPEND_BYTES_TARGET - serving.bytes;
                 self.serving.under_way.insert(to, serving);
-                return self.fetch_for_member(to, (first, end, bytes_max), effects);
+                return effects.push(self.fetches.entries(Purpose::Member(to), run, bytes_max));
             }
         }
         self.answer_member(to, serving, effects);
@@ -96,7 +84,7 @@ impl<S: StateMachine> Engine<S> {
         &mut self,
         to: NodeId,
         records: Vec<Record>,
-        effects: &mut Vec<Effect<S::Reply>>,
+        effects: &mut Effects<S>,
     ) {
         let Some(mut serving) = self.serving.under_way.remove(&to) else { return };
         let done = serving.done;
@@ -118,12 +106,8 @@ impl<S: StateMachine> Engine<S> {
         self.continue_serving(to, serving, effects);
     }
 
-    fn answer_member(
-        &self,
-        to: NodeId,
-        Serving { records, absent, .. }: Serving,
-        effects: &mut Vec<Effect<S::Reply>>,
-    ) {
+    fn answer_member(&self, to: NodeId, serving: Serving, effects: &mut Effects<S>) {
+        let Serving { records, absent, .. } = serving;
         let body = Body::Records { records, absent, applied: self.applied_index };
         effects.push(Effect::Send { to, message: Message { term: self.raft.term(), body } });
     }

@@ -6,7 +6,7 @@
 //! Next: `snapshot_state` for the layout, `raft::snapshot` for the metadata, `storage` for the file.
 
 use super::referenced::ArchiveChanges;
-use super::{Effect, Engine, Event};
+use super::{Effect, Effects, Engine, Event};
 use crate::agreement::Agreement;
 use crate::encoding;
 use crate::hlc::Hlc;
@@ -101,7 +101,7 @@ impl Snapshots {
 
 impl<S: StateMachine> Engine<S> {
     /// Takes a snapshot if one is due, and purges the entries that the last one made obsolete.
-    pub(super) fn keep_snapshots(&mut self, effects: &mut Vec<Effect<S::Reply>>) {
+    pub(super) fn keep_snapshots(&mut self, effects: &mut Effects<S>) {
         let newest = self.raft.snapshot().map_or(LogIndex::ZERO, |meta| meta.last.index);
         let is_new = self.applied_index > newest;
         // Applied entries that are not durable here would be missing from the log after a crash.
@@ -119,7 +119,7 @@ impl<S: StateMachine> Engine<S> {
         if let Some(first) = self.snapshots.purge.take_if(|_| !is_pinned) {
             let before = self.live.base().next();
             let ArchiveChanges { keep, release } = self.pass_live(first);
-            self.give_up_missing((before, first), &keep, &release);
+            self.give_up_missing(before..first, &keep, &release);
             effects.push(Effect::Purge { first, keep, release });
             if self.raft.is_leader() {
                 self.relocation.begin(2 * self.snapshots.interval_bytes(&self.limits));
@@ -144,7 +144,7 @@ impl<S: StateMachine> Engine<S> {
         self.sessions.begin_snapshot(S::write_reply);
         self.snapshots.applied_bytes = 0;
         self.snapshots.wanted = None;
-        let shortage = encoding::encode(self.shortage());
+        let shortage = encoding::encode(&self.space.shortage);
         let mut checksum = Box::new(Xxh3::new());
         checksum.update(&shortage);
         // A snapshot is usually a little larger than the last one, and growing the buffer would briefly double its
@@ -155,14 +155,14 @@ impl<S: StateMachine> Engine<S> {
         bytes.extend_from_slice(&shortage);
         let verified_since = self.verified_senders().since;
         let agreed =
-            encode_agreed(self.agreement(), self.stamp_bounds(), self.access(), verified_since);
+            encode_agreed(self.agreement(), &self.stamping.bounds, self.access(), verified_since);
         let (last, stamp) = (self.applied_index, self.applied_stamp);
         self.snapshots.writing =
             Some(Writing { last, stamp, bytes, agreed, sessions_start: None, checksum });
     }
 
     /// Writes the next slice; after the last the snapshot goes to the disk.
-    fn write_snapshot(&mut self, effects: &mut Vec<Effect<S::Reply>>) {
+    fn write_snapshot(&mut self, effects: &mut Effects<S>) {
         let Some(writing) = &mut self.snapshots.writing else { return };
         let slice_bytes = SLICE_BYTES_MAX.min(self.limits.snapshot_chunk_bytes_max);
         let start = writing.bytes.len();
@@ -203,14 +203,11 @@ impl<S: StateMachine> Engine<S> {
 
     /// Saves the leader's complete snapshot, and restores the state from it.
     #[cold]
-    pub(super) fn install(&mut self, snapshot: Snapshot, effects: &mut Vec<Effect<S::Reply>>) {
-        let SnapshotMeta { last, stamp, bytes, .. } = snapshot.meta;
+    pub(super) fn install(&mut self, snapshot: Snapshot, effects: &mut Effects<S>) {
+        let SnapshotMeta { last, stamp, .. } = snapshot.meta;
         effects.push(Effect::SaveSnapshot(Box::new(snapshot.clone())));
-        self.snapshots.writing = None;
-        self.snapshots.saving = None;
-        self.snapshots.purge = None;
-        self.snapshots.applied_bytes = 0;
-        self.snapshots.newest_bytes = bytes;
+        let wanted = self.snapshots.wanted;
+        self.snapshots = Snapshots { wanted, ..Snapshots::recovered(Some(&snapshot)) };
         self.abandon_bodies(effects);
         self.abandon_backup(effects);
         self.repair.begin_anew();
@@ -237,11 +234,12 @@ impl<S: StateMachine> Engine<S> {
         // The machine goes first: it distinguishes a newer version from damage, and the replies share its version.
         self.machine.restore_telling(machine, tell)?;
         let agreement = agreement.unwrap_or_else(|| Agreement::of_release(&self.limits));
-        let limits = self.limits_of(&agreement.settings);
+        let mut limits = self.limits.clone();
+        agreement.settings.apply(&mut limits);
         self.sessions = Sessions::restore(&limits, sessions, S::read_reply)?;
         self.take_agreement(index, agreement);
-        self.restore_shortage(shortage);
-        self.restore_stamp_bounds(stamp_bounds);
+        self.space.shortage = shortage;
+        self.stamping.bounds = stamp_bounds;
         self.restore_access(parts.access, parts.verified_since);
         tell(bytes.len());
         Ok(())

@@ -11,17 +11,16 @@
 //! Never looks at a disk. Next: `replica::space` for where the numbers come from, `raft::space` for the
 //! quorum.
 
-use super::{Effect, Engine, Event};
-use crate::agreement::Agreement;
+use super::apply::Unappliable;
+use super::{Engine, Event};
 use crate::api::{Rejection, Room, Shortage};
 use crate::block::Block;
 use crate::encoding;
 use crate::ids::{LogIndex, Sequence};
-use crate::record::{EntryKind, RecordBuilder};
+use crate::record::EntryKind;
 use crate::state_machine::StateMachine;
 use crate::time::{Micros, Now};
 use alloc::format;
-use alloc::vec::Vec;
 
 /// First byte of the payload of an entry of [`EntryKind::Space`]; the rest is an `Option<Shortage>`.
 const PAYLOAD_VERSION: u8 = 1;
@@ -42,7 +41,7 @@ pub(super) struct SpaceWatch {
     own: Option<Space>,
     is_short: bool,
     /// The replicated shortage, as of the last applied entry.
-    shortage: Option<Shortage>,
+    pub(super) shortage: Option<Shortage>,
     /// On a leader: whether the quorum is short, and when that last changed.
     opinion: Option<(bool, Micros)>,
     /// On a leader: the last shortage entry that it appended.
@@ -112,8 +111,7 @@ impl<S: StateMachine> Engine<S> {
 
     /// On a leader: logs the start or the end of a shortage.
     pub(super) fn append_space(&mut self, now: Now) {
-        let Some(is_short) = self.space.settled_opinion(self.transfer_patience, now.monotonic)
-        else {
+        let Some(is_short) = self.space.settled_opinion(self.patience, now.monotonic) else {
             return;
         };
         let is_under_way = self.space.appended.is_some_and(|index| index > self.applied_index);
@@ -122,62 +120,24 @@ impl<S: StateMachine> Engine<S> {
             return;
         }
         let shortage = is_short.then(|| self.raft.shortage(now.monotonic));
-        let mut builder = RecordBuilder::default();
-        builder.payload_mut().push(PAYLOAD_VERSION);
-        encoding::encode_into(&shortage, builder.payload_mut());
-        self.space.appended = Some(self.append(now, builder, EntryKind::Space));
+        let write = |out: &mut _| encoding::encode_into(&(PAYLOAD_VERSION, shortage), out);
+        self.space.appended = Some(self.append_with(now, EntryKind::Space, write));
     }
 
-    /// Applies an entry of kind `Space`: a stamp bound, a change to the users, an agreement or a shortage.
-    #[cold]
-    pub(super) fn apply_space(
-        &mut self,
-        index: LogIndex,
-        payload: &[u8],
-        effects: &mut Vec<Effect<S::Reply>>,
-    ) {
-        if self.apply_stamp_bound(index, payload, effects)
-            || self.apply_access(index, payload, effects)
-        {
-            return;
-        }
-        match Agreement::read(EntryKind::Space, payload) {
-            Ok(None) => {}
-            Ok(Some(agreed)) => return self.apply_agreement(index, agreed, effects),
-            Err(error) => return self.fail_to_apply(index, &format!("{error}"), effects),
-        }
-        let shortage = match payload.split_first() {
-            Some((&PAYLOAD_VERSION, rest)) => {
-                encoding::decode::<Option<Shortage>>("a shortage", rest)
-                    .map_err(|it| format!("{it}"))
-            }
-            Some((version, _)) => Err(format!("version {version} of an entry about space")),
-            None => Err("an entry about space without a version".into()),
+    /// An entry with the start or the end of a shortage is committed.
+    pub(super) fn apply_shortage(&mut self, payload: &[u8]) -> Result<Event, Unappliable> {
+        self.space.shortage = match payload {
+            [PAYLOAD_VERSION, rest @ ..] => encoding::decode("a shortage", rest)?,
+            [other, ..] => return Err(format!("version {other} of an entry about space").into()),
+            [] => return Err("an entry about space without a version".into()),
         };
-        match shortage {
-            Ok(shortage) => {
-                self.space.shortage.clone_from(&shortage);
-                effects.push(Effect::Event(Event::Space { shortage }));
-            }
-            Err(error) => self.fail_to_apply(index, &error, effects),
-        }
-    }
-
-    /// Stops the engine: skipping the entry would make the members diverge.
-    pub(super) fn fail_to_apply(
-        &mut self,
-        index: LogIndex,
-        error: &str,
-        effects: &mut Vec<Effect<S::Reply>>,
-    ) {
-        let reason = format!("entry {index} cannot be applied: {error}; upgrade this node");
-        self.fail(reason, effects);
+        Ok(Event::Space { shortage: self.space.shortage.clone() })
     }
 
     /// Refuses a block that would grow the store during a shortage. Retries of applied commands pass: they grow
     /// nothing, and the client needs their outcome.
     pub(super) fn check_space(&self, now: Now, block: &Block<'_>) -> Result<(), Rejection> {
-        let opinion = self.space.settled_opinion(self.transfer_patience, now.monotonic);
+        let opinion = self.space.settled_opinion(self.patience, now.monotonic);
         // Full disks cannot store the shortage entry either, so the leader's own view is enough.
         if self.space.shortage.is_none() && opinion != Some(true) {
             return Ok(());
@@ -203,16 +163,6 @@ impl<S: StateMachine> Engine<S> {
             is_short: self.space.is_short,
             shortage: self.space.shortage.clone(),
         }
-    }
-
-    /// The replicated shortage, for a snapshot.
-    pub(super) fn shortage(&self) -> &Option<Shortage> {
-        &self.space.shortage
-    }
-
-    /// Restores the replicated shortage from a snapshot.
-    pub(super) fn restore_shortage(&mut self, shortage: Option<Shortage>) {
-        self.space.shortage = shortage;
     }
 }
 

@@ -3,17 +3,16 @@
 //! Owns those bounds and, on a leader, the last one that it logged. Next: `timekeeping` for cluster time, `hlc` for the
 //! stamps.
 
-use super::{Effect, Engine};
+use super::Engine;
 use crate::agreement::LEVEL_TIME;
 use crate::hlc::{Guide, Hlc};
-use crate::ids::{LogIndex, NodeId};
-use crate::record::{EntryKind, RecordBuilder};
+use crate::ids::NodeId;
+use crate::record::EntryKind;
 use crate::state_machine::StateMachine;
 use crate::time::{Micros, Now};
 use crate::timekeeping::{
     ClusterTime, Report, StampBound, StampBounds, TimeEffect, TimeMessage, TimeStatus,
 };
-use alloc::format;
 use alloc::vec::Vec;
 
 /// A narrower bound is logged once it has been sufficient for this long.
@@ -23,7 +22,7 @@ const NARROWER_AFTER: Micros = Micros::from_secs(60);
 #[derive(Debug, Default)]
 pub(super) struct Stamping {
     /// As of the last applied entry.
-    bounds: StampBounds,
+    pub(super) bounds: StampBounds,
     /// On a leader: the last bound that it logged in this term.
     said: Option<StampBound>,
     /// On a leader: since when a narrower bound has been sufficient, and that bound.
@@ -138,9 +137,7 @@ impl<S: StateMachine> Engine<S> {
         }
         let needed = StampBound::needed(self.log_time(now), self.time.cluster_time(now));
         if let Some(bound) = self.stamping.bound_to_log(needed, now.monotonic) {
-            let mut builder = RecordBuilder::default();
-            bound.write(builder.payload_mut());
-            self.append(now, builder, EntryKind::Space);
+            self.append_with(now, EntryKind::Space, |payload| bound.write(payload));
             (self.stamping.said, self.stamping.narrower) = (Some(bound), None);
         }
     }
@@ -148,29 +145,6 @@ impl<S: StateMachine> Engine<S> {
     /// Leadership is lost: another leader may log other bounds, so the next term must log its own.
     pub(super) fn forget_stamp_bound(&mut self) {
         (self.stamping.said, self.stamping.narrower) = (None, None);
-    }
-
-    /// Applies the payload if it is a stamp bound, and returns whether it was.
-    pub(super) fn apply_stamp_bound(
-        &mut self,
-        index: LogIndex,
-        payload: &[u8],
-        effects: &mut Vec<Effect<S::Reply>>,
-    ) -> bool {
-        match StampBound::read(EntryKind::Space, index, payload) {
-            Ok(None) => return false,
-            Ok(Some(bound)) => self.stamping.bounds.push(bound),
-            Err(error) => self.fail_to_apply(index, &format!("{error}"), effects),
-        }
-        true
-    }
-
-    pub(super) fn stamp_bounds(&self) -> &StampBounds {
-        &self.stamping.bounds
-    }
-
-    pub(super) fn restore_stamp_bounds(&mut self, bounds: StampBounds) {
-        self.stamping.bounds = bounds;
     }
 }
 

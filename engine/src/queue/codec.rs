@@ -3,7 +3,7 @@
 //! Owns the encodings and the borrowed views through which the machine reads a command in place in the log: nothing is
 //! copied, and the per-message path does not allocate. Checks the absolute bounds of a well-formed command; never looks
 //! at state. Decoding is total.
-//! Next: `machine` applies what parses here.
+//! Next: `execute` applies what parses here.
 //!
 //! ```text
 //!  0     1     2
@@ -174,10 +174,7 @@ impl Query {
             Self::Get { queue, .. } | Self::Available { queue } => {
                 check_queue_name(queue.as_bytes())?
             }
-            Self::Browse { queue, max, .. } => {
-                check_queue_name(queue.as_bytes())?;
-                check_count(u64::from(*max), limits::MESSAGES_PER_RECEIVE_MAX)?;
-            }
+            Self::Browse { queue, max, .. } => check_batch(queue, u64::from(*max))?,
             Self::List { max, .. } => {
                 check_count(u64::from(*max), limits::MESSAGES_PER_RECEIVE_MAX)?;
             }
@@ -353,31 +350,22 @@ impl<'a> CommandView<'a> {
                 messages.fault.clone().map_or(Ok(()), Err)
             }
             Self::Receive { queue, max, mode } => {
-                check_queue_name(queue.as_bytes())?;
-                check_count(u64::from(max), limits::MESSAGES_PER_RECEIVE_MAX)?;
+                check_batch(queue, u64::from(max))?;
                 match mode {
                     ReceiveMode::Take => Ok(()),
                     ReceiveMode::Lease { millis } => check_lease(millis),
                 }
             }
-            Self::Acknowledge { queue, held } => {
-                check_queue_name(queue.as_bytes())?;
-                check_count(held.count as u64, limits::MESSAGES_PER_RECEIVE_MAX)
-            }
+            Self::Acknowledge { queue, held } => check_batch(queue, held.count as u64),
             Self::Nack { queue, held, delay_millis } => {
-                check_queue_name(queue.as_bytes())?;
-                check_count(held.count as u64, limits::MESSAGES_PER_RECEIVE_MAX)?;
+                check_batch(queue, held.count as u64)?;
                 check_span(delay_millis)
             }
             Self::Extend { queue, held, lease_millis } => {
-                check_queue_name(queue.as_bytes())?;
-                check_count(held.count as u64, limits::MESSAGES_PER_RECEIVE_MAX)?;
+                check_batch(queue, held.count as u64)?;
                 check_lease(lease_millis)
             }
-            Self::Delete { queue, ids } => {
-                check_queue_name(queue.as_bytes())?;
-                check_count(ids.count as u64, limits::MESSAGES_PER_RECEIVE_MAX)
-            }
+            Self::Delete { queue, ids } => check_batch(queue, ids.count as u64),
             Self::Purge { queue } => check_queue_name(queue.as_bytes()),
             Self::Configure { queue, ref retention } => {
                 check_queue_name(queue.as_bytes())?;
@@ -559,6 +547,12 @@ fn check_queue_name(name: &[u8]) -> Result<(), Invalid> {
 fn check_count(count: u64, max: usize) -> Result<(), Invalid> {
     let max = max as u64;
     if (1..=max).contains(&count) { Ok(()) } else { Err(Invalid::Count { count, max }) }
+}
+
+/// Checks a request for `count` messages of one queue.
+fn check_batch(queue: &str, count: u64) -> Result<(), Invalid> {
+    check_queue_name(queue.as_bytes())?;
+    check_count(count, limits::MESSAGES_PER_RECEIVE_MAX)
 }
 
 fn check_span(millis: u64) -> Result<(), Invalid> {

@@ -3,12 +3,12 @@
 //! Owns the table from keys to messages, and the expiry of ids. An id is known while its message is in a queue, and for
 //! at least the dedup window after its send. The exception: if too many ids of removed messages are remembered, the
 //! oldest are forgotten early. Never iterates the table; its hash is the same on every node.
-//! Next: `keys` for how keys are derived, `machine` for the caller.
+//! Next: `keys` for how keys are derived, `execute` for the caller.
 
-use super::id_expiry::{Cursor, IdExpiry};
+use super::id_expiry::IdExpiry;
 use super::keys::Key;
 use super::messages::{Messages, SlotNo, State};
-use super::table::Table;
+use super::table::{Table, fold};
 use crate::agreement::ReplicatedSettings;
 use crate::hlc::Hlc;
 use hashbrown::hash_table::Entry;
@@ -22,7 +22,7 @@ const FORGET_PER_ADVANCE_MIN: u64 = 4_096;
 pub(super) struct Dedup {
     table: Table<SlotNo>,
     /// The messages whose ids are within the window, in the order of sending.
-    remembered: IdExpiry,
+    pub(super) remembered: IdExpiry,
     window_millis: u64,
     /// The maximum number of remembered ids of removed messages; one entry may exceed it temporarily.
     gone_max: u64,
@@ -41,10 +41,7 @@ pub(super) struct HashedKey {
 
 impl HashedKey {
     pub(super) fn new(key: Key) -> Self {
-        // Both halves folded into 64 well-mixed bits: one multiplication, the same on every platform.
-        let (left, right) = (key.low ^ 0x9e37_79b9_7f4a_7c15, key.high ^ 0xd6e8_feb8_6659_fd93);
-        let product = u128::from(left) * u128::from(right);
-        Self { key, hash: product as u64 ^ (product >> 64) as u64 }
+        Self { key, hash: fold(key.low, key.high) }
     }
 
     pub(super) fn hash(&self) -> u64 {
@@ -54,15 +51,13 @@ impl HashedKey {
 
 impl Dedup {
     pub(super) fn new(window_millis: u64, gone_max: u64) -> Self {
-        let (table, remembered) = (Table::new(), IdExpiry::new());
-        let (sends_since_forgetting, none_is_over_until) = (0, Hlc::ZERO);
         Self {
-            table,
-            remembered,
+            table: Table::new(),
+            remembered: IdExpiry::default(),
             window_millis,
             gone_max,
-            sends_since_forgetting,
-            none_is_over_until,
+            sends_since_forgetting: 0,
+            none_is_over_until: Hlc::ZERO,
         }
     }
 
@@ -154,26 +149,6 @@ impl Dedup {
     pub(super) fn remembered(&self) -> impl Iterator<Item = SlotNo> {
         let mut cursor = self.remembered.front();
         core::iter::from_fn(move || self.remembered.next(&mut cursor))
-    }
-
-    /// A cursor at the oldest remembered id, and the number of remembered ids.
-    pub(super) fn remembered_now(&self) -> (Cursor, u64) {
-        (self.remembered.front(), self.remembered.len())
-    }
-
-    /// Returns the message at the cursor and advances the cursor.
-    pub(super) fn next_remembered(&self, cursor: &mut Cursor) -> Option<SlotNo> {
-        self.remembered.next(cursor)
-    }
-
-    /// Keeps ids that are forgotten from now on readable, for a snapshot.
-    pub(super) fn freeze(&mut self) {
-        self.remembered.freeze();
-    }
-
-    /// Undoes [`freeze`](Self::freeze).
-    pub(super) fn thaw(&mut self) {
-        self.remembered.thaw();
     }
 
     /// Ids in the table.

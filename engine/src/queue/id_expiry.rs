@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 /// Runs per part. Memory is allocated and freed by parts, so runs are never moved.
 const PART_RUNS: usize = 1_024;
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Default, Debug)]
 struct Run {
     first: u32,
     len: u32,
@@ -24,7 +24,7 @@ pub(super) struct Cursor {
 }
 
 /// Slot numbers in arrival order.
-#[derive(Debug)]
+#[derive(Default, Debug)]
 pub(super) struct IdExpiry {
     /// Runs that have ended; all parts but the last are full.
     parts: VecDeque<Vec<Run>>,
@@ -40,18 +40,6 @@ pub(super) struct IdExpiry {
 }
 
 impl IdExpiry {
-    pub(super) const fn new() -> Self {
-        Self {
-            parts: VecDeque::new(),
-            part_first: 0,
-            ended: 0,
-            last: Run { first: 0, len: 0 },
-            front: Cursor { run: 0, offset: 0 },
-            len: 0,
-            is_frozen: false,
-        }
-    }
-
     pub(super) fn len(&self) -> u64 {
         self.len
     }
@@ -89,8 +77,7 @@ impl IdExpiry {
 
     pub(super) fn pop(&mut self) -> Option<u32> {
         let mut cursor = self.front;
-        let number = self.number_at(&mut cursor)?;
-        cursor.offset += 1;
+        let number = self.next(&mut cursor)?;
         self.front = cursor;
         self.len -= 1;
         self.drop_parts();

@@ -9,7 +9,7 @@
 use super::command::Held;
 use super::deadlines::Deadlines;
 use super::messages::SlotNo;
-use super::table::Table;
+use super::table::{Table, fold};
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, Position};
 
@@ -40,11 +40,8 @@ struct Frozen {
     token_last: LeaseToken,
 }
 
-/// Folds a position into 64 well-mixed bits: one multiplication, the same on every platform.
 fn hash(position: Position) -> u64 {
-    let (left, right) = (position.index.0 ^ 0x9e37_79b9_7f4a_7c15, u64::from(position.offset));
-    let product = u128::from(left) * u128::from(right ^ 0xd6e8_feb8_6659_fd93);
-    product as u64 ^ (product >> 64) as u64
+    fold(position.index.0, u64::from(position.offset))
 }
 
 impl Frozen {

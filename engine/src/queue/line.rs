@@ -18,7 +18,7 @@ use xxhash_rust::xxh3::xxh3_64;
 const MILESTONE_EVERY: u64 = 256;
 
 /// A queue.
-#[derive(Debug)]
+#[derive(Default, Debug)]
 pub(super) struct Line {
     pub(super) name: Box<str>,
     /// The key on which watchers of this queue wait.
@@ -66,31 +66,8 @@ pub(super) fn watch_key(name: &str) -> u64 {
 
 impl Line {
     pub(super) fn new(name: &str, mask: Mask) -> Self {
-        Self {
-            name: name.into(),
-            key: watch_key(name),
-            mask,
-            first: NO_SLOT,
-            last: NO_SLOT,
-            fresh: NO_SLOT,
-            returned: BTreeMap::new(),
-            milestones: BTreeMap::new(),
-            is_milestone_due: false,
-            available: 0,
-            bytes: 0,
-            leased: 0,
-            delayed: 0,
-            sent_total: 0,
-            dropped_total: 0,
-            dead_lettered_total: 0,
-            retention: Retention::default(),
-            is_limited: false,
-            dead_letter: None,
-            room: None,
-            has_letters: false,
-            due: None,
-            woken: 0,
-        }
+        let (name, key) = (name.into(), watch_key(name));
+        Self { name, key, mask, first: NO_SLOT, last: NO_SLOT, fresh: NO_SLOT, ..Self::default() }
     }
 
     /// The counter of messages in `state`, which must not be `Gone`.

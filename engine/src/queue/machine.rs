@@ -1,21 +1,21 @@
-//! The machine itself: applies commands to the queues and answers reads.
+//! The machine itself: its state, and the entry points of [`StateMachine`].
 //!
 //! Owns the parts and the moves between them: a message is in exactly one state of one queue, and
 //! each state's bookkeeping is kept by the part that it belongs to. Reads no time but the stamps of
 //! log entries, and no limit that may differ between nodes while it applies.
-//! Next: `line` for order, `leases` for holds, `dead_letters` for the delivery limit, `dedup` and `keys` for ids,
-//! `messages` for metadata, `snapshot` for serialisation.
+//! Next: `execute` for commands, `query` for reads, `line` for order, `leases` for holds, `dead_letters` for the
+//! delivery limit, `dedup` and `keys` for ids, `messages` for metadata, `snapshot` for serialisation.
 
-use super::codec::{CommandView, Items, MessageView, Messages as SentMessages, SentView};
-use super::command::{Command, Held, Query, ReceiveMode};
+use super::codec::{CommandView, SentView};
+use super::command::{Command, Query};
 use super::dead_letters::place_before;
-use super::dedup::{Dedup, HashedKey};
-use super::keys::{Keys, Mask, PerQueue};
-use super::leases::{Hold, Leases};
+use super::dedup::Dedup;
+use super::keys::{Keys, PerQueue};
+use super::leases::Leases;
 use super::line::{Line, watch_key};
-use super::messages::{At, Messages, NO_LINE, SlotNo, State, Wait};
-use super::order::{before_waiting_rooms, is_room};
-use super::reply::{Browsed, Delivered, Invalid, QueueInfo, Receipt, Reply, Sent};
+use super::messages::{Messages, SlotNo, State, Wait};
+use super::order::is_room;
+use super::reply::Reply;
 use super::retention::Excess;
 use super::rights::{check_command, check_query};
 use super::snapshot::SnapshotWriter;
@@ -23,7 +23,7 @@ use crate::access::{Denied, User};
 use crate::agreement::{Agreement, LEVEL_MIN};
 use crate::encoding;
 use crate::hlc::Hlc;
-use crate::ids::{LeaseToken, LogIndex, MessageId, Position};
+use crate::ids::{LeaseToken, LogIndex, Position};
 use crate::limits::{self, Limits};
 use crate::state_machine::{
     BodyChanges, BodyRef, CommandContext, RestoreError, StateMachine, Watched, read_value,
@@ -31,9 +31,8 @@ use crate::state_machine::{
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use core::ops::{Bound, Range};
+use core::ops::Range;
 use hashbrown::HashTable;
-use hashbrown::hash_table::Entry;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The maximum number of leases and delays that expire per step of log time. If a million are due at once, their
@@ -131,7 +130,7 @@ impl Queues {
 
     /// Finds or creates the target line of a send; `name` is UTF-8.
     #[inline]
-    fn line_of_send(&mut self, name: &[u8]) -> u32 {
+    pub(super) fn line_of_send(&mut self, name: &[u8]) -> u32 {
         // Sends come in runs to one queue.
         let last = self.lines.get(self.line_last as usize);
         if last.is_none_or(|line| line.name.as_bytes() != name) {
@@ -155,226 +154,6 @@ impl Queues {
         number
     }
 
-    // Not inlined, so that the reply is built in place. A copy within `apply` would stall until all earlier stores had
-    // reached the cache.
-    #[inline(never)]
-    fn execute(&mut self, context: CommandContext, command: &[u8]) -> Reply {
-        // The absolute bound: nodes may be configured with different lower ones.
-        let command = match Self::parse(command, limits::BODY_BYTES_MAX) {
-            Ok(command) => command,
-            Err(invalid) => return Reply::Invalid(invalid),
-        };
-        let now = context.log_time;
-        match command {
-            CommandView::Send(sent) => self.send(context, &sent),
-            CommandView::Receive { queue, max, mode } => self.receive(now, queue, max, mode),
-            CommandView::Acknowledge { queue, held } => {
-                self.settle(now, queue, held, |queues, hold| {
-                    queues.remove_withheld(hold.slot);
-                })
-            }
-            CommandView::Nack { queue, held, delay_millis } => {
-                let CommandContext { index, offset, .. } = context;
-                self.place_next = Position { index, offset };
-                self.settle(now, queue, held, |queues, hold| queues.nack(now, hold, delay_millis))
-            }
-            CommandView::Extend { queue, held, lease_millis } => {
-                let until = now.after_millis(lease_millis);
-                self.settle(now, queue, held, |queues, hold| {
-                    queues.leases.insert(Hold { until, ..hold });
-                })
-            }
-            CommandView::Delete { queue, ids } => self.delete(queue, ids),
-            CommandView::Purge { queue } => self.purge(queue),
-            CommandView::Configure { queue, retention } => self.configure(queue, retention),
-        }
-    }
-
-    fn send(&mut self, context: CommandContext, sent: &SentMessages<'_>) -> Reply {
-        // The usual send is read once.
-        if sent.count == 1
-            && let Some(sent) = sent.first()
-        {
-            return Reply::SentOne(self.send_one(context, sent));
-        }
-        let mut replies = Vec::with_capacity(sent.count);
-        replies.extend(sent.iter().map(|sent| self.send_one(context, sent)));
-        Reply::SentMany(replies)
-    }
-
-    fn send_one(&mut self, context: CommandContext, sent: SentView<'_>) -> Sent {
-        if let Some(known) = self.find_repeated(&sent) {
-            return Sent { receipt: self.messages.receipt(known), duplicate: true };
-        }
-        // While ids are global, a duplicate send must not create its queue.
-        let line = self.keys.per_queue().is_some().then(|| self.line_of_send(sent.to));
-        let mask = line.map_or(Mask::NONE, |line| self.lines[line as usize].mask);
-        let key = mask.key(sent.id());
-        let vacant = match self.dedup.entry(&self.messages, HashedKey::new(key)) {
-            Entry::Vacant(vacant) => vacant,
-            Entry::Occupied(known) => {
-                return Sent { receipt: self.messages.receipt(*known.get()), duplicate: true };
-            }
-        };
-        let fits = "a payload is far shorter than 4 GiB";
-        let offset = context.offset.checked_add(sent.offset).expect(fits);
-        let number = self.messages.insert(context, (offset, sent.len), key);
-        vacant.insert(number);
-        self.dedup.remember(number);
-        let line = line.unwrap_or_else(|| self.line_of_send(sent.to));
-        self.message_count += 1;
-        let CommandContext { term, index, log_time: stamp, offset: _ } = context;
-        if let Some(room) = self.open_room(line) {
-            self.delay_in_room(stamp, number, room, sent.len, sent.sent_at);
-        } else {
-            self.lines[line as usize].push(&mut self.messages, number, line, sent.len);
-            self.wake(line);
-            self.schedule_drop(line);
-        }
-        let receipt = Receipt { position: Position { index, offset }, term, stamp };
-        Sent { receipt, duplicate: false }
-    }
-
-    fn receive(&mut self, now: Hlc, queue: &str, max: u32, mode: ReceiveMode) -> Reply {
-        let line = self.find_line(queue).unwrap_or(NO_LINE);
-        let available = self.lines.get(line as usize).map_or(0, |line| line.available);
-        let count = available.min(u64::from(max));
-        if count == 0 {
-            let (token, until) = (LeaseToken::ZERO, Hlc::ZERO);
-            return Reply::Received { token, until, deliveries: Vec::new() };
-        }
-        let (token, until) = match mode {
-            ReceiveMode::Take => (LeaseToken::ZERO, Hlc::ZERO),
-            ReceiveMode::Lease { millis } => {
-                self.token_last = self.token_last.next();
-                (self.token_last, now.after_millis(millis))
-            }
-        };
-        let mut deliveries = Vec::with_capacity(count as usize);
-        let mut moved = Vec::new();
-        let mut bytes = 0;
-        while let Some(number) = self.lines[line as usize].first_available() {
-            let wait = &self.messages[number];
-            bytes += wait.len as usize;
-            let is_full = bytes > limits::DELIVERY_BYTES_TARGET && !deliveries.is_empty();
-            if is_full || deliveries.len() == max as usize {
-                break;
-            }
-            if wait.is_moved() {
-                let place = self.messages.moved_to(number);
-                moved.extend(place.map(|place| (deliveries.len(), place)));
-            }
-            deliveries.push(self.deliver(line, number, mode, token, until));
-        }
-        let reply = Reply::Received { token, until, deliveries };
-        if moved.is_empty() { reply } else { reply.with_moved(&moved) }
-    }
-
-    #[inline]
-    fn deliver(
-        &mut self,
-        line: u32,
-        number: SlotNo,
-        mode: ReceiveMode,
-        token: LeaseToken,
-        until: Hlc,
-    ) -> Delivered {
-        // Withhold before counting the attempt: the count decides whether the message is fresh or returned.
-        self.lines[line as usize].withhold(&self.messages, number);
-        let before = if self.lines[line as usize].has_letters {
-            self.messages.deliveries_before(number)
-        } else {
-            0
-        };
-        match mode {
-            ReceiveMode::Take => {
-                let (mut wait, position) = self.remove_withheld(number);
-                wait.count_attempt();
-                Delivered {
-                    position,
-                    len: wait.len,
-                    attempt: before.saturating_add(wait.attempts()),
-                }
-            }
-            ReceiveMode::Lease { .. } => {
-                let position = self.messages.position(number);
-                let wait = &mut self.messages[number];
-                wait.count_attempt();
-                let attempt = before.saturating_add(wait.attempts());
-                let delivered = Delivered { position, len: wait.len, attempt };
-                self.set_state(number, State::Leased);
-                self.leases.insert(Hold { position, until, token, slot: number });
-                delivered
-            }
-        }
-    }
-
-    /// Ends each lease that is current, unexpired and in `queue`, and passes it to `then`.
-    fn settle(
-        &mut self,
-        now: Hlc,
-        queue: &str,
-        held: Items<'_, Held>,
-        mut then: impl FnMut(&mut Self, Hold),
-    ) -> Reply {
-        let line = self.find_line(queue);
-        let each = held.iter().map(|held| {
-            let of_queue = |hold: &Hold| Some(self.messages[hold.slot].queue) == line;
-            match self.leases.settle(held, now, of_queue) {
-                Some(hold) => {
-                    then(self, hold);
-                    true
-                }
-                None => false,
-            }
-        });
-        Reply::Settled(each.collect())
-    }
-
-    fn nack(&mut self, now: Hlc, hold: Hold, delay_millis: u64) {
-        // A delay postpones the next delivery, so it does not apply after the last.
-        if delay_millis == 0 || self.is_spent(hold.slot) {
-            return self.end_delivery(now, hold.slot);
-        }
-        self.set_state(hold.slot, State::Delayed);
-        let until = now.after_millis(delay_millis);
-        self.leases.insert(Hold { until, token: LeaseToken::ZERO, ..hold });
-    }
-
-    fn delete(&mut self, queue: &str, ids: Items<'_, MessageId>) -> Reply {
-        let line = self.find_line(queue);
-        let each = ids.iter().map(|id| match self.find_in_line(line, id) {
-            Some(number) => {
-                self.remove_message(number);
-                true
-            }
-            None => false,
-        });
-        Reply::Deleted(each.collect())
-    }
-
-    fn purge(&mut self, queue: &str) -> Reply {
-        let Some(line) = self.find_line(queue) else { return Reply::Purged(0) };
-        let room = self.lines[line as usize].room;
-        Reply::Purged(self.empty_line(line) + room.map_or(0, |room| self.empty_line(room)))
-    }
-
-    fn empty_line(&mut self, line: u32) -> u64 {
-        let count = self.lines[line as usize].len();
-        // Detach the whole list at once: a purged queue often has millions of messages.
-        let mut next_detached = self.lines[line as usize].detach_all();
-        while let Some(number) = next_detached(&mut self.messages) {
-            match self.messages[number].state() {
-                State::Available => {}
-                State::Leased | State::Delayed => self.end_hold(number),
-                State::Gone => unreachable!("the message was in a queue"),
-            }
-            let (wait, _) = self.messages.on_gone(number);
-            self.end(number, &wait);
-        }
-        count
-    }
-
     /// Removes a message that is in a queue, whatever its state.
     pub(super) fn remove_message(&mut self, number: SlotNo) {
         match self.messages[number].state() {
@@ -389,7 +168,7 @@ impl Queues {
     }
 
     /// Ends the lease or delay of a message.
-    fn end_hold(&mut self, number: SlotNo) {
+    pub(super) fn end_hold(&mut self, number: SlotNo) {
         let hold = self.leases.remove(self.messages.position(number));
         assert!(hold.is_some(), "a leased or delayed message is held");
     }
@@ -413,7 +192,7 @@ impl Queues {
     }
 
     /// Finishes the removal of a message; `wait` is its last record.
-    fn end(&mut self, number: SlotNo, wait: &Wait) {
+    pub(super) fn end(&mut self, number: SlotNo, wait: &Wait) {
         self.message_count -= 1;
         self.unindex_letter(number, wait);
         if !wait.is_remembered() {
@@ -475,98 +254,6 @@ impl Queues {
             self.woken.push(line);
         }
         *woken += 1;
-    }
-
-    /// The receipt stamp of the message at `position`, if it is leased or delayed.
-    #[must_use]
-    pub fn stamp_of_held(&self, position: Position) -> Option<Hlc> {
-        let hold = self.leases.find(position)?;
-        Some(self.messages.receipt(hold.slot).stamp)
-    }
-
-    fn browsed(&self, number: SlotNo) -> Browsed {
-        let (slot, receipt) = (&self.messages[number], self.messages.receipt(number));
-        let hold = self.leases.find(receipt.position);
-        // The stay in a waiting room does not count as a delivery.
-        let waits = is_room(&self.lines[slot.queue as usize].name);
-        Browsed {
-            receipt,
-            len: slot.len,
-            attempts: if waits { 0 } else { self.messages.deliveries(number) },
-            unavailable_until: hold.map(|hold| hold.until),
-            place: self.messages.place(number),
-        }
-    }
-
-    fn browse(&self, queue: &str, after: Option<Position>, max: u32) -> Reply {
-        let Some(line) = self.find_line(queue) else { return Reply::Browsed(Vec::new()) };
-        let (mut found, mut moved) = (Vec::new(), Vec::new());
-        let mut bytes = 0;
-        for number in self.lines[line as usize].after(&self.messages, after).take(max as usize) {
-            bytes += self.messages[number].len as usize;
-            if bytes > limits::DELIVERY_BYTES_TARGET && !found.is_empty() {
-                break;
-            }
-            moved.extend(self.messages.moved_to(number).map(|place| (found.len(), place)));
-            found.push(self.browsed(number));
-        }
-        Reply::Browsed(found).with_moved(&moved)
-    }
-
-    fn get(&self, queue: &str, id: MessageId) -> Reply {
-        let Some(number) = self.find_in_line(self.find_line(queue), id) else {
-            return Reply::Got(None);
-        };
-        let moved = self.messages.moved_to(number).map(|place| (0, place));
-        Reply::Got(Some(Box::new(self.browsed(number)))).with_moved(moved.as_slice())
-    }
-
-    /// The queued message that `body` encodes, if its body is currently stored at `position`.
-    fn find_body(&self, position: Position, body: &[u8]) -> Option<SlotNo> {
-        let MessageView { id, to, .. } = MessageView::parse(body).ok()?;
-        let is_it = |number: &SlotNo| {
-            let place = || self.messages.moved_to(*number);
-            self.messages.wait_at(At::Now, *number).is_some()
-                && place().unwrap_or_else(|| self.messages.position(*number)) == position
-        };
-        self.find_sent(core::str::from_utf8(to).ok()?, id).find(is_it)
-    }
-
-    fn list(&self, after: Option<&str>, max: u32) -> Reply {
-        // Waiting rooms are listed only if `after` is at or past the start of their names.
-        let shows_rooms = after.is_some_and(|after| *after >= *before_waiting_rooms());
-        let after = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let names = self.lines_by_name.range::<str, _>((after, Bound::Unbounded));
-        let names = names.filter(|(name, _)| shows_rooms || !is_room(name));
-        let info = |line: &u32| {
-            let line = &self.lines[*line as usize];
-            let waiting = line.room.map_or(0, |room| self.lines[room as usize].delayed);
-            QueueInfo {
-                name: (*line.name).into(),
-                available: line.available,
-                leased: line.leased,
-                delayed: line.delayed + waiting,
-                sent_total: line.sent_total,
-                bytes: line.bytes,
-                dropped_total: line.dropped_total,
-                dead_lettered_total: line.dead_lettered_total,
-                retention: line.retention().clone(),
-            }
-        };
-        Reply::Queues(names.take(max as usize).map(|(_, line)| info(line)).collect())
-    }
-
-    /// The number of available messages in a queue; 0 if there is no such queue.
-    #[must_use]
-    pub fn available(&self, queue: &str) -> u64 {
-        self.find_line(queue).map_or(0, |line| self.lines[line as usize].available)
-    }
-
-    /// Parses and validates a command. All bounds except `body_bytes_max` are fixed, and the same on every node.
-    fn parse(command: &[u8], body_bytes_max: u32) -> Result<CommandView<'_>, Invalid> {
-        let command = CommandView::parse(command, body_bytes_max)?;
-        command.check()?;
-        Ok(command)
     }
 }
 

@@ -27,6 +27,8 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::ops::{Index, IndexMut};
 
+pub(super) use super::slab::At;
+
 /// The number of a message; [`NO_SLOT`] is none.
 pub(super) type SlotNo = u32;
 /// No message.
@@ -222,7 +224,7 @@ enum Latest {
 }
 
 /// All messages that are in a queue or remembered.
-#[derive(Debug)]
+#[derive(Default, Debug)]
 pub(super) struct Messages {
     numbers: Numbers,
     known: Column<Known>,
@@ -253,22 +255,7 @@ pub(super) struct Messages {
 
 impl Messages {
     pub(super) fn new() -> Self {
-        Self {
-            numbers: Numbers::new(),
-            known: Column::new(),
-            waits: Column::new(),
-            letters: Column::new(),
-            waiting: vec![0],
-            chunk_latest: 0,
-            entry_numbers: Numbers::new(),
-            entries: Column::new(),
-            moved: Column::new(),
-            latest: None,
-            run_latest: None,
-            terms: Vec::new(),
-            is_frozen: false,
-            changes: BodyChanges::default(),
-        }
+        Self { waiting: vec![0], ..Self::default() }
     }
 
     /// Allocates a slot for the message of `len` bytes at `offset` in `context`'s entry. The caller must enqueue it
@@ -277,7 +264,8 @@ impl Messages {
     pub(super) fn insert(
         &mut self,
         context: CommandContext,
-        (offset, len): (u32, u32),
+        offset: u32,
+        len: u32,
         key: Key,
     ) -> SlotNo {
         let number = self.numbers.take();
@@ -337,11 +325,7 @@ impl Messages {
     /// The dead-letter metadata of a message, now or when the messages were frozen.
     pub(super) fn letter_at(&self, at: At, number: SlotNo) -> Option<Letter> {
         self.wait_at(at, number).filter(|wait| wait.is_letter())?;
-        let letter = match at {
-            At::Now => self.letters.find(number),
-            At::Freeze => self.letters.frozen(number),
-        };
-        letter.copied()
+        self.letters.at(at, number).copied()
     }
 
     /// The dedup key of a message.
@@ -619,17 +603,9 @@ impl Messages {
 
     /// Like [`moved_to`](Self::moved_to), now or when the messages were frozen.
     pub(super) fn moved_to_at(&self, at: At, number: SlotNo) -> Option<Position> {
-        match at {
-            At::Now => self.moved_to(number),
-            At::Freeze => {
-                let is_moved = self.waits.frozen(number).is_some_and(Wait::is_moved);
-                is_moved.then(|| {
-                    let moved = self.moved.frozen(number).expect("a moved body has a position");
-                    let entry = self.entries.frozen(moved.entry).expect("the entry was in use");
-                    entry.position(moved.offset)
-                })
-            }
-        }
+        self.waits.at(at, number).filter(|wait| wait.is_moved())?;
+        let moved = self.moved.at(at, number).expect("a moved body has a position");
+        Some(self.entry_at(at, moved.entry).position(moved.offset))
     }
 
     /// The log time of a message's send.
@@ -709,45 +685,24 @@ impl Messages {
 
     /// A message that is in a queue, now or when the messages were frozen.
     pub(super) fn wait_at(&self, at: At, number: SlotNo) -> Option<&Wait> {
-        let wait = match at {
-            At::Now => self.waits.find(number),
-            At::Freeze => self.waits.frozen(number),
-        };
-        wait.filter(|wait| wait.state() != State::Gone)
+        self.waits.at(at, number).filter(|wait| wait.state() != State::Gone)
     }
 
     /// Where a message is, now or when the messages were frozen.
     pub(super) fn position_at(&self, at: At, number: SlotNo) -> Position {
-        match at {
-            At::Now => self.position(number),
-            At::Freeze => {
-                let known = self.known.frozen(number).expect("the number was in use");
-                let entry = self.entries.frozen(known.entry).expect("the entry was in use");
-                entry.position(known.offset)
-            }
-        }
+        let known = self.known.at(at, number).expect("the number was in use");
+        self.entry_at(at, known.entry).position(known.offset)
     }
 
     /// Key and receipt of a message, now or when the messages were frozen.
     pub(super) fn known_at(&self, at: At, number: SlotNo) -> (Key, Receipt) {
-        match at {
-            At::Now => (self.key(number), self.receipt(number)),
-            At::Freeze => {
-                let known = self.known.frozen(number).expect("the number was in use");
-                let entry = self.entries.frozen(known.entry).expect("the entry was in use");
-                (known.key, self.receipt_of(known, entry))
-            }
-        }
+        let known = self.known.at(at, number).expect("the number was in use");
+        (known.key, self.receipt_of(known, self.entry_at(at, known.entry)))
     }
-}
 
-/// Which version of the state to read.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum At {
-    /// The current state.
-    Now,
-    /// The state when the messages were frozen.
-    Freeze,
+    fn entry_at(&self, at: At, entry: u32) -> &Entry {
+        self.entries.at(at, entry).expect("the entry was in use")
+    }
 }
 
 impl Index<SlotNo> for Messages {

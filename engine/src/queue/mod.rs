@@ -2,7 +2,8 @@
 //!
 //! Owns metadata only: a message's bytes stay in the log entry that brought them, and a queue holds
 //! positions. Time is log time. Never reads a clock, never holds a body.
-//! Next: `command` for requests, `reply` for replies, `machine` for how they are applied.
+//! Next: `command` for requests, `reply` for replies, `execute` for what each does, `machine` for the state,
+//! `retention` for the limits of a queue.
 
 mod codec;
 mod command;
@@ -10,6 +11,7 @@ mod dead_letters;
 mod deadlines;
 mod dedup;
 mod entries;
+mod execute;
 mod id_expiry;
 mod invariants;
 mod keys;
@@ -18,6 +20,7 @@ mod line;
 mod machine;
 mod messages;
 mod order;
+mod query;
 mod reply;
 mod retention;
 mod rights;
@@ -25,7 +28,7 @@ mod slab;
 mod snapshot;
 mod table;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 pub use codec::{HeadersView, MessageView};
 pub use command::{Command, Held, Message, Query, ReceiveMode, Retention};

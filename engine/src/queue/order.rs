@@ -135,6 +135,7 @@ mod tests {
     use crate::agreement::Agreement;
     use crate::ids::{LogIndex, MessageId, Position, Term};
     use crate::limits::Limits;
+    use crate::queue::tests::{encoded, message};
     use crate::state_machine::{CommandContext, StateMachine};
     use alloc::vec;
     use proptest::prelude::*;
@@ -172,23 +173,14 @@ mod tests {
 
         fn apply(&mut self, command: &Command) -> Reply {
             self.go_to(0);
-            let mut bytes = Vec::new();
-            command.encode_into(&mut bytes);
-            let reply = self.machine.apply(self.context, &bytes);
+            let reply = self.machine.apply(self.context, &encoded(command));
             self.machine.check_invariants();
             reply
         }
 
         fn send(&mut self, id: u64, at: u64, sent_at: u64) -> (Position, bool) {
             self.go_to(at);
-            let message = Message {
-                id: MessageId(u128::from(id).to_le_bytes()),
-                from: String::new(),
-                to: "q".into(),
-                sent_at: Hlc::from_millis(sent_at),
-                headers: Vec::new(),
-                body: Vec::new(),
-            };
+            let message = Message { sent_at: Hlc::from_millis(sent_at), ..message(id) };
             match self.apply(&Command::Send { messages: vec![message] }) {
                 Reply::SentOne(sent) => (sent.receipt.position, sent.duplicate),
                 other => panic!("{other:?}"),

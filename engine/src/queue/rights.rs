@@ -74,16 +74,15 @@ mod tests {
     use super::super::{Command, Message, ReceiveMode, Retention, order_by_sent_at};
     use super::*;
     use crate::access::Rights;
-    use crate::hlc::Hlc;
     use crate::ids::{MessageId, UserId};
+    use crate::queue::tests::{self, encoded};
     use alloc::string::String;
     use alloc::vec;
     use alloc::vec::Vec;
     use proptest::prelude::*;
 
     fn message(from: &str, to: &str) -> Message {
-        let (id, headers, body) = (MessageId([1; 16]), Vec::new(), Vec::new());
-        Message { id, from: from.into(), to: to.into(), sent_at: Hlc::ZERO, headers, body }
+        Message { from: from.into(), to: to.into(), ..tests::message(1) }
     }
 
     fn send(messages: Vec<Message>) -> Command {
@@ -100,9 +99,7 @@ mod tests {
             Right::Manage => rights.manage = vec!["a*".into()],
         }
         let user = User { id: UserId(1), name: "shop".into(), tokens: Vec::new(), rights };
-        let mut bytes = Vec::new();
-        command.encode_into(&mut bytes);
-        check_command(&user, &bytes).is_ok()
+        check_command(&user, &encoded(command)).is_ok()
     }
 
     #[test]
@@ -178,8 +175,7 @@ mod tests {
         assert!(may(Right::Send, &placeholder));
         let rights = Rights { administer: true, ..Rights::default() };
         let user = User { id: UserId(1), name: "a".into(), tokens: Vec::new(), rights };
-        let mut bytes = Vec::new();
-        send(vec![message("a", "-")]).encode_into(&mut bytes);
+        let bytes = encoded(&send(vec![message("a", "-")]));
         assert!(check_command(&user, &bytes).is_err());
     }
 }

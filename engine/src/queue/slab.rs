@@ -23,6 +23,15 @@ pub(super) fn chunk_of(number: u32) -> usize {
     number as usize / CHUNK_LEN
 }
 
+/// Which version of the state to read.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum At {
+    /// The current state.
+    Now,
+    /// The state when the columns were frozen.
+    Freeze,
+}
+
 /// A chunk as it was when the snapshot began.
 #[derive(Debug)]
 enum Kept<T> {
@@ -32,7 +41,7 @@ enum Kept<T> {
 }
 
 /// Values indexed by number. Fields that are accessed separately get their own column, for locality.
-#[derive(Debug)]
+#[derive(Default, Debug)]
 pub(super) struct Column<T> {
     chunks: Vec<Option<Chunk<T>>>,
     is_frozen: bool,
@@ -41,10 +50,6 @@ pub(super) struct Column<T> {
 }
 
 impl<T: Clone + Default> Column<T> {
-    pub(super) const fn new() -> Self {
-        Self { chunks: Vec::new(), is_frozen: false, kept: Vec::new() }
-    }
-
     /// Sets the value of a number, allocating its chunk if needed.
     #[inline]
     pub(super) fn put(&mut self, number: u32, value: T) {
@@ -102,8 +107,17 @@ impl<T: Clone + Default> Column<T> {
         self.is_frozen = true;
     }
 
+    /// The value of a number, now or when the column was frozen, if its chunk was there.
+    #[inline]
+    pub(super) fn at(&self, at: At, number: u32) -> Option<&T> {
+        match at {
+            At::Now => self.find(number),
+            At::Freeze => self.frozen(number),
+        }
+    }
+
     /// The value that a number had when the column was frozen, if its chunk was there.
-    pub(super) fn frozen(&self, number: u32) -> Option<&T> {
+    fn frozen(&self, number: u32) -> Option<&T> {
         assert!(self.is_frozen);
         match self.kept.get(chunk_of(number))? {
             Kept::Unchanged => self.find(number),
@@ -171,7 +185,7 @@ struct Used {
 
 /// An allocator of reusable numbers. Consecutive allocations are mostly adjacent, and partly used chunks are filled
 /// before empty ones, so that those stay empty.
-#[derive(Debug)]
+#[derive(Default, Debug)]
 pub(super) struct Numbers {
     chunks: Vec<Used>,
     /// Chunks that had free numbers when they were put here; the last is looked at first.
@@ -185,10 +199,6 @@ pub(super) struct Numbers {
 }
 
 impl Numbers {
-    pub(super) const fn new() -> Self {
-        Self { chunks: Vec::new(), partial: Vec::new(), empty: Vec::new(), run: (0, 0), used: 0 }
-    }
-
     /// Allocates a number.
     #[inline]
     pub(super) fn take(&mut self) -> u32 {

@@ -225,7 +225,7 @@ impl SnapshotWriter {
             lines: queues.lines.iter().map(head).collect(),
             ordinals: vec![0; queues.lines.len()],
             heads: BinaryHeap::new(),
-            remembered: queues.dedup.remembered_now(),
+            remembered: (queues.dedup.remembered.front(), queues.dedup.remembered.len()),
             last: Last::default(),
         }
     }
@@ -335,7 +335,7 @@ impl SnapshotWriter {
             }
             let (place, left) = &mut self.remembered;
             *left -= 1;
-            let number = queues.dedup.next_remembered(place).expect("as many as were counted");
+            let number = queues.dedup.remembered.next(place).expect("as many as were counted");
             self.write_message(queues, number, out);
         }
         Stage::Done
@@ -412,7 +412,7 @@ impl Queues {
         self.thaw(usize::MAX);
         self.snapshot = Some(Box::new(SnapshotWriter::new(self, At::Freeze)));
         self.messages.freeze();
-        self.dedup.freeze();
+        self.dedup.remembered.freeze();
         self.leases.freeze(self.token_last);
     }
 
@@ -428,7 +428,7 @@ impl Queues {
     }
 
     fn thaw(&mut self, mut chunks_max: usize) -> bool {
-        self.dedup.thaw();
+        self.dedup.remembered.thaw();
         self.leases.thaw();
         self.messages.thaw(&mut chunks_max)
     }
@@ -579,7 +579,7 @@ impl Queues {
     fn restore_slot(&mut self, key: Key, len: u32, last: &Last) -> SlotNo {
         let Receipt { position: Position { index, offset }, term, stamp: log_time } = last.receipt;
         let context = CommandContext { term, index, log_time, offset };
-        let number = self.messages.insert(context, (offset, len), key);
+        let number = self.messages.insert(context, offset, len, key);
         self.keys.count_restored(index);
         self.messages.begin_waiting(number, Wait::sent(last.queue, len, NO_SLOT));
         if last.is_remembered {

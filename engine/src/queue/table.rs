@@ -14,6 +14,14 @@ const SHARDS: usize = 256;
 /// The number of uniform hash values that are mapped to shards.
 const EVEN: usize = 1 << 16;
 
+/// Folds two words into 64 well-mixed bits: one multiplication, the same on every platform.
+#[inline]
+pub(super) fn fold(left: u64, right: u64) -> u64 {
+    let (left, right) = (left ^ 0x9e37_79b9_7f4a_7c15, right ^ 0xd6e8_feb8_6659_fd93);
+    let product = u128::from(left) * u128::from(right);
+    product as u64 ^ (product >> 64) as u64
+}
+
 /// Values found by the hash of their key, which they contain or lead to.
 #[derive(Debug)]
 pub(super) struct Table<T> {

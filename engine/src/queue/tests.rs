@@ -10,9 +10,10 @@ use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, LogIndex, MessageId, Position, Term};
 use crate::limits::{self, Limits};
 use crate::state_machine::{CommandContext, StateMachine, Watched};
+use alloc::format;
 use alloc::string::{String, ToString};
+use alloc::vec;
 use alloc::vec::Vec;
-use alloc::{format, vec};
 
 const WINDOW_MILLIS: u64 = 1_000;
 
@@ -95,7 +96,7 @@ fn id(number: u64) -> MessageId {
     MessageId(u128::from(number).to_le_bytes())
 }
 
-fn message(number: u64) -> Message {
+pub(crate) fn message(number: u64) -> Message {
     Message {
         id: id(number),
         from: "test".into(),
@@ -106,17 +107,7 @@ fn message(number: u64) -> Message {
     }
 }
 
-impl Queues {
-    fn known_ids(&self) -> u64 {
-        self.messages.used()
-    }
-
-    fn waiting_chunks(&self) -> usize {
-        self.messages.waiting_chunks()
-    }
-}
-
-fn encoded(command: &Command) -> Vec<u8> {
+pub(super) fn encoded(command: &Command) -> Vec<u8> {
     let mut bytes = Vec::new();
     command.encode_into(&mut bytes);
     bytes
@@ -199,12 +190,8 @@ fn an_id_is_known_for_as_long_as_its_message_waits() {
     let receipt = fed.send(0..1)[0].receipt;
     fed.wait(10 * WINDOW_MILLIS);
     assert_eq!(fed.send(0..1), [Sent { receipt, duplicate: true }]);
-    let Reply::Deleted(deleted) =
-        fed.apply(&Command::Delete { queue: "q".into(), ids: vec![id(0), id(0)] })
-    else {
-        panic!()
-    };
-    assert_eq!(deleted, [true, false]);
+    let deleted = fed.apply(&Command::Delete { queue: "q".into(), ids: vec![id(0), id(0)] });
+    assert_eq!(deleted, Reply::Deleted(vec![true, false]));
     assert!(!fed.send(0..1)[0].duplicate);
 }
 
@@ -372,24 +359,18 @@ fn each_reason_for_refusal_is_named_and_has_no_effect() {
     let lease = |millis| ReceiveMode::Lease { millis };
     let nack = |delay_millis| Command::Nack { queue: queue(1), held: held(1), delay_millis };
     let extend = |lease_millis| Command::Extend { queue: queue(1), held: held(1), lease_millis };
-    let header = |key: usize| (queue(key), String::new());
-    let too_many = vec![header(1); 33];
+    let headers = |count, key| {
+        let headers = vec![(queue(key), String::new()); count];
+        Command::Send { messages: vec![Message { headers, ..message(1) }] }
+    };
     let cases = [
         (Command::Send { messages: vec![] }, count(0)),
         (Command::Send { messages: (0..4_097).map(message).collect() }, count(4_097)),
         (one(|m| m.to = String::new()), Invalid::QueueName { bytes: 0 }),
         (one(|m| m.to = queue(256)), Invalid::QueueName { bytes: 256 }),
         (one(|m| m.from = queue(256)), Invalid::SenderName { bytes: 256 }),
-        (
-            Command::Send { messages: vec![Message { headers: too_many, ..message(1) }] },
-            Invalid::Headers { id: id(1) },
-        ),
-        (
-            Command::Send {
-                messages: vec![Message { headers: vec![header(1_025)], ..message(1) }],
-            },
-            Invalid::Headers { id: id(1) },
-        ),
+        (headers(33, 1), Invalid::Headers { id: id(1) }),
+        (headers(1, 1_025), Invalid::Headers { id: id(1) }),
         (receive(queue(0), 1, ReceiveMode::Take), Invalid::QueueName { bytes: 0 }),
         (receive(queue(1), 0, ReceiveMode::Take), count(0)),
         (receive(queue(1), 4_097, ReceiveMode::Take), count(4_097)),
@@ -466,40 +447,23 @@ fn digests_tell_apart_states_that_differ_in_anything() {
         let held = fed.lease(max);
         fed.apply(&Command::Nack { queue: "q".into(), held, delay_millis: 0 });
     };
-    let states: [&dyn Fn(&mut Fed); 8] = [
-        &|_| {},
-        &|fed| drop(fed.send(0..1)),
-        &|fed| drop(fed.send(0..2)),
-        &|fed| {
-            fed.send(0..2);
-            fed.lease(1);
-        },
-        &|fed| {
-            fed.send(0..2);
-            fed.receive(1, ReceiveMode::Take);
-        },
-        &|fed| {
-            fed.send(0..2);
-            lease_and_nack(fed, 1);
-        },
-        // These two differ only in how often the second message was handed out.
-        &|fed| {
-            fed.send(0..2);
-            lease_and_nack(fed, 1);
-            lease_and_nack(fed, 1);
-        },
-        &|fed| {
-            fed.send(0..2);
-            lease_and_nack(fed, 1);
-            lease_and_nack(fed, 2);
-        },
-    ];
-    let mut digests: Vec<u64> = Vec::new();
-    for state in states {
+    let digest = |sent, then: &dyn Fn(&mut Fed)| {
         let mut fed = Fed::new();
-        state(&mut fed);
-        digests.push(fed.machine.digest());
-    }
+        fed.send(0..sent);
+        then(&mut fed);
+        fed.machine.digest()
+    };
+    let digests = [
+        Fed::new().machine.digest(),
+        digest(1, &|_| {}),
+        digest(2, &|_| {}),
+        digest(2, &|fed| drop(fed.lease(1))),
+        digest(2, &|fed| drop(fed.receive(1, ReceiveMode::Take))),
+        digest(2, &|fed| lease_and_nack(fed, 1)),
+        // These two differ only in how often the second message was handed out.
+        digest(2, &|fed| [1, 1].into_iter().for_each(|max| lease_and_nack(fed, max))),
+        digest(2, &|fed| [1, 2].into_iter().for_each(|max| lease_and_nack(fed, max))),
+    ];
     let unique: alloc::collections::BTreeSet<u64> = digests.iter().copied().collect();
     assert_eq!(unique.len(), digests.len(), "{digests:?}");
 }
@@ -656,7 +620,7 @@ fn the_oldest_ids_are_forgotten_early_when_too_many_are_remembered() {
     let held = fed.lease(1);
     fed.receive(30, ReceiveMode::Take);
     fed.wait(1);
-    assert_eq!(fed.machine.known_ids(), 1 + 10);
+    assert_eq!(fed.machine.messages.used(), 1 + 10);
     let again = fed.send(0..31);
     let is_known: Vec<u64> =
         (0..).zip(&again).filter(|(_, s)| s.duplicate).map(|(n, _)| n).collect();
@@ -670,27 +634,23 @@ fn what_is_remembered_takes_a_part_of_what_waits() {
     for from in (0..40_000).step_by(1_000) {
         fed.send(from..from + 1_000);
     }
-    let waiting = fed.machine.waiting_chunks();
+    let waiting = fed.machine.messages.waiting_chunks();
     assert!(waiting >= 39);
     while fed.machine.message_count() > 0 {
         fed.receive(4_000, ReceiveMode::Take);
     }
-    assert_eq!(fed.machine.known_ids(), 40_000);
-    assert_eq!(fed.machine.waiting_chunks(), 1, "only the latest chunk stays");
+    assert_eq!(fed.machine.messages.used(), 40_000);
+    assert_eq!(fed.machine.messages.waiting_chunks(), 1, "only the latest chunk stays");
 }
 
 /// The prefetch must use the same id and queue as the later lookup.
 #[test]
 fn the_id_of_a_send_is_found_without_decoding_the_rest() {
-    let id = MessageId([9; 16]);
-    let (from, to) = (String::new(), "q".to_string());
-    let message = Message { id, from, to, sent_at: Hlc(1), headers: Vec::new(), body: vec![1; 40] };
-    let mut bytes = Vec::new();
-    Command::Send { messages: vec![message] }.encode_into(&mut bytes);
-    assert_eq!(Command::first_sent(&bytes), Some((id, &b"q"[..])));
+    let message = Message { from: String::new(), body: vec![1; 40], ..message(9) };
+    let bytes = encoded(&Command::Send { messages: vec![message] });
+    assert_eq!(Command::first_sent(&bytes), Some((id(9), &b"q"[..])));
     assert_eq!(Command::first_sent(&bytes[..20]), None);
-    let mut bytes = Vec::new();
-    Command::Purge { queue: "a queue of a long name".to_string() }.encode_into(&mut bytes);
+    let bytes = encoded(&Command::Purge { queue: "a queue of a long name".into() });
     assert_eq!(Command::first_sent(&bytes), None);
 }
 

@@ -38,7 +38,8 @@ pub enum Output {
         /// The tokens of the reads.
         tokens: Vec<Token>,
     },
-    /// A follower needs a chunk of the newest snapshot: read it and pass it to [`Raft::on_snapshot_read`](super::Raft::on_snapshot_read).
+    /// A follower needs a chunk of the newest snapshot: read it and pass it to
+    /// [`Raft::on_snapshot_read`](super::Raft::on_snapshot_read).
     ReadSnapshot {
         /// The follower that needs the chunk.
         follower: NodeId,

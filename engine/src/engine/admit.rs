@@ -1,0 +1,109 @@
+//! Admission: whether this member can serve a request now, and which module does.
+//!
+//! Owns the bounds on waiting requests. Next: `propose` for commands, `read` for queries.
+
+use super::{Effect, Effects, Engine};
+use crate::access::Who;
+use crate::api::{Ask, AskError, Bounded, Rejection, Request, Response, Token};
+use crate::state_machine::StateMachine;
+use crate::time::Now;
+
+impl<S: StateMachine> Engine<S> {
+    pub(super) fn on_request(
+        &mut self,
+        now: Now,
+        who: Who,
+        token: Token,
+        request: Request,
+        effects: &mut Effects<S>,
+    ) {
+        let outcome = match self.admit(&request) {
+            Err(rejection) => Err(Response::Rejected(rejection)),
+            Ok(()) => match request {
+                Request::Propose(block) => self.propose(now, token, &block),
+                Request::Query(query) | Request::QueryHere(query) => {
+                    self.await_read_round(who, token, Request::Query(query));
+                    Ok(())
+                }
+                Request::QueryStale(query) => self.query_stale(token, &query, effects),
+                Request::Change(request) => self.change(now, token, &request, effects),
+                Request::Transfer { to } => self.transfer(now, token, to, effects),
+                Request::Watch { query, until } => self.watch(token, &query, until),
+                Request::Backup(request) => self.backup(now, token, request, effects),
+            },
+        };
+        if let Err(response) = outcome {
+            effects.push(Effect::Respond { token, response });
+        }
+        // Raft may have immediate outputs, such as failed reads.
+        if !self.outputs.is_empty() {
+            self.after_raft(now, effects);
+        }
+    }
+
+    /// Handles a request of a kind that was introduced after level 1.
+    ///
+    /// # Errors
+    /// The reason why the request is refused.
+    pub fn ask(&mut self, now: Now, token: Token, ask: &Ask) -> Result<(), AskError> {
+        self.check_may_append()?;
+        self.check_room()?;
+        match ask {
+            Ask::Settings(change) => self.change_settings(now, token, change),
+            Ask::Move { node, address } => self.move_member(now, token, *node, address),
+            Ask::Access(change) => self.change_access(now, token, change),
+        }
+    }
+
+    /// Checks that this member can serve the request now.
+    fn admit(&self, request: &Request) -> Result<(), Rejection> {
+        match request {
+            Request::Propose(_) | Request::Change(_) => self.check_may_append()?,
+            Request::Query(_) | Request::Watch { .. } | Request::Transfer { .. } => {
+                self.check_leads()?
+            }
+            Request::QueryHere(_) | Request::QueryStale(_) | Request::Backup(_) => {}
+        }
+        self.check_room()
+    }
+
+    fn check_leads(&self) -> Result<(), Rejection> {
+        let not_leader = || Rejection::NotLeader { leader: self.raft.leader() };
+        self.raft.is_leader().then_some(()).ok_or_else(not_leader)
+    }
+
+    fn check_may_append(&self) -> Result<(), Rejection> {
+        self.check_leads()?;
+        // A new entry would delay a transfer: it must reach the target first.
+        self.raft.transferring_to().map_or(Ok(()), |to| Err(Rejection::Transferring { to }))
+    }
+
+    pub(super) fn check_room(&self) -> Result<(), Rejection> {
+        if self.waiting_requests() >= self.limits.waiting_requests_max {
+            return Err(self.busy());
+        }
+        // Answers that wait for the disk count as well.
+        let used = self.reads.waiting_bytes() as u64 + self.bodies.waiting_bytes();
+        let max = self.limits.waiting_bytes_max as u64;
+        if used >= max {
+            return Err(Rejection::Full { what: Bounded::WaitingBytes, used, max });
+        }
+        Ok(())
+    }
+
+    pub(super) fn waiting_requests(&self) -> usize {
+        self.proposals.waiting()
+            + self.reads.waiting()
+            + self.bodies.waiting()
+            + self.backups.waiting()
+            + self.changes.waiting()
+            + self.agreeing.waiting()
+    }
+
+    /// A rejection that makes the client retry shortly.
+    pub(super) fn busy(&self) -> Rejection {
+        let (used, max) = (self.waiting_requests(), self.limits.waiting_requests_max);
+        let (used, max) = (used as u64, max as u64);
+        Rejection::Full { what: Bounded::WaitingRequests, used, max }
+    }
+}

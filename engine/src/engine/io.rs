@@ -1,0 +1,172 @@
+//! What goes into an engine and what comes out. Next: `replica`, which handles the store's share of both.
+
+use super::Event;
+use crate::api::{Rejection, Request, Response, Token};
+use crate::ids::{LogIndex, NodeId};
+use crate::raft::{IoId, Message, Persist, Snapshot};
+use crate::record::Record;
+use crate::state_machine::StateMachine;
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use bytes::Bytes;
+
+/// An input to the engine.
+#[derive(Clone, PartialEq, Debug)]
+pub enum Input {
+    /// A message came from another member.
+    Peer {
+        /// The sending member.
+        from: NodeId,
+        /// The received message.
+        message: Message,
+    },
+    /// A client request arrived.
+    Client {
+        /// The caller's id for the request, returned with the response.
+        token: Token,
+        /// The request to serve.
+        request: Request,
+    },
+    /// The caller no longer wants the response to a request.
+    Forget {
+        /// The token of the request.
+        token: Token,
+    },
+    /// Everything up to this persist is durable.
+    Persisted(IoId),
+    /// Completes an [`Effect::Fetch`].
+    Fetched {
+        /// The id of the fetch.
+        id: FetchId,
+        /// The requested entries in order, as far as they could be read.
+        records: Vec<Record>,
+    },
+    /// The snapshot up to this entry is durable, and the newest.
+    SnapshotSaved(LogIndex),
+    /// Completes an [`Effect::ReadSnapshot`].
+    SnapshotRead {
+        /// The id of the read.
+        id: FetchId,
+        /// The chunk; empty if that snapshot is gone.
+        bytes: Bytes,
+    },
+    /// The store is missing these entries (ascending), as found by [`Effect::Settle`], a read or a scrub.
+    Missing(Vec<LogIndex>),
+    /// The saved snapshot up to this entry is damaged and must be replaced.
+    SnapshotDamaged(LogIndex),
+    /// Records that were handed over with [`Effect::Archive`] are durable: the store has these entries again.
+    Archived(Vec<LogIndex>),
+    /// Answers [`Effect::Weigh`]: the entries that are mostly dead, each with its dead bytes.
+    Sparse(Vec<(LogIndex, u64)>),
+    /// Ends a turn of the driver's loop: seals the batch and checks deadlines.
+    Turn,
+}
+
+/// An action that the engine requests. Each is safe to perform at once.
+#[derive(Clone, PartialEq, Debug)]
+pub enum Effect<R> {
+    /// Make this durable, after all earlier ones, and report it.
+    Persist(Persist),
+    /// Read entries from the store.
+    Fetch(Fetch),
+    /// Write this snapshot in the background, make it durable, and report it with
+    /// [`Input::SnapshotSaved`]. A [`Persist`] with a reset that names it waits for it.
+    SaveSnapshot(Box<Snapshot>),
+    /// Read a chunk of a saved snapshot.
+    ReadSnapshot(SnapshotRead),
+    /// Purge the log before `first`. Add the entries in `keep` to the archive, and remove those in `release`.
+    Purge {
+        /// The first entry of the log.
+        first: LogIndex,
+        /// Newly purged entries whose bodies are still needed, ascending.
+        keep: Vec<LogIndex>,
+        /// Archived entries that are no longer needed, ascending.
+        release: Vec<LogIndex>,
+    },
+    /// After recovery or a log reset: keep exactly these entries from before the log. Answer with [`Input::Missing`],
+    /// listing those that the store lacks and any that are missing from the log.
+    Settle {
+        /// The needed entries, ascending.
+        live: Vec<LogIndex>,
+    },
+    /// Make missing records, fetched from another member, durable beside the log, and report that with
+    /// [`Input::Archived`]. They are committed entries, and do not change the log.
+    Archive {
+        /// The records, by ascending index.
+        records: Vec<Record>,
+    },
+    /// Find the archived entries among these in which less than 1/`parts` of the bytes is live.
+    /// Answered with [`Input::Sparse`].
+    Weigh {
+        /// The entries in any order, each with its live bytes.
+        entries: Vec<(LogIndex, u32)>,
+        /// The divisor of the threshold; at least 2.
+        parts: u64,
+    },
+    /// Send this; it may be lost.
+    Send {
+        /// The receiving member.
+        to: NodeId,
+        /// The message to send.
+        message: Message,
+    },
+    /// Send a response to a client.
+    Respond {
+        /// The token that came with the request.
+        token: Token,
+        /// The outcome of the request.
+        response: Response<R>,
+    },
+    /// Report an event.
+    Event(Event),
+}
+
+/// Identifies a fetch.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
+pub struct FetchId(pub u64);
+
+/// A request to read entries from `first` on: at least one, if the store has it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Fetch {
+    /// Returned in [`Input::Fetched`].
+    pub id: FetchId,
+    /// The first entry.
+    pub first: LogIndex,
+    /// The exclusive end of the range.
+    pub end: LogIndex,
+    /// Reading may stop after this many bytes.
+    pub bytes_max: usize,
+}
+
+/// A request to read a snapshot chunk.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct SnapshotRead {
+    /// Returned in [`Input::SnapshotRead`]; distinct from the ids of fetches.
+    pub id: FetchId,
+    /// The last entry in the snapshot.
+    pub index: LogIndex,
+    /// Byte offset in the snapshot's state.
+    pub offset: u64,
+    /// Bytes wanted.
+    pub len: usize,
+}
+
+/// The effects of a step, in order.
+pub(super) type Effects<S> = Vec<Effect<<S as StateMachine>::Reply>>;
+
+/// `Err` ends a request at once, with that response. After `Ok` the response comes as an effect.
+pub(super) type Served<S, T = ()> = Result<T, Response<<S as StateMachine>::Reply>>;
+
+/// Gives each of these requests the same response.
+pub(super) fn respond_all<R: Clone>(
+    tokens: impl IntoIterator<Item = Token>,
+    response: &Response<R>,
+    effects: &mut Vec<Effect<R>>,
+) {
+    let respond = |token| Effect::Respond { token, response: response.clone() };
+    effects.extend(tokens.into_iter().map(respond));
+}
+
+pub(super) fn not_leader<R>(leader: Option<NodeId>) -> Response<R> {
+    Response::Rejected(Rejection::NotLeader { leader })
+}

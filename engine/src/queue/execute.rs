@@ -1,0 +1,233 @@
+//! What each command does.
+//!
+//! Reads no time but the stamps of log entries, and no limit that may differ between nodes.
+//! Next: `machine` for the moves of a message between its states, `retention` for `configure`.
+
+use super::codec::{CommandView, Items, Messages as SentMessages, SentView};
+use super::command::{Held, ReceiveMode};
+use super::dedup::HashedKey;
+use super::keys::Mask;
+use super::leases::Hold;
+use super::machine::Queues;
+use super::messages::{NO_LINE, SlotNo, State};
+use super::reply::{Delivered, Invalid, Receipt, Reply, Sent};
+use crate::hlc::Hlc;
+use crate::ids::{LeaseToken, MessageId, Position};
+use crate::limits;
+use crate::state_machine::CommandContext;
+use alloc::vec::Vec;
+use hashbrown::hash_table::Entry;
+
+impl Queues {
+    /// Parses and validates a command. All bounds except `body_bytes_max` are fixed, and the same on every node.
+    pub(super) fn parse(command: &[u8], body_bytes_max: u32) -> Result<CommandView<'_>, Invalid> {
+        let command = CommandView::parse(command, body_bytes_max)?;
+        command.check()?;
+        Ok(command)
+    }
+
+    // Not inlined, so that the reply is built in place. A copy within `apply` would stall until all earlier stores had
+    // reached the cache.
+    #[inline(never)]
+    pub(super) fn execute(&mut self, context: CommandContext, command: &[u8]) -> Reply {
+        // The absolute bound: nodes may be configured with different lower ones.
+        let command = match Self::parse(command, limits::BODY_BYTES_MAX) {
+            Ok(command) => command,
+            Err(invalid) => return Reply::Invalid(invalid),
+        };
+        let now = context.log_time;
+        match command {
+            CommandView::Send(sent) => self.send(context, &sent),
+            CommandView::Receive { queue, max, mode } => self.receive(now, queue, max, mode),
+            CommandView::Acknowledge { queue, held } => {
+                self.settle(now, queue, held, |queues, hold| {
+                    queues.remove_withheld(hold.slot);
+                })
+            }
+            CommandView::Nack { queue, held, delay_millis } => {
+                let CommandContext { index, offset, .. } = context;
+                self.place_next = Position { index, offset };
+                self.settle(now, queue, held, |queues, hold| queues.nack(now, hold, delay_millis))
+            }
+            CommandView::Extend { queue, held, lease_millis } => {
+                let until = now.after_millis(lease_millis);
+                self.settle(now, queue, held, |queues, hold| {
+                    queues.leases.insert(Hold { until, ..hold });
+                })
+            }
+            CommandView::Delete { queue, ids } => self.delete(queue, ids),
+            CommandView::Purge { queue } => self.purge(queue),
+            CommandView::Configure { queue, retention } => self.configure(queue, retention),
+        }
+    }
+
+    fn send(&mut self, context: CommandContext, sent: &SentMessages<'_>) -> Reply {
+        // The usual send is read once.
+        if sent.count == 1
+            && let Some(sent) = sent.first()
+        {
+            return Reply::SentOne(self.send_one(context, sent));
+        }
+        let mut replies = Vec::with_capacity(sent.count);
+        replies.extend(sent.iter().map(|sent| self.send_one(context, sent)));
+        Reply::SentMany(replies)
+    }
+
+    fn send_one(&mut self, context: CommandContext, sent: SentView<'_>) -> Sent {
+        if let Some(known) = self.find_repeated(&sent) {
+            return Sent { receipt: self.messages.receipt(known), duplicate: true };
+        }
+        // While ids are global, a duplicate send must not create its queue.
+        let line = self.keys.per_queue().is_some().then(|| self.line_of_send(sent.to));
+        let mask = line.map_or(Mask::NONE, |line| self.lines[line as usize].mask);
+        let key = mask.key(sent.id());
+        let vacant = match self.dedup.entry(&self.messages, HashedKey::new(key)) {
+            Entry::Vacant(vacant) => vacant,
+            Entry::Occupied(known) => {
+                return Sent { receipt: self.messages.receipt(*known.get()), duplicate: true };
+            }
+        };
+        let fits = "a payload is far shorter than 4 GiB";
+        let offset = context.offset.checked_add(sent.offset).expect(fits);
+        let number = self.messages.insert(context, offset, sent.len, key);
+        vacant.insert(number);
+        self.dedup.remember(number);
+        let line = line.unwrap_or_else(|| self.line_of_send(sent.to));
+        self.message_count += 1;
+        let CommandContext { term, index, log_time: stamp, offset: _ } = context;
+        if let Some(room) = self.open_room(line) {
+            self.delay_in_room(stamp, number, room, sent.len, sent.sent_at);
+        } else {
+            self.lines[line as usize].push(&mut self.messages, number, line, sent.len);
+            self.wake(line);
+            self.schedule_drop(line);
+        }
+        let receipt = Receipt { position: Position { index, offset }, term, stamp };
+        Sent { receipt, duplicate: false }
+    }
+
+    fn receive(&mut self, now: Hlc, queue: &str, max: u32, mode: ReceiveMode) -> Reply {
+        let line = self.find_line(queue).unwrap_or(NO_LINE);
+        let available = self.lines.get(line as usize).map_or(0, |line| line.available);
+        let count = available.min(u64::from(max));
+        if count == 0 {
+            let (token, until) = (LeaseToken::ZERO, Hlc::ZERO);
+            return Reply::Received { token, until, deliveries: Vec::new() };
+        }
+        let (token, until) = match mode {
+            ReceiveMode::Take => (LeaseToken::ZERO, Hlc::ZERO),
+            ReceiveMode::Lease { millis } => {
+                self.token_last = self.token_last.next();
+                (self.token_last, now.after_millis(millis))
+            }
+        };
+        let mut deliveries = Vec::with_capacity(count as usize);
+        let mut moved = Vec::new();
+        let mut bytes = 0;
+        while let Some(number) = self.lines[line as usize].first_available() {
+            let wait = &self.messages[number];
+            bytes += wait.len as usize;
+            let is_full = bytes > limits::DELIVERY_BYTES_TARGET && !deliveries.is_empty();
+            if is_full || deliveries.len() == max as usize {
+                break;
+            }
+            if wait.is_moved() {
+                let place = self.messages.moved_to(number);
+                moved.extend(place.map(|place| (deliveries.len(), place)));
+            }
+            deliveries.push(self.deliver(line, number, mode, token, until));
+        }
+        let reply = Reply::Received { token, until, deliveries };
+        if moved.is_empty() { reply } else { reply.with_moved(&moved) }
+    }
+
+    #[inline]
+    fn deliver(
+        &mut self,
+        line: u32,
+        number: SlotNo,
+        mode: ReceiveMode,
+        token: LeaseToken,
+        until: Hlc,
+    ) -> Delivered {
+        // Withhold before counting the attempt: the count decides whether the message is fresh or returned.
+        self.lines[line as usize].withhold(&self.messages, number);
+        let before = if self.lines[line as usize].has_letters {
+            self.messages.deliveries_before(number)
+        } else {
+            0
+        };
+        match mode {
+            ReceiveMode::Take => {
+                let (mut wait, position) = self.remove_withheld(number);
+                wait.count_attempt();
+                let attempt = before.saturating_add(wait.attempts());
+                Delivered { position, len: wait.len, attempt }
+            }
+            ReceiveMode::Lease { .. } => {
+                let position = self.messages.position(number);
+                let wait = &mut self.messages[number];
+                wait.count_attempt();
+                let attempt = before.saturating_add(wait.attempts());
+                let delivered = Delivered { position, len: wait.len, attempt };
+                self.set_state(number, State::Leased);
+                self.leases.insert(Hold { position, until, token, slot: number });
+                delivered
+            }
+        }
+    }
+
+    /// Ends each lease that is current, unexpired and in `queue`, and passes it to `then`.
+    fn settle(
+        &mut self,
+        now: Hlc,
+        queue: &str,
+        held: Items<'_, Held>,
+        mut then: impl FnMut(&mut Self, Hold),
+    ) -> Reply {
+        let line = self.find_line(queue);
+        let each = held.iter().map(|held| {
+            let of_queue = |hold: &Hold| Some(self.messages[hold.slot].queue) == line;
+            self.leases.settle(held, now, of_queue).map(|hold| then(self, hold)).is_some()
+        });
+        Reply::Settled(each.collect())
+    }
+
+    fn nack(&mut self, now: Hlc, hold: Hold, delay_millis: u64) {
+        // A delay postpones the next delivery, so it does not apply after the last.
+        if delay_millis == 0 || self.is_spent(hold.slot) {
+            return self.end_delivery(now, hold.slot);
+        }
+        self.set_state(hold.slot, State::Delayed);
+        let until = now.after_millis(delay_millis);
+        self.leases.insert(Hold { until, token: LeaseToken::ZERO, ..hold });
+    }
+
+    fn delete(&mut self, queue: &str, ids: Items<'_, MessageId>) -> Reply {
+        let line = self.find_line(queue);
+        let delete = |id| self.find_in_line(line, id).map(|it| self.remove_message(it)).is_some();
+        Reply::Deleted(ids.iter().map(delete).collect())
+    }
+
+    fn purge(&mut self, queue: &str) -> Reply {
+        let Some(line) = self.find_line(queue) else { return Reply::Purged(0) };
+        let room = self.lines[line as usize].room;
+        Reply::Purged(self.empty_line(line) + room.map_or(0, |room| self.empty_line(room)))
+    }
+
+    fn empty_line(&mut self, line: u32) -> u64 {
+        let count = self.lines[line as usize].len();
+        // Detach the whole list at once: a purged queue often has millions of messages.
+        let mut next_detached = self.lines[line as usize].detach_all();
+        while let Some(number) = next_detached(&mut self.messages) {
+            match self.messages[number].state() {
+                State::Available => {}
+                State::Leased | State::Delayed => self.end_hold(number),
+                State::Gone => unreachable!("the message was in a queue"),
+            }
+            let (wait, _) = self.messages.on_gone(number);
+            self.end(number, &wait);
+        }
+        count
+    }
+}

@@ -1,0 +1,236 @@
+//! Read jobs: for the engine, for cleaning and for the scrub.
+//!
+//! Owns the jobs under way and the pace of the scrub. A read of a file that was deleted meanwhile is not a failure.
+//! Data that the disk cannot return is damaged. Next: `engine::repair`, which fetches it from other members.
+
+use super::{Effect, Effects, Event, Replica};
+use crate::engine::{self, Fetch, SnapshotRead};
+use crate::ids::LogIndex;
+use crate::limits;
+use crate::record::Record;
+use crate::state_machine::StateMachine;
+use crate::storage::disk::{DiskError, DiskOp, FileName};
+use crate::storage::{CleaningPlan, Damage, Damaged, ReadPlan, ScrubPlan, Scrubbed};
+use crate::time::{Micros, Now};
+use alloc::string::ToString;
+use alloc::vec;
+use alloc::vec::Vec;
+use bytes::Bytes;
+
+/// The shortest pause between scrub reads.
+const SCRUB_PAUSE_MIN: Micros = Micros::from_millis(1);
+
+/// The pause between scrub rounds.
+const SCRUB_REST: Micros = Micros::from_secs(60);
+
+/// A read job under way.
+#[derive(Debug)]
+pub(super) enum Read {
+    Entries(Fetch, ReadPlan),
+    Snapshot(SnapshotRead),
+    Cleaning(CleaningPlan),
+    Scrub(ScrubPlan),
+}
+
+impl Read {
+    fn file(&self) -> FileName {
+        match self {
+            Self::Entries(_, plan) => plan.file(),
+            Self::Snapshot(read) => FileName::Snapshot(read.index),
+            Self::Cleaning(plan) => plan.file(),
+            Self::Scrub(plan) => plan.file(),
+        }
+    }
+}
+
+fn read_len(op: &DiskOp) -> u64 {
+    if let DiskOp::Read { len, .. } = op { *len as u64 } else { 0 }
+}
+
+impl<S: StateMachine> Replica<S> {
+    /// Reads from the store. The engine fetches missing entries from other members.
+    pub(super) fn begin_read(&mut self, fetch: Fetch, effects: &mut Effects<S>) {
+        self.begin_read_until(fetch, fetch.end, effects);
+    }
+
+    /// Reads the entries of a fetch before `end`; the engine requests the rest again.
+    fn begin_read_until(&mut self, fetch: Fetch, end: LogIndex, effects: &mut Effects<S>) {
+        let id = self.next_job();
+        match self.store.plan_read(fetch.first, end, fetch.bytes_max, id) {
+            Some((job, plan)) => {
+                self.reads.insert(id, Read::Entries(fetch, plan));
+                effects.push(Effect::Disk(job));
+            }
+            None => {
+                let records = Vec::new();
+                self.answers.push_back(engine::Input::Fetched { id: fetch.id, records });
+            }
+        }
+    }
+
+    pub(super) fn begin_snapshot_read(&mut self, read: SnapshotRead, effects: &mut Effects<S>) {
+        let id = self.next_job();
+        match self.store.plan_snapshot_read(read.index, read.offset, read.len, id) {
+            Some(job) => {
+                self.reads.insert(id, Read::Snapshot(read));
+                effects.push(Effect::Disk(job));
+            }
+            None => {
+                let bytes = Bytes::new();
+                self.answers.push_back(engine::Input::SnapshotRead { id: read.id, bytes });
+            }
+        }
+    }
+
+    pub(super) fn begin_cleaning(&mut self, effects: &mut Effects<S>) {
+        if self.engine.failure().is_some() {
+            return;
+        }
+        let id = self.next_job();
+        if let Some((job, plan)) = self.store.plan_cleaning(id) {
+            self.reads.insert(id, Read::Cleaning(plan));
+            effects.push(Effect::Disk(job));
+        }
+    }
+
+    /// Starts the next scrub read, if it is due. The pause after it is proportional to its share of all stored bytes,
+    /// so a round takes the same time whether reads are large, or small because live records are scattered.
+    pub(super) fn begin_scrub(&mut self, now: Now, effects: &mut Effects<S>) {
+        if self.scrub_at.is_none_or(|at| at > now.monotonic) || self.engine.failure().is_some() {
+            return;
+        }
+        self.scrub_at = Some(now.monotonic + SCRUB_PAUSE_MIN);
+        if self.reads.values().any(|read| matches!(read, Read::Scrub(_))) {
+            return;
+        }
+        let id = self.next_job();
+        let Some((job, plan)) = self.store.plan_scrub(id) else {
+            self.scrub_at = Some(now.monotonic + SCRUB_REST);
+            return;
+        };
+        let share = u128::from(plan.kept_bytes()) * u128::from(limits::SCRUB_ROUND.0)
+            / u128::from(self.store.scrubbed_bytes().max(1));
+        let by_round = u64::try_from(share).map_or(limits::SCRUB_ROUND, Micros);
+        // The rate limit also counts the gaps that are read between records.
+        let read_bytes: u64 = job.ops.iter().map(read_len).sum();
+        let by_rate = Micros(read_bytes * 1_000_000 / self.scrub_bytes_per_second);
+        self.scrub_at = Some(now.monotonic + by_round.max(by_rate).max(SCRUB_PAUSE_MIN));
+        self.reads.insert(id, Read::Scrub(plan));
+        effects.push(Effect::Disk(job));
+    }
+
+    pub(super) fn on_read(
+        &mut self,
+        now: Now,
+        read: Read,
+        result: Result<Vec<Bytes>, DiskError>,
+        effects: &mut Effects<S>,
+    ) {
+        let file = read.file();
+        let reads = match result {
+            Ok(reads) => Some(reads),
+            // The file was deleted meanwhile.
+            Err(_) if !self.store.keeps(file) => None,
+            Err(error) if error.is_damage() => return self.on_unreadable(now, read, effects),
+            Err(error) => return self.fail(error.to_string(), effects),
+        };
+        match (read, reads) {
+            (Read::Entries(fetch, plan), Some(reads)) => {
+                self.on_entries(fetch, &plan, &reads, effects)
+            }
+            // The file's live records have moved; retry at their new location.
+            (Read::Entries(fetch, _), None) => self.begin_read(fetch, effects),
+            (Read::Snapshot(SnapshotRead { id, .. }), reads) => {
+                let bytes = reads.and_then(|mut reads| reads.pop()).unwrap_or_default();
+                self.answers.push_back(engine::Input::SnapshotRead { id, bytes });
+            }
+            (Read::Scrub(plan), reads) => {
+                let is_outdated = |record: &Record| self.engine.is_outdated(record);
+                let reads = reads.unwrap_or_default();
+                let found = self.store.take_scrubbed(&plan, &reads, is_outdated);
+                self.report_damage(found, effects);
+            }
+            (Read::Cleaning(plan), reads) => {
+                let damaged = self.store.take_cleaned(&plan, &reads.unwrap_or_default());
+                self.on_damaged(&damaged, effects);
+            }
+        }
+        self.step_answers(now, effects);
+    }
+
+    /// Handles a failed read. A record that cannot be read on its own either counts as damaged, and is fetched from
+    /// another member.
+    fn on_unreadable(&mut self, now: Now, read: Read, effects: &mut Effects<S>) {
+        match read {
+            Read::Entries(fetch, plan) => match plan.half() {
+                Some(end) => self.begin_read_until(fetch, end, effects),
+                None => self.on_entries(fetch, &plan, &[], effects),
+            },
+            Read::Snapshot(SnapshotRead { id, index, .. }) => {
+                self.report_damage(Scrubbed::Snapshot(index), effects);
+                let bytes = Bytes::new();
+                self.answers.push_back(engine::Input::SnapshotRead { id, bytes });
+            }
+            Read::Scrub(plan) => {
+                let found = self.store.take_unscrubbed(&plan);
+                self.report_damage(found, effects);
+            }
+            Read::Cleaning(plan) => {
+                let damaged = self.store.take_uncleaned(&plan);
+                self.on_damaged(&damaged, effects);
+            }
+        }
+        self.step_answers(now, effects);
+    }
+
+    /// Passes the entries of a read to the engine, up to the first damaged one.
+    fn on_entries(
+        &mut self,
+        fetch: Fetch,
+        plan: &ReadPlan,
+        reads: &[Bytes],
+        effects: &mut Effects<S>,
+    ) {
+        let is_outdated = |record: &Record| self.engine.is_outdated(record);
+        let seed = self.engine.checksum_seed();
+        let (records, unreadable) = plan.decode_whole(seed, reads, is_outdated);
+        match unreadable {
+            Some(index) if self.store.mark_unreadable(plan, index) => {
+                self.on_damaged(&[index], effects);
+            }
+            // The record has moved, so the bytes read are obsolete.
+            Some(index) if index == fetch.first => return self.begin_read(fetch, effects),
+            Some(_) | None => {}
+        }
+        self.answers.push_back(engine::Input::Fetched { id: fetch.id, records });
+    }
+
+    /// Reports these records as damaged, so that they are repaired.
+    fn on_damaged(&mut self, indices: &[LogIndex], effects: &mut Effects<S>) {
+        for index in indices {
+            self.report_damage(Scrubbed::Record(*index), effects);
+        }
+    }
+
+    /// Reports what any read found damaged, and has the engine repair it.
+    fn report_damage(&mut self, found: Scrubbed, effects: &mut Effects<S>) {
+        let event = match found {
+            Scrubbed::Whole => return,
+            Scrubbed::Record(index) => {
+                self.answers.push_back(engine::Input::Missing(vec![index]));
+                Event::Damaged { index, is_snapshot: false }
+            }
+            Scrubbed::Snapshot(index) => {
+                self.answers.push_back(engine::Input::SnapshotDamaged(index));
+                Event::Damaged { index, is_snapshot: true }
+            }
+            Scrubbed::Index(segment) => {
+                let file = FileName::Index(segment);
+                Event::FileDamaged(Damaged { file, offset: 0, damage: Damage::Index })
+            }
+            Scrubbed::File(damaged) => Event::FileDamaged(damaged),
+        };
+        self.damaged_since += 1;
+        effects.push(Effect::Event(event));
+    }
+}

@@ -1,0 +1,141 @@
+//! Reading a snapshot back: its errors, and a reader that is total whatever the bytes.
+
+use crate::encoding;
+use crate::encoding::reader::Reader;
+use bincode::BorrowDecode;
+use core::fmt::Debug;
+
+/// Why a snapshot cannot be restored.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum RestoreError {
+    /// A newer build wrote the snapshot.
+    #[error("the state's snapshot has version {version}, unknown to this build; upgrade this node")]
+    Version {
+        /// The version in the snapshot's first byte.
+        version: u8,
+    },
+    /// The bytes are not a valid snapshot.
+    #[error("the state's snapshot is damaged at byte {at}: {what}; use another copy of it")]
+    Damaged {
+        /// The field or check that failed.
+        what: &'static str,
+        /// The byte offset at which reading stopped.
+        at: usize,
+    },
+}
+
+/// Reads a value that [`encode_into`](crate::wire::encode_into) wrote from the front of `bytes`. Useful for
+/// implementing [`read_reply`](super::StateMachine::read_reply).
+///
+/// # Errors
+/// [`RestoreError::Damaged`] with `what` if the bytes do not decode.
+pub fn read_value<'a, T: BorrowDecode<'a, ()>>(
+    bytes: &mut &'a [u8],
+    what: &'static str,
+) -> Result<T, RestoreError> {
+    let decoded = encoding::decode_prefix(what, bytes);
+    let (value, used) = decoded.map_err(|_| RestoreError::Damaged { what, at: 0 })?;
+    *bytes = &bytes[used..];
+    Ok(value)
+}
+
+/// Reads a snapshot sequentially, in the encoding of [`encode_into`](crate::wire::encode_into). Total; each error names
+/// the field and its offset.
+#[derive(Clone, Copy, Debug)]
+pub struct SnapshotReader<'a> {
+    rest: Reader<'a>,
+    len: usize,
+}
+
+impl<'a> SnapshotReader<'a> {
+    /// Begins with the first byte, which must be `version`.
+    ///
+    /// # Errors
+    /// [`RestoreError::Version`], or [`RestoreError::Damaged`] if `bytes` is empty.
+    pub fn new(bytes: &'a [u8], version: u8) -> Result<Self, RestoreError> {
+        let mut reader = Self { rest: Reader(bytes), len: bytes.len() };
+        match reader.array("its version")? {
+            [found] if found == version => Ok(reader),
+            [version] => Err(RestoreError::Version { version }),
+        }
+    }
+
+    /// Bytes that have been read.
+    #[must_use]
+    pub fn position(&self) -> usize {
+        self.len - self.rest.0.len()
+    }
+
+    /// A [`RestoreError::Damaged`] at the current position.
+    #[must_use]
+    pub fn damaged(&self, what: &'static str) -> RestoreError {
+        RestoreError::Damaged { what, at: self.position() }
+    }
+
+    /// Checks a condition on the values read.
+    ///
+    /// # Errors
+    /// [`RestoreError::Damaged`] if the condition does not hold.
+    pub fn check(&self, holds: bool, what: &'static str) -> Result<(), RestoreError> {
+        if holds { Ok(()) } else { Err(self.damaged(what)) }
+    }
+
+    /// A number from 0 to `max`.
+    ///
+    /// # Errors
+    /// [`RestoreError::Damaged`].
+    pub fn number(&mut self, max: u64, what: &'static str) -> Result<u64, RestoreError> {
+        let number = self.rest.number().filter(|number| *number <= max);
+        number.ok_or_else(|| self.damaged(what))
+    }
+
+    /// Reads `N` bytes.
+    ///
+    /// # Errors
+    /// [`RestoreError::Damaged`] if there are fewer.
+    pub fn array<const N: usize>(&mut self, what: &'static str) -> Result<[u8; N], RestoreError> {
+        self.rest.array().ok_or_else(|| self.damaged(what))
+    }
+
+    /// Reads a length-prefixed UTF-8 string.
+    ///
+    /// # Errors
+    /// [`RestoreError::Damaged`].
+    pub fn text(&mut self, what: &'static str) -> Result<&'a str, RestoreError> {
+        self.rest.string().ok_or_else(|| self.damaged(what))
+    }
+
+    /// Any value that has an encoding.
+    ///
+    /// # Errors
+    /// [`RestoreError::Damaged`].
+    pub fn value<T: BorrowDecode<'a, ()>>(
+        &mut self,
+        what: &'static str,
+    ) -> Result<T, RestoreError> {
+        self.with(|bytes| read_value(bytes, what))
+    }
+
+    /// Runs `read` on the remaining bytes, and advances past those that it consumes.
+    ///
+    /// # Errors
+    /// The error of `read`, with its offset made relative to the whole snapshot.
+    pub fn with<T>(
+        &mut self,
+        read: impl FnOnce(&mut &'a [u8]) -> Result<T, RestoreError>,
+    ) -> Result<T, RestoreError> {
+        let start = self.position();
+        read(&mut self.rest.0).map_err(|error| match error {
+            RestoreError::Damaged { what, at } => RestoreError::Damaged { what, at: start + at },
+            RestoreError::Version { version } => RestoreError::Version { version },
+        })
+    }
+
+    /// Checks that all bytes were read.
+    ///
+    /// # Errors
+    /// [`RestoreError::Damaged`] if bytes are left.
+    pub fn finish(self) -> Result<(), RestoreError> {
+        self.check(self.rest.is_empty(), "bytes are left at its end")
+    }
+}
