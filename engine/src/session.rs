@@ -8,11 +8,11 @@
 
 use crate::agreement::ReplicatedSettings;
 use crate::api::CommandError;
+use crate::encoding;
 use crate::hlc::Hlc;
 use crate::ids::{Sequence, SessionId, UserId};
 use crate::limits::{self, Limits};
 use crate::state_machine::{RestoreError, SnapshotReader};
-use crate::wire;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use hashbrown::HashTable;
@@ -47,6 +47,11 @@ pub struct Session<R> {
 }
 
 impl<R: Clone> Session<R> {
+    fn new(id: SessionId, owner: UserId, active_at: Hlc) -> Self {
+        let (expected, replies) = (Sequence(1), VecDeque::new());
+        Self { id, owner, active_at, expected, replies, older: NONE, newer: NONE, rank: NONE }
+    }
+
     /// The session's id, which is never reused.
     #[must_use]
     pub fn id(&self) -> SessionId {
@@ -187,9 +192,9 @@ impl Saved {
     fn write(&self, version: u8, active_at: &mut Hlc, out: &mut Vec<u8>) {
         let since = self.active_at.0 - active_at.0;
         *active_at = self.active_at;
-        wire::encode_into(&(self.id, since, self.expected, self.replies_len), out);
+        encoding::encode_into(&(self.id, since, self.expected, self.replies_len), out);
         if version == SNAPSHOT_VERSION_OWNED {
-            wire::encode_into(&self.owner, out);
+            encoding::encode_into(&self.owner, out);
         }
         out.extend_from_slice(&self.replies);
     }
@@ -239,16 +244,7 @@ impl<R: Clone> Sessions<R> {
     pub fn open_of(&mut self, owner: UserId, now: Hlc) -> SessionId {
         self.id_last = self.id_last.next();
         let id = self.id_last;
-        self.insert(Session {
-            id,
-            owner,
-            active_at: now,
-            expected: Sequence(1),
-            replies: VecDeque::new(),
-            older: NONE,
-            newer: NONE,
-            rank: NONE,
-        });
+        self.insert(Session::new(id, owner, now));
         id
     }
 
@@ -362,7 +358,7 @@ impl<R: Clone> Sessions<R> {
     pub fn snapshot(&self, out: &mut Vec<u8>, write_reply: impl Fn(&R, &mut Vec<u8>)) {
         let version = self.snapshot_version();
         out.push(version);
-        wire::encode_into(&(self.id_last, self.len() as u64), out);
+        encoding::encode_into(&(self.id_last, self.len() as u64), out);
         let mut active_at = Hlc::ZERO;
         for session in self.least_recent_first() {
             Saved::new(session, &write_reply).write(version, &mut active_at, out);
@@ -402,7 +398,7 @@ impl<R: Clone> Sessions<R> {
         let end = out.len().saturating_add(bytes_max);
         if writing.written.is_none() {
             out.push(writing.version);
-            wire::encode_into(&(writing.id_last, writing.order.len() as u64), out);
+            encoding::encode_into(&(writing.id_last, writing.order.len() as u64), out);
         }
         let mut written = writing.written.unwrap_or(0);
         while written < writing.order.len() {
@@ -467,17 +463,8 @@ impl<R: Clone> Sessions<R> {
             }
             let is_numbered = id != SessionId::ZERO && expected != Sequence::ZERO;
             reader.check(is_numbered, "a session or its sequence is 0")?;
-            let (owner, older, newer, rank) = (UserId(owner), NONE, NONE, NONE);
-            sessions.insert(Session {
-                id,
-                owner,
-                active_at,
-                expected,
-                replies,
-                older,
-                newer,
-                rank,
-            });
+            let session = Session::new(id, UserId(owner), active_at);
+            sessions.insert(Session { expected, replies, ..session });
         }
         reader.finish()?;
         Ok(sessions)

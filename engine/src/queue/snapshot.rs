@@ -52,11 +52,11 @@ use super::line::Line;
 use super::machine::Queues;
 use super::messages::{ATTEMPTS_MAX, At, Letter, NO_SLOT, SlotNo, State, Wait};
 use super::reply::Receipt;
+use crate::encoding;
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, LogIndex, Position, Term};
 use crate::limits;
 use crate::state_machine::{BodyChanges, CommandContext, RestoreError, SnapshotReader};
-use crate::wire;
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BinaryHeap};
 use alloc::vec;
@@ -115,7 +115,7 @@ fn put(number: u64, out: &mut Vec<u8>) {
     // Most are small, and then a varint is the number itself.
     match u8::try_from(number) {
         Ok(byte) if byte <= VARINT_BYTE_MAX => out.push(byte),
-        _ => wire::encode_into(&number, out),
+        _ => encoding::encode_into(&number, out),
     }
 }
 
@@ -140,14 +140,14 @@ struct LineHead {
 
 impl LineHead {
     fn write(&self, name: &str, out: &mut Vec<u8>) {
-        wire::encode_into(&name, out);
+        encoding::encode_into(&name, out);
         [self.gone, self.dropped, self.dead_lettered].into_iter().for_each(|count| put(count, out));
         let Retention { max_age_millis, max_bytes, max_messages, max_deliveries, dead_letter } =
             &self.retention;
         for max in [*max_age_millis, *max_bytes, *max_messages, max_deliveries.map(u64::from)] {
             put(max.unwrap_or(0), out);
         }
-        wire::encode_into(&dead_letter.as_deref().unwrap_or(""), out);
+        encoding::encode_into(&dead_letter.as_deref().unwrap_or(""), out);
     }
 }
 
@@ -225,7 +225,7 @@ impl SnapshotWriter {
             lines: queues.lines.iter().map(head).collect(),
             ordinals: vec![0; queues.lines.len()],
             heads: BinaryHeap::new(),
-            remembered: queues.dedup.remembered_now(),
+            remembered: (queues.dedup.remembered.front(), queues.dedup.remembered.len()),
             last: Last::default(),
         }
     }
@@ -233,11 +233,12 @@ impl SnapshotWriter {
     /// Writes about `bytes_max` bytes, or does equivalent work. Returns whether the snapshot is complete.
     fn write(&mut self, queues: &Queues, bytes_max: usize, out: &mut Vec<u8>) -> bool {
         let (start, mut steps) = (out.len(), 0);
+        let len_max = start.saturating_add(bytes_max);
         while out.len() - start + steps * BYTES_PER_STEP < bytes_max {
             steps += 1;
             self.stage = match core::mem::replace(&mut self.stage, Stage::Done) {
                 Stage::Head => self.write_head(out),
-                Stage::Names(last) => self.write_names(queues, last, start + bytes_max, out),
+                Stage::Names(last) => self.write_names(queues, last, len_max, out),
                 Stage::Firsts(line) => self.look_at_first(queues, line),
                 Stage::Letters(line, NO_SLOT) => Stage::Firsts(line + 1),
                 Stage::Letters(line, number) => {
@@ -245,7 +246,7 @@ impl SnapshotWriter {
                     Stage::Letters(line, self.next(queues, number))
                 }
                 Stage::PastWindow => self.write_past_window(queues, out),
-                Stage::Remembered => self.write_remembered(queues, start + bytes_max, out),
+                Stage::Remembered => self.write_remembered(queues, len_max, out),
                 Stage::Done => return true,
             };
         }
@@ -334,7 +335,7 @@ impl SnapshotWriter {
             }
             let (place, left) = &mut self.remembered;
             *left -= 1;
-            let number = queues.dedup.next_remembered(place).expect("as many as were counted");
+            let number = queues.dedup.remembered.next(place).expect("as many as were counted");
             self.write_message(queues, number, out);
         }
         Stage::Done
@@ -411,7 +412,7 @@ impl Queues {
         self.thaw(usize::MAX);
         self.snapshot = Some(Box::new(SnapshotWriter::new(self, At::Freeze)));
         self.messages.freeze();
-        self.dedup.freeze();
+        self.dedup.remembered.freeze();
         self.leases.freeze(self.token_last);
     }
 
@@ -427,7 +428,7 @@ impl Queues {
     }
 
     fn thaw(&mut self, mut chunks_max: usize) -> bool {
-        self.dedup.thaw();
+        self.dedup.remembered.thaw();
         self.leases.thaw();
         self.messages.thaw(&mut chunks_max)
     }
@@ -578,7 +579,7 @@ impl Queues {
     fn restore_slot(&mut self, key: Key, len: u32, last: &Last) -> SlotNo {
         let Receipt { position: Position { index, offset }, term, stamp: log_time } = last.receipt;
         let context = CommandContext { term, index, log_time, offset };
-        let number = self.messages.insert(context, (offset, len), key);
+        let number = self.messages.insert(context, offset, len, key);
         self.keys.count_restored(index);
         self.messages.begin_waiting(number, Wait::sent(last.queue, len, NO_SLOT));
         if last.is_remembered {

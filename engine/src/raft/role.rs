@@ -2,10 +2,9 @@
 //!
 //! Next: `election`, `follower` and `leader` for what each does.
 
+use super::persist::IoId;
 use super::progress::Progress;
-use crate::api::Token;
-use crate::ids::{LogIndex, NodeId};
-use crate::storage::IoId;
+use crate::ids::{LogIndex, NodeId, Token};
 use crate::time::Micros;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -18,7 +17,7 @@ pub(super) enum Role {
     Leader(Leader),
 }
 
-#[derive(Clone, Hash, Debug)]
+#[derive(Clone, Hash, Default, Debug)]
 pub(super) struct Follower {
     /// The leader of this term, once it has been heard.
     pub(super) leader: Option<NodeId>,

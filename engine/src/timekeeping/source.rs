@@ -1,7 +1,7 @@
 //! The recent claims of one time source: another member, or a time server.
 
-use super::claim::{Claim, Rate};
 use crate::time::Micros;
+use crate::time_claim::{Claim, Rate};
 use alloc::collections::VecDeque;
 
 /// Claims kept per source. The fastest replies give the narrowest claims, so intersecting a few acts as a filter.
@@ -16,7 +16,8 @@ pub(super) struct Source {
 }
 
 impl Source {
-    /// Records a claim. Drops older claims that contradict it: a clock was set, or a server was fixed.
+    /// Records a claim. Drops older claims that contradict it: a clock was set, or a server was fixed. A claim that
+    /// ends before it begins contradicts itself too, so it never reaches `agree`.
     pub(super) fn record(&mut self, at: Micros, claim: Claim, is_known: bool, rate: &Rate) {
         if is_known != self.is_known {
             self.claims.clear();
@@ -82,5 +83,12 @@ mod tests {
         source.record(Micros(0), claim(0, 10), true, &RATE);
         assert!(source.claim(Micros(100), Micros(100), &RATE).is_some());
         assert_eq!(source.claim(Micros(101), Micros(100), &RATE), None);
+    }
+
+    #[test]
+    fn a_claim_that_ends_before_it_begins_is_not_kept() {
+        let mut source = Source::default();
+        source.record(Micros(0), claim(200, 100), true, &RATE);
+        assert_eq!(source.claim(Micros(0), EVER, &RATE), None);
     }
 }
