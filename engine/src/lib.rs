@@ -18,6 +18,7 @@ mod damage;
 pub mod engine;
 mod file_name;
 pub mod hlc;
+pub mod host;
 pub mod ids;
 pub mod limits;
 pub mod manual;
