@@ -1,5 +1,6 @@
 //! The core alone: three engines in one thread, messages by function call, and a disk without latency. This measures
-//! the cost of consensus, sessions, dedup and queues.
+//! the cost of consensus, sessions, dedup and queues. The store is left out, so the engines are driven directly and not
+//! by `engine::host`.
 //!
 //! `cargo bench -p engine --bench core` prints, for 1, 64 and 1,024 commands in flight, how many
 //! 256-byte messages a second are committed and applied on all three, and the time for each.
@@ -7,11 +8,12 @@
 use divan::counter::ItemsCount;
 use engine::api::{Request, Response, Token};
 use engine::block::BlockBuilder;
-use engine::engine::{Config, Effect, Engine, Input};
-use engine::ids::{ClusterId, GroupId, MessageId, NodeId, Sequence, SessionId};
+use engine::engine::{Effect, Engine, Input};
+use engine::hlc::Hlc;
+use engine::host;
+use engine::ids::{NodeId, Sequence, SessionId};
 use engine::limits::Limits;
 use engine::queue::{Command, Message, Queues, Reply};
-use engine::raft::Membership;
 use engine::storage::Recovered;
 use engine::time::{Micros, Now};
 use std::collections::VecDeque;
@@ -35,18 +37,7 @@ struct Group {
 impl Group {
     fn new() -> Self {
         let engine = |node| {
-            let config = Config {
-                cluster: ClusterId([1; 16]),
-                group: GroupId(0),
-                node: NodeId(node),
-                founding: Membership::new((1..=MEMBERS).map(NodeId).collect()),
-                priority: 0,
-                lease_drift_ppm: None,
-                election_timeout: Micros::from_millis(150),
-                heartbeat_interval: Micros::from_millis(30),
-                limits: Limits::default(),
-                seed: node,
-            };
+            let config = host::config(&host::founder(node, MEMBERS), &Limits::default());
             let machine = Queues::new(&config.limits);
             Engine::new(config, machine, &Recovered::default(), Now::default())
                 .expect("no snapshot to read")
@@ -108,10 +99,8 @@ impl Group {
     }
 
     fn call(&mut self, block: Vec<u8>) -> Response<Reply> {
-        self.step(
-            self.leader,
-            Input::Client { token: Token(1), request: Request::Propose(block.into()) },
-        );
+        let request = Request::Propose(block.into());
+        self.step(self.leader, Input::Client { token: Token(1), request });
         self.step(self.leader, Input::Turn);
         self.run();
         self.answered.pop().expect("an idle group has answered")
@@ -135,16 +124,9 @@ fn blocks(session: SessionId, in_flight: usize) -> Vec<Vec<u8>> {
         let mut block = BlockBuilder::commands(session, first, first);
         for _ in 0..in_flight {
             sent += 1;
-            let mut id = [0; 16];
-            id[..8].copy_from_slice(&sent.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_le_bytes());
-            let message = Message {
-                id: MessageId(id),
-                from: "bench".into(),
-                to: "bench".into(),
-                sent_at: engine::hlc::Hlc(sent),
-                headers: Vec::new(),
-                body: vec![7; 256],
-            };
+            let scattered = sent.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+            let plain = host::message("bench", scattered, vec![7; 256]);
+            let message = Message { from: "bench".into(), sent_at: Hlc(sent), ..plain };
             block.push_with(|out| Command::Send { messages: vec![message] }.encode_into(out));
         }
         blocks.push(block.finish());

@@ -4,12 +4,14 @@
 //! A counting allocator measures the memory. Asserts that a queued message takes less than 64 bytes, including the
 //! store's map, for each batch size.
 
-use engine::agreement::Agreement;
+mod queues;
+
 use engine::hlc::Hlc;
-use engine::ids::{LogIndex, MessageId, Term};
+use engine::host::{Feeder, encode};
 use engine::limits::Limits;
-use engine::queue::{Command, Message, Queues, ReceiveMode, Reply};
+use engine::queue::{Command, Queues, ReceiveMode, Reply};
 use engine::state_machine::{BodyChanges, CommandContext, StateMachine};
+use queues::{message, receive};
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 use std::alloc::System;
 use std::time::{Duration, Instant};
@@ -26,62 +28,35 @@ const ENTRIES_PER_MILLI: u64 = 8;
 const SLICE_BYTES: usize = 128 * 1024;
 
 /// A queue machine that applies each command as an entry of its own.
-struct Fed {
-    machine: Queues,
-    context: CommandContext,
-    numbers: u128,
+struct Load {
+    feeder: Feeder<Queues>,
+    sent: usize,
     changes: BodyChanges,
 }
 
-impl Fed {
+impl Load {
     fn new() -> Self {
-        let log_time = Hlc::from_millis(1);
-        let context = CommandContext { term: Term(1), index: LogIndex(0), log_time, offset: 32 };
-        let mut machine = Queues::new(&Limits::default());
-        machine.agree(context.index, &Agreement::newest(&Limits::default()));
-        Self { machine, context, numbers: 0, changes: BodyChanges::default() }
+        Self { feeder: queues::feeder(), sent: 0, changes: BodyChanges::default() }
     }
 
     fn apply(&mut self, command: &[u8]) -> Reply {
-        self.context.index = self.context.index.next();
-        self.context.log_time = match self.context.index.0 % ENTRIES_PER_MILLI {
-            0 => Hlc::from_millis(self.context.log_time.millis() + 1),
-            _ => self.context.log_time.next(),
-        };
-        self.machine.advance(self.context.index, self.context.log_time);
-        let reply = self.machine.apply(self.context, command);
-        self.machine.take_body_changes(&mut self.changes);
+        let CommandContext { index, log_time, .. } = self.feeder.context;
+        self.feeder.begin_entry(match index.0 % ENTRIES_PER_MILLI {
+            0 => Hlc::from_millis(log_time.millis() + 1),
+            _ => log_time.next(),
+        });
+        let reply = self.feeder.apply(command);
+        self.feeder.machine.take_body_changes(&mut self.changes);
         self.changes.begun.clear();
         self.changes.ended.clear();
         reply
     }
 
     fn send(&mut self, count: usize) {
-        let message = |number: u128| Message {
-            id: MessageId(
-                number.wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835).to_le_bytes(),
-            ),
-            from: String::new(),
-            to: "orders".into(),
-            sent_at: Hlc::ZERO,
-            headers: Vec::new(),
-            body: Vec::new(),
-        };
-        let first = self.numbers + 1;
-        self.numbers += count as u128;
-        let messages = (first..=self.numbers).map(message).collect();
-        self.apply(&encoded(&Command::Send { messages }));
+        let messages = (self.sent..self.sent + count).map(message).collect();
+        self.sent += count;
+        self.apply(&encode(&Command::Send { messages }));
     }
-}
-
-fn encoded(command: &Command) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    command.encode_into(&mut bytes);
-    bytes
-}
-
-fn receive(max: u32, mode: ReceiveMode) -> Vec<u8> {
-    encoded(&Command::Receive { queue: "orders".into(), max, mode })
 }
 
 fn allocated() -> usize {
@@ -102,14 +77,14 @@ fn main() {
 
 fn measure_memory(messages: usize, each: usize) {
     let before = allocated();
-    let mut fed = Fed::new();
-    (0..messages / each).for_each(|_| fed.send(each));
+    let mut load = Load::new();
+    (0..messages / each).for_each(|_| load.send(each));
     let count = (messages / each * each) as f64;
     let waiting = (allocated() - before) as f64 / count;
     let with_store = waiting + STORE_BYTES_PER_ENTRY / each as f64;
     let take = receive(4_096, ReceiveMode::Take);
-    while fed.machine.message_count() > 0 {
-        drop(fed.apply(&take));
+    while load.feeder.machine.message_count() > 0 {
+        drop(load.apply(&take));
     }
     let gone = (allocated() - before) as f64 / count;
     println!(
@@ -122,32 +97,32 @@ fn measure_memory(messages: usize, each: usize) {
 
 /// Each turn sends 64 messages, receives 64, and writes one slice of the snapshot.
 fn measure_snapshot(messages: usize) {
-    let mut fed = Fed::new();
-    (0..messages.div_ceil(64)).for_each(|_| fed.send(64));
+    let mut load = Load::new();
+    (0..messages.div_ceil(64)).for_each(|_| load.send(64));
     let lease = receive(64, ReceiveMode::Lease { millis: 30_000 });
     let turns = (messages / 3_000).max(100);
-    let turn = |fed: &mut Fed| {
+    let turn = |load: &mut Load| {
         let start = Instant::now();
-        fed.send(64);
-        drop(fed.apply(&lease));
+        load.send(64);
+        drop(load.apply(&lease));
         start.elapsed()
     };
-    let mut alone: Vec<Duration> = (0..turns).map(|_| turn(&mut fed)).collect();
+    let mut alone: Vec<Duration> = (0..turns).map(|_| turn(&mut load)).collect();
 
     let mut expected = Vec::new();
     let at_once = Instant::now();
-    fed.machine.snapshot(&mut expected);
+    load.feeder.machine.snapshot(&mut expected);
     let at_once = at_once.elapsed();
     let start = Instant::now();
-    fed.machine.begin_snapshot();
+    load.feeder.machine.begin_snapshot();
     let begin = start.elapsed();
     let (mut written, mut slices, mut beside) = (Vec::new(), Vec::new(), Vec::new());
     let mut is_whole = false;
     while !is_whole {
         let start = Instant::now();
-        is_whole = fed.machine.snapshot_piece(SLICE_BYTES, &mut written);
+        is_whole = load.feeder.machine.snapshot_piece(SLICE_BYTES, &mut written);
         slices.push(start.elapsed());
-        beside.push(turn(&mut fed));
+        beside.push(turn(&mut load));
     }
     assert!(written == expected, "the slices equal the state when the snapshot began");
     slices.sort_unstable();
@@ -169,7 +144,7 @@ fn measure_snapshot(messages: usize) {
         alone[alone.len() - 1],
         beside[beside.len() - 1]
     );
-    drop(fed);
+    drop(load);
     let start = Instant::now();
     Queues::new(&Limits::default()).restore(&written).expect("it was just written");
     println!("taken back in {:?}", start.elapsed());

@@ -6,62 +6,19 @@
 use bytes::Bytes;
 use divan::counter::BytesCount;
 use engine::hlc::Hlc;
-use engine::ids::{ClusterId, GroupId, LogIndex, NodeId, Term};
+use engine::host::{CLUSTER, GROUP, MemoryDisk, formatted, founder};
+use engine::ids::{LogIndex, NodeId, Term};
 use engine::limits::Limits;
 use engine::record::{ChecksumSeed, EntryKind, Record, RecordBuilder};
-use engine::storage::disk::{Disk, DiskError, DiskOp, FileName, JobId, free_bytes_answer};
-use engine::storage::{HardState, Identity, IoId, Persist, Store};
-use std::collections::BTreeMap;
+use engine::storage::disk::{Disk, DiskError, DiskOp, FileName, JobId};
+use engine::storage::{HardState, IoId, Persist, Store};
 
 const MESSAGES: u64 = 1_000_000;
 const MESSAGE_BYTES: usize = 256;
-const CLUSTER: ClusterId = ClusterId([7; 16]);
-const GROUP: GroupId = GroupId(0);
 const NODE: NodeId = NodeId(1);
 
 fn main() {
     divan::main();
-}
-
-/// Files in memory that are durable at once.
-#[derive(Clone, Default)]
-struct MemoryDisk {
-    files: BTreeMap<FileName, Vec<u8>>,
-}
-
-impl Disk for MemoryDisk {
-    fn list(&mut self) -> Result<Vec<(FileName, u64)>, DiskError> {
-        Ok(self.files.iter().map(|(file, bytes)| (*file, bytes.len() as u64)).collect())
-    }
-
-    fn perform(&mut self, op: &DiskOp) -> Result<Bytes, DiskError> {
-        match op {
-            DiskOp::Read { file, offset, len } => {
-                let bytes = &self.files[file][*offset as usize..];
-                return Ok(Bytes::copy_from_slice(&bytes[..bytes.len().min(*len)]));
-            }
-            DiskOp::Write { file, offset, parts } => {
-                let bytes = self.files.entry(*file).or_default();
-                bytes.truncate(*offset as usize);
-                for part in parts {
-                    bytes.extend_from_slice(part);
-                }
-            }
-            DiskOp::Truncate { file, len } => {
-                self.files.entry(*file).or_default().truncate(*len as usize);
-            }
-            DiskOp::Rename { from, to } => {
-                let bytes = self.files.remove(from).expect("the store renames what it wrote");
-                self.files.insert(*to, bytes);
-            }
-            DiskOp::Delete { file } => {
-                self.files.remove(file);
-            }
-            DiskOp::Sync { .. } | DiskOp::SyncDirectory => {}
-            DiskOp::Space => return Ok(free_bytes_answer(u64::MAX)),
-        }
-        Ok(Bytes::new())
-    }
 }
 
 /// Copies every write into the same buffer, like a page cache with free pages. Growing files would cost more than the
@@ -94,10 +51,7 @@ fn open(disk: &mut MemoryDisk) -> Store {
 }
 
 fn empty() -> MemoryDisk {
-    let mut disk = MemoryDisk::default();
-    let identity = Identity::founder(CLUSTER, GROUP, NODE, Vec::new());
-    Store::format(&mut disk, &identity).expect("the directory is empty");
-    disk
+    formatted(MemoryDisk::default(), &founder(NODE.0, 1))
 }
 
 fn record(index: u64, messages: usize) -> Record {

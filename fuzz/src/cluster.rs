@@ -4,19 +4,20 @@
 //! power in the middle of a write. Claims: at most one leader per term; all nodes apply the same entry at an index;
 //! equal logs give equal queues; a token is answered at most once; and when the faults end, the cluster answers again.
 
-use crate::host::{Host, MEMBERS};
+use crate::host::{Host, MEMBERS, assert_running, complete, crash, start};
 use arbitrary::{Arbitrary, Unstructured};
 use engine::api::{Request, Response, Token};
 use engine::block::BlockBuilder;
 use engine::engine::RoleName;
 use engine::hlc::Hlc;
+use engine::host::{self, Packet, Session};
 use engine::ids::{LeaseToken, LogIndex, MessageId, NodeId, Position, Sequence, SessionId, Term};
-use engine::queue::{Command, Held, Message as QueueMessage, Query, ReceiveMode};
-use engine::raft::Message;
+use engine::queue::{Command, Held, Message, Query, Queues, ReceiveMode};
 use engine::replica::{Event, Input};
 use engine::state_machine::StateMachine;
+use engine::storage::disk::Lane;
 use engine::time::Micros;
-use sim::disk::Fate;
+use sim::disk::{Fate, SimDisk};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The duration of one calm round.
@@ -131,9 +132,7 @@ pub fn run(bytes: &[u8]) {
 }
 
 struct Cluster {
-    now: Micros,
-    hosts: Vec<Host>,
-    wire: Vec<(NodeId, NodeId, Message)>,
+    nodes: host::Cluster<Queues, SimDisk>,
     tokens: u64,
     answered: BTreeSet<Token>,
     sessions: Vec<SessionId>,
@@ -144,9 +143,7 @@ struct Cluster {
 impl Cluster {
     fn new() -> Self {
         Self {
-            now: Micros::ZERO,
-            hosts: (1..=MEMBERS).map(|node| Host::new(NodeId(node))).collect(),
-            wire: Vec::new(),
+            nodes: host::Cluster::new((1..=MEMBERS).map(start)),
             tokens: 0,
             answered: BTreeSet::new(),
             sessions: Vec::new(),
@@ -158,14 +155,8 @@ impl Cluster {
     /// Elects a leader and opens a session, so that fuzzing starts from a working cluster.
     fn elect(&mut self) {
         let answered = (0..ROUNDS_TO_HEAL).any(|_| {
-            let leader =
-                self.hosts.iter().position(|host| host.replica.status().role == RoleName::Leader);
-            match leader {
-                Some(at) if self.tokens == 0 => {
-                    let block = BlockBuilder::open_session();
-                    self.request(at as u8, Request::Propose(block.into()));
-                }
-                Some(_) | None => {}
+            if let Some(leader) = self.nodes.leader().filter(|_| self.tokens == 0) {
+                self.request(leader.0 as u8 - 1, Session::open_request());
             }
             self.calm_round(Trouble::None);
             !self.sessions.is_empty()
@@ -177,26 +168,22 @@ impl Cluster {
         match action {
             Action::Deliver { which, again } => {
                 if let Some(at) = self.on_wire(which) {
-                    let (from, to, message) =
-                        if again { self.wire[at].clone() } else { self.wire.remove(at) };
-                    self.deliver(from, to, message);
+                    let network = &mut self.nodes.network;
+                    let packet = if again { network[at].clone() } else { network.remove(at) };
+                    self.deliver(packet);
                 }
             }
             Action::Lose { which } => {
                 if let Some(at) = self.on_wire(which) {
-                    self.wire.remove(at);
+                    self.nodes.network.remove(at);
                 }
             }
-            Action::Write { node } => {
-                let now = self.now;
-                self.with(node, |host| _ = host.write(now));
-            }
+            Action::Write { node } => self.with(node, |host| _ = complete(host, Lane::Write, 0)),
             Action::Read { node, which } => {
-                let now = self.now;
-                self.with(node, |host| _ = host.read(now, which.into()));
+                self.with(node, |host| _ = complete(host, Lane::Read, which.into()));
             }
             Action::Turn { node } => self.input(node, Input::Turn),
-            Action::Pass { millis } => self.now = self.now + Micros::from_millis(millis.into()),
+            Action::Pass { millis } => self.nodes.advance(Micros::from_millis(millis.into())),
             Action::Crash { node, fates } => self.crash(node, fates),
             Action::Propose { node, call } => {
                 let block = self.block(&call);
@@ -208,7 +195,7 @@ impl Cluster {
             }
             Action::Watch { node, millis } => {
                 let query = Query::Available { queue: "q".into() }.encode().into();
-                let until = self.now + Micros::from_millis(millis.into());
+                let until = self.nodes.elapsed() + Micros::from_millis(millis.into());
                 self.request(node, Request::Watch { query, until });
             }
             Action::Forget { node, token } => {
@@ -222,11 +209,13 @@ impl Cluster {
     }
 
     fn on_wire(&self, which: u16) -> Option<usize> {
-        usize::from(which).checked_rem(self.wire.len())
+        usize::from(which).checked_rem(self.nodes.network.len())
     }
 
-    fn deliver(&mut self, from: NodeId, to: NodeId, message: Message) {
-        self.input((to.0 - 1) as u8, Input::Peer { from, message });
+    fn deliver(&mut self, packet: Packet) {
+        let to = packet.to;
+        self.nodes.deliver(packet);
+        self.check(to);
     }
 
     fn request(&mut self, node: u8, request: Request) {
@@ -236,40 +225,36 @@ impl Cluster {
     }
 
     fn input(&mut self, node: u8, input: Input) {
-        let now = self.now;
-        self.with(node, |host| host.step(now, input));
+        self.with(node, |host| host.step(input));
     }
 
     fn crash(&mut self, node: u8, fates: [u8; 4]) {
-        let at = usize::from(node) % self.hosts.len();
         let mut fates = fates.into_iter().cycle().map(|fate| match fate % 4 {
             0 => Fate::Lost,
             1 => Fate::Kept,
             2 => Fate::Prefix(fate.into()),
             _ => Fate::Sectors((0..8).map(|sector| fate >> sector & 1 == 1).collect()),
         });
-        let host = self.hosts.remove(at);
-        let host = host.crash(self.now, || fates.next().expect("a cycle does not end"));
-        self.hosts.insert(at, host);
+        self.with(node, |host| crash(host, || fates.next().expect("a cycle does not end")));
     }
 
     /// Runs `act` on a host, then collects and checks its output.
     fn with(&mut self, node: u8, act: impl FnOnce(&mut Host)) {
-        let at = usize::from(node) % self.hosts.len();
-        let host = &mut self.hosts[at];
-        act(host);
-        let from = NodeId(at as u64 + 1);
-        self.wire.extend(host.sent.drain(..).map(|(to, message)| (from, to, message)));
-        for (token, response) in host.answered.drain(..) {
-            assert!(
-                self.answered.insert(token),
-                "token_answered_once: {token:?} again {response:?}"
-            );
+        self.nodes.with(member(node), act);
+        self.check(member(node));
+    }
+
+    /// Checks the responses and events of the member that has just acted.
+    fn check(&mut self, from: NodeId) {
+        assert_running(self.nodes.host(from));
+        for (token, response) in self.nodes.responses.drain(..) {
+            let is_first = self.answered.insert(token);
+            assert!(is_first, "token_answered_once: {token:?} again {response:?}");
             if let Response::SessionOpened(session) = response {
                 self.sessions.push(session);
             }
         }
-        for event in host.events.drain(..) {
+        for event in self.nodes.host(from).events.drain(..) {
             match event {
                 Event::Role { role: RoleName::Leader, term, .. } => {
                     let leader = *self.leaders.entry(term).or_insert(from);
@@ -283,43 +268,30 @@ impl Cluster {
                         "applied_is_final: entry {index} on node {from}"
                     );
                 }
-                Event::Role { .. }
-                | Event::Truncated { .. }
-                | Event::Membership { .. }
-                | Event::Removed { .. }
-                | Event::Installed { .. }
-                | Event::SnapshotTooLarge { .. }
-                | Event::Lost { .. }
-                | Event::Damaged { .. }
-                | Event::FileDamaged(_)
-                | Event::Repaired { .. }
-                | Event::Space { .. }
-                | Event::Fatal { .. } => {}
+                _ => {}
             }
         }
     }
 
     /// Delivers all messages in flight and completes all disk jobs, except where `trouble` prevents it.
     fn calm_round(&mut self, trouble: Trouble) {
-        let count = self.hosts.len();
-        let place = |node: u8| Some(usize::from(node) % count);
         let (cut_off, slow) = match trouble {
             Trouble::None => (None, None),
-            Trouble::CutOff { node } => (place(node), None),
-            Trouble::SlowDisk { node } => (None, place(node)),
-            Trouble::Both { cut_off, slow } => (place(cut_off), place(slow)),
+            Trouble::CutOff { node } => (Some(member(node)), None),
+            Trouble::SlowDisk { node } => (None, Some(member(node))),
+            Trouble::Both { cut_off, slow } => (Some(member(cut_off)), Some(member(slow))),
         };
-        self.now = self.now + ROUND;
-        let now = self.now;
-        for (from, to, message) in std::mem::take(&mut self.wire) {
-            if [from, to].iter().all(|node| Some(node.0 as usize - 1) != cut_off) {
-                self.deliver(from, to, message);
-            }
+        self.nodes.advance(ROUND);
+        self.nodes.cut_off.extend(cut_off);
+        for packet in std::mem::take(&mut self.nodes.network) {
+            self.deliver(packet);
         }
-        for at in 0..count {
-            let node = at as u8;
-            if Some(at) != slow {
-                self.with(node, |host| while host.write(now) || host.read(now, 0) {});
+        self.nodes.cut_off.clear();
+        for node in 0..MEMBERS as u8 {
+            if Some(member(node)) != slow {
+                self.with(node, |host| {
+                    while complete(host, Lane::Write, 0) || complete(host, Lane::Read, 0) {}
+                });
             }
             self.input(node, Input::Turn);
         }
@@ -329,8 +301,8 @@ impl Cluster {
     fn heal(&mut self) {
         let answered = (0..ROUNDS_TO_HEAL).any(|round| {
             if round % 64 == 0 {
-                for node in 0..self.hosts.len() as u8 {
-                    self.request(node, Request::Propose(BlockBuilder::open_session().into()));
+                for node in 0..MEMBERS as u8 {
+                    self.request(node, Session::open_request());
                 }
             }
             let sessions = self.sessions.len();
@@ -340,13 +312,13 @@ impl Cluster {
         assert!(answered, "answers_when_healed: no session opened in {ROUNDS_TO_HEAL} calm rounds");
         let agreed = (0..ROUNDS_TO_HEAL).any(|_| {
             self.calm_round(Trouble::None);
-            let mut applied = self.hosts.iter().map(|host| host.replica.status().applied_index);
+            let mut applied = self.nodes.replicas().map(|replica| replica.status().applied_index);
             let first = applied.next();
             applied.all(|index| Some(index) == first)
         });
         assert!(agreed, "converges_when_healed: members apply different numbers of entries");
         let digests: BTreeSet<u64> =
-            self.hosts.iter().map(|host| host.replica.machine().digest()).collect();
+            self.nodes.replicas().map(|replica| replica.machine().digest()).collect();
         assert_eq!(digests.len(), 1, "equal_logs_give_equal_queues");
     }
 
@@ -375,6 +347,11 @@ impl Cluster {
     }
 }
 
+/// The member that a byte of the input selects.
+fn member(which: u8) -> NodeId {
+    NodeId(u64::from(which) % MEMBERS + 1)
+}
+
 fn held(index: u8, offset: u8, token: u8) -> Vec<Held> {
     let position = Position { index: LogIndex(index.into()), offset: offset.into() };
     vec![Held { position, token: LeaseToken(token.into()) }]
@@ -383,20 +360,13 @@ fn held(index: u8, offset: u8, token: u8) -> Vec<Held> {
 fn write_command(spec: &CommandSpec, out: &mut Vec<u8>) {
     let queue = || "q".to_owned();
     let command = match spec {
-        CommandSpec::Send { ids, body_bytes } => Command::Send {
-            messages: ids
-                .iter()
-                .take(4)
-                .map(|id| QueueMessage {
-                    id: MessageId([*id; 16]),
-                    from: String::new(),
-                    to: queue(),
-                    sent_at: Hlc::ZERO,
-                    headers: Vec::new(),
-                    body: vec![*id; (*body_bytes).into()],
-                })
-                .collect(),
-        },
+        CommandSpec::Send { ids, body_bytes } => {
+            let message = |id: &u8| Message {
+                id: MessageId([*id; 16]),
+                ..host::message("q", 0, vec![*id; (*body_bytes).into()])
+            };
+            Command::Send { messages: ids.iter().take(4).map(message).collect() }
+        }
         CommandSpec::Take { max } => {
             Command::Receive { queue: queue(), max: (*max).into(), mode: ReceiveMode::Take }
         }

@@ -1,52 +1,23 @@
-//! One replica with its simulated disk, driven step by step. Its output is buffered for the caller.
+//! The replica of the fuzz targets: its limits, its simulated disk, and how an input picks a disk job.
 //!
-//! Owns the ordering that a real driver guarantees: write jobs in sequence, read jobs in any order, everything else at
-//! any time. Checks the replica's invariants after every input.
+//! Saved inputs depend on all three. Next: `engine::host`, which checks the invariants after every step.
 
-use engine::api::{Response, Token};
 use engine::engine::Config;
-use engine::ids::{ClusterId, GroupId, NodeId};
+use engine::host;
+use engine::ids::NodeId;
 use engine::limits::Limits;
-use engine::queue::{Queues, Reply};
-use engine::raft::{Membership, Message};
-use engine::replica::{Effect, Event, Input, Replica};
-use engine::storage::disk::{Job, Lane};
-use engine::storage::{Identity, Store};
-use engine::time::{Micros, Now};
+use engine::queue::Queues;
+use engine::raft::Membership;
+use engine::storage::disk::Lane;
+use engine::time::Micros;
 use sim::disk::{Fate, SimDisk};
-use std::collections::VecDeque;
 
-/// The only cluster.
-pub(crate) const CLUSTER: ClusterId = ClusterId([7; 16]);
-/// Its only group.
-pub(crate) const GROUP: GroupId = GroupId(0);
+pub(crate) use engine::host::{CLUSTER, GROUP};
+
 /// The number of members; their ids start at 1.
 pub(crate) const MEMBERS: u64 = 3;
 
-/// The wall clock at the start of every run; it then moves with the monotonic one.
-const WALL_AT_START: Micros = Micros::from_secs(1_700_000_000);
-
-/// A replica, its disk, and its pending effects.
-pub(crate) struct Host {
-    pub(crate) replica: Replica<Queues>,
-    /// Messages to other members, oldest first.
-    pub(crate) sent: Vec<(NodeId, Message)>,
-    /// Answers to clients.
-    pub(crate) answered: Vec<(Token, Response<Reply>)>,
-    /// Events that the replica reported, oldest first.
-    pub(crate) events: Vec<Event>,
-    node: NodeId,
-    disk: SimDisk,
-    writes: VecDeque<Job>,
-    reads: Vec<Job>,
-    effects: Vec<Effect<Reply>>,
-}
-
-/// The clock readings at monotonic time `monotonic`.
-#[must_use]
-pub(crate) fn at(monotonic: Micros) -> Now {
-    Now { monotonic, wall: WALL_AT_START + monotonic, wall_error: Micros::ZERO }
-}
+pub(crate) type Host = host::Host<Queues, SimDisk>;
 
 /// Bounds low enough to be reached within one run.
 fn limits() -> Limits {
@@ -63,90 +34,35 @@ fn limits() -> Limits {
     }
 }
 
-impl Host {
-    /// A new member with an empty log.
-    #[must_use]
-    pub(crate) fn new(node: NodeId) -> Self {
-        let mut disk = SimDisk::new();
-        let members = (1..=MEMBERS).map(|node| (NodeId(node), format!("node-{node}:7400")));
-        let identity = Identity::founder(CLUSTER, GROUP, node, members.collect());
-        Store::format(&mut disk, &identity).expect("the disk is empty");
-        Self::open(node, disk, Micros::ZERO)
-    }
+fn config(node: u64) -> Config {
+    let founding = Membership::new((1..=MEMBERS).map(NodeId).collect());
+    Config { founding, ..host::config(&host::founder(node, MEMBERS), &limits()) }
+}
 
-    fn open(node: NodeId, mut disk: SimDisk, now: Micros) -> Self {
-        let limits = limits();
-        let config = Config {
-            cluster: CLUSTER,
-            group: GROUP,
-            node,
-            founding: Membership::new((1..=MEMBERS).map(NodeId).collect()),
-            priority: 0,
-            lease_drift_ppm: None,
-            election_timeout: Micros::from_millis(150),
-            heartbeat_interval: Micros::from_millis(30),
-            limits: limits.clone(),
-            seed: node.0,
-        };
-        let replica = Replica::open(config, Queues::new(&limits), at(now), &mut disk)
-            .expect("no crash that a disk allows makes a log unusable");
-        replica.check_invariants();
-        Self {
-            replica,
-            sent: Vec::new(),
-            answered: Vec::new(),
-            events: Vec::new(),
-            node,
-            disk,
-            writes: VecDeque::new(),
-            reads: Vec::new(),
-            effects: Vec::new(),
-        }
-    }
+/// A new member with an empty log.
+pub(crate) fn start(node: u64) -> Host {
+    let disk = host::formatted(SimDisk::new(), &host::founder(node, MEMBERS));
+    Host::open(config(node), Queues::new(&limits()), host::clocks(Micros::ZERO), disk)
+        .expect("the disk was just formatted")
+}
 
-    /// Simulates a power failure and restarts the node. `decide` picks the fate of each unsynced write.
-    #[must_use]
-    pub(crate) fn crash(mut self, now: Micros, mut decide: impl FnMut() -> Fate) -> Self {
-        self.disk.crash_with(|_, _| decide());
-        Self::open(self.node, self.disk, now)
-    }
+/// Simulates a power failure and restarts the node. `decide` picks the fate of each unsynced write.
+pub(crate) fn crash(host: &mut Host, mut decide: impl FnMut() -> Fate) {
+    host.disk.crash_with(|_, _| decide());
+    host.restart(config(host.replica.raft().node().0), Queues::new(&limits()))
+        .expect("no crash that a disk allows makes a log unusable");
+    host.replica.check_invariants();
+}
 
-    /// Feeds the replica an input and collects the effects.
-    pub(crate) fn step(&mut self, now: Micros, input: Input) {
-        self.replica.step(at(now), input, &mut self.effects);
-        self.replica.check_invariants();
-        for effect in self.effects.drain(..) {
-            match effect {
-                Effect::Disk(job) => match job.lane {
-                    Lane::Write => self.writes.push_back(job),
-                    Lane::Read => self.reads.push(job),
-                },
-                Effect::Send { to, message } => self.sent.push((to, message)),
-                Effect::Respond { token, response } => self.answered.push((token, response)),
-                Effect::Event(Event::Fatal { reason }) => {
-                    panic!("node {} gave up on a disk that works: {reason}", self.node)
-                }
-                Effect::Event(event) => self.events.push(event),
-            }
-        }
-    }
+/// Completes one job of a lane, if there is any; `which` wraps. The lane's last job takes the place of that one.
+pub(crate) fn complete(host: &mut Host, lane: Lane, which: usize) -> bool {
+    let places = Vec::from_iter((0..host.jobs.len()).filter(|at| host.jobs[*at].lane == lane));
+    let Some(&last) = places.last() else { return false };
+    host.jobs.swap(places[which % places.len()], last);
+    host.complete(last);
+    true
+}
 
-    /// Performs the oldest write job, if there is one.
-    pub(crate) fn write(&mut self, now: Micros) -> bool {
-        let Some(job) = self.writes.pop_front() else { return false };
-        let done = job.perform(&mut self.disk);
-        self.step(now, Input::Disk(done));
-        true
-    }
-
-    /// Performs a read job, if there is one; `which` wraps.
-    pub(crate) fn read(&mut self, now: Micros, which: usize) -> bool {
-        if self.reads.is_empty() {
-            return false;
-        }
-        let job = self.reads.swap_remove(which % self.reads.len());
-        let done = job.perform(&mut self.disk);
-        self.step(now, Input::Disk(done));
-        true
-    }
+pub(crate) fn assert_running(host: &Host) {
+    assert_eq!(host.replica.failure(), None, "a node gave up on a disk that works");
 }

@@ -5,15 +5,17 @@
 //! satisfy the checks that a leader makes before sealing: the payload consists of whole blocks, and stamps increase
 //! with the index.
 
-use crate::host::{CLUSTER, GROUP, Host};
+use crate::host::{assert_running, complete, start};
 use arbitrary::{Arbitrary, Unstructured};
 use engine::api::{Request, Token};
 use engine::block::BlockBuilder;
 use engine::hlc::Hlc;
+use engine::host::{CLUSTER, GROUP, STANDING};
 use engine::ids::{LogIndex, NodeId, Sequence, SessionId, Term};
-use engine::raft::{AppendOutcome, Body, LogPosition, Message, Standing};
+use engine::raft::{AppendOutcome, Body, LogPosition, Message};
 use engine::record::{ChecksumSeed, EntryKind, Record, RecordBuilder};
 use engine::replica::Input;
+use engine::storage::disk::Lane;
 use engine::time::Micros;
 
 #[derive(Arbitrary, Debug)]
@@ -79,8 +81,7 @@ enum BlockSpec {
 
 /// One run over the fuzzer's bytes.
 pub fn run(bytes: &[u8]) {
-    let mut host = Host::new(NodeId(1));
-    let mut now = Micros::ZERO;
+    let mut host = start(1);
     let mut tokens = 0;
     let mut choices = Unstructured::new(bytes);
     while !choices.is_empty() {
@@ -90,31 +91,29 @@ pub fn run(bytes: &[u8]) {
         match action {
             Action::Peer { from, term, spec } => {
                 let message = Message { term: Term(term.value()), body: body(spec) };
-                host.step(now, Input::Peer { from: NodeId(u64::from(from % 5)), message });
+                host.step(Input::Peer { from: NodeId(u64::from(from % 5)), message });
             }
             Action::Propose(block) => {
-                host.step(now, Input::Client { token, request: Request::Propose(block.into()) });
+                host.step(Input::Client { token, request: Request::Propose(block.into()) });
             }
             Action::Query(query) => {
-                host.step(now, Input::Client { token, request: Request::Query(query.into()) });
+                host.step(Input::Client { token, request: Request::Query(query.into()) });
             }
             Action::Watch { query, millis } => {
-                let until = now + Micros::from_millis(millis.into());
+                let until = host.now.monotonic + Micros::from_millis(millis.into());
                 let request = Request::Watch { query: query.into(), until };
-                host.step(now, Input::Client { token, request });
+                host.step(Input::Client { token, request });
             }
             Action::Turn { millis } => {
-                now = now + Micros::from_millis(millis.into());
-                host.step(now, Input::Turn);
+                host.advance(Micros::from_millis(millis.into()));
+                host.step(Input::Turn);
             }
-            Action::Write => _ = host.write(now),
-            Action::Read => _ = host.read(now, 0),
+            Action::Write => _ = complete(&mut host, Lane::Write, 0),
+            Action::Read => _ = complete(&mut host, Lane::Read, 0),
         }
+        assert_running(&host);
     }
 }
-
-const STANDING: Standing =
-    Standing { priority: 0, is_fit: true, is_complete: true, is_short: false, promise_ms: 0 };
 
 fn body(spec: PeerBody) -> Body {
     match spec {

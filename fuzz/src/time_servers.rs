@@ -3,9 +3,8 @@
 //! Claims: no panic, and the replica's time claim is a valid range, however wide. Many responses echo the request's
 //! timestamp, because the replica ignores those that do not.
 
-use crate::host::{Host, at};
+use crate::host::{assert_running, start};
 use arbitrary::{Arbitrary, Unstructured};
-use engine::ids::NodeId;
 use engine::replica::Input;
 use engine::time::Micros;
 use engine::timekeeping::{PACKET_BYTES, TimeEffect};
@@ -26,7 +25,7 @@ enum Step {
 /// If a claim does not hold.
 pub fn run(bytes: &[u8]) {
     let mut steps = Unstructured::new(bytes);
-    let (mut host, mut now) = (Host::new(NodeId(1)), Micros::ZERO);
+    let mut host = start(1);
     host.replica.set_time_servers([Micros::from_millis(500); SERVERS]);
     let mut asked = [[0; 8]; SERVERS];
     // An exhausted input would yield steps forever.
@@ -35,9 +34,10 @@ pub fn run(bytes: &[u8]) {
     {
         match step {
             Step::Pass { millis } => {
-                now = now + Micros::from_millis(millis.into());
-                host.replica.note_steady(at(now), now);
-                host.step(now, Input::Turn);
+                host.advance(Micros::from_millis(millis.into()));
+                host.replica.note_steady(host.now, host.now.monotonic);
+                host.step(Input::Turn);
+                assert_running(&host);
                 for effect in host.replica.take_time_effects() {
                     if let TimeEffect::AskServer { server, packet } = effect {
                         asked[server].copy_from_slice(&packet[40..]);
@@ -51,11 +51,11 @@ pub fn run(bytes: &[u8]) {
                     packet[24..32].copy_from_slice(&asked[server]);
                 }
                 let len = if len < 200 { PACKET_BYTES } else { usize::from(len) % PACKET_BYTES };
-                host.replica.on_time_server(at(now), server, &packet[..len]);
+                host.replica.on_time_server(host.now, server, &packet[..len]);
             }
         }
-        let claim = host.replica.time_report(at(now)).claim;
+        let claim = host.replica.time_report(host.now).claim;
         assert!(claim.earliest <= claim.latest, "{claim:?}");
-        let _ = host.replica.time_status(at(now));
+        let _ = host.replica.time_status(host.now);
     }
 }

@@ -2,100 +2,37 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use super::{Stage, open};
-use bytes::Bytes;
-use engine::api::{Request, Response, Token};
-use engine::block::BlockBuilder;
+use engine::api::{Response, Token};
 use engine::engine::Config;
-use engine::hlc::Hlc;
-use engine::ids::{ClusterId, GroupId, MessageId, NodeId, Sequence};
+use engine::host::{self, Host, Session};
 use engine::limits::Limits;
-use engine::queue::{Command, Message, Queues, Reply};
-use engine::raft::Membership;
-use engine::replica::{Effect, Input, Replica};
+use engine::queue::Queues;
 use engine::storage::disk::Disk;
-use engine::storage::{Identity, Store};
 use engine::time::{Micros, Now};
 use sim::disk::SimDisk;
 use std::cell::Cell;
 use std::time::Duration;
 
-const GROUP: GroupId = GroupId(0);
-
-fn identity() -> Identity {
-    let members = vec![(NodeId(1), "localhost:1".to_owned())];
-    Identity::founder(ClusterId::mint([1; 8], GROUP, &members), GROUP, NodeId(1), members)
-}
-
 fn config() -> Config {
-    let identity = identity();
-    Config {
-        cluster: identity.cluster,
-        group: GROUP,
-        node: identity.node,
-        founding: Membership::founding(identity.members),
-        priority: 0,
-        lease_drift_ppm: None,
-        election_timeout: Micros::from_millis(150),
-        heartbeat_interval: Micros::from_millis(30),
-        limits: Limits {
-            segment_bytes_max: 200_000,
-            snapshot_log_bytes: 1_000_000,
-            ..Limits::default()
-        },
-        seed: 1,
-    }
-}
-
-/// Proposes a block, steps until idle, and returns the last response.
-fn ask(replica: &mut Replica<Queues>, disk: &mut SimDisk, block: Bytes) -> Response<Reply> {
-    let now = Now { monotonic: Micros::from_secs(1), ..Now::default() };
-    let mut answer = None;
-    let request = Request::Propose(block);
-    let mut inputs = vec![Input::Client { token: Token(1), request }, Input::Turn];
-    while let Some(input) = inputs.pop() {
-        let mut effects = Vec::new();
-        replica.step(now, input, &mut effects);
-        replica.step(now, Input::Turn, &mut effects);
-        for effect in effects {
-            match effect {
-                Effect::Disk(job) => inputs.push(Input::Disk(job.perform(disk))),
-                Effect::Respond { response, .. } => answer = Some(response),
-                Effect::Send { .. } | Effect::Event(_) => {}
-            }
-        }
-        if inputs.is_empty() && replica.next_deadline() == Some(Micros::ZERO) {
-            inputs.push(Input::Turn);
-        }
-    }
-    answer.expect("it answers at once")
-}
-
-fn send(ordinals: std::ops::Range<u64>) -> Command {
-    let message = |ordinal: u64| {
-        let mut id = [0; 16];
-        id[..8].copy_from_slice(&ordinal.to_le_bytes());
-        let (id, from, to, body) = (MessageId(id), String::new(), "q".to_owned(), vec![7; 100]);
-        Message { id, from, to, sent_at: Hlc::ZERO, headers: Vec::new(), body }
-    };
-    Command::Send { messages: ordinals.map(message).collect() }
+    let limits =
+        Limits { segment_bytes_max: 200_000, snapshot_log_bytes: 1_000_000, ..Limits::default() };
+    host::config(&host::founder(1, 1), &limits)
 }
 
 /// The disk of a node with 30,000 messages, most of them in a snapshot.
 fn disk() -> SimDisk {
-    let mut disk = SimDisk::new();
-    Store::format(&mut disk, &identity()).unwrap();
+    let disk = host::formatted(SimDisk::new(), &host::founder(1, 1));
     let machine = Queues::new(&config().limits);
-    let mut replica = Replica::open(config(), machine, Now::default(), &mut disk).unwrap();
-    let opened = ask(&mut replica, &mut disk, Bytes::from(BlockBuilder::open_session()));
-    let Response::SessionOpened(session) = opened else { panic!("{opened:?}") };
-    for sequence in 1..=300 {
-        let mut block = BlockBuilder::commands(session, Sequence(sequence), Sequence(sequence));
-        block.push_with(|out| send(sequence * 100..sequence * 100 + 100).encode_into(out));
-        let sent = ask(&mut replica, &mut disk, Bytes::from(block.finish()));
-        assert!(matches!(sent, Response::Applied { .. }), "{sent:?}");
+    let mut node = Host::open(config(), machine, Now::default(), disk).unwrap();
+    node.wait(Micros::from_secs(1));
+    let mut session = Session::from_response(&node.ask(Token(1), Session::open_request()).unwrap());
+    for first in (0..30_000).step_by(100) {
+        let send = host::encode(&host::send("q", first..first + 100, 100));
+        let sent = node.ask(Token(1), session.request(&send));
+        assert!(matches!(sent, Some(Response::Applied { .. })), "{sent:?}");
     }
-    assert!(replica.status().snapshot_index.0 > 100, "{:?}", replica.status());
-    disk
+    assert!(node.replica.status().snapshot_index.0 > 100, "{:?}", node.replica.status());
+    node.disk
 }
 
 /// The progress reports of an opening whose clock advances by `step` at every reading.

@@ -7,20 +7,13 @@
 //! until the client acknowledges it. Next: `engine::storage` for the cleaning that is measured.
 
 use crate::disk::SimDisk;
-use bytes::Bytes;
 use engine::api::{Request, Response, Token};
-use engine::block::BlockBuilder;
-use engine::engine::Config;
-use engine::hlc::Hlc;
-use engine::ids::{ClusterId, GroupId, MessageId, NodeId, Sequence, SessionId};
+use engine::host::{self, Host, Session};
 use engine::limits::{LEASE_MILLIS_MAX, Limits, SLACK_BYTES, SNAPSHOT_LOG_BYTES};
-use engine::queue::{Command, Held, Message, Queues, ReceiveMode, Reply};
-use engine::raft::Membership;
-use engine::replica::{Effect, Input, Replica};
+use engine::queue::{Command, Held, Queues, ReceiveMode, Reply};
+use engine::replica::Input;
 use engine::storage::disk::{Disk, FileName, Job, Lane};
-use engine::storage::{Identity, Store};
 use engine::time::{Micros, Now};
-use std::collections::VecDeque;
 
 /// Allowed disk usage beyond twice the live bytes: slack that is not worth cleaning, the log back to the older of two
 /// snapshots while a third is made, and the snapshots.
@@ -84,7 +77,7 @@ impl Sample {
 pub fn space(load: Load, mut tell: impl FnMut(Sample)) {
     let mut node = Node::new();
     while node.cold < load.cold {
-        node.now = after(node.now);
+        node.host.advance(ROUND);
         node.send(COLD_QUEUE, &load);
         node.cold += u64::from(load.messages_per_s);
     }
@@ -96,20 +89,12 @@ pub fn space(load: Load, mut tell: impl FnMut(Sample)) {
     }
 }
 
-/// The next round's time.
-fn after(now: Now) -> Now {
-    Now { monotonic: now.monotonic + ROUND, wall: now.wall + ROUND, ..now }
-}
-
 /// A node, its disk, and what its client knows.
 struct Node {
-    disk: SimDisk,
+    host: Host<Queues, SimDisk>,
     /// A write that is begun with the client's next request.
-    held: Option<Job>,
-    replica: Replica<Queues>,
-    now: Now,
-    session: SessionId,
-    sequence: u64,
+    held: Vec<Job>,
+    session: Session,
     sent: u64,
     received: u64,
     /// Live messages, excluding the cold ones.
@@ -122,32 +107,14 @@ struct Node {
 
 impl Node {
     fn new() -> Self {
-        let members = vec![(NodeId(1), "localhost:1".to_owned())];
-        let cluster = ClusterId::mint([1; 8], GroupId(0), &members);
-        let identity = Identity::founder(cluster, GroupId(0), NodeId(1), members);
-        let mut disk = SimDisk::new();
-        Store::format(&mut disk, &identity).expect("an empty disk");
-        let limits = Limits::default();
-        let config = Config {
-            cluster,
-            group: GroupId(0),
-            node: NodeId(1),
-            founding: Membership::founding(identity.members.clone()),
-            priority: 0,
-            lease_drift_ppm: None,
-            election_timeout: Micros::from_millis(150),
-            heartbeat_interval: Micros::from_millis(30),
-            limits: limits.clone(),
-            seed: 1,
-        };
-        let replica = Replica::open(config, Queues::new(&limits), Now::default(), &mut disk);
+        let (identity, limits) = (host::founder(1, 1), Limits::default());
+        let config = host::config(&identity, &limits);
+        let disk = host::formatted(SimDisk::new(), &identity);
+        let host = Host::open(config, Queues::new(&limits), Now::default(), disk);
         let mut node = Self {
-            replica: replica.expect("an empty log"),
-            disk,
-            held: None,
-            now: Now { monotonic: ROUND, wall: ROUND, wall_error: Micros::ZERO },
-            session: SessionId::ZERO,
-            sequence: 0,
+            host: host.expect("an empty log"),
+            held: Vec::new(),
+            session: Session::default(),
             sent: 0,
             received: 0,
             waiting: 0,
@@ -155,15 +122,14 @@ impl Node {
             cold: 0,
             message_bytes: 0,
         };
-        node.step(Input::Turn);
-        let opened = node.propose(BlockBuilder::open_session());
-        let Response::SessionOpened(session) = opened else { panic!("{opened:?}") };
-        node.session = session;
+        node.host.checks_invariants = false;
+        node.host.wait(ROUND);
+        node.session = Session::from_response(&node.ask(Session::open_request()));
         node
     }
 
     fn round(&mut self, load: &Load) {
-        self.now = after(self.now);
+        self.host.advance(ROUND);
         self.send(QUEUE, load);
         self.waiting += u64::from(load.messages_per_s);
         if self.waiting > load.backlog + self.kept {
@@ -172,23 +138,10 @@ impl Node {
     }
 
     fn send(&mut self, queue: &str, load: &Load) {
-        let messages: Vec<Message> = (0..load.messages_per_s)
-            .map(|_| {
-                self.sent += 1;
-                let mut id = [0; 16];
-                id[..8].copy_from_slice(&self.sent.to_le_bytes());
-                Message {
-                    id: MessageId(id),
-                    from: String::new(),
-                    to: queue.to_owned(),
-                    sent_at: Hlc::ZERO,
-                    headers: Vec::new(),
-                    body: vec![self.sent as u8; load.payload],
-                }
-            })
-            .collect();
-        self.message_bytes = messages.first().map_or(0, |message| message.encode().len() as u64);
-        match self.command(&Command::Send { messages }) {
+        let first = self.sent + 1;
+        self.sent += u64::from(load.messages_per_s);
+        self.message_bytes = host::message(queue, 0, vec![0; load.payload]).encode().len() as u64;
+        match self.command(&host::send(queue, first..self.sent + 1, load.payload)) {
             Reply::SentOne(_) | Reply::SentMany(_) => {}
             other => panic!("{other:?}"),
         }
@@ -217,11 +170,8 @@ impl Node {
     }
 
     fn command(&mut self, command: &Command) -> Reply {
-        self.sequence += 1;
-        let sequence = Sequence(self.sequence);
-        let mut block = BlockBuilder::commands(self.session, sequence, sequence);
-        block.push_with(|out| command.encode_into(out));
-        match self.propose(block.finish()) {
+        let request = self.session.request(&host::encode(command));
+        match self.ask(request) {
             Response::Applied { mut results, .. } => {
                 results.pop().expect("one for each command").expect("a session that is open")
             }
@@ -229,42 +179,22 @@ impl Node {
         }
     }
 
-    fn propose(&mut self, block: Vec<u8>) -> Response<Reply> {
-        let request = Request::Propose(Bytes::from(block));
-        self.step(Input::Client { token: Token(1), request }).expect("it answers at once")
-    }
-
-    /// Steps until only a write is pending, and returns the last response.
-    fn step(&mut self, input: Input) -> Option<Response<Reply>> {
-        let mut answer = None;
-        let mut inputs = VecDeque::from([input]);
-        if let Some(job) = self.held.take() {
-            inputs.push_front(Input::Disk(job.perform(&mut self.disk)));
-        }
-        let mut effects = Vec::new();
-        while let Some(input) = inputs.pop_front() {
-            self.replica.step(self.now, input, &mut effects);
-            self.replica.step(self.now, Input::Turn, &mut effects);
-            for effect in effects.drain(..) {
-                match effect {
-                    Effect::Disk(job) if answer.is_some() && job.lane == Lane::Write => {
-                        self.held = Some(job);
-                    }
-                    Effect::Disk(job) => inputs.push_back(Input::Disk(job.perform(&mut self.disk))),
-                    Effect::Respond { response, .. } => answer = Some(response),
-                    Effect::Send { .. } | Effect::Event(_) => {}
-                }
+    /// Performs the held write, then serves a request. A write that begins after the response is held in turn.
+    fn ask(&mut self, request: Request) -> Response<Reply> {
+        self.host.jobs.append(&mut self.held);
+        self.host.perform_jobs();
+        self.host.run_with(Input::Client { token: Token(1), request }, |host| {
+            if !host.responses.is_empty() {
+                self.held.extend(host.jobs.extract_if(.., |job| job.lane == Lane::Write));
             }
-            if inputs.is_empty() && self.replica.next_deadline() == Some(Micros::ZERO) {
-                inputs.push_back(Input::Turn);
-            }
-        }
-        assert_eq!(self.replica.failure(), None);
-        answer
+        });
+        self.host.events.clear();
+        assert_eq!(self.host.replica.failure(), None);
+        self.host.take_response(Token(1)).expect("it answers at once")
     }
 
     fn sample(&mut self, minute: u64) -> Sample {
-        let files = self.disk.list().expect("a disk without faults");
+        let files = self.host.disk.list().expect("a disk without faults");
         let is_segment = |(file, _): &&(FileName, u64)| matches!(file, FileName::Segment(_));
         Sample {
             minute,
