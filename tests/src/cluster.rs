@@ -2,32 +2,28 @@
 //! until it gets an answer.
 //!
 //! Every disk job and every message takes one time step. Segments, snapshots and the cache are so small that a few
-//! dozen messages exercise them all. Next: `group` for Raft without disks, `lone` for a single node.
+//! dozen messages exercise them all. Next: `group` for Raft without disks, `sole_voter` for a single node.
 
+use crate::commands::{applied, delete, take};
 use bytes::Bytes;
 use engine::access::Who;
 use engine::api::{Ask, AskError, Request, Response, Token};
-use engine::block::BlockBuilder;
 use engine::engine::{Config, Status};
-use engine::hlc::Hlc;
-use engine::ids::{ClusterId, GroupId, LogIndex, MessageId, NodeId, Sequence, SessionId, Term};
+use engine::host::{self, CLUSTER, GROUP, Host, Session};
+use engine::ids::{LogIndex, NodeId, Term};
 use engine::limits::Limits;
-use engine::queue::{Command, Message, Query, Queues, ReceiveMode, Reply};
-use engine::raft::{Body, Change, ChangeRequest, Membership, Message as PeerMessage, Raft, Step};
+use engine::queue::{Command, Query, Queues, Reply};
+use engine::raft::{Body, Change, ChangeRequest, Step};
 use engine::record::{ChecksumSeed, RECORD_HEADER_BYTES, Record, RecordBuilder};
-use engine::replica::{Effect, Event, Input, Replica};
-use engine::storage::disk::{FileName, Job};
-use engine::storage::{Identity, Store};
-use engine::time::{Micros, Now};
+use engine::replica::{Event, Input, Replica};
+use engine::storage::Identity;
+use engine::storage::disk::FileName;
+use engine::time::Micros;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 use sim::disk::{CrashMode, SimDisk};
 use std::collections::BTreeSet;
 
-/// The cluster id of all members.
-pub const CLUSTER: ClusterId = ClusterId([1; 16]);
-/// The group id of all members.
-pub const GROUP: GroupId = GroupId(0);
 const STEP: Micros = Micros::from_millis(5);
 
 /// Limits so small that a few dozen messages trigger snapshots and bodies are read from disk.
@@ -42,20 +38,9 @@ pub fn small_limits() -> Limits {
     }
 }
 
-/// A command that takes a message.
-#[must_use]
-pub fn take() -> Command {
-    Command::Receive { queue: "q".into(), max: 1, mode: ReceiveMode::Take }
-}
-
-/// A replica, its disk, and the events that it reported.
-#[derive(Debug)]
-pub struct Member {
-    /// The replica under test.
-    pub replica: Replica<Queues>,
-    /// The replica's simulated disk.
-    pub disk: SimDisk,
-    jobs: Vec<Job>,
+/// A summary of a member's events.
+#[derive(Default, Debug)]
+pub struct Reports {
     /// Entries reported as lost: no member has them.
     pub lost: BTreeSet<LogIndex>,
     /// Each report of damage: the index, and whether it names a snapshot rather than an entry.
@@ -64,47 +49,28 @@ pub struct Member {
     pub repaired: Vec<u64>,
     /// How many snapshots were installed from a leader.
     pub installs: usize,
-    /// The fatal error that stopped the replica, if any.
-    pub failure: Option<String>,
 }
 
 /// Replicas, the network between them, and a client.
 pub struct Cluster {
-    members: Vec<Member>,
+    /// The members, their messages in flight, and the responses that the test has not taken yet.
+    pub nodes: host::Cluster<Queues, SimDisk>,
     /// The limits with which members start or restart.
     pub limits: Limits,
-    founders: Vec<(NodeId, String)>,
-    network: Vec<(NodeId, NodeId, PeerMessage)>,
-    /// The current monotonic time.
-    pub now: Micros,
+    founders: u64,
     rng: Xoshiro256PlusPlus,
-    /// Isolated members: all messages to and from them are dropped.
-    pub cut_off: BTreeSet<u64>,
     /// How many of ten messages are dropped; the rest are duplicated at the same rate.
     pub trouble: u32,
     /// Selects messages that are always dropped.
     pub is_dropped: fn(&Body) -> bool,
-    session: SessionId,
-    sequence: u64,
-    /// Responses that the test has not consumed yet.
-    pub answers: Vec<(Token, Response<Reply>)>,
+    /// The session of [`Self::command`].
+    pub session: Session,
     /// How many records were delivered for repair, outside log replication.
     pub pulled: usize,
 }
 
-fn at(monotonic: Micros) -> Now {
-    Now { monotonic, wall: Micros::from_secs(1_000) + monotonic, wall_error: Micros::ZERO }
-}
-
-fn id(number: u64) -> MessageId {
-    let mut id = [0; 16];
-    id[..8].copy_from_slice(&number.to_le_bytes());
-    MessageId(id)
-}
-
 /// The body of message `number`, which contains the number as a searchable mark.
-#[must_use]
-pub fn body(number: u64) -> Vec<u8> {
+fn body(number: u64) -> Vec<u8> {
     let mut body = mark(number);
     body.resize(150, b'.');
     body
@@ -127,66 +93,37 @@ impl Cluster {
     /// If no session can be opened.
     #[must_use]
     pub fn of(seed: u64, members: u64, limits: Limits) -> Self {
-        let founders = (1..=members).map(|it| (NodeId(it), format!("node{it}:7000"))).collect();
         let mut cluster = Self {
-            members: Vec::new(),
+            nodes: host::Cluster::new([]),
             limits,
-            founders,
-            network: Vec::new(),
-            now: Micros::ZERO,
+            founders: members,
             rng: Xoshiro256PlusPlus::seed_from_u64(seed),
-            cut_off: BTreeSet::new(),
             trouble: 0,
             is_dropped: |_| false,
-            session: SessionId::ZERO,
-            sequence: 1,
-            answers: Vec::new(),
+            session: Session::default(),
             pulled: 0,
         };
-        for node in 1..=members {
-            let founders = cluster.founders.clone();
-            cluster.begin(Identity::founder(CLUSTER, GROUP, NodeId(node), founders));
-        }
-        let Response::SessionOpened(session) = cluster.call(&BlockBuilder::open_session()) else {
-            panic!("a session")
-        };
-        cluster.session = session;
+        (1..=members).for_each(|node| cluster.start(node));
+        cluster.session = Session::from_response(&cluster.ask_leader(&Session::open_request()));
         cluster
     }
 
-    fn begin(&mut self, identity: Identity) {
-        let mut disk = SimDisk::new();
-        Store::format(&mut disk, &identity).expect("the disk is empty");
-        let replica = self.open(identity.node.0, &mut disk);
-        self.members.push(Member {
-            replica,
-            disk,
-            jobs: Vec::new(),
-            lost: BTreeSet::new(),
-            damaged: Vec::new(),
-            repaired: Vec::new(),
-            installs: 0,
-            failure: None,
-        });
+    fn identity(&self, node: u64) -> Identity {
+        if node <= self.founders {
+            return host::founder(node, self.founders);
+        }
+        Identity { members: Vec::new(), ..host::founder(node, node) }
     }
 
-    fn open(&mut self, node: u64, disk: &mut SimDisk) -> Replica<Queues> {
-        let is_founder = node <= self.founders.len() as u64;
-        let founders = if is_founder { self.founders.clone() } else { Vec::new() };
-        let config = Config {
-            cluster: CLUSTER,
-            group: GROUP,
-            node: NodeId(node),
-            founding: Membership::founding(founders),
-            priority: 0,
-            lease_drift_ppm: None,
-            election_timeout: Micros::from_millis(150),
-            heartbeat_interval: Micros::from_millis(30),
-            limits: self.limits.clone(),
-            seed: self.rng.random(),
-        };
-        let queues = Queues::new(&self.limits);
-        Replica::open(config, queues, at(self.now), disk).expect("it can be opened")
+    fn config(&mut self, node: u64) -> Config {
+        Config { seed: self.rng.random(), ..host::config(&self.identity(node), &self.limits) }
+    }
+
+    fn start(&mut self, node: u64) {
+        let disk = host::formatted(SimDisk::new(), &self.identity(node));
+        let now = host::clocks(self.nodes.elapsed());
+        let host = Host::open(self.config(node), Queues::new(&self.limits), now, disk);
+        self.nodes.hosts.insert(NodeId(node), host.expect("the disk was just formatted"));
     }
 
     /// Adds a new node as a learner and returns its id.
@@ -194,26 +131,31 @@ impl Cluster {
     /// # Panics
     /// If the leader rejects the change.
     pub fn join(&mut self) -> u64 {
-        let node = self.members.len() as u64 + 1;
-        let address = format!("node{node}:7000");
-        let steps = vec![Step::Add { address: address.clone(), claim: None, is_joining: false }];
+        let node = self.nodes.hosts.len() as u64 + 1;
+        let address = self.identity(node).address;
+        let steps = vec![Step::Add { address, claim: None, is_joining: false }];
         let change = ChangeRequest::Change(Change { steps, ..Change::default() });
         let changed = self.ask_leader(&Request::Change(change));
         assert!(matches!(changed, Response::Changed { .. }), "{changed:?}");
-        let (cluster, group, members) = (CLUSTER, GROUP, Vec::new());
-        self.begin(Identity { cluster, group, node: NodeId(node), address, members });
+        self.start(node);
         node
     }
 
     /// Announces to all members that `node` speaks `level`.
     pub fn speak(&mut self, node: u64, level: u16) {
-        self.members.iter_mut().for_each(|member| member.replica.note_level(NodeId(node), level));
+        self.nodes.hosts.values_mut().for_each(|host| host.replica.note_level(NodeId(node), level));
+    }
+
+    /// Lets all three founders speak `level`, and waits until they have agreed on it.
+    pub fn raise_level(&mut self, level: u16) {
+        (1..=3).for_each(|node| self.speak(node, level));
+        self.run_until("they agree", |cluster| cluster.levels() == [level; 3]);
     }
 
     /// Each member's agreed level, as of its applied index.
     #[must_use]
     pub fn levels(&self) -> Vec<u16> {
-        self.members.iter().map(|member| member.replica.agreement().level).collect()
+        self.nodes.replicas().map(|replica| replica.agreement().level).collect()
     }
 
     /// Submits `ask` to the leader and waits for the response.
@@ -224,127 +166,107 @@ impl Cluster {
     /// # Panics
     /// If there is no answer.
     pub fn agree(&mut self, ask: &Ask) -> Result<Response<Reply>, AskError> {
-        self.run_until("a leader", |cluster| cluster.leader().is_some());
-        let leader = self.leader().expect("just seen");
-        self.answers.clear();
+        let leader = self.elect();
+        self.nodes.responses.clear();
         self.begin_to_agree(leader, ask)?;
-        self.run_until("an answer", |cluster| !cluster.answers.is_empty());
-        Ok(self.answers.pop().expect("just seen").1)
+        self.run_until("an answer", |cluster| !cluster.nodes.responses.is_empty());
+        Ok(self.nodes.responses.pop().expect("just seen").1)
     }
 
-    /// Like [`Self::agree`], but does not wait: the response will appear in `answers`.
+    /// Like [`Self::agree`], but does not wait: the response will appear in `nodes.responses`.
     ///
     /// # Errors
     /// If the leader rejects the request.
     pub fn begin_to_agree(&mut self, leader: u64, ask: &Ask) -> Result<(), AskError> {
-        let (token, now) = (Token(self.now.0), at(self.now));
-        self.member(leader).replica.ask(now, token, ask)
-    }
-
-    fn nodes(&self) -> std::ops::RangeInclusive<u64> {
-        1..=self.members.len() as u64
+        let host = self.member(leader);
+        host.replica.ask(host.now, Token(host.now.monotonic.0), ask)
     }
 
     /// A member, by its number.
-    pub fn member(&mut self, node: u64) -> &mut Member {
-        &mut self.members[node as usize - 1]
-    }
-
-    /// All members.
-    pub fn members(&self) -> &[Member] {
-        &self.members
+    pub fn member(&mut self, node: u64) -> &mut Host<Queues, SimDisk> {
+        self.nodes.host(NodeId(node))
     }
 
     /// The status that member `node` reports.
     #[must_use]
     pub fn status(&self, node: u64) -> Status {
-        self.members[node as usize - 1].replica.status()
+        self.nodes.hosts[&NodeId(node)].replica.status()
     }
 
     /// The leader with the highest term among the members that are not cut off.
     #[must_use]
     pub fn leader(&self) -> Option<u64> {
-        let leads = |node: &u64| !self.cut_off.contains(node) && self.raft(*node).is_leader();
-        self.nodes().filter(leads).max_by_key(|node| self.raft(*node).term())
+        self.nodes.leader().map(|leader| leader.0)
     }
 
-    fn raft(&self, node: u64) -> &Raft {
-        self.members[node as usize - 1].replica.raft()
+    /// Waits until there is a leader, and returns it.
+    pub fn elect(&mut self) -> u64 {
+        self.run_until("a leader", |cluster| cluster.leader().is_some());
+        self.leader().expect("just seen")
+    }
+
+    /// Drops all messages to and from `node` from now on.
+    pub fn cut_off(&mut self, node: u64) {
+        self.nodes.cut_off.insert(NodeId(node));
+    }
+
+    /// What a member has reported, over all its restarts.
+    #[must_use]
+    pub fn reports(&self, node: u64) -> Reports {
+        let mut reports = Reports::default();
+        for event in &self.nodes.hosts[&NodeId(node)].events {
+            match *event {
+                Event::Lost { index } => _ = reports.lost.insert(index),
+                Event::Damaged { index, is_snapshot } => reports.damaged.push((index, is_snapshot)),
+                Event::Repaired { entries } => reports.repaired.push(entries),
+                Event::Installed { .. } => reports.installs += 1,
+                _ => {}
+            }
+        }
+        reports
     }
 
     /// Hands a member an input.
     pub fn step(&mut self, node: u64, input: Input) {
-        let now = at(self.now);
-        let member = self.member(node);
-        let mut effects = Vec::new();
-        member.replica.step(now, input, &mut effects);
-        self.perform(node, effects);
+        self.nodes.with(NodeId(node), |host| host.step(input));
     }
 
     /// Submits a request to a member on behalf of `who`.
     pub fn request_of(&mut self, node: u64, who: Who, request: Request) {
-        let now = at(self.now);
-        let asked = (Token(self.now.0), request);
-        let mut effects = Vec::new();
-        self.member(node).replica.request_of(now, who, asked, &mut effects);
-        self.perform(node, effects);
-    }
-
-    fn perform(&mut self, node: u64, effects: Vec<Effect<Reply>>) {
-        self.member(node).replica.check_invariants();
-        for effect in effects {
-            let member = self.member(node);
-            match effect {
-                Effect::Disk(job) => member.jobs.push(job),
-                Effect::Send { to, message } => self.network.push((NodeId(node), to, message)),
-                Effect::Respond { token, response } => self.answers.push((token, response)),
-                Effect::Event(Event::Lost { index }) => _ = member.lost.insert(index),
-                Effect::Event(Event::Damaged { index, is_snapshot }) => {
-                    member.damaged.push((index, is_snapshot));
-                }
-                Effect::Event(Event::Repaired { entries }) => member.repaired.push(entries),
-                Effect::Event(Event::Installed { .. }) => member.installs += 1,
-                Effect::Event(Event::Fatal { reason }) => member.failure = Some(reason),
-                Effect::Event(_) => {}
-            }
-        }
+        let asked = (Token(self.nodes.elapsed().0), request);
+        self.nodes.with(NodeId(node), |host| {
+            host.act(|replica, now, effects| replica.request_of(now, who, asked, effects));
+        });
     }
 
     /// Advances one time step: each disk completes one job, and messages in flight are delivered or dropped.
     pub fn pass(&mut self) {
-        self.now = self.now + STEP;
-        for node in self.nodes() {
+        self.nodes.advance(STEP);
+        for node in 1..=self.nodes.hosts.len() as u64 {
             if !self.member(node).jobs.is_empty() {
-                let member = self.member(node);
-                let done = member.jobs.remove(0).perform(&mut member.disk);
-                self.step(node, Input::Disk(done));
+                self.member(node).complete(0);
             }
             self.step(node, Input::Turn);
         }
-        for (from, to, message) in std::mem::take(&mut self.network) {
-            let is_cut_off = [from, to].iter().any(|node| self.cut_off.contains(&node.0));
-            let is_lost = (self.is_dropped)(&message.body)
-                || !self.nodes().contains(&to.0)
-                || self.rng.random_range(0..10) < self.trouble;
-            if is_cut_off || is_lost {
+        for packet in std::mem::take(&mut self.nodes.network) {
+            let body = &packet.message.body;
+            let is_dropped = (self.is_dropped)(body) || self.rng.random_range(0..10) < self.trouble;
+            if is_dropped || !self.nodes.is_linked(packet.from, packet.to) {
                 continue;
             }
-            if let Body::Records { records, .. } = &message.body {
+            if let Body::Records { records, .. } = body {
                 self.pulled += records.len();
             }
             if self.rng.random_range(0..10) < self.trouble {
-                self.step(to.0, Input::Peer { from, message: message.clone() });
+                self.nodes.deliver(packet.clone());
             }
-            self.step(to.0, Input::Peer { from, message });
+            self.nodes.deliver(packet);
         }
     }
 
     /// Lets time pass.
     pub fn wait(&mut self, span: Micros) {
-        let until = self.now + span;
-        while self.now < until {
-            self.pass();
-        }
+        (0..span.0.div_ceil(STEP.0)).for_each(|_| self.pass());
     }
 
     /// Advances time until `is_done` holds.
@@ -356,38 +278,30 @@ impl Cluster {
             if is_done(self) {
                 return;
             }
-            let failure = self.members.iter().find_map(|member| member.failure.as_ref());
-            assert_eq!(failure, None, "{what}");
+            assert_eq!(self.nodes.replicas().find_map(Replica::failure), None, "{what}");
             self.pass();
         }
-        let brief = |node| {
-            let Status { role, term, commit_index, applied_index, missing, lost, .. } =
-                self.status(node);
-            let indices = format!("term {term} commit {commit_index} applied {applied_index}");
-            format!("node {node}: {role:?} {indices} missing {missing} lost {lost}")
-        };
-        panic!("{what}: {:#?}", self.nodes().map(brief).collect::<Vec<String>>());
+        panic!("{what}: {:#?}", Vec::from_iter(self.nodes.replicas().map(Replica::status)));
     }
 
     /// A member's answer to a request; none if it takes more than 10 s.
     pub fn ask(&mut self, node: u64, request: Request) -> Option<Response<Reply>> {
-        let token = Token(self.now.0);
-        self.answers.clear();
+        let token = Token(self.nodes.elapsed().0);
+        self.nodes.responses.clear();
         self.step(node, Input::Client { token, request });
         for _ in 0..2_000 {
-            if !self.answers.is_empty() {
+            if !self.nodes.responses.is_empty() {
                 break;
             }
             self.pass();
         }
-        Some(self.answers.pop()?.1)
+        Some(self.nodes.responses.pop()?.1)
     }
 
     /// Sends a request to the leader, and retries until the response is final.
     fn ask_leader(&mut self, request: &Request) -> Response<Reply> {
         for _ in 1..1_000 {
-            self.run_until("a leader", |cluster| cluster.leader().is_some());
-            let leader = self.leader().expect("just seen");
+            let leader = self.elect();
             match self.ask(leader, request.clone()) {
                 None
                 | Some(
@@ -401,28 +315,15 @@ impl Cluster {
         panic!("no answer")
     }
 
-    fn call(&mut self, block: &[u8]) -> Response<Reply> {
-        self.ask_leader(&Request::Propose(Bytes::copy_from_slice(block)))
-    }
-
-    /// Builds a block of one command with the session's next sequence number.
-    pub fn block(&mut self, command: &Command) -> Bytes {
-        let sequence = Sequence(self.sequence);
-        self.sequence += 1;
-        let mut block = BlockBuilder::commands(self.session, sequence, sequence);
-        block.push_with(|out| command.encode_into(out));
-        block.finish().into()
-    }
-
-    /// Makes the next command reuse the last sequence number, as after a rejected command.
-    pub fn forget_command(&mut self) {
-        self.sequence -= 1;
+    /// A request for one command, with the session's next sequence number.
+    pub fn request(&mut self, command: &Command) -> Request {
+        self.session.request(&host::encode(command))
     }
 
     /// The leader's answer to a command.
     pub fn command(&mut self, command: &Command) -> Response<Reply> {
-        let block = self.block(command);
-        self.call(&block)
+        let request = self.request(command);
+        self.ask_leader(&request)
     }
 
     /// Sends messages of these numbers, each answered before the next.
@@ -440,17 +341,8 @@ impl Cluster {
     /// # Panics
     /// If they are refused.
     pub fn send_together(&mut self, numbers: impl IntoIterator<Item = u64>) {
-        let message = |number| Message {
-            id: id(number),
-            from: String::new(),
-            to: "q".into(),
-            sent_at: Hlc::ZERO,
-            headers: Vec::new(),
-            body: body(number),
-        };
-        let messages = numbers.into_iter().map(message).collect();
-        let sent = self.command(&Command::Send { messages });
-        assert!(matches!(sent, Response::Applied { .. }), "{sent:?}");
+        let messages = numbers.into_iter().map(|number| host::message("q", number, body(number)));
+        applied(self.command(&Command::Send { messages: messages.collect() }));
     }
 
     /// Deletes messages, all with one command.
@@ -458,14 +350,12 @@ impl Cluster {
     /// # Panics
     /// If that is refused.
     pub fn delete(&mut self, numbers: impl IntoIterator<Item = u64>) {
-        let ids = numbers.into_iter().map(id).collect();
-        let deleted = self.command(&Command::Delete { queue: "q".into(), ids });
-        assert!(matches!(deleted, Response::Applied { .. }), "{deleted:?}");
+        applied(self.command(&delete("q", numbers)));
     }
 
     /// Takes a message.
     pub fn take(&mut self) -> Response<Reply> {
-        self.command(&take())
+        self.command(&take("q", 1))
     }
 
     /// Takes one message per number and checks that it has that number's body.
@@ -474,11 +364,7 @@ impl Cluster {
     /// If a message or its body differs.
     pub fn take_all(&mut self, numbers: impl IntoIterator<Item = u64>) {
         for number in numbers {
-            let response = self.take();
-            let Response::Applied { bodies, .. } = &response else { panic!("{response:?}") };
-            let [found] = bodies.as_slice() else { panic!("{number}: {response:?}") };
-            let body = body(number);
-            assert!(found.windows(body.len()).any(|part| part == body), "{number}: {found:?}");
+            assert_eq!(applied(self.take()).1, [host::message("q", number, body(number))]);
         }
     }
 
@@ -500,13 +386,10 @@ impl Cluster {
 
     /// Simulates a power failure on a member and restarts it.
     pub fn crash(&mut self, node: u64) {
-        self.member(node).jobs.clear();
-        let mut disk = self.member(node).disk.clone();
-        disk.crash(CrashMode::Random, &mut self.rng);
-        let replica = self.open(node, &mut disk);
-        let member = self.member(node);
-        (member.disk, member.replica, member.failure) = (disk, replica, None);
-        self.network.retain(|(from, ..)| from.0 != node);
+        self.nodes.host(NodeId(node)).disk.crash(CrashMode::Random, &mut self.rng);
+        let (config, machine) = (self.config(node), Queues::new(&self.limits));
+        self.member(node).restart(config, machine).expect("a crash leaves a usable log");
+        self.nodes.network.retain(|packet| packet.from.0 != node);
     }
 
     /// File and offset of every copy of a message's body on a member's disk.
@@ -575,22 +458,21 @@ impl Cluster {
             cluster.hand_over(1);
         }
         cluster.send(1..=3);
-        cluster.cut_off.insert(3);
+        cluster.cut_off(3);
         cluster.send(4..=60);
         let behind = cluster.status(3).last_index;
         cluster.run_until("the log is purged", |cluster| {
             let leader = cluster.leader().expect("two of three");
             cluster.status(leader).first_index.0 > behind.0 + 20
         });
-        cluster.cut_off.clear();
+        cluster.nodes.cut_off.clear();
         cluster
     }
 
     /// Requests leadership transfers until `to` leads.
     pub fn hand_over(&mut self, to: u64) {
         for token in (10_000..10_200).map(Token) {
-            self.run_until("a leader", |cluster| cluster.leader().is_some());
-            let leader = self.leader().expect("just seen");
+            let leader = self.elect();
             if leader == to {
                 return;
             }

@@ -1,7 +1,7 @@
 //! A group of Raft members in one thread, in which every delivery, flush, timeout and crash is a
 //! decision of the test. Checks the five safety properties (Figure 3) after each.
 
-use crate::image::{self, Image};
+use crate::raft_disk::{self, RaftDisk};
 use bytes::Bytes;
 use engine::api::{Token, TransferError};
 use engine::hlc::Hlc;
@@ -9,25 +9,23 @@ use engine::ids::{LogIndex, NodeId, Term};
 use engine::limits::Limits;
 use engine::raft::{
     AppendOutcome, Body, ChangeError, ChangeRequest, LogPosition, Membership, Message, Output,
-    Planned, Raft, RoleName, Settings, Standing,
+    Planned, Raft, RoleName, Settings,
 };
+use engine::record::Record;
 use engine::storage::{HardState, Persist};
 use engine::time::Micros;
 use std::collections::BTreeMap;
-
-const STANDING: Standing =
-    Standing { priority: 0, is_fit: true, is_complete: true, is_short: false, promise_ms: 0 };
 
 /// One member of the group, with its disk and recorded outputs.
 pub struct Member {
     /// The Raft core under test.
     pub raft: Raft,
     /// The durable contents of the member's disk.
-    pub image: Image,
+    pub disk: RaftDisk,
     /// Persists in flight, oldest first.
     pub unsynced: Vec<Persist>,
     /// The disk including unsynced persists; fetches read from it.
-    shadow: Image,
+    shadow: RaftDisk,
     /// Confirmed reads: the token, and the index that must be applied first.
     pub reads: Vec<(u64, LogIndex)>,
     /// Tokens of the reads that failed.
@@ -41,9 +39,23 @@ pub struct Member {
 }
 
 impl Member {
+    fn start(settings: Settings, disk: RaftDisk, now: Micros) -> Self {
+        Self {
+            raft: Raft::new(settings, &disk.recovered(), now),
+            shadow: disk.clone(),
+            disk,
+            unsynced: Vec::new(),
+            reads: Vec::new(),
+            reads_failed: Vec::new(),
+            transfers_ended: Vec::new(),
+            older_than: None,
+            is_down: false,
+        }
+    }
+
     /// Up to `len` bytes of the newest snapshot from `offset`; empty unless that snapshot ends at `index`.
     fn snapshot_chunk(&self, index: LogIndex, offset: u64, len: usize) -> Bytes {
-        let snapshot = self.image.snapshot.as_ref().filter(|it| it.meta.last.index == index);
+        let snapshot = self.disk.snapshot.as_ref().filter(|it| it.meta.last.index == index);
         let bytes = snapshot.map_or(Bytes::new(), |it| it.bytes.clone());
         let start = bytes.len().min(offset as usize);
         bytes.slice(start..bytes.len().min(start + len))
@@ -109,28 +121,18 @@ impl Group {
     /// Members 1 to `members` with empty disks.
     #[must_use]
     pub fn new(members: u64) -> Self {
-        Self::on_disks((0..members).map(|_| Image::default()).collect())
+        Self::on_disks((0..members).map(|_| RaftDisk::default()).collect())
     }
 
-    /// Starts one member on each disk image.
+    /// Starts one member on each disk.
     #[must_use]
-    pub fn on_disks(images: Vec<Image>) -> Self {
+    pub fn on_disks(disks: Vec<RaftDisk>) -> Self {
         let now = Micros::from_secs(1);
-        let members = images.len() as u64;
-        let member = |(image, node): (Image, u64)| Member {
-            raft: Raft::new(settings(node, members, node), &image.recovered(), now),
-            shadow: image.clone(),
-            image,
-            unsynced: Vec::new(),
-            reads: Vec::new(),
-            reads_failed: Vec::new(),
-            transfers_ended: Vec::new(),
-            older_than: None,
-            is_down: false,
-        };
-        let proposals = images.iter().filter_map(|image| image.log.last()).map(|r| r.hlc().0).max();
+        let members = disks.len() as u64;
+        let member = |(disk, node)| Member::start(settings(node, members, node), disk, now);
+        let proposals = disks.iter().filter_map(|disk| disk.log.last()).map(|r| r.hlc().0).max();
         Self {
-            members: images.into_iter().zip(1..).map(member).collect(),
+            members: disks.into_iter().zip(1..).map(member).collect(),
             network: Vec::new(),
             now,
             read_back_records: 3,
@@ -148,6 +150,13 @@ impl Group {
     #[must_use]
     pub fn with_manual_timers(mut self) -> Self {
         self.has_manual_timers = true;
+        self
+    }
+
+    /// Elects `node`, everybody answering; nothing is in flight afterwards.
+    #[must_use]
+    pub fn led_by(mut self, node: u64) -> Self {
+        self.elect(node);
         self
     }
 
@@ -226,7 +235,7 @@ impl Group {
             // Snapshots are made only when the test calls `snapshot`.
             Output::WantSnapshot { .. } => {}
             // A snapshot is issued, and becomes durable, before the persist that depends on it.
-            Output::Install(snapshot) => self.member(node).image.snapshot = Some(*snapshot),
+            Output::Install(snapshot) => self.member(node).disk.snapshot = Some(*snapshot),
             Output::TransferEnded(error) => self.member(node).transfers_ended.push(error),
             Output::ReadsReady { tokens, index } => {
                 for token in &tokens {
@@ -248,7 +257,7 @@ impl Group {
         }
     }
 
-    /// Passes the result of a disk read to the member within the same turn.
+    /// Calls the member and takes its outputs, without ending a turn.
     fn feed(&mut self, node: u64, act: impl FnOnce(&mut Raft, Micros, &mut Vec<Output>)) {
         let (mut out, now) = (Vec::new(), self.now);
         act(&mut self.member(node).raft, now, &mut out);
@@ -266,15 +275,15 @@ impl Group {
         }
         match &message.body {
             Body::VoteResponse { granted: true } => {
-                let HardState { term, voted_for, .. } = member.image.hard_state;
+                let HardState { term, voted_for, .. } = member.disk.hard_state;
                 assert_eq!((term, voted_for), (message.term, Some(to)), "a vote is durable");
             }
             Body::AppendResponse { outcome: AppendOutcome::Matched { match_index }, .. } => {
-                let durable = member.image.last_index();
+                let durable = member.disk.last_index();
                 assert!(*match_index <= durable, "acknowledged {match_index}, durable {durable}");
             }
             Body::VoteRequest { last, .. } => {
-                let durable = member.image.last_index();
+                let durable = member.disk.last_index();
                 assert!(last.index <= durable, "campaigns with {last:?}, durable {durable}");
             }
             Body::VoteResponse { granted: false }
@@ -300,12 +309,12 @@ impl Group {
 
     fn append(&mut self, node: u64) {
         let (index, term, stamp) = self.next_entry(node);
-        self.member(node).raft.append(image::sized_record(index, term, stamp, 0));
+        self.member(node).raft.append(raft_disk::sized_record(index, term, stamp, 0));
     }
 
     fn append_membership(&mut self, node: u64, membership: &Membership) {
         let (index, term, stamp) = self.next_entry(node);
-        let record = image::membership_record(index, term, stamp, membership);
+        let record = raft_disk::membership_record(index, term, stamp, membership);
         self.member(node).raft.append(record);
     }
 
@@ -335,12 +344,8 @@ impl Group {
     /// # Errors
     /// If the leader rejects the transfer.
     pub fn transfer(&mut self, node: u64, to: Option<u64>) -> Result<Option<u64>, TransferError> {
-        let now = self.now;
-        let mut out = Vec::new();
-        let begun = self.member(node).raft.transfer(to.map(NodeId), now, &mut out);
-        for output in out {
-            self.take(node, output);
-        }
+        let mut begun = Ok(None);
+        self.feed(node, |raft, now, out| begun = raft.transfer(to.map(NodeId), now, out));
         self.turn(node);
         begun.map(|to| to.map(|node| node.0))
     }
@@ -348,36 +353,25 @@ impl Group {
     /// Starts a node that is not a founder and returns its id, the next unused one.
     pub fn join(&mut self) -> u64 {
         let node = self.members.len() as u64 + 1;
-        let image = Image::default();
-        self.members.push(Member {
-            raft: Raft::new(settings(node, 0, node), &image.recovered(), self.now),
-            shadow: image.clone(),
-            image,
-            unsynced: Vec::new(),
-            reads: Vec::new(),
-            reads_failed: Vec::new(),
-            transfers_ended: Vec::new(),
-            older_than: None,
-            is_down: false,
-        });
+        self.members.push(Member::start(settings(node, 0, node), RaftDisk::default(), self.now));
         node
     }
 
     /// Makes a snapshot with `bytes` of state at the last committed, durable entry. It is durable at once, and the log
     /// is purged up to the previous snapshot.
     pub fn snapshot(&mut self, node: u64, bytes: usize) {
-        let Member { raft, image, shadow, .. } = self.member(node);
+        let Member { raft, disk, shadow, .. } = self.member(node);
         let last = raft.commit_index().min(raft.durable_index());
         if raft.snapshot().map_or(0, |meta| meta.last.index.0) >= last.0 {
             return;
         }
-        let stamp = shadow.read(last, 1).first().map_or(Hlc::ZERO, engine::record::Record::hlc);
+        let stamp = shadow.read(last, 1).first().map_or(Hlc::ZERO, Record::hlc);
         // Equal on all members that snapshot at the same entry.
         let state = vec![last.0 as u8; bytes];
         let snapshot = raft.make_snapshot(last, stamp, state);
-        image.snapshot = Some(snapshot.clone());
+        disk.snapshot = Some(snapshot.clone());
         let first = raft.on_snapshot_saved(snapshot.meta);
-        image.purge(first);
+        disk.purge(first);
         shadow.purge(first);
         self.turn(node);
     }
@@ -395,16 +389,6 @@ impl Group {
         let floor = LogIndex(self.committed.len() as u64);
         self.read_floors.insert(Token(token), floor);
         self.act(node, |raft, _, out| raft.read_here(Token(token), out));
-    }
-
-    /// Delivers an answer of `follower` to the leader, in the leader's term.
-    pub fn answer_append(&mut self, follower: u64, leader: u64, outcome: AppendOutcome) {
-        let term = self.member(leader).raft.term();
-        let message =
-            Message { term, body: Body::AppendResponse { round: 0, standing: STANDING, outcome } };
-        let at = self.network.len();
-        self.network.push(Packet { from: NodeId(follower), to: NodeId(leader), message });
-        self.deliver(at);
     }
 
     /// Advances the shared clock to the member's next deadline and fires its timer.
@@ -465,7 +449,7 @@ impl Group {
         let count = count.min(member.unsynced.len());
         let done: Vec<Persist> = member.unsynced.drain(..count).collect();
         for persist in &done {
-            member.image.take(persist);
+            member.disk.take(persist);
         }
         if let Some(last) = done.last() {
             let io = last.io;
@@ -484,7 +468,7 @@ impl Group {
         let member = self.member(node);
         let kept = kept.min(member.unsynced.len());
         for persist in member.unsynced.drain(..).take(kept) {
-            member.image.take(&persist);
+            member.disk.take(&persist);
         }
         member.reads.clear();
         member.is_down = true;
@@ -493,7 +477,7 @@ impl Group {
     /// Crashes the member, damages its entries from `first` on, and restarts it.
     pub fn rot(&mut self, node: u64, first: u64) {
         self.kill(node, usize::MAX);
-        self.member(node).image.rot(LogIndex(first));
+        self.member(node).disk.rot(LogIndex(first));
         self.restart(node);
     }
 
@@ -503,8 +487,8 @@ impl Group {
         let (now, seed) = (self.now, self.restarts * 64 + node);
         let founders = if node <= self.founders { self.founders } else { 0 };
         let member = self.member(node);
-        let recovered = member.image.recovered();
-        member.shadow = member.image.clone();
+        let recovered = member.disk.recovered();
+        member.shadow = member.disk.clone();
         member.raft = Raft::new(settings(node, founders, seed), &recovered, now);
         member.is_down = false;
     }

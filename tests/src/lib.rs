@@ -1,15 +1,20 @@
-//! Shared fixtures of the integration tests in `tests/tests/`: Raft members whose every message, flush and timeout the
-//! test controls. Each suite's header says what it covers.
+//! Shared fixtures of the integration tests in `tests/tests/`. Each suite's header says what it covers.
 //!
-//! `group` is several members with a network between them; `solo` is one member that gets its messages directly, and
-//! `front` the same inside an engine; `messages` and `image` build their inputs. `lone` is a complete single node, and
-//! `cluster` several nodes with their disks. `scenarios` runs simulator scenarios that must pass.
+//! | under test | alone | with peers that the test plays | with real peers |
+//! |---|---|---|---|
+//! | the queue machine | `queues` | | |
+//! | Raft, on a `raft_disk` | | `single_raft` | `group` |
+//! | a replica, run by `engine::host` | `sole_voter` | `single_replica` | `cluster` |
+//!
+//! `messages` builds what peers send, and `commands` what clients send. `scenarios` runs the simulator.
 
 pub mod cluster;
-pub mod front;
+pub mod commands;
 pub mod group;
-pub mod image;
-pub mod lone;
 pub mod messages;
+pub mod queues;
+pub mod raft_disk;
 pub mod scenarios;
-pub mod solo;
+pub mod single_raft;
+pub mod single_replica;
+pub mod sole_voter;

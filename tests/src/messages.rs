@@ -1,12 +1,9 @@
 //! Short constructors for the messages that peers send.
 
+use engine::host::STANDING;
 use engine::ids::{LogIndex, Term};
 use engine::raft::{AppendOutcome, Body, LogPosition, Message, Snapshot, Standing};
 use engine::record::Record;
-
-/// The standing of a follower that is fit to lead.
-pub const STANDING: Standing =
-    Standing { priority: 0, is_fit: true, is_complete: true, is_short: false, promise_ms: 0 };
 
 /// The position of an entry; `(0, 0)` is before the first.
 #[must_use]
@@ -59,10 +56,8 @@ pub fn rejected(term: u64, previous: u64, hint: LogPosition) -> Message {
 }
 
 fn append_response(term: u64, outcome: AppendOutcome) -> Message {
-    Message {
-        term: Term(term),
-        body: Body::AppendResponse { round: 0, standing: STANDING, outcome },
-    }
+    let body = Body::AppendResponse { round: 0, standing: STANDING, outcome };
+    Message { term: Term(term), body }
 }
 
 /// Like [`matched`], in response to an append of read round `round`.

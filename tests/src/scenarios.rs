@@ -4,10 +4,43 @@
 //! `sim::scenario` for the file format.
 
 use sim::cli::World;
+use sim::lockstep::{Run, run_traced};
 use sim::outcome::{Outcome, Verdict};
-use sim::scenario::Scenario;
+use sim::scenario::{Fault, Mix, Scenario, TimedFault};
 use sim::sweep::{guarded, run_guarded};
+use sim::trace::Trace;
 use std::path::{Path, PathBuf};
+
+/// A mix without any operation, to which a test adds its own.
+pub const NOTHING: Mix = Mix {
+    send: 0,
+    lease: 0,
+    take: 0,
+    acknowledge: 0,
+    nack: 0,
+    extend: 0,
+    delete: 0,
+    purge: 0,
+    get: 0,
+    browse: 0,
+    list: 0,
+    watch: 0,
+    configure: 0,
+};
+
+/// Three nodes for four seconds, with default settings and no faults but these, each at its time in milliseconds.
+#[must_use]
+pub fn calm(seed: u64, faults: Vec<(u64, Fault)>) -> Scenario {
+    let text = format!("seed = {seed}\nnodes = 3\nfaults_ms = 4000\nhealing_ms = 26000\n");
+    let faults = faults.into_iter().map(|(at_ms, fault)| TimedFault { at_ms, fault }).collect();
+    Scenario { faults, ..Scenario::parse(&text).expect("a scenario") }
+}
+
+/// Runs a scenario in the lockstep world, as [`run_well`] does.
+pub fn run_lockstep(scenario: &Scenario) -> Run {
+    let run = |scenario: &Scenario| run_traced(scenario, Trace::hash_only());
+    run_well(scenario, World::Lockstep, run, |run| &run.outcome.verdict)
+}
 
 /// Runs a scenario and returns the result of `run`.
 ///

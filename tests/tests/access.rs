@@ -5,17 +5,17 @@ use engine::access::{AccessChange, Denied, Rights, TokenHash, Who};
 use engine::agreement::{LEVEL_ACCESS, LEVEL_MAX, LEVEL_TIME};
 use engine::api::{Ask, AskError, CommandError, Rejection, Request, Response};
 use engine::block::BlockBuilder;
-use engine::hlc::Hlc;
-use engine::ids::{LogIndex, MessageId, NodeId, Sequence, SessionId, UserId};
+use engine::host::{Session, message};
+use engine::ids::{LogIndex, MessageId, NodeId, SessionId, UserId};
 use engine::queue::{Command, Message, Query, Reply};
 use engine::time::Micros;
 use tests::cluster::Cluster;
+use tests::commands::proposal;
 
 /// A cluster whose level supports users, and a user who may send to `q`.
 fn with_shop(seed: u64) -> (Cluster, Who) {
     let mut cluster = Cluster::new(seed);
-    (1..=3).for_each(|node| cluster.speak(node, LEVEL_MAX));
-    cluster.run_until("they agree", |cluster| cluster.levels() == [LEVEL_MAX; 3]);
+    cluster.raise_level(LEVEL_MAX);
     let (name, token) = ("shop".into(), TokenHash([1; 32]));
     change(&mut cluster, AccessChange::Add { name, rights: to_send("q"), token });
     (cluster, Who::User(UserId(1)))
@@ -41,12 +41,11 @@ fn change(cluster: &mut Cluster, change: AccessChange) {
 
 /// Submits a request to the leader on behalf of `who` and waits for the response.
 fn ask(cluster: &mut Cluster, who: Who, request: Request) -> Response<Reply> {
-    cluster.run_until("a leader", |cluster| cluster.leader().is_some());
-    let leader = cluster.leader().unwrap();
-    cluster.answers.clear();
+    let leader = cluster.elect();
+    cluster.nodes.responses.clear();
     cluster.request_of(leader, who, request);
-    cluster.run_until("an answer", |cluster| !cluster.answers.is_empty());
-    cluster.answers.pop().unwrap().1
+    cluster.run_until("an answer", |cluster| !cluster.nodes.responses.is_empty());
+    cluster.nodes.responses.pop().unwrap().1
 }
 
 /// The denial in a response, if access was denied.
@@ -56,25 +55,16 @@ fn denied(response: &Response<Reply>) -> Option<Denied> {
 }
 
 fn open(cluster: &mut Cluster, who: Who) -> SessionId {
-    let open = Request::Propose(BlockBuilder::open_session().into());
-    match ask(cluster, who, open) {
-        Response::SessionOpened(session) => session,
-        other => panic!("{other:?}"),
-    }
+    Session::from_response(&ask(cluster, who, Session::open_request())).id
 }
 
 fn send(session: SessionId, sequence: u64) -> Request {
     let message = Message {
         id: MessageId([sequence as u8; 16]),
         from: "shop".into(),
-        to: "q".into(),
-        sent_at: Hlc::ZERO,
-        headers: Vec::new(),
-        body: Vec::new(),
+        ..message("q", 0, Vec::new())
     };
-    let mut block = BlockBuilder::commands(session, Sequence(sequence), Sequence(1));
-    block.push_with(|out| Command::Send { messages: vec![message] }.encode_into(out));
-    Request::Propose(block.finish().into())
+    proposal(session, sequence, 1, &[Command::Send { messages: vec![message] }])
 }
 
 fn is_applied(response: &Response<Reply>) -> bool {
@@ -93,9 +83,9 @@ fn users_outlive_leaders_snapshots_and_restarts() {
     cluster.run_until("the learner", |cluster| cluster.is_complete(learner));
     (1..=4).for_each(|node| cluster.crash(node));
     cluster.run_until("all are back", |cluster| (1..=4).all(|node| cluster.is_complete(node)));
-    let first = cluster.members()[0].replica.access().clone();
+    let first = cluster.member(1).replica.access().clone();
     assert_eq!(first.named("shop").unwrap().rights, to_send("q"));
-    assert!(cluster.members().iter().all(|member| *member.replica.access() == first));
+    assert!(cluster.nodes.replicas().all(|replica| *replica.access() == first));
     assert!(is_applied(&ask(&mut cluster, shop, send(session, 1))), "the session is still its own");
 }
 
@@ -108,16 +98,19 @@ fn no_leader_goes_by_a_right_that_was_withdrawn_before_the_request() {
         change(&mut cluster, AccessChange::SetRights { name: "shop".into(), rights: to_send("r") });
         // The next leader has the entry, but may not know yet that it is committed.
         let leader = cluster.leader().unwrap();
-        cluster.cut_off.insert(leader);
+        cluster.cut_off(leader);
         cluster.run_until("the next leader", |cluster| cluster.leader().is_some());
-        cluster.answers.clear();
+        cluster.nodes.responses.clear();
         for sequence in 2..200 {
             let leader = cluster.leader().unwrap();
             cluster.request_of(leader, shop, send(session, sequence));
             cluster.pass();
         }
         let is_taken = |response: &Response<Reply>| matches!(response, Response::Applied { .. });
-        assert!(!cluster.answers.iter().any(|(_, response)| is_taken(response)), "seed {seed}");
+        assert!(
+            !cluster.nodes.responses.iter().any(|(_, response)| is_taken(response)),
+            "seed {seed}"
+        );
         let denied = denied(&ask(&mut cluster, shop, send(session, 2))).unwrap();
         assert_eq!(denied.command, Some(0));
         assert!(denied.reason.starts_with("`shop` may not send to `q`, only r;"), "{denied}");
@@ -188,15 +181,15 @@ fn there_are_no_users_before_all_members_know_what_they_are() {
 fn a_leader_that_others_have_left_behind_refuses_nothing_that_is_allowed_since() {
     let (mut cluster, shop) = with_shop(6);
     let old = cluster.leader().unwrap();
-    cluster.cut_off.insert(old);
+    cluster.cut_off(old);
     change(&mut cluster, AccessChange::SetRights { name: "shop".into(), rights: to_send("*") });
     let (name, token) = ("late".into(), TokenHash([3; 32]));
     change(&mut cluster, AccessChange::Add { name, rights: to_send("*"), token });
     let session = open(&mut cluster, shop);
-    cluster.answers.clear();
+    cluster.nodes.responses.clear();
     for (who, request) in [
         (shop, send(session, 1)),
-        (Who::User(UserId(2)), Request::Propose(BlockBuilder::open_session().into())),
+        (Who::User(UserId(2)), Session::open_request()),
         (
             Who::User(UserId(2)),
             Request::QueryStale(Query::Available { queue: "q".into() }.encode().into()),
@@ -204,7 +197,7 @@ fn a_leader_that_others_have_left_behind_refuses_nothing_that_is_allowed_since()
     ] {
         cluster.request_of(old, who, request);
         cluster.wait(Micros::from_secs(1));
-        let answers = std::mem::take(&mut cluster.answers);
+        let answers = std::mem::take(&mut cluster.nodes.responses);
         let is_no = |response: &Response<Reply>| {
             denied(response).is_some() || matches!(response, Response::Applied { .. })
         };
@@ -213,7 +206,7 @@ fn a_leader_that_others_have_left_behind_refuses_nothing_that_is_allowed_since()
 }
 
 fn verified_since(cluster: &Cluster) -> Vec<Option<LogIndex>> {
-    cluster.members().iter().map(|member| member.replica.verified_senders().since).collect()
+    cluster.nodes.replicas().map(|replica| replica.verified_senders().since).collect()
 }
 
 #[test]
@@ -222,7 +215,7 @@ fn nothing_of_a_stranger_comes_behind_the_entry_that_sends_strangers_away() {
     for seed in 0..40 {
         let (mut cluster, _) = with_shop(seed);
         let session = open(&mut cluster, Who::Anybody);
-        cluster.answers.clear();
+        cluster.nodes.responses.clear();
         for sequence in 1..120 {
             let Some(leader) = cluster.leader() else {
                 cluster.pass();
@@ -236,19 +229,19 @@ fn nothing_of_a_stranger_comes_behind_the_entry_that_sends_strangers_away() {
                 cluster.request_of(leader, Who::Anybody, send(session, sequence + 1_000));
             }
             if sequence == 32 && seed % 2 == 0 {
-                cluster.cut_off.insert(leader);
+                cluster.cut_off(leader);
             }
             // Some requests arrive in the same turn.
             if sequence % (1 + seed % 4) == 0 {
                 cluster.pass();
             }
         }
-        cluster.cut_off.clear();
+        cluster.nodes.cut_off.clear();
         cluster
             .run_until("all know", |cluster| verified_since(cluster).iter().all(Option::is_some));
         let since = verified_since(&cluster);
         assert_eq!(since, [since[0]; 3], "seed {seed}");
-        for (_, answer) in &cluster.answers {
+        for (_, answer) in &cluster.nodes.responses {
             let Response::Applied { index, results, .. } = answer else { continue };
             if results[0].is_ok() {
                 taken_of_strangers += 1;
@@ -279,12 +272,10 @@ fn since_when_senders_are_known_outlives_snapshots_and_ends_when_strangers_come_
 #[test]
 fn strangers_who_were_sent_away_before_that_was_remembered_are_away_since_it_is() {
     let mut cluster = Cluster::new(9);
-    (1..=3).for_each(|node| cluster.speak(node, LEVEL_ACCESS));
-    cluster.run_until("they agree", |cluster| cluster.levels() == [LEVEL_ACCESS; 3]);
+    cluster.raise_level(LEVEL_ACCESS);
     change(&mut cluster, AccessChange::AdmitStrangers(false));
     assert_eq!(verified_since(&cluster), [None; 3]);
-    (1..=3).for_each(|node| cluster.speak(node, LEVEL_MAX));
-    cluster.run_until("they agree", |cluster| cluster.levels() == [LEVEL_MAX; 3]);
-    let agreed_at = cluster.members()[0].replica.agreement().since;
+    cluster.raise_level(LEVEL_MAX);
+    let agreed_at = cluster.member(1).replica.agreement().since;
     assert_eq!(verified_since(&cluster), [Some(agreed_at); 3]);
 }

@@ -16,8 +16,7 @@ use tests::cluster::{Cluster, small_limits};
 /// A cluster that has agreed on this build's highest level.
 fn agreed(seed: u64, limits: Limits) -> Cluster {
     let mut cluster = Cluster::of(seed, 3, limits);
-    (1..=3).for_each(|node| cluster.speak(node, LEVEL_MAX));
-    cluster.run_until("they agree", |cluster| cluster.levels() == [LEVEL_MAX; 3]);
+    cluster.raise_level(LEVEL_MAX);
     cluster
 }
 
@@ -36,13 +35,13 @@ fn the_level_rises_when_every_member_is_there_and_speaks_it() {
     assert_eq!(cluster.levels(), [LEVEL_MIN; 3], "node 3's level is unknown");
     let leader = cluster.leader().unwrap();
     let other = if leader == 3 { 2 } else { 3 };
-    cluster.cut_off.insert(other);
+    cluster.cut_off(other);
     cluster.wait(Micros::from_secs(1));
     cluster.speak(3, LEVEL_MAX);
     cluster.wait(Micros::from_secs(2));
     assert_eq!(cluster.levels(), [LEVEL_MIN; 3], "node {other} may come back as an older build");
 
-    cluster.cut_off.clear();
+    cluster.nodes.cut_off.clear();
     cluster.run_until("all agree", |cluster| cluster.levels() == [LEVEL_MAX; 3]);
     let learner = cluster.join();
     cluster.run_until("the learner as well", |cluster| cluster.is_complete(learner));
@@ -86,8 +85,8 @@ fn settings_outlive_leaders_snapshots_and_what_a_node_is_started_with() {
     cluster.limits.sessions_max = 1;
     (1..=4).for_each(|node| cluster.crash(node));
     cluster.run_until("all are back", |cluster| (1..=4).all(|node| cluster.is_complete(node)));
-    for member in cluster.members() {
-        let settings = member.replica.agreement().settings;
+    for replica in cluster.nodes.replicas() {
+        let settings = replica.agreement().settings;
         assert_eq!(settings.dedup_window_millis, 90_000);
         assert_eq!(settings.sessions_max, small_limits().sessions_max as u64);
     }
@@ -120,15 +119,14 @@ fn a_message_that_comes_again_is_judged_alike_by_nodes_that_were_started_with_ot
 fn a_member_that_comes_after_the_first_agreement_gets_the_state_and_not_the_log_before() {
     let mut cluster = Cluster::of(6, 3, Limits::default());
     cluster.send(1..=5);
-    (1..=3).for_each(|node| cluster.speak(node, LEVEL_MAX));
-    cluster.run_until("they agree", |cluster| cluster.levels() == [LEVEL_MAX; 3]);
+    cluster.raise_level(LEVEL_MAX);
     cluster.limits.dedup_window_millis = 1;
     let learner = cluster.join();
     cluster.run_until("the learner has all", |cluster| {
         let status = cluster.status(learner);
         cluster.is_complete(learner) && status.last_index == status.applied_index
     });
-    assert_eq!(cluster.member(learner).installs, 1);
+    assert_eq!(cluster.reports(learner).installs, 1);
     assert_eq!(cluster.browse(learner), [1, 2, 3, 4, 5]);
 }
 
@@ -136,14 +134,11 @@ fn a_member_that_comes_after_the_first_agreement_gets_the_state_and_not_the_log_
 #[test]
 fn a_build_stops_at_an_agreement_on_more_than_it_speaks() {
     let mut cluster = Cluster::new(7);
-    (1..=3).for_each(|node| cluster.speak(node, LEVEL_MAX + 1));
-    cluster.run_until("they agree", |cluster| cluster.levels() == [LEVEL_MAX + 1; 3]);
+    cluster.raise_level(LEVEL_MAX + 1);
     let follower = if cluster.leader() == Some(1) { 2 } else { 1 };
     cluster.crash(follower);
-    for _ in 0..1_000 {
-        cluster.pass();
-    }
-    let failure = cluster.member(follower).failure.clone().unwrap();
+    cluster.wait(Micros::from_secs(5));
+    let failure = cluster.member(follower).replica.failure().unwrap();
     let next = LEVEL_MAX + 1;
     let expected = format!(
         "the members agree on level {next}, and this build speaks {LEVEL_MAX}; upgrade this node"

@@ -4,92 +4,83 @@
 use bytes::Bytes;
 use engine::api::{BackupAnswer, BackupRequest, Rejection, Request, Response};
 use engine::backup::{Contents, Encoder, FormatError, Header, ReadError, State, check};
-use engine::ids::{GroupId, LogIndex, SessionId};
+use engine::host::{self, GROUP};
+use engine::ids::{LogIndex, NodeId};
 use engine::limits::{self, Limits};
-use engine::queue::{Command, Message, ReceiveMode, Reply};
+use engine::queue::Reply;
 use engine::raft::SnapshotMeta;
 use engine::storage::{RestoreFileError, StorageError, Store, restore, restored_node};
 use engine::time::Micros;
 use proptest::prelude::*;
 use sim::disk::{Fate, SimDisk};
 use std::convert::Infallible;
+use std::ops::Range;
 use std::sync::LazyLock;
-use tests::lone::{Lone, id, identity, send, send_many, small_limits};
+use tests::commands::{delete, send, take};
+use tests::sole_voter::{SoleVoter, identity, small_limits};
 
 const BACKUP: u64 = 77;
 const BODY_BYTES: usize = 150;
 
 /// A node with queued messages, some already taken; enough traffic for several snapshots.
-struct Loaded {
-    node: Lone,
-    session: SessionId,
-    sequence: u64,
+fn loaded() -> SoleVoter {
+    let mut node = SoleVoter::new(&small_limits());
+    send_each(&mut node, 0..90);
+    node.command(&take("q", 30));
+    node
 }
 
-impl Loaded {
-    fn new() -> Self {
-        let mut node = Lone::new(&identity(1, 1));
-        let session = node.open_session();
-        let mut loaded = Self { node, session, sequence: 0 };
-        (0..90).for_each(|ordinal| loaded.send(ordinal));
-        loaded.take(30);
-        loaded
-    }
-
-    fn command(&mut self, command: &Command) -> Reply {
-        self.sequence += 1;
-        self.node.command(self.session, self.sequence, command).0.unwrap()
-    }
-
-    fn send(&mut self, ordinal: u64) {
-        self.command(&send("q", ordinal, BODY_BYTES));
-    }
-
-    fn take(&mut self, max: u32) {
-        let (queue, mode) = ("q".to_owned(), ReceiveMode::Take);
-        self.command(&Command::Receive { queue, max, mode });
-    }
-
-    fn backup(&mut self, request: BackupRequest) -> (BackupAnswer, Vec<Bytes>) {
-        backup(&mut self.node, request)
-    }
-
-    fn begin(&mut self) -> SnapshotMeta {
-        begin(&mut self.node, BACKUP).unwrap()
-    }
-
-    /// Pulls a backup that was begun; `between` is called between any two steps of it.
-    fn pull(&mut self, meta: SnapshotMeta, mut between: impl FnMut(&mut Self)) -> Vec<u8> {
-        let (cluster, group, node) = (identity(1, 1).cluster, GroupId(0), identity(1, 1).node);
-        let header = Header { cluster, group, node, meta };
-        let (mut encoder, mut file) = Encoder::new(&header);
-        let mut state = Vec::new();
-        while (state.len() as u64) < header.meta.bytes {
-            between(self);
-            let request =
-                BackupRequest::State { backup: BACKUP, offset: state.len() as u64, len: 500 };
-            let (answer, bodies) = self.backup(request);
-            assert_eq!(answer, BackupAnswer::State);
-            file.extend_from_slice(&encoder.state(&bodies[0]));
-            file.extend_from_slice(&bodies[0]);
-            state.extend_from_slice(&bodies[0]);
-        }
-        let live = State::restore(&header.meta, &state).unwrap().live_entries();
-        for indices in live.chunks(7) {
-            between(self);
-            let indices = indices.to_vec();
-            let wanted = indices.len();
-            let (answer, bodies) = self.backup(BackupRequest::Records { backup: BACKUP, indices });
-            assert_eq!((answer, bodies.len()), (BackupAnswer::Records, wanted));
-            file.extend_from_slice(&encoder.records(&bodies));
-            bodies.iter().for_each(|body| file.extend_from_slice(body));
-        }
-        file.extend_from_slice(&encoder.finish());
-        file
+/// Sends each message in an entry of its own.
+fn send_each(node: &mut SoleVoter, numbers: Range<u64>) {
+    for number in numbers {
+        node.command(&send("q", number, BODY_BYTES));
     }
 }
 
-fn backup(node: &mut Lone, request: BackupRequest) -> (BackupAnswer, Vec<Bytes>) {
+/// Takes up to 100 messages, and returns their bodies.
+fn take_bodies(node: &mut SoleVoter) -> Vec<Vec<u8>> {
+    node.command(&take("q", 100)).1.into_iter().map(|message| message.body).collect()
+}
+
+/// Pulls a backup that was begun; `between` is called between any two steps of it.
+fn pull(
+    node: &mut SoleVoter,
+    meta: SnapshotMeta,
+    mut between: impl FnMut(&mut SoleVoter),
+) -> Vec<u8> {
+    let header = Header { cluster: identity(1, 1).cluster, group: GROUP, node: NodeId(1), meta };
+    let (mut encoder, mut file) = Encoder::new(&header);
+    let mut state = Vec::new();
+    while (state.len() as u64) < header.meta.bytes {
+        between(node);
+        let request = BackupRequest::State { backup: BACKUP, offset: state.len() as u64, len: 500 };
+        let (answer, bodies) = backup(node, request);
+        assert_eq!(answer, BackupAnswer::State);
+        file.extend_from_slice(&encoder.state(&bodies[0]));
+        file.extend_from_slice(&bodies[0]);
+        state.extend_from_slice(&bodies[0]);
+    }
+    let live = State::restore(&header.meta, &state).unwrap().live_entries();
+    for indices in live.chunks(7) {
+        between(node);
+        let indices = indices.to_vec();
+        let wanted = indices.len();
+        let (answer, bodies) = backup(node, BackupRequest::Records { backup: BACKUP, indices });
+        assert_eq!((answer, bodies.len()), (BackupAnswer::Records, wanted));
+        file.extend_from_slice(&encoder.records(&bodies));
+        bodies.iter().for_each(|body| file.extend_from_slice(body));
+    }
+    file.extend_from_slice(&encoder.finish());
+    file
+}
+
+/// Begins and pulls a backup while nothing else happens.
+fn file_of(node: &mut SoleVoter) -> Vec<u8> {
+    let meta = begin(node, BACKUP).unwrap();
+    pull(node, meta, |_| ())
+}
+
+fn backup(node: &mut SoleVoter, request: BackupRequest) -> (BackupAnswer, Vec<Bytes>) {
     match node.ask(Request::Backup(request)) {
         Response::Backup { answer, bodies } => (answer, bodies),
         other => panic!("{other:?}"),
@@ -97,9 +88,9 @@ fn backup(node: &mut Lone, request: BackupRequest) -> (BackupAnswer, Vec<Bytes>)
 }
 
 /// Begins a backup, and polls until its snapshot is ready.
-fn begin(node: &mut Lone, backup_name: u64) -> Result<SnapshotMeta, BackupAnswer> {
+fn begin(node: &mut SoleVoter, backup_name: u64) -> Result<SnapshotMeta, BackupAnswer> {
     let begin =
-        BackupRequest::Begin { backup: backup_name, at_least: node.replica.applied_index() };
+        BackupRequest::Begin { backup: backup_name, at_least: node.host.replica.applied_index() };
     for _ in 0..10 {
         match backup(node, begin.clone()).0 {
             BackupAnswer::Ready { meta, .. } => return Ok(*meta),
@@ -126,46 +117,38 @@ fn check_bytes(file: &[u8]) -> Result<Contents, FormatError> {
 }
 
 /// A node whose slack is so small that it relocates the few live bodies of old entries.
-fn thinned() -> Loaded {
-    let limits = Limits { slack_bytes: 4_096, ..small_limits() };
-    let mut node = Lone::with_limits(&identity(1, 1), limits);
-    let session = node.open_session();
-    let mut loaded = Loaded { node, session, sequence: 0 };
+fn thinned() -> SoleVoter {
+    let mut node = SoleVoter::new(&Limits { slack_bytes: 4_096, ..small_limits() });
     for first in (0..800).step_by(10) {
-        loaded.command(&send_many("q", first..first + 10, BODY_BYTES));
-        let ids = (first + 1..first + 10).map(id).collect();
-        loaded.command(&Command::Delete { queue: "q".to_owned(), ids });
+        node.command(&host::send("q", first..first + 10, BODY_BYTES));
+        node.command(&delete("q", first + 1..first + 10));
     }
-    loaded
+    node
 }
 
 /// A backup pulled from an idle node.
-static FILE: LazyLock<Vec<u8>> = LazyLock::new(|| {
-    let mut loaded = Loaded::new();
-    let meta = loaded.begin();
-    loaded.pull(meta, |_| ())
-});
+static FILE: LazyLock<Vec<u8>> = LazyLock::new(|| file_of(&mut loaded()));
 
 #[test]
 fn a_backup_holds_what_was_there_when_it_began_whatever_is_taken_and_sent_meanwhile() {
-    let mut loaded = Loaded::new();
-    let meta = loaded.begin();
+    let mut node = loaded();
+    let meta = begin(&mut node, BACKUP).unwrap();
     let mut ordinal = 1_000;
-    let file = loaded.pull(meta.clone(), |loaded| {
+    let file = pull(&mut node, meta.clone(), |node| {
         // Takes every message that is in the backup, and sends enough to trigger a snapshot.
-        loaded.take(100);
-        (0..40).for_each(|at| loaded.send(ordinal + at));
+        take_bodies(node);
+        send_each(node, ordinal..ordinal + 40);
         ordinal += 40;
     });
     let contents = check_bytes(&file).unwrap();
     assert_eq!((contents.messages, contents.header.meta), (60, meta));
     assert_eq!(contents.queues[0].available, 60);
     assert_eq!(contents.file_bytes, file.len() as u64);
-    assert_eq!(loaded.backup(BackupRequest::End { backup: BACKUP }).0, BackupAnswer::Ended);
+    assert_eq!(backup(&mut node, BackupRequest::End { backup: BACKUP }).0, BackupAnswer::Ended);
 }
 
 /// Restores a backup for a node of a new cluster, and starts it.
-fn restored(file: &[u8]) -> Lone {
+fn restored(file: &[u8]) -> SoleVoter {
     let header = check_bytes(file).unwrap().header;
     let node = restored_node(&header);
     assert!(!header.meta.membership.1.was_given_out(node), "no number of the old cluster");
@@ -176,105 +159,91 @@ fn restored(file: &[u8]) -> Lone {
     assert_eq!(Store::read_identity(&mut disk).unwrap(), identity);
     let refused = restore(&mut disk, &identity, reader(file), |_| ());
     assert!(matches!(refused, Err(RestoreFileError::Storage(StorageError::NotEmpty { .. }))));
-    Lone::start(disk, &identity)
+    SoleVoter::start(disk, &identity, &small_limits())
 }
 
 #[test]
 fn what_a_backup_holds_is_there_once_and_in_order_in_a_new_cluster() {
     let mut node = restored(&FILE);
-    let session = node.open_session();
-    for sequence in 1..=2 {
+    node.open_session();
+    for ordinal in [5, 50] {
         // Messages sent before the backup are deduplicated, whether still queued or already taken.
-        let ordinal = if sequence == 1 { 5 } else { 50 };
-        let (reply, _) = node.command(session, sequence, &send("q", ordinal, BODY_BYTES));
-        assert!(matches!(reply, Ok(Reply::SentOne(sent)) if sent.duplicate));
+        let (reply, _) = node.command(&send("q", ordinal, BODY_BYTES));
+        assert!(matches!(reply, Reply::SentOne(sent) if sent.duplicate));
     }
-    let (queue, mode) = ("q".to_owned(), ReceiveMode::Take);
-    let (_, bodies) = node.command(session, 3, &Command::Receive { queue, max: 100, mode });
-    let bodies: Vec<_> = bodies.iter().map(|body| Message::decode(body).unwrap().body).collect();
+    let bodies = take_bodies(&mut node);
     let expected: Vec<_> = (30..90_u8).map(|ordinal| vec![ordinal; BODY_BYTES]).collect();
     assert_eq!(bodies, expected);
     // The node keeps working through more snapshots and a restart.
-    (4..100).for_each(|sequence| {
-        let (reply, _) = node.command(session, sequence, &send("q", 10_000 + sequence, BODY_BYTES));
-        reply.unwrap();
-    });
+    send_each(&mut node, 10_004..10_100);
     let identity = identity(2, 2);
-    let mut node = Lone::start(node.disk, &identity);
+    let mut node = SoleVoter::start(node.host.disk, &identity, &small_limits());
     node.wait(Micros::from_secs(1));
-    assert_eq!(node.replica.machine().message_count(), 96);
+    assert_eq!(node.host.replica.machine().message_count(), 96);
 }
 
 #[test]
 fn bodies_that_were_moved_are_in_a_backup_where_they_lie() {
-    let mut loaded = thinned();
-    let meta = loaded.begin();
-    let file = loaded.pull(meta, |_| ());
+    let file = file_of(&mut thinned());
     let contents = check_bytes(&file).unwrap();
     assert_eq!(contents.messages, 80);
     assert!(contents.records < 40, "{} records: nothing was moved", contents.records);
     let mut node = restored(&file);
-    let session = node.open_session();
-    let (queue, mode) = ("q".to_owned(), ReceiveMode::Take);
-    let (_, bodies) = node.command(session, 1, &Command::Receive { queue, max: 100, mode });
-    let bodies: Vec<_> = bodies.iter().map(|body| Message::decode(body).unwrap().body).collect();
+    node.open_session();
+    let bodies = take_bodies(&mut node);
     let expected: Vec<_> = (0..80_u64).map(|at| vec![(10 * at) as u8; BODY_BYTES]).collect();
     assert_eq!(bodies, expected);
 }
 
 #[test]
 fn what_an_old_client_repeats_is_answered_as_it_was_before_the_backup() {
-    let mut loaded = Loaded::new();
-    let meta = loaded.begin();
-    let (session, sequence) = (loaded.session, loaded.sequence);
-    let file = loaded.pull(meta, |_| ());
-    let mut node = restored(&file);
+    let mut old = loaded();
+    let mut node = SoleVoter { session: old.session.clone(), ..restored(&file_of(&mut old)) };
     // The last call before the backup took 30 messages: it takes no others when it is repeated.
-    let (queue, mode) = ("q".to_owned(), ReceiveMode::Take);
-    let (reply, bodies) =
-        node.command(session, sequence, &Command::Receive { queue, max: 30, mode });
-    assert!(matches!(reply, Ok(Reply::Received { .. })));
-    let first = Message::decode(&bodies[0]).unwrap().body;
-    assert_eq!((bodies.len(), first), (30, vec![0; BODY_BYTES]));
-    assert_eq!(node.replica.machine().message_count(), 60);
-    assert_ne!(node.open_session(), session, "no session id is given out twice");
+    node.session.rewind();
+    let (reply, taken) = node.command(&take("q", 30));
+    assert!(matches!(reply, Reply::Received { .. }));
+    assert_eq!((taken.len(), &taken[0].body), (30, &vec![0; BODY_BYTES]));
+    assert_eq!(node.host.replica.machine().message_count(), 60);
+    node.open_session();
+    assert_ne!(node.session.id, old.session.id, "no session id is given out twice");
 }
 
 #[test]
 fn a_backup_has_at_least_what_its_client_had_seen() {
-    let mut loaded = Loaded::new();
-    let applied = loaded.node.replica.applied_index();
-    assert!(loaded.begin().last.index >= applied);
+    let mut node = loaded();
+    let applied = node.host.replica.applied_index();
+    assert!(begin(&mut node, BACKUP).unwrap().last.index >= applied);
     // The backup is not ready until this node has applied `at_least`.
-    let (backup, at_least) = (BACKUP, applied.next().next());
-    let (answer, _) = loaded.backup(BackupRequest::Begin { backup, at_least });
+    let at_least = applied.next().next();
+    let (answer, _) = backup(&mut node, BackupRequest::Begin { backup: BACKUP, at_least });
     assert_eq!(answer, BackupAnswer::Preparing { applied });
 }
 
 #[test]
 fn a_member_serves_one_backup_at_a_time_and_forgets_one_that_nobody_pulls() {
-    let mut loaded = Loaded::new();
-    let meta = loaded.begin();
+    let mut node = loaded();
+    let meta = begin(&mut node, BACKUP).unwrap();
     let busy = BackupAnswer::Busy { left: limits::BACKUP_PATIENCE };
-    assert_eq!(begin(&mut loaded.node, BACKUP + 1), Err(busy));
+    assert_eq!(begin(&mut node, BACKUP + 1), Err(busy));
     let state = BackupRequest::State { backup: BACKUP, offset: 0, len: 10 };
-    loaded.node.wait(Micros(limits::BACKUP_PATIENCE.0 - 1));
-    assert_eq!(loaded.backup(state.clone()).0, BackupAnswer::State);
-    loaded.node.wait(limits::BACKUP_PATIENCE);
-    assert_eq!(loaded.backup(state).0, BackupAnswer::Gone);
+    node.wait(Micros(limits::BACKUP_PATIENCE.0 - 1));
+    assert_eq!(backup(&mut node, state.clone()).0, BackupAnswer::State);
+    node.wait(limits::BACKUP_PATIENCE);
+    assert_eq!(backup(&mut node, state).0, BackupAnswer::Gone);
     // Log compaction resumes.
-    (2_000..2_100).for_each(|ordinal| loaded.send(ordinal));
-    assert!(loaded.node.replica.status().snapshot_index > meta.last.index);
-    assert!(begin(&mut loaded.node, BACKUP + 1).is_ok());
+    send_each(&mut node, 2_000..2_100);
+    assert!(node.host.replica.status().snapshot_index > meta.last.index);
+    assert!(begin(&mut node, BACKUP + 1).is_ok());
 }
 
 #[test]
 fn records_are_asked_for_in_order_and_within_the_backup() {
-    let mut loaded = Loaded::new();
-    let last = loaded.begin().last.index;
+    let mut node = loaded();
+    let last = begin(&mut node, BACKUP).unwrap().last.index;
     for indices in [vec![], vec![LogIndex(5), LogIndex(4)], vec![last.next()]] {
         let request = BackupRequest::Records { backup: BACKUP, indices };
-        let response = loaded.node.ask(Request::Backup(request));
+        let response = node.ask(Request::Backup(request));
         assert!(
             matches!(response, Response::Rejected(Rejection::Malformed { .. })),
             "{response:?}"

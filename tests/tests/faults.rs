@@ -6,22 +6,12 @@ use sim::coverage::Coverage;
 use sim::damage::Decay;
 use sim::lockstep::{record, run_scenario, run_traced};
 use sim::outcome::Outcome;
-use sim::scenario::{Blow, Fault, Network, Point, Points, PoorLink, Scenario, Shape, TimedFault};
+use sim::scenario::{Blow, Fault, Network, Point, Points, PoorLink, Scenario, Shape};
 use sim::trace::{NodeState, Party, Step, Trace, What};
 use sim::workload::Ask;
 use std::collections::BTreeSet;
 use std::path::Path;
-use tests::scenarios::run_well;
-
-/// Three nodes on a calm network, four seconds, and these faults.
-fn calm(seed: u64, faults: Vec<TimedFault>) -> Scenario {
-    let text = format!("seed = {seed}\nnodes = 3\nfaults_ms = 4000\nhealing_ms = 26000\n");
-    Scenario { faults, ..Scenario::parse(&text).expect("a scenario") }
-}
-
-fn at(at_ms: u64, fault: Fault) -> TimedFault {
-    TimedFault { at_ms, fault }
-}
+use tests::scenarios::{calm, run_well};
 
 fn run(scenario: &Scenario) -> Outcome {
     run_well(scenario, World::Lockstep, run_scenario, |outcome| &outcome.verdict)
@@ -42,7 +32,7 @@ fn the_power_goes_after_each_operation_of_a_write_and_the_node_comes_back() {
     for node in 1..=3 {
         for operations in 0..6 {
             let fault = Fault::CrashAtWrite { node, operations, for_ms: 300 };
-            let outcome = run(&calm(operations, vec![at(1_000, fault)]));
+            let outcome = run(&calm(operations, vec![(1_000, fault)]));
             assert_eq!(outcome.counts.lives, 4, "node {node}, {operations} operations");
         }
     }
@@ -51,7 +41,7 @@ fn the_power_goes_after_each_operation_of_a_write_and_the_node_comes_back() {
 #[test]
 fn a_node_whose_turns_take_long_turns_seldom_and_holds_nobody_up() {
     let slow = Fault::TurnSlow { node: 2, by_us: 150_000 };
-    let scenario = calm(1, vec![at(100, slow)]);
+    let scenario = calm(1, vec![(100, slow)]);
     let applies = |line: &&String| line.contains(" n2 ") && line.contains(" applies ");
     let times_us = lines(&scenario).iter().filter(applies).map(|line| time_us(line)).collect();
     let mut times_us: Vec<u64> = times_us;
@@ -74,7 +64,7 @@ fn a_time_server_that_lies_loses_and_doubles_nothing() {
         for nodes in [vec![1, 2, 3], vec![1], vec![2, 3]] {
             let truth = Fault::TimeServer { nodes: nodes.clone(), by_ms: 0, slew_ppm: 0 };
             let lie = Fault::TimeServer { nodes, by_ms, slew_ppm };
-            run(&calm(3, vec![at(1_000, lie), at(3_000, truth)]));
+            run(&calm(3, vec![(1_000, lie), (3_000, truth)]));
         }
     }
 }
@@ -83,7 +73,7 @@ fn a_time_server_that_lies_loses_and_doubles_nothing() {
 fn a_leader_that_is_cut_off_first_and_crashes_then_loses_nothing_acknowledged() {
     for seed in 0..5 {
         let blow = Fault::StrikeLeader { blow: Blow::IsolateAndCrash, for_ms: 800 };
-        let outcome = run(&calm(seed, vec![at(1_000, blow.clone()), at(2_500, blow)]));
+        let outcome = run(&calm(seed, vec![(1_000, blow.clone()), (2_500, blow)]));
         assert_eq!(outcome.counts.lives, 5, "two leaders have come back");
         assert!(outcome.counts.leaders >= 3, "two were deposed");
     }
@@ -124,7 +114,7 @@ fn every_injection_point_changes_the_run_and_breaks_nothing() {
 
 #[test]
 fn what_a_running_node_cannot_read_it_gets_from_the_others() {
-    let bad = |at_ms| at(at_ms, Fault::DiskRot { node: 2, how: Decay::Sectors });
+    let bad = |at_ms| (at_ms, Fault::DiskRot { node: 2, how: Decay::Sectors });
     for seed in 1..=3 {
         let mut scenario = calm(seed, (2..39).map(|turn| bad(100 * turn)).collect());
         scenario.engine.log_cache_bytes_max = 0;
@@ -139,8 +129,8 @@ fn what_a_running_node_cannot_read_it_gets_from_the_others() {
 /// Each run has a different seed, and thus different random draws and different files.
 #[test]
 fn a_disk_is_struck_where_the_tape_says() {
-    let rot = |at_ms, how| at(at_ms, Fault::DiskRot { node: 2, how });
-    let misdirect = at(1_000, Fault::DiskMisdirect { node: 2 });
+    let rot = |at_ms, how| (at_ms, Fault::DiskRot { node: 2, how });
+    let misdirect = (1_000, Fault::DiskMisdirect { node: 2 });
     let faults = vec![misdirect, rot(2_000, Decay::Bit), rot(3_000, Decay::Page)];
     let mut scenario = calm(1, faults);
     // Node 2 must not lead: a leader's writes have no other copy yet, so they are spared.
@@ -189,7 +179,7 @@ fn recovered(scenario: &Scenario) -> u64 {
 #[test]
 fn a_power_failure_leaves_what_the_tape_says() {
     let fault = Fault::CrashAtWrite { node: 2, operations: 1, for_ms: 300 };
-    let mut scenario = calm(1, vec![at(1_000, fault)]);
+    let mut scenario = calm(1, vec![(1_000, fault)]);
     scenario.disk.torn_writes = true;
     let mut taped = scenario.with_tape(record(&scenario).1);
     let mut drawn = BTreeSet::new();

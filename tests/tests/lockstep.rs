@@ -13,22 +13,12 @@ use sim::shrink::{self, Progress, Search, Target};
 use sim::sweep::run_guarded;
 use sim::trace::Trace;
 use std::time::{Duration, Instant};
-use tests::scenarios::{run_regressions, run_well};
-
-fn assert_ok(scenario: &Scenario) {
-    let outcome = run_guarded(scenario, run_scenario);
-    let seed = scenario.seed;
-    assert!(
-        outcome.verdict.is_ok(),
-        "seed {seed}: {}\nreplay: cargo run --release --bin sim -- replay {seed} --world lockstep",
-        outcome.verdict
-    );
-}
+use tests::scenarios::{NOTHING, calm, run_lockstep, run_regressions};
 
 #[test]
 fn drawn_clusters_keep_every_rule_and_recover() {
     for seed in 0..25 {
-        assert_ok(&Scenario::from_seed(seed));
+        run_lockstep(&Scenario::from_seed(seed));
     }
 }
 
@@ -39,8 +29,7 @@ fn what_little_is_left_of_old_entries_is_moved_while_everything_breaks() {
         let mut scenario = Scenario::from_seed(seed);
         scenario.engine.snapshot_log_bytes = 2_000;
         scenario.workload.send_messages_max = 40;
-        let run = run_traced(&scenario, Trace::hash_only());
-        assert!(run.outcome.verdict.is_ok(), "seed {seed}: {}", run.outcome.verdict);
+        let run = run_lockstep(&scenario);
         let entries = run.log.entries().iter();
         entries.filter(|entry| entry.kind == EntryKind::Relocation).count()
     };
@@ -112,13 +101,9 @@ fn a_failure_comes_down_to_a_few_events() {
 /// The last step of `sim shrink`. One disk is damaged while still empty, and all disks lie about syncs.
 #[test]
 fn what_was_made_short_says_what_becomes_of_disks() {
-    let text = "seed = 1\nnodes = 3\nfaults_ms = 4000\nhealing_ms = 26000\n";
-    let mut scenario = Scenario::parse(text).expect("a scenario");
+    let rot = Fault::DiskRot { node: 2, how: Decay::IdentityBit };
+    let mut scenario = calm(1, vec![(0, rot), (2_000, Fault::CrashAll)]);
     scenario.disk.lying_sync = true;
-    scenario.faults = vec![
-        TimedFault { at_ms: 0, fault: Fault::DiskRot { node: 2, how: Decay::IdentityBit } },
-        TimedFault { at_ms: 2_000, fault: Fault::CrashAll },
-    ];
     let outcome = run_guarded(&scenario, run_scenario);
     let target = Target::of(&outcome.verdict, false).expect("two nodes have lost everything");
     let taped = shrink::on_tape(&scenario, &target).expect("its tape fails as well");
@@ -155,7 +140,7 @@ fn nobody_waits_behind_a_client_that_was_woken_in_vain() {
              [network]\nlatency_us_min = 500\nlatency_us_max = 2000\nloss_ppm = 400000\n"
         );
         let scenario = Scenario::parse(&text).expect("it is sound");
-        run_well(&scenario, World::Lockstep, run_scenario, |outcome| &outcome.verdict);
+        run_lockstep(&scenario);
     }
 }
 
@@ -173,7 +158,7 @@ fn another_seed_for_the_faults_leaves_the_workload_as_it_was() {
 
 /// A few clients that only send, take, browse, delete and purge, so that the linearizability search is feasible.
 fn small_scenario(seed: u64) -> Scenario {
-    let mix = Mix { send: 5, take: 4, browse: 3, delete: 1, purge: 1, ..nothing() };
+    let mix = Mix { send: 5, take: 4, browse: 3, delete: 1, purge: 1, ..NOTHING };
     let workload = Workload {
         clients: 3,
         queues: 2,
@@ -192,24 +177,6 @@ fn small_scenario(seed: u64) -> Scenario {
     Scenario { workload, engine: Default::default(), healing_ms: 20_000, ..scenario }
 }
 
-fn nothing() -> Mix {
-    Mix {
-        send: 0,
-        lease: 0,
-        take: 0,
-        acknowledge: 0,
-        nack: 0,
-        extend: 0,
-        delete: 0,
-        purge: 0,
-        configure: 0,
-        get: 0,
-        browse: 0,
-        list: 0,
-        watch: 0,
-    }
-}
-
 fn check(run: &Run, history: &History) -> Result<(), Violation> {
     let engine = sim::scenario::EngineSettings::default();
     let (window, sessions) = (engine.dedup_window_millis, engine.sessions_max);
@@ -218,8 +185,7 @@ fn check(run: &Run, history: &History) -> Result<(), Violation> {
 
 fn small_runs() -> impl Iterator<Item = (u64, Run, Vec<search::Event>)> {
     (0..40).filter_map(|seed| {
-        let run = run_traced(&small_scenario(seed), Trace::hash_only());
-        assert_eq!(run.outcome.verdict, Verdict::Ok, "seed {seed}");
+        let run = run_lockstep(&small_scenario(seed));
         // The search, like a client, does not see positions, so browses after a position are left out.
         let events = search::events(&run.history)?;
         Some((seed, run, events))

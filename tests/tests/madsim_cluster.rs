@@ -11,37 +11,17 @@ use engine::queue::{Command, ReceiveMode, Reply};
 use sim::cli::World;
 use sim::history::{Action, History, Operation};
 use sim::madsim::{Run, run_scenario, run_traced};
-use sim::scenario::{Fault, Mix, PoorLink, Scenario, Streams, TimedFault, Workload};
+use sim::scenario::{Fault, Mix, PoorLink, Scenario, Streams, Workload};
 use sim::trace::Trace;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use tests::scenarios::{run_regressions, run_well};
-
-const NOTHING: Mix = Mix {
-    send: 0,
-    lease: 0,
-    take: 0,
-    acknowledge: 0,
-    nack: 0,
-    extend: 0,
-    delete: 0,
-    purge: 0,
-    get: 0,
-    browse: 0,
-    list: 0,
-    watch: 0,
-    configure: 0,
-};
+use tests::scenarios::{NOTHING, calm, run_regressions, run_well};
 
 /// Three nodes under a busy workload of `mix`; faults are (milliseconds, what).
 fn scenario(seed: u64, mix: Mix, faults: Vec<(u64, Fault)>) -> Scenario {
-    let text = format!("seed = {seed}\nnodes = 3\nfaults_ms = 6000\nhealing_ms = 30000\n");
-    let mut scenario = Scenario::parse(&text).unwrap();
-    scenario.workload = Workload { pause_us: 10_000, mix, ..Workload::default() };
-    let faults = faults.into_iter().map(|(at_ms, fault)| TimedFault { at_ms, fault });
-    scenario.faults = faults.collect();
-    scenario
+    let workload = Workload { pause_us: 10_000, mix, ..Workload::default() };
+    Scenario { faults_ms: 6_000, healing_ms: 30_000, workload, ..calm(seed, faults) }
 }
 
 /// Runs a scenario that must pass.

@@ -5,7 +5,7 @@ use engine::api::{Ask, AskError, Rejection, Response, Token};
 use engine::ids::NodeId;
 use engine::raft::{Change, ChangeError, ChangeRequest, Step};
 use engine::replica::Input;
-use engine::time::{Micros, Now};
+use engine::time::Micros;
 use tests::cluster::Cluster;
 
 fn to(node: u64, address: &str) -> Ask {
@@ -27,8 +27,8 @@ fn wait_for(cluster: &mut Cluster, expected: &[&str]) {
 fn find(cluster: &mut Cluster, places: &[(u64, &str)]) {
     let places: Vec<_> =
         places.iter().map(|(node, place)| (NodeId(*node), (*place).to_owned())).collect();
-    let until = cluster.now + Micros::from_secs(1);
-    while cluster.now < until {
+    let until = cluster.nodes.elapsed() + Micros::from_secs(1);
+    while cluster.nodes.elapsed() < until {
         (1..=3).for_each(|node| cluster.member(node).replica.note_places(places.clone()));
         cluster.pass();
     }
@@ -76,22 +76,20 @@ fn a_change_that_waits_for_a_member_which_has_moved_goes_on_when_that_is_said() 
     let mut cluster = Cluster::new(3);
     let leader = cluster.leader().unwrap();
     let [gone, moved] = [leader % 3 + 1, (leader + 1) % 3 + 1];
-    cluster.cut_off.extend([gone, moved]);
+    cluster.nodes.cut_off.extend([gone, moved].map(NodeId));
     let change = Change { steps: vec![Step::Remove(NodeId(gone))], ..Change::default() };
     let request = engine::api::Request::Change(ChangeRequest::Change(change));
-    cluster.answers.clear();
+    cluster.nodes.responses.clear();
     cluster.step(leader, Input::Client { token: Token(1), request });
     assert!(cluster.status(leader).membership.is_joint());
-    let wall = Micros::from_secs(1_000) + cluster.now;
-    let now = Now { monotonic: cluster.now, wall, wall_error: Micros::ZERO };
-    let replica = &mut cluster.member(leader).replica;
-    replica.ask(now, Token(2), &to(moved, "m:7000")).unwrap();
+    let host = cluster.member(leader);
+    host.replica.ask(host.now, Token(2), &to(moved, "m:7000")).unwrap();
     let member = cluster.status(leader).membership.member(NodeId(moved)).unwrap().clone();
     assert_eq!(member.address, "m:7000", "it counts at once, and the member is called there");
 
-    cluster.cut_off.remove(&moved);
-    cluster.run_until("both are done", |cluster| cluster.answers.len() == 2);
-    for (token, answer) in &cluster.answers {
+    cluster.nodes.cut_off.remove(&NodeId(moved));
+    cluster.run_until("both are done", |cluster| cluster.nodes.responses.len() == 2);
+    for (token, answer) in &cluster.nodes.responses {
         assert!(matches!(answer, Response::Changed { .. }), "{token:?} {answer:?}");
     }
     assert_eq!(cluster.status(leader).membership.incoming().len(), 2);

@@ -1,5 +1,4 @@
-//! The queues against a model that is too simple to be wrong: one list of all messages ever sent,
-//! searched from end to end.
+//! The queues against the simulator's reference model, on random histories.
 //!
 //! Every reply is compared, then every queue and every read; the machine's own invariants are checked
 //! after each step, and a second machine fed the same log must have the same digest and snapshot. Now
@@ -9,14 +8,16 @@
 
 use engine::agreement::Agreement;
 use engine::hlc::Hlc;
+use engine::host::encode;
 use engine::ids::{LeaseToken, LogIndex, MessageId, Position, Term};
-use engine::limits::{self, Limits};
+use engine::limits::Limits;
 use engine::queue::{
-    Browsed, Command, Delivered, Held, Message, MessageView, Query, QueueInfo, Queues, Receipt,
-    ReceiveMode, Reply, Retention, Sent,
+    Browsed, Command, Held, Message, MessageView, Query, QueueInfo, Queues, Receipt, ReceiveMode,
+    Reply, Retention,
 };
 use engine::state_machine::{BodyChanges, BodyRef, CommandContext, StateMachine, Watched};
 use proptest::prelude::*;
+use sim::oracle::queues::QueueModel;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Short enough that random sequences see ids forgotten.
@@ -29,395 +30,75 @@ fn limits() -> Limits {
 
 // ---- the model ------------------------------------------------------------------------------------
 
-#[derive(Clone, Copy, PartialEq, Debug)]
-enum Place {
-    Available,
-    Leased { token: LeaseToken, until: Hlc },
-    Delayed { until: Hlc },
-    Gone,
-}
-
-#[derive(Clone, Debug)]
-struct Known {
+/// The body of a message that was sent.
+struct Body {
     id: MessageId,
-    /// The message's current or last queue.
-    queue: String,
-    sent_to: String,
-    receipt: Receipt,
-    len: u32,
-    attempts: u32,
-    place: Place,
-    is_in_window: bool,
-    /// Place and time of arrival in `queue`; `attempts_before` counts the deliveries until then.
-    arrival: (Position, Hlc),
-    attempts_before: u32,
+    sent: Hlc,
+    /// Where it is now: at the message's position, unless it was relocated.
+    position: Position,
     encoded: Vec<u8>,
-    /// The position of the body, if it was relocated.
-    moved_to: Option<Position>,
 }
 
-impl Known {
-    fn body_position(&self) -> Position {
-        self.moved_to.unwrap_or(self.receipt.position)
-    }
-
-    fn until(&self) -> Option<Hlc> {
-        match self.place {
-            Place::Leased { until, .. } | Place::Delayed { until } => Some(until),
-            Place::Available | Place::Gone => None,
-        }
-    }
-}
-
-#[derive(Debug)]
+/// The reference model, and what it leaves out because no client sees it: places of bodies, and deadlines.
 struct Model {
-    messages: Vec<Known>,
-    window_millis: u64,
-    /// The entry from which ids are scoped per queue.
-    ids_per_queue_since: Option<LogIndex>,
-    sent_totals: BTreeMap<String, u64>,
-    retentions: BTreeMap<String, Retention>,
-    dropped_totals: BTreeMap<String, u64>,
-    dead_lettered_totals: BTreeMap<String, u64>,
-    place_next: Position,
-    token: u64,
-    now: Hlc,
+    queues: QueueModel,
+    /// By the position of their message.
+    bodies: BTreeMap<Position, Body>,
+    /// The log time of each entry.
+    stamps: BTreeMap<LogIndex, Hlc>,
+    /// Whether any queue was ever given limits.
+    is_configured: bool,
 }
 
 impl Model {
     fn new() -> Self {
-        Self {
-            messages: Vec::new(),
-            window_millis: WINDOW_MILLIS,
-            ids_per_queue_since: None,
-            sent_totals: BTreeMap::new(),
-            retentions: BTreeMap::new(),
-            dropped_totals: BTreeMap::new(),
-            dead_lettered_totals: BTreeMap::new(),
-            place_next: Position::default(),
-            token: 0,
-            now: Hlc(0),
-        }
+        let queues = QueueModel::new(WINDOW_MILLIS);
+        Self { queues, bodies: BTreeMap::new(), stamps: BTreeMap::new(), is_configured: false }
     }
 
     fn advance(&mut self, index: LogIndex, now: Hlc) {
-        self.now = now;
-        // After every message of the previous entry.
-        self.place_next = Position { index: LogIndex(index.0 - 1), offset: 1 << 31 };
-        let ends = |(at, message): (usize, &Known)| {
-            let until = message.until().filter(|until| *until <= now)?;
-            Some((until, message.receipt.position, at))
-        };
-        let mut ended: Vec<_> = self.messages.iter().enumerate().filter_map(ends).collect();
-        ended.sort();
-        ended.into_iter().for_each(|(_, _, at)| self.come_back(at));
-        self.drop_excess();
-        self.forget();
-    }
-
-    fn is_spent(&self, at: usize) -> bool {
-        let message = &self.messages[at];
-        let max =
-            self.retentions.get(&message.queue).and_then(|retention| retention.max_deliveries);
-        max.is_some_and(|max| message.attempts - message.attempts_before >= max)
-    }
-
-    /// Makes a message available again; at its delivery limit, dead-letters or drops it.
-    fn come_back(&mut self, at: usize) {
-        let is_spent = self.is_spent(at);
-        let message = &mut self.messages[at];
-        message.place = Place::Available;
-        if !is_spent {
-            return;
-        }
-        let Some(dead_letter) = self.retentions[&message.queue].dead_letter.clone() else {
-            message.place = Place::Gone;
-            *self.dropped_totals.entry(message.queue.clone()).or_default() += 1;
-            return;
-        };
-        *self.dead_lettered_totals.entry(message.queue.clone()).or_default() += 1;
-        *self.sent_totals.entry(dead_letter.clone()).or_default() += 1;
-        message.queue = dead_letter;
-        message.attempts_before = message.attempts;
-        message.arrival = (self.place_next, self.now);
-        self.place_next.offset += 1;
-    }
-
-    /// Drops the oldest available messages until each queue is within its limits.
-    fn drop_excess(&mut self) {
-        for (queue, retention) in self.retentions.clone() {
-            loop {
-                let mut waiting = self.in_queue(&queue);
-                waiting.retain(|at| self.messages[*at].place == Place::Available);
-                let Some(first) = waiting.first() else { break };
-                let is_over = |max: Option<u64>, has: u64| max.is_some_and(|max| has > max);
-                let bytes = waiting.iter().map(|at| u64::from(self.messages[*at].len)).sum();
-                let stamp = self.messages[*first].arrival.1;
-                let is_too_old = retention
-                    .max_age_millis
-                    .is_some_and(|millis| stamp.after_millis(millis) <= self.now);
-                let is_too_much = is_over(retention.max_messages, waiting.len() as u64)
-                    || is_over(retention.max_bytes, bytes);
-                if !is_too_old && !is_too_much {
-                    break;
-                }
-                self.messages[*first].place = Place::Gone;
-                *self.dropped_totals.entry(queue.clone()).or_default() += 1;
-            }
-        }
-    }
-
-    /// An id is remembered while its message is in a queue or within the dedup window.
-    fn forget(&mut self) {
-        let (now, window_millis) = (self.now, self.window_millis);
-        self.messages.retain_mut(|message| {
-            message.is_in_window &= message.receipt.stamp.after_millis(window_millis) >= now;
-            message.place != Place::Gone || message.is_in_window
-        });
-    }
-
-    /// The message that a send of this id to this queue would duplicate.
-    fn repeated(&self, queue: &str, id: MessageId) -> Option<&Known> {
-        let mut known = self.messages.iter().filter(|known| known.id == id);
-        let Some(since) = self.ids_per_queue_since else { return known.next() };
-        let is_older = |known: &Known| known.receipt.position.index < since;
-        let own = known.clone().find(|known| !is_older(known) && known.sent_to == queue);
-        own.or_else(|| {
-            known.find(|known| {
-                let is_elsewhere = known.place != Place::Gone
-                    && known.arrival.0 == known.receipt.position
-                    && known.queue != queue;
-                is_older(known) && !is_elsewhere
-            })
-        })
-    }
-
-    fn in_queue(&self, queue: &str) -> Vec<usize> {
-        let found = self.messages.iter().enumerate();
-        let found = found.filter(|(_, m)| m.queue == queue && m.place != Place::Gone);
-        let mut found: Vec<usize> = found.map(|(at, _)| at).collect();
-        found.sort_by_key(|at| self.messages[*at].arrival);
-        found
-    }
-
-    fn send(&mut self, context: CommandContext, messages: &[Message]) -> Reply {
-        let mut offset = context.offset + 2;
-        let mut each = Vec::new();
-        for message in messages {
-            let encoded = message.encode();
-            let len = encoded.len() as u32;
-            offset += 4;
-            let position = Position { index: context.index, offset };
-            offset += len;
-            if let Some(known) = self.repeated(&message.to, message.id) {
-                each.push(Sent { receipt: known.receipt, duplicate: true });
-                continue;
-            }
-            let receipt = Receipt { position, term: context.term, stamp: context.log_time };
-            let (id, queue) = (message.id, message.to.clone());
-            *self.sent_totals.entry(queue.clone()).or_default() += 1;
-            let place = Place::Available;
-            let arrival = (position, context.log_time);
-            let (attempts, attempts_before, moved_to) = (0, 0, None);
-            let known = Known {
-                id,
-                queue,
-                sent_to: message.to.clone(),
-                receipt,
-                len,
-                attempts,
-                place,
-                is_in_window: true,
-                arrival,
-                attempts_before,
-                encoded,
-                moved_to,
-            };
-            self.messages.push(known);
-            each.push(Sent { receipt, duplicate: false });
-        }
-        match each[..] {
-            [one] => Reply::SentOne(one),
-            _ => Reply::SentMany(each),
-        }
-    }
-
-    fn receive(&mut self, queue: &str, max: u32, mode: ReceiveMode) -> Reply {
-        let mut found = self.in_queue(queue);
-        found.retain(|at| self.messages[*at].place == Place::Available);
-        found.truncate(max as usize);
-        let mut bytes = 0;
-        found.retain(|at| {
-            let is_first = bytes == 0;
-            bytes += self.messages[*at].len as usize;
-            is_first || bytes <= limits::DELIVERY_BYTES_TARGET
-        });
-        let (mut token, mut until) = (LeaseToken(0), Hlc(0));
-        if let ReceiveMode::Lease { millis } = mode
-            && !found.is_empty()
-        {
-            self.token += 1;
-            (token, until) = (LeaseToken(self.token), self.now.after_millis(millis));
-        }
-        let mut deliveries = Vec::new();
-        for at in found {
-            let message = &mut self.messages[at];
-            message.attempts += 1;
-            message.place = match mode {
-                ReceiveMode::Take => Place::Gone,
-                ReceiveMode::Lease { .. } => Place::Leased { token, until },
-            };
-            let (position, len) = (message.receipt.position, message.len);
-            deliveries.push(Delivered { position, len, attempt: message.attempts });
-        }
-        Reply::Received { token, until, deliveries }
-    }
-
-    fn settle(&mut self, queue: &str, held: &[Held], then: impl Fn(&mut Self, usize)) -> Reply {
-        let mut each = Vec::new();
-        for held in held {
-            let now = self.now;
-            let at = self.messages.iter().position(|message| {
-                message.queue == queue
-                    && message.receipt.position == held.position
-                    && matches!(message.place, Place::Leased { token, until }
-                        if token == held.token && until > now)
-            });
-            each.push(at.is_some());
-            if let Some(at) = at {
-                then(self, at);
-            }
-        }
-        Reply::Settled(each)
+        self.stamps.insert(index, now);
+        self.queues.advance(index, now);
     }
 
     fn apply(&mut self, context: CommandContext, command: &Command) -> Reply {
-        let reply = self.apply_one(context, command);
-        self.drop_excess();
+        self.is_configured |= matches!(command, Command::Configure { .. });
+        let reply = self.queues.apply(context, command);
+        let Command::Send { messages } = command else { return reply };
+        let each = match &reply {
+            Reply::SentOne(sent) => std::slice::from_ref(sent),
+            Reply::SentMany(each) => each,
+            other => panic!("{other:?}"),
+        };
+        for (message, sent) in messages.iter().zip(each).filter(|(_, sent)| !sent.duplicate) {
+            let Receipt { position, stamp, .. } = sent.receipt;
+            let body = Body { id: message.id, sent: stamp, position, encoded: message.encode() };
+            self.bodies.insert(position, body);
+        }
         reply
     }
 
-    fn apply_one(&mut self, context: CommandContext, command: &Command) -> Reply {
-        self.forget();
-        let now = self.now;
-        match command {
-            Command::Send { messages } => self.send(context, messages),
-            Command::Receive { queue, max, mode } => self.receive(queue, *max, *mode),
-            Command::Acknowledge { queue, held } => {
-                self.settle(queue, held, |model, at| model.messages[at].place = Place::Gone)
-            }
-            Command::Nack { queue, held, delay_millis } => {
-                self.place_next = Position { index: context.index, offset: context.offset };
-                let until = now.after_millis(*delay_millis);
-                self.settle(queue, held, |model, at| {
-                    if *delay_millis == 0 || model.is_spent(at) {
-                        model.come_back(at);
-                    } else {
-                        model.messages[at].place = Place::Delayed { until };
-                    }
-                })
-            }
-            Command::Extend { queue, held, lease_millis } => {
-                let until = now.after_millis(*lease_millis);
-                self.settle(queue, held, |model, at| {
-                    if let Place::Leased { until: end, .. } = &mut model.messages[at].place {
-                        *end = until;
-                    }
-                })
-            }
-            Command::Delete { queue, ids } => {
-                let mut each = Vec::new();
-                for id in ids {
-                    let found = self.in_queue(queue);
-                    let found = found.into_iter().find(|at| self.messages[*at].id == *id);
-                    each.push(found.is_some());
-                    if let Some(at) = found {
-                        self.messages[at].place = Place::Gone;
-                    }
-                }
-                Reply::Deleted(each)
-            }
-            Command::Purge { queue } => {
-                let found = self.in_queue(queue);
-                for at in &found {
-                    self.messages[*at].place = Place::Gone;
-                }
-                Reply::Purged(found.len() as u64)
-            }
-            Command::Configure { queue, retention } => {
-                for queue in retention.dead_letter.iter().chain([queue]) {
-                    self.sent_totals.entry(queue.clone()).or_default();
-                }
-                self.retentions.insert(queue.clone(), retention.clone());
-                Reply::Configured
-            }
+    fn browse(&self, queue: &str) -> Vec<Browsed> {
+        match self.queues.query(&Query::Browse { queue: queue.into(), after: None, max: 4_096 }) {
+            Reply::Browsed(found) => found,
+            other => panic!("{other:?}"),
         }
-    }
-
-    fn browsed(&self, at: usize) -> Browsed {
-        let message = &self.messages[at];
-        Browsed {
-            receipt: message.receipt,
-            len: message.len,
-            attempts: message.attempts,
-            unavailable_until: message.until(),
-            place: message.arrival.0,
-        }
-    }
-
-    fn browse(&self, queue: &str, after: Option<Position>, max: usize) -> Vec<Browsed> {
-        let found = self.in_queue(queue).into_iter().map(|at| self.browsed(at));
-        found.filter(|message| Some(message.place) > after).take(max).collect()
-    }
-
-    fn get(&self, queue: &str, id: MessageId) -> Option<Browsed> {
-        let at = self.in_queue(queue).into_iter().find(|at| self.messages[*at].id == id)?;
-        Some(self.browsed(at))
     }
 
     fn list(&self) -> Vec<QueueInfo> {
-        let info = |(name, sent_total): (&String, &u64)| {
-            let places: Vec<Place> =
-                self.in_queue(name).into_iter().map(|at| self.messages[at].place).collect();
-            let waiting = self.in_queue(name).into_iter().map(|at| &self.messages[at]);
-            let waiting = waiting.filter(|message| message.place == Place::Available);
-            let count = |wanted: fn(&Place) -> bool| {
-                places.iter().filter(|place| wanted(place)).count() as u64
-            };
-            QueueInfo {
-                name: name.clone(),
-                available: count(|place| *place == Place::Available),
-                leased: count(|place| matches!(place, Place::Leased { .. })),
-                delayed: count(|place| matches!(place, Place::Delayed { .. })),
-                sent_total: *sent_total,
-                bytes: waiting.map(|message| u64::from(message.len)).sum(),
-                dropped_total: self.dropped_totals.get(name).copied().unwrap_or(0),
-                dead_lettered_total: self.dead_lettered_totals.get(name).copied().unwrap_or(0),
-                retention: self.retentions.get(name).cloned().unwrap_or_default(),
-            }
-        };
-        self.sent_totals.iter().map(info).collect()
+        match self.queues.query(&Query::List { after: None, max: 10 }) {
+            Reply::Queues(infos) => infos,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// The positions of the messages in all queues.
+    fn queued(&self) -> BTreeSet<Position> {
+        QUEUES.iter().flat_map(|queue| self.browse(queue)).map(|it| it.receipt.position).collect()
     }
 
     fn live_entries(&self) -> BTreeSet<LogIndex> {
-        let in_queues = self.messages.iter().filter(|message| message.place != Place::Gone);
-        in_queues.map(|message| message.body_position().index).collect()
-    }
-
-    /// The bodies that go with an answer.
-    fn bodies(&self, reply: &Reply) -> Vec<BodyRef> {
-        let named: Vec<Position> = match reply {
-            Reply::Received { deliveries, .. } => deliveries.iter().map(|it| it.position).collect(),
-            Reply::Got(found) => found.iter().map(|it| it.receipt.position).collect(),
-            Reply::Browsed(found) => found.iter().map(|it| it.receipt.position).collect(),
-            _ => Vec::new(),
-        };
-        let body = |position: &Position| {
-            let known = self.messages.iter().find(|known| known.receipt.position == *position);
-            let known = known.expect("it was just there");
-            BodyRef { position: known.body_position(), len: known.len }
-        };
-        named.iter().map(body).collect()
+        self.queued().iter().map(|position| self.bodies[position].position.index).collect()
     }
 
     /// Converts a reply to the form that a client sees, and checks its bodies.
@@ -425,18 +106,34 @@ impl Model {
         let mut bodies = Vec::new();
         Queues::bodies(&reply, &mut bodies);
         Queues::tell(&mut reply);
-        assert_eq!(bodies, self.bodies(&reply), "{reply:?}");
+        let named: Vec<Position> = match &reply {
+            Reply::Received { deliveries, .. } => deliveries.iter().map(|it| it.position).collect(),
+            Reply::Got(found) => found.iter().map(|it| it.receipt.position).collect(),
+            Reply::Browsed(found) => found.iter().map(|it| it.receipt.position).collect(),
+            _ => Vec::new(),
+        };
+        let expected = named.iter().map(|position| {
+            let body = &self.bodies[position];
+            BodyRef { position: body.position, len: body.encoded.len() as u32 }
+        });
+        assert_eq!(bodies, Vec::from_iter(expected), "{reply:?}");
         reply
     }
 
+    /// When a message came to its place. One whose last lease ran out is placed at the end of the entry before.
+    fn arrival(&self, place: Position) -> Hlc {
+        self.stamps[&if place.offset >= 1 << 31 { place.index.next() } else { place.index }]
+    }
+
+    /// When the first lease or delay ends, or an available message becomes too old.
     fn next_deadline(&self) -> Option<Hlc> {
-        let holds = self.messages.iter().filter_map(Known::until);
-        let ages = self.messages.iter().filter(|message| message.place == Place::Available);
-        let ages = ages.filter_map(|message| {
-            let millis = self.retentions.get(&message.queue)?.max_age_millis?;
-            Some(message.arrival.1.after_millis(millis))
-        });
-        holds.chain(ages).min()
+        let of_queue = |info: QueueInfo| {
+            let too_old =
+                |place| Some(self.arrival(place).after_millis(info.retention.max_age_millis?));
+            let messages = self.browse(&info.name).into_iter();
+            messages.filter_map(|it| it.unavailable_until.or_else(|| too_old(it.place))).min()
+        };
+        self.list().into_iter().filter_map(of_queue).min()
     }
 }
 
@@ -638,8 +335,7 @@ impl Run {
             _ => {}
         }
         let Some(command) = self.command(step) else { return };
-        let mut bytes = Vec::new();
-        command.encode_into(&mut bytes);
+        let bytes = encode(&command);
         assert_eq!(Command::decode(&bytes), Ok(command.clone()));
         assert_eq!(self.machine.validate(&bytes), Ok(()));
         let expected = self.model.apply(self.context, &command);
@@ -657,20 +353,24 @@ impl Run {
     fn relocate(&mut self, bodies: &[(u8, bool)]) {
         self.next_entry(0);
         self.is_of_another_kind = true;
+        let (queued, now) = (self.model.queued(), self.context.log_time);
+        // Messages that are gone remain candidates for a while.
+        self.model.bodies.retain(|first, body| {
+            queued.contains(first) || body.sent.after_millis(WINDOW_MILLIS) >= now
+        });
         for (number, is_first_place) in bodies {
             let context = self.context;
             let to = Position { index: context.index, offset: context.offset };
-            let known = self.model.messages.iter_mut().filter(|known| known.id == id(*number));
+            let known = self.model.bodies.iter_mut().filter(|(_, body)| body.id == id(*number));
             // Messages that share an id are relocated in turn.
-            let (from, encoded) = match known.min_by_key(|known| known.body_position()) {
+            let (from, encoded) = match known.min_by_key(|(_, body)| body.position) {
                 None => (to, message(*number, 0, 0).encode()),
-                Some(known) => {
-                    let place = known.body_position();
-                    let from = if *is_first_place { known.receipt.position } else { place };
-                    let is_live = known.place != Place::Gone && from == place;
-                    assert_eq!(self.machine.is_live(from, &known.encoded), is_live);
-                    known.moved_to = if is_live { Some(to) } else { known.moved_to };
-                    (from, known.encoded.clone())
+                Some((first, body)) => {
+                    let from = if *is_first_place { *first } else { body.position };
+                    let is_live = queued.contains(first) && from == body.position;
+                    assert_eq!(self.machine.is_live(from, &body.encoded), is_live);
+                    body.position = if is_live { to } else { body.position };
+                    (from, body.encoded.clone())
                 }
             };
             self.machine.relocate(from, context, &encoded);
@@ -687,16 +387,14 @@ impl Run {
         let agreement = Agreement::newest(&limits);
         self.machine.agree(index, &agreement);
         self.twin.agree(index, &agreement);
-        self.model.window_millis = window_millis;
-        self.model.ids_per_queue_since.get_or_insert(index);
+        self.model.queues.agree(&agreement);
     }
 
     /// For a machine that is no longer in the model's state.
     fn perform_unmodelled(&mut self, step: &Step) {
         self.next_entry(if let Step::Wait { millis } = step { *millis } else { 0 });
         let Some(command) = self.command(step) else { return };
-        let mut bytes = Vec::new();
-        command.encode_into(&mut bytes);
+        let bytes = encode(&command);
         self.machine.apply(self.context, &bytes);
     }
 
@@ -728,14 +426,16 @@ impl Run {
         self.machine.check_invariants();
         assert_eq!(self.machine.digest(), self.twin.digest());
         assert_eq!(snapshot(&self.machine), snapshot(&self.twin));
-        let query = |query: Query| self.model.client_reply(self.machine.query(&query.encode()));
+        let check = |query: Query| {
+            let reply = self.model.client_reply(self.machine.query(&query.encode()));
+            assert_eq!(reply, self.model.queues.query(&query), "{query:?}");
+        };
         let infos = self.model.list();
         assert_eq!(self.machine.queue_count(), infos.len() as u64);
         let in_queues = |info: &QueueInfo| info.available + info.leased + info.delayed;
         assert_eq!(self.machine.message_count(), infos.iter().map(in_queues).sum::<u64>());
-        assert_eq!(query(Query::List { after: None, max: 10 }), Reply::Queues(infos.clone()));
-        let after_a = infos.iter().filter(|info| *info.name > *"a").take(1).cloned().collect();
-        assert_eq!(query(Query::List { after: Some("a".into()), max: 1 }), Reply::Queues(after_a));
+        check(Query::List { after: None, max: 10 });
+        check(Query::List { after: Some("a".into()), max: 1 });
         // The deadline may be early: the expiry of a message that was taken from the front is not cancelled.
         match (self.machine.next_deadline(), self.model.next_deadline()) {
             (None, None) => {}
@@ -743,28 +443,19 @@ impl Run {
             (Some(deadline), None) => assert!(deadline > self.context.log_time),
             (None, Some(_)) => panic!("a deadline is missed"),
         }
-        if self.model.retentions.is_empty() {
+        if !self.model.is_configured {
             assert_eq!(self.machine.next_deadline(), self.model.next_deadline());
         }
         for name in QUEUES {
-            let queue = name.to_string();
-            let all = self.model.browse(name, None, 4_096);
-            let browse = Query::Browse { queue: queue.clone(), after: None, max: 4_096 };
-            assert_eq!(query(browse), Reply::Browsed(all.clone()));
-            for seen in all {
-                let after = Some(seen.place);
-                let page = Query::Browse { queue: queue.clone(), after, max: 2 };
-                assert_eq!(query(page), Reply::Browsed(self.model.browse(name, after, 2)));
+            check(Query::Browse { queue: name.into(), after: None, max: 4_096 });
+            for seen in self.model.browse(name) {
+                check(Query::Browse { queue: name.into(), after: Some(seen.place), max: 2 });
             }
             let is_available = infos.iter().any(|info| info.name == name && info.available > 0);
-            let watch = Query::Available { queue: queue.clone() };
-            assert_eq!(query(watch.clone()), Reply::Available(is_available));
-            let watched = self.machine.watch(&watch.encode());
-            assert_eq!(watched == Watched::Ready, is_available);
-            for number in 0..60 {
-                let get = Query::Get { queue: queue.clone(), id: id(number) };
-                assert_eq!(query(get), Reply::Got(self.model.get(name, id(number)).map(Box::new)));
-            }
+            let watch = Query::Available { queue: name.into() };
+            assert_eq!(self.machine.watch(&watch.encode()) == Watched::Ready, is_available);
+            check(watch);
+            (0..60).for_each(|number| check(Query::Get { queue: name.into(), id: id(number) }));
         }
     }
 }
@@ -793,12 +484,6 @@ fn message(number: u8, queue: usize, body: usize) -> Message {
     }
 }
 
-fn send(messages: Vec<Message>) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    Command::Send { messages }.encode_into(&mut bytes);
-    bytes
-}
-
 fn any_message() -> impl Strategy<Value = Message> {
     let header = (".{0,12}", ".{0,12}");
     let headers = prop::collection::vec(header, 0..5);
@@ -824,7 +509,7 @@ fn damaged_bytes() -> impl Strategy<Value = Vec<u8>> {
     });
     let damaged = (any_message(), any::<prop::sample::Index>(), any::<u8>(), any::<bool>())
         .prop_map(|(message, at, value, cut)| {
-            let mut bytes = send(vec![message]);
+            let mut bytes = encode(&Command::Send { messages: vec![message] });
             let at = at.index(bytes.len());
             bytes[at] = value;
             bytes.truncate(if cut { at } else { bytes.len() });
@@ -940,8 +625,7 @@ proptest! {
         prop_assert_eq!(MessageView::parse(&bytes).is_ok(), Message::decode(&bytes).is_ok());
         if is_valid {
             let command = Command::decode(&bytes).unwrap();
-            let mut again = Vec::new();
-            command.encode_into(&mut again);
+            let again = encode(&command);
             prop_assert_eq!(Command::decode(&again), Ok(command));
         }
         queues.check_invariants();

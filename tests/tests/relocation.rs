@@ -4,12 +4,13 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use engine::api::{Request, Response};
-use engine::ids::SessionId;
+use engine::host::{message_id, send};
 use engine::limits::Limits;
 use engine::queue::{Command, Message, Query, ReceiveMode, Reply};
 use engine::storage::disk::Disk;
 use engine::time::Micros;
-use tests::lone::{Lone, id, identity, send_many};
+use tests::commands::delete;
+use tests::sole_voter::{SoleVoter, boot, identity};
 
 const SEGMENT_BYTES: u64 = 16 * 1024;
 /// Messages per entry; one of them stays live.
@@ -30,9 +31,7 @@ fn limits() -> Limits {
 
 /// A node that is sent batches, and its client.
 struct Loaded {
-    node: Lone,
-    session: SessionId,
-    sequence: u64,
+    node: SoleVoter,
     sent: u64,
     /// The ordinals of the live messages, in order.
     kept: Vec<u64>,
@@ -40,40 +39,25 @@ struct Loaded {
 
 impl Loaded {
     fn new() -> Self {
-        let mut node = Lone::with_limits(&identity(1, 1), limits());
-        let session = node.open_session();
-        Self { node, session, sequence: 0, sent: 0, kept: Vec::new() }
-    }
-
-    fn command(&mut self, command: &Command) -> (Reply, Vec<Message>) {
-        self.sequence += 1;
-        self.repeat(command)
-    }
-
-    /// Retries the last command with the same sequence number.
-    fn repeat(&mut self, command: &Command) -> (Reply, Vec<Message>) {
-        let (reply, bodies) = self.node.command(self.session, self.sequence, command);
-        (reply.unwrap(), bodies.iter().map(|body| Message::decode(body).unwrap()).collect())
+        Self { node: SoleVoter::new(&limits()), sent: 0, kept: Vec::new() }
     }
 
     /// Sends a batch and deletes all but its first message.
     fn round(&mut self) {
         let first = self.sent;
         self.sent += BATCH;
-        self.command(&send_many("q", first..self.sent, BODY_BYTES));
-        let ids = (first + 1..self.sent).map(id).collect();
-        self.command(&Command::Delete { queue: "q".into(), ids });
+        self.node.command(&send("q", first..self.sent, BODY_BYTES));
+        self.node.command(&delete("q", first + 1..self.sent));
         self.kept.push(first);
         self.node.wait(Micros::from_millis(30));
     }
 
     fn disk_bytes(&mut self) -> u64 {
-        self.node.disk.list().unwrap().iter().map(|(_, len)| len).sum()
+        self.node.host.disk.list().unwrap().iter().map(|(_, len)| len).sum()
     }
 
     fn restart(&mut self) {
-        let disk = self.node.disk.clone();
-        self.node = Lone::start_with(disk, &identity(1, 1), limits());
+        self.node.host = boot(self.node.host.disk.clone(), &identity(1, 1), &limits());
         // Wait for the election; the session is still open.
         self.node.wait(Micros::from_millis(400));
     }
@@ -94,7 +78,7 @@ impl Loaded {
 fn check_bodies(ordinals: &[u64], messages: impl IntoIterator<Item = Message>) {
     let found: Vec<_> = messages.into_iter().map(|message| (message.id, message.body)).collect();
     let expected: Vec<_> =
-        ordinals.iter().map(|at| (id(*at), vec![*at as u8; BODY_BYTES])).collect();
+        ordinals.iter().map(|at| (message_id(*at), vec![*at as u8; BODY_BYTES])).collect();
     assert_eq!(found, expected);
 }
 
@@ -122,8 +106,7 @@ fn moved_bodies_are_there_after_a_restart_and_move_again() {
         loaded.check();
         // Deletes most of the relocated messages.
         let stays = |at: &u64| (at / BATCH).is_multiple_of(7);
-        let ids = loaded.kept.iter().filter(|at| !stays(at)).map(|at| id(*at)).collect();
-        loaded.command(&Command::Delete { queue: "q".into(), ids });
+        loaded.node.command(&delete("q", loaded.kept.iter().copied().filter(|at| !stays(at))));
         loaded.kept.retain(stays);
         loaded.check();
     }
@@ -135,10 +118,11 @@ fn a_repeated_receive_of_moved_bodies_is_answered_with_them_though_their_message
     (0..100).for_each(|_| loaded.round());
     let take = Command::Receive { queue: "q".into(), max: 50, mode: ReceiveMode::Take };
     let taken = loaded.kept[..50].to_vec();
-    let (first, bodies) = loaded.command(&take);
+    let (first, bodies) = loaded.node.command(&take);
     check_bodies(&taken, bodies);
     loaded.restart();
-    let (again, bodies) = loaded.repeat(&take);
+    loaded.node.session.rewind();
+    let (again, bodies) = loaded.node.command(&take);
     assert_eq!(again, first);
     check_bodies(&taken, bodies);
 }

@@ -16,38 +16,18 @@
 
 use sim::damage::Decay;
 use sim::history::Outcome as Ended;
-use sim::lockstep::{Run, run_traced};
-use sim::scenario::{Admin, Blow, EngineSettings, Fault, Moment, Scenario, TimedFault, Workload};
-use sim::trace::Trace;
+use sim::lockstep::Run;
+use sim::scenario::{Blow, Fault, Moment, Scenario, Workload};
+use std::ops::Range;
+use tests::scenarios::{calm, run_lockstep as run};
 
 /// How long faults last in these runs, milliseconds.
 const FAULTS_MS: u64 = 6_000;
 
 /// A healthy network and disks, three clients, and these faults.
 fn scenario(seed: u64, nodes: u64, faults: Vec<(u64, Fault)>) -> Scenario {
-    Scenario {
-        seed,
-        nodes,
-        spares: 0,
-        faults_ms: FAULTS_MS,
-        healing_ms: 20_000,
-        engine: EngineSettings::default(),
-        workload: Workload { read_here_ppm: 300_000, ..Workload::default() },
-        admin: Admin::default(),
-        network: Default::default(),
-        streams: Default::default(),
-        disk: Default::default(),
-        turns: Default::default(),
-        faults: faults.into_iter().map(|(at_ms, fault)| TimedFault { at_ms, fault }).collect(),
-        tape: None,
-    }
-}
-
-fn run(scenario: &Scenario) -> Run {
-    let run = run_traced(scenario, Trace::hash_only());
-    let verdict = &run.outcome.verdict;
-    assert!(verdict.is_ok(), "seed {}: {verdict}\n{}", scenario.seed, scenario.to_text());
-    run
+    let workload = Workload { read_here_ppm: 300_000, ..Workload::default() };
+    Scenario { nodes, faults_ms: FAULTS_MS, healing_ms: 20_000, workload, ..calm(seed, faults) }
 }
 
 /// Operations that were answered between two times.
@@ -221,44 +201,35 @@ fn decaying(seed: u64, how: Decay) -> Run {
     run(&scenario)
 }
 
+/// Over these runs, at least `damaged_min` disks are damaged, and every node comes back.
+fn assert_heals(decays: &[Decay], seeds: Range<u64>, damaged_min: u64) {
+    let mut damaged = 0;
+    for how in decays {
+        for seed in seeds.clone() {
+            let counts = decaying(seed, *how).outcome.counts;
+            assert_eq!(counts.excused, 0, "seed {seed}, {how:?}");
+            damaged += counts.damaged;
+        }
+    }
+    assert!(damaged >= damaged_min, "{damaged} disks were damaged");
+}
+
 /// Bits flip, pages become zeros and segments are cut, at any place.
 #[test]
 fn a_log_that_decays_on_a_minority_heals_from_the_others() {
-    let (mut damaged, mut excused) = (0, 0);
-    for how in [Decay::Bit, Decay::Page, Decay::Truncation] {
-        for seed in 0..8 {
-            let counts = decaying(seed, how).outcome.counts;
-            (damaged, excused) = (damaged + counts.damaged, excused + counts.excused);
-        }
-    }
-    assert!(damaged >= 20, "{damaged} disks were damaged");
-    assert_eq!(excused, 0, "of {damaged} that were damaged");
+    assert_heals(&[Decay::Bit, Decay::Page, Decay::Truncation], 0..8, 20);
 }
 
 /// Bits flip, pages become zeros and files are truncated, in snapshots.
 #[test]
 fn a_snapshot_that_decays_on_a_minority_heals_from_the_others() {
-    let (mut damaged, mut excused) = (0, 0);
-    for how in [Decay::SnapshotBit, Decay::SnapshotPage, Decay::SnapshotTruncation] {
-        for seed in 0..4 {
-            let counts = decaying(seed, how).outcome.counts;
-            (damaged, excused) = (damaged + counts.damaged, excused + counts.excused);
-        }
-    }
-    assert!(damaged >= 20, "{damaged} disks were damaged");
-    assert_eq!(excused, 0, "of {damaged} that were damaged");
+    assert_heals(&[Decay::SnapshotBit, Decay::SnapshotPage, Decay::SnapshotTruncation], 0..4, 20);
 }
 
 /// Bits flip in the vote file.
 #[test]
 fn a_vote_that_decays_is_written_again() {
-    let (mut damaged, mut excused) = (0, 0);
-    for seed in 0..8 {
-        let counts = decaying(seed, Decay::VoteBit).outcome.counts;
-        (damaged, excused) = (damaged + counts.damaged, excused + counts.excused);
-    }
-    assert!(damaged >= 32, "{damaged} disks were damaged");
-    assert_eq!(excused, 0, "of {damaged} that were damaged");
+    assert_heals(&[Decay::VoteBit], 0..8, 32);
 }
 
 /// A machine returns with an empty disk. Its node refuses every start, and the others keep serving.

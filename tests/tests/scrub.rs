@@ -1,35 +1,35 @@
 //! The scrub: how soon it finds damage, and how much it reads.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+use engine::host::Host;
 use engine::limits::{self, Limits};
-use engine::queue::Command;
-use engine::replica::{Effect, Event, Input};
+use engine::queue::{Command, Queues};
+use engine::replica::Event;
 use engine::storage::disk::{DiskOp, FileName, Job, Lane};
 use engine::time::Micros;
-use tests::lone::{Lone, id, identity, send, small_limits};
+use sim::disk::SimDisk;
+use tests::commands::{delete, send};
+use tests::sole_voter::{SoleVoter, small_limits};
+
+type Node = Host<Queues, SimDisk>;
 
 /// A node that was sent `messages` messages and keeps one in `every`, so that live records are far apart.
-fn node(limits: Limits, messages: u64, every: u64) -> Lone {
-    let mut node = Lone::with_limits(&identity(1, 1), limits);
-    let session = node.open_session();
-    let mut sequence = 0;
-    let mut command = |node: &mut Lone, command: &Command| {
-        sequence += 1;
-        node.command(session, sequence, command).0.unwrap();
-    };
+fn node(limits: Limits, messages: u64, every: u64) -> Node {
+    let mut node = SoleVoter::new(&limits);
     for ordinal in 0..messages {
-        command(&mut node, &send("q", ordinal, 200));
+        node.command(&send("q", ordinal, 200));
     }
     let gone: Vec<u64> = (0..messages).filter(|ordinal| ordinal % every > 0).collect();
     for some in gone.chunks(500) {
-        let ids = some.iter().map(|ordinal| id(*ordinal)).collect();
-        command(&mut node, &Command::Delete { queue: "q".into(), ids });
+        node.command(&delete("q", some.iter().copied()));
     }
     // Further commands, so that nothing refers to the deleted messages and the log is short.
     for _ in 0..30 {
-        command(&mut node, &Command::Purge { queue: "other".into() });
+        node.command(&Command::Purge { queue: "other".into() });
     }
-    node
+    // A day has millions of turns.
+    node.host.checks_invariants = false;
+    node.host
 }
 
 /// The bytes that a scrub job reads. No client reads a body here.
@@ -39,35 +39,26 @@ fn read_bytes(job: &Job) -> u64 {
     job.ops.iter().map(|op| if is_read { len(op) } else { 0 }).sum()
 }
 
-/// Runs the node for `span`. Calls `saw` with the elapsed time, bytes read and events of each step that has any.
-fn run(node: &mut Lone, span: Micros, mut saw: impl FnMut(Micros, u64, Vec<Event>)) {
+/// Runs the node for `span`. Calls `saw` with the elapsed time, bytes read and events of each turn that has any.
+fn run(node: &mut Node, span: Micros, mut saw: impl FnMut(Micros, u64, Vec<Event>)) {
+    node.events.clear();
     let began = node.now.monotonic;
     while node.now.monotonic < began + span {
         node.now.monotonic = node.replica.next_deadline().unwrap().max(node.now.monotonic);
-        let mut inputs = vec![Input::Turn];
-        while let Some(input) = inputs.pop() {
-            let mut effects = Vec::new();
-            node.replica.step(node.now, input, &mut effects);
-            let (mut read, mut events) = (0, Vec::new());
-            for effect in effects {
-                match effect {
-                    Effect::Disk(job) => {
-                        read += read_bytes(&job);
-                        inputs.push(Input::Disk(job.perform(&mut node.disk)));
-                    }
-                    Effect::Event(event) => events.push(event),
-                    Effect::Respond { .. } | Effect::Send { .. } => {}
-                }
-            }
-            if read > 0 || !events.is_empty() {
-                saw(node.now.monotonic.since(began), read, events);
-            }
+        node.turn();
+        let mut read = 0;
+        while let Some(job) = node.jobs.first() {
+            read += read_bytes(job);
+            node.complete(0);
+        }
+        if read > 0 || !node.events.is_empty() {
+            saw(node.now.monotonic.since(began), read, std::mem::take(&mut node.events));
         }
     }
 }
 
 /// File and offset of a live message's body.
-fn place_of(node: &Lone, ordinal: u64) -> (FileName, u64) {
+fn place_of(node: &Node, ordinal: u64) -> (FileName, u64) {
     let body = vec![ordinal as u8; 200];
     let places = (1..2_000).map(FileName::Segment).filter_map(|file| {
         let at = node.disk.contents(file)?.windows(200).rposition(|part| part == body)?;

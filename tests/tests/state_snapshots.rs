@@ -2,104 +2,24 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
-use engine::agreement::Agreement;
-use engine::hlc::Hlc;
-use engine::ids::{LeaseToken, LogIndex, MessageId, Position, Term};
+use engine::ids::{LeaseToken, LogIndex, Position, Term};
 use engine::limits::Limits;
-use engine::queue::{Command, Held, Message, Query, Queues, ReceiveMode, Reply, Retention};
-use engine::state_machine::{BodyRef, CommandContext, RestoreError, StateMachine, Watched};
+use engine::queue::{Command, Held, Query, Queues, ReceiveMode, Reply, Retention};
+use engine::state_machine::{BodyRef, RestoreError, StateMachine, Watched};
+use tests::commands::take;
+use tests::queues::{CheckedQueues, message};
 
 const WINDOW_MILLIS: u64 = 1_000;
+const LEASE_MILLIS: u64 = 300;
 
 fn limits() -> Limits {
     Limits { dedup_window_millis: WINDOW_MILLIS, ..Limits::default() }
 }
 
-/// A machine fed with one command for each entry.
-struct Fed {
-    machine: Queues,
-    context: CommandContext,
-}
-
-impl Fed {
-    fn new() -> Self {
-        let log_time = Hlc::from_millis(1);
-        let context = CommandContext { term: Term(3), index: LogIndex(0), log_time, offset: 40 };
-        Self { machine: Queues::new(&limits()), context }
-    }
-
-    /// A machine in the same state that has no history.
-    fn restored(&self) -> Self {
-        let mut machine = Queues::new(&limits());
-        machine.restore(&self.snapshot()).unwrap();
-        machine.check_invariants();
-        Self { machine, context: self.context }
-    }
-
-    fn snapshot(&self) -> Vec<u8> {
-        let mut bytes = Vec::new();
-        self.machine.snapshot(&mut bytes);
-        bytes
-    }
-
-    fn wait(&mut self, millis: u64) {
-        self.context.index = self.context.index.next();
-        self.context.log_time = self.context.log_time.after_millis(millis);
-        self.machine.advance(self.context.index, self.context.log_time);
-        self.machine.check_invariants();
-    }
-
-    /// Applies the agreement that scopes message ids per queue.
-    fn agree(&mut self) {
-        self.wait(1);
-        self.machine.agree(self.context.index, &Agreement::newest(&limits()));
-        self.machine.check_invariants();
-    }
-
-    fn apply(&mut self, command: &Command) -> Reply {
-        self.wait(1);
-        let mut bytes = Vec::new();
-        command.encode_into(&mut bytes);
-        let reply = self.machine.apply(self.context, &bytes);
-        self.machine.check_invariants();
-        reply
-    }
-
-    fn send(&mut self, queue: &str, numbers: std::ops::Range<u64>) {
-        let messages = numbers.map(|number| message(queue, number)).collect();
-        self.apply(&Command::Send { messages });
-    }
-
-    fn receive(&mut self, queue: &str, max: u32, mode: ReceiveMode) -> Vec<Held> {
-        let command = Command::Receive { queue: queue.into(), max, mode };
-        let Reply::Received { token, deliveries, .. } = self.apply(&command) else {
-            panic!("a receive is answered with what was received")
-        };
-        deliveries.iter().map(|d| Held { position: d.position, token }).collect()
-    }
-
-    fn lease(&mut self, queue: &str, max: u32) -> Vec<Held> {
-        self.receive(queue, max, ReceiveMode::Lease { millis: 300 })
-    }
-
-    fn browse(&self, queue: &str, after: Option<Position>, max: u32) -> Vec<Position> {
-        let query = Query::Browse { queue: queue.into(), after, max };
-        let Reply::Browsed(found) = self.machine.query(&query.encode()) else {
-            panic!("a browse is answered with what was found")
-        };
-        found.iter().map(|message| message.receipt.position).collect()
-    }
-}
-
-fn message(queue: &str, number: u64) -> Message {
-    Message {
-        id: MessageId(u128::from(number).to_le_bytes()),
-        from: "test".into(),
-        to: queue.into(),
-        sent_at: Hlc(number),
-        headers: Vec::new(),
-        body: Vec::new(),
-    }
+fn empty() -> CheckedQueues {
+    let mut queues = CheckedQueues::new(limits());
+    queues.feeder.context.term = Term(3);
+    queues
 }
 
 #[test]
@@ -107,53 +27,53 @@ fn equal_states_give_equal_bytes_whatever_their_histories() {
     // The histories create their queues in different orders and expire different messages, so their slots differ.
     let mut histories =
         [("zoo", "ark", 1_000), ("ark", "zoo", 2_000)].map(|(one, other, number)| {
-            let mut fed = Fed::new();
-            fed.send(one, number..number + 5);
-            fed.send(other, number + 5..number + 10);
-            fed.receive(one, 3, ReceiveMode::Take);
-            fed.receive(other, 5, ReceiveMode::Take);
-            fed.receive(one, 2, ReceiveMode::Take);
-            fed.wait(WINDOW_MILLIS + 10);
-            fed.wait(1);
+            let mut queues = empty();
+            queues.send_all(one, number..number + 5);
+            queues.send_all(other, number + 5..number + 10);
+            queues.apply(&take(one, 3));
+            queues.apply(&take(other, 5));
+            queues.apply(&take(one, 2));
+            queues.wait(WINDOW_MILLIS + 10);
+            queues.wait(1);
             assert_eq!(
-                fed.snapshot().len(),
+                queues.snapshot().len(),
                 1 + 3 + 2 * (1 + 3 + 1 + 7) + 1,
                 "only the queues are left"
             );
-            fed
+            queues
         });
     let mut snapshots = Vec::new();
-    for fed in &mut histories {
-        fed.send("zoo", 0..40);
-        fed.send("ark", 40..50);
-        let held = fed.lease("zoo", 10);
-        fed.apply(&Command::Nack { queue: "zoo".into(), held, delay_millis: 50 });
-        fed.lease("ark", 3);
-        fed.receive("zoo", 7, ReceiveMode::Take);
-        snapshots.push(fed.snapshot());
+    for queues in &mut histories {
+        queues.send_all("zoo", 0..40);
+        queues.send_all("ark", 40..50);
+        let held = queues.lease("zoo", 10, LEASE_MILLIS).0;
+        queues.apply(&Command::Nack { queue: "zoo".into(), held, delay_millis: 50 });
+        queues.lease("ark", 3, LEASE_MILLIS);
+        queues.apply(&take("zoo", 7));
+        snapshots.push(queues.snapshot());
     }
     assert_eq!(snapshots[0], snapshots[1]);
-    assert_eq!(histories[0].machine.digest(), histories[1].machine.digest());
+    assert_eq!(histories[0].feeder.machine.digest(), histories[1].feeder.machine.digest());
 }
 
 #[test]
 fn a_restored_queue_of_thousands_is_browsed_and_goes_on_as_the_original() {
     for taken in [1, 2, 255, 256, 257, 700] {
-        let mut original = Fed::new();
-        original.send("q", 0..1_400);
-        original.receive("q", taken, ReceiveMode::Take);
-        original.lease("q", 300);
+        let mut original = empty();
+        original.send_all("q", 0..1_400);
+        original.apply(&take("q", taken));
+        original.lease("q", 300, LEASE_MILLIS);
         let mut restored = original.restored();
-        for fed in [&mut original, &mut restored] {
-            fed.send("q", 1_400..2_100);
-            fed.receive("q", 450, ReceiveMode::Take);
-            fed.wait(400);
-            fed.lease("q", 20);
+        for queues in [&mut original, &mut restored] {
+            queues.send_all("q", 1_400..2_100);
+            queues.apply(&take("q", 450));
+            queues.wait(400);
+            queues.lease("q", 20, LEASE_MILLIS);
         }
         assert_eq!(original.snapshot(), restored.snapshot());
-        let all = original.browse("q", None, 4_096);
+        let all = original.positions_after("q", None, 4_096);
         for (at, after) in all.iter().enumerate().step_by(97) {
-            let found = restored.browse("q", Some(*after), 3);
+            let found = restored.positions_after("q", Some(*after), 3);
             assert!(found.iter().eq(all[at + 1..].iter().take(3)));
         }
     }
@@ -161,52 +81,52 @@ fn a_restored_queue_of_thousands_is_browsed_and_goes_on_as_the_original() {
 
 #[test]
 fn messages_past_their_window_keep_their_order_across_queues() {
-    let mut original = Fed::new();
+    let mut original = empty();
     for number in 0..30 {
         let queue = ["a", "b", "c"][number as usize % 3];
-        original.send(queue, number..number + 1);
+        original.send_all(queue, number..number + 1);
     }
     original.wait(WINDOW_MILLIS - 10);
-    original.send("b", 30..40);
+    original.send_all("b", 30..40);
     original.wait(25);
     let mut restored = original.restored();
-    assert_eq!(original.machine.digest(), restored.machine.digest());
+    assert_eq!(original.feeder.machine.digest(), restored.feeder.machine.digest());
     // After the dedup window, an id is recognised only while its message is in a queue.
-    for fed in [&mut original, &mut restored] {
-        fed.receive("a", 2, ReceiveMode::Take);
-        fed.send("a", 0..12);
+    for queues in [&mut original, &mut restored] {
+        queues.apply(&take("a", 2));
+        queues.send_all("a", 0..12);
     }
     assert_eq!(original.snapshot(), restored.snapshot());
 }
 
 #[test]
 fn how_many_ids_the_next_entry_forgets_is_part_of_the_state() {
-    let mut original = Fed::new();
+    let mut original = empty();
     for first in (0..12_000).step_by(4_000) {
-        original.send("q", first..first + 4_000);
+        original.send_all("q", first..first + 4_000);
     }
     let mut restored = original.restored();
-    for fed in [&mut original, &mut restored] {
-        fed.wait(WINDOW_MILLIS + 10);
+    for queues in [&mut original, &mut restored] {
+        queues.wait(WINDOW_MILLIS + 10);
     }
     assert_eq!(original.snapshot(), restored.snapshot());
 }
 
 #[test]
 fn a_restored_machine_replaces_what_it_had_and_wakes_nobody() {
-    let mut original = Fed::new();
-    original.send("q", 0..3);
-    let mut other = Fed::new();
-    other.send("elsewhere", 5..9);
-    other.lease("elsewhere", 2);
-    other.machine.restore(&original.snapshot()).unwrap();
-    other.machine.check_invariants();
-    assert_eq!(other.machine.digest(), original.machine.digest());
+    let mut original = empty();
+    original.send_all("q", 0..3);
+    let mut other = empty();
+    other.send_all("elsewhere", 5..9);
+    other.lease("elsewhere", 2, LEASE_MILLIS);
+    other.feeder.machine.restore(&original.snapshot()).unwrap();
+    other.feeder.machine.check_invariants();
+    assert_eq!(other.feeder.machine.digest(), original.feeder.machine.digest());
     let mut keys = Vec::new();
-    other.machine.take_woken(&mut keys);
+    other.feeder.machine.take_woken(&mut keys);
     assert!(keys.is_empty(), "{keys:?}");
     let watch = Query::Available { queue: "q".into() }.encode();
-    assert_eq!(other.machine.watch(&watch), Watched::Ready);
+    assert_eq!(other.feeder.machine.watch(&watch), Watched::Ready);
 }
 
 #[test]
@@ -216,35 +136,36 @@ fn an_entry_is_live_while_a_message_that_it_brought_is_in_a_queue() {
         machine.live_entries(&mut entries);
         entries.iter().map(|index| index.0).collect()
     }
-    let mut fed = Fed::new();
-    assert_eq!(live(&fed.machine), [0; 0]);
-    fed.send("b", 0..2);
-    fed.send("a", 2..4);
-    assert_eq!(live(&fed.machine), [1, 2]);
-    let held = fed.lease("b", 2);
-    assert_eq!(live(&fed.machine), [1, 2], "a lease may end");
-    fed.apply(&Command::Acknowledge { queue: "b".into(), held });
-    assert_eq!(live(&fed.machine), [2]);
-    assert_eq!(live(&fed.restored().machine), [2]);
-    fed.apply(&Command::Purge { queue: "a".into() });
-    assert_eq!(live(&fed.machine), [0; 0], "an id that is remembered needs no body");
+    let mut queues = empty();
+    assert_eq!(live(&queues.feeder.machine), [0; 0]);
+    queues.send_all("b", 0..2);
+    queues.send_all("a", 2..4);
+    assert_eq!(live(&queues.feeder.machine), [1, 2]);
+    let held = queues.lease("b", 2, LEASE_MILLIS).0;
+    assert_eq!(live(&queues.feeder.machine), [1, 2], "a lease may end");
+    queues.apply(&Command::Acknowledge { queue: "b".into(), held });
+    assert_eq!(live(&queues.feeder.machine), [2]);
+    assert_eq!(live(&queues.restored().feeder.machine), [2]);
+    queues.apply(&Command::Purge { queue: "a".into() });
+    assert_eq!(live(&queues.feeder.machine), [0; 0], "an id that is remembered needs no body");
 }
 
 #[test]
 fn a_moved_body_is_named_in_its_new_place_until_its_message_is_gone() {
-    let mut fed = Fed::new();
-    fed.send("q", 0..3);
-    fed.send("q", 3..4);
-    let from = fed.browse("q", None, 4)[1];
-    fed.wait(1);
+    let mut queues = empty();
+    queues.send_all("q", 0..3);
+    queues.send_all("q", 3..4);
+    let from = queues.positions_after("q", None, 4)[1];
+    queues.wait(1);
     let body = message("q", 1).encode();
-    assert!(fed.machine.is_live(from, &body));
-    fed.machine.relocate(from, fed.context, &body);
-    assert!(!fed.machine.is_live(from, &body), "the body has moved");
-    let place = Position { index: fed.context.index, offset: fed.context.offset };
-    for mut fed in [fed.restored(), fed] {
+    assert!(queues.feeder.machine.is_live(from, &body));
+    queues.feeder.machine.relocate(from, queues.feeder.context, &body);
+    assert!(!queues.feeder.machine.is_live(from, &body), "the body has moved");
+    let place =
+        Position { index: queues.feeder.context.index, offset: queues.feeder.context.offset };
+    for mut queues in [queues.restored(), queues] {
         let command = Command::Receive { queue: "q".into(), max: 9, mode: ReceiveMode::Take };
-        let mut reply = fed.apply(&command);
+        let mut reply = queues.apply(&command);
         let mut bodies = Vec::new();
         Queues::bodies(&reply, &mut bodies);
         assert_eq!(bodies[1].position, place);
@@ -256,30 +177,30 @@ fn a_moved_body_is_named_in_its_new_place_until_its_message_is_gone() {
         let Reply::Received { deliveries, .. } = reply else { panic!("{reply:?}") };
         assert_eq!(deliveries[1].position, from, "the message keeps its position");
         let mut live = Vec::new();
-        fed.machine.live_entries(&mut live);
+        queues.feeder.machine.live_entries(&mut live);
         assert_eq!(live, []);
     }
 }
 
 /// A queue with a message in each state, past its window and within.
-fn one_of_each() -> Fed {
-    let mut fed = Fed::new();
-    fed.send("q", 1..2);
-    fed.send("r", 2..3);
-    fed.lease("r", 1);
-    fed.wait(WINDOW_MILLIS + 1);
-    fed.send("q", 3..7);
-    let held = fed.lease("q", 3);
-    fed.apply(&Command::Nack { queue: "q".into(), held: vec![held[0]], delay_millis: 3 });
-    fed.apply(&Command::Acknowledge { queue: "q".into(), held: vec![held[1]] });
+fn one_of_each() -> CheckedQueues {
+    let mut queues = empty();
+    queues.send_all("q", 1..2);
+    queues.send_all("r", 2..3);
+    queues.lease("r", 1, LEASE_MILLIS);
+    queues.wait(WINDOW_MILLIS + 1);
+    queues.send_all("q", 3..7);
+    let held = queues.lease("q", 3, LEASE_MILLIS).0;
+    queues.apply(&Command::Nack { queue: "q".into(), held: vec![held[0]], delay_millis: 3 });
+    queues.apply(&Command::Acknowledge { queue: "q".into(), held: vec![held[1]] });
     let retention = Retention { max_bytes: Some(300), ..Retention::default() };
-    fed.apply(&Command::Configure { queue: "q".into(), retention });
-    fed
+    queues.apply(&Command::Configure { queue: "q".into(), retention });
+    queues
 }
 
 #[test]
 fn the_snapshot_of_queues_is_pinned() {
-    let fed = one_of_each();
+    let queues = one_of_each();
     let id = |number: u8| [&[number][..], &[0; 15]].concat();
     let len = message("q", 1).encode().len() as u8;
     let expected = [
@@ -312,15 +233,15 @@ fn the_snapshot_of_queues_is_pinned() {
         &[4 + len],
     ];
     let expected = expected.concat();
-    assert_eq!(fed.snapshot(), expected);
+    assert_eq!(queues.snapshot(), expected);
 }
 
 #[test]
 fn the_snapshot_of_queues_with_ids_of_their_own_is_pinned() {
-    let mut fed = Fed::new();
-    fed.send("q", 1..2);
-    fed.agree();
-    fed.send("r", 1..2);
+    let mut queues = empty();
+    queues.send_all("q", 1..2);
+    queues.agree();
+    queues.send_all("r", 1..2);
     let len = message("q", 1).encode().len() as u8;
     let id = [&[1][..], &[0; 15]].concat();
     let expected = [
@@ -337,23 +258,23 @@ fn the_snapshot_of_queues_with_ids_of_their_own_is_pinned() {
         &[194, 172, 32, 141, 37, 252, 77, 150, 169, 53, 115, 195, 164, 249, 7, 225],
         &[2, 0, 252, 0, 0, 2, 0, 46, 1],
     ];
-    assert_eq!(fed.snapshot(), expected.concat());
-    assert_eq!(fed.restored().machine.digest(), fed.machine.digest());
+    assert_eq!(queues.snapshot(), expected.concat());
+    assert_eq!(queues.restored().feeder.machine.digest(), queues.feeder.machine.digest());
 }
 
 #[test]
 fn a_snapshot_from_before_the_agreement_gives_the_state_that_agrees_later() {
-    let mut original = Fed::new();
-    original.send("q", 0..3);
-    original.receive("q", 1, ReceiveMode::Take);
+    let mut original = empty();
+    original.send_all("q", 0..3);
+    original.apply(&take("q", 1));
     let mut restored = original.restored();
-    for fed in [&mut original, &mut restored] {
-        fed.agree();
-        fed.send("r", 0..3);
+    for queues in [&mut original, &mut restored] {
+        queues.agree();
+        queues.send_all("r", 0..3);
     }
     assert_eq!(original.snapshot(), restored.snapshot());
     // The first message was taken and its queue is unknown, so its id is a duplicate in every queue.
-    assert_eq!(original.browse("r", None, 9).len(), 2);
+    assert_eq!(original.positions_after("r", None, 9).len(), 2);
 }
 
 #[test]
@@ -508,17 +429,17 @@ fn a_lie_about_a_length_takes_no_memory() {
 
 #[test]
 fn a_waiting_message_takes_about_twenty_bytes() {
-    let mut fed = Fed::new();
+    let mut queues = empty();
     for first in (0..6_400).step_by(64) {
-        fed.send("q", first..first + 64);
+        queues.send_all("q", first..first + 64);
     }
-    let bytes = fed.snapshot().len();
+    let bytes = queues.snapshot().len();
     assert!(bytes < 6_400 * 19, "{bytes} bytes for 6,400 messages");
 }
 
 #[test]
 fn remembered_replies_come_back_as_they_were() {
-    let mut fed = one_of_each();
+    let mut queues = one_of_each();
     let position = Position { index: LogIndex(1), offset: 46 };
     let commands = [
         Command::Send { messages: vec![message("q", 50)] },
@@ -533,7 +454,7 @@ fn remembered_replies_come_back_as_they_were() {
         Command::Purge { queue: "q".into() },
         Command::Receive { queue: String::new(), max: 1, mode: ReceiveMode::Take },
     ];
-    let replies: Vec<Reply> = commands.iter().map(|command| fed.apply(command)).collect();
+    let replies: Vec<Reply> = commands.iter().map(|command| queues.apply(command)).collect();
     let mut bytes = Vec::new();
     replies.iter().for_each(|reply| Queues::write_reply(reply, &mut bytes));
     let mut rest = &bytes[..];

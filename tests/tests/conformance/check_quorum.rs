@@ -9,7 +9,7 @@ use tests::messages::{
     append, matched, position, pre_vote_request, pre_vote_response, rejected, vote_request,
     vote_response,
 };
-use tests::solo::Solo;
+use tests::single_raft::SingleRaft;
 
 const TIMEOUT_MS: u64 = 100;
 
@@ -18,7 +18,7 @@ const TIMEOUT_MS: u64 = 100;
 #[test]
 fn a_leader_that_loses_its_quorum_steps_down() {
     for (members, answering) in [(2, 0), (3, 0), (5, 1), (7, 2)] {
-        let mut solo = Solo::in_role(RoleName::Leader, members, 4, &[1]);
+        let mut solo = SingleRaft::in_role(RoleName::Leader, members, 4, &[1]);
         let began = solo.now;
         while solo.raft.is_leader() {
             solo.wait(10);
@@ -38,7 +38,7 @@ fn a_leader_that_loses_its_quorum_steps_down() {
 fn a_leader_stays_while_a_quorum_answers() {
     for (members, answering) in [(1, 0), (2, 1), (3, 1), (5, 2), (7, 3)] {
         for answer in [matched(4, 1), rejected(4, 1, position(0, 0))] {
-            let mut solo = Solo::in_role(RoleName::Leader, members, 4, &[1]);
+            let mut solo = SingleRaft::in_role(RoleName::Leader, members, 4, &[1]);
             for _ in 0..30 {
                 solo.wait(60);
                 for follower in 2..2 + answering {
@@ -53,7 +53,7 @@ fn a_leader_stays_while_a_quorum_answers() {
 /// Thesis §6.2: different followers may answer in turn; what counts is when a quorum was last heard.
 #[test]
 fn the_quorum_that_answers_may_change() {
-    let mut solo = Solo::in_role(RoleName::Leader, 5, 4, &[1]);
+    let mut solo = SingleRaft::in_role(RoleName::Leader, 5, 4, &[1]);
     for round in 0..30 {
         solo.wait(40);
         solo.hear(2 + round % 4, matched(4, 1));
@@ -66,7 +66,7 @@ fn the_quorum_that_answers_may_change() {
 #[test]
 fn a_vote_request_is_ignored_while_a_leader_is_heard() {
     for (waited_ms, is_heard) in [(0, false), (99, false), (100, true)] {
-        let mut solo = Solo::with_log(3, 1, &[1]);
+        let mut solo = SingleRaft::with_log(3, 1, &[1]);
         solo.hear(2, append(1, position(1, 1), 0, Vec::new()));
         solo.now = solo.now + Micros::from_millis(waited_ms);
         let answer = solo.ask(3, vote_request(2, position(1, 1)));
@@ -83,8 +83,7 @@ fn a_vote_request_is_ignored_while_a_leader_is_heard() {
 /// do not, it is elected, and the old leader follows.
 #[test]
 fn a_leader_is_superseded_once_it_is_not_heard() {
-    let mut group = Group::new(3).with_manual_timers();
-    group.elect(1);
+    let mut group = Group::new(3).with_manual_timers().led_by(1);
     for _ in 0..3 {
         group.run_among(&[1, 2], 200);
         for node in [1, 2] {
@@ -103,8 +102,7 @@ fn a_leader_is_superseded_once_it_is_not_heard() {
 /// leader learns that term from the candidate's response and steps down, and the group adopts it.
 #[test]
 fn a_stuck_candidate_is_freed_by_the_leaders_own_heartbeat() {
-    let mut group = Group::new(3).with_manual_timers();
-    group.elect(1);
+    let mut group = Group::new(3).with_manual_timers().led_by(1);
     group.run_among(&[1, 2], 200);
     group.say(2, 3, pre_vote_response(2, true));
     assert_eq!(group.member(3).raft.role(), RoleName::Candidate);
@@ -127,8 +125,7 @@ fn a_stuck_candidate_is_freed_by_the_leaders_own_heartbeat() {
 /// the leader stays.
 #[test]
 fn a_follower_that_is_deaf_for_a_while_does_not_disrupt() {
-    let mut group = Group::new(3).with_manual_timers();
-    group.elect(1);
+    let mut group = Group::new(3).with_manual_timers().led_by(1);
     for _ in 0..50 {
         group.time_out(1);
         group.settle_among(&[1, 2]);
@@ -150,8 +147,7 @@ fn a_follower_that_is_deaf_for_a_while_does_not_disrupt() {
 /// Thesis §6.2: a leader that stepped down takes part in elections like anybody else, and may win.
 #[test]
 fn a_leader_that_stepped_down_can_be_elected_again() {
-    let mut group = Group::new(3).with_manual_timers();
-    group.elect(1);
+    let mut group = Group::new(3).with_manual_timers().led_by(1);
     group.run_among(&[], 120);
     assert_eq!(group.leader(), None);
     group.elect(1);

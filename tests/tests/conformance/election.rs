@@ -5,11 +5,11 @@ use engine::ids::{NodeId, Term};
 use engine::raft::{Body, Message, RoleName};
 use engine::time::Micros;
 use tests::group::Group;
-use tests::image::{Image, records};
 use tests::messages::{
     append, append_of, position, pre_vote_request, pre_vote_response, vote_request, vote_response,
 };
-use tests::solo::Solo;
+use tests::raft_disk::{RaftDisk, records};
+use tests::single_raft::SingleRaft;
 
 const TIMEOUT_MS: u64 = 100;
 
@@ -23,7 +23,7 @@ fn receivers(sent: &[(u64, Message)], is_such: impl Fn(&Body) -> bool) -> Vec<u6
 #[test]
 fn a_member_starts_as_a_follower_whatever_it_was() {
     for role in ROLES {
-        let solo = Solo::in_role(role, 3, 5, &[1]);
+        let solo = SingleRaft::in_role(role, 3, 5, &[1]);
         let (_, term, vote) = solo.standing();
         let again = solo.restarted(tests::group::settings(1, 3, 2));
         assert_eq!(again.standing(), (RoleName::Follower, term, vote));
@@ -35,7 +35,7 @@ fn a_member_starts_as_a_follower_whatever_it_was() {
 /// also when there is nothing else to say, and none in between.
 #[test]
 fn a_leader_sends_a_heartbeat_to_everybody_at_every_interval() {
-    let mut solo = Solo::in_role(RoleName::Leader, 5, 1, &[]);
+    let mut solo = SingleRaft::in_role(RoleName::Leader, 5, 1, &[]);
     for _ in 0..5 {
         solo.wait(1);
         assert_eq!(solo.take_sent(), []);
@@ -52,7 +52,7 @@ fn a_leader_sends_a_heartbeat_to_everybody_at_every_interval() {
 #[test]
 fn a_follower_and_a_candidate_start_a_new_election_when_their_time_is_over() {
     for role in [RoleName::Follower, RoleName::PreCandidate, RoleName::Candidate] {
-        let mut solo = Solo::in_role(role, 3, 2, &[1]);
+        let mut solo = SingleRaft::in_role(role, 3, 2, &[1]);
         solo.wait(TIMEOUT_MS - 1);
         assert_eq!((solo.raft.role(), solo.take_sent()), (role, Vec::new()), "not before");
         solo.time_out();
@@ -70,7 +70,7 @@ fn a_follower_and_a_candidate_start_a_new_election_when_their_time_is_over() {
 /// §5.2: a candidate that gets no votes keeps campaigning, each time in a new term.
 #[test]
 fn every_election_of_a_candidate_is_in_a_term_of_its_own() {
-    let mut solo = Solo::in_role(RoleName::Candidate, 3, 1, &[]);
+    let mut solo = SingleRaft::in_role(RoleName::Candidate, 3, 1, &[]);
     for term in 2..6 {
         solo.time_out();
         solo.hear(2, pre_vote_response(term, true));
@@ -99,7 +99,7 @@ fn an_election_takes_one_round_trip_of_votes() {
         (7, &[2, 3, 4], &[], Leader),
     ];
     for (members, yes, no, expected) in cases {
-        let mut solo = Solo::in_role(Candidate, members, 4, &[1]);
+        let mut solo = SingleRaft::in_role(Candidate, members, 4, &[1]);
         for voter in no {
             solo.hear(*voter, vote_response(4, false));
         }
@@ -114,12 +114,12 @@ fn an_election_takes_one_round_trip_of_votes() {
 /// §5.2: each voter counts once, whatever the network repeats.
 #[test]
 fn a_repeated_vote_counts_once() {
-    let mut solo = Solo::in_role(RoleName::Candidate, 5, 1, &[]);
+    let mut solo = SingleRaft::in_role(RoleName::Candidate, 5, 1, &[]);
     for _ in 0..9 {
         solo.hear(2, vote_response(1, true));
     }
     assert_eq!(solo.raft.role(), RoleName::Candidate);
-    let mut solo = Solo::in_role(RoleName::PreCandidate, 5, 1, &[]);
+    let mut solo = SingleRaft::in_role(RoleName::PreCandidate, 5, 1, &[]);
     for _ in 0..9 {
         solo.hear(2, pre_vote_response(2, true));
     }
@@ -130,7 +130,7 @@ fn a_repeated_vote_counts_once() {
 /// elections", and begins its term with an entry (§8).
 #[test]
 fn the_winner_announces_itself_at_once() {
-    let mut solo = Solo::in_role(RoleName::Candidate, 3, 4, &[1, 3]);
+    let mut solo = SingleRaft::in_role(RoleName::Candidate, 3, 4, &[1, 3]);
     let sent = solo.ask(2, vote_response(4, true));
     let announced: Vec<_> = sent.iter().map(|(to, message)| (*to, append_of(message))).collect();
     let heartbeat = Some((position(3, 2), 0, Vec::new()));
@@ -143,7 +143,7 @@ fn the_winner_announces_itself_at_once() {
 #[test]
 fn a_member_votes_for_one_candidate_a_term() {
     for (first, second, is_granted) in [(2, 2, true), (2, 3, false), (3, 2, false), (3, 3, true)] {
-        let mut solo = Solo::with_log(3, 1, &[1]);
+        let mut solo = SingleRaft::with_log(3, 1, &[1]);
         let request = vote_request(2, position(1, 1));
         assert_eq!(solo.ask(first, request.clone()), [(first, vote_response(2, true))]);
         let answer = solo.ask(second, request.clone());
@@ -162,7 +162,7 @@ fn a_member_votes_for_one_candidate_a_term() {
 #[test]
 fn granting_a_vote_puts_the_own_election_off_and_refusing_does_not() {
     for (last, is_granted) in [(position(1, 1), true), (position(0, 0), false)] {
-        let mut solo = Solo::with_log(3, 1, &[1]);
+        let mut solo = SingleRaft::with_log(3, 1, &[1]);
         // The term is known already, so that nothing but the vote moves the deadline.
         solo.hear(2, vote_response(2, false));
         solo.wait(TIMEOUT_MS - 1);
@@ -180,7 +180,7 @@ fn granting_a_vote_puts_the_own_election_off_and_refusing_does_not() {
 fn a_candidate_falls_back_on_a_leader_of_its_term_or_a_later_one() {
     for role in [RoleName::PreCandidate, RoleName::Candidate] {
         for term in [4, 5] {
-            let mut solo = Solo::in_role(role, 3, 4, &[1]);
+            let mut solo = SingleRaft::in_role(role, 3, 4, &[1]);
             let vote = if term == 4 { solo.standing().2 } else { None };
             solo.hear(3, append(term, position(1, 1), 0, Vec::new()));
             // Within the same term the vote does not change.
@@ -196,7 +196,7 @@ fn a_candidate_falls_back_on_a_leader_of_its_term_or_a_later_one() {
 fn election_timeouts_are_spread_over_the_whole_interval() {
     for role in [RoleName::Follower, RoleName::Candidate] {
         let mut seen = [0_u32; 10];
-        let mut solo = Solo::in_role(role, 3, 1, &[]);
+        let mut solo = SingleRaft::in_role(role, 3, 1, &[]);
         for term in 2..1_002 {
             match role {
                 RoleName::Candidate => {
@@ -240,7 +240,7 @@ fn election_timeouts_rarely_conflict() {
 /// §5.2: a single member is its own majority. It sends no messages, but its vote must be durable.
 #[test]
 fn a_single_member_elects_itself_once_its_vote_is_durable() {
-    let mut solo = Solo::new(1);
+    let mut solo = SingleRaft::new(1);
     solo.is_disk_slow = true;
     solo.time_out();
     assert_eq!(solo.standing(), (RoleName::Candidate, 1, Some(1)));
@@ -253,7 +253,7 @@ fn a_single_member_elects_itself_once_its_vote_is_durable() {
 /// §5.2: of two candidates in one term, the first to reach the third voter wins, and the other follows it.
 #[test]
 fn duelling_candidates_come_to_one_leader() {
-    let disks = [1, 1, 1].map(|term| Image::with_log(term, &[]));
+    let disks = [1, 1, 1].map(|term| RaftDisk::with_log(term, &[]));
     let mut group = Group::on_disks(disks.to_vec()).with_manual_timers();
     // Both 1 and 3 get 2's pre-vote before either has requested a vote.
     group.time_out(1);
@@ -276,7 +276,7 @@ fn duelling_candidates_come_to_one_leader() {
 /// Thesis §9.6: of two simultaneous pre-candidates, the one with the shorter log is refused, and no term is wasted.
 #[test]
 fn duelling_pre_candidates_spend_no_term() {
-    let disks = [&[1, 1][..], &[1, 1], &[1]].map(|terms| Image::with_log(1, terms));
+    let disks = [&[1, 1][..], &[1, 1], &[1]].map(|terms| RaftDisk::with_log(1, terms));
     let mut group = Group::on_disks(disks.to_vec()).with_manual_timers();
     group.time_out(3);
     group.time_out(1);
@@ -293,7 +293,7 @@ fn duelling_pre_candidates_spend_no_term() {
 #[test]
 fn a_vote_is_given_from_every_role_but_a_leaders() {
     for role in ROLES {
-        let mut solo = Solo::in_role(role, 3, 2, &[1]);
+        let mut solo = SingleRaft::in_role(role, 3, 2, &[1]);
         // The candidate's log must be as up to date as a leader's, which includes its term's first entry.
         let answer = solo.ask(2, vote_request(3, position(2, 2)));
         if role == RoleName::Leader {
@@ -302,7 +302,7 @@ fn a_vote_is_given_from_every_role_but_a_leaders() {
             assert_eq!(answer, [(2, vote_response(3, true))], "{role:?}");
             assert_eq!(solo.standing(), (RoleName::Follower, 3, Some(2)));
         }
-        let mut solo = Solo::in_role(role, 3, 2, &[1]);
+        let mut solo = SingleRaft::in_role(role, 3, 2, &[1]);
         let answer = solo.ask(2, pre_vote_request(3, position(2, 2)));
         let expected = if role == RoleName::Leader {
             pre_vote_response(2, false)
@@ -316,8 +316,7 @@ fn a_vote_is_given_from_every_role_but_a_leaders() {
 /// §5.2: a candidate concedes to the leader of its term and takes the leader's log for its own.
 #[test]
 fn a_candidate_concedes_and_takes_the_winners_log() {
-    let mut group = Group::new(3).with_manual_timers();
-    group.elect(1);
+    let mut group = Group::new(3).with_manual_timers().led_by(1);
     // Member 3 is cut off, and a stray pre-vote makes it a candidate.
     let term = group.member(1).raft.term().0;
     group.time_out(3);
@@ -358,7 +357,7 @@ fn leadership_can_pass_through_every_member() {
 #[test]
 fn the_newest_log_wins_and_replaces_the_others() {
     let logs: [(u64, &[u64]); 5] = [(1, &[1]), (1, &[1]), (2, &[2]), (2, &[]), (2, &[])];
-    let disks = logs.iter().map(|(term, log)| Image::with_log(*term, log)).collect();
+    let disks = logs.iter().map(|(term, log)| RaftDisk::with_log(*term, log)).collect();
     let mut group = Group::on_disks(disks).with_manual_timers();
     // Members 4 and 5 voted for 3 in term 2 and never heard of its entry.
     group.time_out(1);
@@ -375,7 +374,7 @@ fn the_newest_log_wins_and_replaces_the_others() {
 #[test]
 fn a_member_of_a_smaller_term_can_complete_an_election() {
     let disks = [(2, vec![2]), (8, vec![1]), (5, vec![1])];
-    let disks = disks.iter().map(|(term, log)| Image::with_log(*term, log)).collect();
+    let disks = disks.iter().map(|(term, log)| RaftDisk::with_log(*term, log)).collect();
     let mut group = Group::on_disks(disks).with_manual_timers();
     for _ in 0..3 {
         group.time_out(1);
@@ -390,7 +389,7 @@ fn a_member_of_a_smaller_term_can_complete_an_election() {
 #[test]
 fn a_vote_for_oneself_after_a_lost_election_does_not_count() {
     for ending in [vote_response(3, false), append(2, position(0, 0), 0, Vec::new())] {
-        let mut solo = Solo::in_role(RoleName::PreCandidate, 3, 1, &[]);
+        let mut solo = SingleRaft::in_role(RoleName::PreCandidate, 3, 1, &[]);
         solo.is_disk_slow = true;
         solo.hear(2, pre_vote_response(2, true));
         solo.hear(2, vote_response(2, true));
@@ -401,7 +400,7 @@ fn a_vote_for_oneself_after_a_lost_election_does_not_count() {
         assert_eq!(solo.raft.role(), RoleName::Follower);
     }
     // Likewise when the member campaigns again: only its vote in the new election counts.
-    let mut solo = Solo::in_role(RoleName::PreCandidate, 3, 1, &[]);
+    let mut solo = SingleRaft::in_role(RoleName::PreCandidate, 3, 1, &[]);
     solo.is_disk_slow = true;
     solo.hear(2, pre_vote_response(2, true));
     solo.time_out();
@@ -416,10 +415,10 @@ fn a_vote_for_oneself_after_a_lost_election_does_not_count() {
 /// §5.2: a vote or pre-vote from an earlier election does not count in the current one.
 #[test]
 fn a_late_vote_does_not_count_in_a_later_election() {
-    let mut solo = Solo::in_role(RoleName::Candidate, 3, 4, &[]);
+    let mut solo = SingleRaft::in_role(RoleName::Candidate, 3, 4, &[]);
     solo.hear(2, vote_response(3, true));
     assert_eq!(solo.raft.role(), RoleName::Candidate);
-    let mut solo = Solo::in_role(RoleName::PreCandidate, 3, 4, &[]);
+    let mut solo = SingleRaft::in_role(RoleName::PreCandidate, 3, 4, &[]);
     solo.hear(2, pre_vote_response(4, true));
     assert_eq!(solo.raft.role(), RoleName::PreCandidate);
 }
@@ -427,8 +426,7 @@ fn a_late_vote_does_not_count_in_a_later_election() {
 /// §5.2: a leader has no election timeout.
 #[test]
 fn a_leader_never_campaigns() {
-    let mut group = Group::new(3).with_manual_timers();
-    group.elect(1);
+    let mut group = Group::new(3).with_manual_timers().led_by(1);
     for _ in 0..100 {
         group.time_out(1);
         let asks_votes =
@@ -442,7 +440,7 @@ fn a_leader_never_campaigns() {
 /// §5.2: a follower that hears its leader does not campaign; entries count as heartbeats.
 #[test]
 fn every_append_puts_the_next_election_off() {
-    let mut solo = Solo::new(3);
+    let mut solo = SingleRaft::new(3);
     for index in 1..40_u64 {
         solo.wait(60);
         let previous = position(u64::from(index > 1), index - 1);

@@ -5,15 +5,15 @@ use engine::api::{Bounded, Rejection, Request, Response};
 use engine::ids::NodeId;
 use engine::limits::Limits;
 use engine::raft::{FlowStatus, RoleName, Settings};
-use tests::front::Front;
 use tests::group::settings;
 use tests::messages::{append, append_of, matched, position, rejected};
-use tests::solo::Solo;
+use tests::single_raft::SingleRaft;
+use tests::single_replica::SingleReplica;
 
 /// The window of the tests' settings, in entries.
 const WINDOW: u64 = 4;
 
-fn flow(solo: &Solo, follower: usize) -> FlowStatus {
+fn flow(solo: &SingleRaft, follower: usize) -> FlowStatus {
     solo.raft.followers()[follower - 2].flow
 }
 
@@ -21,7 +21,7 @@ fn flow(solo: &Solo, follower: usize) -> FlowStatus {
 /// refusal of what was sent makes it probe again.
 #[test]
 fn a_match_starts_the_flow_of_entries_and_a_refusal_stops_it() {
-    let mut solo = Solo::in_role(RoleName::Leader, 3, 2, &[1]);
+    let mut solo = SingleRaft::in_role(RoleName::Leader, 3, 2, &[1]);
     assert_eq!(flow(&solo, 2), FlowStatus::Probe);
     solo.hear(2, matched(2, 1));
     assert_eq!((flow(&solo, 2), flow(&solo, 3)), (FlowStatus::Replicate, FlowStatus::Probe));
@@ -34,11 +34,10 @@ fn a_match_starts_the_flow_of_entries_and_a_refusal_stops_it() {
 /// heartbeat, however much there is to send.
 #[test]
 fn a_probed_follower_costs_one_empty_append_a_heartbeat() {
-    let mut solo = Solo::in_role(RoleName::Leader, 3, 2, &[1]);
+    let mut solo = SingleRaft::in_role(RoleName::Leader, 3, 2, &[1]);
     for _ in 0..5 {
         solo.sent.clear();
-        solo.propose();
-        solo.propose();
+        solo.propose_many(2);
         assert_eq!(solo.sent, []);
         solo.time_out();
         let sent: Vec<_> = solo.sent.iter().map(|(to, m)| (*to, append_of(m))).collect();
@@ -51,12 +50,10 @@ fn a_probed_follower_costs_one_empty_append_a_heartbeat() {
 /// that it newly acknowledges.
 #[test]
 fn the_window_bounds_the_entries_under_way_and_slides() {
-    let mut solo = Solo::replicating(3, 1, &[]);
-    for _ in 0..10 {
-        solo.propose();
-    }
+    let mut solo = SingleRaft::replicating(3, 1, &[]);
+    solo.propose_many(10);
     assert_eq!(solo.entries_sent_to(2), [[2], [3], [4], [5]], "{WINDOW} entries");
-    let sent = |solo: &mut Solo, acknowledged| {
+    let sent = |solo: &mut SingleRaft, acknowledged| {
         solo.sent.clear();
         solo.hear(2, matched(1, acknowledged));
         solo.entries_sent_to(2).concat()
@@ -76,7 +73,7 @@ fn the_window_bounds_the_entries_under_way_and_slides() {
 /// Case: in-flight window. One follower that does not answer holds up nobody else.
 #[test]
 fn a_full_window_holds_up_its_own_follower_only() {
-    let mut solo = Solo::replicating(3, 1, &[]);
+    let mut solo = SingleRaft::replicating(3, 1, &[]);
     for index in 2..20 {
         solo.propose();
         solo.hear(3, matched(1, index));
@@ -89,10 +86,8 @@ fn a_full_window_holds_up_its_own_follower_only() {
 /// Case: in-flight window. If the answers are lost, a heartbeat's answer opens the window.
 #[test]
 fn a_heartbeats_answer_opens_a_full_window() {
-    let mut solo = Solo::replicating(3, 1, &[]);
-    for _ in 0..6 {
-        solo.propose();
-    }
+    let mut solo = SingleRaft::replicating(3, 1, &[]);
+    solo.propose_many(6);
     solo.sent.clear();
     solo.time_out();
     assert_eq!(append_of(&solo.sent[0].1), Some((position(1, 5), 1, vec![])));
@@ -109,13 +104,13 @@ fn narrow_settings(inflight_bytes_max: usize) -> Settings {
 /// exceed the limit, so that an entry of any size gets through.
 #[test]
 fn the_window_bounds_the_bytes_under_way() {
-    let mut solo = Solo::leader(narrow_settings(1_000), 3);
+    let mut solo = SingleRaft::leader(narrow_settings(1_000), 3);
     solo.hear(2, matched(1, 1));
     for _ in 0..10 {
         solo.propose_sized(300);
     }
     assert_eq!(solo.entries_sent_to(2), [[2], [3], [4]], "three of 300 and more");
-    let sent = |solo: &mut Solo, acknowledged| {
+    let sent = |solo: &mut SingleRaft, acknowledged| {
         solo.sent.clear();
         solo.hear(2, matched(1, acknowledged));
         solo.entries_sent_to(2)
@@ -125,7 +120,7 @@ fn the_window_bounds_the_bytes_under_way() {
     assert_eq!(sent(&mut solo, 6), [[7, 8], [9, 10]]);
     assert_eq!(sent(&mut solo, 10), [[11]]);
     // An entry that is larger than the whole window goes out alone.
-    let mut solo = Solo::leader(narrow_settings(1_000), 3);
+    let mut solo = SingleRaft::leader(narrow_settings(1_000), 3);
     solo.hear(2, matched(1, 1));
     solo.propose_sized(5_000);
     solo.propose_sized(1);
@@ -137,10 +132,8 @@ fn the_window_bounds_the_bytes_under_way() {
 /// Case: in-flight window. A rejection empties the window.
 #[test]
 fn a_refusal_forgets_what_was_under_way() {
-    let mut solo = Solo::replicating(3, 1, &[]);
-    for _ in 0..6 {
-        solo.propose();
-    }
+    let mut solo = SingleRaft::replicating(3, 1, &[]);
+    solo.propose_many(6);
     solo.sent.clear();
     solo.hear(2, rejected(1, 4, position(1, 2)));
     solo.hear(2, matched(1, 2));
@@ -152,20 +145,20 @@ fn a_refusal_forgets_what_was_under_way() {
 #[test]
 fn a_leader_refuses_what_exceeds_the_uncommitted_bytes_it_may_have() {
     let limits = Limits { uncommitted_bytes_max: 320, ..Limits::default() };
-    let mut front = Front::leading(3, limits);
+    let mut node = SingleReplica::leading(3, limits);
     // Each block has 28 bytes and 4 of length.
     for token in 0..10 {
-        assert_eq!(front.propose(token), None, "{token}");
+        assert_eq!(node.propose(token), None, "{token}");
     }
     let full = Rejection::Full { what: Bounded::UncommittedBytes, used: 320, max: 320 };
     for token in 10..20 {
-        assert_eq!(front.propose(token), Some(Response::Rejected(full.clone())));
+        assert_eq!(node.propose(token), Some(Response::Rejected(full.clone())));
     }
-    front.acknowledge_all();
-    assert_eq!(front.propose(20), None);
-    front.acknowledge_all();
+    node.acknowledge_all();
+    assert_eq!(node.propose(20), None);
+    node.acknowledge_all();
     for token in (0..10).chain([20]) {
-        let answer = front.answer(token);
+        let answer = node.answer(token);
         assert!(matches!(answer, Some(Response::SessionOpened(_))), "{token}: {answer:?}");
     }
 }
@@ -175,63 +168,62 @@ fn a_leader_refuses_what_exceeds_the_uncommitted_bytes_it_may_have() {
 #[test]
 fn the_log_of_a_leader_that_is_cut_off_is_bounded() {
     let limits = Limits { uncommitted_bytes_max: 1_000, ..Limits::default() };
-    let mut front = Front::leading(3, limits);
-    let began = front.engine.raft().last_index().0;
+    let mut node = SingleReplica::leading(3, limits);
+    let began = node.raft().last_index().0;
     let (mut token, mut refused) = (0, 0);
-    while front.engine.raft().is_leader() {
+    while node.raft().is_leader() {
         for _ in 0..100 {
             token += 1;
-            refused += u64::from(front.propose(token).is_some());
+            refused += u64::from(node.propose(token).is_some());
         }
-        front.wait(10);
+        node.wait(10);
     }
     let taken = 1_000 / 32 + 1;
     assert!(token >= 1_000);
-    assert!(front.engine.raft().last_index().0 - began <= taken);
+    assert!(node.raft().last_index().0 - began <= taken);
     assert_eq!(refused, token - taken);
-    assert_eq!(front.answers.len() as u64, taken);
-    assert!(front.answers.iter().all(|(_, r)| *r == Response::Unknown { leader: None }));
+    assert_eq!(node.host.responses.len() as u64, taken);
+    assert!(node.host.responses.iter().all(|(_, r)| *r == Response::Unknown { leader: None }));
 }
 
 /// Case: uncommitted size limit. The number of requests is limited too, since some add no bytes to the log.
 #[test]
 fn a_leader_refuses_more_requests_than_may_wait() {
     let limits = Limits { waiting_requests_max: 3, ..Limits::default() };
-    let mut front = Front::leading(3, limits);
+    let mut node = SingleReplica::leading(3, limits);
     for token in 0..3 {
-        assert_eq!(front.propose(token), None);
+        assert_eq!(node.propose(token), None);
     }
     let full = Rejection::Full { what: Bounded::WaitingRequests, used: 3, max: 3 };
-    assert_eq!(front.propose(3), Some(Response::Rejected(full)));
-    front.acknowledge_all();
-    assert_eq!(front.propose(4), None);
+    assert_eq!(node.propose(3), Some(Response::Rejected(full)));
+    node.acknowledge_all();
+    assert_eq!(node.propose(4), None);
 }
 
 /// Case: rejection with a hint. A non-leader rejects requests, and names the leader if it knows one.
 #[test]
 fn whoever_does_not_lead_names_the_leader() {
-    let mut front = Front::new(3, Limits::default());
+    let mut node = SingleReplica::new(3, Limits::default());
     let refused = |leader| Some(Response::Rejected(Rejection::NotLeader { leader }));
-    assert_eq!(front.propose(1), refused(None));
-    front.hear(3, append(1, position(0, 0), 0, Vec::new()));
-    assert_eq!(front.propose(2), refused(Some(NodeId(3))));
-    assert_eq!(front.ask(3, Request::Query(bytes::Bytes::new())), refused(Some(NodeId(3))));
-    front.hear(2, append(2, position(0, 0), 0, Vec::new()));
-    assert_eq!(front.propose(4), refused(Some(NodeId(2))));
+    assert_eq!(node.propose(1), refused(None));
+    node.hear(3, append(1, position(0, 0), 0, Vec::new()));
+    assert_eq!(node.propose(2), refused(Some(NodeId(3))));
+    assert_eq!(node.ask(3, Request::Query(bytes::Bytes::new())), refused(Some(NodeId(3))));
+    node.hear(2, append(2, position(0, 0), 0, Vec::new()));
+    assert_eq!(node.propose(4), refused(Some(NodeId(2))));
     // While it campaigns nobody leads.
-    let deadline = front.engine.next_deadline().expect("an election");
-    front.wait_until(deadline);
-    assert_eq!(front.propose(5), refused(None));
+    node.time_out();
+    assert_eq!(node.propose(5), refused(None));
 }
 
 /// Case: rejection with a hint. A deposed leader rejects proposals that it had not appended. Appended ones may still
 /// commit, so it reports their outcome as unknown.
 #[test]
 fn a_deposed_leader_tells_refused_and_unknown_apart() {
-    let mut front = Front::leading(3, Limits::default());
-    assert_eq!(front.propose(1), None);
-    front.hear(3, append(2, position(0, 0), 0, Vec::new()));
-    assert_eq!(front.answer(1), Some(Response::Unknown { leader: Some(NodeId(3)) }));
+    let mut node = SingleReplica::leading(3, Limits::default());
+    assert_eq!(node.propose(1), None);
+    node.hear(3, append(2, position(0, 0), 0, Vec::new()));
+    assert_eq!(node.answer(1), Some(Response::Unknown { leader: Some(NodeId(3)) }));
     let refused = Response::Rejected(Rejection::NotLeader { leader: Some(NodeId(3)) });
-    assert_eq!(front.propose(2), Some(refused));
+    assert_eq!(node.propose(2), Some(refused));
 }

@@ -6,16 +6,16 @@ use engine::raft::{AppendOutcome, Body, LogPosition, RoleName};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 use tests::group::{Group, settings};
-use tests::image::{Image, records};
 use tests::messages::{append, lost, outcome_of, position, pre_vote_request, vote_request};
 use tests::messages::{matched, rejected, vote_response};
-use tests::solo::Solo;
+use tests::raft_disk::{RaftDisk, records};
+use tests::single_raft::SingleRaft;
 
 /// A member whose log of four entries is damaged from `first` on.
-fn damaged(first: u64) -> Solo {
-    let mut image = Image::with_log(3, &[1, 1, 2, 2]);
-    image.rot(LogIndex(first));
-    Solo::on_disk(settings(1, 3, 1), image)
+fn damaged(first: u64) -> SingleRaft {
+    let mut disk = RaftDisk::with_log(3, &[1, 1, 2, 2]);
+    disk.rot(LogIndex(first));
+    SingleRaft::on_disk(settings(1, 3, 1), disk)
 }
 
 #[test]
@@ -58,7 +58,7 @@ fn a_tail_that_was_never_committed_is_forgotten_with_the_first_entry_of_a_later_
 fn a_crash_in_the_middle_of_the_healing_forgets_nothing() {
     let mut solo = damaged(2);
     solo.hear(2, append(3, position(1, 1), 1, records(2, &[1])));
-    let again = Solo::on_disk(settings(1, 3, 1), solo.image);
+    let again = SingleRaft::on_disk(settings(1, 3, 1), solo.disk);
     assert_eq!(again.raft.last_index(), LogIndex(2));
     assert_eq!(again.raft.vouched(), position(2, 4));
 }
@@ -73,7 +73,7 @@ fn a_damaged_member_says_that_it_has_lost_what_it_matched() {
 
 #[test]
 fn a_leader_sends_again_what_a_follower_had_matched_in_its_term_and_lost() {
-    let mut solo = Solo::replicating(3, 2, &[1, 1]);
+    let mut solo = SingleRaft::replicating(3, 2, &[1, 1]);
     let commit = solo.commit();
     assert_eq!(commit, 3);
     solo.hear(2, lost(2, 3, position(1, 1)));
@@ -85,8 +85,7 @@ fn a_leader_sends_again_what_a_follower_had_matched_in_its_term_and_lost() {
 
 #[test]
 fn an_idle_group_heals_a_member_by_heartbeats_alone() {
-    let mut group = Group::new(3);
-    group.elect(1);
+    let mut group = Group::new(3).led_by(1);
     for _ in 0..4 {
         group.propose(1);
     }
@@ -106,8 +105,7 @@ fn an_idle_group_heals_a_member_by_heartbeats_alone() {
 /// acknowledged them.
 #[test]
 fn what_was_committed_by_the_word_of_a_damaged_member_is_not_lost_with_the_leader() {
-    let mut group = Group::new(3);
-    group.elect(1);
+    let mut group = Group::new(3).led_by(1);
     group.drop_packets_of(3);
     for _ in 0..3 {
         group.propose(1);
@@ -158,7 +156,7 @@ fn damage_anywhere_on_one_member_loses_nothing_committed_and_heals() {
     let mut healed = 0;
     for seed in 0..400 {
         let lasts: Vec<u64> =
-            history(seed).members.iter().map(|member| member.image.last_index().0).collect();
+            history(seed).members.iter().map(|member| member.disk.last_index().0).collect();
         for (node, last) in (1..).zip(lasts) {
             for first in 1..=last {
                 let mut group = history(seed);
@@ -194,17 +192,16 @@ const VOUCHED_BROADCAST_MS: u64 = 1_100;
 
 /// A group led by member 1, in which `node` is down and its disk is rolled back by `entries` entries.
 fn group_with_older_disk(node: u64, entries: usize) -> Group {
-    let mut group = Group::new(3);
-    group.elect(1);
+    let mut group = Group::new(3).led_by(1);
     group.propose(1);
     group.settle();
-    let older = group.member(node).image.clone();
+    let older = group.member(node).disk.clone();
     for _ in 0..entries {
         group.propose(1);
     }
     group.run_among(&[1, 2, 3], VOUCHED_BROADCAST_MS);
     group.kill(node, usize::MAX);
-    group.member(node).image = older;
+    group.member(node).disk = older;
     group
 }
 
@@ -283,8 +280,8 @@ fn a_restart_a_late_answer_or_known_damage_is_not_taken_for_an_older_copy() {
     group.propose(1);
     group.settle();
     group.kill(2, usize::MAX);
-    let last = group.member(2).image.last_index();
-    group.member(2).image.rot(last);
+    let last = group.member(2).disk.last_index();
+    group.member(2).disk.rot(last);
     group.restart(2);
     group.run_among(&[1, 2, 3], 200);
     assert_eq!(older_than(&group), [None; 3]);
@@ -294,7 +291,7 @@ fn a_restart_a_late_answer_or_known_damage_is_not_taken_for_an_older_copy() {
 /// A later leader may replace uncommitted entries, so a member may rightly lack them.
 #[test]
 fn members_are_told_only_of_committed_entries_that_each_has() {
-    let mut solo = Solo::replicating(5, 2, &[1, 1]);
+    let mut solo = SingleRaft::replicating(5, 2, &[1, 1]);
     solo.propose();
     solo.hear(2, matched(2, 4));
     for _ in 0..VOUCHED_BROADCAST_MS / 10 {
@@ -313,8 +310,7 @@ fn members_are_told_only_of_committed_entries_that_each_has() {
 /// A snapshot resets a damaged member's log to before its former end; another leader sends the rest.
 #[test]
 fn a_member_that_gets_a_snapshot_while_the_leader_changes_is_not_taken_for_an_older_copy() {
-    let mut group = Group::new(3);
-    group.elect(1);
+    let mut group = Group::new(3).led_by(1);
     for _ in 0..2 {
         (0..6).for_each(|_| group.propose(1));
         group.settle();
@@ -351,7 +347,7 @@ fn whatever_happens_nobody_on_the_newest_directory_is_taken_for_an_older_copy() 
             match rng.random_range(0..3) {
                 0 => group.snapshot(node, 150),
                 1 => {
-                    let last = group.member(node).image.last_index().0;
+                    let last = group.member(node).disk.last_index().0;
                     let base = group.member(node).raft.base().index.0;
                     if base < last {
                         group.rot(node, rng.random_range(base + 1..=last));

@@ -2,17 +2,18 @@
 //! membership takes effect when its entry is appended, committed or not.
 
 use engine::hlc::Hlc;
+use engine::host::STANDING;
 use engine::ids::{LogIndex, NodeId};
 use engine::raft::{
     Body, Change, ChangeError, ChangeRequest, Leave, Membership, RoleName, Settings, Standing, Step,
 };
 use tests::group::{Group, settings};
-use tests::image::{membership_record, records};
 use tests::messages::{
-    STANDING, append, matched, matched_by, position, pre_vote_request, pre_vote_response, removed,
+    append, matched, matched_by, position, pre_vote_request, pre_vote_response, removed,
     vote_request, vote_response,
 };
-use tests::solo::Solo;
+use tests::raft_disk::{membership_record, records};
+use tests::single_raft::SingleRaft;
 
 fn request(steps: Vec<Step>, leave: Leave) -> ChangeRequest {
     ChangeRequest::Change(Change { steps, leave })
@@ -57,7 +58,7 @@ fn parts(membership: &Membership) -> (Vec<u64>, Vec<u64>, Vec<u64>) {
 }
 
 /// The `followers` acknowledge the whole log, and the leader runs a turn.
-fn all_match(solo: &mut Solo, followers: &[u64]) {
+fn all_match(solo: &mut SingleRaft, followers: &[u64]) {
     for _ in 0..2 {
         let (term, last) = (solo.raft.term().0, solo.raft.last_index().0);
         for follower in followers {
@@ -68,8 +69,8 @@ fn all_match(solo: &mut Solo, followers: &[u64]) {
 }
 
 /// A leader of four members of which 4 is a learner that keeps up.
-fn with_learner() -> Solo {
-    let mut solo = Solo::replicating(3, 1, &[]);
+fn with_learner() -> SingleRaft {
+    let mut solo = SingleRaft::replicating(3, 1, &[]);
     solo.change(&automatic(vec![add("four")])).expect("legal");
     all_match(&mut solo, &[2, 3, 4]);
     solo
@@ -79,7 +80,7 @@ fn with_learner() -> Solo {
 /// appended and is committed by the voters alone.
 #[test]
 fn a_node_is_added_as_a_learner_by_one_plain_entry() {
-    let mut solo = Solo::replicating(3, 1, &[]);
+    let mut solo = SingleRaft::replicating(3, 1, &[]);
     solo.change(&automatic(vec![add("four")])).expect("legal");
     let (index, membership) = (solo.raft.membership_index(), solo.raft.membership().clone());
     assert_eq!((index, parts(&membership)), (LogIndex(2), (vec![1, 2, 3], vec![], vec![4])));
@@ -94,7 +95,7 @@ fn a_node_is_added_as_a_learner_by_one_plain_entry() {
 /// Case: promote. Only a learner that keeps up becomes a voter, by way of a joint membership.
 #[test]
 fn a_learner_is_promoted_once_it_keeps_up() {
-    let mut solo = Solo::replicating(3, 1, &[]);
+    let mut solo = SingleRaft::replicating(3, 1, &[]);
     solo.change(&automatic(vec![add("four")])).expect("legal");
     all_match(&mut solo, &[2, 3]);
     let error = ChangeError::NotCaughtUp { node: NodeId(4), matched: 0, last: 2 };
@@ -141,7 +142,7 @@ fn a_learner_that_lacks_records_is_not_promoted() {
 /// A node that was added as joining is promoted without a further request.
 #[test]
 fn a_joining_learner_is_promoted_by_the_leader() {
-    let mut solo = Solo::replicating(3, 1, &[]);
+    let mut solo = SingleRaft::replicating(3, 1, &[]);
     solo.change(&automatic(vec![add_joining("four")])).expect("legal");
     all_match(&mut solo, &[2, 3]);
     assert_eq!(parts(solo.raft.membership()).2, [4]);
@@ -183,7 +184,7 @@ fn an_explicit_joint_membership_stays_until_it_is_left_or_cancelled() {
     for (ending, voters) in
         [(ChangeRequest::Leave, vec![1, 2]), (ChangeRequest::Cancel, vec![1, 2, 3])]
     {
-        let mut solo = Solo::replicating(3, 1, &[]);
+        let mut solo = SingleRaft::replicating(3, 1, &[]);
         assert_eq!(solo.change(&ChangeRequest::Leave), Err(ChangeError::NotJoint));
         assert_eq!(solo.change(&ChangeRequest::Cancel), Err(ChangeError::NotJoint));
         solo.change(&explicit(vec![remove(3)])).expect("legal");
@@ -206,12 +207,12 @@ fn an_explicit_joint_membership_stays_until_it_is_left_or_cancelled() {
 /// joint phase. After the commit one may have, so reverting needs both majorities again.
 #[test]
 fn a_change_is_cancelled_straight_only_before_it_is_committed() {
-    let mut solo = Solo::replicating(3, 1, &[]);
+    let mut solo = SingleRaft::replicating(3, 1, &[]);
     solo.change(&explicit(vec![remove(3)])).expect("legal");
     solo.change(&ChangeRequest::Cancel).expect("not committed yet");
     assert_eq!(parts(solo.raft.membership()), (vec![1, 2, 3], vec![], vec![]));
     // Committed:
-    let mut solo = Solo::replicating(3, 1, &[]);
+    let mut solo = SingleRaft::replicating(3, 1, &[]);
     solo.change(&explicit(vec![remove(3)])).expect("legal");
     all_match(&mut solo, &[2, 3]);
     solo.change(&ChangeRequest::Cancel).expect("committed");
@@ -219,7 +220,7 @@ fn a_change_is_cancelled_straight_only_before_it_is_committed() {
     // An earlier leader's joint entry may or may not be committed, so it cannot be cancelled yet.
     let voters = [1, 2].map(NodeId).to_vec();
     let joint = Membership::joint(voters, [1, 2, 3].map(NodeId).to_vec());
-    let mut solo = Solo::with_log(3, 1, &[1]);
+    let mut solo = SingleRaft::with_log(3, 1, &[1]);
     let entry = membership_record(2, 1, Hlc(900), &joint);
     solo.hear(2, append(1, position(1, 1), 1, vec![entry]));
     solo.campaign(3);
@@ -231,14 +232,14 @@ fn a_change_is_cancelled_straight_only_before_it_is_committed() {
 /// member. How the change is cancelled still depends on the joint entry, not on the address entry after it.
 #[test]
 fn a_member_moves_while_a_change_is_under_way_and_that_can_be_cancelled_as_before() {
-    let mut solo = Solo::replicating(3, 1, &[]);
+    let mut solo = SingleRaft::replicating(3, 1, &[]);
     solo.change(&explicit(vec![remove(3)])).expect("legal");
     solo.relocate(2, "elsewhere").expect("the change is not committed");
     assert_eq!(solo.raft.membership().member(NodeId(2)).expect("a member").address, "elsewhere");
     solo.change(&ChangeRequest::Cancel).expect("neither is committed");
     assert_eq!(parts(solo.raft.membership()), (vec![1, 2, 3], vec![], vec![]));
 
-    let mut solo = Solo::replicating(3, 1, &[]);
+    let mut solo = SingleRaft::replicating(3, 1, &[]);
     solo.change(&explicit(vec![remove(3)])).expect("legal");
     all_match(&mut solo, &[2, 3]);
     solo.relocate(2, "elsewhere").expect("it is joint");
@@ -255,7 +256,7 @@ fn a_member_moves_while_a_change_is_under_way_and_that_can_be_cancelled_as_befor
 /// Case: one at a time (thesis §4.1). A further change waits until the newest membership is committed.
 #[test]
 fn changes_are_made_one_at_a_time() {
-    let mut solo = Solo::replicating(3, 1, &[]);
+    let mut solo = SingleRaft::replicating(3, 1, &[]);
     solo.change(&automatic(vec![add("four")])).expect("legal");
     let pending = Err(ChangeError::Pending { at: 2 });
     assert_eq!(solo.change(&automatic(vec![add("five")])), pending);
@@ -268,7 +269,7 @@ fn changes_are_made_one_at_a_time() {
 /// term.
 #[test]
 fn a_leader_changes_nothing_before_its_first_commit() {
-    let mut solo = Solo::in_role(RoleName::Leader, 3, 4, &[1, 1]);
+    let mut solo = SingleRaft::in_role(RoleName::Leader, 3, 4, &[1, 1]);
     let change = automatic(vec![remove(3)]);
     assert_eq!(solo.change(&change), Err(ChangeError::LeaderTooNew));
     solo.hear(2, matched(4, 2));
@@ -322,7 +323,7 @@ fn illegal_changes_are_refused() {
         (vec![demote(1), demote(2), demote(3)], ChangeError::NoVoters),
     ];
     for (steps, error) in cases {
-        let mut solo = Solo::replicating(3, 1, &[]);
+        let mut solo = SingleRaft::replicating(3, 1, &[]);
         assert_eq!(solo.change(&automatic(steps)), Err(error));
         assert_eq!(solo.log(), [1]);
     }
@@ -333,7 +334,7 @@ fn illegal_changes_are_refused() {
 #[test]
 fn a_leader_that_is_removed_leads_until_that_is_committed_and_does_not_count() {
     for step in [remove(1), demote(1)] {
-        let mut solo = Solo::replicating(3, 1, &[]);
+        let mut solo = SingleRaft::replicating(3, 1, &[]);
         solo.change(&automatic(vec![step.clone()])).expect("legal");
         for follower in [2, 3] {
             solo.hear(follower, matched(1, 2));
@@ -359,8 +360,7 @@ fn a_leader_that_is_removed_leads_until_that_is_committed_and_does_not_count() {
 /// Case: commit after removal. Pending entries commit once the quorum is smaller.
 #[test]
 fn what_waited_is_committed_when_the_silent_are_removed() {
-    let mut group = Group::new(4).with_manual_timers();
-    group.elect(1);
+    let mut group = Group::new(4).with_manual_timers().led_by(1);
     group.propose(1);
     // 3 and 4 are silent: nothing more is committed, and removing one of them needs three of four.
     group.settle_among(&[1, 2]);
@@ -387,7 +387,7 @@ fn what_waited_is_committed_when_the_silent_are_removed() {
 #[test]
 fn a_membership_counts_from_its_entry_on_and_is_undone_with_it() {
     let new = Membership::new([1, 2, 3, 4, 5].map(NodeId).to_vec());
-    let mut solo = Solo::with_log(3, 1, &[1]);
+    let mut solo = SingleRaft::with_log(3, 1, &[1]);
     let entry = membership_record(2, 1, Hlc(900), &new);
     solo.hear(2, append(1, position(1, 1), 1, vec![entry]));
     assert_eq!((solo.raft.membership(), solo.commit()), (&new, 1));
@@ -410,7 +410,7 @@ fn an_election_under_a_joint_membership_needs_both_majorities() {
     for (voters, is_won) in
         [(&[2, 3][..], false), (&[4, 5], false), (&[2, 4], true), (&[3, 5], true)]
     {
-        let mut solo = Solo::with_log(3, 1, &[1]);
+        let mut solo = SingleRaft::with_log(3, 1, &[1]);
         let entry = membership_record(2, 1, Hlc(900), &joint);
         solo.hear(2, append(1, position(1, 1), 1, vec![entry]));
         solo.time_out();
@@ -432,9 +432,9 @@ fn an_election_under_a_joint_membership_needs_both_majorities() {
 #[test]
 fn a_learner_never_campaigns_and_votes_when_it_is_asked() {
     let founding = Membership::new([2, 3].map(NodeId).to_vec()).with_learners(vec![NodeId(1)]);
-    let mut solo = Solo::on_disk(
+    let mut solo = SingleRaft::on_disk(
         Settings { founding, ..settings(1, 3, 1) },
-        tests::image::Image::with_log(1, &[1]),
+        tests::raft_disk::RaftDisk::with_log(1, &[1]),
     );
     for _ in 0..5 {
         solo.wait(300);
@@ -449,7 +449,8 @@ fn a_learner_never_campaigns_and_votes_when_it_is_asked() {
     // The candidate's side:
     let founding = Membership::new([1, 2, 3].map(NodeId).to_vec());
     let founding = founding.with_learners(vec![NodeId(4), NodeId(5)]);
-    let mut solo = Solo::on_disk(Settings { founding, ..settings(1, 3, 1) }, Default::default());
+    let mut solo =
+        SingleRaft::on_disk(Settings { founding, ..settings(1, 3, 1) }, Default::default());
     solo.time_out();
     let asked: Vec<u64> = solo.take_sent().iter().map(|(to, _)| *to).collect();
     assert_eq!(asked, [2, 3], "learners are not asked");
@@ -471,7 +472,8 @@ fn a_learner_never_campaigns_and_votes_when_it_is_asked() {
 #[test]
 fn a_node_that_knows_no_membership_yet_votes_and_follows() {
     let founding = Membership::new(Vec::new());
-    let mut solo = Solo::on_disk(Settings { founding, ..settings(4, 0, 4) }, Default::default());
+    let mut solo =
+        SingleRaft::on_disk(Settings { founding, ..settings(4, 0, 4) }, Default::default());
     for _ in 0..3 {
         solo.wait(300);
         assert_eq!((solo.raft.role(), solo.take_sent()), (RoleName::Follower, vec![]));
@@ -490,8 +492,7 @@ fn a_node_that_knows_no_membership_yet_votes_and_follows() {
 /// notified when it requests votes, and disrupts nothing until then.
 #[test]
 fn a_removed_node_is_quiet() {
-    let mut group = Group::new(4).with_manual_timers();
-    group.elect(1);
+    let mut group = Group::new(4).with_manual_timers().led_by(1);
     // The node learns of its removal:
     group.change(1, &automatic(vec![remove(4)])).expect("legal");
     for _ in 0..5 {
@@ -506,8 +507,7 @@ fn a_removed_node_is_quiet() {
         assert_eq!(group.member(4).raft.role(), RoleName::Follower);
     }
     // The node is unreachable during its removal:
-    let mut group = Group::new(4).with_manual_timers();
-    group.elect(1);
+    let mut group = Group::new(4).with_manual_timers().led_by(1);
     group.change(1, &automatic(vec![remove(4)])).expect("legal");
     for _ in 0..5 {
         group.time_out(1);
@@ -534,7 +534,7 @@ fn a_removed_node_is_quiet() {
 fn the_news_of_a_removal_is_believed_unless_a_newer_membership_is_committed() {
     let members = |nodes: &[u64]| Membership::new(nodes.iter().map(|node| NodeId(*node)).collect());
     let with_entries = |commit| {
-        let mut solo = Solo::with_log(3, 1, &[1]);
+        let mut solo = SingleRaft::with_log(3, 1, &[1]);
         let entry = membership_record(2, 1, Hlc(900), &members(&[1, 2, 3, 4]));
         solo.hear(2, append(1, position(1, 1), commit, vec![entry]));
         solo
@@ -554,7 +554,7 @@ fn the_news_of_a_removal_is_believed_unless_a_newer_membership_is_committed() {
 /// A leader keeps sending to a removed member until that member knows that the removal is committed.
 #[test]
 fn a_removed_member_still_learns_that_it_is_removed() {
-    let mut solo = Solo::replicating(3, 1, &[]);
+    let mut solo = SingleRaft::replicating(3, 1, &[]);
     solo.change(&automatic(vec![remove(3)])).expect("legal");
     for _ in 0..2 {
         let last = solo.raft.last_index().0;
@@ -563,7 +563,7 @@ fn a_removed_member_still_learns_that_it_is_removed() {
     }
     let last = solo.raft.last_index().0;
     assert_eq!((nodes(solo.raft.membership().incoming()), solo.commit()), (vec![1, 2], last));
-    let sends_to_three = |solo: &mut Solo| {
+    let sends_to_three = |solo: &mut SingleRaft| {
         solo.sent.clear();
         solo.time_out();
         solo.hear(2, matched(1, last));
@@ -583,8 +583,7 @@ fn a_removed_member_still_learns_that_it_is_removed() {
 /// A group grows and shrinks by joint consensus until three new members have replaced the three founders.
 #[test]
 fn a_group_can_be_replaced_member_by_member() {
-    let mut group = Group::new(3).with_manual_timers();
-    group.elect(1);
+    let mut group = Group::new(3).with_manual_timers().led_by(1);
     for (new, old) in [(4, 2), (5, 3), (6, 1)] {
         let leader = group.leader().expect("somebody leads");
         assert_eq!(group.join(), new);

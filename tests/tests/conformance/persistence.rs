@@ -6,14 +6,14 @@ use engine::ids::{LogIndex, NodeId};
 use engine::raft::{AppendOutcome, Body, RoleName};
 use engine::storage::IoId;
 use tests::group::{Group, settings};
-use tests::image::records;
 use tests::messages::{
     append, matched, outcome_of, position, pre_vote_response, vote_request, vote_response,
 };
-use tests::solo::Solo;
+use tests::raft_disk::records;
+use tests::single_raft::SingleRaft;
 
 /// The match index of each acknowledgement sent.
-fn acknowledged(solo: &mut Solo) -> Vec<u64> {
+fn acknowledged(solo: &mut SingleRaft) -> Vec<u64> {
     let sent = solo.take_sent();
     let outcomes = sent.iter().filter_map(|(_, message)| outcome_of(message));
     let index = |outcome| match outcome {
@@ -23,9 +23,8 @@ fn acknowledged(solo: &mut Solo) -> Vec<u64> {
     outcomes.filter_map(index).collect()
 }
 
-fn slow_follower() -> Solo {
-    let mut solo = Solo::with_log(3, 1, &[1]);
-    solo.hear(2, append(1, position(1, 1), 1, Vec::new()));
+fn slow_follower() -> SingleRaft {
+    let mut solo = SingleRaft::following();
     solo.is_disk_slow = true;
     solo.sent.clear();
     solo
@@ -101,7 +100,7 @@ fn a_completion_does_not_vouch_for_equal_entries_that_were_written_again() {
         solo.flush(flushed);
         assert_eq!(solo.raft.durable_index(), LogIndex(durable));
         // A crash now keeps at least the entries reported as durable.
-        let again = Solo::on_disk(settings(1, 3, 2), solo.image.clone());
+        let again = SingleRaft::on_disk(settings(1, 3, 2), solo.disk.clone());
         assert_eq!(again.log()[..durable as usize], [1, 1, 1][..durable as usize]);
     }
     assert_eq!(acknowledged(&mut solo), [1, 3]);
@@ -128,7 +127,7 @@ fn durable_entries_that_are_being_replaced_are_durable_no_more() {
 /// a majority of followers have written it"; with its own disk needed, it waits.
 #[test]
 fn a_leader_counts_itself_only_for_what_is_durable() {
-    let mut solo = Solo::replicating(5, 1, &[]);
+    let mut solo = SingleRaft::replicating(5, 1, &[]);
     solo.is_disk_slow = true;
     solo.propose();
     assert_eq!(solo.entries_sent_to(2), [[2]], "it goes out before it is durable");
@@ -148,8 +147,7 @@ fn a_leader_counts_itself_only_for_what_is_durable() {
 /// committed, and gets it from the next leader.
 #[test]
 fn a_leader_that_forgets_its_tail_gets_it_back_from_the_others() {
-    let mut group = Group::new(3).with_manual_timers();
-    group.elect(1);
+    let mut group = Group::new(3).with_manual_timers().led_by(1);
     group.propose(1);
     group.propose(1);
     while !group.network.is_empty() {
@@ -171,8 +169,7 @@ fn a_leader_that_forgets_its_tail_gets_it_back_from_the_others() {
 /// them, and resends them.
 #[test]
 fn a_follower_that_forgets_its_tail_was_not_counted_for_it() {
-    let mut group = Group::new(3).with_manual_timers();
-    group.elect(1);
+    let mut group = Group::new(3).with_manual_timers().led_by(1);
     group.propose(1);
     group.drop_packets_between(1, 3);
     while !group.network.is_empty() {
@@ -195,7 +192,7 @@ fn a_candidate_with_an_unpersisted_tail_asks_when_it_is_durable() {
     solo.hear(2, append(1, position(1, 1), 1, records(2, &[1, 1])));
     solo.time_out();
     solo.hear(3, pre_vote_response(2, true));
-    let asks = |solo: &Solo| {
+    let asks = |solo: &SingleRaft| {
         solo.sent.iter().any(|(_, message)| matches!(message.body, Body::VoteRequest { .. }))
     };
     assert_eq!((solo.raft.role(), asks(&solo)), (RoleName::Candidate, false));
@@ -211,7 +208,7 @@ fn a_candidate_with_an_unpersisted_tail_asks_when_it_is_durable() {
 /// entry is durable.
 #[test]
 fn a_new_leader_commits_its_first_entry_when_a_majority_has_it_durably() {
-    let mut solo = Solo::in_role(RoleName::Candidate, 3, 2, &[1]);
+    let mut solo = SingleRaft::in_role(RoleName::Candidate, 3, 2, &[1]);
     solo.is_disk_slow = true;
     solo.hear(2, vote_response(2, true));
     solo.hear(2, matched(2, 2));
@@ -224,7 +221,7 @@ fn a_new_leader_commits_its_first_entry_when_a_majority_has_it_durably() {
 /// one per term.
 #[test]
 fn votes_wait_for_the_disk_each_for_its_own_term() {
-    let mut solo = Solo::with_log(3, 1, &[1]);
+    let mut solo = SingleRaft::with_log(3, 1, &[1]);
     solo.is_disk_slow = true;
     solo.hear(2, vote_request(2, position(1, 1)));
     solo.hear(3, vote_request(3, position(1, 1)));
@@ -240,7 +237,7 @@ fn votes_wait_for_the_disk_each_for_its_own_term() {
 /// Figure 2: a member that crashes before its vote is durable has not voted, and nobody heard of it.
 #[test]
 fn a_vote_that_was_not_durable_was_not_given() {
-    let mut solo = Solo::with_log(3, 1, &[1]);
+    let mut solo = SingleRaft::with_log(3, 1, &[1]);
     solo.is_disk_slow = true;
     solo.hear(2, vote_request(2, position(1, 1)));
     assert_eq!(solo.take_sent(), []);
@@ -253,10 +250,10 @@ fn a_vote_that_was_not_durable_was_not_given() {
 /// §5.3: the persisted commit index survives a restart, but is capped at the end of the recovered log.
 #[test]
 fn the_noted_commit_index_never_exceeds_the_recovered_log() {
-    let mut image = tests::image::Image::with_log(1, &[1, 1]);
+    let mut disk = tests::raft_disk::RaftDisk::with_log(1, &[1, 1]);
     for (noted, expected) in [(0, 0), (1, 1), (2, 2), (9, 2)] {
-        image.hard_state.commit = LogIndex(noted);
-        let solo = Solo::on_disk(settings(1, 3, 1), image.clone());
+        disk.hard_state.commit = LogIndex(noted);
+        let solo = SingleRaft::on_disk(settings(1, 3, 1), disk.clone());
         assert_eq!(solo.commit(), expected);
     }
 }

@@ -5,9 +5,9 @@ use engine::raft::RoleName;
 use engine::storage::HardState;
 use engine::time::Micros;
 use tests::group::Group;
-use tests::image::Image;
 use tests::messages::{append, position, pre_vote_request, pre_vote_response};
-use tests::solo::Solo;
+use tests::raft_disk::RaftDisk;
+use tests::single_raft::SingleRaft;
 
 /// Fires the earliest timer and delivers all messages among `reachable`, until they agree on a leader. Fails after
 /// twenty elections' worth of timeouts.
@@ -61,7 +61,7 @@ fn a_split_vote_is_resolved_in_a_later_term() {
 #[test]
 fn no_promise_is_given_while_a_leader_is_heard() {
     for (waited_ms, is_granted) in [(0, false), (99, false), (100, true)] {
-        let mut solo = Solo::with_log(3, 1, &[1]);
+        let mut solo = SingleRaft::with_log(3, 1, &[1]);
         solo.hear(2, append(1, position(1, 1), 0, Vec::new()));
         solo.now = solo.now + Micros::from_millis(waited_ms);
         let answer = solo.ask(3, pre_vote_request(2, position(1, 1)));
@@ -84,7 +84,7 @@ fn a_promise_needs_a_later_term_and_a_log_as_good() {
         (3, position(1, 9), false),
     ];
     for (term, last, is_granted) in cases {
-        let mut solo = Solo::with_log(3, 2, &[1, 2]);
+        let mut solo = SingleRaft::with_log(3, 2, &[1, 2]);
         let answer = solo.ask(3, pre_vote_request(term, last));
         // A grant carries the requested term, a refusal the responder's own (thesis §9.6).
         let expected = pre_vote_response(if is_granted { term } else { 2 }, is_granted);
@@ -95,7 +95,7 @@ fn a_promise_needs_a_later_term_and_a_log_as_good() {
 /// Thesis §9.6: a majority of refusals ends the attempt; the member waits for a leader again.
 #[test]
 fn a_majority_of_refusals_ends_the_attempt() {
-    let mut solo = Solo::in_role(RoleName::PreCandidate, 5, 3, &[1]);
+    let mut solo = SingleRaft::in_role(RoleName::PreCandidate, 5, 3, &[1]);
     for (voter, role) in
         [(2, RoleName::PreCandidate), (3, RoleName::PreCandidate), (4, RoleName::Follower)]
     {
@@ -110,7 +110,7 @@ fn a_majority_of_refusals_ends_the_attempt() {
 /// Thesis §9.6: pre-votes are not binding. A member may grant several, and keeps its real vote.
 #[test]
 fn a_promise_binds_to_nothing() {
-    let mut solo = Solo::with_log(3, 1, &[]);
+    let mut solo = SingleRaft::with_log(3, 1, &[]);
     for from in [2, 3, 2] {
         let answer = solo.ask(from, pre_vote_request(2, position(0, 0)));
         assert_eq!(answer, [(from, pre_vote_response(2, true))]);
@@ -123,13 +123,12 @@ fn a_promise_binds_to_nothing() {
 /// and rejoins the group.
 #[test]
 fn a_member_that_campaigned_without_asking_comes_back() {
-    let mut group = Group::new(3).with_manual_timers();
-    group.elect(1);
+    let mut group = Group::new(3).with_manual_timers().led_by(1);
     group.propose(1);
     group.settle();
     let member = group.member(3);
-    member.image.hard_state.term = engine::ids::Term(40);
-    member.image.hard_state.voted_for = Some(NodeId(3));
+    member.disk.hard_state.term = engine::ids::Term(40);
+    member.disk.hard_state.voted_for = Some(NodeId(3));
     group.crash(3, 0);
     group.time_out(3);
     group.settle();
@@ -142,9 +141,8 @@ fn a_member_that_campaigned_without_asking_comes_back() {
 /// others hear from the leader. The leader learns the term when the member rejects a heartbeat.
 #[test]
 fn a_stuck_pre_candidate_is_freed() {
-    let mut group = Group::new(3).with_manual_timers();
-    group.elect(1);
-    group.member(3).image.hard_state.term = engine::ids::Term(7);
+    let mut group = Group::new(3).with_manual_timers().led_by(1);
+    group.member(3).disk.hard_state.term = engine::ids::Term(7);
     group.crash(3, 0);
     // Pre-vote requests do not help: the others do not even adopt the term.
     group.run_among(&[1, 2], 200);
@@ -171,7 +169,7 @@ fn no_mixture_of_terms_and_logs_is_a_deadlock() {
     for first in &kinds {
         for second in &kinds {
             let disks = [first, second, first];
-            let disks = disks.iter().map(|(term, log)| Image::with_log(*term, log)).collect();
+            let disks = disks.iter().map(|(term, log)| RaftDisk::with_log(*term, log)).collect();
             let mut group = Group::on_disks(disks).with_manual_timers();
             group.kill(3, 0);
             let leader = elect_somebody(&mut group, &[1, 2]);

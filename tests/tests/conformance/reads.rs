@@ -1,5 +1,6 @@
 //! Linearizable reads (thesis §6.4), and reads under a lease (thesis §6.4.1).
 
+use engine::host::STANDING;
 use engine::ids::{LogIndex, NodeId, Term};
 use engine::raft::{
     AppendOutcome, Body, Change, ChangeRequest, Handicap, Leave, Membership, Message, RoleName,
@@ -7,15 +8,15 @@ use engine::raft::{
 };
 use engine::time::Micros;
 use tests::group::{Group, settings};
-use tests::image::Image;
 use tests::messages::{
-    STANDING, append, matched, matched_in_round, position, pre_vote_request, pre_vote_response,
-    read_request, read_response, rejected, transfer_vote_request, vote_request, vote_response,
+    append, matched, matched_in_round, position, pre_vote_request, pre_vote_response, read_request,
+    read_response, rejected, transfer_vote_request, vote_request, vote_response,
 };
-use tests::solo::Solo;
+use tests::raft_disk::RaftDisk;
+use tests::single_raft::SingleRaft;
 
 /// The round in each append that was sent to `to`.
-fn rounds(solo: &mut Solo, to: u64) -> Vec<u64> {
+fn rounds(solo: &mut SingleRaft, to: u64) -> Vec<u64> {
     let round = |(receiver, message): (u64, Message)| match message.body {
         Body::Append { round, .. } if receiver == to => Some(round),
         _ => None,
@@ -35,7 +36,7 @@ fn in_round(round: u64, mut answer: Message) -> Message {
 /// majority of the cluster"; the read sees what was committed when it came.
 #[test]
 fn a_read_is_answered_once_a_quorum_has_confirmed_its_round() {
-    let mut solo = Solo::replicating(5, 1, &[]);
+    let mut solo = SingleRaft::replicating(5, 1, &[]);
     solo.read(7);
     let receivers: Vec<u64> = solo.sent.iter().map(|(to, _)| *to).collect();
     assert_eq!((receivers, rounds(&mut solo, 5)), (vec![2, 3, 4, 5], vec![1]));
@@ -52,7 +53,7 @@ fn a_read_is_answered_once_a_quorum_has_confirmed_its_round() {
 /// next round.
 #[test]
 fn a_round_that_began_before_the_read_does_not_count_for_it() {
-    let mut solo = Solo::replicating(3, 1, &[]);
+    let mut solo = SingleRaft::replicating(3, 1, &[]);
     solo.hear(2, matched_in_round(1, 1, 0));
     solo.read(1);
     solo.read(2);
@@ -77,7 +78,7 @@ fn a_round_that_began_before_the_read_does_not_count_for_it() {
 /// its first entry is committed.
 #[test]
 fn a_new_leader_answers_no_read_before_its_first_commit() {
-    let mut solo = Solo::in_role(RoleName::Leader, 3, 5, &[1, 1]);
+    let mut solo = SingleRaft::in_role(RoleName::Leader, 3, 5, &[1, 1]);
     solo.read(1);
     assert_eq!(rounds(&mut solo, 2), [0; 0], "not even a round begins");
     solo.hear(2, matched_in_round(5, 2, 0));
@@ -92,7 +93,7 @@ fn a_new_leader_answers_no_read_before_its_first_commit() {
 /// A single member is its own majority.
 #[test]
 fn a_single_member_answers_reads_at_once() {
-    let mut solo = Solo::replicating(1, 1, &[]);
+    let mut solo = SingleRaft::replicating(1, 1, &[]);
     solo.read(1);
     assert_eq!(solo.reads, [(1, 1)]);
 }
@@ -103,7 +104,7 @@ fn a_single_member_answers_reads_at_once() {
 fn learners_do_not_confirm_reads() {
     let founding = Membership::new([1, 2, 3].map(NodeId).to_vec());
     let founding = founding.with_learners(vec![NodeId(4), NodeId(5)]);
-    let mut solo = Solo::leader(Settings { founding, ..settings(1, 3, 1) }, 3);
+    let mut solo = SingleRaft::leader(Settings { founding, ..settings(1, 3, 1) }, 3);
     for follower in 2..=5 {
         solo.hear(follower, matched(1, 1));
     }
@@ -120,7 +121,7 @@ fn learners_do_not_confirm_reads() {
 /// read without a further response.
 #[test]
 fn reads_are_released_when_the_quorum_shrinks() {
-    let mut solo = Solo::replicating(3, 1, &[]);
+    let mut solo = SingleRaft::replicating(3, 1, &[]);
     solo.read(1);
     let steps = vec![Step::Remove(NodeId(2)), Step::Remove(NodeId(3))];
     let change = Change { steps, leave: Leave::Automatic };
@@ -138,7 +139,7 @@ fn reads_are_released_when_the_quorum_shrinks() {
 #[test]
 fn reads_of_a_deposed_leader_fail() {
     for message in [append(2, position(0, 0), 0, Vec::new()), vote_response(2, false)] {
-        let mut solo = Solo::replicating(3, 1, &[]);
+        let mut solo = SingleRaft::replicating(3, 1, &[]);
         for token in 1..=3 {
             solo.read(token);
         }
@@ -154,7 +155,7 @@ fn reads_of_a_deposed_leader_fail() {
 /// Rounds are numbered per term: responses from an earlier term do not confirm a re-elected leader.
 #[test]
 fn a_round_of_an_earlier_term_confirms_nothing() {
-    let mut solo = Solo::replicating(3, 1, &[]);
+    let mut solo = SingleRaft::replicating(3, 1, &[]);
     solo.read(1);
     solo.hear(2, vote_response(2, false));
     solo.campaign(3);
@@ -166,15 +167,14 @@ fn a_round_of_an_earlier_term_confirms_nothing() {
     assert_eq!(solo.reads, [(2, 2)]);
 }
 
-fn follower() -> Solo {
-    let mut solo = Solo::with_log(3, 1, &[1]);
-    solo.hear(2, append(1, position(1, 1), 1, Vec::new()));
+fn follower() -> SingleRaft {
+    let mut solo = SingleRaft::following();
     solo.sent.clear();
     solo
 }
 
 /// The id of the only read request sent to member 2.
-fn request_id(solo: &mut Solo) -> u64 {
+fn request_id(solo: &mut SingleRaft) -> u64 {
     match &solo.take_sent()[..] {
         [(2, Message { body: Body::ReadRequest { id }, .. })] => *id,
         other => panic!("not one request to the leader: {other:?}"),
@@ -208,7 +208,7 @@ fn a_follower_asks_the_leader_from_where_on_it_may_answer() {
 /// The leader's side: a follower's request waits for a round like any read, and a duplicated request is answered once.
 #[test]
 fn a_leader_answers_a_follower_after_a_round() {
-    let mut solo = Solo::replicating(3, 1, &[]);
+    let mut solo = SingleRaft::replicating(3, 1, &[]);
     let sent = solo.ask(2, read_request(1, 70));
     assert!(sent.iter().all(|(_, message)| matches!(message.body, Body::Append { round: 1, .. })));
     solo.hear(2, read_request(1, 71));
@@ -250,8 +250,7 @@ fn reads_of_a_follower_fail_when_its_leader_is_gone() {
 /// Reads on every member of a group see what was committed before they came; the group checks it.
 #[test]
 fn every_member_answers_reads_linearizably() {
-    let mut group = Group::new(3).with_manual_timers();
-    group.elect(1);
+    let mut group = Group::new(3).with_manual_timers().led_by(1);
     for token in 0..30 {
         let node = token % 3 + 1;
         group.propose(1);
@@ -274,8 +273,8 @@ fn promising(promise_ms: u32, round: u64) -> Message {
 }
 
 /// A leader with leases whose first entry is committed and whose lease began just now.
-fn leaseholder(drift_ppm: u32) -> Solo {
-    let mut solo = Solo::leader(lease_settings(drift_ppm), 3);
+fn leaseholder(drift_ppm: u32) -> SingleRaft {
+    let mut solo = SingleRaft::leader(lease_settings(drift_ppm), 3);
     solo.hear(2, matched(1, 1));
     solo.time_out();
     let round = rounds(&mut solo, 2).last().copied().expect("a heartbeat");
@@ -344,12 +343,12 @@ fn a_lease_rests_on_those_who_promised_as_much() {
 #[test]
 fn a_voter_keeps_its_word_to_a_leader_that_reads_under_a_lease() {
     let heard = || {
-        let mut solo = Solo::on_disk(lease_settings(0), Image::with_log(1, &[1]));
+        let mut solo = SingleRaft::on_disk(lease_settings(0), RaftDisk::with_log(1, &[1]));
         solo.now = solo.now + Micros::from_millis(150);
         solo.hear(2, append(1, position(1, 1), 1, Vec::new()));
         solo
     };
-    let refuses = |solo: &mut Solo| {
+    let refuses = |solo: &mut SingleRaft| {
         let term = solo.raft.term().0;
         // Also in its current term, in which another member may be a candidate.
         for asked in [term, term + 1] {

@@ -4,15 +4,15 @@ use engine::ids::{LogIndex, NodeId};
 use engine::raft::{Body, Message, RoleName};
 use proptest::prelude::*;
 use tests::group::{Group, settings};
-use tests::image::{Image, record, records};
 use tests::messages::{append, append_of, matched, outcome_of, position, rejected};
-use tests::solo::Solo;
+use tests::raft_disk::{RaftDisk, record, records};
+use tests::single_raft::SingleRaft;
 
 /// §5.3: "the leader appends the command to its log as a new entry, then issues AppendEntries RPCs in
 /// parallel to each of the other servers".
 #[test]
 fn a_new_entry_goes_out_to_every_follower_at_once() {
-    let mut solo = Solo::replicating(5, 1, &[]);
+    let mut solo = SingleRaft::replicating(5, 1, &[]);
     solo.propose();
     for (to, (_, message)) in (2..=5).zip(&solo.sent) {
         assert_eq!(append_of(message), Some((position(1, 1), 1, vec![2])), "to {to}");
@@ -36,7 +36,7 @@ fn an_entry_is_committed_once_a_majority_has_it() {
         (7, 3, true),
         (7, 6, true),
     ] {
-        let mut solo = Solo::replicating(members, 1, &[]);
+        let mut solo = SingleRaft::replicating(members, 1, &[]);
         solo.propose();
         for follower in 2..2 + has_it {
             // An answer that comes twice counts once.
@@ -64,10 +64,9 @@ fn the_commit_index_is_what_brute_force_finds_after_any_order_of_answers_and_flu
 /// Member 1 leads, with one entry durable and two being written. The members, including the leader, then report their
 /// durable indexes in `order`; a stale report may be lower than an earlier one.
 fn check_commits(members: u64, order: &[(u64, u64)]) {
-    let mut solo = Solo::in_role(RoleName::Leader, members, 1, &[]);
+    let mut solo = SingleRaft::in_role(RoleName::Leader, members, 1, &[]);
     solo.is_disk_slow = true;
-    solo.propose();
-    solo.propose();
+    solo.propose_many(2);
     let ios = [solo.unsynced[0].io, solo.unsynced[1].io];
     let mut stored = vec![0; members as usize];
     stored[0] = 1;
@@ -90,7 +89,7 @@ fn check_commits(members: u64, order: &[(u64, u64)]) {
 #[test]
 fn a_commit_commits_everything_before_it() {
     for log in [&[][..], &[2], &[1, 2], &[1, 1, 1, 1]] {
-        let mut solo = Solo::in_role(RoleName::Leader, 3, 3, log);
+        let mut solo = SingleRaft::in_role(RoleName::Leader, 3, 3, log);
         assert_eq!(solo.commit(), 0);
         solo.hear(2, matched(3, log.len() as u64 + 1));
         assert_eq!(solo.commit(), log.len() as u64 + 1, "{log:?}");
@@ -109,7 +108,7 @@ fn a_follower_commits_what_the_leader_has_and_the_append_validates() {
         (&[1, 1], 9, 2),
         (&[], 1, 0),
     ] {
-        let mut solo = Solo::new(3);
+        let mut solo = SingleRaft::new(3);
         solo.hear(2, append(1, position(0, 0), commit, records(1, entries)));
         assert_eq!(solo.commit(), expected, "{entries:?}, {commit}");
         // The commit index never decreases.
@@ -117,7 +116,7 @@ fn a_follower_commits_what_the_leader_has_and_the_append_validates() {
         assert_eq!(solo.commit(), expected);
     }
     // Entries after the validated prefix are not committed, even though the follower has them.
-    let mut solo = Solo::with_log(3, 1, &[1, 1, 1]);
+    let mut solo = SingleRaft::with_log(3, 1, &[1, 1, 1]);
     solo.hear(2, append(2, position(1, 1), 3, Vec::new()));
     assert_eq!(solo.commit(), 1);
     solo.hear(2, append(2, position(1, 2), 3, records(3, &[2])));
@@ -138,7 +137,7 @@ fn entries_are_taken_only_after_an_equal_entry() {
         (position(2, 1), rejected(2, 1, position(1, 1))),
         (position(0, 9), rejected(2, 9, position(0, 0))),
     ] {
-        let mut solo = Solo::with_log(3, 2, &[1, 2]);
+        let mut solo = SingleRaft::with_log(3, 2, &[1, 2]);
         let entries = records(previous.index.0 + 1, &[2]);
         let is_taken =
             matches!(outcome_of(&answer), Some(engine::raft::AppendOutcome::Matched { .. }));
@@ -161,12 +160,12 @@ fn only_entries_that_conflict_are_replaced() {
         (position(0, 0), &[1, 3], &[1, 3], &[2]),
     ];
     for (previous, entries, expected, cut_at) in cases {
-        let mut solo = Solo::with_log(3, 2, &[1, 2]);
+        let mut solo = SingleRaft::with_log(3, 2, &[1, 2]);
         let first = previous.index.0 + 1;
         solo.hear(2, append(4, previous, 0, records(first, entries)));
         assert_eq!(solo.log(), expected, "{previous:?}, {entries:?}");
         assert_eq!(solo.truncations, cut_at);
-        let on_disk: Vec<u64> = solo.image.log.iter().map(|record| record.term().0).collect();
+        let on_disk: Vec<u64> = solo.disk.log.iter().map(|record| record.term().0).collect();
         assert_eq!(on_disk, expected, "on the disk too");
     }
 }
@@ -184,7 +183,7 @@ const FIGURE_7_LEADER: &[u64] = &[1, 1, 1, 4, 4, 5, 5, 6, 6, 6];
 
 /// Delivers messages between the two until both are idle. Returns the number of rejections and the number of non-empty
 /// appends.
-fn exchange(leader: &mut Solo, follower: &mut Solo) -> (usize, usize) {
+fn exchange(leader: &mut SingleRaft, follower: &mut SingleRaft) -> (usize, usize) {
     let (mut refusals, mut appends) = (0, 0);
     let id = follower.raft.node().0;
     loop {
@@ -197,7 +196,7 @@ fn exchange(leader: &mut Solo, follower: &mut Solo) -> (usize, usize) {
         // The leader reads uncached entries from its disk.
         for (to, first) in std::mem::take(&mut leader.fetches) {
             if to == id {
-                let read = leader.image.log[first as usize - 1..].iter().take(3).cloned();
+                let read = leader.disk.log[first as usize - 1..].iter().take(3).cloned();
                 leader.fetched(to, read.collect());
             }
         }
@@ -215,8 +214,8 @@ fn exchange(leader: &mut Solo, follower: &mut Solo) -> (usize, usize) {
     }
 }
 
-fn follower_with(log: &[u64], term: u64) -> Solo {
-    Solo::on_disk(settings(2, 3, 2), Image::with_log(term, log))
+fn follower_with(log: &[u64], term: u64) -> SingleRaft {
+    SingleRaft::on_disk(settings(2, 3, 2), RaftDisk::with_log(term, log))
 }
 
 /// Figure 7, (a) to (f), as the new leader meets them: probing finds the last entry in common with at
@@ -224,7 +223,7 @@ fn follower_with(log: &[u64], term: u64) -> Solo {
 #[test]
 fn every_follower_of_figure_7_is_brought_to_the_leaders_log_by_probing() {
     for (name, log) in ('a'..).zip(FIGURE_7) {
-        let mut leader = Solo::in_role(RoleName::Leader, 3, 8, FIGURE_7_LEADER);
+        let mut leader = SingleRaft::in_role(RoleName::Leader, 3, 8, FIGURE_7_LEADER);
         let mut follower = follower_with(log, 7);
         leader.time_out();
         let (refusals, _) = exchange(&mut leader, &mut follower);
@@ -245,7 +244,7 @@ fn every_follower_of_figure_7_is_brought_to_the_leaders_log_by_probing() {
 #[test]
 fn every_follower_of_figure_7_is_brought_to_the_leaders_log_by_replicating() {
     for (name, log) in ('a'..).zip(FIGURE_7) {
-        let mut leader = Solo::in_role(RoleName::Leader, 3, 8, FIGURE_7_LEADER);
+        let mut leader = SingleRaft::in_role(RoleName::Leader, 3, 8, FIGURE_7_LEADER);
         let mut follower = follower_with(log, 7);
         leader.hear(2, matched(8, 3));
         let (refusals, appends) = exchange(&mut leader, &mut follower);
@@ -264,9 +263,8 @@ fn every_follower_of_figure_7_is_brought_to_the_leaders_log_by_replicating() {
 #[test]
 fn the_whole_of_figure_7_elects_the_leader_and_converges() {
     let logs = std::iter::once(FIGURE_7_LEADER).chain(FIGURE_7);
-    let disks = logs.map(|log| Image::with_log(7, log)).collect();
-    let mut group = Group::on_disks(disks).with_manual_timers();
-    group.elect(1);
+    let disks = logs.map(|log| RaftDisk::with_log(7, log)).collect();
+    let mut group = Group::on_disks(disks).with_manual_timers().led_by(1);
     let voted: Vec<u64> =
         (1..=7).filter(|node| group.member(*node).raft.voted_for() == Some(NodeId(1))).collect();
     assert_eq!(voted, [1, 2, 3, 6, 7]);
@@ -309,7 +307,7 @@ fn a_refusal_bypasses_a_whole_term_at_once() {
                 continue;
             }
             pairs += 1;
-            let mut leader = Solo::in_role(RoleName::Leader, 3, 4, ours);
+            let mut leader = SingleRaft::in_role(RoleName::Leader, 3, 4, ours);
             let mut follower = follower_with(theirs, 3);
             leader.time_out();
             let (refusals, _) = exchange(&mut leader, &mut follower);
@@ -329,7 +327,7 @@ fn a_refusal_bypasses_a_whole_term_at_once() {
 fn the_length_of_a_conflict_does_not_matter() {
     let ours = [&[1; 3][..], &[4; 500]].concat();
     let theirs = [&[1; 3][..], &[2; 300], &[3; 300]].concat();
-    let mut leader = Solo::in_role(RoleName::Leader, 3, 8, &ours);
+    let mut leader = SingleRaft::in_role(RoleName::Leader, 3, 8, &ours);
     let mut follower = follower_with(&theirs, 7);
     leader.time_out();
     let (refusals, _) = exchange(&mut leader, &mut follower);
@@ -339,7 +337,7 @@ fn the_length_of_a_conflict_does_not_matter() {
 /// §5.3: a stale rejection does not override newer knowledge of the follower's log.
 #[test]
 fn a_stale_refusal_is_ignored() {
-    let mut solo = Solo::replicating(3, 2, &[1, 1, 1]);
+    let mut solo = SingleRaft::replicating(3, 2, &[1, 1, 1]);
     solo.propose();
     solo.sent.clear();
     // The follower is known to have these entries by now.
@@ -351,7 +349,7 @@ fn a_stale_refusal_is_ignored() {
     solo.propose();
     assert_eq!(solo.entries_sent_to(2), [[6]], "it is still replicating");
     // While probing, only the refusal of the very last probe counts.
-    let mut solo = Solo::in_role(RoleName::Leader, 3, 2, &[1, 1, 1]);
+    let mut solo = SingleRaft::in_role(RoleName::Leader, 3, 2, &[1, 1, 1]);
     assert_eq!(solo.ask(2, rejected(2, 2, position(1, 1))), []);
     let probe = solo.ask(2, rejected(2, 3, position(1, 1)));
     assert_eq!(append_of(&probe[0].1), Some((position(1, 1), 0, vec![])));
@@ -362,9 +360,8 @@ fn a_stale_refusal_is_ignored() {
 /// are then all sent.
 #[test]
 fn replication_pauses_while_probing_and_resumes_with_the_answer() {
-    let mut solo = Solo::in_role(RoleName::Leader, 3, 2, &[1]);
-    solo.propose();
-    solo.propose();
+    let mut solo = SingleRaft::in_role(RoleName::Leader, 3, 2, &[1]);
+    solo.propose_many(2);
     assert_eq!(solo.entries_sent_to(2), [[0; 0]; 0]);
     solo.hear(2, matched(2, 1));
     assert_eq!(solo.entries_sent_to(2), [[2, 3, 4]]);
@@ -379,11 +376,9 @@ fn appends_in_any_order_end_in_the_leaders_log() {
     let orders = orders.into_iter().chain([[3, 2, 1, 0], [1, 0, 3, 2], [2, 0, 3, 1], [3, 1, 2, 0]]);
     for order in orders {
         for is_doubled in [false, true] {
-            let mut leader = Solo::replicating(3, 2, &[1]);
+            let mut leader = SingleRaft::replicating(3, 2, &[1]);
             let mut follower = follower_with(&[1, 2], 2);
-            for _ in 0..4 {
-                leader.propose();
-            }
+            leader.propose_many(4);
             let sent: Vec<Message> =
                 leader.take_sent().into_iter().filter(|(to, _)| *to == 2).map(|s| s.1).collect();
             assert_eq!(sent.len(), 4);
@@ -407,9 +402,8 @@ fn appends_in_any_order_end_in_the_leaders_log() {
 /// Case: reordered messages. A stale acknowledgement does not lower the match index.
 #[test]
 fn an_old_acknowledgement_takes_nothing_back() {
-    let mut solo = Solo::replicating(3, 2, &[1]);
-    solo.propose();
-    solo.propose();
+    let mut solo = SingleRaft::replicating(3, 2, &[1]);
+    solo.propose_many(2);
     solo.hear(2, matched(2, 4));
     solo.hear(2, matched(2, 2));
     assert_eq!(solo.matched(), [(2, 4), (3, 2)]);
@@ -422,8 +416,7 @@ fn an_old_acknowledgement_takes_nothing_back() {
 /// Case: old messages. An append of a deposed leader changes nothing, whatever it holds.
 #[test]
 fn an_append_of_a_deposed_leader_changes_nothing() {
-    let mut group = Group::new(3).with_manual_timers();
-    group.elect(1);
+    let mut group = Group::new(3).with_manual_timers().led_by(1);
     group.elect(2);
     group.elect(1);
     group.propose(1);
@@ -442,7 +435,7 @@ fn an_append_of_a_deposed_leader_changes_nothing() {
 /// asks again, and its answer starts the flow of entries.
 #[test]
 fn a_lost_probe_is_made_good_by_the_next_heartbeat() {
-    let mut solo = Solo::in_role(RoleName::Leader, 3, 2, &[1]);
+    let mut solo = SingleRaft::in_role(RoleName::Leader, 3, 2, &[1]);
     for _ in 0..3 {
         solo.time_out();
         let probe = append_of(&solo.sent[0].1);
@@ -457,7 +450,7 @@ fn a_lost_probe_is_made_good_by_the_next_heartbeat() {
 /// sent again.
 #[test]
 fn a_lost_append_is_found_by_the_next_heartbeat() {
-    let mut leader = Solo::replicating(3, 2, &[1]);
+    let mut leader = SingleRaft::replicating(3, 2, &[1]);
     let mut follower = follower_with(&[1, 2], 2);
     leader.propose();
     leader.propose();
@@ -471,7 +464,7 @@ fn a_lost_append_is_found_by_the_next_heartbeat() {
 /// committed learns it by a heartbeat.
 #[test]
 fn a_commit_is_announced_though_no_entry_follows() {
-    let mut leader = Solo::replicating(3, 1, &[]);
+    let mut leader = SingleRaft::replicating(3, 1, &[]);
     let mut follower = follower_with(&[1], 1);
     leader.propose();
     exchange(&mut leader, &mut follower);
@@ -485,7 +478,7 @@ fn a_commit_is_announced_though_no_entry_follows() {
 /// go out like all others; a read that failed is tried again.
 #[test]
 fn entries_that_left_the_memory_are_read_back_for_a_slow_follower() {
-    let mut solo = Solo::in_role(RoleName::Leader, 3, 2, &[1, 1, 1, 1]);
+    let mut solo = SingleRaft::in_role(RoleName::Leader, 3, 2, &[1, 1, 1, 1]);
     assert!(solo.raft.cached(LogIndex(4)).is_none(), "it was started with these entries");
     solo.hear(2, matched(2, 1));
     assert_eq!(std::mem::take(&mut solo.fetches), [(2, 2)]);
@@ -510,10 +503,9 @@ fn entries_that_left_the_memory_are_read_back_for_a_slow_follower() {
 /// appends after re-election.
 #[test]
 fn a_late_flush_of_an_earlier_term_does_not_acknowledge_a_new_entry() {
-    let mut solo = Solo::replicating(3, 2, &[1]);
+    let mut solo = SingleRaft::replicating(3, 2, &[1]);
     solo.is_disk_slow = true;
-    solo.propose();
-    solo.propose();
+    solo.propose_many(2);
     // Deposed: the leader of term 3 has other entries in their place.
     solo.hear(3, append(3, position(2, 2), 2, records(3, &[3])));
     assert_eq!(solo.log(), [1, 2, 3]);
@@ -537,7 +529,7 @@ fn a_late_flush_of_an_earlier_term_does_not_acknowledge_a_new_entry() {
 /// member can legally send an append in its term.
 #[test]
 fn a_leader_takes_no_entries_in_its_own_term() {
-    let mut solo = Solo::replicating(3, 2, &[1]);
+    let mut solo = SingleRaft::replicating(3, 2, &[1]);
     assert_eq!(solo.ask(2, append(2, position(1, 1), 9, records(2, &[1, 1, 1]))), []);
     assert_eq!((solo.log(), solo.commit(), solo.raft.is_leader()), (vec![1, 2], 2, true));
 }
@@ -545,7 +537,7 @@ fn a_leader_takes_no_entries_in_its_own_term() {
 /// No section: an acknowledgement beyond the end of the log can only be corrupt.
 #[test]
 fn an_acknowledgement_of_what_does_not_exist_is_ignored() {
-    let mut solo = Solo::replicating(3, 2, &[1]);
+    let mut solo = SingleRaft::replicating(3, 2, &[1]);
     solo.propose();
     solo.hear(2, matched(2, 99));
     assert_eq!(solo.commit(), 2);
@@ -560,7 +552,7 @@ fn entries_that_no_leader_could_send_are_not_taken() {
     let beyond = records(1, &[9]);
     let misplaced = records(2, &[1]);
     for entries in [gap, falling, beyond, misplaced] {
-        let mut solo = Solo::new(3);
+        let mut solo = SingleRaft::new(3);
         assert_eq!(solo.ask(2, append(2, position(0, 0), 0, entries.clone())), [], "{entries:?}");
         assert_eq!(solo.log(), [0; 0]);
     }

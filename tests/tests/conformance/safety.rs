@@ -3,11 +3,11 @@
 use engine::ids::{LogIndex, NodeId};
 use engine::raft::RoleName;
 use tests::group::Group;
-use tests::image::{Image, records};
 use tests::messages::{
     append, matched, position, pre_vote_request, pre_vote_response, vote_request, vote_response,
 };
-use tests::solo::Solo;
+use tests::raft_disk::{RaftDisk, records};
+use tests::single_raft::SingleRaft;
 
 /// §5.4.1: "the voter denies its vote if its own log is more up-to-date than that of the candidate": by the last term,
 /// then by the length. This holds for votes and pre-votes alike.
@@ -30,7 +30,7 @@ fn a_vote_needs_a_log_as_up_to_date_as_the_voters() {
         (&[1, 1], position(1, 9), true),
     ];
     for (log, last, is_granted) in cases {
-        let mut solo = Solo::with_log(3, 2, log);
+        let mut solo = SingleRaft::with_log(3, 2, log);
         let answer = solo.ask(2, pre_vote_request(3, last));
         let term = if is_granted { 3 } else { 2 };
         assert_eq!(answer, [(2, pre_vote_response(term, is_granted))], "{log:?}, {last:?}");
@@ -44,7 +44,7 @@ fn a_vote_needs_a_log_as_up_to_date_as_the_voters() {
 /// acknowledged by the time the vote is sent.
 #[test]
 fn a_voter_judges_by_its_whole_log_durable_or_not() {
-    let mut solo = Solo::with_log(3, 1, &[1]);
+    let mut solo = SingleRaft::with_log(3, 1, &[1]);
     solo.is_disk_slow = true;
     solo.hear(2, append(1, position(1, 1), 0, records(2, &[1])));
     solo.time_out();
@@ -57,8 +57,7 @@ fn a_voter_judges_by_its_whole_log_durable_or_not() {
 /// whatever its term.
 #[test]
 fn a_member_that_lacks_a_committed_entry_is_never_elected() {
-    let mut group = Group::new(5).with_manual_timers();
-    group.elect(1);
+    let mut group = Group::new(5).with_manual_timers().led_by(1);
     group.propose(1);
     group.settle_among(&[1, 2, 3]);
     assert_eq!(group.member(1).raft.commit_index(), LogIndex(2));
@@ -81,7 +80,7 @@ fn a_member_that_lacks_a_committed_entry_is_never_elected() {
 /// entry of the term at index 3.
 fn figure_8_at_c() -> Group {
     let logs: [(u64, &[u64]); 5] = [(3, &[1, 2]), (2, &[1, 2]), (3, &[1]), (3, &[1]), (3, &[1, 3])];
-    let disks = logs.iter().map(|(term, log)| Image::with_log(*term, log)).collect();
+    let disks = logs.iter().map(|(term, log)| RaftDisk::with_log(*term, log)).collect();
     let mut group = Group::on_disks(disks).with_manual_timers();
     group.elect_among(1, &[1, 2, 3]);
     assert_eq!((group.terms()[0], group.log(1)), (4, vec![1, 2, 4]));
@@ -164,7 +163,7 @@ fn figure_8_an_entry_of_the_own_term_on_a_majority_protects_the_old_one() {
 #[test]
 fn a_leader_counts_only_entries_of_its_own_term() {
     for (acknowledged, expected) in [(1, 0), (2, 0), (3, 3), (4, 4)] {
-        let mut solo = Solo::in_role(RoleName::Leader, 3, 3, &[1, 2]);
+        let mut solo = SingleRaft::in_role(RoleName::Leader, 3, 3, &[1, 2]);
         solo.propose();
         assert_eq!(solo.log(), [1, 2, 3, 3]);
         solo.hear(2, matched(3, acknowledged));
@@ -176,7 +175,7 @@ fn a_leader_counts_only_entries_of_its_own_term() {
 /// everything; that is why a leader begins with one.
 #[test]
 fn nothing_is_committed_without_an_entry_of_the_new_term() {
-    let mut solo = Solo::in_role(RoleName::Leader, 5, 7, &[1, 1, 2, 3]);
+    let mut solo = SingleRaft::in_role(RoleName::Leader, 5, 7, &[1, 1, 2, 3]);
     for follower in 2..=5 {
         solo.hear(follower, matched(7, 4));
         assert_eq!(solo.commit(), 0);
@@ -191,7 +190,7 @@ fn nothing_is_committed_without_an_entry_of_the_new_term() {
 /// leader never sends such an append.
 #[test]
 fn a_committed_entry_is_never_replaced() {
-    let mut solo = Solo::with_log(3, 1, &[1, 1]);
+    let mut solo = SingleRaft::with_log(3, 1, &[1, 1]);
     solo.hear(2, append(1, position(1, 2), 2, records(3, &[1])));
     assert_eq!(solo.commit(), 2);
     solo.hear(3, append(2, position(1, 1), 2, records(2, &[2])));
@@ -206,8 +205,7 @@ fn a_committed_entry_is_never_replaced() {
 #[test]
 fn every_later_leader_has_what_was_committed() {
     for successor in [2, 3] {
-        let mut group = Group::new(5).with_manual_timers();
-        group.elect(1);
+        let mut group = Group::new(5).with_manual_timers().led_by(1);
         group.propose(1);
         group.settle_among(&[1, 2, 3]);
         let committed = group.member(1).raft.commit_index();

@@ -5,12 +5,12 @@ use engine::ids::{LogIndex, NodeId};
 use engine::limits::SNAPSHOT_BYTES_MAX;
 use engine::raft::{FlowStatus, Membership, Message, RoleName, Snapshot};
 use tests::group::{Group, settings};
-use tests::image::records;
 use tests::messages::{
     append, lost, matched, matched_in_round, piece, piece_response, position, pre_vote_request,
     pre_vote_response, rejected, stale_term, vote_request, vote_response, wants_snapshot,
 };
-use tests::solo::Solo;
+use tests::raft_disk::records;
+use tests::single_raft::SingleRaft;
 
 /// Bytes of state in the snapshots here; a piece has at most 100.
 const BYTES: usize = 250;
@@ -23,7 +23,7 @@ fn snapshot() -> Snapshot {
 
 /// Such a leader's snapshot at `last`, after a previous one at `base`.
 fn snapshot_at(last: u64, base: u64) -> Snapshot {
-    let mut leader = Solo::replicating(3, 2, &[1, 1]);
+    let mut leader = SingleRaft::replicating(3, 2, &[1, 1]);
     for index in 4..=last {
         leader.propose();
         leader.hear(2, matched(2, index));
@@ -37,15 +37,15 @@ fn snapshot_at(last: u64, base: u64) -> Snapshot {
 }
 
 /// A follower of term 2 with a log of `terms`.
-fn follower(terms: &[u64]) -> Solo {
-    let mut solo = Solo::with_log(3, 2, terms);
+fn follower(terms: &[u64]) -> SingleRaft {
+    let mut solo = SingleRaft::with_log(3, 2, terms);
     solo.hear(2, append(2, position(0, 0), 0, Vec::new()));
     solo.sent.clear();
     solo
 }
 
 /// All pieces of a snapshot arrive.
-fn hear_all(solo: &mut Solo, snapshot: &Snapshot) {
+fn hear_all(solo: &mut SingleRaft, snapshot: &Snapshot) {
     for (offset, len) in [(0, 100), (100, 100), (200, 50)] {
         solo.hear(2, piece(2, snapshot, offset, len));
     }
@@ -198,7 +198,7 @@ fn entries_up_to_the_snapshots_last_must_be_those_of_the_snapshot() {
 fn pieces_in_any_order_make_one_snapshot() {
     let snapshot = snapshot();
     let mut solo = follower(&[]);
-    let asks_from = |solo: &mut Solo, offset, len, next| {
+    let asks_from = |solo: &mut SingleRaft, offset, len, next| {
         let sent = solo.ask(2, piece(2, &snapshot, offset, len));
         assert_eq!(sent, [(2, piece_response(2, position(2, 4), next))]);
     };
@@ -254,8 +254,8 @@ fn a_damaged_snapshot_is_refused_and_a_newer_one_wanted() {
 }
 
 /// A leader of term 2 with snapshots at entries 5 and 6, whose first five entries are purged.
-fn leader() -> Solo {
-    let mut solo = Solo::in_role(RoleName::Leader, 3, 2, &[1, 1, 1, 1]);
+fn leader() -> SingleRaft {
+    let mut solo = SingleRaft::in_role(RoleName::Leader, 3, 2, &[1, 1, 1, 1]);
     solo.hear(3, matched(2, 5));
     solo.snapshot(BYTES);
     solo.propose();
@@ -266,12 +266,12 @@ fn leader() -> Solo {
     solo
 }
 
-fn flow(solo: &Solo) -> FlowStatus {
+fn flow(solo: &SingleRaft) -> FlowStatus {
     solo.raft.followers()[0].flow
 }
 
 /// The pieces that were sent: offset and length.
-fn sent_pieces(solo: &mut Solo) -> Vec<(u64, usize)> {
+fn sent_pieces(solo: &mut SingleRaft) -> Vec<(u64, usize)> {
     let pieces = solo.take_sent().into_iter().filter_map(|(_, message)| match message.body {
         engine::raft::Body::Snapshot { offset, chunk, .. } => Some((offset, chunk.len())),
         _ => None,
@@ -365,7 +365,7 @@ fn a_snapshot_that_is_gone_is_replaced_by_the_newest() {
 fn pieces_are_sent_ahead_of_the_answers_within_the_window() {
     let mut settings = settings(1, 3, 1);
     settings.limits.inflight_bytes_max = 150;
-    let mut solo = Solo::leader(settings, 3);
+    let mut solo = SingleRaft::leader(settings, 3);
     for index in 1..=2 {
         solo.hear(3, matched(1, index));
         solo.snapshot(1_000);
@@ -373,7 +373,7 @@ fn pieces_are_sent_ahead_of_the_answers_within_the_window() {
     }
     solo.sent.clear();
     solo.hear(2, rejected(1, 0, position(0, 0)));
-    let sent = |solo: &mut Solo| {
+    let sent = |solo: &mut SingleRaft| {
         while !solo.pieces.is_empty() {
             solo.read_piece();
         }
@@ -408,7 +408,7 @@ fn a_member_with_a_damaged_log_asks_for_a_snapshot() {
 /// entries.
 #[test]
 fn a_leader_serves_a_follower_that_asks_for_a_snapshot() {
-    let mut solo = Solo::replicating(3, 2, &[1, 1]);
+    let mut solo = SingleRaft::replicating(3, 2, &[1, 1]);
     solo.hear(2, wants_snapshot(2, 3));
     assert_eq!((solo.wanted.clone(), flow(&solo)), (vec![3], FlowStatus::Replicate));
     solo.snapshot(BYTES);
@@ -425,7 +425,7 @@ fn a_leader_serves_a_follower_that_asks_for_a_snapshot() {
 /// Acknowledgements from before a follower's log was damaged are void, even if they arrive late.
 #[test]
 fn a_late_match_from_before_the_damage_counts_for_nothing() {
-    let mut solo = Solo::replicating(3, 2, &[1, 1]);
+    let mut solo = SingleRaft::replicating(3, 2, &[1, 1]);
     solo.snapshot(BYTES);
     solo.hear(2, wants_snapshot(2, 3));
     assert_eq!(solo.matched()[0], (2, 0));
@@ -441,7 +441,7 @@ fn a_late_match_from_before_the_damage_counts_for_nothing() {
 /// for a rejection of its own append, which would cost a snapshot.
 #[test]
 fn a_refusal_of_an_older_terms_append_says_nothing_of_the_log() {
-    let mut solo = Solo::replicating(3, 2, &[1, 1]);
+    let mut solo = SingleRaft::replicating(3, 2, &[1, 1]);
     solo.snapshot(BYTES);
     for _ in 0..3 {
         solo.hear(2, stale_term(2));
@@ -467,8 +467,7 @@ fn a_snapshot_does_not_take_back_what_was_matched_in_this_term() {
 #[test]
 fn a_member_that_was_away_catches_up_by_a_snapshot() {
     for away in [2, 3] {
-        let mut group = Group::new(3).with_manual_timers();
-        group.elect(1);
+        let mut group = Group::new(3).with_manual_timers().led_by(1);
         let others: Vec<u64> = (1..=3).filter(|node| *node != away).collect();
         for _ in 0..20 {
             group.propose(1);
@@ -502,8 +501,7 @@ fn a_member_that_was_away_catches_up_by_a_snapshot() {
 /// Case: snapshot in flight while leadership changes, in a group; the follower crashes besides.
 #[test]
 fn a_snapshot_arrives_through_changes_of_leadership_and_crashes() {
-    let mut group = Group::new(3).with_manual_timers();
-    group.elect(1);
+    let mut group = Group::new(3).with_manual_timers().led_by(1);
     for _ in 0..20 {
         group.propose(1);
         group.settle_among(&[1, 2]);

@@ -7,7 +7,7 @@ use tests::messages::{
     append, matched, position, pre_vote_request, pre_vote_response, rejected, stale_term,
     vote_request, vote_response,
 };
-use tests::solo::Solo;
+use tests::single_raft::SingleRaft;
 
 /// Messages that make their receiver adopt `term`.
 fn binding(term: u64) -> Vec<Message> {
@@ -27,7 +27,7 @@ fn binding(term: u64) -> Vec<Message> {
 fn every_role_adopts_a_higher_term_and_follows() {
     for role in ROLES {
         for message in binding(9) {
-            let mut solo = Solo::in_role(role, 3, 2, &[1, 1]);
+            let mut solo = SingleRaft::in_role(role, 3, 2, &[1, 1]);
             solo.hear(2, message.clone());
             assert_eq!(solo.standing(), (RoleName::Follower, 9, None), "{role:?}, {message:?}");
             assert_eq!(solo.durable().term, Term(9));
@@ -40,7 +40,7 @@ fn every_role_adopts_a_higher_term_and_follows() {
 #[test]
 fn a_vote_request_raises_the_term_of_all_but_a_leader() {
     for role in ROLES {
-        let mut solo = Solo::in_role(role, 3, 2, &[1]);
+        let mut solo = SingleRaft::in_role(role, 3, 2, &[1]);
         solo.hear(2, vote_request(9, position(8, 8)));
         let expected = match role {
             RoleName::Leader => (RoleName::Leader, 2, Some(1)),
@@ -58,7 +58,7 @@ fn a_vote_request_raises_the_term_of_all_but_a_leader() {
 fn pre_votes_raise_nobodys_term() {
     for role in ROLES {
         for message in [pre_vote_request(9, position(8, 8)), pre_vote_response(9, true)] {
-            let mut solo = Solo::in_role(role, 3, 2, &[1]);
+            let mut solo = SingleRaft::in_role(role, 3, 2, &[1]);
             let before = solo.standing();
             solo.hear(2, message.clone());
             assert_eq!(solo.standing(), before, "{role:?}, {message:?}");
@@ -72,13 +72,13 @@ fn pre_votes_raise_nobodys_term() {
 fn a_message_of_a_stale_term_changes_nothing() {
     for role in ROLES {
         let mut messages = binding(2);
-        messages.push(append(2, position(1, 1), 2, tests::image::records(2, &[2, 2])));
+        messages.push(append(2, position(1, 1), 2, tests::raft_disk::records(2, &[2, 2])));
         messages.push(vote_request(2, position(2, 8)));
         messages.push(pre_vote_request(2, position(2, 8)));
         messages.push(pre_vote_response(2, true));
         messages.push(matched(2, 3));
         for message in messages {
-            let mut solo = Solo::in_role(role, 3, 3, &[1, 1]);
+            let mut solo = SingleRaft::in_role(role, 3, 3, &[1, 1]);
             let (before, deadline) = (solo.standing(), solo.raft.next_deadline());
             let (log, commit) = (solo.log(), solo.commit());
             solo.hear(2, message.clone());
@@ -101,10 +101,10 @@ fn whoever_asks_in_a_stale_term_is_told_the_new_one() {
             (pre_vote_request(2, position(2, 8)), pre_vote_response(3, false)),
         ];
         for (request, answer) in cases {
-            let mut solo = Solo::in_role(role, 3, 3, &[1]);
+            let mut solo = SingleRaft::in_role(role, 3, 3, &[1]);
             assert_eq!(solo.ask(2, request), [(2, answer)], "{role:?}");
         }
-        let mut solo = Solo::in_role(role, 3, 3, &[1]);
+        let mut solo = SingleRaft::in_role(role, 3, 3, &[1]);
         for answer in [matched(2, 1), vote_response(2, true), pre_vote_response(2, false)] {
             assert_eq!(solo.ask(2, answer), [], "{role:?}");
         }
@@ -121,7 +121,7 @@ fn a_new_term_is_durable_before_anything_is_said_in_it() {
         vote_request(9, position(8, 8)),
         vote_request(9, position(0, 0)),
     ] {
-        let mut solo = Solo::with_log(3, 2, &[1]);
+        let mut solo = SingleRaft::with_log(3, 2, &[1]);
         solo.is_disk_slow = true;
         assert_eq!(solo.ask(2, request.clone()), [], "{request:?}");
         assert_eq!((solo.raft.term(), solo.durable().term), (Term(9), Term(2)));
@@ -136,7 +136,7 @@ fn a_new_term_is_durable_before_anything_is_said_in_it() {
 fn a_term_beyond_all_reach_is_not_believed() {
     for role in ROLES {
         for message in binding(u64::MAX) {
-            let mut solo = Solo::in_role(role, 3, 2, &[1]);
+            let mut solo = SingleRaft::in_role(role, 3, 2, &[1]);
             let before = solo.standing();
             solo.hear(2, message);
             assert_eq!(solo.standing(), before, "{role:?}");

@@ -1,24 +1,23 @@
 //! Leadership transfer (thesis §3.10).
 
 use engine::api::{Rejection, Request, Response, TransferError};
-use engine::block::BlockBuilder;
-use engine::hlc::Hlc;
-use engine::ids::{LogIndex, MessageId, NodeId, Sequence};
+use engine::host::STANDING;
+use engine::ids::{LogIndex, NodeId};
 use engine::limits::Limits;
-use engine::queue::{Command, Message, ReceiveMode};
+use engine::queue::{Command, ReceiveMode};
 use engine::raft::{
     Body, Change, ChangeRequest, Leave, Membership, RoleName, Settings, Standing, Step,
 };
-use tests::front::Front;
+use tests::commands::{proposal, send};
 use tests::group::{Group, settings};
 use tests::messages::{
-    STANDING, append, matched, matched_by, position, timeout_now, transfer_vote_request,
-    vote_response,
+    append, matched, matched_by, position, timeout_now, transfer_vote_request, vote_response,
 };
-use tests::solo::Solo;
+use tests::single_raft::SingleRaft;
+use tests::single_replica::SingleReplica;
 
 /// The recipients of `TimeoutNow` since the last call.
-fn timeout_now_targets(solo: &mut Solo) -> Vec<u64> {
+fn timeout_now_targets(solo: &mut SingleRaft) -> Vec<u64> {
     let sent = solo.take_sent().into_iter();
     let orders = sent.filter(|(_, message)| matches!(message.body, Body::TimeoutNow));
     orders.map(|(to, _)| to).collect()
@@ -27,7 +26,7 @@ fn timeout_now_targets(solo: &mut Solo) -> Vec<u64> {
 /// Case: to an up-to-date node: it is told to campaign at once.
 #[test]
 fn a_follower_that_has_everything_is_told_at_once() {
-    let mut solo = Solo::replicating(3, 1, &[]);
+    let mut solo = SingleRaft::replicating(3, 1, &[]);
     assert_eq!(solo.transfer(Some(2)), Ok(Some(2)));
     assert_eq!(
         (timeout_now_targets(&mut solo), solo.raft.transferring_to()),
@@ -39,7 +38,7 @@ fn a_follower_that_has_everything_is_told_at_once() {
 /// Case: to a slow node, which first gets all entries. `TimeoutNow` is repeated, since it may be dropped.
 #[test]
 fn a_follower_that_lags_is_told_when_it_has_everything() {
-    let mut solo = Solo::replicating(3, 1, &[]);
+    let mut solo = SingleRaft::replicating(3, 1, &[]);
     solo.propose();
     solo.sent.clear();
     assert_eq!(solo.transfer(Some(2)), Ok(Some(2)));
@@ -57,19 +56,17 @@ fn a_follower_that_lags_is_told_when_it_has_everything() {
 /// no pre-vote, and the others vote though they hear their leader.
 #[test]
 fn the_target_campaigns_at_once_and_the_others_do_not_stay_true() {
-    let mut solo = Solo::with_log(3, 1, &[1]);
-    solo.hear(2, append(1, position(1, 1), 1, Vec::new()));
+    let mut solo = SingleRaft::following();
     let sent = solo.ask(2, timeout_now(1));
     let asks = transfer_vote_request(2, position(1, 1));
     assert_eq!(sent, [(2, asks.clone()), (3, asks)]);
     assert_eq!(solo.standing(), (RoleName::Candidate, 2, Some(1)));
     // The voter's side:
-    let mut solo = Solo::with_log(3, 1, &[1]);
-    solo.hear(2, append(1, position(1, 1), 1, Vec::new()));
+    let mut solo = SingleRaft::following();
     let answer = solo.ask(3, transfer_vote_request(2, position(1, 1)));
     assert_eq!(answer, [(3, vote_response(2, true))]);
     // A leader handles the request too, and still refuses a less up-to-date log.
-    let mut solo = Solo::replicating(3, 1, &[]);
+    let mut solo = SingleRaft::replicating(3, 1, &[]);
     let answer = solo.ask(3, transfer_vote_request(2, position(0, 0)));
     assert_eq!(answer, [(3, vote_response(2, false))]);
     assert_eq!(solo.standing(), (RoleName::Follower, 2, None));
@@ -79,12 +76,11 @@ fn the_target_campaigns_at_once_and_the_others_do_not_stay_true() {
 #[test]
 fn only_the_leader_gives_the_order() {
     for (from, term) in [(3, 1), (2, 0), (3, 2)] {
-        let mut solo = Solo::with_log(3, 1, &[1]);
-        solo.hear(2, append(1, position(1, 1), 1, Vec::new()));
+        let mut solo = SingleRaft::following();
         solo.hear(from, timeout_now(term));
         assert_eq!(solo.raft.role(), RoleName::Follower, "{from} in {term}");
     }
-    let mut solo = Solo::replicating(3, 1, &[]);
+    let mut solo = SingleRaft::replicating(3, 1, &[]);
     assert_eq!(solo.ask(2, timeout_now(1)), []);
     assert!(solo.raft.is_leader());
 }
@@ -93,7 +89,7 @@ fn only_the_leader_gives_the_order() {
 #[test]
 fn only_another_voter_can_be_handed_over_to() {
     let founding = Membership::new([1, 2, 3].map(NodeId).to_vec()).with_learners(vec![NodeId(4)]);
-    let mut solo = Solo::leader(Settings { founding, ..settings(1, 3, 1) }, 3);
+    let mut solo = SingleRaft::leader(Settings { founding, ..settings(1, 3, 1) }, 3);
     for follower in 2..=4 {
         solo.hear(follower, matched(1, 1));
     }
@@ -108,7 +104,7 @@ fn only_another_voter_can_be_handed_over_to() {
 /// Case: timeout. If the transfer takes longer than an election timeout, the leader stays and reports the failure.
 #[test]
 fn a_transfer_that_does_not_come_about_ends_after_an_election_timeout() {
-    let mut solo = Solo::replicating(3, 1, &[]);
+    let mut solo = SingleRaft::replicating(3, 1, &[]);
     solo.propose();
     assert_eq!(solo.transfer(Some(2)), Ok(Some(2)));
     for waited_ms in (10..=90).step_by(10) {
@@ -131,7 +127,7 @@ fn a_transfer_that_does_not_come_about_ends_after_an_election_timeout() {
 /// Cases: a second transfer to the same node continues the first; one to another node replaces it.
 #[test]
 fn a_second_transfer_goes_on_or_takes_the_place_of_the_first() {
-    let mut solo = Solo::replicating(3, 1, &[]);
+    let mut solo = SingleRaft::replicating(3, 1, &[]);
     solo.propose();
     assert_eq!(solo.transfer(Some(2)), Ok(Some(2)));
     solo.wait(60);
@@ -140,7 +136,7 @@ fn a_second_transfer_goes_on_or_takes_the_place_of_the_first() {
     assert_eq!(solo.transfers_ended, []);
     solo.wait(40);
     assert_eq!(solo.transfers_ended.len(), 1, "the timeout was not reset");
-    let mut solo = Solo::replicating(3, 1, &[]);
+    let mut solo = SingleRaft::replicating(3, 1, &[]);
     solo.propose();
     assert_eq!(solo.transfer(Some(2)), Ok(Some(2)));
     assert_eq!(solo.transfer(Some(3)), Ok(Some(3)));
@@ -155,7 +151,7 @@ fn a_second_transfer_goes_on_or_takes_the_place_of_the_first() {
 #[test]
 fn a_transfer_ends_when_its_target_votes_no_more() {
     for step in [Step::Remove(NodeId(3)), Step::Demote(NodeId(3))] {
-        let mut solo = Solo::replicating(3, 1, &[]);
+        let mut solo = SingleRaft::replicating(3, 1, &[]);
         let change = Change { steps: vec![step], leave: Leave::Explicit };
         solo.change(&ChangeRequest::Change(change)).expect("legal");
         for follower in [2, 3] {
@@ -172,7 +168,7 @@ fn a_transfer_ends_when_its_target_votes_no_more() {
 /// Case: a higher term arriving. Leadership is gone, and the transfer with it.
 #[test]
 fn a_transfer_ends_with_the_term() {
-    let mut solo = Solo::replicating(3, 1, &[]);
+    let mut solo = SingleRaft::replicating(3, 1, &[]);
     solo.propose();
     assert_eq!(solo.transfer(Some(2)), Ok(Some(2)));
     solo.hear(3, vote_response(7, false));
@@ -193,7 +189,7 @@ fn the_best_of_those_that_can_lead_is_chosen() {
         ([(2, standing(5, false)), (2, standing(5, false))], None),
     ];
     for (answers, expected) in cases {
-        let mut solo = Solo::leader(Settings { priority: 9, ..settings(1, 3, 1) }, 3);
+        let mut solo = SingleRaft::leader(Settings { priority: 9, ..settings(1, 3, 1) }, 3);
         solo.propose();
         for (follower, (index, standing)) in (2..).zip(answers) {
             solo.hear(follower, matched_by(1, index, standing));
@@ -202,7 +198,7 @@ fn the_best_of_those_that_can_lead_is_chosen() {
         assert_eq!(solo.transfer(None), outcome, "{answers:?}");
     }
     // A follower that has not responded counts as unreachable.
-    let mut solo = Solo::leader(settings(1, 3, 1), 3);
+    let mut solo = SingleRaft::leader(settings(1, 3, 1), 3);
     assert_eq!(solo.transfer(None), Err(TransferError::NoCandidate));
 }
 
@@ -211,7 +207,7 @@ fn the_best_of_those_that_can_lead_is_chosen() {
 #[test]
 fn leadership_goes_to_the_highest_priority_by_itself() {
     let preferred = Standing { priority: 7, ..STANDING };
-    let mut solo = Solo::replicating(3, 1, &[]);
+    let mut solo = SingleRaft::replicating(3, 1, &[]);
     for _ in 0..3 {
         solo.wait(10);
         solo.hear(2, matched_by(1, 1, preferred));
@@ -234,8 +230,7 @@ fn leadership_goes_to_the_highest_priority_by_itself() {
 /// Cases: there and back again, in a group.
 #[test]
 fn leadership_can_be_handed_there_and_back_again() {
-    let mut group = Group::new(3).with_manual_timers();
-    group.elect(1);
+    let mut group = Group::new(3).with_manual_timers().led_by(1);
     group.propose(1);
     group.settle();
     group.time_out(1);
@@ -254,8 +249,7 @@ fn leadership_can_be_handed_there_and_back_again() {
 /// Case: after a snapshot. A target that needs a snapshot gets it first, within the transfer's timeout.
 #[test]
 fn a_target_that_needs_a_snapshot_gets_it_first() {
-    let mut group = Group::new(3).with_manual_timers();
-    group.elect(1);
+    let mut group = Group::new(3).with_manual_timers().led_by(1);
     for _ in 0..3 {
         for _ in 0..8 {
             group.propose(1);
@@ -284,67 +278,53 @@ fn a_target_that_needs_a_snapshot_gets_it_first() {
 /// Case: proposals during a transfer. They are rejected with the target's id, and accepted again if the transfer fails.
 #[test]
 fn proposals_during_a_transfer_are_refused_with_its_target() {
-    let mut front = Front::leading(3, Limits::default());
-    assert_eq!(front.propose(1), None);
-    assert_eq!(front.ask(2, Request::Transfer { to: Some(NodeId(2)) }), None);
+    let mut node = SingleReplica::leading(3, Limits::default());
+    assert_eq!(node.propose(1), None);
+    assert_eq!(node.ask(2, Request::Transfer { to: Some(NodeId(2)) }), None);
     let refused = Response::Rejected(Rejection::Transferring { to: NodeId(2) });
-    assert_eq!(front.propose(3), Some(refused));
-    front.acknowledge_all();
-    assert!(matches!(front.answer(1), Some(Response::SessionOpened(_))), "what was taken counts");
+    assert_eq!(node.propose(3), Some(refused));
+    node.acknowledge_all();
+    assert!(matches!(node.answer(1), Some(Response::SessionOpened(_))), "what was taken counts");
     for _ in 0..11 {
-        front.wait(10);
-        front.acknowledge_all();
+        node.wait(10);
+        node.acknowledge_all();
     }
     let timed_out = TransferError::TimedOut { to: NodeId(2) };
-    assert_eq!(front.answer(2), Some(Response::Rejected(Rejection::Transfer(timed_out))));
-    assert_eq!(front.propose(4), None);
+    assert_eq!(node.answer(2), Some(Response::Rejected(Rejection::Transfer(timed_out))));
+    assert_eq!(node.propose(4), None);
     // A successful transfer is reported to its requester.
-    assert_eq!(front.ask(5, Request::Transfer { to: Some(NodeId(3)) }), None);
-    front.hear(3, append(2, position(0, 0), 0, Vec::new()));
-    assert_eq!(front.answer(5), Some(Response::Transferred { leader: NodeId(3) }));
+    assert_eq!(node.ask(5, Request::Transfer { to: Some(NodeId(3)) }), None);
+    node.hear(3, append(2, position(0, 0), 0, Vec::new()));
+    assert_eq!(node.answer(5), Some(Response::Transferred { leader: NodeId(3) }));
 }
 
 /// The next leader ends a lease that expires during a transfer. Each tick from the old leader would have to reach the
 /// target first, so ticks could delay the transfer forever.
 #[test]
 fn a_lease_that_ends_during_a_transfer_waits_for_the_next_leader() {
-    let mut front = Front::leading(3, Limits::default());
-    front.propose(1);
-    front.acknowledge_all();
-    let Some(Response::SessionOpened(session)) = front.answer(1) else { panic!("no session") };
-    let message = Message {
-        id: MessageId([1; 16]),
-        from: String::new(),
-        to: "queue".to_owned(),
-        sent_at: Hlc::ZERO,
-        headers: Vec::new(),
-        body: Vec::new(),
-    };
+    let mut node = SingleReplica::leading(3, Limits::default());
+    let session = node.open_session();
     let (queue, mode) = ("queue".to_owned(), ReceiveMode::Lease { millis: 30 });
-    let mut block = BlockBuilder::commands(session, Sequence(1), Sequence(1));
-    let commands =
-        [Command::Send { messages: vec![message] }, Command::Receive { queue, max: 1, mode }];
-    commands.iter().for_each(|command| block.push_with(|out| command.encode_into(out)));
-    front.ask(2, Request::Propose(block.finish().into()));
-    front.acknowledge_all();
-    let last_index = front.engine.raft().last_index();
-    front.ask(3, Request::Transfer { to: Some(NodeId(2)) });
+    let commands = [send("queue", 1, 0), Command::Receive { queue, max: 1, mode }];
+    node.ask(2, proposal(session, 1, 1, &commands));
+    node.acknowledge_all();
+    let last_index = node.raft().last_index();
+    node.ask(3, Request::Transfer { to: Some(NodeId(2)) });
     for _ in 0..9 {
-        front.wait(10);
-        front.acknowledge_all();
-        assert_eq!(front.engine.raft().last_index(), last_index);
+        node.wait(10);
+        node.acknowledge_all();
+        assert_eq!(node.raft().last_index(), last_index);
     }
     // The target did not campaign, so this leader stays and ends the lease.
-    front.wait(10);
-    front.wait(10);
-    assert_eq!(front.engine.raft().last_index(), last_index.next());
+    node.wait(10);
+    node.wait(10);
+    assert_eq!(node.raft().last_index(), last_index.next());
 }
 
 /// If the target does not respond, the transfer times out, the old leader stays, and nothing is lost.
 #[test]
 fn a_group_survives_a_target_that_dies() {
-    let mut group = Group::new(3).with_manual_timers();
-    group.elect(1);
+    let mut group = Group::new(3).with_manual_timers().led_by(1);
     group.propose(1);
     group.settle();
     assert_eq!(group.transfer(1, Some(2)), Ok(Some(2)));

@@ -8,15 +8,15 @@
 
 mod cluster;
 
-use cluster::{Cluster, MEMBERS, Node, Promises, WATCHED, open};
+use cluster::{Cluster, MEMBERS, Node, Nodes, Promises, WATCHED, open};
 use engine::api::{Request, Response};
 use engine::ids::{LogIndex, NodeId};
 use engine::queue::{Query, Reply};
+use engine::replica::Event;
 use engine::state_machine::StateMachine;
-use engine::time::Now;
 use sim::disk::{Fate, SimDisk};
 use sim::workload::is_intact;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// Queues of the workload.
 const QUEUES: [&str; 2] = ["old", "new"];
@@ -59,7 +59,8 @@ impl Effort {
 fn a_power_failure_after_any_operation_in_any_legal_way_loses_and_invents_nothing() {
     let effort = Effort::asked_for();
     let mut count = Count::default();
-    let mut watch = |nodes: &BTreeMap<NodeId, Node>, disk: &SimDisk, promises: &Promises, now| {
+    let mut watch = |nodes: &Nodes, promises: &Promises| {
+        let disk = &nodes.hosts[&WATCHED].disk;
         count.operations += 1;
         let legal = disk.crash_state_count();
         count.legal += legal;
@@ -68,18 +69,19 @@ fn a_power_failure_after_any_operation_in_any_legal_way_loses_and_invents_nothin
         for number in (count.operations % stride..legal).step_by(stride) {
             let left = disk.crash_state(number);
             count.opened += 1;
-            check_alone(&nodes[&WATCHED], left.clone(), promises, now, &mut count);
+            check_alone(&nodes.hosts[&WATCHED], left.clone(), promises, &mut count);
             if count.opened % effort.resume_every == 0 {
                 count.resumed += 1;
-                check_cluster_resumes(nodes, left, promises, now);
+                check_cluster_resumes(nodes, &left, promises);
             }
         }
     };
-    let [truncations, installs, relocations, repairs] =
-        run_workload(Cluster::new(Box::new(&mut watch)));
-    assert!(truncations > 0 && installs > 0, "{truncations} truncations, {installs} installs");
-    assert!(relocations > 0, "no body has moved");
-    assert!(repairs > 0, "nothing was repaired");
+    let mut cluster = Cluster::new(&mut watch);
+    run_workload(&mut cluster);
+    let events = &cluster.nodes.hosts[&WATCHED].events;
+    assert!(events.iter().any(|event| matches!(event, Event::Truncated { .. })), "no truncation");
+    assert!(events.iter().any(|event| matches!(event, Event::Installed { .. })), "no install");
+    assert!(cluster.relocations > 0, "no body has moved");
     println!("{count:?}");
     // Slightly below the actual counts, so that the test fails if the workload gets weaker.
     assert!(count.operations >= 500 && count.legal >= 10_000, "{count:?}");
@@ -87,20 +89,18 @@ fn a_power_failure_after_any_operation_in_any_legal_way_loses_and_invents_nothin
     assert_eq!(count.resumed, count.opened / effort.resume_every, "{count:?}");
 }
 
-/// Runs the workload. Returns the numbers of truncations, installed snapshots, relocations and repaired records.
-fn run_workload(mut cluster: Cluster<'_>) -> [usize; 4] {
-    lead(&mut cluster);
+fn run_workload(cluster: &mut Cluster<'_>) {
+    lead(cluster);
     for round in 0..4 {
         cluster.send(QUEUES[1], &[100 + 30 * round, 0, 300]);
     }
-    be_deposed(&mut cluster);
+    be_deposed(cluster);
     // The watched member falls so far behind that it needs a snapshot, but no archived entries.
-    cluster.cut_off(WATCHED, true);
+    cluster.nodes.cut_off.insert(WATCHED);
     for round in 0..8 {
         cluster.send(QUEUES[1], &[350, 200, 10 * round]);
         cluster.delete(QUEUES[1], |_| true);
     }
-    cluster.cut_off(WATCHED, false);
     cluster.settle();
     // Snapshots, segment rolls and purges; most messages are deleted and some stay.
     for round in 0..6 {
@@ -111,15 +111,14 @@ fn run_workload(mut cluster: Cluster<'_>) -> [usize; 4] {
         cluster.delete(QUEUES[1], |at| at % 4 != 1);
     }
     // It falls behind again, and now needs old messages, too.
-    cluster.cut_off(WATCHED, true);
+    cluster.nodes.cut_off.insert(WATCHED);
     for round in 0..12 {
         cluster.send(QUEUES[1], &[350, 200, 10 * round]);
         cluster.delete(QUEUES[1], |at| at % 3 != 1);
     }
-    cluster.cut_off(WATCHED, false);
     cluster.settle();
     cluster.idle(3_000);
-    let repairs = repair(&mut cluster);
+    repair(cluster);
     // It makes snapshots of its own while most remaining messages are deleted.
     for _ in 0..16 {
         cluster.send(QUEUES[1], &[300, 100]);
@@ -131,45 +130,42 @@ fn run_workload(mut cluster: Cluster<'_>) -> [usize; 4] {
     }
     cluster.settle();
     cluster.idle(3_000);
-    [cluster.truncations, cluster.installs, cluster.relocations, repairs]
 }
 
 /// Flips a bit in a live message on the watched member. Reads still return the message, fetched from a peer, and the
-/// disk is repaired. Returns the number of repaired records.
-fn repair(cluster: &mut Cluster<'_>) -> usize {
-    let repaired = |cluster: &Cluster<'_>| cluster.nodes[&WATCHED].replica.wear().repaired;
+/// disk is repaired.
+fn repair(cluster: &mut Cluster<'_>) {
+    let repaired = |cluster: &Cluster<'_>| cluster.nodes.hosts[&WATCHED].replica.wear().repaired;
     let before = repaired(cluster);
     cluster.damage(WATCHED, QUEUES[0]);
     check_messages(cluster, WATCHED);
     cluster.idle(1_000);
-    (repaired(cluster) - before) as usize
+    assert!(repaired(cluster) > before, "nothing was repaired");
 }
 
 /// Isolates the watched member with unreplicated entries, which the next leader replaces.
 fn be_deposed(cluster: &mut Cluster<'_>) {
-    cluster.cut_off(WATCHED, true);
+    cluster.nodes.cut_off.insert(WATCHED);
     cluster.send_in_vain(WATCHED, QUEUES[1], &[200, 200]);
     cluster.send_in_vain(WATCHED, QUEUES[1], &[10]);
-    cluster.run_until("another leader", |cluster| cluster.leader().is_some());
+    cluster.elect();
     cluster.send(QUEUES[1], &[400]);
-    cluster.cut_off(WATCHED, false);
     cluster.settle();
 }
 
 /// Makes the watched member leader and opens a session.
 fn lead(cluster: &mut Cluster<'_>) {
-    cluster.run_until("a leader", |cluster| cluster.leader().is_some());
-    let leader = cluster.leader().expect("there is one");
+    let leader = cluster.elect();
     if leader != WATCHED {
-        cluster.ask(leader, Request::Transfer { to: Some(WATCHED) });
-        cluster.run_until("the transfer", |cluster| cluster.leader() == Some(WATCHED));
+        cluster.nodes.submit(leader, Request::Transfer { to: Some(WATCHED) });
+        cluster.run_until("the transfer", |nodes| nodes.leader() == Some(WATCHED));
     }
     cluster.open_session();
 }
 
 /// Opens the watched member's crash state and checks that it keeps its promises.
-fn check_alone(before: &Node, mut left: SimDisk, promises: &Promises, now: Now, count: &mut Count) {
-    let after = open(&mut left, WATCHED, now);
+fn check_alone(before: &Node, left: SimDisk, promises: &Promises, count: &mut Count) {
+    let after = open(left, WATCHED, before.now).replica;
     after.check_invariants();
     count.torn += usize::from(after.wear().torn_bytes > 0);
     let (old, new) = (before.replica.raft(), after.raft());
@@ -207,23 +203,13 @@ fn check_alone(before: &Node, mut left: SimDisk, promises: &Promises, now: Now, 
 }
 
 /// Restarts all members after a power failure; checks that promises hold and the cluster makes progress.
-fn check_cluster_resumes(
-    nodes: &BTreeMap<NodeId, Node>,
-    left: SimDisk,
-    promises: &Promises,
-    now: Now,
-) {
-    let disks = nodes.iter().map(|(id, node)| {
-        let disk = if *id == WATCHED {
-            left.clone()
-        } else {
-            let mut disk = node.disk.clone();
-            disk.crash_with(|_, _| Fate::Lost);
-            disk
-        };
-        (*id, disk)
+fn check_cluster_resumes(nodes: &Nodes, left: &SimDisk, promises: &Promises) {
+    let disks = MEMBERS.map(|id| {
+        let mut disk = if id == WATCHED { left } else { &nodes.hosts[&id].disk }.clone();
+        disk.crash_with(|_, _| Fate::Lost);
+        disk
     });
-    let mut cluster = Cluster::on(disks, promises.clone(), now.monotonic);
+    let mut cluster = Cluster::on(disks, promises.clone(), nodes.hosts[&WATCHED].now);
     if cluster.promises.committed.is_empty() {
         return;
     }
@@ -232,7 +218,7 @@ fn check_cluster_resumes(
     cluster.settle();
     cluster.idle(1_000);
     for (index, term) in &promises.committed {
-        for (id, node) in &cluster.nodes {
+        for (id, node) in &cluster.nodes.hosts {
             if *index > node.replica.raft().base().index {
                 assert_eq!(node.replica.term_at(*index), Some(*term), "entry {index} on {id}");
             }
@@ -241,7 +227,7 @@ fn check_cluster_resumes(
     let mut digests = BTreeSet::new();
     for id in MEMBERS {
         check_messages(&mut cluster, id);
-        let node = &cluster.nodes[&id];
+        let node = &cluster.nodes.hosts[&id];
         node.replica.machine().check_invariants();
         digests.insert(node.replica.machine().digest());
     }

@@ -2,19 +2,17 @@
 
 use engine::api::Token;
 use engine::ids::{LogIndex, NodeId, Term};
-use engine::raft::{
-    AppendOutcome, Body, Change, ChangeRequest, Leave, LogPosition, Message, RoleName,
-};
+use engine::raft::{AppendOutcome, Body, Change, ChangeRequest, Leave, LogPosition, RoleName};
+use engine::time::Micros;
 use proptest::prelude::*;
-use tests::group::{self, Group};
-use tests::image::record;
+use tests::group::Group;
+use tests::messages::{
+    append, matched, pre_vote_request, pre_vote_response, rejected, vote_request, vote_response,
+};
+use tests::raft_disk::record;
 
-/// A group in which member 1 leads in its first term and nothing is in flight.
-fn led_by_one(members: u64) -> Group {
-    let mut group = Group::new(members);
-    group.elect(1);
-    group
-}
+/// The position before the first entry.
+const START: LogPosition = LogPosition { term: Term(0), index: LogIndex(0) };
 
 #[test]
 fn a_single_member_elects_itself_and_commits_once_durable() {
@@ -32,48 +30,31 @@ fn a_single_member_elects_itself_and_commits_once_durable() {
 fn a_vote_is_not_sent_before_it_is_durable() {
     let mut group = Group::new(3);
     group.time_out(1);
-    group.now = group.now + engine::time::Micros::from_millis(150);
-    let request = Message {
-        term: Term(1),
-        body: Body::VoteRequest { last: LogPosition::default(), is_transfer: false },
-    };
+    group.now = group.now + Micros::from_millis(150);
     group.network.clear();
-    group.network.push(group::Packet { from: NodeId(1), to: NodeId(2), message: request });
-    group.deliver(0);
+    group.say(1, 2, vote_request(1, START));
     assert!(group.network.is_empty(), "the vote must wait for the disk");
     group.flush(2, 1);
-    let granted = Body::VoteResponse { granted: true };
-    assert_eq!(group.network[0].message, Message { term: Term(1), body: granted });
+    assert_eq!(group.network[0].message, vote_response(1, true));
 }
 
 #[test]
 fn a_vote_survives_a_crash_and_the_second_candidate_is_refused() {
     let mut group = Group::new(3);
-    let request = |from| group::Packet {
-        from: NodeId(from),
-        to: NodeId(3),
-        message: Message {
-            term: Term(1),
-            body: Body::VoteRequest { last: LogPosition::default(), is_transfer: false },
-        },
-    };
-    group.network.push(request(1));
-    group.deliver(0);
+    group.say(1, 3, vote_request(1, START));
     group.flush(3, 1);
     group.network.clear();
     group.crash(3, 0);
-    group.network.push(request(2));
-    group.deliver(0);
-    let refused = Body::VoteResponse { granted: false };
-    assert_eq!(group.network[0].message, Message { term: Term(1), body: refused });
+    group.say(2, 3, vote_request(1, START));
+    assert_eq!(group.network[0].message, vote_response(1, false));
 }
 
 #[test]
 fn stepping_down_in_the_same_term_keeps_the_vote() {
-    let mut group = led_by_one(3);
+    let mut group = Group::new(3).led_by(1);
     let term = group.member(1).raft.term();
     // The leader hears nobody for longer than an election timeout.
-    group.now = group.now + engine::time::Micros::from_millis(200);
+    group.now = group.now + Micros::from_millis(200);
     group.turn(1);
     let raft = &group.member(1).raft;
     assert_eq!((raft.role(), raft.term()), (RoleName::Follower, term));
@@ -82,7 +63,7 @@ fn stepping_down_in_the_same_term_keeps_the_vote() {
 
 #[test]
 fn an_acknowledgement_waits_for_the_followers_disk() {
-    let mut group = led_by_one(3);
+    let mut group = Group::new(3).led_by(1);
     group.propose(1);
     group.drop_packets_of(3);
     group.deliver(0);
@@ -106,7 +87,7 @@ fn an_acknowledgement_waits_for_the_followers_disk() {
 
 #[test]
 fn a_leader_commits_by_its_followers_while_its_own_disk_is_slow() {
-    let mut group = led_by_one(3);
+    let mut group = Group::new(3).led_by(1);
     group.propose(1);
     while !group.network.is_empty() {
         group.deliver(0);
@@ -120,26 +101,9 @@ fn a_leader_commits_by_its_followers_while_its_own_disk_is_slow() {
 #[test]
 fn a_late_completion_never_vouches_for_entries_that_replaced_the_flushed_ones() {
     let mut group = Group::new(3);
-    let append = |from, term, records| group::Packet {
-        from: NodeId(from),
-        to: NodeId(3),
-        message: Message {
-            term: Term(term),
-            body: Body::Append {
-                previous: LogPosition::default(),
-                commit: LogIndex(0),
-                round: 0,
-                records,
-            },
-        },
-    };
     // Three entries of term 1 are on their way to the disk when a leader of term 2 replaces them.
-    let old = vec![record(1, 1), record(2, 1), record(3, 1)];
-    group.network.push(append(1, 1, old));
-    group.deliver(0);
-    let new = vec![record(1, 2), record(2, 2)];
-    group.network.push(append(2, 2, new));
-    group.deliver(0);
+    group.say(1, 3, append(1, START, 0, vec![record(1, 1), record(2, 1), record(3, 1)]));
+    group.say(2, 3, append(2, START, 0, vec![record(1, 2), record(2, 2)]));
     group.flush(3, 1);
     assert_eq!(
         group.member(3).raft.durable_index(),
@@ -153,23 +117,23 @@ fn a_late_completion_never_vouches_for_entries_that_replaced_the_flushed_ones() 
 #[test]
 fn an_entry_of_an_older_term_is_not_committed_by_counting() {
     // Figure 8, (a) to (c): an entry of term 2 reaches a majority in term 4.
-    let mut group = led_by_one(5);
+    let mut group = Group::new(5).led_by(1);
     group.propose(1);
     let to_two = group.network.iter().position(|packet| packet.to.0 == 2).expect("sent to all");
     group.deliver(to_two);
     group.flush(1, 9);
     group.flush(2, 9);
     group.network.clear();
-    group.now = group.now + engine::time::Micros::from_millis(300);
+    group.now = group.now + Micros::from_millis(300);
     group.crash(1, 9);
     group.elect_among(2, &[1, 2, 3]);
     let raft = &group.member(2).raft;
     let old = raft.term_at(LogIndex(2)).expect("it has the old entry");
-    assert!(old < raft.term());
+    let term = raft.term();
+    assert!(old < term);
     // It replicates the old entry to a quorum, and not yet its own: nothing is committed by that.
     for follower in [1, 3, 4] {
-        let outcome = AppendOutcome::Matched { match_index: LogIndex(2) };
-        group.answer_append(follower, 2, outcome);
+        group.say(follower, 2, matched(term.0, 2));
     }
     let matched = group.member(2).raft.followers();
     assert_eq!(matched.iter().filter(|f| f.match_index == LogIndex(2)).count(), 3);
@@ -181,27 +145,17 @@ fn an_entry_of_an_older_term_is_not_committed_by_counting() {
 #[test]
 fn a_follower_commits_only_what_the_append_validated() {
     let mut group = Group::new(3);
-    let append = |from, term, previous: LogPosition, commit, records| group::Packet {
-        from: NodeId(from),
-        to: NodeId(2),
-        message: Message {
-            term: Term(term),
-            body: Body::Append { previous, commit: LogIndex(commit), round: 0, records },
-        },
-    };
     let entries = vec![record(1, 1), record(2, 1)];
-    group.network.push(append(1, 1, LogPosition::default(), 0, entries));
-    group.deliver(0);
+    group.say(1, 2, append(1, START, 0, entries));
     // The leader of term 2 has committed two entries, but only the first is known to match.
     let first = LogPosition { term: Term(1), index: LogIndex(1) };
-    group.network.push(append(3, 2, first, 2, Vec::new()));
-    group.deliver(0);
+    group.say(3, 2, append(2, first, 2, Vec::new()));
     assert_eq!(group.member(2).raft.commit_index(), LogIndex(1));
 }
 
 #[test]
 fn a_read_waits_for_a_round_that_began_after_it() {
-    let mut group = led_by_one(3);
+    let mut group = Group::new(3).led_by(1);
     group.member(1).raft.read(Token(1));
     group.turn(1);
     // Answers to the first round may not confirm a read that comes in now.
@@ -248,35 +202,19 @@ fn a_new_leader_takes_no_read_before_its_first_commit() {
 fn a_rejection_at_the_end_of_all_numbers_is_ignored() {
     let mut group = Group::new(3);
     group.elect_among(1, &[1, 2, 3]);
-    let hint = LogPosition::default();
-    let outcome = AppendOutcome::Rejected { previous_index: LogIndex(u64::MAX), hint };
-    group.answer_append(2, 1, outcome);
+    group.say(2, 1, rejected(1, u64::MAX, START));
     group.settle();
     assert_eq!(group.member(1).raft.commit_index(), LogIndex(1));
 }
 
 #[test]
 fn what_waits_for_a_stalled_disk_does_not_pile_up() {
-    let mut group = led_by_one(3);
+    let mut group = Group::new(3).led_by(1);
     // Member 3 learns of a new term, and then its disk stalls.
-    let message = Message { term: Term(9), body: Body::VoteResponse { granted: false } };
-    group.network.push(group::Packet { from: NodeId(2), to: NodeId(3), message });
-    group.deliver(0);
-    let heartbeat = |term| Message {
-        term: Term(term),
-        body: Body::Append {
-            previous: LogPosition::default(),
-            commit: LogIndex(0),
-            round: 0,
-            records: Vec::new(),
-        },
-    };
+    group.say(2, 3, vote_response(9, false));
     for _ in 0..1_000 {
-        for term in [1, 9] {
-            let (from, message) = (NodeId(if term == 9 { 2 } else { 1 }), heartbeat(term));
-            group.network.push(group::Packet { from, to: NodeId(3), message });
-            group.deliver(0);
-        }
+        group.say(1, 3, append(1, START, 0, Vec::new()));
+        group.say(2, 3, append(9, START, 0, Vec::new()));
         assert!(group.network.is_empty(), "the answer rests on the term");
     }
     group.flush(3, 9);
@@ -287,7 +225,7 @@ fn what_waits_for_a_stalled_disk_does_not_pile_up() {
 
 #[test]
 fn a_member_that_was_cut_off_does_not_raise_the_term_when_it_is_back() {
-    let mut group = led_by_one(3);
+    let mut group = Group::new(3).led_by(1);
     let term = group.member(1).raft.term();
     for _ in 0..50 {
         group.turn(3);
@@ -297,11 +235,8 @@ fn a_member_that_was_cut_off_does_not_raise_the_term_when_it_is_back() {
     assert_eq!(group.member(3).raft.role(), RoleName::PreCandidate);
     // Its log is up to date, but members that hear from the leader still refuse the pre-vote.
     let last = LogPosition { term, index: group.member(3).raft.last_index() };
-    let message = Message { term: term.next(), body: Body::PreVoteRequest { last } };
-    group.network.push(group::Packet { from: NodeId(3), to: NodeId(2), message });
-    group.deliver(0);
-    let refused = Message { term, body: Body::PreVoteResponse { granted: false } };
-    assert_eq!(group.network[0].message, refused);
+    group.say(3, 2, pre_vote_request(term.next().0, last));
+    assert_eq!(group.network[0].message, pre_vote_response(term.0, false));
     group.time_out(1);
     group.settle();
     assert_eq!((group.leader(), group.member(1).raft.term()), (Some(1), term));
@@ -311,19 +246,17 @@ fn a_member_that_was_cut_off_does_not_raise_the_term_when_it_is_back() {
 #[test]
 fn a_long_log_in_a_low_term_is_elected_over_a_short_log_in_a_high_term() {
     for terms_ahead in [1, 8] {
-        let mut group = led_by_one(3);
+        let mut group = Group::new(3).led_by(1);
         group.propose(1);
         group.drop_packets_of(3);
         group.settle();
         // Member 3 missed an entry but learned of a higher term.
         let high = Term(group.member(1).raft.term().0 + terms_ahead);
-        let message = Message { term: high, body: Body::VoteResponse { granted: false } };
-        group.network.push(group::Packet { from: NodeId(2), to: NodeId(3), message });
-        group.deliver(0);
+        group.say(2, 3, vote_response(high.0, false));
         group.settle();
         group.crash(1, 9);
         for _ in 0..20 {
-            group.now = group.now + engine::time::Micros::from_millis(200);
+            group.now = group.now + Micros::from_millis(200);
             group.time_out(2);
             group.settle_among(&[2, 3]);
             if group.leader() == Some(2) {
@@ -337,7 +270,7 @@ fn a_long_log_in_a_low_term_is_elected_over_a_short_log_in_a_high_term() {
 
 #[test]
 fn a_fetched_entry_that_the_log_has_replaced_is_not_sent() {
-    let mut group = led_by_one(3);
+    let mut group = Group::new(3).led_by(1);
     group.propose(1);
     group.settle();
     group.crash(1, 9);

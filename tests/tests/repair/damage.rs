@@ -1,16 +1,18 @@
 //! A member that finds a damaged record fetches it from the other members.
 
-use engine::api::{Request, Response, Token, Wear};
+use engine::api::{Response, Token, Wear};
 use engine::engine::Status;
 use engine::hlc::Hlc;
 use engine::ids::{LogIndex, NodeId};
 use engine::limits::Limits;
 use engine::raft::{Body, Message};
-use engine::record::{ChecksumSeed, EntryKind, RecordBuilder};
+use engine::record::EntryKind;
 use engine::replica::Input;
 use engine::time::Micros;
 use std::collections::BTreeSet;
-use tests::cluster::{CLUSTER, Cluster, GROUP, Member, small_limits, take};
+use tests::cluster::{Cluster, small_limits};
+use tests::commands::take;
+use tests::raft_disk::sealed;
 
 #[test]
 fn a_rotten_record_is_healed_from_a_follower_and_the_receive_that_waited_is_answered() {
@@ -21,9 +23,9 @@ fn a_rotten_record_is_healed_from_a_follower_and_the_receive_that_waited_is_answ
         assert!(cluster.rot(leader, number) > 0);
         cluster.take_all(1..=40);
         assert_eq!(cluster.pulled, 1, "exactly what was damaged");
-        assert_eq!(cluster.member(leader).damaged.len(), 1, "it is reported once");
+        assert_eq!(cluster.reports(leader).damaged.len(), 1, "it is reported once");
         cluster.run_until("it is durable again", |cluster| cluster.is_complete(leader));
-        assert!(cluster.members().iter().all(|member| member.lost.is_empty()));
+        assert!((1..=3).all(|node| cluster.reports(node).lost.is_empty()));
     }
 }
 
@@ -39,7 +41,7 @@ fn an_earlier_record_in_the_place_of_one_is_damage_and_is_not_served() {
         assert!(cluster.lose_overwrite(leader, number) > 0);
         cluster.take_all(1..=40);
         assert_eq!(cluster.pulled, 1, "exactly what was lost");
-        assert_eq!(cluster.member(leader).damaged.len(), 1);
+        assert_eq!(cluster.reports(leader).damaged.len(), 1);
         cluster.run_until("it is durable again", |cluster| cluster.is_complete(leader));
     }
 }
@@ -61,11 +63,11 @@ fn a_repair_is_told_when_nothing_is_missing_any_more() {
         }
         cluster.take_all(1..=40);
         cluster.run_until("the repair is reported", |cluster| {
-            !cluster.members()[node as usize - 1].repaired.is_empty()
+            !cluster.reports(node).repaired.is_empty()
         });
         assert_eq!(cluster.status(node).missing, 0, "not before it is true");
         cluster.wait(Micros::from_secs(2));
-        let Member { repaired, replica, .. } = cluster.member(node);
+        let (repaired, replica) = (cluster.reports(node).repaired, &cluster.member(node).replica);
         let Wear { damaged_at_start, damaged_since, repaired: total, .. } = replica.wear();
         assert_eq!(repaired.as_slice(), [total], "once");
         assert!(total >= 1, "the damaged one, and after a start those behind it");
@@ -86,7 +88,7 @@ fn what_no_member_has_is_told_and_the_receive_is_refused_by_name() {
         status.is_some_and(|it| it.lost == 1 && it.missing == 0 && it.is_fit)
     });
     let leader = cluster.leader().expect("just seen");
-    assert_eq!(cluster.member(leader).lost, BTreeSet::from([entry]));
+    assert_eq!(cluster.reports(leader).lost, BTreeSet::from([entry]));
     cluster.take_all(8..=40);
 }
 
@@ -97,18 +99,18 @@ fn nothing_is_lost_while_a_member_that_may_have_it_is_away() {
     let leader = cluster.leader().expect("a leader exists");
     let away = leader % 3 + 1;
     assert!((1..=3).filter(|node| *node != away).all(|node| cluster.rot(node, 7) > 0));
-    cluster.cut_off.insert(away);
+    cluster.cut_off(away);
     cluster.take_all(1..=6);
-    let block = cluster.block(&take());
-    cluster.answers.clear();
+    let request = cluster.request(&take("q", 1));
+    cluster.nodes.responses.clear();
     let leader = cluster.leader().expect("a leader exists");
-    cluster.step(leader, Input::Client { token: Token(77), request: Request::Propose(block) });
+    cluster.step(leader, Input::Client { token: Token(77), request });
     cluster.wait(Micros::from_secs(4));
-    assert_eq!(cluster.answers, [], "it waits");
-    assert!(cluster.members().iter().all(|member| member.lost.is_empty()));
-    cluster.cut_off.clear();
-    cluster.run_until("an answer", |cluster| !cluster.answers.is_empty());
-    assert!(matches!(cluster.answers[0], (Token(77), Response::Applied { .. })));
+    assert_eq!(cluster.nodes.responses, [], "it waits");
+    assert!((1..=3).all(|node| cluster.reports(node).lost.is_empty()));
+    cluster.nodes.cut_off.clear();
+    cluster.run_until("an answer", |cluster| !cluster.nodes.responses.is_empty());
+    assert!(matches!(cluster.nodes.responses[0], (Token(77), Response::Applied { .. })));
 }
 
 #[test]
@@ -119,14 +121,14 @@ fn a_leader_that_cannot_get_what_it_lacks_hands_over_to_one_that_lacks_nothing()
     assert!(cluster.rot(leader, 7) > 0);
     cluster.take_all(1..=6);
     cluster.is_dropped = |body| matches!(body, Body::Records { .. });
-    let block = cluster.block(&take());
-    cluster.step(leader, Input::Client { token: Token(77), request: Request::Propose(block) });
+    let request = cluster.request(&take("q", 1));
+    cluster.step(leader, Input::Client { token: Token(77), request });
     cluster.run_until("it is unfit", |cluster| {
         let Status { is_fit, missing, .. } = cluster.status(leader);
         !is_fit && missing == 1
     });
     // The next leader answers, since this one never gets the body.
-    cluster.forget_command();
+    cluster.session.rewind();
     cluster.take_all(7..=12);
     assert_ne!(cluster.leader(), Some(leader));
     // The taken message is no longer needed, so the old leader is fit again.
@@ -145,19 +147,19 @@ fn a_follower_catches_up_past_an_entry_that_its_leader_has_to_get_first() {
         let leader = cluster.leader().expect("a leader exists");
         let follower = leader % 3 + 1;
         cluster.run_until("it has all", |cluster| cluster.is_complete(follower));
-        cluster.cut_off.insert(follower);
+        cluster.cut_off(follower);
         cluster.send(13..=18);
         let first = cluster.status(leader).first_index;
         let last = cluster.status(follower).last_index;
         assert!(first <= last.next(), "it needs no snapshot");
         assert!(cluster.rot(leader, 14) > 0);
-        let installs = cluster.member(follower).installs;
-        cluster.cut_off.clear();
+        let installs = cluster.reports(follower).installs;
+        cluster.nodes.cut_off.clear();
         // Otherwise the leader would transfer to a member with an intact log.
         cluster.is_dropped = |body| matches!(body, Body::TimeoutNow);
         cluster.run_until("it has caught up", |cluster| cluster.is_complete(follower));
-        assert_eq!(cluster.member(follower).installs, installs, "entry by entry");
-        assert_eq!(cluster.member(leader).damaged.len(), 1);
+        assert_eq!(cluster.reports(follower).installs, installs, "entry by entry");
+        assert_eq!(cluster.reports(leader).damaged.len(), 1);
         assert_eq!(cluster.pulled, 1);
         cluster.is_dropped = |_| false;
         cluster.hand_over(follower);
@@ -191,9 +193,9 @@ fn an_entry_that_is_damaged_before_it_is_applied_comes_from_the_others() {
         let (mut cluster, follower, number) = with_restarted_follower(seed);
         assert!(cluster.rot(follower, number) > 0);
         cluster.run_until("it has applied it", |cluster| cluster.is_complete(follower));
-        assert_eq!(cluster.member(follower).damaged.len(), 1);
+        assert_eq!(cluster.reports(follower).damaged.len(), 1);
         assert_eq!(cluster.pulled, 1);
-        assert_eq!(cluster.member(follower).installs, 0);
+        assert_eq!(cluster.reports(follower).installs, 0);
         let (first, last) = (1, number + 4);
         cluster.hand_over(follower);
         cluster.take_all(first..=last);
@@ -207,11 +209,9 @@ fn a_record_of_another_term_takes_no_damaged_ones_place() {
     assert!(cluster.rot(follower, number) > 0);
     cluster.is_dropped = |body| matches!(body, Body::Records { .. });
     cluster.run_until("it misses it", |cluster| cluster.status(follower).missing > 0);
-    let (index, _) = cluster.member(follower).damaged[0];
+    let (index, _) = cluster.reports(follower).damaged[0];
     let Status { term, applied_index: applied, .. } = cluster.status(follower);
-    let seed = ChecksumSeed::of(CLUSTER, GROUP);
-    let forged = RecordBuilder::default();
-    let forged = forged.seal(seed, GROUP, index, term.next(), Hlc(1), EntryKind::Noop);
+    let forged = sealed(index.0, term.next().0, Hlc(1), EntryKind::Noop, &[]);
     let body = Body::Records { records: vec![forged], absent: Vec::new(), applied };
     let from = NodeId(follower % 3 + 1);
     cluster.step(follower, Input::Peer { from, message: Message { term, body } });
@@ -236,7 +236,7 @@ fn a_follower_that_can_get_an_entry_nowhere_takes_a_snapshot_instead() {
             let commit = cluster.leader().map(|leader| cluster.status(leader).commit_index);
             Some(cluster.status(follower).applied_index) == commit
         });
-        assert_eq!(cluster.member(follower).installs, 1);
+        assert_eq!(cluster.reports(follower).installs, 1);
         cluster.take_all(1..number);
         let Response::BodyMissing { is_lost: true, .. } = cluster.take() else { panic!("lost") };
         cluster.take_all(number + 1..=number + 5);

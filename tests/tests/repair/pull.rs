@@ -12,7 +12,7 @@ fn a_member_that_was_left_behind_pulls_the_bodies_and_can_lead_and_deliver_them(
     cluster.run_until("it lacks bodies", |cluster| cluster.status(3).missing > 20);
     assert!(cluster.status(3).applied_index > LogIndex(20), "its state came at once");
     cluster.run_until("it lacks nothing", |cluster| cluster.is_complete(3));
-    assert!(cluster.member(3).installs > 0 && cluster.pulled >= 20);
+    assert!(cluster.reports(3).installs > 0 && cluster.pulled >= 20);
     cluster.hand_over(3);
     cluster.take_all(1..=60);
     assert_eq!(cluster.leader(), Some(3));
@@ -33,7 +33,7 @@ fn a_pull_survives_crashes_another_leader_and_a_bad_network() {
             cluster.hand_over(1 + round % 2);
         }
         cluster.run_until("it lacks nothing", |cluster| cluster.is_complete(3));
-        assert!(cluster.members().iter().all(|member| member.lost.is_empty()));
+        assert!((1..=3).all(|node| cluster.reports(node).lost.is_empty()));
         cluster.trouble = 0;
         cluster.hand_over(3);
         cluster.take_all(1..=60);
@@ -52,7 +52,7 @@ fn a_learner_that_joins_ends_with_every_body_that_is_live() {
         let learner = cluster.join();
         cluster.send(71..=80);
         cluster.run_until("it lacks nothing", |cluster| cluster.is_complete(learner));
-        assert!(cluster.member(learner).installs > 0 && cluster.pulled >= 30);
+        assert!(cluster.reports(learner).installs > 0 && cluster.pulled >= 30);
         assert_eq!(cluster.browse(learner), (11..=80).collect::<Vec<u64>>());
         // The same holds after a restart, with an empty cache.
         cluster.crash(learner);
@@ -70,12 +70,12 @@ fn thinned(seed: u64) -> Cluster {
     if cluster.leader() == Some(3) {
         cluster.hand_over(1);
     }
-    cluster.cut_off.insert(3);
+    cluster.cut_off(3);
     for first in (0..400).step_by(10) {
         cluster.send_together(first..first + 10);
         cluster.delete(first + 1..first + 10);
     }
-    cluster.cut_off.clear();
+    cluster.nodes.cut_off.clear();
     cluster
 }
 
@@ -84,7 +84,7 @@ fn bodies_that_were_moved_are_pulled_and_repaired_as_all_others() {
     for seed in 1..=3 {
         let mut cluster = thinned(seed);
         cluster.run_until("it lacks nothing", |cluster| cluster.is_complete(3));
-        assert!(cluster.member(3).installs > 0);
+        assert!(cluster.reports(3).installs > 0);
         assert!(cluster.pulled > 0 && cluster.pulled < 40, "{} records", cluster.pulled);
         let kept: Vec<u64> = (0..400).step_by(10).collect();
         // The damaged body is repaired, although its original entry is no longer on any disk.
@@ -94,7 +94,7 @@ fn bodies_that_were_moved_are_pulled_and_repaired_as_all_others() {
         assert_eq!(cluster.browse(3), kept);
         cluster.hand_over(3);
         cluster.take_all(kept);
-        assert!(cluster.members().iter().all(|member| member.lost.is_empty()));
+        assert!((1..=3).all(|node| cluster.reports(node).lost.is_empty()));
     }
 }
 
@@ -106,7 +106,7 @@ fn who_did_not_have_a_record_is_asked_again_though_another_never_answers() {
         cluster.send(1..=40);
         cluster.hand_over(1);
         cluster.run_until("it has all", |cluster| cluster.is_complete(3));
-        cluster.cut_off.insert(silent);
+        cluster.cut_off(silent);
         assert!(cluster.rot(3, 36) > 0);
         cluster.is_dropped = |body| matches!(body, Body::Records { .. });
         cluster.crash(3);

@@ -1,5 +1,6 @@
 //! A read error counts as damage and is not fatal: the data is repaired from other members.
 
+use engine::ids::NodeId;
 use engine::limits::Limits;
 use engine::raft::Body;
 use engine::storage::disk::{Disk, FileName};
@@ -14,9 +15,9 @@ fn a_record_that_cannot_be_read_is_healed_from_a_follower_and_the_node_lives() {
         assert!(cluster.make_unreadable(leader, number) > 0);
         cluster.take_all(1..=40);
         assert_eq!(cluster.pulled, 1, "only the unreadable record is fetched");
-        assert_eq!(cluster.member(leader).damaged.len(), 1);
+        assert_eq!(cluster.reports(leader).damaged.len(), 1);
         cluster.run_until("it is durable again", |cluster| cluster.is_complete(leader));
-        assert!(cluster.members().iter().all(|member| member.failure.is_none()));
+        assert!(cluster.nodes.replicas().all(|replica| replica.failure().is_none()));
     }
 }
 
@@ -28,14 +29,14 @@ fn a_follower_gets_what_surrounds_an_entry_that_its_leader_cannot_read() {
         let mut cluster = Cluster::of(bad, 3, limits.clone());
         let leader = cluster.leader().expect("a leader exists");
         let follower = leader % 3 + 1;
-        cluster.cut_off.insert(follower);
+        cluster.cut_off(follower);
         cluster.send(1..=40);
         assert!(cluster.make_unreadable(leader, bad) > 0);
         cluster.is_dropped = |body| matches!(body, Body::TimeoutNow);
-        cluster.cut_off.clear();
+        cluster.nodes.cut_off.clear();
         cluster.run_until("it has caught up", |cluster| cluster.is_complete(follower));
-        assert_eq!((cluster.pulled, cluster.member(follower).installs), (1, 0));
-        assert_eq!(cluster.member(leader).damaged.len(), 1);
+        assert_eq!((cluster.pulled, cluster.reports(follower).installs), (1, 0));
+        assert_eq!(cluster.reports(leader).damaged.len(), 1);
     }
 }
 
@@ -50,8 +51,8 @@ fn a_snapshot_that_cannot_be_read_is_made_anew_for_the_follower_that_needs_it() 
     cluster.send([61]);
     cluster.run_until("it lacks nothing", |cluster| cluster.is_complete(3));
     let FileName::Snapshot(index) = newest else { panic!("not a snapshot") };
-    assert!(cluster.member(leader).damaged.contains(&(index, true)));
-    assert!(cluster.member(3).installs > 0);
+    assert!(cluster.reports(leader).damaged.contains(&(index, true)));
+    assert!(cluster.reports(3).installs > 0);
     cluster.hand_over(3);
     cluster.take_all(1..=61);
 }
@@ -76,11 +77,11 @@ fn a_segment_is_cleaned_although_one_of_its_records_cannot_be_read() {
         cluster.delete((first..first + 20).filter(|number| number % 5 > 0));
     }
     cluster.run_until("it was cleaned", |cluster| {
-        let segments = cluster.members()[follower as usize - 1].replica.store_size().0;
+        let segments = cluster.nodes.hosts[&NodeId(follower)].replica.store_size().0;
         segments < 20 && cluster.is_complete(follower)
     });
     assert!(first(&mut cluster) > oldest, "it was cleaned");
-    let mut damaged = cluster.member(follower).damaged.clone();
+    let mut damaged = cluster.reports(follower).damaged;
     damaged.dedup();
     assert_eq!(damaged.len(), 2, "each record is reported separately");
     assert_eq!(cluster.pulled, 2);

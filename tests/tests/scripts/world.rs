@@ -38,8 +38,8 @@ use engine::raft::{
 use engine::time::Micros;
 use std::collections::{BTreeMap, BTreeSet};
 use tests::group::{Group, Packet};
-use tests::image::{Image, records};
 use tests::messages::{append, position};
+use tests::raft_disk::{RaftDisk, records};
 
 /// More deliveries than any script needs; reaching this means a livelock.
 const DELIVERIES_MAX: usize = 10_000;
@@ -50,7 +50,7 @@ type Outcome<T> = Result<T, String>;
 #[derive(Default)]
 pub(crate) struct World {
     group: Option<Group>,
-    disks: BTreeMap<u64, Image>,
+    disks: BTreeMap<u64, RaftDisk>,
     slow: BTreeSet<u64>,
     /// Members of different sides do not hear one another.
     sides: Vec<Vec<u64>>,
@@ -64,10 +64,17 @@ fn numbers(words: &[&str]) -> Outcome<Vec<u64>> {
     words.iter().map(|word| number(word)).collect()
 }
 
+/// One direction between two members.
+#[derive(Clone, Copy, PartialEq)]
+struct Link {
+    from: u64,
+    to: u64,
+}
+
 /// `A->B`.
-fn link(word: &str) -> Outcome<(u64, u64)> {
+fn link(word: &str) -> Outcome<Link> {
     let (from, to) = word.split_once("->").ok_or(format!("{word:?} is not a link like 1->2"))?;
-    Ok((number(from)?, number(to)?))
+    Ok(Link { from: number(from)?, to: number(to)? })
 }
 
 impl World {
@@ -76,8 +83,8 @@ impl World {
         let words: Vec<&str> = command.split_whitespace().collect();
         match words[..] {
             ["disk", node, "term", term, "log", ref terms @ ..] => {
-                let image = Image::with_log(number(term)?, &numbers(terms)?);
-                self.disks.insert(number(node)?, image);
+                let disk = RaftDisk::with_log(number(term)?, &numbers(terms)?);
+                self.disks.insert(number(node)?, disk);
             }
             ["nodes", count] => self.start(number(count)?),
             ["cut", ref sides @ ..] => {
@@ -193,9 +200,9 @@ impl World {
         group.network.retain(|packet| side(packet.from) == side(packet.to));
     }
 
-    fn find(&mut self, between: (u64, u64)) -> Outcome<usize> {
+    fn find(&mut self, between: Link) -> Outcome<usize> {
         let found = self.group()?.network.iter().position(|packet| ends(packet) == between);
-        found.ok_or(format!("no message from {} to {} is under way", between.0, between.1))
+        found.ok_or(format!("no message from {} to {} is under way", between.from, between.to))
     }
 
     fn run_on(&mut self, millis: u64, among: Option<Vec<u64>>) -> Outcome<()> {
@@ -205,7 +212,7 @@ impl World {
         Ok(())
     }
 
-    fn tell_append(&mut self, (from, to): (u64, u64), words: &[&str]) -> Outcome<()> {
+    fn tell_append(&mut self, Link { from, to }: Link, words: &[&str]) -> Outcome<()> {
         let after = words.iter().position(|word| *word == "after").unwrap_or(words.len());
         let ["after", index, "term", previous_term] = words[after..] else {
             return Err("say where: append TERMS after INDEX term TERM".into());
@@ -219,7 +226,7 @@ impl World {
         Ok(())
     }
 
-    fn deliver(&mut self, between: (u64, u64), count: usize) -> Outcome<()> {
+    fn deliver(&mut self, between: Link, count: usize) -> Outcome<()> {
         self.find(between)?;
         let under_way = self.group()?.network.iter().filter(|packet| ends(packet) == between);
         for _ in 0..count.min(under_way.count()) {
@@ -294,8 +301,8 @@ impl World {
     }
 }
 
-fn ends(packet: &Packet) -> (u64, u64) {
-    (packet.from.0, packet.to.0)
+fn ends(packet: &Packet) -> Link {
+    Link { from: packet.from.0, to: packet.to.0 }
 }
 
 fn change(group: &mut Group, node: u64, request: &ChangeRequest) -> Outcome<()> {

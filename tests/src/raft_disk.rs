@@ -1,14 +1,15 @@
 //! A disk as Raft sees it: a hard state and a log, and the records to fill it with.
 
 use engine::hlc::Hlc;
-use engine::ids::{ClusterId, GroupId, LogIndex, Term};
+use engine::host::{CLUSTER, GROUP};
+use engine::ids::{LogIndex, Term};
 use engine::raft::{LogPosition, Membership, Snapshot};
 use engine::record::{ChecksumSeed, EntryKind, Record, RecordBuilder};
 use engine::storage::{HardState, Persist, Recovered};
 
 /// The durable contents of a member's disk.
 #[derive(Clone, Default, Debug)]
-pub struct Image {
+pub struct RaftDisk {
     /// Term, vote and known commit index.
     pub hard_state: HardState,
     /// The newest snapshot.
@@ -21,7 +22,7 @@ pub struct Image {
     pub vouched: LogPosition,
 }
 
-impl Image {
+impl RaftDisk {
     /// A disk with a log of entries of `terms`, on a member that has seen `term` and not voted in it.
     #[must_use]
     pub fn with_log(term: u64, terms: &[u64]) -> Self {
@@ -119,24 +120,24 @@ impl Image {
     }
 }
 
+/// An entry of any kind, valid in the default cluster of `engine::host`.
+#[must_use]
+pub fn sealed(index: u64, term: u64, stamp: Hlc, kind: EntryKind, payload: &[u8]) -> Record {
+    let mut builder = RecordBuilder::with_capacity(payload.len());
+    builder.payload_mut().extend_from_slice(payload);
+    builder.seal(ChecksumSeed::of(CLUSTER, GROUP), GROUP, LogIndex(index), Term(term), stamp, kind)
+}
+
 /// An entry with a payload of `payload_bytes` zeros.
 #[must_use]
 pub fn sized_record(index: u64, term: u64, stamp: Hlc, payload_bytes: usize) -> Record {
-    let seed = ChecksumSeed::of(ClusterId([7; 16]), GroupId(0));
-    let mut builder = RecordBuilder::with_capacity(payload_bytes);
-    builder.payload_mut().extend(std::iter::repeat_n(0, payload_bytes));
-    let (index, term) = (LogIndex(index), Term(term));
-    builder.seal(seed, GroupId(0), index, term, stamp, EntryKind::Tick)
+    sealed(index, term, stamp, EntryKind::Tick, &vec![0; payload_bytes])
 }
 
 /// An entry that puts `membership` into effect.
 #[must_use]
 pub fn membership_record(index: u64, term: u64, stamp: Hlc, membership: &Membership) -> Record {
-    let seed = ChecksumSeed::of(ClusterId([7; 16]), GroupId(0));
-    let mut builder = RecordBuilder::default();
-    builder.payload_mut().extend(membership.encode());
-    let (index, term) = (LogIndex(index), Term(term));
-    builder.seal(seed, GroupId(0), index, term, stamp, EntryKind::Membership)
+    sealed(index, term, stamp, EntryKind::Membership, &membership.encode())
 }
 
 /// The record that a leader of `term` would make at `index`.

@@ -2,8 +2,8 @@
 //! member's responses; `group` is for the interplay of several.
 
 use crate::group::settings;
-use crate::image::{Image, membership_record, sized_record};
-use crate::messages::{append_of, matched, pre_vote_response, vote_response};
+use crate::messages::{append, append_of, matched, position, pre_vote_response, vote_response};
+use crate::raft_disk::{RaftDisk, membership_record, sized_record};
 use engine::api::{Token, TransferError};
 use engine::hlc::Hlc;
 use engine::ids::{LogIndex, NodeId, Term};
@@ -16,19 +16,19 @@ use engine::storage::{HardState, IoId, Persist};
 use engine::time::Micros;
 
 /// Member 1 of a group whose other members the test plays.
-pub struct Solo {
+pub struct SingleRaft {
     /// The Raft core under test.
     pub raft: Raft,
     /// The current monotonic time.
     pub now: Micros,
-    /// Whether persists wait for [`Solo::flush`]; otherwise they are durable at once.
+    /// Whether persists wait for [`SingleRaft::flush`]; otherwise they are durable at once.
     pub is_disk_slow: bool,
-    /// Messages sent since [`Solo::take_sent`], each with its recipient.
+    /// Messages sent since [`SingleRaft::take_sent`], each with its recipient.
     pub sent: Vec<(u64, Message)>,
     /// Persists in flight, oldest first.
     pub unsynced: Vec<Persist>,
     /// The durable contents of the member's disk.
-    pub image: Image,
+    pub disk: RaftDisk,
     /// Fetches it asked for: the follower, and the first entry.
     pub fetches: Vec<(u64, u64)>,
     /// The first removed index of each truncation, in order.
@@ -51,7 +51,7 @@ pub struct Solo {
     pub installed: Vec<Snapshot>,
 }
 
-impl Solo {
+impl SingleRaft {
     /// Member 1 of `members`, with an empty disk.
     #[must_use]
     pub fn new(members: u64) -> Self {
@@ -61,23 +61,23 @@ impl Solo {
     /// Member 1 of `members`, started in `term` on a log of entries of `terms`.
     #[must_use]
     pub fn with_log(members: u64, term: u64, terms: &[u64]) -> Self {
-        Self::on_disk(settings(1, members, 1), Image::with_log(term, terms))
+        Self::on_disk(settings(1, members, 1), RaftDisk::with_log(term, terms))
     }
 
-    /// Starts a member with custom settings on a disk image.
+    /// Starts a member with custom settings on a disk.
     #[must_use]
-    pub fn on_disk(settings: Settings, image: Image) -> Self {
-        Self::started(settings, image, Micros::from_secs(1))
+    pub fn on_disk(settings: Settings, disk: RaftDisk) -> Self {
+        Self::started(settings, disk, Micros::from_secs(1))
     }
 
-    fn started(settings: Settings, image: Image, now: Micros) -> Self {
+    fn started(settings: Settings, disk: RaftDisk, now: Micros) -> Self {
         Self {
-            raft: Raft::new(settings, &image.recovered(), now),
+            raft: Raft::new(settings, &disk.recovered(), now),
             now,
             is_disk_slow: false,
             sent: Vec::new(),
             unsynced: Vec::new(),
-            image,
+            disk,
             fetches: Vec::new(),
             truncations: Vec::new(),
             reads: Vec::new(),
@@ -111,10 +111,18 @@ impl Solo {
         solo
     }
 
+    /// A follower of member 2 in term 1, in a group of three, with one committed entry.
+    #[must_use]
+    pub fn following() -> Self {
+        let mut solo = Self::with_log(3, 1, &[1]);
+        solo.hear(2, append(1, position(1, 1), 1, Vec::new()));
+        solo
+    }
+
     /// A leader of term 1 with custom settings; its first entry is not replicated yet.
     #[must_use]
     pub fn leader(settings: Settings, members: u64) -> Self {
-        let mut solo = Self::on_disk(settings, Image::default());
+        let mut solo = Self::on_disk(settings, RaftDisk::default());
         solo.campaign(members);
         assert!(solo.raft.is_leader());
         solo.sent.clear();
@@ -198,7 +206,7 @@ impl Solo {
             Output::WantSnapshot { at_least } => self.wanted.push(at_least.0),
             // The snapshot is durable before the persist that depends on it.
             Output::Install(snapshot) => {
-                self.image.snapshot = Some(Snapshot::clone(&snapshot));
+                self.disk.snapshot = Some(Snapshot::clone(&snapshot));
                 self.installed.push(*snapshot);
             }
             Output::SnapshotTooLarge { bytes, .. } => self.too_large.push(bytes),
@@ -256,7 +264,7 @@ impl Solo {
     /// Completes the oldest pending snapshot read.
     pub fn read_piece(&mut self) {
         let (follower, index, offset, len) = self.pieces.remove(0);
-        let snapshot = self.image.snapshot.as_ref().expect("a snapshot exists");
+        let snapshot = self.disk.snapshot.as_ref().expect("a snapshot exists");
         let chunk = snapshot.bytes.slice(offset as usize..offset as usize + len);
         let (follower, index) = (NodeId(follower), LogIndex(index));
         self.act(|raft, now, out| raft.on_snapshot_read(follower, index, offset, chunk, now, out));
@@ -266,11 +274,11 @@ impl Solo {
     /// the previous snapshot.
     pub fn snapshot(&mut self, bytes: usize) {
         let last = self.raft.commit_index();
-        let stamp = self.image.read(last, 1).first().map_or(Hlc::ZERO, Record::hlc);
+        let stamp = self.disk.read(last, 1).first().map_or(Hlc::ZERO, Record::hlc);
         let snapshot = self.raft.make_snapshot(last, stamp, vec![last.0 as u8; bytes]);
-        self.image.snapshot = Some(snapshot.clone());
+        self.disk.snapshot = Some(snapshot.clone());
         let first = self.raft.on_snapshot_saved(snapshot.meta);
-        self.image.purge(first);
+        self.disk.purge(first);
     }
 
     /// Completes a fetch for `follower` with these records.
@@ -296,7 +304,7 @@ impl Solo {
     }
 
     /// The indexes of the entries that were sent to `to`, message by message, heartbeats left out,
-    /// since the last [`Solo::take_sent`].
+    /// since the last [`SingleRaft::take_sent`].
     #[must_use]
     pub fn entries_sent_to(&self, to: u64) -> Vec<Vec<u64>> {
         let sent = self.sent.iter().filter(|(receiver, _)| *receiver == to);
@@ -309,7 +317,7 @@ impl Solo {
         let count = count.min(self.unsynced.len());
         let done: Vec<Persist> = self.unsynced.drain(..count).collect();
         for persist in &done {
-            self.image.take(persist);
+            self.disk.take(persist);
         }
         if let Some(last) = done.last() {
             self.report(last.io);
@@ -338,6 +346,11 @@ impl Solo {
         self.propose_sized(0);
     }
 
+    /// Appends `count` entries, each in a turn of its own.
+    pub fn propose_many(&mut self, count: u64) {
+        (0..count).for_each(|_| self.propose());
+    }
+
     /// Like [`Self::propose`], with a payload of `payload_bytes`.
     pub fn propose_sized(&mut self, payload_bytes: usize) {
         self.append_sized(payload_bytes);
@@ -354,7 +367,7 @@ impl Solo {
     /// Crashes the member, discarding unsynced persists, and restarts it from its disk.
     #[must_use]
     pub fn restarted(self, settings: Settings) -> Self {
-        Self::started(settings, self.image, self.now)
+        Self::started(settings, self.disk, self.now)
     }
 
     /// The terms of all entries after the base, in order.
@@ -386,6 +399,6 @@ impl Solo {
     /// The hard state on its disk.
     #[must_use]
     pub fn durable(&self) -> HardState {
-        self.image.hard_state
+        self.disk.hard_state
     }
 }

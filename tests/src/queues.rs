@@ -1,0 +1,165 @@
+//! The queue machine alone, fed one command for each entry. Its invariants are checked after each.
+
+use engine::agreement::Agreement;
+use engine::hlc::Hlc;
+use engine::host::{self, Feeder};
+use engine::ids::Position;
+use engine::limits::Limits;
+use engine::queue::{
+    Browsed, Command, Delivered, Held, Message, Query, QueueInfo, Queues, ReceiveMode, Reply,
+    Retention, Sent,
+};
+use engine::state_machine::StateMachine;
+use std::ops::Range;
+
+/// Queues whose entries are a millisecond apart. Every method panics on a reply of the wrong kind.
+pub struct CheckedQueues {
+    /// The machine under test, and its place in the log.
+    pub feeder: Feeder<Queues>,
+    limits: Limits,
+}
+
+impl CheckedQueues {
+    /// Empty queues, before any agreement.
+    pub fn new(limits: Limits) -> Self {
+        Self { feeder: Feeder::new(Queues::new(&limits)), limits }
+    }
+
+    /// A machine in the same state that has no history.
+    pub fn restored(&self) -> Self {
+        let mut restored = Self::new(self.limits.clone());
+        restored.feeder.context = self.feeder.context;
+        restored.feeder.machine.restore(&self.snapshot()).expect("it was just written");
+        restored.feeder.machine.check_invariants();
+        restored
+    }
+
+    /// The state as bytes.
+    pub fn snapshot(&self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        self.feeder.machine.snapshot(&mut bytes);
+        bytes
+    }
+
+    /// Applies an empty entry, `millis` after the last one.
+    pub fn wait(&mut self, millis: u64) {
+        self.feeder.begin_entry(self.feeder.context.log_time.after_millis(millis));
+        self.feeder.machine.check_invariants();
+    }
+
+    /// Applies the agreement that scopes message ids per queue.
+    pub fn agree(&mut self) {
+        self.wait(1);
+        self.feeder.machine.agree(self.feeder.context.index, &Agreement::newest(&self.limits));
+        self.feeder.machine.check_invariants();
+    }
+
+    /// Applies a command in an entry of its own.
+    pub fn apply(&mut self, command: &Command) -> Reply {
+        self.wait(1);
+        let reply = self.feeder.apply(&host::encode(command));
+        self.feeder.machine.check_invariants();
+        reply
+    }
+
+    /// Sets the limits of a queue.
+    pub fn set(&mut self, queue: &str, retention: Retention) -> Reply {
+        self.apply(&Command::Configure { queue: queue.into(), retention })
+    }
+
+    /// Sends one message.
+    pub fn send(&mut self, queue: &str, number: u64) -> Sent {
+        match self.apply(&Command::Send { messages: vec![message(queue, number)] }) {
+            Reply::SentOne(sent) => sent,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// Sends several messages with one command.
+    pub fn send_all(&mut self, queue: &str, numbers: Range<u64>) {
+        let messages = numbers.map(|number| message(queue, number)).collect();
+        self.apply(&Command::Send { messages });
+    }
+
+    /// Leases up to `max` messages for `millis`.
+    pub fn lease(&mut self, queue: &str, max: u32, millis: u64) -> (Vec<Held>, Vec<Delivered>) {
+        let mode = ReceiveMode::Lease { millis };
+        match self.apply(&Command::Receive { queue: queue.into(), max, mode }) {
+            Reply::Received { token, deliveries, .. } => {
+                let held = |delivered: &Delivered| Held { position: delivered.position, token };
+                (deliveries.iter().map(held).collect(), deliveries)
+            }
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// Gives leased messages back; all leases must still hold.
+    pub fn nack(&mut self, queue: &str, held: Vec<Held>, delay_millis: u64) {
+        let count = held.len();
+        let reply = self.apply(&Command::Nack { queue: queue.into(), held, delay_millis });
+        assert_eq!(reply, Reply::Settled(vec![true; count]));
+    }
+
+    /// One page of a queue.
+    pub fn browse(&self, queue: &str, after: Option<Position>, max: u32) -> Vec<Browsed> {
+        match self.feeder.machine.query(&Query::Browse { queue: queue.into(), after, max }.encode())
+        {
+            Reply::Browsed(found) => found,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// A whole queue, browsed in small pages.
+    pub fn pages(&self, queue: &str) -> Vec<Browsed> {
+        let mut pages: Vec<Browsed> = Vec::new();
+        loop {
+            let page = self.browse(queue, pages.last().map(|last| last.place), 7);
+            if page.is_empty() {
+                return pages;
+            }
+            pages.extend(page);
+        }
+    }
+
+    /// The log positions of the first 100 messages of a queue.
+    pub fn positions(&self, queue: &str) -> Vec<Position> {
+        self.positions_after(queue, None, 100)
+    }
+
+    /// The log positions of the messages that a browse finds.
+    pub fn positions_after(&self, queue: &str, after: Option<Position>, max: u32) -> Vec<Position> {
+        self.browse(queue, after, max).iter().map(|found| found.receipt.position).collect()
+    }
+
+    /// The log position of message `number`, if it is in the queue.
+    pub fn get(&self, queue: &str, number: u64) -> Option<Position> {
+        let query = Query::Get { queue: queue.into(), id: message(queue, number).id };
+        match self.feeder.machine.query(&query.encode()) {
+            Reply::Got(found) => found.map(|found| found.receipt.position),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// The counters and limits of a queue.
+    pub fn info(&self, queue: &str) -> QueueInfo {
+        match self.feeder.machine.query(&Query::List { after: None, max: 9 }.encode()) {
+            Reply::Queues(queues) => {
+                queues.into_iter().find(|info| info.name == queue).expect("it exists")
+            }
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// The number of wake-ups since the last call.
+    pub fn woken(&mut self) -> usize {
+        let mut keys = Vec::new();
+        self.feeder.machine.take_woken(&mut keys);
+        keys.len()
+    }
+}
+
+/// The message with this number; its body is empty.
+pub fn message(queue: &str, number: u64) -> Message {
+    let plain = host::message(queue, number, Vec::new());
+    Message { from: "test".into(), sent_at: Hlc(number), ..plain }
+}
