@@ -1,5 +1,5 @@
 //! A group of Raft members in one thread, in which every delivery, flush, timeout and crash is a
-//! decision of the test. Checks the five safety properties (Figure 3) after each.
+//! decision of the test. Checks the five safety properties (Figure 3) after each, comparing entries by index and term.
 
 use crate::raft_disk::{self, RaftDisk};
 use bytes::Bytes;
@@ -90,8 +90,12 @@ pub struct Group {
     proposals: u64,
     restarts: u64,
     leaders: BTreeMap<Term, NodeId>,
-    /// Every entry ever committed, in index order.
-    committed: Vec<(Term, Hlc)>,
+    /// The last entry that the leader of each term was seen with.
+    leader_ends: BTreeMap<Term, LogIndex>,
+    /// For every entry that was ever in a log, the term of the entry before it.
+    previous_terms: BTreeMap<LogPosition, Term>,
+    /// The term of every entry ever committed, in index order.
+    committed: Vec<Term>,
     /// The highest committed index when each read arrived; the read must see at least that.
     read_floors: BTreeMap<Token, LogIndex>,
 }
@@ -141,6 +145,8 @@ impl Group {
             proposals: proposals.unwrap_or(0),
             restarts: 0,
             leaders: BTreeMap::new(),
+            leader_ends: BTreeMap::new(),
+            previous_terms: BTreeMap::new(),
             committed: Vec::new(),
             read_floors: BTreeMap::new(),
         }
@@ -207,6 +213,7 @@ impl Group {
         let member = self.member(node);
         member.raft.check_invariants();
         member.raft.trim_cache();
+        self.check_log(node);
         self.check_safety();
     }
 
@@ -578,6 +585,27 @@ impl Group {
         panic!("member {node} is not elected among {reachable:?}: {:?}", self.roles());
     }
 
+    /// Log matching and leader append-only, for the member that has just acted.
+    fn check_log(&mut self, node: u64) {
+        let raft = &self.members[node as usize - 1].raft;
+        // If an entry has the same predecessor in every log, then by induction it has the same prefix.
+        let mut previous = raft.base();
+        for term in self.log(node).into_iter().map(Term) {
+            let entry = LogPosition { term, index: previous.index.next() };
+            let first_seen = *self.previous_terms.entry(entry).or_insert(previous.term);
+            assert_eq!(previous.term, first_seen, "log matching: before {entry:?} on {node}");
+            previous = entry;
+        }
+        // A leader's last entry is of its own term. While that entry stays, so does its prefix.
+        if raft.is_leader()
+            && let Some(end) = self.leader_ends.insert(raft.term(), raft.last_index())
+            && end >= raft.base().index
+        {
+            assert_eq!(raft.term_at(end), Some(raft.term()), "leader append-only: entry {end}");
+        }
+    }
+
+    /// Election safety, state machine safety and leader completeness.
     fn check_safety(&mut self) {
         for member in &self.members {
             let (node, term) = (member.raft.node(), member.raft.term());
@@ -593,10 +621,10 @@ impl Group {
             for index in known {
                 let term = raft.term_at(LogIndex(index)).expect("after the base, before the end");
                 match self.committed.get(index as usize - 1) {
-                    Some((committed, _)) => {
+                    Some(committed) => {
                         assert_eq!(*committed, term, "state machine safety at {index}");
                     }
-                    None => self.committed.push((term, Hlc::ZERO)),
+                    None => self.committed.push(term),
                 }
             }
         }
@@ -605,7 +633,7 @@ impl Group {
         let Member { raft: leader, is_down, .. } = &self.members[node.0 as usize - 1];
         if !is_down && leader.is_leader() && leader.term() == *term {
             let gone = leader.base().index.0 as usize;
-            for (at, (committed, _)) in self.committed.iter().enumerate().skip(gone) {
+            for (at, committed) in self.committed.iter().enumerate().skip(gone) {
                 let found = leader.term_at(LogIndex(at as u64 + 1));
                 assert_eq!(found, Some(*committed), "leader completeness");
             }

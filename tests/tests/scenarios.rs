@@ -237,16 +237,16 @@ fn a_vote_that_decays_is_written_again() {
 fn a_node_whose_disk_vanished_does_not_come_back_under_its_name() {
     for seed in 0..5 {
         for node in 1..=3 {
-            let faults = vec![
-                (1_500, Fault::DiskVanish { node }),
-                (2_000, Fault::Restart { node }),
-                (3_000, Fault::Restart { node }),
-            ];
-            let run = run(&scenario(seed, 3, faults));
-            let counts = run.outcome.counts;
-            if counts.damaged == 1 {
-                assert_eq!(counts.excused, 1, "seed {seed}, node {node}");
-            }
+            let vanishing = |at_ms| {
+                let restart = |at_ms| (at_ms, Fault::Restart { node });
+                let faults =
+                    vec![(at_ms, Fault::DiskVanish { node }), restart(2_000), restart(3_000)];
+                run(&scenario(seed, 3, faults))
+            };
+            // The simulator spares a disk while the others lack some of its entries, so the first moment may not do.
+            let mut runs = (1_500..2_000).step_by(25).map(vanishing);
+            let run = runs.find(|run| run.outcome.counts.damaged == 1).expect("the disk vanishes");
+            assert_eq!(run.outcome.counts.excused, 1, "seed {seed}, node {node}");
             let late = answered(&run, FAULTS_MS - 2_000, FAULTS_MS);
             assert!(late > 10, "seed {seed}, node {node}: {late} answers in the last seconds");
         }

@@ -7,9 +7,11 @@ use engine::time::Micros;
 use proptest::prelude::*;
 use tests::group::Group;
 use tests::messages::{
-    append, matched, pre_vote_request, pre_vote_response, rejected, vote_request, vote_response,
+    append, matched, position, pre_vote_request, pre_vote_response, rejected, vote_request,
+    vote_response,
 };
 use tests::raft_disk::record;
+use tests::single_raft::SingleRaft;
 
 /// The position before the first entry.
 const START: LogPosition = LogPosition { term: Term(0), index: LogIndex(0) };
@@ -270,17 +272,17 @@ fn a_long_log_in_a_low_term_is_elected_over_a_short_log_in_a_high_term() {
 
 #[test]
 fn a_fetched_entry_that_the_log_has_replaced_is_not_sent() {
-    let mut group = Group::new(3).led_by(1);
-    group.propose(1);
-    group.settle();
-    group.crash(1, 9);
-    group.elect(1);
-    let (next, term) = (group.member(1).raft.next_index(), group.member(1).raft.term());
-    let stale = record(next.0, term.previous().0);
-    let mut out = Vec::new();
-    group.member(1).raft.on_fetched(NodeId(2), vec![stale], &mut out);
-    assert_eq!(out, []);
-    group.member(1).raft.check_invariants();
+    // Entry 2 of term 1 is replaced. The member then leads, and must read its log for member 3.
+    let mut solo = SingleRaft::with_log(3, 1, &[1, 1]);
+    solo.hear(2, append(2, position(1, 1), 0, vec![record(2, 2)]));
+    solo.campaign(3);
+    solo.hear(3, rejected(3, 2, START));
+    solo.hear(3, matched(3, 0));
+    assert_eq!((solo.log(), &solo.fetches), (vec![1, 2, 3], &vec![(3, 1)]));
+    solo.fetched(3, vec![record(1, 1), record(2, 1)]);
+    assert!(solo.entries_sent_to(3).is_empty(), "the read returned the replaced entry");
+    solo.fetched(3, vec![record(1, 1), record(2, 2)]);
+    assert_eq!(solo.entries_sent_to(3)[0], [1, 2], "with the replacement, the same read is sent");
 }
 
 /// One event of a random schedule.
@@ -371,7 +373,7 @@ fn perform(group: &mut Group, step: &Step, token: u64) {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 400, max_shrink_iters: 20_000, ..ProptestConfig::default() })]
 
-    /// Election safety, leader completeness and state machine safety hold after every step, reads see
+    /// The five safety properties of Figure 3 hold after every step, reads see
     /// all that was committed before them, and once the faults end the group elects a leader and
     /// agrees.
     #[test]
