@@ -19,6 +19,7 @@ mod encoding;
 pub mod engine;
 mod file_name;
 pub mod hlc;
+pub mod host;
 pub mod ids;
 pub mod limits;
 pub mod manual;
