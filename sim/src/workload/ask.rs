@@ -336,7 +336,11 @@ impl Ask {
                 let timeout_ms = words.number("")?;
                 words.expect("ms")?;
                 words.expect("then")?;
-                let is_lease = words.word("what is received")? == "lease";
+                let is_lease = match words.word("what is received")? {
+                    "lease" => true,
+                    "take" => false,
+                    word => return Err(words.wrong(&format!("{word:?} is no lease and no take"))),
+                };
                 Self::Watch { timeout_ms, then: Receive::read(words, is_lease)? }
             }
             "leave" => Self::Leave,
@@ -398,5 +402,10 @@ mod tests {
             let error = line.parse::<Ask>().expect_err(line);
             assert!(error.starts_with(&format!("{line:?}: ")), "{error}");
         }
+    }
+
+    #[test]
+    fn a_watch_is_followed_by_a_receive_and_nothing_else() {
+        assert!("watch 200 ms then browse q0 3".parse::<Ask>().is_err());
     }
 }
