@@ -52,7 +52,7 @@ pub fn event(event: &Event, has_led: bool) -> What {
         Event::FileDamaged(damaged) => (Sign::Damage, format!("finds damage: {damaged}")),
         Event::Repaired { entries } => (Sign::Damage, format!("is whole, {entries} entries again")),
         Event::SnapshotTooLarge { index, bytes } => {
-            (Sign::Refuses, format!("does not take a snapshot up to {index} of {bytes} bytes"))
+            (Sign::Damage, format!("does not take a snapshot up to {index} of {bytes} bytes"))
         }
         Event::Lost { index } => (Sign::Damage, format!("nobody has the bodies of {index}")),
         Event::Space { shortage } => (Sign::Space, space(shortage.as_ref())),
@@ -255,7 +255,7 @@ pub fn reply(reply: &Reply) -> String {
     match reply {
         Reply::SentOne(one) => sent(one),
         Reply::SentMany(many) => {
-            format!("{} at {}", many.len(), many.first().map_or(String::new(), sent))
+            format!("{} {}", many.len(), many.first().map_or(String::new(), sent))
         }
         Reply::Received { deliveries, .. } => match &deliveries[..] {
             [] => "nothing".to_owned(),
@@ -306,7 +306,9 @@ mod tests {
     use super::*;
     use crate::workload::mint;
     use engine::block::BlockBuilder;
-    use engine::ids::{Sequence, SessionId, Term};
+    use engine::hlc::Hlc;
+    use engine::ids::{Position, Sequence, SessionId, Term};
+    use engine::queue::Receipt;
 
     #[test]
     fn a_block_is_told_by_its_session_and_sequences() {
@@ -335,5 +337,18 @@ mod tests {
         assert_eq!(sign(&role(RoleName::Follower), true), Sign::StepsDown);
         assert_eq!(sign(&role(RoleName::Follower), false), Sign::Waits);
         assert_eq!(sign(&role(RoleName::Leader), false), Sign::Leads);
+    }
+
+    #[test]
+    fn several_messages_are_told_with_the_position_of_the_first() {
+        let receipt = Receipt { position: Position::default(), term: Term(1), stamp: Hlc::ZERO };
+        let sent = Reply::SentMany(vec![Sent { receipt, duplicate: false }; 2]);
+        assert_eq!(reply(&sent), format!("2 at {}", receipt.position));
+    }
+
+    #[test]
+    fn a_node_that_declines_a_snapshot_is_not_shown_as_down() {
+        let declined = Event::SnapshotTooLarge { index: LogIndex(7), bytes: 9 };
+        assert!(matches!(event(&declined, false), What::Turn(Sign::Damage, _)));
     }
 }
