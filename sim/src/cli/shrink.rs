@@ -47,7 +47,7 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
     let Arguments { one: OneRun { subject, world }, budget_s, any_rule, out, json } = arguments;
     let (mut apart, scenario) = (candidates(*world)?, subject.scenario(*world)?);
     let began = Instant::now();
-    let until = began + Duration::from_secs(*budget_s);
+    let until = deadline(began, *budget_s);
     let outcome = apart.run(&scenario);
     // Tapes are recorded in this process, so a run that hangs or aborts cannot be recorded.
     let has_tape = apart.is_alive() && *world == World::Lockstep;
@@ -95,6 +95,11 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
         print_line(&line.to_string());
     }
     Ok(true)
+}
+
+/// When a budget is spent. Capped at 136 years, because an `Instant` overflows.
+fn deadline(began: Instant, budget_s: u64) -> Instant {
+    began + Duration::from_secs(budget_s.min(u32::MAX.into()))
 }
 
 /// Another process of this program, which calls [`serve`].
@@ -176,5 +181,10 @@ mod tests {
         assert_eq!(fs::read_to_string(&file).unwrap(), "third");
         assert_eq!(fs::read_dir(&directory).unwrap().count(), 2);
         fs::remove_dir_all(&directory).unwrap();
+    }
+
+    #[test]
+    fn the_largest_budget_ends_in_the_future() {
+        assert!(deadline(Instant::now(), u64::MAX) > Instant::now());
     }
 }
