@@ -19,6 +19,12 @@ const HANGS_AFTER_S: &str = "60";
 /// CPU limit for shrinking a failure, in seconds.
 const SHRINK_CPU_S_MAX: u64 = 120;
 
+const SIGILL: i32 = 4;
+const SIGABRT: i32 = 6;
+const SIGKILL: i32 = 9;
+const SIGSEGV: i32 = 11;
+const SIGXCPU: i32 = 24;
+
 /// How much a search may cost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Effort {
@@ -62,7 +68,8 @@ pub const fn start(ordinal: u64) -> u64 {
 struct Child {
     lines: Vec<String>,
     errors: String,
-    is_ok: bool,
+    /// The shell's exit status: 128 plus the signal's number if a signal ended the program.
+    status: Option<i32>,
     cpu_s: f64,
 }
 
@@ -83,8 +90,18 @@ impl Child {
             lines: stdout.lines().map(str::to_owned).collect(),
             cpu_s: children_cpu_s(&errors),
             errors,
-            is_ok: output.status.success(),
+            status: output.status.code(),
         })
+    }
+
+    /// Judges a child that ended early without naming a broken rule. One that aborted has shown the bug, and one that
+    /// ran into its CPU limit has not. Any other did not search at all, which is the error `what`.
+    fn ended_early(&self, what: String) -> Result<Option<String>, Error> {
+        match self.status.map(|status| status - 128) {
+            Some(SIGKILL | SIGXCPU) => Ok(None),
+            Some(SIGILL | SIGABRT | SIGSEGV) => Ok(Some("abort".to_owned())),
+            _ => Err(Error::Program { what, output: self.errors.clone() }),
+        }
     }
 
     fn json(&self) -> impl DoubleEndedIterator<Item = Value> {
@@ -118,7 +135,11 @@ pub fn search(program: &Path, finder: &Finder, start: u64, seeds_max: u64) -> Re
             let child = Child::run(program, &arguments, CPU_S_MAX)?;
             let property = child.lines.iter().find_map(|line| line.strip_prefix("VIOLATED: "));
             // Keep the property's name and drop the reference after it.
-            let oracle = property.map(|it| it.split(':').next().unwrap_or(it).to_owned());
+            let mut oracle = property.map(|it| it.split(':').next().unwrap_or(it).to_owned());
+            if oracle.is_none() && child.status != Some(0) {
+                oracle =
+                    child.ended_early(format!("{} did not end its check", program.display()))?;
+            }
             Ok(Trial { start, oracle, seeds: None, cpu_s: child.cpu_s })
         }
         Finder::Test(suite) => {
@@ -128,7 +149,7 @@ pub fn search(program: &Path, finder: &Finder, start: u64, seeds_max: u64) -> Re
             let failed = child.lines.iter().find_map(|line| {
                 Some(line.strip_prefix("---- ")?.strip_suffix(" stdout ----")?.to_owned())
             });
-            let oracle = failed.or((!child.is_ok).then(|| suite.clone()));
+            let oracle = failed.or((child.status != Some(0)).then(|| suite.clone()));
             Ok(Trial { start, oracle, seeds: None, cpu_s: child.cpu_s })
         }
     }
@@ -152,11 +173,12 @@ fn sweep(program: &Path, finder: &Finder, start: u64, seeds_max: u64) -> Result<
     ]);
     let child = Child::run(program, &arguments, CPU_S_MAX)?;
     let failed = child.json().find(|line| line["verdict"].as_str().is_some_and(|it| it != "ok"));
-    let oracle = failed.as_ref().map(|line| line["oracle"].as_str().unwrap_or("?").to_owned());
-    let run = child.json().filter(|line| line["verdict"].is_string()).count() as u64;
-    if oracle.is_none() && run < seeds_max && child.is_ok {
-        let what = format!("{} ran {run} seeds of {seeds}", program.display());
-        return Err(Error::Program { what, output: child.errors });
+    let mut oracle = failed.as_ref().map(|line| line["oracle"].as_str().unwrap_or("?").to_owned());
+    let mut run = child.json().filter(|line| line["verdict"].is_string()).count() as u64;
+    if oracle.is_none() && run < seeds_max {
+        oracle = child.ended_early(format!("{} ran {run} seeds of {seeds}", program.display()))?;
+        // The seed that aborted has printed no line.
+        run += u64::from(oracle.is_some());
     }
     Ok(Trial { start, oracle, seeds: Some(run), cpu_s: child.cpu_s })
 }
@@ -167,9 +189,8 @@ fn sweep(program: &Path, finder: &Finder, start: u64, seeds_max: u64) -> Result<
 /// # Errors
 /// The program cannot be run.
 pub fn shrink(program: &Path, finder: &Finder, seed: u64) -> Result<Option<u64>, Error> {
-    let (seed, file) = (seed.to_string(), program.with_file_name(format!("shrunk-{seed}.toml")));
-    let mut arguments = words(&["shrink", &seed, "--world", &finder.name(), "--json", "--out"]);
-    arguments.push(file.display().to_string());
+    let (seed, file) = (seed.to_string(), format!("{}.shrunk-{seed}.toml", program.display()));
+    let arguments = words(&["shrink", &seed, "--world", &finder.name(), "--json", "--out", &file]);
     let child = Child::run(program, &arguments, SHRINK_CPU_S_MAX)?;
     Ok(child.json().rev().find_map(|line| line["shrunk_events"].as_u64()))
 }
@@ -213,7 +234,27 @@ mod tests {
     fn a_child_that_takes_too_long_is_ended_and_its_time_is_counted() {
         let arguments = words(&["-c", "while :; do :; done"]);
         let child = Child::run(Path::new("/bin/sh"), &arguments, 1).expect("sh runs");
-        assert!(!child.is_ok);
+        assert_ne!(child.status, Some(0));
         assert!(child.cpu_s >= 0.9, "{}", child.cpu_s);
+    }
+
+    #[test]
+    fn a_program_that_aborts_has_shown_its_bug_and_shrinks_into_a_file_of_its_own() {
+        let directory = std::env::temp_dir().join(format!("sim-hunt-{}", std::process::id()));
+        // A child writes the script: a file that this process has open for writing cannot be run.
+        let make =
+            r#"mkdir -p "$0" && printf '#!/bin/sh\n%s\n' "$1" >"$0/bug" && chmod +x "$0/bug""#;
+        let program = |script| {
+            let made = Command::new("sh").args(["-c", make]).arg(&directory).arg(script).status();
+            assert!(made.is_ok_and(|status| status.success()));
+            directory.join("bug")
+        };
+        let found = |script| search(&program(script), &Finder::Lockstep, 10, 5).ok();
+        let ends = ["ulimit -c 0; kill -ABRT $$", "kill -KILL $$", "exit 2"];
+        let seeds = ends.map(|end| found(end).map(|trial| trial.failed_seed()));
+        shrink(&program(r#"touch "$7""#), &Finder::Lockstep, 3).expect("it runs");
+        let has_own_file = directory.join("bug.shrunk-3.toml").exists();
+        std::fs::remove_dir_all(&directory).expect("it was made");
+        assert_eq!((seeds, has_own_file), ([Some(Some(10)), Some(None), None], true));
     }
 }
