@@ -334,7 +334,7 @@ impl World<'_> {
             replica.check_invariants();
             let machine = replica.machine();
             machine.check_invariants();
-            nothing_lost::check(self.now_us, node, model, |query| {
+            nothing_lost::check_all_pages(self.now_us, node, model, |query| {
                 let mut reply = machine.query(&query.encode());
                 Queues::tell(&mut reply);
                 reply

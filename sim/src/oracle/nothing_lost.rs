@@ -6,7 +6,11 @@ use super::{Rule, Violation};
 use engine::ids::NodeId;
 use engine::queue::{Query, Reply};
 
-/// Compares a node's queues with those of the replayed model. `query` asks the node's machine.
+/// The most queues or messages that one query may ask for.
+const PAGE_MAX: u32 = 4_096;
+
+/// Compares the list of a node's queues, and the first page of each, with the replayed model. `query` asks the node's
+/// machine, or looks up answers that were collected beforehand.
 ///
 /// # Errors
 /// [`Rule::NothingLost`] with the first queue that differs.
@@ -17,17 +21,76 @@ pub fn check(
     query: impl Fn(&Query) -> Reply,
 ) -> Result<(), Violation> {
     let names = model.queues.queue_names().map(str::to_owned);
-    let list = Query::List { after: None, max: 4_096 };
-    let questions = names.map(|queue| Query::Browse { queue, after: None, max: 4_096 });
-    for question in core::iter::once(list).chain(questions) {
-        let (expected, found) = (model.queues.query(&question), query(&question));
-        if expected != found {
-            let explanation = format!(
-                "node {node} answers {question:?} with {found:?}; what was committed gives \
-                 {expected:?}"
-            );
-            return Err(Violation::new(Rule::NothingLost, at_us, explanation));
+    let list = Query::List { after: None, max: PAGE_MAX };
+    let questions = names.map(|queue| Query::Browse { queue, after: None, max: PAGE_MAX });
+    core::iter::once(list)
+        .chain(questions)
+        .try_for_each(|it| compare(at_us, node, model, &it, &query(&it)))
+}
+
+/// Like [`check`], and follows each queue to its end, for a world whose nodes can still be asked.
+pub(crate) fn check_all_pages(
+    at_us: u64,
+    node: NodeId,
+    model: &Model,
+    query: impl Fn(&Query) -> Reply,
+) -> Result<(), Violation> {
+    check(at_us, node, model, &query)?;
+    for queue in model.queues.queue_names() {
+        let page = |after| Query::Browse { queue: queue.to_owned(), after, max: PAGE_MAX };
+        let mut found = query(&page(None));
+        while let Reply::Browsed(messages) = &found
+            && let Some(last) = messages.last()
+        {
+            let question = page(Some(last.place));
+            found = query(&question);
+            compare(at_us, node, model, &question, &found)?;
         }
     }
     Ok(())
+}
+
+fn compare(
+    at_us: u64,
+    node: NodeId,
+    model: &Model,
+    question: &Query,
+    found: &Reply,
+) -> Result<(), Violation> {
+    let expected = model.queues.query(question);
+    if expected == *found {
+        return Ok(());
+    }
+    let explanation = format!(
+        "node {node} answers {question:?} with {found:?}; what was committed gives {expected:?}"
+    );
+    Err(Violation::new(Rule::NothingLost, at_us, explanation))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::scenario::Workload;
+    use crate::workload::{Generator, Intent};
+    use engine::hlc::Hlc;
+    use engine::ids::{LogIndex, Term};
+    use engine::state_machine::CommandContext;
+
+    #[test]
+    fn a_difference_behind_the_first_page_is_noticed() {
+        let generator = Generator::new(1, 0, &Workload::default());
+        let [model, other] = [5_000, 5_001].map(|last| {
+            let mut model = Model::new(1_000, 1);
+            for offset in (0..PAGE_MAX).chain([last]) {
+                let ask = format!("send q0 m0.{}", 2 * offset + 1).parse().expect("a line");
+                let Some(Intent::Command(send)) = generator.intent(&ask) else { unreachable!() };
+                let (term, index, log_time) = (Term(1), LogIndex(1), Hlc::ZERO);
+                model.queues.apply(CommandContext { term, index, log_time, offset }, &send);
+            }
+            model
+        });
+        let check =
+            |node: &Model| check_all_pages(0, NodeId(1), &model, |it| node.queues.query(it));
+        assert!(check(&model).is_ok() && check(&other).is_err());
+    }
 }
