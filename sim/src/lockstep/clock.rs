@@ -31,7 +31,7 @@ fn at_rate(span: u64, ppm: i64) -> u64 {
 }
 
 /// The clocks of one machine.
-#[derive(Clone, Debug)]
+#[derive(Clone, Default, Debug)]
 pub(crate) struct Clock {
     /// Too fast by so many parts in a million; above -1,000,000.
     rate_ppm: i64,
@@ -49,8 +49,9 @@ pub(crate) struct Clock {
     drift_ppm: i64,
     /// Whether `rate_ppm` comes from the crystal, and so also affects the steady clock.
     is_crystal_bad: bool,
-    /// Whether there is a leap second, and whether the machine knows of it.
-    leaps: [bool; 2],
+    has_leap: bool,
+    /// Whether the machine is notified of the leap second.
+    knows_of_leap: bool,
 }
 
 /// How far a sound steady clock may drift.
@@ -59,34 +60,19 @@ const DRIFT_PPM: i64 = 190;
 impl Clock {
     /// Clocks that run at true speed; the wall clock is `skew_us` ahead, the monotonic one starts
     /// anywhere.
-    #[must_use]
     pub(crate) fn new(monotonic_us: u64, skew_us: i64) -> Self {
         let wall_us = i64::try_from(EPOCH_US).expect("2026 fits") + skew_us;
-        Self {
-            rate_ppm: 0,
-            since_us: 0,
-            monotonic_us,
-            wall_us,
-            is_wall_frozen: false,
-            sleeps: false,
-            is_asleep: false,
-            wall_error_us: 1_000,
-            steady_us: 1 << 41,
-            drift_ppm: 0,
-            is_crystal_bad: false,
-            leaps: [false; 2],
-        }
+        Self { monotonic_us, wall_us, wall_error_us: 1_000, steady_us: 1 << 41, ..Self::default() }
     }
 
     /// Adds a leap second if `has_leap`. Only machines that are notified of it step their wall clocks.
-    #[must_use]
     pub(crate) fn with_leap_second(mut self, has_leap: bool, seed: u64, node: u64) -> Self {
-        self.leaps = [has_leap, has_leap && !Stream::of(seed, "leap second", node).one_in(4)];
+        self.has_leap = has_leap;
+        self.knows_of_leap = has_leap && !Stream::of(seed, "leap second", node).one_in(4);
         self
     }
 
     /// Draws the machine's traits: its crystal, whether it sleeps, and a wall clock error bound that is usually right.
-    #[must_use]
     pub(crate) fn of_machine(mut self, seed: u64, node: u64) -> Self {
         let mut stream = Stream::of(seed, "crystal", node);
         self.drift_ppm = DRIFT_PPM - i64::try_from(stream.between(0, 380)).expect("it is small");
@@ -103,13 +89,11 @@ impl Clock {
     }
 
     /// The steady clock's reading at a simulated time.
-    #[must_use]
     pub(crate) fn steady(&self, true_us: u64) -> Micros {
         Micros(self.steady_us + at_rate(true_us - self.since_us, self.steady_ppm()))
     }
 
     /// Whether the steady clock's drift is within tolerance.
-    #[must_use]
     pub(crate) fn is_steady_sound(&self) -> bool {
         self.steady_ppm().abs() <= DRIFT_PPM
     }
@@ -119,12 +103,10 @@ impl Clock {
     }
 
     /// The clock readings at a simulated time.
-    #[must_use]
     pub(crate) fn now(&self, true_us: u64) -> Now {
         let elapsed = self.elapsed(true_us);
         let wall_elapsed = if self.is_wall_frozen { 0 } else { elapsed };
-        let [_, knows_of_leap] = self.leaps;
-        let leaps = knows_of_leap && self.since_us < LEAP_US && true_us >= LEAP_US;
+        let leaps = self.knows_of_leap && self.since_us < LEAP_US && true_us >= LEAP_US;
         let leap_us = if leaps { SECOND_US.cast_signed() } else { 0 };
         let wall = self.wall_us + i64::try_from(wall_elapsed).expect("runs are short") - leap_us;
         let awake = if self.is_asleep { 0 } else { elapsed };
@@ -136,15 +118,13 @@ impl Clock {
     }
 
     /// How far the wall clock is ahead of true time, microseconds.
-    #[must_use]
     pub(crate) fn wall_ahead_us(&self, true_us: u64) -> i64 {
         let wall_us = i64::try_from(self.now(true_us).wall.0).expect("wall times fit");
-        wall_us - utc_us(true_us, self.leaps[0]).cast_signed()
+        wall_us - utc_us(true_us, self.has_leap).cast_signed()
     }
 
     /// The earliest simulated time, not before `from_us`, at which the monotonic clock has reached
     /// `deadline`.
-    #[must_use]
     pub(crate) fn when(&self, deadline: Micros, from_us: u64) -> u64 {
         let span = deadline.0.saturating_sub(self.monotonic_us);
         let true_span = if self.rate_ppm == 0 {
@@ -200,7 +180,7 @@ impl Clock {
     pub(crate) fn repair(&mut self, true_us: u64) {
         self.rebase(true_us);
         self.is_wall_frozen = false;
-        self.wall_us = utc_us(true_us, self.leaps[0]).cast_signed();
+        self.wall_us = utc_us(true_us, self.has_leap).cast_signed();
     }
 
     /// A process starts, with a monotonic clock unrelated to that of its predecessor.

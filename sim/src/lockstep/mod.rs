@@ -2,36 +2,32 @@
 //!
 //! Replicas on lying disks, a faulty network, faulty clocks and impatient clients, all driven by one
 //! queue of events in the order of simulated time. Equal scenarios give equal runs, bit for bit.
-//! Next: `world` for the event loop, `turn` for the nodes' loops, `faults` for what breaks, `client` and `node` for the
-//! actors; [`state_machine`] for clusters that replicate something other than queues.
+//! Next: `world` for the event loop, `node` for a machine. The loop has two subjects, which bring the clients and the
+//! rules: `queues` tests the engine, and [`state_machine`] a state machine of your own.
 
-mod admin;
-mod client;
 pub(crate) mod clock;
-mod damage;
+mod drive;
 mod event;
 mod faults;
-mod judge;
 mod network;
 mod node;
 mod point;
 mod power;
-mod session;
+mod queues;
 pub mod state_machine;
 pub(crate) mod time_servers;
-mod tracing;
 mod turn;
-mod users;
-mod verify;
 mod world;
 
 use crate::history::{CommittedLog, History};
-use crate::oracle::Violation;
 use crate::outcome::Outcome;
+use crate::scenario::Scenario;
 use crate::scenario::tape::{Recorder, Tape};
-use crate::scenario::{EngineSettings, Scenario};
 use crate::sweep;
 use crate::trace::Trace;
+use queues::run;
+
+pub use queues::judge::judge_again;
 
 /// The results of a run.
 #[derive(Debug)]
@@ -62,18 +58,6 @@ pub fn run_traced(scenario: &Scenario, trace: Trace) -> Run {
     run(scenario, trace, &Recorder::default())
 }
 
-/// Checks a finished run again, as this world checks a live one. Sorts the answers by index.
-///
-/// # Errors
-/// The first rule that does not hold.
-pub fn judge_again(
-    engine: &EngineSettings,
-    history: &mut History,
-    log: &CommittedLog,
-) -> Result<(), Violation> {
-    judge::judge_again(engine, history, log)
-}
-
 /// Runs a scenario and records its random decisions on a tape that reproduces the run. A panic is caught and returned
 /// as an outcome, with its tape.
 #[must_use]
@@ -82,12 +66,4 @@ pub fn record(scenario: &Scenario) -> (Outcome, Tape) {
     let outcome = sweep::guarded(|| run(scenario, Trace::hash_only(), &recorder).outcome);
     let crashed = |message| Outcome::crashed(scenario.seed, message);
     (outcome.unwrap_or_else(crashed), recorder.tape())
-}
-
-fn run(scenario: &Scenario, trace: Trace, recorder: &Recorder) -> Run {
-    let mut world = world::World::new(scenario, trace, recorder);
-    let result = world.run();
-    let outcome = world.outcome(result);
-    let (history, log) = world.into_records();
-    Run { outcome, history, log }
 }

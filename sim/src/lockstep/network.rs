@@ -4,6 +4,7 @@
 //! message's fate follows from the seed and its name: sender, receiver, kind, and its ordinal among such messages.
 //! Never looks into a message. Next: `world` delivers.
 
+use super::node::slot;
 use crate::fixed_hash::FixedHash;
 use crate::scenario::tape::{Address, Fate, Kind, MessageFate, MessageName, Recorder};
 use crate::scenario::{Fault, Network, PoorLink, Scenario};
@@ -53,13 +54,8 @@ impl Lag {
 /// When the copies of a message arrive, as spans from now in microseconds.
 pub(super) type Arrivals = [Option<u64>; 2];
 
-fn at(node: u64) -> usize {
-    usize::try_from(node - 1).expect("nodes are numbered from 1")
-}
-
 impl Links {
     /// A network of a scenario's quality with all links up.
-    #[must_use]
     pub(super) fn new(scenario: &Scenario, recorder: &Recorder) -> Self {
         let fates = scenario.tape.as_ref().map(|tape| {
             tape.messages.iter().map(|MessageFate { name, fate }| (*name, *fate)).collect()
@@ -87,9 +83,9 @@ impl Links {
             Fault::Bridge { node } => self.bridge(*node, nodes),
             Fault::Chain { nodes } => self.chain(nodes),
             Fault::Rejoin { node } => self.rejoin(*node),
-            Fault::Deafen { node } => self.deafen(*node),
-            Fault::Mute { node } => self.mute(*node),
-            Fault::HideFromClients { node } => self.hide(*node),
+            Fault::Deafen { node } => (1..=nodes).for_each(|from| self.cut(from, *node)),
+            Fault::Mute { node } => (1..=nodes).for_each(|to| self.cut(*node, to)),
+            Fault::HideFromClients { node } => self.hidden[slot(*node)] = true,
             Fault::Heal => self.heal(),
             _ => return false,
         }
@@ -108,35 +104,25 @@ impl Links {
     }
 
     /// `to` does not hear `from`.
-    pub(super) fn cut(&mut self, from: u64, to: u64) {
-        self.cut[at(from)][at(to)] = true;
-    }
-
-    /// `node` hears no node.
-    pub(super) fn deafen(&mut self, node: u64) {
-        (1..=NODES_MAX as u64).for_each(|from| self.cut(from, node));
-    }
-
-    /// No node hears `node`.
-    pub(super) fn mute(&mut self, node: u64) {
-        (1..=NODES_MAX as u64).for_each(|to| self.cut(node, to));
+    fn cut(&mut self, from: u64, to: u64) {
+        self.cut[slot(from)][slot(to)] = true;
     }
 
     /// Two nodes don't hear each other.
-    pub(super) fn cut_pair(&mut self, one: u64, other: u64) {
+    fn cut_pair(&mut self, one: u64, other: u64) {
         self.cut(one, other);
         self.cut(other, one);
     }
 
     /// Splits all nodes except `middle` into two halves that cannot reach each other.
-    pub(super) fn bridge(&mut self, middle: u64, nodes: u64) {
+    fn bridge(&mut self, middle: u64, nodes: u64) {
         let others: Vec<u64> = (1..=nodes).filter(|node| *node != middle).collect();
         let (left, right) = others.split_at(others.len() / 2);
         left.iter().for_each(|one| right.iter().for_each(|other| self.cut_pair(*one, *other)));
     }
 
     /// Each of `nodes` hears only its neighbours.
-    pub(super) fn chain(&mut self, nodes: &[u64]) {
+    fn chain(&mut self, nodes: &[u64]) {
         for (at, one) in nodes.iter().enumerate() {
             nodes.iter().skip(at + 2).for_each(|other| self.cut_pair(*one, *other));
         }
@@ -144,20 +130,15 @@ impl Links {
 
     /// Delays messages to `node` increasingly, up to `by_us`; 0 ends the delay.
     pub(super) fn lag(&mut self, node: u64, now_us: u64, by_us: u64) {
-        self.lags[at(node)] = (by_us > 0).then_some(Lag { since_us: now_us, by_us });
+        self.lags[slot(node)] = (by_us > 0).then_some(Lag { since_us: now_us, by_us });
     }
 
     /// All links of `node` are up again.
-    pub(super) fn rejoin(&mut self, node: u64) {
-        self.cut[at(node)] = [false; NODES_MAX];
-        self.cut.iter_mut().for_each(|row| row[at(node)] = false);
-        self.hidden[at(node)] = false;
-        self.lags[at(node)] = None;
-    }
-
-    /// Cuts the links between `node` and all clients.
-    pub(super) fn hide(&mut self, node: u64) {
-        self.hidden[at(node)] = true;
+    fn rejoin(&mut self, node: u64) {
+        self.cut[slot(node)] = [false; NODES_MAX];
+        self.cut.iter_mut().for_each(|row| row[slot(node)] = false);
+        self.hidden[slot(node)] = false;
+        self.lags[slot(node)] = None;
     }
 
     /// All links are up again.
@@ -175,17 +156,11 @@ impl Links {
     }
 
     /// Whether this link delivers messages at all.
-    #[must_use]
     pub(super) fn is_up(&self, from: Address, to: Address) -> bool {
         match (from, to) {
-            (Address::Node(from), Address::Node(to)) => !self.cut[at(from)][at(to)],
-            (Address::Node(node), Address::Client(_) | Address::Operator)
-            | (Address::Client(_) | Address::Operator, Address::Node(node)) => {
-                !self.hidden[at(node)]
-            }
-            (Address::Client(_) | Address::Operator, Address::Client(_) | Address::Operator) => {
-                true
-            }
+            (Address::Node(from), Address::Node(to)) => !self.cut[slot(from)][slot(to)],
+            (Address::Node(node), _) | (_, Address::Node(node)) => !self.hidden[slot(node)],
+            _ => true,
         }
     }
 
@@ -198,7 +173,7 @@ impl Links {
         kind: Kind,
     ) -> Arrivals {
         let lag = match (from, to) {
-            (Address::Node(_), Address::Node(to)) => self.lags[at(to)],
+            (Address::Node(_), Address::Node(to)) => self.lags[slot(to)],
             (Address::Node(_) | Address::Client(_) | Address::Operator, _) => None,
         };
         let lag_us = lag.map_or(0, |lag| lag.at(now_us));
@@ -237,9 +212,9 @@ impl Links {
         if self.is_healed {
             return Some(self.settings.latency_us_min.min(HEALED_LATENCY_US_MAX));
         }
-        let is_lost = stream.one_in(20) || self.cut[at(from)][at(to)];
+        let is_lost = stream.one_in(20) || self.cut[slot(from)][slot(to)];
         let late_us = if stream.one_in(10) { stream.between(0, 300_000) } else { 0 };
-        let lag_us = self.lags[at(to)].map_or(0, |lag| lag.at(now_us));
+        let lag_us = self.lags[slot(to)].map_or(0, |lag| lag.at(now_us));
         let way_us = self.settings.draw_way_us(self.settings.poor_link(from, to), &mut stream);
         (!is_lost).then_some(way_us + late_us + lag_us)
     }
@@ -304,11 +279,20 @@ mod tests {
         Links::new(&Scenario { network, ..Scenario::from_seed(1) }, &Recorder::default())
     }
 
+    fn is_up(links: &Links, from: u64, to: u64) -> bool {
+        links.is_up(Address::Node(from), Address::Node(to))
+    }
+
+    impl Links {
+        fn append(&mut self, now_us: u64, from: u64, to: u64) -> Arrivals {
+            self.arrivals(now_us, Address::Node(from), Address::Node(to), Kind::Append)
+        }
+    }
+
     #[test]
     fn a_partition_cuts_both_ways_and_heals() {
         let mut links = links(Network::default());
         links.partition(&[1, 2]);
-        let is_up = |links: &Links, from, to| links.is_up(Address::Node(from), Address::Node(to));
         assert!(is_up(&links, 1, 2) && is_up(&links, 3, 4));
         assert!(!is_up(&links, 1, 3) && !is_up(&links, 3, 1));
         links.heal();
@@ -319,11 +303,8 @@ mod tests {
     fn a_one_way_cut_leaves_the_way_back() {
         let mut links = links(Network::default());
         links.cut(1, 2);
-        assert_eq!(
-            links.arrivals(0, Address::Node(1), Address::Node(2), Kind::Append),
-            [None, None]
-        );
-        assert!(links.arrivals(0, Address::Node(2), Address::Node(1), Kind::Append)[0].is_some());
+        assert_eq!(links.append(0, 1, 2), [None, None]);
+        assert!(links.append(0, 2, 1)[0].is_some());
     }
 
     #[test]
@@ -332,22 +313,19 @@ mod tests {
         links.lag(2, 1_000, 50_000);
         let mut heard_us = 1_000;
         for now_us in (1_000..200_000).step_by(1_000) {
-            let [Some(span_us), None] =
-                links.arrivals(now_us, Address::Node(1), Address::Node(2), Kind::Append)
-            else {
+            let [Some(span_us), None] = links.append(now_us, 1, 2) else {
                 panic!("nothing is lost here")
             };
             assert!(now_us + span_us < heard_us + 5_000, "silence after {heard_us} us");
             heard_us = now_us + span_us;
         }
         assert!(heard_us > 240_000, "{heard_us}");
-        let back = links.arrivals(200_000, Address::Node(2), Address::Node(1), Kind::Append);
+        let back = links.append(200_000, 2, 1);
         assert!(back[0].is_some_and(|span_us| span_us < 5_000), "what it says comes as before");
     }
 
     #[test]
     fn a_bridge_and_a_chain_leave_only_neighbours() {
-        let is_up = |links: &Links, from, to| links.is_up(Address::Node(from), Address::Node(to));
         let mut links = links(Network::default());
         links.bridge(3, 5);
         assert!(is_up(&links, 1, 2) && is_up(&links, 2, 3) && is_up(&links, 3, 5));
@@ -361,10 +339,7 @@ mod tests {
     fn a_lossy_network_loses_and_doubles_until_it_is_repaired() {
         let network = Network { loss_ppm: 300_000, duplicate_ppm: 300_000, ..Network::default() };
         let mut links = links(network);
-        let send = |links: &mut Links| {
-            let arrivals = links.arrivals(0, Address::Node(1), Address::Node(2), Kind::Append);
-            arrivals.iter().flatten().count()
-        };
+        let send = |links: &mut Links| links.append(0, 1, 2).iter().flatten().count();
         let counts: Vec<usize> = (0..1_000).map(|_| send(&mut links)).collect();
         assert!(counts.contains(&0) && counts.contains(&1) && counts.contains(&2));
         links.repair();
@@ -376,10 +351,8 @@ mod tests {
         let poor =
             PoorLink { duplicate_ppm: 500_000, straggler_ppm: 500_000, ..PoorLink::calm(1, 2) };
         let mut links = links(Network { poor_links: vec![poor], ..Network::default() });
-        let mut arrivals = |from, to| -> Vec<Arrivals> {
-            let send = |_| links.arrivals(0, Address::Node(from), Address::Node(to), Kind::Append);
-            (0..200).map(send).collect()
-        };
+        let mut arrivals =
+            |from, to| (0..200).map(|_| links.append(0, from, to)).collect::<Vec<_>>();
         let (there, back) = (arrivals(1, 2), arrivals(2, 1));
         assert!(there.iter().any(|[_, copy]| copy.is_some()));
         assert!(there.iter().any(|[first, _]| *first > Some(100_000)));

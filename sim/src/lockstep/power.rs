@@ -11,20 +11,22 @@ use engine::ids::NodeId;
 use engine::storage::disk::{Disk, Job};
 
 /// The power failures of a machine.
-#[derive(Clone, Default, Debug)]
+#[derive(Debug)]
 pub(super) struct Power {
     node: u64,
+    /// Whether a power failure may tear a write.
+    is_torn: bool,
     taped: Vec<Crash>,
     failures: u64,
     recorder: Recorder,
 }
 
 impl Power {
-    #[must_use]
     pub(super) fn new(scenario: &Scenario, node: NodeId, recorder: &Recorder) -> Self {
         let taped = scenario.tape.iter().flat_map(|tape| &tape.crashes);
         let taped = taped.filter(|crash| crash.node == node.0).cloned().collect();
-        Self { node: node.0, taped, failures: 0, recorder: recorder.clone() }
+        let is_torn = scenario.disk.torn_writes;
+        Self { node: node.0, is_torn, taped, failures: 0, recorder: recorder.clone() }
     }
 
     /// Counts a power failure, even if the machine is then spared.
@@ -33,20 +35,14 @@ impl Power {
     }
 
     /// The power fails while these write jobs are under way.
-    pub(super) fn fail(
-        &self,
-        disk: &mut SimDisk,
-        jobs: &[Job],
-        is_torn: bool,
-        stream: &mut Stream,
-    ) {
+    pub(super) fn fail(&self, disk: &mut SimDisk, jobs: &[Job], stream: &mut Stream) {
         let mut crash = match self.taped.iter().find(|line| line.ordinal == self.failures) {
             Some(line) => {
                 // Draw even though the tape decides, so that later draws stay the same.
-                self.draw(&mut disk.clone(), jobs, is_torn, stream);
+                self.draw(&mut disk.clone(), jobs, stream);
                 self.follow(line, disk, jobs)
             }
-            None => self.draw(disk, jobs, is_torn, stream),
+            None => self.draw(disk, jobs, stream),
         };
         let mut fates = crash.fates.iter().cloned();
         disk.crash_with(|_, _| fates.next().expect("one for each operation"));
@@ -59,9 +55,9 @@ impl Power {
     }
 
     /// Performs a random prefix of each job, and draws the fate of each unsynced operation.
-    fn draw(&self, disk: &mut SimDisk, jobs: &[Job], is_torn: bool, stream: &mut Stream) -> Crash {
+    fn draw(&self, disk: &mut SimDisk, jobs: &[Job], stream: &mut Stream) -> Crash {
         let done = end_jobs(disk, jobs, stream);
-        let is_random = is_torn && !stream.one_in(4);
+        let is_random = self.is_torn && !stream.one_in(4);
         let mode = if is_random { CrashMode::Random } else { CrashMode::LoseAll };
         let fates = disk.draw_fates(mode, stream.rng());
         Crash { node: self.node, ordinal: self.failures, done, fates }

@@ -1,7 +1,7 @@
 //! Simulated time servers, correct or faulty.
 //!
-//! Owns their behaviour, which follows from the seed alone. Half of all scenarios have time servers. Next: `turn`
-//! delivers requests and replies.
+//! Owns their behaviour, which follows from the seed alone. Half of all scenarios have time servers. Next:
+//! `queues::peers` delivers requests and replies.
 
 use super::clock::{LEAP_US, utc_us};
 use crate::streams::Stream;
@@ -98,26 +98,7 @@ impl TimeServers {
         };
         Some(self.reply(question, at_us, ahead_us))
     }
-}
 
-fn draw(stream: &mut Stream) -> Behaviour {
-    let mut off_us = |least, most| {
-        let off_us = i64::try_from(stream.skewed(least, most)).expect("it is small");
-        if stream.one_in(2) { off_us } else { -off_us }
-    };
-    let (right, little, much) =
-        (off_us(0, 3_900), off_us(8_000, 60_000), off_us(60_000, 3_600_000_000));
-    let lie = if stream.one_in(2) { little } else { much };
-    match stream.weighted(&[12, 3, 2, 1, 1]) {
-        0 => Behaviour::Right { ahead_us: right },
-        1 => Behaviour::Lying { ahead_us: lie },
-        2 => Behaviour::Jumping { ahead_us: lie, every_us: stream.between(500_000, 4_000_000) },
-        3 => Behaviour::Silent,
-        _ => Behaviour::Refusing,
-    }
-}
-
-impl TimeServers {
     /// The packet of RFC 5905, figure 8, from a server that says it is off by 5.9 ms at most.
     fn reply(
         &self,
@@ -138,6 +119,23 @@ impl TimeServers {
         packet[32..40].copy_from_slice(&stamp);
         packet[40..].copy_from_slice(&stamp);
         packet
+    }
+}
+
+fn draw(stream: &mut Stream) -> Behaviour {
+    let mut off_us = |least, most| {
+        let off_us = i64::try_from(stream.skewed(least, most)).expect("it is small");
+        if stream.one_in(2) { off_us } else { -off_us }
+    };
+    let (right, little, much) =
+        (off_us(0, 3_900), off_us(8_000, 60_000), off_us(60_000, 3_600_000_000));
+    let lie = if stream.one_in(2) { little } else { much };
+    match stream.weighted(&[12, 3, 2, 1, 1]) {
+        0 => Behaviour::Right { ahead_us: right },
+        1 => Behaviour::Lying { ahead_us: lie },
+        2 => Behaviour::Jumping { ahead_us: lie, every_us: stream.between(500_000, 4_000_000) },
+        3 => Behaviour::Silent,
+        _ => Behaviour::Refusing,
     }
 }
 

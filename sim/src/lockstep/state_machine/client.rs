@@ -5,7 +5,7 @@
 //! Next: `reference` checks the answers.
 
 use super::reference::Reference;
-use crate::lockstep::client::Call;
+use crate::lockstep::node::Call;
 use crate::oracle::{Rule, Violation};
 use crate::scenario::Scenario;
 use crate::streams::Stream;
@@ -108,7 +108,7 @@ impl Client {
             Response::Applied { results, .. } => {
                 let (session, sequence) = self.session.expect("it has sent a command");
                 match results.first().expect("one command, one result") {
-                    Ok(reply) => reference.check_reply(now_us, (session, sequence), reply)?,
+                    Ok(reply) => reference.check_reply(now_us, session, sequence, reply)?,
                     // Whether the command took effect can no longer be known.
                     Err(CommandError::SessionExpired) => return Ok(self.give_up()),
                     Err(error) => {

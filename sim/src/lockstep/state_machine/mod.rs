@@ -84,12 +84,11 @@
 //!   [`limit`](Simulation::limit).
 //!
 //! The first broken rule ends the run. [`each_seed`] reports the rule and the seed that reproduces the failure. Next:
-//! `cluster` for the event loop, `reference` for the reference copy.
+//! `subject` for its part in the event loop, `reference` for the reference copy.
 
 mod client;
-mod cluster;
-mod faults;
 mod reference;
+mod subject;
 #[cfg(test)]
 mod tests;
 
@@ -100,7 +99,6 @@ use crate::outcome::Outcome;
 use crate::scenario::{Admin, Scenario};
 use crate::streams::Stream;
 use crate::sweep;
-use cluster::Cluster;
 use engine::ids::NodeId;
 use engine::state_machine::StateMachine;
 use std::time::Duration;
@@ -142,6 +140,7 @@ impl<S: StateMachine> Simulation<S> {
     pub fn of(mut scenario: Scenario, make: impl Fn(NodeId) -> S + 'static) -> Self {
         let nodes = scenario.nodes;
         scenario.faults.retain(|timed| timed.fault.nodes().iter().all(|node| *node <= nodes));
+        scenario.faults.retain(|timed| timed.at_ms <= scenario.faults_ms);
         (scenario.spares, scenario.admin) = (0, Admin::default());
         Self { scenario, make: Box::new(make), invariant: Box::new(|_| {}) }
     }
@@ -165,11 +164,7 @@ impl<S: StateMachine> Simulation<S> {
     /// take all its randomness from the given stream.
     #[must_use]
     pub fn run(self, mut draw: impl FnMut(&mut Stream) -> Operation) -> Outcome {
-        let run = || {
-            let mut cluster = Cluster::new(&self, &mut draw);
-            let result = cluster.run();
-            cluster.outcome(result)
-        };
+        let run = || subject::run(&self, &mut draw);
         sweep::guarded(run).unwrap_or_else(|message| Outcome::crashed(self.scenario.seed, message))
     }
 }

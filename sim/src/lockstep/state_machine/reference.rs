@@ -1,7 +1,7 @@
 //! The reference copy: the result of applying the committed log once and in order.
 //!
 //! Owns a state machine that is never restarted or restored, and its replies. Every other copy and every answer is
-//! compared with it. Knows nothing of nodes. Next: `cluster` feeds it.
+//! compared with it. Knows nothing of nodes. Next: `subject` feeds it.
 
 use crate::history::CommittedEntry;
 use crate::oracle::{Rule, Violation};
@@ -169,7 +169,8 @@ impl<'r, S: StateMachine> Reference<'r, S> {
     pub(super) fn check_reply(
         &self,
         now_us: u64,
-        (session, sequence): (SessionId, Sequence),
+        session: SessionId,
+        sequence: Sequence,
         reply: &S::Reply,
     ) -> Result<(), Violation> {
         let (rule, right) = match self.replies.get(&(session, sequence)) {

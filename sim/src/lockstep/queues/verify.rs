@@ -1,14 +1,16 @@
 //! Runs the oracles: after each turn, while the cluster heals, and over the whole run.
 
-use super::clock::utc_us;
-use super::node::Node;
-use super::world::World;
+use super::QueueTest;
+use super::actors::ADMIN;
 use crate::history::Outcome;
+use crate::lockstep::clock::utc_us;
+use crate::lockstep::node::{Node, slot};
+use crate::lockstep::world::{Checked, World, kind};
 use crate::oracle::committed::{Applied, Indices, check_logs_match};
 use crate::oracle::digests::Digests;
-use crate::oracle::progress::{ClientState, NodeState, obstacles, stuck};
+use crate::oracle::progress::{ClientState, obstacles, stuck};
 use crate::oracle::true_time::Moment;
-use crate::oracle::{Rule, Violation, levels, nothing_lost, quorums};
+use crate::oracle::{Rule, levels, nothing_lost, quorums};
 use crate::scenario::Moment as Turning;
 use crate::trace::{Party, phrase};
 use engine::agreement::LEVEL_TIME;
@@ -20,14 +22,9 @@ use engine::state_machine::StateMachine;
 use engine::time::Micros;
 use std::sync::Arc;
 
-impl World<'_> {
+impl World<'_, QueueTest> {
     /// Checks and traces an event that a node reported.
-    pub(super) fn on_event(
-        &mut self,
-        node: u64,
-        event: &Event,
-        fatal: &mut Option<String>,
-    ) -> Result<(), Violation> {
+    pub(super) fn on_event(&mut self, node: u64, event: &Event) -> Checked {
         if self.trace.is_read() {
             let what = phrase::event(event, self.node(node).role.0 == RoleName::Leader);
             self.tell(Party::Node(node), what);
@@ -35,11 +32,11 @@ impl World<'_> {
         let now_us = self.now_us;
         match *event {
             Event::Role { role, term, leader } => {
-                self.trace_role(node, [term.0, leader.map_or(0, |leader| leader.0)]);
+                self.hash(kind::ROLE, node, [term.0, leader.map_or(0, |leader| leader.0)]);
                 self.node(node).role = (role, term);
-                if self.node(node).is_removed && role != RoleName::Follower {
+                if self.node(node).seen.is_removed && role != RoleName::Follower {
                     let explanation = format!("node {node} was removed, knows it, and is {role:?}");
-                    return Err(Violation::new(Rule::Membership, now_us, explanation));
+                    return self.fail(Rule::Membership, explanation);
                 }
                 if role == RoleName::Leader {
                     self.check_elected(node)?;
@@ -47,58 +44,54 @@ impl World<'_> {
                 }
             }
             Event::Applied { index, term, hlc } => {
-                self.trace_applied(node, [index.0, hlc.0]);
+                self.hash(kind::APPLIED, node, [index.0, hlc.0]);
                 let applied = Applied { index, term, stamp: hlc };
                 let replica = self.node(node).replica.as_ref();
                 let in_term = replica.map_or(term, |replica| replica.raft().term());
                 self.committed.applied(now_us, NodeId(node), in_term, applied)?;
-                self.judge.follow(now_us, &self.history, self.committed.log())?;
+                self.own.judge.follow(now_us, &self.own.history, self.committed.log())?;
                 let replicas = || self.nodes.iter().filter_map(|node| node.replica.as_ref());
                 let slowest = || replicas().map(Replica::applied_index).min().unwrap_or_default();
-                self.judge.catch_up(&self.history, self.committed.log(), slowest)?;
+                self.own.judge.catch_up(&self.own.history, self.committed.log(), slowest)?;
             }
-            Event::Truncated { from } => self.trace_other(node, [1, from.0]),
+            Event::Truncated { from } => self.hash(kind::OTHER, node, [1, from.0]),
             Event::Membership { index, ref membership } => {
-                self.trace_other(node, [3, index.0]);
-                self.node(node).memberships[1] = Arc::new((**membership).clone());
+                self.hash(kind::OTHER, node, [3, index.0]);
+                self.node(node).seen.memberships[1] = Arc::new((**membership).clone());
                 if membership.is_joint() && self.node(node).role.0 == RoleName::Leader {
                     self.spring_ambush(node, Turning::JointEntered);
                 }
             }
             Event::Removed { index } => {
-                self.trace_other(node, [4, index.0]);
-                self.node(node).is_removed = true;
+                self.hash(kind::OTHER, node, [4, index.0]);
+                self.node(node).seen.is_removed = true;
             }
             Event::Installed { index, term, hlc } => {
-                self.trace_other(node, [5, index.0]);
+                self.hash(kind::OTHER, node, [5, index.0]);
                 let applied = Applied { index, term, stamp: hlc };
                 self.committed.installed(now_us, NodeId(node), applied)?;
             }
-            Event::SnapshotTooLarge { index, .. } => self.trace_other(node, [11, index.0]),
-            Event::Lost { index } => self.trace_other(node, [6, index.0]),
+            Event::SnapshotTooLarge { index, .. } => self.hash(kind::OTHER, node, [11, index.0]),
+            Event::Lost { index } => self.hash(kind::OTHER, node, [6, index.0]),
             Event::Damaged { index, is_snapshot } => {
-                self.trace_other(node, [7 + u64::from(is_snapshot), index.0]);
+                self.hash(kind::OTHER, node, [7 + u64::from(is_snapshot), index.0]);
             }
-            Event::FileDamaged(damaged) => self.trace_other(node, [10, damaged.offset]),
-            Event::Repaired { entries } => self.trace_other(node, [11, entries]),
+            Event::FileDamaged(damaged) => self.hash(kind::OTHER, node, [10, damaged.offset]),
+            Event::Repaired { entries } => self.hash(kind::OTHER, node, [11, entries]),
             Event::Space { ref shortage } => {
-                self.trace_other(node, [7, u64::from(shortage.is_some())]);
+                self.hash(kind::OTHER, node, [7, u64::from(shortage.is_some())]);
             }
-            Event::Fatal { ref reason } => {
-                self.trace_other(node, [2, 0]);
-                *fatal = Some(reason.clone());
-            }
+            Event::Fatal { .. } => self.hash(kind::OTHER, node, [2, 0]),
         }
         Ok(())
     }
 
-    fn check_elected(&mut self, node: u64) -> Result<(), Violation> {
-        let (now_us, ordinal) = (self.now_us, usize::try_from(node - 1).expect("nodes are few"));
-        let machine = &self.nodes[ordinal];
+    fn check_elected(&mut self, node: u64) -> Checked {
+        let (now_us, machine) = (self.now_us, &self.nodes[slot(node)]);
         let Some(replica) = &machine.replica else { return Ok(()) };
-        let [before, now] = &machine.memberships;
-        self.votes.elected(now_us, machine.id, machine.role.1, [before, now])?;
-        self.leaders.elected(
+        let [before, now] = &machine.seen.memberships;
+        self.own.votes.elected(now_us, machine.id, machine.role.1, [before, now])?;
+        self.own.leaders.elected(
             now_us,
             (machine.id, machine.life),
             machine.role.1,
@@ -109,7 +102,7 @@ impl World<'_> {
     }
 
     /// After each turn of a node.
-    pub(super) fn watch(&mut self, node: u64) -> Result<(), Violation> {
+    pub(super) fn check_node(&mut self, node: u64) -> Checked {
         let now_us = self.now_us;
         let spoken = self.scenario.level(NodeId(node), self.node(node).life);
         let machine = self.node(node);
@@ -119,15 +112,15 @@ impl World<'_> {
         let raft = replica.raft();
         let (term, commit, applied) = (raft.term(), raft.commit_index(), replica.applied_index());
         let leads = raft.is_leader();
-        let has_applied = applied != machine.indices.applied;
-        let has_committed = commit > machine.indices.commit;
-        machine.indices.advance(now_us, NodeId(node), Indices { term, commit, applied })?;
-        machine.wake_ups.settle(now_us, replica, has_applied)?;
+        let has_applied = applied != machine.seen.indices.applied;
+        let has_committed = commit > machine.seen.indices.commit;
+        machine.seen.indices.advance(now_us, NodeId(node), Indices { term, commit, applied })?;
+        machine.seen.wake_ups.settle(now_us, replica, has_applied)?;
         if leads && raft.term_at(raft.last_index()) == Some(term) {
             let at = machine.clock.steady(now_us);
-            machine.pace.stamped(now_us, NodeId(node), term, at, raft.last_stamp())?;
+            machine.seen.pace.stamped(now_us, NodeId(node), term, at, raft.last_stamp())?;
             if !replica.is_log_time_settled() {
-                machine.pace.begin_anew();
+                machine.seen.pace.begin_anew();
             }
         }
         if has_applied && Digests::is_due(applied, replica.machine().message_count()) {
@@ -143,47 +136,47 @@ impl World<'_> {
             self.check_commit(node, commit)?;
             self.spring_ambush(node, Turning::Committed);
         }
-        let [before, now] = &mut self.node(node).memberships;
+        let [before, now] = &mut self.node(node).seen.memberships;
         if !Arc::ptr_eq(before, now) {
             before.clone_from(now);
         }
         Ok(())
     }
 
-    fn check_time(&mut self, node: u64) -> Result<(), Violation> {
+    fn check_time(&mut self, node: u64) -> Checked {
         let at_us = self.now_us;
-        let machine = &self.nodes[usize::try_from(node - 1).expect("nodes are few")];
+        let machine = &self.nodes[slot(node)];
         let Some(replica) = &machine.replica else { return Ok(()) };
         let moment = Moment {
             at_us,
-            truth: Micros(utc_us(at_us, self.time_servers.has_leap)),
+            truth: Micros(utc_us(at_us, self.own.time_servers.has_leap)),
             now: machine.clock.now(at_us),
             is_steady_sound: machine.clock.is_steady_sound(),
-            are_servers_sound: self.time_servers.are_sound(),
+            are_servers_sound: self.own.time_servers.are_sound(),
         };
-        self.true_time.turned(&moment, replica)
+        self.own.true_time.turned(&moment, replica)
     }
 
     /// A leader whose disk is stalled must consider itself unfit, so that it transfers leadership.
-    fn check_fitness(&mut self, node: u64) -> Result<(), Violation> {
+    fn check_fitness(&mut self, node: u64) -> Checked {
         let patience = Micros::from_millis(2 * self.scenario.engine.election_timeout_ms);
         let now_us = self.now_us;
         let machine = self.node(node);
-        let waits = machine.disk_waits(now_us);
+        let waits = machine.drive.durable.waits(machine.clock.now(now_us).monotonic);
         let takes_itself_for_fit =
             machine.replica.as_ref().is_some_and(|replica| replica.raft().is_fit());
         // A damaged disk also writes repaired records, which a leader does not wait for.
-        if waits < patience || !takes_itself_for_fit || machine.is_struck {
+        if waits < patience || !takes_itself_for_fit || machine.drive.is_struck {
             return Ok(());
         }
         let explanation = format!(
             "node {node} leads and takes itself for fit, and its disk has been at work on a record for {waits}"
         );
-        Err(Violation::new(Rule::Progress, now_us, explanation))
+        self.fail(Rule::Progress, explanation)
     }
 
     /// Checks that a committed entry is durable on a quorum, unless the scenario's syncs lie.
-    fn check_commit(&mut self, node: u64, commit: LogIndex) -> Result<(), Violation> {
+    fn check_commit(&mut self, node: u64, commit: LogIndex) -> Checked {
         if self.scenario.disk.lying_sync {
             return Ok(());
         }
@@ -193,28 +186,23 @@ impl World<'_> {
         else {
             return Ok(());
         };
-        let [before, now] = machine.memberships.clone();
+        let [before, now] = machine.seen.memberships.clone();
         let holds = |voter: NodeId| {
             let mut machines = self.nodes.iter();
             // A damaged disk may lack entries that it acknowledged; the damage budget ensures that it is the only one.
-            let has_it = |machine: &Node| machine.is_struck || machine.holds(commit, term);
+            let has_it = |machine: &Node| machine.drive.is_struck || machine.holds(commit, term);
             machines.any(|machine| machine.id == voter && has_it(machine))
         };
         quorums::check_commit(now_us, NodeId(node), commit, [&before, &now], holds)
     }
 
     /// Checks that the match index that a follower reports in `term` is durable on its disk.
-    pub(super) fn check_vouched(
-        &self,
-        node: u64,
-        term: Term,
-        index: LogIndex,
-    ) -> Result<(), Violation> {
-        let machine = &self.nodes[usize::try_from(node - 1).expect("nodes are few")];
+    pub(super) fn check_vouched(&self, node: u64, term: Term, index: LogIndex) -> Checked {
+        let machine = &self.nodes[slot(node)];
         let Some(replica) = &machine.replica else { return Ok(()) };
         // A response that waited for the disk may refer to entries that were replaced since.
         let is_late = replica.raft().term() != term;
-        if is_late || machine.is_struck || self.scenario.disk.lying_sync {
+        if is_late || machine.drive.is_struck || self.scenario.disk.lying_sync {
             return Ok(());
         }
         let found = replica.term_at(index);
@@ -223,16 +211,11 @@ impl World<'_> {
         }
         let explanation =
             format!("node {node} vouches for entry {index}, which is not on its disk: {found:?}");
-        Err(Violation::new(Rule::Quorum, self.now_us, explanation))
+        self.fail(Rule::Quorum, explanation)
     }
 
     /// A change is answered when it is committed, and not before.
-    pub(super) fn check_change_is_committed(
-        &mut self,
-        node: u64,
-        index: LogIndex,
-    ) -> Result<(), Violation> {
-        let now_us = self.now_us;
+    pub(super) fn check_change_is_committed(&mut self, node: u64, index: LogIndex) -> Checked {
         let Some(replica) = &self.node(node).replica else { return Ok(()) };
         let commit = replica.raft().commit_index();
         if index <= commit {
@@ -241,96 +224,84 @@ impl World<'_> {
         let explanation = format!(
             "node {node} answers a change at entry {index}, and has committed up to {commit}"
         );
-        Err(Violation::new(Rule::Membership, now_us, explanation))
+        self.fail(Rule::Membership, explanation)
     }
 
-    /// The states of the current members; other nodes need not converge.
-    fn states(&self) -> Vec<(NodeId, NodeState)> {
+    /// The machines of the current members; other nodes need not converge.
+    fn members(&self) -> impl Iterator<Item = &Node> {
         let (_, membership) = self.committed.memberships().newest();
-        let members = self.nodes.iter().filter(|machine| membership.contains(machine.id));
-        members.map(|machine| (machine.id, machine.state())).collect()
+        self.nodes.iter().filter(|machine| membership.contains(machine.id))
     }
 
     fn is_probe_answered(&self) -> bool {
-        let probe = self.clients.len() as u64 - 1;
-        self.history.operations.iter().rev().any(|operation| {
+        let probe = self.own.clients.len() as u64 - 1;
+        self.own.history.operations.iter().rev().any(|operation| {
             operation.client == probe
                 && matches!(&operation.outcome, Outcome::Replied { messages, .. }
                     if !messages.is_empty())
         })
     }
 
-    /// Ends the run if the cluster has converged, or if its time is over.
-    pub(super) fn check_convergence(&mut self) -> Result<(), Violation> {
+    /// Whether the cluster has converged. Fails if its time is over.
+    pub(super) fn check_convergence(&mut self) -> Checked<bool> {
         let is_answered = self.is_probe_answered();
-        let probe = self.clients.len() - 1;
-        if !is_answered && self.clients[probe].unanswered() == 0 {
+        let probe = self.own.clients.len() - 1;
+        if !is_answered && self.own.clients[probe].unanswered() == 0 {
             // Other clients evicted the probe's session, which can happen with a low session limit.
             self.send_probe();
         }
         let clients: Vec<ClientState> = (0..)
-            .zip(&self.clients)
+            .zip(&self.own.clients)
             .map(|(client, state)| ClientState { client, unanswered: state.unanswered() })
             .collect();
-        let mut found = obstacles(&self.states(), &clients, is_answered);
+        let states: Vec<_> = self.members().map(|machine| (machine.id, machine.state())).collect();
+        let mut found = obstacles(&states, &clients, is_answered);
         let (made_at, membership) = self.committed.memberships().newest();
-        self.admin.finish(self.now_us, membership);
-        if self.admin.is_busy() {
+        self.own.admin.finish(self.now_us, membership);
+        if self.own.admin.is_busy() {
             found.push("the operator waits for an answer".to_owned());
         }
         if !self.committed.memberships().is_settled() {
             found.push(format!("the membership of entry {made_at} is joint"));
         }
-        self.schedule_admin();
+        self.schedule_wake(ADMIN);
         for machine in self.nodes.iter().filter(|machine| machine.unresolved() > 0) {
-            found.push(format!(
-                "node {} has not resolved {} requests",
-                machine.id,
-                machine.unresolved()
-            ));
+            let (node, count) = (machine.id, machine.unresolved());
+            found.push(format!("node {node} has not resolved {count} requests"));
         }
         found.extend(self.members_without_time());
         if found.is_empty() {
             found = self.recheck_damaged()?;
         }
-        if found.is_empty() {
-            self.has_converged = true;
-            return Ok(());
-        }
-        if self.now_us < self.scenario.end_us() {
-            return Ok(());
+        if found.is_empty() || self.now_us < self.scenario.end_us() {
+            return Ok(found.is_empty());
         }
         // Report a safety violation in preference to a liveness violation.
-        self.judge.finish(&self.history, self.committed.log())?;
+        self.own.judge.finish(&self.own.history, self.committed.log())?;
         Err(stuck(self.now_us, self.scenario.healed_us(), &found))
     }
 
     /// Lists the members at `LEVEL_TIME` or above that have no cluster time. Empty if too many time servers lie.
     fn members_without_time(&self) -> Vec<String> {
-        let (_, membership) = self.committed.memberships().newest();
-        let members = self.nodes.iter().filter(|machine| membership.contains(machine.id));
         let knows = |machine: &Node, replica: &Replica<Queues>| {
             let now = machine.clock.now(self.now_us);
             replica.agreement().level < LEVEL_TIME || replica.cluster_time(now).is_some()
         };
-        let lost = members.filter(|machine| {
+        let lost = self.members().filter(|machine| {
             machine.replica.as_ref().is_some_and(|replica| !knows(machine, replica))
         });
-        let lost = lost.filter(|_| self.time_servers.are_sound());
+        let lost = lost.filter(|_| self.own.time_servers.are_sound());
         lost.map(|machine| format!("node {} does not know what time it is", machine.id)).collect()
     }
 
     /// All rules over the whole run.
-    pub(super) fn verify_all(&mut self) -> Result<(), Violation> {
-        let model = self.judge.finish(&self.history, self.committed.log())?;
+    pub(super) fn verify_all(&mut self) -> Checked {
+        let model = self.own.judge.finish(&self.own.history, self.committed.log())?;
         let memberships = self.committed.memberships();
-        memberships.check_answers(&self.history.changes, self.committed.log())?;
-        let (_, membership) = memberships.newest();
-        let up =
-            self.nodes.iter().filter(|machine| membership.contains(machine.id)).filter_map(
-                |machine| machine.replica.as_ref().map(|replica| (machine.id, replica)),
-            );
-        for (node, replica) in up.clone() {
+        memberships.check_answers(&self.own.history.changes, self.committed.log())?;
+        let up = self.members().filter_map(|it| Some((it.id, it.replica.as_ref()?)));
+        let up: Vec<_> = up.collect();
+        for &(node, replica) in &up {
             replica.check_invariants();
             let machine = replica.machine();
             machine.check_invariants();
@@ -341,7 +312,6 @@ impl World<'_> {
             })?;
         }
         let last = self.committed.log().last_index();
-        let up: Vec<_> = up.collect();
         for pair in up.windows(2) {
             let ((left, one), (right, other)) = (pair[0], pair[1]);
             let terms = |index: LogIndex| (one.term_at(index), other.term_at(index));

@@ -3,10 +3,10 @@
 //! Owns one `Deed` (a membership change or a transfer) at a time. Sans-IO, like `client`. Next: `crate::admin` draws
 //! them.
 
-use super::client::{Call, Wish};
-use super::node::address;
+use super::client::Wish;
 use crate::admin::{Deed, Operator};
 use crate::history::{ChangeAnswer, History};
+use crate::lockstep::node::{Call, address};
 use crate::oracle::{Rule, Violation};
 use crate::scenario::Scenario;
 use crate::scenario::tape::{Recorder, TimedDeed};
@@ -51,7 +51,6 @@ pub(super) struct Admin {
 
 impl Admin {
     /// The operator of a scenario.
-    #[must_use]
     pub(super) fn new(scenario: &Scenario, recorder: &Recorder) -> Self {
         let mut operator = Operator::new(scenario, address);
         let tape = scenario.tape.as_ref();
@@ -101,13 +100,11 @@ impl Admin {
     }
 
     /// Whether a deed is under way.
-    #[must_use]
     pub(super) fn is_busy(&self) -> bool {
         self.under_way.is_some()
     }
 
     /// When [`wake`](Self::wake) should come next.
-    #[must_use]
     pub(super) fn next_wake_us(&self) -> Option<u64> {
         match &self.under_way {
             Some(UnderWay { asked: Some((_, asked_us)), .. }) => {

@@ -47,18 +47,15 @@ pub(super) type DecodedResult = Result<(Reply, Vec<MessageId>), CommandError>;
 
 impl Session {
     /// A session that was just opened.
-    #[must_use]
     pub(super) fn new(id: SessionId) -> Self {
         Self { id, first: Sequence(1), pending: VecDeque::new(), sent: 0 }
     }
 
-    #[must_use]
     pub(super) fn id(&self) -> SessionId {
         self.id
     }
 
     /// Commands without an answer, and answered ones behind them.
-    #[must_use]
     pub(super) fn unanswered(&self) -> usize {
         self.pending.len()
     }

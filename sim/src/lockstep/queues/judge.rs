@@ -47,7 +47,6 @@ pub(super) struct Judge {
 
 impl Judge {
     /// Before the first entry.
-    #[must_use]
     pub(super) fn new(engine: &EngineSettings) -> Self {
         let (dedup_window_millis, sessions_max) = (engine.dedup_window_millis, engine.sessions_max);
         Self {
@@ -74,7 +73,7 @@ impl Judge {
     ) -> Result<(), Violation> {
         let answers = &history.answers[self.answers..];
         self.answers = history.answers.len();
-        self.follow_to(now_us, history, log, (log.last_index(), answers))
+        self.follow_to(now_us, history, log, log.last_index(), answers)
     }
 
     /// Applies the entries up to `last`, and checks `answers`.
@@ -83,7 +82,8 @@ impl Judge {
         now_us: u64,
         history: &History,
         log: &CommittedLog,
-        (last, answers): (LogIndex, &[Answer]),
+        last: LogIndex,
+        answers: &[Answer],
     ) -> Result<(), Violation> {
         self.applied_us.resize(usize::try_from(last.0).expect("it is in memory"), now_us);
         let followed = self.replay.follow_to(history, log, last);
@@ -109,7 +109,8 @@ impl Judge {
         now_us: u64,
         history: &History,
         read: OperationId,
-        (at, reply): (LogIndex, &Reply),
+        at: LogIndex,
+        reply: &Reply,
     ) -> Result<(), Violation> {
         let operation = &history.operations[read];
         let is_before = |applied_us: &u64| *applied_us < operation.invoked_us;
@@ -176,7 +177,10 @@ impl Judge {
 }
 
 /// Checks a finished run like a live one: entry by entry, each with its answers. Sorts the answers by index.
-pub(super) fn judge_again(
+///
+/// # Errors
+/// The first rule that does not hold.
+pub fn judge_again(
     engine: &EngineSettings,
     history: &mut History,
     log: &CommittedLog,
@@ -196,10 +200,10 @@ pub(super) fn judge_again(
         let due = answers.iter().take_while(|answer| answer.index <= *index).count();
         let (due, later) = answers.split_at(due);
         answers = later;
-        judge.follow_to(now_us, history, log, (*index, due))?;
+        judge.follow_to(now_us, history, log, *index, due)?;
         while let Some((_, read)) = reads.next_if(|(at, _)| at <= index) {
-            let reply = history.operations[read].reply().expect("it was answered");
-            judge.read(now_us, history, read, reply)?;
+            let (at, reply) = history.operations[read].reply().expect("it was answered");
+            judge.read(now_us, history, read, at, reply)?;
         }
     }
     judge.finish(history, log).map(drop)
@@ -290,8 +294,8 @@ mod tests {
     fn a_read_is_judged_at_once_or_when_all_nodes_are_there_or_at_the_end() {
         let (mut judge, history, log, _, read) = run();
         let wrong = Reply::Available(true);
-        assert!(judge.read(3, &history, read, (LogIndex(2), &wrong)).is_err());
-        assert_eq!(judge.read(3, &history, read, (LogIndex(1), &wrong)), Ok(()));
+        assert!(judge.read(3, &history, read, LogIndex(2), &wrong).is_err());
+        assert_eq!(judge.read(3, &history, read, LogIndex(1), &wrong), Ok(()));
         assert_eq!(judge.catch_up(&history, &log, || LogIndex(0)), Ok(()));
         let violation = judge.finish(&history, &log).expect_err("nothing was there either");
         assert_eq!((violation.rule, violation.at_us), (Rule::Linearizability, 3));
@@ -302,9 +306,9 @@ mod tests {
     fn a_read_of_a_node_that_went_back_is_judged_at_the_end() {
         let (mut judge, history, log, _, read) = run();
         let (right, wrong) = (Reply::Available(false), Reply::Available(true));
-        assert_eq!(judge.read(3, &history, read, (LogIndex(1), &right)), Ok(()));
+        assert_eq!(judge.read(3, &history, read, LogIndex(1), &right), Ok(()));
         assert_eq!(judge.catch_up(&history, &log, || LogIndex(2)), Ok(()));
-        assert_eq!(judge.read(4, &history, read, (LogIndex(0), &wrong)), Ok(()));
+        assert_eq!(judge.read(4, &history, read, LogIndex(0), &wrong), Ok(()));
         assert_eq!(judge.catch_up(&history, &log, || LogIndex(2)), Ok(()));
         assert!(judge.finish(&history, &log).is_err());
     }
@@ -325,7 +329,7 @@ mod tests {
         let query = Query::Available { queue: "q".to_owned() };
         let mut ask = |at_us, action: fn(Query) -> Action| {
             let read = history.invoke(0, at_us, None, action(query.clone()));
-            judge.read(4, &history, read, (LogIndex(1), &Reply::Available(false)))
+            judge.read(4, &history, read, LogIndex(1), &Reply::Available(false))
         };
         assert_eq!(ask(2, Action::Query), Ok(()), "applied at the same time");
         assert_eq!(ask(3, Action::StaleQuery), Ok(()));

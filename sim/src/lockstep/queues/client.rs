@@ -3,61 +3,32 @@
 //! Owns the client's side of the session protocol in its simplest form: commands get sequences, go out in blocks, and
 //! are resent with the same session and sequences until answered. Sans-IO: takes the time and responses, and returns
 //! what to send. Writes the history. Deliberately not the real client library, whose retries would hide bugs in nodes.
-//! Next: `workload` for its operations, `world` for its driver.
+//! Next: `workload` for its operations, `actors` for its driver.
 
 use super::session::{Finished, Session};
-use crate::admin::Deed;
 use crate::history::{Action, Answer, History, OpenedSession, OperationId, Outcome, StaleRead};
+use crate::lockstep::clock::EPOCH_US;
+use crate::lockstep::node::Call;
 use crate::oracle::{Rule, Violation};
 use crate::scenario::Scenario;
 use crate::scenario::tape::{Operation, Place, Recorder};
 use crate::streams::Stream;
 use crate::workload::{Ask, Generator, Intent, is_intact, next_page};
 use bytes::Bytes;
-use engine::access::AccessChange;
 use engine::api::{CommandError, Rejection, Response};
 use engine::block::BlockBuilder;
-use engine::ids::{LogIndex, MessageId, NodeId, Sequence, SessionId, UserId};
-use engine::queue::{Command, MessageView, Query, Reply};
+use engine::ids::{LogIndex, MessageId, NodeId, Sequence, SessionId};
+use engine::queue::{Command, MessageView, Query, Queues, Reply};
+use engine::state_machine::{BodyRef, StateMachine};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-
-/// A request from a client to a node.
-#[derive(Clone, PartialEq, Debug)]
-pub(super) enum Call {
-    /// A block.
-    Propose(Bytes),
-    /// A read.
-    Query(Bytes),
-    /// A linearizable read that the receiving node answers itself.
-    QueryHere(Bytes),
-    /// A read of the receiving node's current state, possibly stale.
-    QueryStale(Bytes),
-    /// A request of the operator.
-    Deed(Deed),
-    /// A block of a user.
-    OfUser(UserId, Bytes),
-    /// An administrator's change to users or rights.
-    Access(AccessChange),
-    /// Waits until a message is available.
-    Watch { query: Bytes, timeout_us: u64 },
-}
 
 /// What a client wants the world to do.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Wish {
-    /// Send a request.
-    Send {
-        /// The destination node.
-        to: u64,
-        /// The client's number for it.
-        request: u64,
-        call: Call,
-    },
+    /// Send a request to a node, under the client's number for it.
+    Send { to: u64, request: u64, call: Call },
     /// Close the connection to a node, abandoning all requests on it.
-    Disconnect {
-        /// The node's number.
-        from: u64,
-    },
+    Disconnect { from: u64 },
 }
 
 /// What a request was about.
@@ -91,13 +62,6 @@ const REDIRECTIONS_AT_ONCE: u32 = 8;
 /// The request timeout doubles at most this many times.
 const DOUBLINGS_MAX: u32 = 5;
 
-#[derive(Clone, Debug)]
-enum Link {
-    /// No session; a request for one may be under way.
-    Closed,
-    Open(Session),
-}
-
 #[derive(Debug)]
 pub(super) struct Client {
     id: u64,
@@ -114,7 +78,8 @@ pub(super) struct Client {
     request_timeout_us: u64,
     window: usize,
     target: u64,
-    link: Link,
+    /// `None` while there is none; a request for one may be under way.
+    session: Option<Session>,
     requests: BTreeMap<u64, Request>,
     next_request: u64,
     next_operation_us: Option<u64>,
@@ -138,7 +103,6 @@ pub(super) struct Surroundings<'a> {
 
 impl Client {
     /// A client of the scenario's workload.
-    #[must_use]
     pub(super) fn new(scenario: &Scenario, id: u64, recorder: &Recorder) -> Self {
         let tape: Option<VecDeque<Operation>> = scenario.tape.as_ref().map(|tape| {
             tape.operations.iter().filter(|operation| operation.client == id).cloned().collect()
@@ -152,7 +116,7 @@ impl Client {
             request_timeout_us: scenario.workload.request_timeout_ms * 1_000,
             window: scenario.workload.window,
             target: stream.between(1, scenario.nodes),
-            link: Link::Closed,
+            session: None,
             requests: BTreeMap::new(),
             next_request: 1,
             next_operation_us: match &tape {
@@ -172,7 +136,6 @@ impl Client {
     }
 
     /// A client that only runs `script`.
-    #[must_use]
     pub(super) fn scripted(scenario: &Scenario, id: u64, script: Vec<Intent>) -> Self {
         let mut client = Self::new(scenario, id, &Recorder::default());
         client.script = script.into_iter().map(|intent| (intent, Place::Leader)).collect();
@@ -189,17 +152,11 @@ impl Client {
     }
 
     /// The number of unanswered commands and unsent requests.
-    #[must_use]
     pub(super) fn unanswered(&self) -> usize {
-        let asked = match &self.link {
-            Link::Closed => 0,
-            Link::Open(session) => session.unanswered(),
-        };
-        asked + self.script.len()
+        self.session.as_ref().map_or(0, Session::unanswered) + self.script.len()
     }
 
     /// The operation of a request, if it is a read that the client still remembers.
-    #[must_use]
     pub(super) fn read(&self, request: u64) -> Option<OperationId> {
         match self.requests.get(&request)?.purpose {
             Purpose::Query { operation } => Some(operation),
@@ -208,13 +165,15 @@ impl Client {
     }
 
     /// When [`wake`](Self::wake) should come next.
-    #[must_use]
     pub(super) fn next_wake_us(&self) -> Option<u64> {
-        // Requests are numbered as they are sent.
-        let oldest = self.requests.values().find(|request| !request.is_late);
-        let timeout = oldest.map(|request| request.sent_us + self.timeout_us());
+        let timeout = self.awaited().next().map(|request| request.sent_us + self.timeout_us());
         let operation = self.next_operation_us.filter(|_| self.is_generating);
         [timeout, operation, self.retry_at_us].into_iter().flatten().min()
+    }
+
+    /// The requests in flight that are not late, oldest first.
+    fn awaited(&self) -> impl Iterator<Item = &Request> {
+        self.requests.values().filter(|request| !request.is_late)
     }
 
     fn timeout_us(&self) -> u64 {
@@ -232,7 +191,7 @@ impl Client {
         }
         if self.retry_at_us.is_some_and(|at_us| at_us <= around.now_us) {
             self.retry_at_us = None;
-            if let Link::Open(session) = &mut self.link {
+            if let Some(session) = &mut self.session {
                 session.send_again();
             }
             // Resent blocks supersede the ones in flight, whose answers are still accepted.
@@ -267,7 +226,7 @@ impl Client {
         } else if operation.ask == Ask::Resume {
             self.restart(around);
         } else if self.script.len() < self.window {
-            self.generator.set_time(super::clock::EPOCH_US + around.now_us);
+            self.generator.set_time(EPOCH_US + around.now_us);
             let intent = self.generator.intent(&operation.ask);
             self.script.extend(intent.map(|intent| (intent, operation.place)));
         }
@@ -279,14 +238,12 @@ impl Client {
         while let Some((intent, place)) = self.script.pop_front() {
             match intent {
                 Intent::Command(command) => {
-                    let Link::Open(session) = &mut self.link else {
+                    let with_room =
+                        self.session.as_mut().filter(|it| it.unanswered() < self.window);
+                    let Some(session) = with_room else {
                         self.script.push_front((Intent::Command(command), place));
                         break;
                     };
-                    if session.unanswered() >= self.window {
-                        self.script.push_front((Intent::Command(command), place));
-                        break;
-                    }
                     session.invoke(self.id, around.now_us, command, around.history);
                 }
                 Intent::Query(query) => self.ask(query, place, around),
@@ -298,18 +255,15 @@ impl Client {
                 }
             }
         }
-        if matches!(self.link, Link::Closed) && !self.script.is_empty() {
+        if self.session.is_none() && !self.script.is_empty() {
             self.open_session(around);
         }
         if self.retry_at_us.is_some() {
             return;
         }
-        let blocks = self
-            .requests
-            .values()
-            .filter(|request| matches!(request.purpose, Purpose::Block { .. }) && !request.is_late);
+        let blocks = self.awaited().filter(|it| matches!(it.purpose, Purpose::Block { .. }));
         let mut room = self.blocks_max.saturating_sub(blocks.count());
-        while let Link::Open(session) = &mut self.link
+        while let Some(session) = &mut self.session
             && room > 0
         {
             room -= 1;
@@ -337,10 +291,7 @@ impl Client {
     }
 
     fn open_session(&mut self, around: &mut Surroundings<'_>) {
-        let is_asked = self
-            .requests
-            .values()
-            .any(|request| matches!(request.purpose, Purpose::Open) && !request.is_late);
+        let is_asked = self.awaited().any(|request| matches!(request.purpose, Purpose::Open));
         if !is_asked && self.retry_at_us.is_none() {
             let block = Bytes::from(BlockBuilder::open_session());
             self.request(Call::Propose(block), Purpose::Open, around);
@@ -350,7 +301,7 @@ impl Client {
     /// Closes the session, or abandons it as a crashed client would. Unanswered commands stay unknown, and packets of
     /// the old session remain in flight.
     fn leave_session(&mut self, around: &mut Surroundings<'_>) {
-        let Link::Open(session) = std::mem::replace(&mut self.link, Link::Closed) else { return };
+        let Some(session) = self.session.take() else { return };
         if session.unanswered() == 0 || self.stream.one_in(2) {
             let block = Bytes::from(BlockBuilder::close_session(session.id()));
             self.request(Call::Propose(block), Purpose::Close, around);
@@ -447,14 +398,9 @@ impl Client {
             ) => {
                 self.failures = 0;
                 self.blocks_max = (self.blocks_max + 1).min(BLOCKS_MAX);
-                let at_us = around.now_us;
-                let block = bytes.clone();
-                around.history.answers.push(Answer {
-                    at_us,
-                    index,
-                    block,
-                    results: results.clone(),
-                });
+                let (at_us, block) = (around.now_us, bytes);
+                let answer = Answer { at_us, index, block, results: results.clone() };
+                around.history.answers.push(answer);
                 self.on_results(session, first, index, results, bodies, around)?;
             }
             (Response::SessionOpened(session), Purpose::Open) => {
@@ -520,8 +466,8 @@ impl Client {
         let (client, at_us) = (self.id, around.now_us);
         around.history.sessions.push(OpenedSession { client, at_us, session });
         // If a session is already open, this answers another attempt; the extra session is left to expire.
-        if matches!(self.link, Link::Closed) {
-            self.link = Link::Open(Session::new(session));
+        if self.session.is_none() {
+            self.session = Some(Session::new(session));
         }
     }
 
@@ -547,7 +493,7 @@ impl Client {
             let explanation = format!("entry {index}: more bodies than replies speak of");
             return Err(Violation::new(Rule::Integrity, at_us, explanation));
         }
-        let Link::Open(session) = &mut self.link else { return Ok(()) };
+        let Some(session) = &mut self.session else { return Ok(()) };
         if session.id() != id {
             return Ok(());
         }
@@ -562,7 +508,7 @@ impl Client {
             }
             Finished::Gap => self.retry_with(Some(self.target), at_us),
             Finished::Expired(lost) => {
-                self.link = Link::Closed;
+                self.session = None;
                 self.send_in_next_session(&lost, around.history);
             }
         }
@@ -588,25 +534,11 @@ fn decode(
     reply: &Reply,
     bodies: &mut impl Iterator<Item = Bytes>,
 ) -> Result<Vec<MessageId>, Violation> {
-    let lens: Vec<u32> = match reply {
-        Reply::Received { deliveries, .. } => {
-            deliveries.iter().map(|delivered| delivered.len).collect()
-        }
-        Reply::Got(message) => message.iter().map(|message| message.len).collect(),
-        Reply::Browsed(messages) => messages.iter().map(|message| message.len).collect(),
-        Reply::SentOne(_)
-        | Reply::SentMany(_)
-        | Reply::Settled(_)
-        | Reply::Deleted(_)
-        | Reply::Purged(_)
-        | Reply::Queues(_)
-        | Reply::Available(_)
-        | Reply::Configured
-        | Reply::Moved { .. }
-        | Reply::Invalid(_) => Vec::new(),
-    };
-    lens.into_iter()
-        .map(|len| {
+    let mut promised = Vec::new();
+    Queues::bodies(reply, &mut promised);
+    promised
+        .into_iter()
+        .map(|BodyRef { len, .. }| {
             let violation = |what: String| Violation::new(Rule::Integrity, at_us, what);
             let body = bodies.next().ok_or_else(|| violation(format!("{reply:?}: no body")))?;
             if body.len() != len as usize {

@@ -3,12 +3,12 @@
 //! Owns the last reported state, so that only changes are reported. Does nothing unless the trace has a reader. Next:
 //! `crate::trace` for the steps and their wording.
 
-use super::client::Call;
-use super::event::Payload;
-use super::network::Arrivals;
-use super::node::Node;
-use super::world::World;
+use super::QueueTest;
+use super::peers::Payload;
 use crate::history::{OperationId, Outcome};
+use crate::lockstep::network::Arrivals;
+use crate::lockstep::node::{Call, Node};
+use crate::lockstep::world::World;
 use crate::scenario::tape::Address;
 use crate::trace::{NodeState, Party, Role, Sign, Step, Topic, What, phrase};
 
@@ -30,7 +30,7 @@ impl From<Address> for Party {
     }
 }
 
-impl World<'_> {
+impl World<'_, QueueTest> {
     /// Adds a step to the trace. Callers that must format text first check that the trace has a reader.
     pub(super) fn tell(&mut self, who: Party, what: What) {
         if !self.trace.is_read() {
@@ -94,10 +94,10 @@ impl World<'_> {
         if !self.trace.is_read() {
             return;
         }
-        let mut told = std::mem::take(&mut self.told);
+        let mut told = std::mem::take(&mut self.own.told);
         self.tell_nodes(&mut told);
         self.tell_operations(&mut told);
-        self.told = told;
+        self.own.told = told;
     }
 
     fn tell_nodes(&mut self, told: &mut Told) {
@@ -124,16 +124,16 @@ impl World<'_> {
     }
 
     fn tell_operations(&mut self, told: &mut Told) {
-        let begun = told.operations..self.history.operations.len();
+        let begun = told.operations..self.own.history.operations.len();
         told.operations = begun.end;
         for operation in begun {
-            let one = &self.history.operations[operation];
+            let one = &self.own.history.operations[operation];
             let (client, what) = (one.client, phrase::action(&one.action));
             self.tell(Party::Client(client), What::Asks { operation, what });
             told.unanswered.push(operation);
         }
         told.unanswered.retain(|operation| {
-            let one = &self.history.operations[*operation];
+            let one = &self.own.history.operations[*operation];
             if one.outcome == Outcome::Unknown {
                 return true;
             }

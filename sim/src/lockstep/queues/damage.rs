@@ -1,63 +1,16 @@
 //! Damages disks, as far as the cluster can survive it.
 
-use super::node::{Node, Standstill, address};
-use super::world::World;
+use super::QueueTest;
 use crate::atlas::{self, Copy, Needs, Place, Promises};
-use crate::damage::{Decay, Harm, Spot};
-use crate::disk::SimDisk;
-use crate::oracle::Violation;
-use crate::scenario::Scenario;
-use crate::scenario::tape::{Damage, Recorder};
-use crate::streams::Stream;
+use crate::damage::{Decay, Harm};
+use crate::lockstep::node::{Node, Standstill, address, slot};
+use crate::lockstep::world::{Checked, Subject, World};
 use engine::engine::{Config, RoleName};
 use engine::ids::NodeId;
 use engine::raft::{LogPosition, Membership};
 
 /// How many consecutive writes are tried for one that may be misdirected.
 const MISDIRECTIONS_TRIED_MAX: u32 = 20;
-
-/// Chooses where a machine's disk is damaged: from the tape, or else from the seed.
-#[derive(Clone, Default, Debug)]
-pub(super) struct Aim {
-    node: u64,
-    taped: Vec<Damage>,
-    /// The damage attempted so far, in order.
-    faults: Vec<Harm>,
-    recorder: Recorder,
-}
-
-impl Aim {
-    #[must_use]
-    pub(super) fn new(scenario: &Scenario, node: NodeId, recorder: &Recorder) -> Self {
-        let taped = scenario.tape.iter().flat_map(|tape| &tape.damages);
-        let taped = taped.filter(|damage| damage.node == node.0).copied().collect();
-        Self { node: node.0, taped, faults: Vec::new(), recorder: recorder.clone() }
-    }
-
-    /// Counts a fault, whether or not it finds anything to damage.
-    pub(super) fn begin(&mut self, harm: Harm) {
-        self.faults.push(harm);
-    }
-
-    /// The target of the latest fault of this kind. Draws even if the tape decides, so that later draws stay the same.
-    pub(super) fn take(
-        &self,
-        disk: &mut SimDisk,
-        harm: Harm,
-        stream: &mut Stream,
-    ) -> Option<Damage> {
-        let drawn = Spot::draw(disk, harm, stream);
-        let ordinal = self.faults.iter().filter(|other| **other == harm).count() as u64;
-        let is_it = |line: &&Damage| (line.harm, line.ordinal) == (harm, ordinal);
-        let taped = self.taped.iter().find(is_it).copied();
-        taped.or_else(|| drawn.map(|spot| Damage { node: self.node, harm, ordinal, spot }))
-    }
-
-    /// Records damage on the tape.
-    pub(super) fn note(&self, damage: Damage) {
-        self.recorder.note(|tape| tape.damages.push(damage));
-    }
-}
 
 /// What must be known to decide whether a disk may be damaged.
 struct Survey {
@@ -74,17 +27,17 @@ impl Survey {
     }
 }
 
-impl World<'_> {
+impl World<'_, QueueTest> {
     /// Damages stored bytes. Losing a whole file also stops the process.
     pub(super) fn rot(&mut self, node: u64, how: Decay) {
-        self.node(node).aim.begin(Harm::Decay(how));
+        self.node(node).drive.aim.begin(Harm::Decay(how));
         if !self.strike_softly(node, how) {
             return;
         }
         if how == Decay::File {
-            self.node(node).stop(Standstill::Crashed, false, false);
+            self.node(node).stop(Standstill::Crashed, false);
         }
-        if let Some(what) = self.node(node).decay(how) {
+        if let Some(what) = self.node(node).drive.decay(how) {
             self.tell_words(node, format_args!("{what}"));
         }
     }
@@ -92,8 +45,8 @@ impl World<'_> {
     /// One of the next writes may land elsewhere.
     pub(super) fn misdirect(&mut self, node: u64) {
         let machine = self.node(node);
-        machine.aim.begin(Harm::Misdirect);
-        machine.misdirects = MISDIRECTIONS_TRIED_MAX;
+        machine.drive.aim.begin(Harm::Misdirect);
+        machine.drive.faults.misdirects = MISDIRECTIONS_TRIED_MAX;
     }
 
     /// The machine loses its disk.
@@ -101,21 +54,21 @@ impl World<'_> {
         if !self.strike(node) {
             return;
         }
-        self.node(node).stop(Standstill::Crashed, false, false);
-        self.node(node).vanish();
+        self.node(node).stop(Standstill::Crashed, false);
+        self.node(node).drive.vanish();
     }
 
     /// Decides whether to misdirect the write job that is about to be performed.
     pub(super) fn aim(&mut self, node: u64) {
         let machine = self.node(node);
-        if machine.misdirects == 0 || !machine.is_about_to_write() {
+        if machine.drive.faults.misdirects == 0 || !machine.drive.is_about_to_write() {
             return;
         }
-        machine.misdirects -= 1;
+        machine.drive.faults.misdirects -= 1;
         if self.strike(node) {
             let machine = self.node(node);
-            machine.misdirects = 0;
-            machine.misdirects_next_job = true;
+            machine.drive.faults.misdirects = 0;
+            machine.drive.faults.misdirects_next_job = true;
         }
     }
 
@@ -128,7 +81,7 @@ impl World<'_> {
     fn strike_as(&mut self, node: u64, survey: &Survey) -> bool {
         let may_strike = self.note_strike(node, &survey.may_damage(false));
         if may_strike {
-            self.votes.forgive(NodeId(node));
+            self.own.votes.forgive(NodeId(node));
         }
         may_strike
     }
@@ -150,21 +103,17 @@ impl World<'_> {
 
     /// Whether a machine that is about to lose some bytes will still know what it has promised.
     fn will_remember(&self, node: u64, how: Decay) -> bool {
-        let machine = &self.nodes[usize::try_from(node - 1).expect("nodes are few")];
-        Promises::outlive(machine.disk(), &machine.decayed(how), &self.config(machine))
+        let machine = &self.nodes[slot(node)];
+        Promises::outlive(&machine.drive.disk, &machine.drive.decayed(how), &self.config(machine))
     }
 
     fn note_strike(&mut self, node: u64, verdict: &Result<(), atlas::Refusal>) -> bool {
         match verdict {
             Ok(()) => {
-                self.damages.0 += 1;
-                self.node(node).is_struck = true;
+                self.own.damaged += 1;
+                self.node(node).drive.is_struck = true;
             }
-            Err(refusal) => {
-                self.damages.1 += 1;
-                let refusal = refusal.to_string();
-                self.tell_words(node, format_args!("is not damaged: {refusal}"));
-            }
+            Err(refusal) => self.tell_words(node, format_args!("is not damaged: {refusal}")),
         }
         verdict.is_ok()
     }
@@ -175,20 +124,19 @@ impl World<'_> {
         let index = log.last_index();
         let term = log.entry(index).map_or_else(Default::default, |entry| entry.term);
         let committed = LogPosition { term, index };
-        let machine = &self.nodes[usize::try_from(node - 1).expect("nodes are few")];
+        let machine = &self.nodes[slot(node)];
         let Promises { vouched: claimed, term, .. } = match &machine.replica {
             Some(replica) => Promises::of(replica),
-            None => Promises::claimed(machine.disk(), &self.config(machine)).unwrap_or_default(),
+            None => {
+                Promises::claimed(&machine.drive.disk, &self.config(machine)).unwrap_or_default()
+            }
         };
         let needs = Needs { committed, claimed, term };
-        let is_campaigning = |role| match role {
-            RoleName::PreCandidate | RoleName::Candidate => true,
-            RoleName::Follower | RoleName::Leader => false,
-        };
+        let is_campaigning = |role| matches!(role, RoleName::PreCandidate | RoleName::Candidate);
         let place = |machine: &Node| {
             // Only the disks of other voters count; opening the rest would be wasted.
             let counts = machine.id != NodeId(node) && membership.is_voter(machine.id);
-            let open = || Copy::durable(machine.disk(), self.config(machine));
+            let open = || Copy::durable(&machine.drive.disk, self.config(machine));
             let copy = counts.then(open).flatten();
             Place {
                 node: machine.id,
@@ -207,32 +155,33 @@ impl World<'_> {
 
     /// Whether injected damage is still detectable on a machine's disk.
     pub(super) fn is_damaged(&self, machine: &Node) -> bool {
-        machine.is_struck && Copy::claimed(machine.disk(), self.config(machine)).is_none()
+        machine.drive.is_struck
+            && Copy::claimed(&machine.drive.disk, self.config(machine)).is_none()
     }
 
     /// Stops a process whose disk is damaged, so that recovery finds the damage.
     pub(super) fn find_damage(&mut self, node: u64) {
-        if self.is_damaged(&self.nodes[usize::try_from(node - 1).expect("nodes are few")]) {
-            self.node(node).stop(Standstill::Crashed, false, false);
+        if self.is_damaged(&self.nodes[slot(node)]) {
+            self.node(node).stop(Standstill::Crashed, false);
         }
     }
 
     /// Restarts damaged nodes once more after convergence, and lists the ones that are not yet repaired. Damage can
     /// stay hidden: a lost write looks as if it was never issued until another write follows it.
-    pub(super) fn recheck_damaged(&mut self) -> Result<Vec<String>, Violation> {
+    pub(super) fn recheck_damaged(&mut self) -> Checked<Vec<String>> {
         let mut found = Vec::new();
         for node in 1..=self.scenario.machines() {
-            let machine = &self.nodes[usize::try_from(node - 1).expect("nodes are few")];
+            let machine = &self.nodes[slot(node)];
             // An opened copy of the disk has applied only its snapshot, so entries released since appear to be missing.
             // Once the process itself has reread the disk, trust its status.
-            let has_looked = machine.is_rechecked && machine.finds_itself_whole();
+            let has_looked = machine.drive.is_rechecked && machine.finds_itself_whole();
             if machine.replica.is_none() || has_looked || !self.is_damaged(machine) {
                 continue;
             }
             found.push(format!("node {node} is not whole"));
-            if !std::mem::replace(&mut self.node(node).is_rechecked, true) {
+            if !std::mem::replace(&mut self.node(node).drive.is_rechecked, true) {
                 self.find_damage(node);
-                self.start_node(node)?;
+                QueueTest::start_node(self, node)?;
             }
         }
         Ok(found)

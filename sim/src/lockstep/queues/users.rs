@@ -4,8 +4,9 @@
 //! refused while the right is held. Each round has a new user, so that duplicate or late requests cannot affect the
 //! next round. The commands change no queue, so other clients do not notice them. Sans-IO, like `client`.
 
-use super::client::{Call, Wish};
+use super::client::Wish;
 use crate::history::{Action, History, OpenedSession};
+use crate::lockstep::node::Call;
 use crate::oracle::{Rule, Violation};
 use crate::scenario::Scenario;
 use crate::streams::Stream;
@@ -71,7 +72,6 @@ pub(super) struct Users {
 
 impl Users {
     /// Active in one scenario out of three.
-    #[must_use]
     pub(super) fn new(scenario: &Scenario) -> Self {
         Self {
             seed: scenario.seed,
@@ -97,7 +97,6 @@ impl Users {
     }
 
     /// When [`wake`](Self::wake) should come next.
-    #[must_use]
     pub(super) fn next_wake_us(&self) -> Option<u64> {
         let due = |asked: Option<Asked>, next_us: u64| match asked {
             Some(asked) => asked.sent_us + REQUEST_TIMEOUT_US,
@@ -202,7 +201,8 @@ impl Users {
     pub(super) fn answer(
         &mut self,
         now_us: u64,
-        (from, request): (u64, u64),
+        from: u64,
+        request: u64,
         response: &Response<Reply>,
         access: Option<&Access>,
         history: &mut History,
@@ -315,14 +315,8 @@ mod tests {
         let (mut users, mut commands) = (0, 0);
         for seed in 0..60 {
             let run = run_traced(&Scenario::from_seed(seed), Trace::hash_only());
-            let mut sessions: Vec<SessionId> = run
-                .history
-                .sessions
-                .iter()
-                .filter(|it| it.client == super::USERS)
-                .map(|it| it.session)
-                .collect();
-            sessions.sort_unstable();
+            let opened = run.history.sessions.iter().filter(|it| it.client == super::USERS);
+            let sessions: Vec<SessionId> = opened.map(|it| it.session).collect();
             for entry in run.log.entries() {
                 users += usize::from(matches!(
                     Decided::read(entry.kind, &entry.payload),

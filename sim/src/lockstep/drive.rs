@@ -1,0 +1,250 @@
+//! A machine's disk with its jobs under way, and the faults that wait for it.
+//!
+//! Owns the order and completion times of jobs, and carries out damage. Never decides whether damage is allowed;
+//! `queues::damage` does. Next: `power` for what a crash leaves.
+
+use super::power::{self, Power};
+use crate::damage::{Decay, Harm, Spot};
+use crate::disk::{Fate, SimDisk};
+use crate::oracle::durable::Durable;
+use crate::scenario::Scenario;
+use crate::scenario::tape::{Damage, Recorder};
+use crate::streams::Stream;
+use engine::ids::NodeId;
+use engine::storage::disk::{Disk, DiskOp, Job, JobDone, JobId, Lane};
+use engine::storage::{Identity, Store};
+
+/// Chooses where a machine's disk is damaged: from the tape, or else from the seed.
+#[derive(Debug)]
+pub(super) struct Aim {
+    node: u64,
+    taped: Vec<Damage>,
+    /// The damage attempted so far, in order.
+    faults: Vec<Harm>,
+    recorder: Recorder,
+}
+
+impl Aim {
+    pub(super) fn new(scenario: &Scenario, node: NodeId, recorder: &Recorder) -> Self {
+        let taped = scenario.tape.iter().flat_map(|tape| &tape.damages);
+        let taped = taped.filter(|damage| damage.node == node.0).copied().collect();
+        Self { node: node.0, taped, faults: Vec::new(), recorder: recorder.clone() }
+    }
+
+    /// Counts a fault, whether or not it finds anything to damage.
+    pub(super) fn begin(&mut self, harm: Harm) {
+        self.faults.push(harm);
+    }
+
+    /// The target of the latest fault of this kind. Draws even if the tape decides, so that later draws stay the same.
+    fn take(&self, disk: &mut SimDisk, harm: Harm, stream: &mut Stream) -> Option<Damage> {
+        let drawn = Spot::draw(disk, harm, stream);
+        let ordinal = self.faults.iter().filter(|other| **other == harm).count() as u64;
+        let is_it = |line: &&Damage| (line.harm, line.ordinal) == (harm, ordinal);
+        let taped = self.taped.iter().find(is_it).copied();
+        taped.or_else(|| drawn.map(|spot| Damage { node: self.node, harm, ordinal, spot }))
+    }
+
+    /// Records damage on the tape.
+    fn note(&self, damage: Damage) {
+        self.recorder.note(|tape| tape.damages.push(damage));
+    }
+}
+
+/// The faults that wait for the next jobs.
+#[derive(Default, Debug)]
+pub(super) struct Faults {
+    /// Disk jobs take this much longer.
+    pub(super) slow_us: u64,
+    /// A pending power failure: after how many operations of the next write job, and for how many milliseconds.
+    pub(super) crash_after: Option<(u64, u64)>,
+    /// Whether the next write job fails.
+    pub(super) fails_next_job: bool,
+    /// How many more writes are tried for one that may be misdirected.
+    pub(super) misdirects: u32,
+    /// Whether its next write lands elsewhere.
+    pub(super) misdirects_next_job: bool,
+}
+
+/// The disk of one machine, through all the lives of its process.
+#[derive(Debug)]
+pub(super) struct Drive {
+    pub(super) faults: Faults,
+    /// Chooses where the disk is damaged.
+    pub(super) aim: Aim,
+    /// What the disk holds after a power failure.
+    pub(super) power: Power,
+    /// Whether a fault makes its syncs do nothing.
+    pub(super) is_lying: bool,
+    /// Whether the disk was ever damaged.
+    pub(super) is_struck: bool,
+    /// Whether it was restarted after convergence to find hidden damage.
+    pub(super) is_rechecked: bool,
+    pub(super) disk: SimDisk,
+    /// The entries that are durable on the disk.
+    pub(super) durable: Durable,
+    /// The current random stream; each start and each stop begins a new one.
+    pub(super) stream: Stream,
+    /// The disk jobs that are under way, in order.
+    jobs: Vec<Job>,
+    /// When the write lane is free.
+    write_lane_free_us: u64,
+    /// Whether a job was made to fail, or all syncs of the scenario lie.
+    has_failed: bool,
+}
+
+impl Drive {
+    /// A disk with a freshly made data directory.
+    pub(super) fn new(
+        scenario: &Scenario,
+        id: NodeId,
+        identity: &Identity,
+        recorder: &Recorder,
+    ) -> Self {
+        let mut disk = SimDisk::new();
+        Store::format(&mut disk, identity).expect("an empty disk without faults");
+        disk.set_sync_lying(scenario.disk.lying_sync);
+        Self {
+            faults: Faults::default(),
+            aim: Aim::new(scenario, id, recorder),
+            power: Power::new(scenario, id, recorder),
+            is_lying: false,
+            is_struck: false,
+            is_rechecked: false,
+            disk,
+            durable: Durable::default(),
+            stream: Stream::of(scenario.seed, "node", id.0),
+            jobs: Vec::new(),
+            write_lane_free_us: 0,
+            has_failed: scenario.disk.lying_sync,
+        }
+    }
+
+    /// The process has ended, and its jobs break off. A slow or misdirecting disk stays so.
+    pub(super) fn stop(&mut self, is_power_lost: bool) {
+        let writes: Vec<Job> = self.jobs.drain(..).filter(|job| job.lane == Lane::Write).collect();
+        if is_power_lost {
+            self.power.fail(&mut self.disk, &writes, &mut self.stream);
+        } else {
+            power::end_jobs(&mut self.disk, &writes, &mut self.stream);
+        }
+        let Faults { slow_us, misdirects, .. } = self.faults;
+        self.faults = Faults { slow_us, misdirects, ..Faults::default() };
+        self.write_lane_free_us = 0;
+    }
+
+    /// Ends all active and pending faults.
+    pub(super) fn repair(&mut self) {
+        self.disk.set_room(None);
+        self.disk.mend();
+        self.faults = Faults::default();
+        if self.is_lying {
+            self.set_lying(false);
+        }
+    }
+
+    /// Queues a disk job and returns its completion time. Jobs of the write lane complete in order.
+    pub(super) fn submit(&mut self, now_us: u64, latency_us: u64, job: Job) -> u64 {
+        let latency_us = latency_us + self.faults.slow_us;
+        let done_us = match job.lane {
+            Lane::Write => {
+                self.write_lane_free_us = self.write_lane_free_us.max(now_us) + latency_us;
+                self.write_lane_free_us
+            }
+            Lane::Read => now_us + latency_us,
+        };
+        self.jobs.push(job);
+        done_us
+    }
+
+    fn place_of(&self, id: JobId) -> Option<usize> {
+        self.jobs.iter().position(|job| job.id == id)
+    }
+
+    /// Performs a whole job at its completion time. The process cannot observe when a write happens, so an earlier
+    /// crash is equivalent to a crash before or during the job.
+    pub(super) fn perform(&mut self, id: JobId) -> Option<JobDone> {
+        let job = self.jobs.remove(self.place_of(id)?);
+        let has_write = job.ops.iter().any(|op| matches!(op, DiskOp::Write { .. }));
+        if job.lane == Lane::Write && has_write && std::mem::take(&mut self.faults.fails_next_job) {
+            self.has_failed = true;
+            self.disk.fail_after(self.stream.below(job.ops.len()) as u64, false);
+        }
+        if job.lane == Lane::Write && std::mem::take(&mut self.faults.misdirects_next_job) {
+            return Some(self.perform_misdirected(&job));
+        }
+        let done = job.perform(&mut self.disk);
+        if job.lane == Lane::Write && done.result.is_ok() {
+            self.durable.synced();
+        }
+        Some(done)
+    }
+
+    /// If the power is to fail during this job, performs its first operations and returns the outage in milliseconds.
+    pub(super) fn break_off(&mut self, id: JobId) -> Option<u64> {
+        let (count, for_ms) = self.faults.crash_after?;
+        let place = self.place_of(id).filter(|place| self.jobs[*place].lane == Lane::Write)?;
+        power::perform_first(&mut self.disk, &self.jobs.remove(place), count);
+        Some(for_ms)
+    }
+
+    /// The job's last write lands elsewhere.
+    fn perform_misdirected(&mut self, job: &Job) -> JobDone {
+        let last = job.ops.iter().rposition(|op| matches!(op, DiskOp::Write { .. }));
+        for (at, op) in job.ops.iter().enumerate() {
+            let is_misdirected = Some(at) == last && self.misdirect(op);
+            if !is_misdirected && let Err(error) = self.disk.perform(op) {
+                return job.failed_at(at, error);
+            }
+        }
+        JobDone { id: job.id, result: Ok(Vec::new()), rest: Vec::new() }
+    }
+
+    /// Tries to misdirect a write, and returns whether it did.
+    fn misdirect(&mut self, op: &DiskOp) -> bool {
+        let damage = self.aim.take(&mut self.disk, Harm::Misdirect, &mut self.stream);
+        let struck = damage.filter(|it| it.spot.misdirect(&mut self.disk, op).is_some());
+        struck.map(|damage| self.aim.note(damage)).is_some()
+    }
+
+    /// Whether a fault has ever made the disk fail.
+    pub(super) fn is_broken(&self) -> bool {
+        self.has_failed || self.is_struck
+    }
+
+    /// Damages durable bytes and describes where; `None` if there is no suitable file.
+    pub(super) fn decay(&mut self, how: Decay) -> Option<String> {
+        let damage = self.aim.take(&mut self.disk, Harm::Decay(how), &mut self.stream)?;
+        let what = damage.spot.decay(&mut self.disk, how)?;
+        self.aim.note(damage);
+        Some(what)
+    }
+
+    /// The disk as it will be if its bytes decay now.
+    pub(super) fn decayed(&self, how: Decay) -> SimDisk {
+        let mut disk = self.disk.clone();
+        let damage = self.aim.take(&mut disk, Harm::Decay(how), &mut self.stream.clone());
+        let _ = damage.and_then(|damage| damage.spot.decay(&mut disk, how));
+        disk
+    }
+
+    /// Replaces the disk with an empty one.
+    pub(super) fn vanish(&mut self) {
+        self.disk.vanish();
+        self.disk.set_sync_lying(self.is_lying);
+    }
+
+    /// Whether syncs do nothing from now on. When they are honest again, everything is durable.
+    pub(super) fn set_lying(&mut self, is_lying: bool) {
+        self.is_lying = is_lying;
+        if !is_lying {
+            self.disk.crash_with(|_, _| Fate::Kept);
+        }
+        self.disk.set_sync_lying(is_lying);
+    }
+
+    /// Whether a job of the write lane is under way.
+    pub(super) fn is_about_to_write(&self) -> bool {
+        self.jobs.iter().any(|job| job.lane == Lane::Write)
+    }
+}

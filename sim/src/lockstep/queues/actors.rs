@@ -1,0 +1,170 @@
+//! Drives the actors, which are the clients, the operator and the users: wakes them and hands them their responses.
+//!
+//! An actor is known by its client number. Next: `client`, `admin` and `users` for what each does.
+
+use super::client::{Client, Surroundings, Wish};
+use super::peers::Payload;
+use super::users::USERS;
+use super::{Own, QueueTest};
+use crate::lockstep::node::slot;
+use crate::lockstep::world::{Checked, World, kind};
+use crate::oracle::Rule;
+use crate::scenario::tape::Address;
+use crate::workload::{Intent, body_of, mint};
+use engine::api::{Response, Token};
+use engine::hlc::Hlc;
+use engine::ids::NodeId;
+use engine::queue::{Command, Message, ReceiveMode, Reply};
+use engine::replica::Replica;
+
+/// The operator's client number, which no ordinary client has.
+pub(super) const ADMIN: u64 = u64::MAX;
+
+/// The queue of the probe, which no other client uses.
+const PROBE_QUEUE: &str = "probe";
+
+fn address_of(actor: u64) -> Address {
+    if actor == ADMIN { Address::Operator } else { Address::Client(actor) }
+}
+
+impl World<'_, QueueTest> {
+    /// Schedules an actor's next wake-up, unless an earlier one is scheduled.
+    pub(super) fn schedule_wake(&mut self, actor: u64) {
+        let next_us = match actor {
+            ADMIN => self.own.admin.next_wake_us(),
+            USERS => self.own.users.next_wake_us(),
+            client => self.own.clients[client as usize].next_wake_us(),
+        };
+        let Some(at_us) = next_us.map(|at_us| at_us.max(self.now_us + 1)) else { return };
+        if self.own.wakes.get(&actor).is_none_or(|scheduled_us| at_us < *scheduled_us) {
+            self.wake_after(at_us - self.now_us, actor);
+        }
+    }
+
+    /// Replaces an actor's scheduled wake-up.
+    pub(super) fn wake_after(&mut self, span_us: u64, actor: u64) {
+        self.own.wakes.insert(actor, self.now_us + span_us);
+        self.after(span_us, Own::Wake { actor });
+    }
+
+    pub(super) fn on_wake(&mut self, actor: u64) {
+        let now_us = self.now_us;
+        if self.own.wakes.get(&actor) != Some(&now_us) {
+            return;
+        }
+        self.own.wakes.remove(&actor);
+        self.hash(kind::WAKE, actor, [0, 0]);
+        let QueueTest { admin, users, clients, history, wishes, .. } = &mut self.own;
+        match actor {
+            ADMIN => admin.wake(now_us, self.committed.memberships().newest().1, wishes),
+            USERS => users.wake(now_us, history, wishes),
+            client => clients[client as usize].wake(&mut Surroundings { now_us, history, wishes }),
+        }
+        self.perform_wishes(actor);
+    }
+
+    /// An actor gets the response to its request `number`, from `node` in that `life`.
+    pub(super) fn on_response(
+        &mut self,
+        actor: u64,
+        number: u64,
+        node: u64,
+        life: u64,
+        response: Response<Reply>,
+    ) -> Checked {
+        let now_us = self.now_us;
+        self.hash(kind::RESPONSE, actor, [number, 0]);
+        let QueueTest { admin, users, clients, history, wishes, judge, .. } = &mut self.own;
+        match actor {
+            ADMIN => admin.answer(now_us, number, response, history)?,
+            USERS => {
+                let access = self.nodes[slot(node)].replica.as_ref().map(Replica::access);
+                users.answer(now_us, node, number, &response, access, history)?;
+            }
+            client => {
+                let mut around = Surroundings { now_us, history, wishes };
+                clients[client as usize].answer(number, life, response, &mut around)?;
+                judge.follow(now_us, history, self.committed.log())?;
+            }
+        }
+        self.perform_wishes(actor);
+        Ok(())
+    }
+
+    /// Sends what an actor has asked to send, and schedules its next wake-up.
+    fn perform_wishes(&mut self, actor: u64) {
+        let mut wishes = std::mem::take(&mut self.own.wishes);
+        for wish in wishes.drain(..) {
+            let (to, payload) = match wish {
+                Wish::Send { to, request, call } => (to, Payload::Call(request, call)),
+                Wish::Disconnect { from } => (from, Payload::Disconnect),
+            };
+            self.send(address_of(actor), Address::Node(to), payload);
+        }
+        self.own.wishes = wishes;
+        self.schedule_wake(actor);
+    }
+
+    /// Checks a response against the model, if it answers a read.
+    fn judge_read(&mut self, client: u64, number: u64, response: &Response<Reply>) -> Checked {
+        let (Response::Answer { at, reply, .. } | Response::Stale { at, reply, .. }) = response
+        else {
+            return Ok(());
+        };
+        let client = usize::try_from(client).ok().and_then(|client| self.own.clients.get(client));
+        // The client has forgotten this request, so nobody sees the answer.
+        let Some(read) = client.and_then(|client| client.read(number)) else { return Ok(()) };
+        self.own.judge.read(self.now_us, &self.own.history, read, *at, reply)
+    }
+
+    pub(super) fn respond(
+        &mut self,
+        node: u64,
+        token: Token,
+        response: Response<Reply>,
+    ) -> Checked {
+        let now_us = self.now_us;
+        if let Response::Applied { index, .. }
+        | Response::Answer { at: index, .. }
+        | Response::Stale { at: index, .. } = &response
+            && *index > self.committed.log().last_index()
+        {
+            let explanation =
+                format!("node {node} answers from entry {index} before it applies it");
+            return self.fail(Rule::NothingLost, explanation);
+        }
+        if let Response::Changed { index, .. } = &response {
+            self.check_change_is_committed(node, *index)?;
+        }
+        let machine = self.node(node);
+        machine.seen.wake_ups.answered(now_us, NodeId(node), token, &response)?;
+        let life = machine.life;
+        if let Some((client, number)) = machine.resolve(now_us, token)? {
+            self.judge_read(client, number, &response)?;
+            let payload = Payload::Response(number, life, response);
+            self.send(Address::Node(node), address_of(client), payload);
+        }
+        Ok(())
+    }
+
+    /// A fresh client sends a message and receives it.
+    pub(super) fn send_probe(&mut self) {
+        let client = self.own.clients.len() as u64;
+        let id = mint(client, 1);
+        let message = Message {
+            id,
+            from: "probe".to_owned(),
+            to: PROBE_QUEUE.to_owned(),
+            sent_at: Hlc::ZERO,
+            headers: Vec::new(),
+            body: body_of(id, 16),
+        };
+        let queue = PROBE_QUEUE.to_owned();
+        let script = vec![
+            Intent::Command(Command::Send { messages: vec![message] }),
+            Intent::Command(Command::Receive { queue, max: 100, mode: ReceiveMode::Take }),
+        ];
+        self.own.clients.push(Client::scripted(self.scenario, client, script));
+        self.wake_after(1, client);
+    }
+}

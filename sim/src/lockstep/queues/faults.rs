@@ -1,0 +1,90 @@
+//! Faults that test the engine: strikes and ambushes against leaders, wrong time servers, and upgrades.
+//!
+//! Next: `damage` for the faults of disks.
+
+use super::{Own, QueueTest};
+use crate::lockstep::node::Node;
+use crate::lockstep::world::{Checked, Subject, World};
+use crate::scenario::{Blow, Fault, Moment, follow_time_server};
+use engine::engine::RoleName;
+
+impl World<'_, QueueTest> {
+    pub(super) fn on_own_fault(&mut self, fault: Fault) -> Checked {
+        match fault {
+            Fault::StrikeLeader { blow, for_ms } => self.strike_leader(blow, for_ms)?,
+            Fault::Ambush { moments, blink } => self.own.ambush = (moments.into(), blink),
+            Fault::TimeServer { nodes, by_ms, slew_ppm } => {
+                for (after_ms, step) in follow_time_server(&nodes, by_ms, slew_ppm) {
+                    match after_ms {
+                        0 => self.on_fault(step)?,
+                        _ => self.follow_up(after_ms, step),
+                    }
+                }
+            }
+            Fault::DiskRot { node, how } => self.rot(node, how),
+            Fault::DiskMisdirect { node } => self.misdirect(node),
+            Fault::DiskLies { node, lies } => self.node(node).drive.set_lying(lies),
+            Fault::DiskVanish { node } => self.vanish(node),
+            other => unreachable!("already applied to a link or a machine: {other:?}"),
+        }
+        Ok(())
+    }
+
+    /// Triggers the next ambush if it waits for this moment of a leader.
+    pub(super) fn spring_ambush(&mut self, leader: u64, moment: Moment) {
+        let (moments, blink) = &mut self.own.ambush;
+        let is_caught = moment == Moment::Committed && self.own.ambushed == Some(leader);
+        if moments.front() == Some(&moment) && !is_caught {
+            moments.pop_front();
+            self.own.ambushed = Some(leader);
+            let blink = *blink;
+            self.after(0, Own::Ambush { leader, blink });
+        }
+    }
+
+    /// The leader is cut off, and its followers may lose power and come back.
+    pub(super) fn on_ambush(&mut self, leader: u64, blink: bool) -> Checked {
+        if self.is_healed {
+            return Ok(());
+        }
+        self.tell_words(leader, format_args!("is cut off, followers lose power: {blink}"));
+        self.links.heal();
+        self.links.partition(&[leader]);
+        for node in (1..=self.scenario.machines()).filter(|node| blink && *node != leader) {
+            let machine = self.node(node);
+            if machine.replica.is_some() && machine.role.0 == RoleName::Follower {
+                self.crash(node, true);
+                QueueTest::start_node(self, node)?;
+            }
+        }
+        if blink {
+            self.repeat_lately_sent();
+        }
+        Ok(())
+    }
+
+    fn strike_leader(&mut self, blow: Blow, for_ms: u64) -> Checked {
+        let leads = |machine: &&Node| machine.is_running() && machine.role.0 == RoleName::Leader;
+        let leaders = self.nodes.iter().filter(leads);
+        let Some(leader) = leaders.max_by_key(|machine| machine.role.1) else { return Ok(()) };
+        let mut strikes = blow.against(leader.id.0, for_ms).into_iter();
+        let (_, first) = strikes.next().expect("a blow begins at once");
+        strikes.for_each(|(after_ms, fault)| self.follow_up(after_ms, fault));
+        self.on_fault(first)
+    }
+
+    /// A node whose build is too old for the cluster gets the new one.
+    pub(super) fn upgrade_old_builds(&mut self) -> Checked {
+        let level = |machine: &Node| machine.replica.as_ref().map(|it| it.agreement().level);
+        let Some(agreed) = self.nodes.iter().filter_map(level).max() else { return Ok(()) };
+        for node in 1..=self.scenario.machines() {
+            while let Node { id, life, replica: Some(_), .. } = *self.node(node)
+                && self.scenario.level(id, life) < agreed
+            {
+                self.crash(node, false);
+                QueueTest::start_node(self, node)?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,297 @@
+//! The subject that tests the engine: queues under every kind of fault, held to every rule.
+//!
+//! Owns the clients, their history and the oracles, and connects them to the loop in `world`. Next: `actors` for the
+//! clients, `peers` for packets, `faults` and `damage` for what breaks, `verify` and `judge` for the rules.
+
+mod actors;
+mod admin;
+mod client;
+mod damage;
+mod faults;
+pub(super) mod judge;
+mod peers;
+mod session;
+mod tracing;
+mod users;
+mod verify;
+
+use super::Run;
+use super::event::Event;
+use super::node::{Arrival, slot};
+use super::time_servers::TimeServers;
+use super::world::{CHECK_EVERY_US, Checked, Subject, World, kind};
+use crate::coverage::Coverage;
+use crate::fixed_hash::FixedHash;
+use crate::history::History;
+use crate::oracle::leaders::Leaders;
+use crate::oracle::quorums::Votes;
+use crate::oracle::read_leases::ReadLeases;
+use crate::oracle::snapshots::Snapshots;
+use crate::oracle::true_time::TrueTime;
+use crate::oracle::{Rule, levels};
+use crate::outcome::Counts;
+use crate::scenario::tape::{Address, Recorder, Stall, Tape};
+use crate::scenario::{Fault, Moment, Scenario};
+use crate::streams::Stream;
+use crate::trace::Trace;
+use actors::ADMIN;
+use admin::Admin;
+use client::{Client, Wish};
+use engine::agreement::LEVEL_MAX;
+use engine::api::{Response, Token};
+use engine::ids::NodeId;
+use engine::queue::{Queues, Reply};
+use engine::raft::Message;
+use engine::record::Record;
+use engine::replica;
+use engine::storage::disk::{DiskOp, Job};
+use engine::timekeeping::{PACKET_BYTES, TimeMessage};
+use judge::Judge;
+use peers::Payload;
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use tracing::Told;
+use users::{USERS, Users};
+
+/// A node counts as spinning after this many consecutive turns without input or effect. Writing a snapshot in small
+/// slices takes a few thousand.
+const SPIN_TURNS_MAX: u32 = 10_000;
+
+/// Longest disk job on a repaired disk, microseconds.
+const HEALED_DISK_LATENCY_US_MAX: u64 = 500;
+
+/// The events of this subject.
+#[derive(Clone, Debug)]
+enum Own {
+    /// A message arrives. It is boxed, because most events are small and all are moved.
+    Packet { from: Address, to: Address, payload: Box<Payload> },
+    /// A time message from another node arrives.
+    Time { from: u64, to: u64, message: TimeMessage },
+    /// A time server's reply arrives.
+    ServerTime { node: u64, life: u64, server: usize, packet: Box<[u8; PACKET_BYTES]> },
+    /// A leader is cut off; with `blink`, its followers lose power.
+    Ambush { leader: u64, blink: bool },
+    /// An actor has something to do.
+    Wake { actor: u64 },
+}
+
+/// The actors, the pending ambushes and the oracles of a run.
+struct QueueTest {
+    clients: Vec<Client>,
+    admin: Admin,
+    users: Users,
+    /// When each actor's wake-up is scheduled.
+    wakes: HashMap<u64, u64, FixedHash>,
+    wishes: Vec<Wish>,
+    history: History,
+    time_servers: TimeServers,
+    /// The moments at which the next leaders are cut off, and whether their followers briefly lose power.
+    ambush: (VecDeque<Moment>, bool),
+    /// The last leader that was ambushed.
+    ambushed: Option<u64>,
+    /// The most recent peer messages.
+    sent_lately: VecDeque<(Address, Address, Payload)>,
+    /// How often disk damage was allowed.
+    damaged: u64,
+    /// The extra latency of disk jobs from the tape; `None` if it is drawn.
+    stalls: Option<BTreeMap<[u64; 3], u64>>,
+    recorder: Recorder,
+    judge: Judge,
+    leaders: Leaders,
+    votes: Votes,
+    read_leases: ReadLeases,
+    snapshots: Snapshots,
+    true_time: TrueTime,
+    coverage: Coverage,
+    told: Told,
+}
+
+/// Runs a scenario to its end, and checks the whole run.
+pub(super) fn run(scenario: &Scenario, trace: Trace, recorder: &Recorder) -> Run {
+    let clients = (0..scenario.workload.clients).map(|id| Client::new(scenario, id, recorder));
+    let stalls = |tape: &Tape| tape.stalls.iter().map(|stall| (stall.job, stall.by_us)).collect();
+    let own = QueueTest {
+        clients: clients.collect(),
+        admin: Admin::new(scenario, recorder),
+        users: Users::new(scenario),
+        wakes: HashMap::default(),
+        wishes: Vec::new(),
+        history: History::default(),
+        time_servers: TimeServers::of(scenario.seed),
+        ambush: (VecDeque::new(), false),
+        ambushed: None,
+        sent_lately: VecDeque::new(),
+        damaged: 0,
+        stalls: scenario.tape.as_ref().map(stalls),
+        recorder: recorder.clone(),
+        judge: Judge::new(&scenario.engine),
+        leaders: Leaders::default(),
+        votes: Votes::default(),
+        read_leases: ReadLeases::default(),
+        snapshots: Snapshots::default(),
+        true_time: TrueTime::default(),
+        coverage: Coverage::default(),
+        told: Told::default(),
+    };
+    let mut world = World::new(scenario, own, trace, recorder);
+    let result = world.run().and_then(|()| world.verify_all());
+    let QueueTest { history, leaders, coverage, true_time, .. } = &world.own;
+    let counts = Counts {
+        operations: history.operations.len() as u64,
+        answered: history.operations.iter().filter(|one| one.reply().is_some()).count() as u64,
+        leaders: leaders.count() as u64,
+        changes: history.changes.len() as u64,
+        installs: world.committed.installs(),
+        damaged: world.own.damaged,
+        excused: world.nodes.iter().filter(|node| node.is_excused()).count() as u64,
+        ..Counts::default()
+    };
+    let outcome = world.outcome(result, counts, coverage.clone().with_clocks(&true_time.clocks));
+    Run { outcome, history: world.own.history, log: world.committed.log().clone() }
+}
+
+impl Subject for QueueTest {
+    type Machine = Queues;
+    type Event = Own;
+
+    const TURNS_AT_DEADLINE: bool = true;
+
+    fn start_node(world: &mut World<Self>, node: u64) -> Checked {
+        let machine = &mut world.nodes[slot(node)];
+        let was_running = machine.replica.is_some();
+        machine.start(world.now_us, world.scenario, Queues::new)?;
+        if !was_running && let Some(replica) = &mut machine.replica {
+            replica.set_time_servers(world.own.time_servers.intervals());
+            world.schedule_turn(node);
+        }
+        Ok(())
+    }
+
+    fn start_clients(world: &mut World<Self>) {
+        let actors = [ADMIN, USERS].into_iter().chain(0..world.scenario.workload.clients);
+        actors.for_each(|actor| world.schedule_wake(actor));
+    }
+
+    fn handle(world: &mut World<Self>, event: Own) -> Checked {
+        match event {
+            Own::Packet { from, to, payload } => world.on_packet(from, to, *payload)?,
+            Own::Time { from, to, message } => {
+                world.hash(kind::TIME, from << 8 | to, [0, 0]);
+                if world.handshake(NodeId(from), to) {
+                    world.arrive(to, Arrival::Time(NodeId(from), message));
+                }
+            }
+            Own::ServerTime { node, life, server, packet } => {
+                world.hash(kind::TIME, node, [server as u64, 1]);
+                if world.node(node).life == life {
+                    world.arrive(node, Arrival::ServerTime(server, *packet));
+                }
+            }
+            Own::Ambush { leader, blink } => world.on_ambush(leader, blink)?,
+            Own::Wake { actor } => world.on_wake(actor),
+        }
+        Ok(())
+    }
+
+    fn on_event(world: &mut World<Self>, node: u64, event: &replica::Event) -> Checked {
+        world.on_event(node, event)
+    }
+
+    fn send_message(world: &mut World<Self>, from: u64, to: u64, message: Message) -> Checked {
+        world.send_message(from, to, message)
+    }
+
+    fn respond(world: &mut World<Self>, node: u64, token: Token, it: Response<Reply>) -> Checked {
+        world.respond(node, token, it)
+    }
+
+    fn check_node(world: &mut World<Self>, node: u64) -> Checked {
+        world.check_node(node)
+    }
+
+    fn on_fault(world: &mut World<Self>, fault: Fault) -> Checked {
+        world.on_own_fault(fault)
+    }
+
+    fn on_repair(world: &mut World<Self>) {
+        world.own.clients.iter_mut().for_each(Client::stop_generating);
+        (0..world.scenario.workload.clients).for_each(|client| world.wake_after(1, client));
+        world.own.admin.stop();
+        world.own.users.stop();
+        world.send_probe();
+        world.events.push(world.now_us + CHECK_EVERY_US, Event::Check);
+    }
+
+    fn has_converged(world: &mut World<Self>) -> Checked<bool> {
+        world.upgrade_old_builds()?;
+        world.check_convergence()
+    }
+
+    fn end_turn(world: &mut World<Self>, node: u64) -> Checked {
+        if world.node(node).driver.idle_turns > SPIN_TURNS_MAX {
+            let explanation = format!("node {node} turns without end and does nothing");
+            return world.fail(Rule::Progress, explanation);
+        }
+        world.send_time_messages(node);
+        Ok(())
+    }
+
+    /// Checks that an older build stores no record above its level.
+    fn check_job(world: &World<Self>, node: u64, job: &Job) -> Checked {
+        let machine = &world.nodes[slot(node)];
+        let spoken = world.scenario.level(machine.id, machine.life);
+        if spoken == LEVEL_MAX {
+            return Ok(());
+        }
+        let parts = job.ops.iter().filter_map(|op| match op {
+            DiskOp::Write { parts, .. } => Some(parts),
+            _ => None,
+        });
+        let records = parts.flatten().filter_map(|part| {
+            Record::peek_entry(part)?;
+            Record::take(world.record_seed, &mut part.clone()).ok()
+        });
+        for record in records {
+            levels::check_stored(world.now_us, (machine.id, spoken), &record)?;
+        }
+        Ok(())
+    }
+
+    fn job_latency_us(
+        world: &World<Self>,
+        job: [u64; 3],
+        usual_us: u64,
+        stream: &mut Stream,
+    ) -> u64 {
+        let disk = &world.scenario.disk;
+        if world.is_healed {
+            return usual_us.min(HEALED_DISK_LATENCY_US_MAX);
+        }
+        let by_us = match &world.own.stalls {
+            Some(stalls) => stalls.get(&job).copied().unwrap_or(0),
+            None if stream.chance(disk.stall_ppm) => stream.between(0, disk.stall_us_max),
+            None => 0,
+        };
+        if by_us > 0 {
+            world.own.recorder.note(|tape| tape.stalls.push(Stall { job, by_us }));
+        }
+        usual_us + by_us
+    }
+
+    fn before_job(world: &mut World<Self>, node: u64) {
+        world.aim(node);
+    }
+
+    /// If its syncs lie, a power failure loses acknowledged data, and so happens only if others have it.
+    fn loses_power(world: &mut World<Self>, node: u64) -> bool {
+        world.node(node).drive.power.begin();
+        !world.node(node).drive.is_lying || world.strike(node)
+    }
+
+    fn before_restart(world: &mut World<Self>, node: u64) {
+        world.find_damage(node);
+    }
+
+    fn after_event(world: &mut World<Self>) {
+        world.tell_changes();
+    }
+}

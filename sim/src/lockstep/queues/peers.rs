@@ -1,0 +1,289 @@
+//! Packets: what nodes, clients and time servers send each other.
+//!
+//! Owns sending and arrival. The oracles check a node's messages before they are sent. Next: `actors` for the clients.
+
+use super::actors::ADMIN;
+use super::users::USERS;
+use super::{Own, QueueTest};
+use crate::coverage::State;
+use crate::lockstep::node::{Arrival, Call, Node, slot};
+use crate::lockstep::world::{Checked, World, kind};
+use crate::oracle::{Rule, Violation};
+use crate::scenario::tape::{Address, Kind};
+use crate::scenario::{GROUP, Moment};
+use bytes::{Bytes, BytesMut};
+use engine::agreement::LEVEL_MIN;
+use engine::api::Response;
+use engine::ids::NodeId;
+use engine::queue::Reply;
+use engine::raft::{AppendOutcome, Body, Message};
+use engine::timekeeping::{PACKET_BYTES, TimeEffect};
+use engine::wire::{peer, take_frame};
+
+/// Enough bytes for most peer messages, excluding their records.
+const HEAD_BYTES: usize = 128;
+
+/// Messages among nodes that the network can repeat.
+const SENT_LATELY_MAX: usize = 32;
+
+/// The contents of a packet.
+#[derive(Clone, Debug)]
+pub(super) enum Payload {
+    /// From node to node.
+    Peer(Message),
+    /// From node to node, encoded, with the message's kind.
+    PeerBytes(Kind, Bytes),
+    /// From client to node, with the request's number.
+    Call(u64, Call),
+    /// From client to node.
+    Disconnect,
+    /// From node to client, with the request's number and the life of the node's process.
+    Response(u64, u64, Response<Reply>),
+}
+
+impl Payload {
+    /// Its kind, which is part of its name.
+    pub(super) fn kind(&self) -> Kind {
+        match self {
+            Self::Peer(message) => Kind::of(&message.body),
+            Self::PeerBytes(kind, _) => *kind,
+            Self::Call(..) => Kind::Request,
+            Self::Disconnect => Kind::Goodbye,
+            Self::Response(..) => Kind::Answer,
+        }
+    }
+}
+
+impl World<'_, QueueTest> {
+    pub(super) fn on_packet(&mut self, from: Address, to: Address, payload: Payload) -> Checked {
+        if to != Address::Client(USERS) {
+            self.tell_heard(from, to, &payload);
+        }
+        let [from, to] = [from, to].map(|address| match address {
+            Address::Node(number) | Address::Client(number) => number,
+            Address::Operator => ADMIN,
+        });
+        match payload {
+            Payload::Peer(message) => self.on_message(NodeId(from), to, message),
+            Payload::PeerBytes(_, bytes) => self.on_message(NodeId(from), to, self.decode(&bytes)?),
+            Payload::Call(number, call) => {
+                self.hash(kind::CALL, to, [from, number]);
+                self.arrive(to, Arrival::Call(from, number, call));
+            }
+            Payload::Disconnect => {
+                self.hash(kind::DISCONNECT, to, [from, 0]);
+                self.arrive(to, Arrival::Disconnected(from));
+            }
+            Payload::Response(number, life, response) => {
+                self.on_response(to, number, from, life, response)?
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends a node's messages to peers and servers about the time.
+    pub(super) fn send_time_messages(&mut self, node: u64) {
+        let Some(replica) = &mut self.node(node).replica else { return };
+        for effect in replica.take_time_effects() {
+            match effect {
+                TimeEffect::Send { to: NodeId(to), message } if to <= self.scenario.machines() => {
+                    let arrival = self.links.time_arrival(self.now_us, node, to);
+                    self.deliver([arrival, None], Own::Time { from: node, to, message });
+                }
+                TimeEffect::AskServer { server, packet } => self.ask_server(node, server, &packet),
+                _ => {}
+            }
+        }
+    }
+
+    fn ask_server(&mut self, node: u64, server: usize, question: &[u8; PACKET_BYTES]) {
+        let Some([there_us, back_us]) = self.links.server_ways(node, server) else { return };
+        let answer = self.own.time_servers.answer(server, question, self.now_us + there_us);
+        if let Some(packet) = answer.map(Box::new) {
+            let life = self.node(node).life;
+            self.after(back_us, Own::ServerTime { node, life, server, packet });
+        }
+    }
+
+    pub(super) fn send_message(&mut self, from: u64, to: u64, message: Message) -> Checked {
+        self.check_message(from, to, &message)?;
+        let payload = if self.scenario.network.encode {
+            let mut bytes = BytesMut::with_capacity(HEAD_BYTES);
+            peer::write_message(&mut bytes, GROUP, &message);
+            Payload::PeerBytes(Kind::of(&message.body), bytes.freeze())
+        } else {
+            Payload::Peer(message)
+        };
+        self.send(Address::Node(from), Address::Node(to), payload);
+        Ok(())
+    }
+
+    /// Shows an outgoing message to the oracles.
+    fn check_message(&mut self, from: u64, to: u64, message: &Message) -> Checked {
+        let (now_us, sender, term) = (self.now_us, NodeId(from), message.term);
+        match &message.body {
+            Body::Append { records, .. } | Body::Records { records, .. } => {
+                if let Body::Append { round, .. } = message.body
+                    && self.scenario.engine.lease_drift_ppm.is_some()
+                {
+                    self.own.read_leases.began(now_us, term, round);
+                }
+                records.iter().try_for_each(|record| self.committed.saw_record(now_us, record))
+            }
+            Body::VoteRequest { is_transfer, .. } => {
+                self.own.read_leases.stands(sender, term, *is_transfer);
+                self.own.votes.voted(now_us, sender, term, sender)
+            }
+            Body::VoteResponse { granted: true } => {
+                self.own.read_leases.voted(now_us, sender, term, NodeId(to))?;
+                self.own.votes.voted(now_us, sender, term, NodeId(to))
+            }
+            Body::AppendResponse {
+                round,
+                standing,
+                outcome: AppendOutcome::Matched { match_index },
+            } => {
+                self.own.read_leases.promised(sender, term, *round, standing.promise_ms);
+                self.check_vouched(from, term, *match_index)
+            }
+            Body::AppendResponse { .. }
+            | Body::PreVoteRequest { .. }
+            | Body::PreVoteResponse { .. }
+            | Body::VoteResponse { granted: false }
+            | Body::SnapshotResponse { .. }
+            | Body::ReadRequest { .. }
+            | Body::ReadResponse { .. }
+            | Body::Removed { .. }
+            | Body::RecordsRequest { .. }
+            | Body::OlderCopy { .. }
+            | Body::Vouched { .. } => Ok(()),
+            Body::Snapshot { meta, .. } => {
+                self.spring_ambush(from, Moment::SnapshotSent);
+                self.own.snapshots.saw(now_us, sender, meta, &self.committed)
+            }
+            Body::TimeoutNow => {
+                self.spring_ambush(from, Moment::TransferBegun);
+                Ok(())
+            }
+        }
+    }
+
+    fn on_message(&mut self, from: NodeId, node: u64, message: Message) {
+        self.hash(kind::PEER, from.0 << 8 | node, fingerprint(&message));
+        self.observe(from, node, &message);
+        if self.handshake(from, node) {
+            self.arrive(node, Arrival::Peer(from, message));
+        }
+    }
+
+    /// Stands in for the handshake: gives the receiver the sender's level. Returns false, as if there were no
+    /// connection, if either build is older than an agreed level that either node knows.
+    pub(super) fn handshake(&mut self, from: NodeId, node: u64) -> bool {
+        let agreed = |machine: &Node| machine.latest().map_or(LEVEL_MIN, |it| it.agreement().level);
+        let (caller, callee) = (self.node(from.0).life, self.node(node).life);
+        let spoken = self.scenario.level(from, caller);
+        let common = spoken.min(self.scenario.level(NodeId(node), callee));
+        if common < agreed(self.node(from.0)).max(agreed(self.node(node))) {
+            return false;
+        }
+        if let Some(replica) = &mut self.node(node).replica {
+            replica.note_level(from, spoken);
+        }
+        true
+    }
+
+    /// Records, for coverage, the protocol state in which a message reaches a node.
+    fn observe(&mut self, from: NodeId, node: u64, message: &Message) {
+        let (hears, speaks) = (&self.nodes[slot(node)], &self.nodes[slot(from.0)]);
+        let (Some(receiver), Some(sender)) = (&hears.replica, speaks.latest()) else { return };
+        let state = State::of(receiver.raft(), sender.raft(), message);
+        // A disk that loses acknowledged data can cause otherwise impossible states.
+        let may_have_forgotten = hears.drive.is_broken() || speaks.drive.is_broken();
+        if !may_have_forgotten || state.is_impossible().is_none() {
+            self.own.coverage.add(state);
+        }
+    }
+
+    /// Resends the most recent peer messages, as far as the links allow.
+    pub(super) fn repeat_lately_sent(&mut self) {
+        for (from, to, payload) in self.own.sent_lately.clone() {
+            self.send(from, to, payload);
+        }
+    }
+
+    pub(super) fn send(&mut self, from: Address, to: Address, payload: Payload) {
+        if let (Address::Node(_), Address::Node(_)) = (from, to)
+            && !self.own.ambush.0.is_empty()
+        {
+            if self.own.sent_lately.len() == SENT_LATELY_MAX {
+                self.own.sent_lately.pop_front();
+            }
+            self.own.sent_lately.push_back((from, to, payload.clone()));
+        }
+        let arrivals = self.links.arrivals(self.now_us, from, to, payload.kind());
+        self.tell_sent(from, to, &payload, arrivals);
+        self.deliver(arrivals, Own::Packet { from, to, payload: Box::new(payload) });
+    }
+
+    pub(super) fn decode(&self, bytes: &Bytes) -> Checked<Message> {
+        let violation = |what: String| Violation::new(Rule::Integrity, self.now_us, what);
+        let mut buffer = BytesMut::from(bytes.as_ref());
+        let frame = take_frame(&mut buffer)
+            .map_err(|error| violation(format!("a frame of ours is bad: {error}")))?
+            .ok_or_else(|| violation("a frame of ours is incomplete".to_owned()))?;
+        peer::read_message(self.record_seed, GROUP, &frame)
+            .map_err(|error| violation(format!("a message of ours is bad: {error}")))
+    }
+}
+
+/// Two numbers that distinguish a message from most others, for the trace's hash.
+fn fingerprint(message: &Message) -> [u64; 2] {
+    let term = message.term.0;
+    match &message.body {
+        Body::PreVoteRequest { last } => [term << 4, last.term.0 << 32 | last.index.0],
+        Body::PreVoteResponse { granted } => [term << 4 | 1, u64::from(*granted)],
+        Body::VoteRequest { last, is_transfer } => {
+            [term << 4 | 2, last.term.0 << 32 | last.index.0 << 1 | u64::from(*is_transfer)]
+        }
+        Body::VoteResponse { granted } => [term << 4 | 3, u64::from(*granted)],
+        Body::Append { previous, commit, round, records } => {
+            let end = previous.index.0 + records.len() as u64;
+            [term << 4 | 4, end << 40 ^ commit.0 << 20 ^ round]
+        }
+        Body::AppendResponse { round, standing: _, outcome } => match outcome {
+            AppendOutcome::Matched { match_index } => [term << 4 | 5, match_index.0 << 24 ^ round],
+            AppendOutcome::Rejected { previous_index, hint } => {
+                [term << 4 | 6, previous_index.0 << 40 ^ hint.index.0 << 20 ^ round]
+            }
+            AppendOutcome::StaleTerm => [term << 4 | 14, *round],
+            AppendOutcome::WantsSnapshot { at_least } => [term << 4 | 7, at_least.0 << 20 ^ round],
+            AppendOutcome::Lost { previous_index, hint } => {
+                [term << 4 | 15, previous_index.0 << 40 ^ hint.index.0 << 20 ^ round]
+            }
+        },
+        Body::Snapshot { round, meta, offset, chunk } => {
+            let end = offset + chunk.len() as u64;
+            [term << 4 | 8, meta.last.index.0 << 40 ^ end << 20 ^ round]
+        }
+        Body::SnapshotResponse { round, standing: _, last, next_offset } => {
+            [term << 4 | 9, last.index.0 << 40 ^ next_offset << 20 ^ round]
+        }
+        Body::TimeoutNow => [term << 4 | 10, 0],
+        Body::ReadRequest { id } => [term << 4 | 11, *id],
+        Body::ReadResponse { id, index } => [term << 4 | 12, id << 20 ^ index.0],
+        Body::Removed { membership_index } => [term << 4 | 13, membership_index.0],
+        Body::RecordsRequest { indices } => {
+            let first = indices.first().map_or(0, |index| index.0);
+            [term << 4 | 15, first << 20 ^ indices.len() as u64]
+        }
+        Body::Records { records, absent, applied } => {
+            let counts = (records.len() as u64) << 10 | absent.len() as u64;
+            [term << 4 | 15, 1 << 63 | applied.0 << 20 ^ counts]
+        }
+        Body::OlderCopy { matched } => [term << 4 | 15, 1 << 62 | matched.index.0],
+        Body::Vouched { by } => {
+            let indices = by.values().fold(0, |all: u64, last| all.rotate_left(8) ^ last.index.0);
+            [term << 4 | 15, 3 << 62 | (indices >> 2)]
+        }
+    }
+}
