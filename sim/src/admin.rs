@@ -5,6 +5,8 @@
 //! the log assigns matches the machine at that address.
 //! Next: `scenario::Admin` for the settings.
 
+pub use crate::scenario::tape::Deed;
+
 use crate::scenario::Scenario;
 use crate::streams::Stream;
 use engine::ids::NodeId;
@@ -12,15 +14,6 @@ use engine::raft::{Change, ChangeRequest, Leave, Membership, Step};
 
 /// No learner is promoted beyond this many voters: larger groups only run slower.
 const VOTERS_MAX: usize = 5;
-
-/// A request of the operator.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Deed {
-    /// A membership change.
-    Change(ChangeRequest),
-    /// A leadership transfer, to the given node if there is one.
-    Transfer(Option<NodeId>),
-}
 
 /// Draws an operator's deeds.
 #[derive(Clone, Debug)]

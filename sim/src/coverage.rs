@@ -3,7 +3,8 @@
 //! Owns the list of states: each combines a message with the condition of the member that receives it. A clean sweep
 //! means something only if it reached the states where bugs hide. Line coverage cannot show that, because one run
 //! covers all lines. Never influences a run.
-//! Next: `lockstep::world`, which observes; [`corpus`](crate::corpus), which keeps scenarios with high coverage.
+//! Next: `lockstep::queues::peers`, which observes;
+//!  [`corpus`](crate::corpus), which keeps scenarios with high coverage.
 
 use crate::clocks::Clocks;
 use core::fmt;

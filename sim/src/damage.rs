@@ -1,7 +1,7 @@
 //! Damage to durable bytes: decay, misdirected writes, and files that vanish.
 //!
 //! Owns choosing a place in a machine's files and damaging it. Never decides whether that is allowed;
-//! [`atlas`](crate::atlas) does. The kinds of damage are the ones observed in practice
+//! the [damage budget](crate::damage_budget) does. The kinds of damage are the ones observed in practice
 //! (Bairavasundaram et al., "An Analysis of Data Corruption in the Storage Stack", FAST 2008).
 
 use crate::disk::{SECTOR_BYTES, SimDisk};

@@ -1,6 +1,6 @@
 //! The requests and results of clients, with times: all that the oracles need from a world.
 //!
-//! Both worlds write it, neither reads it. An [`Operation`] is one command or one read as its client
+//! Every world writes it. An [`Operation`] is one command or one read as its client
 //! sees it, retries included; an [`Answer`] is one reply to one block, and exists only in worlds that
 //! see single requests. Never checks anything. Next: `oracle` for what is read out of it.
 

@@ -8,9 +8,22 @@
 //!
 //! Users can test their own code here too: [`state_machine`] is for replicated state machines, `app` (with feature
 //! `sim`) for client applications.
+//!
+//! # Map
+//!
+//! Read from the top. The last row can be skipped: only the command line imports it.
+//!
+//! | what | modules |
+//! |---|---|
+//! | parts | [`streams`] of random numbers, the [`disk`], its [`damage`] and the [`damage_budget`] |
+//! | scenario | [`scenario`] and its [`line_parser`]; requests of clients ([`workload`]) and the operator ([`admin`]) |
+//! | worlds | [`lockstep`], `madsim`, `processes` |
+//! | rules | [`history`], [`oracle`], [`outcome`] |
+//! | many runs | [`sweep`], [`watchdog`], [`coverage`], [`clocks`], [`corpus`], and the command line, [`cli`] |
+//! | explaining a failure | [`trace`], [`report`], [`shrink`], [`determinism`] |
+//! | tools to skip | the model [`check`], planted bugs ([`mutants`]), [`bench`](mod@bench) |
 
 pub mod admin;
-pub mod atlas;
 pub mod bench;
 pub mod check;
 pub mod cli;
@@ -18,6 +31,7 @@ pub mod clocks;
 pub mod corpus;
 pub mod coverage;
 pub mod damage;
+pub mod damage_budget;
 pub mod determinism;
 pub mod disk;
 mod fixed_hash;
@@ -28,6 +42,7 @@ pub use lockstep::state_machine;
 pub mod madsim;
 #[cfg(feature = "sim")]
 pub use madsim::app;
+pub mod line_parser;
 pub mod mutants;
 pub mod oracle;
 pub mod outcome;
@@ -40,8 +55,10 @@ pub mod streams;
 pub mod sweep;
 pub mod trace;
 pub mod watchdog;
-pub mod words;
 pub mod workload;
+
+#[doc(hidden)]
+pub use {damage_budget as atlas, line_parser as words};
 
 #[cfg(all(feature = "sim", not(madsim)))]
 compile_error!(

@@ -123,7 +123,7 @@ pub struct Counts {
     pub installs: u64,
     /// Process starts, over all nodes.
     pub lives: u64,
-    /// Disks that were damaged, excluding attempts that the fault atlas refused.
+    /// Disks that were damaged, excluding attempts that the damage budget refused.
     pub damaged: u64,
     /// Nodes that refused to run at the end because of disk damage.
     pub excused: u64,

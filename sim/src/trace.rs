@@ -3,10 +3,13 @@
 //! Equal hashes mean identical runs. Memory is bounded, because steps are passed on immediately. Never influences a
 //! run. Next: [`step`] for what readers get, `lockstep::world` for what is hashed.
 
-pub mod phrase;
+pub mod format;
 pub mod step;
 
-use crate::words::Seconds;
+#[doc(hidden)]
+pub use self::format as phrase;
+
+use crate::line_parser::Seconds;
 use core::fmt;
 pub use step::{NodeState, Party, Role, Sign, Step, Topic, What};
 use xxhash_rust::xxh3::Xxh3;

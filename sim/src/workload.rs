@@ -2,16 +2,14 @@
 //!
 //! Owns one client's view of the queues: the ids it has sent and the leases it holds. Used by every world's clients;
 //! knows nothing of sessions, nodes or retries. A body is derived from its message's id, so any receiver can verify it.
-//! Next: `ask` for the operations, `scenario::Workload` for the parameters, `lockstep::client` for a caller.
+//! Next: [`Ask`] for the operations, [`Workload`] for the parameters, `lockstep::queues::client` for a caller.
 
-mod ask;
-
-pub use ask::{Ask, Id, Letter, Limit, Receive, queue_name};
+pub use crate::scenario::tape::ask::{Ask, Id, Letter, Limit, Receive, mint, queue_name};
 
 use crate::scenario::Workload;
 use crate::scenario::tape::Place;
+use crate::scenario::tape::ask::FIRST_ROOM;
 use crate::streams::Stream;
-use ask::FIRST_ROOM;
 use engine::hlc::Hlc;
 use engine::ids::{MessageId, Position};
 use engine::queue::{Command, Held, Message, Query, Reply, order_by_sent_at};
@@ -58,15 +56,6 @@ pub struct Generator {
     /// Whether this seed orders queues by `sent_at`.
     orders: bool,
     sent_at: Hlc,
-}
-
-/// The id of a client's `ordinal`th message.
-#[must_use]
-pub fn mint(client: u64, ordinal: u64) -> MessageId {
-    let mut id = [0; 16];
-    id[..8].copy_from_slice(&client.to_be_bytes());
-    id[8..].copy_from_slice(&ordinal.to_be_bytes());
-    MessageId(id)
 }
 
 /// A body of `len` bytes that belongs to `id` alone.

@@ -13,6 +13,7 @@
 //! simulations: snapshots, reads, joins and promotions, requested leadership transfers, damaged and stalled disks, and
 //! repair.
 //!
+//! A tool of its own: it uses no world, scenario or oracle, and only the command line imports it.
 //! Next: `model` for the actions, `properties` for what must hold, `command` for the command line.
 
 mod catalog;

@@ -6,11 +6,11 @@ use super::event::Event;
 use super::node::{Standstill, slot};
 use super::world::{Checked, Subject, World};
 use crate::scenario::Fault;
-use crate::trace::{Party, What, phrase};
+use crate::trace::{Party, What, format};
 
 impl<T: Subject> World<'_, T> {
     pub(super) fn on_fault(&mut self, fault: Fault) -> Checked {
-        self.tell_plain(Party::World, || What::Fault(phrase::fault(&fault)));
+        self.tell_plain(Party::World, || What::Fault(format::fault(&fault)));
         let (now_us, machines) = (self.now_us, self.scenario.machines());
         if self.links.apply_fault(&fault, machines) || self.apply_machine_fault(&fault) {
             return Ok(());

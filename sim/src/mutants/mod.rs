@@ -4,6 +4,7 @@
 //! Owns the catalogue (`sim/mutants/NAME.patch`), the scratch copy, and what is counted. The production
 //! code has no switches for bugs: a patch is applied to the copy, the copy is built, and the simulator that
 //! comes out is run as a child process. Never touches the workspace itself.
+//! A tool of its own: it uses no world, scenario or oracle, and only the command line imports it.
 //! Next: [`patch`] for patch headers, [`scratch`] for the copy, [`hunt`] for the search, [`score`] for the figures,
 //! [`command`] for `sim mutants`.
 

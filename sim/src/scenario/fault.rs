@@ -201,27 +201,27 @@ pub enum Fault {
         /// The id of the affected node.
         node: u64,
     },
-    /// Durable bytes decay, if the [`atlas`](crate::atlas) allows it.
+    /// Durable bytes decay, if the [damage budget](crate::damage_budget) allows it.
     DiskRot {
         /// The id of the affected node.
         node: u64,
         /// The kind of damage.
         how: Decay,
     },
-    /// Misdirects the next write for which the [`atlas`](crate::atlas) allows it.
+    /// Misdirects the next write for which the [damage budget](crate::damage_budget) allows it.
     DiskMisdirect {
         /// The id of the affected node.
         node: u64,
     },
     /// Starts or stops syncs reporting success without doing anything. Such a machine loses power only if the
-    /// [`atlas`](crate::atlas) allows it; otherwise its process is killed.
+    /// [damage budget](crate::damage_budget) allows it; otherwise its process is killed.
     DiskLies {
         /// The id of the affected node.
         node: u64,
         /// True starts the fault, false ends it.
         lies: bool,
     },
-    /// The machine goes down and its disk is replaced with an empty one, if the [`atlas`](crate::atlas) allows it.
+    /// The machine goes down and its disk is replaced with an empty one, if the [damage budget](crate::damage_budget) allows it.
     DiskVanish {
         /// The id of the affected node.
         node: u64,

@@ -2,7 +2,7 @@
 //!
 //! Owns their names. Modelled on FoundationDB's BUGGIFY (Zhou et al., "FoundationDB", SIGMOD 2021, §4): each seed makes
 //! some legal but rare driver behaviour frequent. The engine and the real driver have no switches for this; the
-//! engine's interface allows all of it. Next: `lockstep::node` for the implementation.
+//! engine's interface allows all of it. Next: `lockstep::point` for the implementation.
 
 use serde::{Deserialize, Serialize};
 

@@ -24,6 +24,7 @@
 //!
 //! Next: [`record`](crate::lockstep::record) makes a tape, [`shrink`](crate::shrink) shortens it.
 
+pub(crate) mod ask;
 mod crash;
 mod damage;
 mod message;
@@ -32,9 +33,9 @@ mod operation;
 pub use crash::Crash;
 pub use damage::Damage;
 pub use message::{Address, Fate, Kind, MessageFate, MessageName};
-pub use operation::{Operation, Place, Stall, TimedDeed};
+pub use operation::{Deed, Operation, Place, Stall, TimedDeed};
 
-use crate::words::lines;
+use crate::line_parser::lines;
 use serde::{Deserialize, Serialize};
 use std::sync::{Arc, Mutex, PoisonError};
 

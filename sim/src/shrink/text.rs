@@ -1,7 +1,7 @@
 //! A scenario as a story: one line for each thing that happens, in the order of time.
 
+use crate::line_parser::Seconds;
 use crate::scenario::{Fault, Scenario};
-use crate::words::Seconds;
 use std::fmt::Write;
 
 /// A readable list of a scenario's events. Lines without a time come last.

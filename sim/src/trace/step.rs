@@ -1,7 +1,7 @@
 //! What happens in a run, as values: one [`Step`] for each thing that somebody may want to see.
 //!
 //! Owns the words and the signs that all readers share: the trace that is read line by line, the compact
-//! log and the report are made of these. Never influences a run. Next: `lockstep::tracing` for who makes
+//! log and the report are made of these. Never influences a run. Next: `lockstep::queues::tracing` for who makes
 //! them, `report` for who reads them.
 
 use core::fmt;

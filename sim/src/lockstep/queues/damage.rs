@@ -1,8 +1,8 @@
 //! Damages disks, as far as the cluster can survive it.
 
 use super::QueueTest;
-use crate::atlas::{self, Copy, Needs, Place, Promises};
 use crate::damage::{Decay, Harm};
+use crate::damage_budget::{self, Copy, Needs, Place, Promises};
 use crate::lockstep::node::{Node, Standstill, address, slot};
 use crate::lockstep::world::{Checked, Subject, World};
 use engine::engine::{Config, RoleName};
@@ -21,9 +21,15 @@ struct Survey {
 }
 
 impl Survey {
-    /// See [`atlas::may_damage`].
-    fn may_damage(&self, will_remember: bool) -> Result<(), atlas::Refusal> {
-        atlas::may_damage(self.node, will_remember, &self.needs, &self.membership, &self.places)
+    /// See [`damage_budget::may_damage`].
+    fn may_damage(&self, will_remember: bool) -> Result<(), damage_budget::Refusal> {
+        damage_budget::may_damage(
+            self.node,
+            will_remember,
+            &self.needs,
+            &self.membership,
+            &self.places,
+        )
     }
 }
 
@@ -107,7 +113,7 @@ impl World<'_, QueueTest> {
         Promises::outlive(&machine.drive.disk, &machine.drive.decayed(how), &self.config(machine))
     }
 
-    fn note_strike(&mut self, node: u64, verdict: &Result<(), atlas::Refusal>) -> bool {
+    fn note_strike(&mut self, node: u64, verdict: &Result<(), damage_budget::Refusal>) -> bool {
         match verdict {
             Ok(()) => {
                 self.own.damaged += 1;

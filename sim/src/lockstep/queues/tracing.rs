@@ -10,7 +10,7 @@ use crate::lockstep::network::Arrivals;
 use crate::lockstep::node::{Call, Node};
 use crate::lockstep::world::World;
 use crate::scenario::tape::Address;
-use crate::trace::{NodeState, Party, Role, Sign, Step, Topic, What, phrase};
+use crate::trace::{NodeState, Party, Role, Sign, Step, Topic, What, format};
 
 /// The state last reported to the trace.
 #[derive(Default, Debug)]
@@ -76,15 +76,15 @@ impl World<'_, QueueTest> {
 
     fn describe(&self, payload: &Payload) -> (Topic, String) {
         match payload {
-            Payload::Peer(message) => phrase::message(message),
+            Payload::Peer(message) => format::message(message),
             Payload::PeerBytes(_, bytes) => match self.decode(bytes) {
-                Ok(message) => phrase::message(&message),
+                Ok(message) => format::message(&message),
                 Err(violation) => (Topic::Log, violation.explanation),
             },
             Payload::Call(number, call) => (Topic::Client, format!("{number}: {}", asked(call))),
             Payload::Disconnect => (Topic::Client, "goodbye".to_owned()),
             Payload::Response(number, _, response) => {
-                (Topic::Client, format!("{number}: {}", phrase::response(response)))
+                (Topic::Client, format!("{number}: {}", format::response(response)))
             }
         }
     }
@@ -128,7 +128,7 @@ impl World<'_, QueueTest> {
         told.operations = begun.end;
         for operation in begun {
             let one = &self.own.history.operations[operation];
-            let (client, what) = (one.client, phrase::action(&one.action));
+            let (client, what) = (one.client, format::action(&one.action));
             self.tell(Party::Client(client), What::Asks { operation, what });
             told.unanswered.push(operation);
         }
@@ -137,7 +137,7 @@ impl World<'_, QueueTest> {
             if one.outcome == Outcome::Unknown {
                 return true;
             }
-            let (client, what) = (one.client, phrase::outcome(&one.outcome));
+            let (client, what) = (one.client, format::outcome(&one.outcome));
             self.tell(Party::Client(client), What::IsTold { operation: *operation, what });
             false
         });
@@ -146,12 +146,12 @@ impl World<'_, QueueTest> {
 
 fn asked(call: &Call) -> String {
     match call {
-        Call::Propose(block) => phrase::block(block),
+        Call::Propose(block) => format::block(block),
         Call::Query(query) => read(query),
         Call::QueryHere(query) => format!("{}, here", read(query)),
         Call::QueryStale(query) => format!("{}, however old", read(query)),
         Call::Deed(deed) => format!("{deed:?}"),
-        Call::OfUser(id, block) => format!("{}, as user {id}", phrase::block(block)),
+        Call::OfUser(id, block) => format!("{}, as user {id}", format::block(block)),
         Call::Access(change) => format!("{change:?}"),
         Call::Watch { query, timeout_us } => {
             format!("{}, wait {} ms", read(query), timeout_us / 1_000)
@@ -161,7 +161,7 @@ fn asked(call: &Call) -> String {
 
 fn read(query: &[u8]) -> String {
     let query = engine::queue::Query::decode(query);
-    query.map_or_else(|_| "a bad query".to_owned(), |query| phrase::query(&query))
+    query.map_or_else(|_| "a bad query".to_owned(), |query| format::query(&query))
 }
 
 /// A machine's state for the trace. A stopped node keeps its last values.

@@ -12,7 +12,7 @@ use crate::oracle::progress::{ClientState, obstacles, stuck};
 use crate::oracle::true_time::Moment;
 use crate::oracle::{Rule, levels, nothing_lost, quorums};
 use crate::scenario::Moment as Turning;
-use crate::trace::{Party, phrase};
+use crate::trace::{Party, format};
 use engine::agreement::LEVEL_TIME;
 use engine::engine::RoleName;
 use engine::ids::{LogIndex, NodeId, Term};
@@ -26,7 +26,7 @@ impl World<'_, QueueTest> {
     /// Checks and traces an event that a node reported.
     pub(super) fn on_event(&mut self, node: u64, event: &Event) -> Checked {
         if self.trace.is_read() {
-            let what = phrase::event(event, self.node(node).role.0 == RoleName::Leader);
+            let what = format::event(event, self.node(node).role.0 == RoleName::Leader);
             self.tell(Party::Node(node), what);
         }
         let now_us = self.now_us;

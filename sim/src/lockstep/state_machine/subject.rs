@@ -18,7 +18,7 @@ use crate::scenario::tape::{Address, Kind, Recorder};
 use crate::scenario::{Fault, follow_time_server};
 use crate::streams::Stream;
 use crate::sweep;
-use crate::trace::{Party, Step, What, phrase};
+use crate::trace::{Party, Step, What, format};
 use engine::api::{Response, Token};
 use engine::engine::RoleName;
 use engine::ids::{LogIndex, NodeId};
@@ -123,7 +123,7 @@ impl<S: StateMachine> Subject for MachineTest<'_, S> {
     fn on_event(world: &mut World<Self>, node: u64, event: &replica::Event) -> Checked {
         let now_us = world.now_us;
         let has_led = world.node(node).role.0 == RoleName::Leader;
-        world.tell_plain(Party::Node(node), || phrase::event(event, has_led));
+        world.tell_plain(Party::Node(node), || format::event(event, has_led));
         match *event {
             replica::Event::Role { role, term, .. } => {
                 world.node(node).role = (role, term);

@@ -1,7 +1,7 @@
 //! Lines of a tape: what power failures leave.
 
 use crate::disk::Fate;
-use crate::words::Words;
+use crate::line_parser::Words;
 use core::fmt;
 use core::str::FromStr;
 

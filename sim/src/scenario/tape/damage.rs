@@ -1,7 +1,7 @@
 //! Lines of a tape: where disks are struck.
 
 use crate::damage::{Decay, FILE_KINDS, Harm, Spot};
-use crate::words::Words;
+use crate::line_parser::Words;
 use core::fmt;
 use core::str::FromStr;
 

@@ -4,7 +4,7 @@
 //! that node 1 sends to node 3. A name says nothing of when or why a message was sent, and so survives
 //! changes of the code and of the scenario around it. Next: `lockstep::network` decides their fates.
 
-use crate::words::Words;
+use crate::line_parser::Words;
 use core::fmt;
 use core::str::FromStr;
 use engine::raft::Body;

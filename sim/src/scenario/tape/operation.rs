@@ -1,9 +1,8 @@
 //! Lines of a tape: what clients and the operator do, and when.
 
 use super::Address;
-use crate::admin::Deed;
-use crate::words::{Seconds, Words};
-use crate::workload::Ask;
+use super::ask::Ask;
+use crate::line_parser::{Seconds, Words};
 use core::fmt;
 use core::str::FromStr;
 use engine::ids::NodeId;
@@ -34,6 +33,15 @@ pub enum Place {
     Here(u64),
     /// `stale n2`: this node, from its local state.
     Stale(u64),
+}
+
+/// A request of the operator.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Deed {
+    /// A membership change.
+    Change(ChangeRequest),
+    /// A leadership transfer, to the given node if there is one.
+    Transfer(Option<NodeId>),
 }
 
 /// `1.200000 transfer n2`: what the operator asks, and when.

@@ -1,4 +1,4 @@
-//! The fault atlas: tracks which disks are intact, and decides which may be damaged now.
+//! The damage budget: tracks which disks are intact, and decides which may be damaged now.
 //!
 //! Owns the limit on disk damage: every committed entry, and every entry that the victim acknowledged, must be durable
 //! and intact on a quorum of the other voters. If the victim will still know how far its log reached, and so votes for
@@ -139,7 +139,7 @@ impl Needs {
     }
 }
 
-/// A machine as the atlas sees it.
+/// A machine as the damage budget sees it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Place {
     /// The node that runs on the machine.

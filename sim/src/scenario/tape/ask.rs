@@ -1,18 +1,17 @@
 //! Client operations, with a text form for scripts.
 //!
 //! Owns operations in a form that is independent of the run: `acknowledge 2` applies to the leases that the client
-//! holds by then. So a shortened script is still valid. Next: [`Generator`](super::Generator) draws operations and
-//! converts them to requests.
+//! holds by then. So a shortened script is still valid. Next: [`Generator`](crate::workload::Generator) draws
+//! operations and converts them to requests.
 
-use super::mint;
-use crate::words::Words;
+use crate::line_parser::Words;
 use core::fmt;
 use core::str::FromStr;
 use engine::ids::MessageId;
 use engine::queue::{Command, ReceiveMode, Retention};
 
 /// The number of the waiting room of `q0`; those of the other queues follow.
-pub(super) const FIRST_ROOM: u64 = 1 << 63;
+pub(crate) const FIRST_ROOM: u64 = 1 << 63;
 
 /// An operation of a client. Queues are numbered: `q0`, `q1`, ...
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -105,6 +104,15 @@ impl Id {
     pub fn minted(self) -> MessageId {
         mint(self.client, self.ordinal)
     }
+}
+
+/// The id of a client's `ordinal`th message.
+#[must_use]
+pub fn mint(client: u64, ordinal: u64) -> MessageId {
+    let mut id = [0; 16];
+    id[..8].copy_from_slice(&client.to_be_bytes());
+    id[8..].copy_from_slice(&ordinal.to_be_bytes());
+    MessageId(id)
 }
 
 /// A message to be sent.
