@@ -9,7 +9,7 @@ use crate::coverage::Coverage;
 use crate::scenario::Scenario;
 use crate::streams::Stream;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// One seed in this many draws a scenario of its own, as in a sweep without a corpus.
 const FRESH_ONE_IN: u32 = 4;
@@ -28,16 +28,8 @@ impl Corpus {
     /// The directory cannot be read, has no scenario file, or has an invalid one.
     pub fn read(directory: &Path) -> Result<Self, String> {
         let cannot = |error| format!("cannot read {}: {error}", directory.display());
-        let mut files = Vec::new();
-        for entry in fs::read_dir(directory).map_err(cannot)? {
-            let file = entry.map_err(cannot)?.path();
-            if file.extension().is_some_and(|extension| extension == "toml") {
-                files.push(file);
-            }
-        }
-        files.sort();
         let mut scenarios = Vec::new();
-        for file in files {
+        for file in scenario_files(directory).map_err(cannot)? {
             let text = fs::read_to_string(&file).map_err(cannot)?;
             let scenario = Scenario::parse(&text);
             scenarios.push(scenario.map_err(|error| format!("{}: {error}", file.display()))?);
@@ -63,6 +55,15 @@ impl Corpus {
         }
         self.scenarios[stream.below(self.scenarios.len())].vary(seed)
     }
+}
+
+/// The scenario files of a directory, sorted by name.
+pub(crate) fn scenario_files(directory: &Path) -> std::io::Result<Vec<PathBuf>> {
+    let files = fs::read_dir(directory)?.map(|entry| entry.map(|entry| entry.path()));
+    let mut files = files.collect::<Result<Vec<_>, _>>()?;
+    files.retain(|file| file.extension().is_some_and(|extension| extension == "toml"));
+    files.sort();
+    Ok(files)
 }
 
 /// Greedily chooses up to `max` runs and returns their indices. Each step takes the run that adds the most states, as

@@ -175,9 +175,10 @@ impl State {
     }
 
     fn ordinal(self) -> usize {
+        let role = ROLES.iter().position(|role| *role == self.role).expect("all roles are listed");
         // In the order in which the lists above have them.
         let mut ordinal = self.said as usize;
-        ordinal = ordinal * ROLES.len() + role_ordinal(self.role);
+        ordinal = ordinal * ROLES.len() + role;
         ordinal = ordinal * TERMS.len() + self.term as usize;
         ordinal = ordinal * LOGS.len() + self.log as usize;
         ordinal * 4 + 2 * usize::from(self.has_tail) + usize::from(self.is_joint)
@@ -223,15 +224,6 @@ impl State {
             );
         }
         None
-    }
-}
-
-fn role_ordinal(role: RoleName) -> usize {
-    match role {
-        RoleName::Follower => 0,
-        RoleName::PreCandidate => 1,
-        RoleName::Candidate => 2,
-        RoleName::Leader => 3,
     }
 }
 

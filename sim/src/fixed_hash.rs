@@ -1,6 +1,6 @@
 //! Hashes that are the same in every run.
 //!
-//! Tables with these hashes are never iterated, so nothing depends on their order.
+//! No result depends on the order of a table with these hashes.
 
 use std::hash::{BuildHasherDefault, Hasher};
 

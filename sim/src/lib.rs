@@ -42,6 +42,8 @@ pub use lockstep::state_machine;
 pub mod madsim;
 #[cfg(feature = "sim")]
 pub use madsim::app;
+#[cfg(test)]
+mod fixtures;
 pub mod line_parser;
 pub mod mutants;
 pub mod oracle;
@@ -53,6 +55,7 @@ pub mod scenario;
 pub mod shrink;
 pub mod streams;
 pub mod sweep;
+mod terminal;
 pub mod trace;
 pub mod watchdog;
 pub mod workload;

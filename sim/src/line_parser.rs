@@ -58,6 +58,12 @@ impl<'t> Words<'t> {
         number.ok_or_else(|| self.wrong(&format!("{word:?} is not {sign:?} and a number")))
     }
 
+    /// Takes `word`, and parses the number after it.
+    pub(crate) fn number_after(&mut self, word: &str) -> Result<u64, String> {
+        self.expect(word)?;
+        self.number("")
+    }
+
     /// A number, if one comes next.
     pub fn maybe_number(&mut self) -> Option<u64> {
         let number = self.rest.peek()?.parse().ok()?;

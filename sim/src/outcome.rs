@@ -62,32 +62,8 @@ fn panicked(message: &str) -> String {
 
 impl From<Violation> for Verdict {
     fn from(violation: Violation) -> Self {
-        match violation.rule {
-            Rule::Progress => Self::Liveness(violation),
-            Rule::Linearizability
-            | Rule::ExactlyOnce
-            | Rule::QueueOrder
-            | Rule::LeaseFencing
-            | Rule::Stamps
-            | Rule::LogTime
-            | Rule::WakeUps
-            | Rule::OneLeader
-            | Rule::OneVote
-            | Rule::ReadLeases
-            | Rule::Quorum
-            | Rule::Membership
-            | Rule::Snapshots
-            | Rule::StaleReads
-            | Rule::LeaderCompleteness
-            | Rule::CommittedStays
-            | Rule::LogMatching
-            | Rule::EqualState
-            | Rule::NothingLost
-            | Rule::Integrity
-            | Rule::ResolvedOnce
-            | Rule::Recovery
-            | Rule::Application => Self::Safety(violation),
-        }
+        let is_liveness = violation.rule == Rule::Progress;
+        if is_liveness { Self::Liveness(violation) } else { Self::Safety(violation) }
     }
 }
 
@@ -148,7 +124,11 @@ impl Outcome {
     /// The outcome of a run that panicked.
     #[must_use]
     pub fn crashed(seed: u64, message: String) -> Self {
-        let verdict = Verdict::Crash { message };
+        Self::of(seed, Verdict::Crash { message })
+    }
+
+    /// An outcome of which only the verdict is known.
+    pub(crate) fn of(seed: u64, verdict: Verdict) -> Self {
         let (counts, coverage) = (Counts::default(), Coverage::default());
         Self { seed, verdict, trace_hash: 0, counts, coverage }
     }

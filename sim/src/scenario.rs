@@ -27,6 +27,7 @@ use engine::limits::{self, Limits};
 use engine::raft::Membership;
 use engine::time::Micros;
 use serde::{Deserialize, Serialize};
+use std::ops::RangeBounds;
 use tape::Tape;
 
 /// Everything that decides a run.
@@ -396,90 +397,36 @@ impl Scenario {
     /// # Errors
     /// A value is outside its range.
     pub fn check(&self) -> Result<(), ScenarioError> {
-        let members_max = limits::VOTERS_MAX as u64;
         let (workload, network, disk) = (&self.workload, &self.network, &self.disk);
-        let checks = [
-            ("nodes", self.nodes, 1, members_max, "1 to 7"),
-            (
-                "nodes and spares",
-                self.machines(),
-                1,
-                limits::MEMBERS_MAX as u64,
-                "1 to 14 together",
-            ),
-            ("faults_ms", self.faults_ms, 1, 86_400_000, "1 to 86400000 (a day)"),
-            ("healing_ms", self.healing_ms, 1, 86_400_000, "1 to 86400000 (a day)"),
-            ("workload.clients", workload.clients, 0, 1_000, "0 to 1000"),
-            ("workload.queues", workload.queues, 1, 1_000, "1 to 1000"),
-            ("workload.window", workload.window as u64, 1, 4_096, "1 to 4096"),
-            (
-                "workload.block_commands_max",
-                workload.block_commands_max as u64,
-                1,
-                4_096,
-                "1 to 4096",
-            ),
-            (
-                "workload.body_bytes_max",
-                workload.body_bytes_max,
-                0,
-                self.engine.body_bytes_max.into(),
-                "at most engine.body_bytes_max",
-            ),
-            ("network.loss_ppm", network.loss_ppm.into(), 0, 999_999, "0 to 999999"),
-            (
-                "network.latency_us_max",
-                network.latency_us_max,
-                network.latency_us_min,
-                u64::MAX,
-                "at least network.latency_us_min",
-            ),
-            (
-                "disk.latency_us_max",
-                disk.latency_us_max,
-                disk.latency_us_min,
-                u64::MAX,
-                "at least disk.latency_us_min",
-            ),
-            (
-                "disk.stall_ppm",
-                disk.stall_ppm.into(),
-                0,
-                MILLION.into(),
-                "0 to 1000000 (parts of a million)",
-            ),
-        ];
-        for (field, value, low, high, range) in checks {
-            if !(low..=high).contains(&value) {
-                return Err(ScenarioError::Range { field, value, range });
-            }
-        }
-        for fault in &self.faults {
-            for node in fault.fault.nodes() {
-                if !(1..=self.machines()).contains(&node) {
-                    let range = "a node of the scenario, 1 to `nodes` + `spares`";
-                    return Err(ScenarioError::Range { field: "faults.node", value: node, range });
-                }
-            }
-        }
-        self.tape.as_ref().map_or(Ok(()), |tape| self.check_tape(tape))
-    }
+        let (voters_max, members_max) = (limits::VOTERS_MAX as u64, limits::MEMBERS_MAX as u64);
+        within("nodes", self.nodes, 1..=voters_max, "1 to 7")?;
+        within("nodes and spares", self.machines(), 1..=members_max, "1 to 14 together")?;
+        within("faults_ms", self.faults_ms, 1..=86_400_000, "1 to 86400000 (a day)")?;
+        within("healing_ms", self.healing_ms, 1..=86_400_000, "1 to 86400000 (a day)")?;
+        within("workload.clients", workload.clients, 0..=1_000, "0 to 1000")?;
+        within("workload.queues", workload.queues, 1..=1_000, "1 to 1000")?;
+        within("workload.window", workload.window as u64, 1..=4_096, "1 to 4096")?;
+        let commands = workload.block_commands_max as u64;
+        within("workload.block_commands_max", commands, 1..=4_096, "1 to 4096")?;
+        let (bytes, limit) = (workload.body_bytes_max, u64::from(self.engine.body_bytes_max));
+        within("workload.body_bytes_max", bytes, 0..=limit, "at most engine.body_bytes_max")?;
+        within("network.loss_ppm", network.loss_ppm.into(), 0..=999_999, "0 to 999999")?;
+        let (min, max) = (network.latency_us_min, network.latency_us_max);
+        within("network.latency_us_max", max, min.., "at least network.latency_us_min")?;
+        let (min, max) = (disk.latency_us_min, disk.latency_us_max);
+        within("disk.latency_us_max", max, min.., "at least disk.latency_us_min")?;
+        let ppm = 0..=u64::from(MILLION);
+        within("disk.stall_ppm", disk.stall_ppm.into(), ppm, "0 to 1000000 (parts of a million)")?;
 
-    fn check_tape(&self, tape: &Tape) -> Result<(), ScenarioError> {
-        for operation in &tape.operations {
-            if operation.client >= self.workload.clients {
-                let (value, range) = (operation.client, "below `workload.clients`");
-                return Err(ScenarioError::Range {
-                    field: "the client of an operation",
-                    value,
-                    range,
-                });
-            }
-            if let Some(value) = operation.place.node()
-                && !(1..=self.machines()).contains(&value)
-            {
-                let range = "a node of the scenario, 1 to `nodes` + `spares`";
-                return Err(ScenarioError::Range { field: "the node of a read", value, range });
+        let a_node = "a node of the scenario, 1 to `nodes` + `spares`";
+        for node in self.faults.iter().flat_map(|timed| timed.fault.nodes()) {
+            within("faults.node", node, 1..=self.machines(), a_node)?;
+        }
+        for operation in self.tape.iter().flat_map(|tape| &tape.operations) {
+            let (client, clients) = (operation.client, 0..workload.clients);
+            within("the client of an operation", client, clients, "below `workload.clients`")?;
+            if let Some(node) = operation.place.node() {
+                within("the node of a read", node, 1..=self.machines(), a_node)?;
             }
         }
         Ok(())
@@ -557,6 +504,16 @@ impl Scenario {
     pub const fn end_us(&self) -> u64 {
         (self.faults_ms + self.healing_ms) * 1_000
     }
+}
+
+/// Checks the value of a field; `range` is `allowed` in words.
+fn within(
+    field: &'static str,
+    value: u64,
+    allowed: impl RangeBounds<u64>,
+    range: &'static str,
+) -> Result<(), ScenarioError> {
+    allowed.contains(&value).then_some(()).ok_or(ScenarioError::Range { field, value, range })
 }
 
 /// Removes from `own` the values that equal those in `usual`.

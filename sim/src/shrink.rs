@@ -24,7 +24,7 @@ use crate::lockstep;
 use crate::outcome::{Outcome, Verdict};
 use crate::scenario::Scenario;
 use crate::scenario::tape::Tape;
-use crate::sweep::{guarded, run_guarded};
+use crate::sweep::{outcome_of, run_guarded};
 use std::ops::Range;
 use std::time::Instant;
 
@@ -179,8 +179,7 @@ impl<'a> Search<'a> {
         if self.is_over() {
             return false;
         }
-        let outcome = guarded(|| (self.runner)(&candidate))
-            .unwrap_or_else(|message| Outcome::crashed(seed, message));
+        let outcome = outcome_of(seed, || (self.runner)(&candidate));
         self.runs += 1;
         let is_hit = self.target.is_hit(&outcome.verdict);
         if is_hit {

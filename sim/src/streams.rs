@@ -88,6 +88,13 @@ impl Stream {
         choices[self.below(choices.len())]
     }
 
+    /// With probability 1 in `n`, replaces `value` with one of `choices`.
+    pub(crate) fn maybe_pick<T: Copy>(&mut self, n: u32, value: &mut T, choices: &[T]) {
+        if self.one_in(n) {
+            *value = self.pick(choices);
+        }
+    }
+
     /// An ordinal, drawn in proportion to `weights`.
     ///
     /// # Panics
@@ -112,6 +119,12 @@ impl Stream {
         let bits = self.between(0, u64::from(u64::BITS - spread.leading_zeros()));
         let bound = if bits >= 64 { spread } else { spread.min((1 << bits) - 1) };
         low + self.between(0, bound)
+    }
+
+    /// Like [`skewed`](Self::skewed), with a random sign.
+    pub(crate) fn skewed_signed(&mut self, low: u64, high: u64) -> i64 {
+        let size = self.skewed(low, high).cast_signed();
+        if self.one_in(2) { size } else { -size }
     }
 }
 

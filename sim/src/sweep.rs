@@ -50,7 +50,12 @@ pub fn guarded<T>(run: impl FnOnce() -> T) -> Result<T, String> {
 /// Runs a scenario in a world; a panic becomes [`Verdict::Crash`].
 #[must_use]
 pub fn run_guarded(scenario: &Scenario, world: fn(&Scenario) -> Outcome) -> Outcome {
-    guarded(|| world(scenario)).unwrap_or_else(|message| Outcome::crashed(scenario.seed, message))
+    outcome_of(scenario.seed, || world(scenario))
+}
+
+/// Like [`run_guarded`], for any run of a seed.
+pub(crate) fn outcome_of(seed: u64, run: impl FnOnce() -> Outcome) -> Outcome {
+    guarded(run).unwrap_or_else(|message| Outcome::crashed(seed, message))
 }
 
 /// One machine's share of a sweep: every n-th seed, which balances the load even if later seeds are slower.
@@ -215,14 +220,11 @@ pub fn find_failure(seeds: Range<u64>, run: impl Fn(u64) -> Outcome) -> Option<(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::coverage::Coverage;
-    use crate::outcome::Counts;
 
     fn world(scenario: &Scenario) -> Outcome {
         assert!(scenario.seed != 3, "seed 3 is unlucky");
         let verdict = Verdict::Ok;
-        let (counts, coverage) = (Counts::default(), Coverage::default());
-        Outcome { seed: scenario.seed, verdict, trace_hash: 1, counts, coverage }
+        Outcome { trace_hash: 1, ..Outcome::of(scenario.seed, verdict) }
     }
 
     #[test]

@@ -4,48 +4,18 @@
 //! of the engine is computed once. Owns storage, and no rules.
 //! Next: `model` for the states that are made of these numbers.
 
-use super::form::{CLOCK_START, Digests, Frame, Renamings};
+use super::form::{Digests, Frame, Renamings};
 use super::member::{Input, Member, Sent, Setup, Summary};
+use crate::fixed_hash::FixedHash;
 use crate::sweep::guarded;
 use engine::ids::NodeId;
 use engine::raft::{ChangeRequest, Message};
-use engine::storage::IoId;
 use std::collections::HashMap;
-use std::hash::{BuildHasherDefault, Hash, Hasher};
+use std::hash::BuildHasher;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError, RwLock};
 
-/// A cheap hasher for catalog numbers, which only need mixing.
-#[derive(Default)]
-pub(super) struct NumberHasher(u64);
-
-impl Hasher for NumberHasher {
-    fn finish(&self) -> u64 {
-        self.0
-    }
-
-    fn write(&mut self, bytes: &[u8]) {
-        bytes.iter().for_each(|byte| self.write_u64(u64::from(*byte)));
-    }
-
-    fn write_u64(&mut self, number: u64) {
-        self.0 = super::form::mix(self.0, number);
-    }
-
-    fn write_u32(&mut self, number: u32) {
-        self.write_u64(u64::from(number));
-    }
-
-    fn write_u8(&mut self, number: u8) {
-        self.write_u64(u64::from(number));
-    }
-
-    fn write_isize(&mut self, number: isize) {
-        self.write_u64(number as u64);
-    }
-}
-
-type NumberMap<K, V> = HashMap<K, V, BuildHasherDefault<NumberHasher>>;
+type NumberMap<K, V> = HashMap<K, V, FixedHash>;
 
 /// Rows of a shelf; each is twice as long as the one before.
 const ROWS: usize = 32;
@@ -148,7 +118,7 @@ pub(super) enum Event {
 }
 
 /// The result of an event at a member.
-#[derive(Debug)]
+#[derive(Default, Debug)]
 pub(super) struct Step {
     /// The member it became.
     pub(super) member: u32,
@@ -238,9 +208,7 @@ impl Catalog {
 
     fn add_message(&self, from: NodeId, sent: Sent) -> u32 {
         let Sent { to, message } = sent;
-        let frame =
-            Frame { renamings: &self.renamings, now: CLOCK_START, durable_io: IoId::default() };
-        let digests = frame.digest(&(from, to, &message));
+        let digests = Frame::at_start(&self.renamings).digest(&(from, to, &message));
         let entry = || MessageEntry { from, to, message, digests };
         self.messages.number(digests.plain(), entry).0
     }
@@ -260,27 +228,23 @@ impl Catalog {
     }
 
     fn shard(&self, member: u32, event: Event) -> &RwLock<NumberMap<(u32, Event), u32>> {
-        let mut hasher = NumberHasher::default();
-        (member, event).hash(&mut hasher);
-        &self.step_numbers[(hasher.finish() >> 32) as usize % SHARDS]
+        let hash = FixedHash::default().hash_one((member, event));
+        &self.step_numbers[(hash >> 32) as usize % SHARDS]
     }
 
-    fn known_step(&self, (member, event): (u32, Event)) -> Option<u32> {
+    fn known_step(&self, member: u32, event: Event) -> Option<u32> {
         let known = self.shard(member, event).read().unwrap_or_else(PoisonError::into_inner);
         known.get(&(member, event)).copied()
     }
 
     /// The number of the step that `event` causes at `member`, computed on first use.
     pub(super) fn step_number(&self, member: u32, event: Event) -> u32 {
-        let shard = self.shard(member, event);
-        let known = shard.read().unwrap_or_else(PoisonError::into_inner);
-        if let Some(number) = known.get(&(member, event)) {
-            return *number;
+        if let Some(number) = self.known_step(member, event) {
+            return number;
         }
-        drop(known);
         // Another thread may compute the same step; the first to finish assigns the number.
         let step = self.compute(member, event);
-        let mut known = shard.write().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.shard(member, event).write().unwrap_or_else(PoisonError::into_inner);
         *known.entry((member, event)).or_insert_with(|| {
             let number = self.steps_count.fetch_add(1, Ordering::Relaxed);
             self.steps.put(number, step);
@@ -306,13 +270,7 @@ impl Catalog {
                     panic: None,
                 }
             }
-            Err(panic) => Step {
-                member: number,
-                sent: Vec::new(),
-                is_truncated: false,
-                is_fetched: false,
-                panic: Some(panic),
-            },
+            Err(panic) => Step { member: number, panic: Some(panic), ..Step::default() },
         }
     }
 
@@ -336,7 +294,7 @@ impl Catalog {
     /// # Panics
     /// If behaviour depends on a node id, which makes symmetry reduction unsound.
     pub(super) fn audit_names(&self) -> usize {
-        let frame = Frame { renamings: &self.renamings, now: CLOCK_START, durable_io: IoId(0) };
+        let frame = Frame::at_start(&self.renamings);
         let menu: Vec<Digests> = self.menu.iter().map(|request| frame.digest(request)).collect();
         let mut compared = 0;
         for shard in &self.step_numbers {
@@ -344,7 +302,8 @@ impl Catalog {
             for ((member, event), step) in known.iter() {
                 for renaming in 1..self.renamings.len() {
                     let twin = self.renamed(*member, *event, renaming, &menu);
-                    let Some(twin) = twin.and_then(|twin| self.known_step(twin)) else { continue };
+                    let twin = twin.and_then(|(member, event)| self.known_step(member, event));
+                    let Some(twin) = twin else { continue };
                     let outcome = self.outcome_under(*step, renaming);
                     assert!(
                         outcome == self.outcome_under(twin, 0),

@@ -3,10 +3,10 @@
 //! Next: `check::run`, which does it.
 
 use super::{Bounds, End, Limits, Profile, Progress, Report, Witness, run, seconds};
+use crate::terminal::{print_line, spinner};
 use clap::Args;
-use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
-use std::io::{IsTerminal, Write};
+use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 /// The arguments of `sim check`.
@@ -108,16 +108,14 @@ pub fn check(arguments: &Arguments) -> bool {
     let violations: usize = reports.iter().map(|(_, report)| report.violations.len()).sum();
     if arguments.json {
         let total = |of: fn(&Report) -> usize| reports.iter().map(|(_, r)| of(r)).sum::<usize>();
+        let profiles = reports.iter().map(|(it, report)| (it.name().to_owned(), report.to_json()));
         let summary = json!({
             "states": total(|report| report.states),
             "depth": reports.iter().map(|(_, report)| report.depth).max(),
             "violations": violations,
             "exhausted": reports.iter().all(|(_, report)| report.end == End::Exhausted),
             "wall_s": seconds(began.elapsed()),
-            "profiles": reports
-                .iter()
-                .map(|(profile, report)| (profile.name().to_owned(), report.to_json()))
-                .collect::<serde_json::Map<_, _>>(),
+            "profiles": profiles.collect::<serde_json::Map<_, _>>(),
         });
         print_line(&summary.to_string());
     }
@@ -127,7 +125,7 @@ pub fn check(arguments: &Arguments) -> bool {
 fn print_report(name: &str, report: &Report) {
     for violation in &report.violations {
         print_line(&format!("VIOLATED: {}", violation.property));
-        violation.path.iter().for_each(|line| print_line(line));
+        violation.path.iter().all(|line| print_line(line));
     }
     let end = match report.end {
         End::Exhausted => "exhausted, no violations",
@@ -154,21 +152,9 @@ fn print_report(name: &str, report: &Report) {
     }
 }
 
-/// Prints a line, ignoring a closed pipe.
-fn print_line(line: &str) {
-    let _ = writeln!(std::io::stdout(), "{line}");
-}
-
 /// A line that is rewritten on a terminal, and one every ten seconds elsewhere.
 fn progress() -> impl FnMut(Progress) {
-    let bar = if std::io::stderr().is_terminal() {
-        let style = ProgressStyle::with_template("{spinner} {msg}");
-        let bar = ProgressBar::new_spinner();
-        bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_spinner()));
-        Some(bar)
-    } else {
-        None
-    };
+    let bar = std::io::stderr().is_terminal().then(|| spinner("{spinner} {msg}"));
     let mut due = Duration::from_secs(10);
     move |Progress { states, depth, wall }| {
         let line = format!("{states} states, depth {depth}, {} s", wall.as_secs());

@@ -10,7 +10,7 @@ use super::state::State;
 use engine::raft::Message;
 use engine::storage::Persist;
 use stateright::Checker;
-use std::fmt::{Debug, Write};
+use std::fmt::Debug;
 
 /// The violated properties, each with a counterexample.
 pub(super) fn violations(checker: &impl Checker<Group>) -> Vec<Violation> {
@@ -38,31 +38,27 @@ fn line(group: &Group, before: &State, action: &Action, after: &State) -> String
     let step = group.step(action.step);
     let mut line = format!("n{} {}", action.at + 1, cause(group, action));
     if let Some(panic) = &step.panic {
-        write!(line, "; {panic}").expect("writing to a string cannot fail");
-        return line;
+        return format!("{line}; {panic}");
     }
     let unsynced = |state: &State| &group.entry(state.members[at]).member.unsynced;
     if let Some(persist) = unsynced(after).last().filter(|p| unsynced(before).last() != Some(p)) {
-        write!(line, "; writes {}", written(persist)).expect("writing to a string cannot fail");
+        line += &format!("; writes {}", written(persist));
     }
     for (bit, number) in step.sent.iter().enumerate() {
         let message = group.shared.catalog.message(*number);
         let fate = if action.kept >> bit & 1 == 1 { "sends" } else { "loses" };
-        write!(line, "; {fate} to n{}: {}", message.to, told(&message.message))
-            .expect("writing to a string cannot fail");
+        line += &format!("; {fate} to n{}: {}", message.to, told(&message.message));
     }
     let summary = &group.entry(after.members[at]).summary;
     let role = group.entry(after.members[at]).member.raft.role();
-    write!(
-        line,
+    line += &format!(
         "; now {role:?} of term {}, voters {}, log {:?}, disk {:?}, committed to {}",
         summary.term,
         voters(summary.voters),
         summary.log.as_slice(),
         summary.disk.as_slice(),
         summary.commit
-    )
-    .expect("writing to a string cannot fail");
+    );
     line
 }
 

@@ -118,7 +118,12 @@ pub(super) struct Frame<'a> {
     pub(super) durable_io: IoId,
 }
 
-impl Frame<'_> {
+impl<'a> Frame<'a> {
+    /// Before any time has passed or anything was persisted.
+    pub(super) fn at_start(renamings: &'a Renamings) -> Self {
+        Self { renamings, now: CLOCK_START, durable_io: IoId(0) }
+    }
+
     /// Digests of the form of `value`.
     pub(super) fn digest(self, value: &impl Debug) -> Digests {
         self.digest_text(&format!("{value:?}"))

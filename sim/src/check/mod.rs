@@ -31,6 +31,7 @@ mod tests;
 pub use profile::{Bounds, Profile};
 pub use properties::Witness;
 
+use crate::terminal::{hundredths, threads};
 use model::{Group, Shared};
 use properties::Witnesses;
 use serde_json::{Value, json};
@@ -53,8 +54,7 @@ pub struct Limits {
 
 impl Default for Limits {
     fn default() -> Self {
-        let threads = std::thread::available_parallelism().map_or(1, usize::from);
-        Self { depth: None, states: 60_000_000, threads }
+        Self { depth: None, states: 60_000_000, threads: threads(None) }
     }
 }
 
@@ -124,7 +124,7 @@ impl Report {
 }
 
 fn seconds(wall: Duration) -> f64 {
-    (wall.as_secs_f64() * 100.0).round() / 100.0
+    hundredths(wall.as_secs_f64())
 }
 
 /// How far a check has come.

@@ -249,43 +249,27 @@ impl Group {
     }
 
     fn observe(&self, state: &State, action: &Action, step: &Step, next: &State) {
-        let (before, after) = (
-            &self.entry(state.members[usize::from(action.at)]).summary,
-            &self.entry(step.member).summary,
-        );
+        let before = &self.entry(state.members[usize::from(action.at)]).summary;
+        let after = &self.entry(step.member).summary;
         let witnesses = &self.shared.witnesses;
         witnesses.observe(before, after);
-        if step.is_truncated {
-            witnesses.note(Witness::Overwritten);
-        }
-        if step.is_fetched {
-            witnesses.note(Witness::Fetched);
-        }
-        if action.is_duplicated {
-            witnesses.note(Witness::Duplicated);
-        }
+        witnesses.note_if(step.is_truncated, Witness::Overwritten);
+        witnesses.note_if(step.is_fetched, Witness::Fetched);
+        witnesses.note_if(action.is_duplicated, Witness::Duplicated);
         match action.event {
             Event::Crash(kept) => {
-                if after.last_index < before.last_index {
-                    witnesses.note(Witness::TailLost);
-                }
-                if kept > 0 && kept < before.unsynced {
-                    witnesses.note(Witness::TornApart);
-                }
+                witnesses.note_if(after.last_index < before.last_index, Witness::TailLost);
+                witnesses.note_if(kept > 0 && kept < before.unsynced, Witness::TornApart);
             }
-            // The log in memory is shorter than the durable log, or diverges from it.
-            Event::Flush(_) if !after.log.as_slice().starts_with(after.disk.as_slice()) => {
-                witnesses.note(Witness::LateCompletion);
+            Event::Flush(_) => {
+                // The log in memory is shorter than the durable log, or diverges from it.
+                let is_late = !after.log.as_slice().starts_with(after.disk.as_slice());
+                witnesses.note_if(is_late, Witness::LateCompletion);
             }
-            Event::Flush(_)
-            | Event::Deliver(_)
-            | Event::TimeOut
-            | Event::Propose
-            | Event::Change(_) => {}
+            Event::Deliver(_) | Event::TimeOut | Event::Propose | Event::Change(_) => {}
         }
-        if after.is_leader && self.summaries(next).iter().filter(|s| s.is_leader).count() > 1 {
-            witnesses.note(Witness::TwoLeaders);
-        }
+        let leaders = || self.summaries(next).iter().filter(|s| s.is_leader).count();
+        witnesses.note_if(after.is_leader && leaders() > 1, Witness::TwoLeaders);
     }
 }
 
@@ -358,10 +342,7 @@ impl Model for Group {
         }
         next.broken = match &step.panic {
             Some(_) => Some(Broken::Invariant),
-            None => {
-                let after = &self.entry(step.member).summary;
-                next.history.observe(before, after).err()
-            }
+            None => next.history.observe(before, &self.entry(step.member).summary).err(),
         };
         next.seal(&self.shared.catalog, self.members_count());
         self.observe(state, &action, step, &next);

@@ -3,12 +3,14 @@
 //! Bounds that cover everything at once are too large for any machine, so each profile explores one kind of failure.
 //! Next: `command`, which takes them from the command line.
 
+use serde::Serialize;
 use serde_json::{Value, json};
 
 /// Bounds on the executions that a check explores.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 pub struct Bounds {
     /// Members, 1 to 4.
+    #[serde(rename = "nodes")]
     pub members: u8,
     /// Terms, 1 to 7: nobody campaigns beyond the last.
     pub terms: u8,
@@ -50,18 +52,7 @@ impl Bounds {
     /// As a JSON object.
     #[must_use]
     pub fn to_json(&self) -> Value {
-        json!({
-            "nodes": self.members,
-            "terms": self.terms,
-            "proposals": self.proposals,
-            "crashes": self.crashes,
-            "changes": self.changes,
-            "duplicates": self.duplicates,
-            "in_flight": self.in_flight,
-            "unsynced": self.unsynced,
-            "window": self.window,
-            "feuds": self.feuds,
-        })
+        json!(self)
     }
 }
 

@@ -150,10 +150,10 @@ impl Witness {
 pub(super) struct Witnesses([AtomicBool; Witness::ALL.len()]);
 
 impl Witnesses {
-    pub(super) fn note(&self, witness: Witness) {
+    pub(super) fn note_if(&self, is_met: bool, witness: Witness) {
         let seen = &self.0[witness as usize];
         // Load before storing: every thread gets here at every step, and the flag changes only once.
-        if !seen.load(Ordering::Relaxed) {
+        if is_met && !seen.load(Ordering::Relaxed) {
             seen.store(true, Ordering::Relaxed);
         }
     }
@@ -165,33 +165,20 @@ impl Witnesses {
 
     /// Records the witnesses in one step of a member.
     pub(super) fn observe(&self, before: &Summary, after: &Summary) {
-        if after.is_leader && after.term >= 2 {
-            self.note(Witness::LaterLeader);
-        }
-        if before.is_leader && !after.is_leader {
-            self.note(Witness::Deposed);
-        }
+        self.note_if(after.is_leader && after.term >= 2, Witness::LaterLeader);
+        self.note_if(before.is_leader && !after.is_leader, Witness::Deposed);
         let was_joint = before.voters.outgoing != 0;
-        if before.is_leader && after.is_leader {
-            match (was_joint, after.voters.outgoing != 0) {
-                (false, true) => self.note(Witness::Joint),
-                (true, false) => self.note(Witness::JointLeft),
-                (false, false) | (true, true) => {}
-            }
-        }
-        if was_joint && after.log.as_slice().len() < before.log.as_slice().len() {
-            self.note(Witness::JointUndone);
-        }
-        if after.is_removed {
-            self.note(Witness::Removed);
-        }
+        let (is_joint, leads) = (after.voters.outgoing != 0, before.is_leader && after.is_leader);
+        self.note_if(leads && !was_joint && is_joint, Witness::Joint);
+        self.note_if(leads && was_joint && !is_joint, Witness::JointLeft);
+        let is_shorter = after.log.as_slice().len() < before.log.as_slice().len();
+        self.note_if(was_joint && is_shorter, Witness::JointUndone);
+        self.note_if(after.is_removed, Witness::Removed);
+        self.note_if(after.commit > before.commit, Witness::Committed);
         if after.commit > before.commit {
-            self.note(Witness::Committed);
             let newly =
                 &after.log.as_slice()[usize::from(before.commit)..usize::from(after.commit)];
-            if newly.iter().any(|term| *term < after.term) {
-                self.note(Witness::CommittedLater);
-            }
+            self.note_if(newly.iter().any(|term| *term < after.term), Witness::CommittedLater);
         }
     }
 }

@@ -1,35 +1,20 @@
 //! Tests that merged states are equivalent, and that a check reports why it ended.
 
-use super::form::{CLOCK_START, Digests, Frame, Renamings};
+use super::form::{Digests, Frame, Renamings};
 use super::model::Group;
 use super::state::State;
 use super::*;
 use engine::ids::NodeId;
-use engine::storage::IoId;
 use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::ops::Range;
 
-const SMALL: Bounds = Bounds {
-    members: 3,
-    terms: 1,
-    proposals: 1,
-    crashes: 1,
-    changes: 0,
-    duplicates: 0,
-    in_flight: 1,
-    unsynced: 1,
-    window: 1,
-    feuds: 0,
-};
-
-fn frame(renamings: &Renamings) -> Frame<'_> {
-    Frame { renamings, now: CLOCK_START, durable_io: IoId(0) }
-}
+const SMALL: Bounds =
+    Bounds { terms: 1, proposals: 1, unsynced: 1, ..Profile::Replication.bounds() };
 
 #[test]
 fn a_form_renamed_is_the_form_of_what_was_renamed() {
     let renamings = Renamings::of(3);
-    let frame = frame(&renamings);
+    let frame = Frame::at_start(&renamings);
     let followers = |names: [u64; 3]| {
         (NodeId(names[0]), vec![(NodeId(names[1]), "one"), (NodeId(names[2]), "other")])
     };
@@ -66,7 +51,7 @@ fn no_number_in_a_member_is_left_out_of_its_form() {
     assert!(raft.is_leader());
     let text = format!("{raft:?}");
     let renamings = Renamings::of(3);
-    let plain = |text: &str| frame(&renamings).digest_text(text).plain();
+    let plain = |text: &str| Frame::at_start(&renamings).digest_text(text).plain();
     // The random state affects no behaviour, and a record's bytes only repeat its fields.
     let mut left_out = spans(&text, "Xoshiro256PlusPlus", "}");
     left_out.extend(spans(&text, "bytes: b", "\" }"));

@@ -1,7 +1,7 @@
 //! `sim corpus`: chooses the scenarios that sweeps start from.
 
 use super::{World, print_line, progress_bar, run, threads};
-use crate::corpus::{Corpus, choose};
+use crate::corpus::{Corpus, choose, scenario_files};
 use crate::coverage::Coverage;
 use crate::scenario::Scenario;
 use crate::sweep::{self, Seeds, Shard};
@@ -75,12 +75,8 @@ fn write<'a>(
 ) -> Result<(), String> {
     let cannot = |error| format!("cannot write to {}: {error}", directory.display());
     fs::create_dir_all(directory).map_err(cannot)?;
-    for entry in fs::read_dir(directory).map_err(cannot)? {
-        let file = entry.map_err(cannot)?.path();
-        if file.extension().is_some_and(|extension| extension == "toml") {
-            fs::remove_file(file).map_err(cannot)?;
-        }
-    }
+    let old = scenario_files(directory).map_err(cannot)?;
+    old.iter().try_for_each(fs::remove_file).map_err(cannot)?;
     for scenario in scenarios {
         let file = directory.join(format!("{}.toml", scenario.seed));
         fs::write(file, scenario.to_text()).map_err(cannot)?;

@@ -15,11 +15,10 @@ use crate::lockstep;
 use crate::outcome::Outcome;
 use crate::report::Traced;
 use crate::scenario::Scenario;
+use crate::terminal::{print_line, progress_bar, threads};
 use clap::{Args, ValueEnum};
-use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
 use std::fmt;
-use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
@@ -178,24 +177,6 @@ fn verdict_json(outcome: &Outcome) -> String {
         "simulated_s": outcome.counts.simulated_us / 1_000_000,
     })
     .to_string()
-}
-
-/// The requested number of threads, or one per processor.
-fn threads(jobs: Option<usize>) -> usize {
-    jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from))
-}
-
-/// Prints a line; returns false if standard output is closed.
-fn print_line(line: &str) -> bool {
-    writeln!(std::io::stdout(), "{line}").is_ok()
-}
-
-fn progress_bar(seeds: u64) -> ProgressBar {
-    if !std::io::stderr().is_terminal() {
-        return ProgressBar::hidden();
-    }
-    let style = ProgressStyle::with_template("{bar:40} {pos}/{len} seeds, {per_sec}, {eta} {msg}");
-    ProgressBar::new(seeds).with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
 }
 
 fn read_scenario(file: &Path, world: World) -> Result<Scenario, String> {

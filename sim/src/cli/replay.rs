@@ -2,7 +2,6 @@
 
 use super::{OneRun, print_line, verdict_json};
 use crate::determinism::side_by_side;
-use crate::outcome::Outcome;
 use crate::report::compact::Compact;
 use crate::scenario::Scenario;
 use crate::sweep;
@@ -30,10 +29,7 @@ pub struct Arguments {
 pub fn run(arguments: &Arguments) -> Result<bool, String> {
     let Arguments { one: OneRun { subject, world }, quiet, compact } = arguments;
     let (traced, scenario) = (world.traced()?, subject.scenario(*world)?);
-    let run = |trace| {
-        let outcome = sweep::guarded(|| traced(&scenario, trace));
-        outcome.unwrap_or_else(|message| Outcome::crashed(scenario.seed, message))
-    };
+    let run = |trace| sweep::outcome_of(scenario.seed, || traced(&scenario, trace));
     let mut reader = (!quiet).then(|| printer(&scenario, *compact));
     let ([first, second], parting) = side_by_side(run, |step| {
         if let Some(reader) = &mut reader {

@@ -9,6 +9,7 @@ use crate::outcome::{Counts, Outcome};
 use crate::processes::command;
 use crate::scenario::Scenario;
 use crate::sweep::{self, Seeds, Shard};
+use crate::terminal::hundredths;
 use crate::watchdog::Watchdog;
 use clap::Args;
 use indicatif::ProgressBar;
@@ -182,7 +183,7 @@ impl Totals {
             "seeds": self.seeds,
             "failed": self.failed,
             "simulated_s": simulated_us / 1_000_000,
-            "wall_s": (wall_s * 100.0).round() / 100.0,
+            "wall_s": hundredths(wall_s),
             "events": events,
             "events_per_s": (events as f64 / wall_s).round(),
             "simulated_per_wall": (simulated_us as f64 / 1e6 / wall_s).round(),

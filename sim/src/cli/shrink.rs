@@ -5,10 +5,9 @@ use crate::outcome::Outcome;
 use crate::scenario::Scenario;
 use crate::shrink::apart::{self, Apart};
 use crate::shrink::{self, Progress, Search, Target};
+use crate::terminal::spinner;
 use clap::Args;
-use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
-use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -66,7 +65,7 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
         )
     };
     write(&file, &text(&failed.0, &failed.1, &about(events_before, 0)))?;
-    let bar = progress_bar();
+    let bar = spinner("{spinner} {elapsed} {msg}");
     let mut report = |Progress { runs, events, found }: Progress<'_>| {
         bar.set_message(format!("{events_before} events, {events} are left after {runs} runs"));
         if let Some((scenario, outcome)) = found {
@@ -148,15 +147,6 @@ fn text(scenario: &Scenario, outcome: &Outcome, about: &str) -> String {
     let comment: String =
         [about].into_iter().chain(verdict.lines()).map(|line| format!("# {line}\n")).collect();
     comment + &scenario.to_short_text()
-}
-
-fn progress_bar() -> ProgressBar {
-    if !std::io::stderr().is_terminal() {
-        return ProgressBar::hidden();
-    }
-    let style = ProgressStyle::with_template("{spinner} {elapsed} {msg}");
-    ProgressBar::new_spinner()
-        .with_style(style.unwrap_or_else(|_| ProgressStyle::default_spinner()))
 }
 
 #[cfg(all(test, unix))]

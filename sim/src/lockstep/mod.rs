@@ -63,7 +63,6 @@ pub fn run_traced(scenario: &Scenario, trace: Trace) -> Run {
 #[must_use]
 pub fn record(scenario: &Scenario) -> (Outcome, Tape) {
     let recorder = Recorder::new();
-    let outcome = sweep::guarded(|| run(scenario, Trace::hash_only(), &recorder).outcome);
-    let crashed = |message| Outcome::crashed(scenario.seed, message);
-    (outcome.unwrap_or_else(crashed), recorder.tape())
+    let run = || run(scenario, Trace::hash_only(), &recorder).outcome;
+    (sweep::outcome_of(scenario.seed, run), recorder.tape())
 }

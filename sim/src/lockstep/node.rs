@@ -211,8 +211,7 @@ impl<S: StateMachine> Node<S> {
             address: address(id.0),
             ..Identity::founder(CLUSTER, GROUP, id, scenario.founders(id, address))
         };
-        let skew_us = i64::try_from(stream.skewed(0, 100_000)).expect("0.1 s fits");
-        let skew_us = if stream.one_in(2) { skew_us } else { -skew_us };
+        let skew_us = stream.skewed_signed(0, 100_000);
         let has_leap = TimeServers::of(scenario.seed).has_leap;
         Self {
             id,

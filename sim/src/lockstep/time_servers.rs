@@ -19,19 +19,14 @@ const LEAP_INSERTED: u8 = 0x40;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Behaviour {
     /// Its error is within the bound that it states.
-    Right {
-        ahead_us: i64,
-    },
+    Right { ahead_us: i64 },
     /// Its error exceeds the bound that it states.
-    Lying {
-        ahead_us: i64,
-    },
+    Lying { ahead_us: i64 },
     /// Alternates between wrong and true time.
-    Jumping {
-        ahead_us: i64,
-        every_us: u64,
-    },
+    Jumping { ahead_us: i64, every_us: u64 },
+    /// Never replies.
     Silent,
+    /// Replies that it is asked too often.
     Refusing,
 }
 
@@ -123,12 +118,9 @@ impl TimeServers {
 }
 
 fn draw(stream: &mut Stream) -> Behaviour {
-    let mut off_us = |least, most| {
-        let off_us = i64::try_from(stream.skewed(least, most)).expect("it is small");
-        if stream.one_in(2) { off_us } else { -off_us }
-    };
-    let (right, little, much) =
-        (off_us(0, 3_900), off_us(8_000, 60_000), off_us(60_000, 3_600_000_000));
+    let right = stream.skewed_signed(0, 3_900);
+    let little = stream.skewed_signed(8_000, 60_000);
+    let much = stream.skewed_signed(60_000, 3_600_000_000);
     let lie = if stream.one_in(2) { little } else { much };
     match stream.weighted(&[12, 3, 2, 1, 1]) {
         0 => Behaviour::Right { ahead_us: right },

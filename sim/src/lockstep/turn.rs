@@ -23,21 +23,17 @@ impl<T: Subject> World<'_, T> {
     /// Schedules a turn of a node, unless one is already scheduled.
     pub(super) fn schedule_turn(&mut self, node: u64) {
         let delay_us_max = if self.is_healed { 0 } else { self.scenario.turns.delay_us_max };
-        let now_us = self.now_us;
-        let machine = self.node(node);
-        let life = machine.life;
-        if let Some(at_us) = machine.schedule_turn(now_us, delay_us_max) {
-            self.events.push(at_us, Event::Turn { node, life });
+        let machine = &mut self.nodes[slot(node)];
+        if let Some(at_us) = machine.schedule_turn(self.now_us, delay_us_max) {
+            self.events.push(at_us, Event::Turn { node, life: machine.life });
         }
     }
 
     /// Schedules the next deadline of a node's replica.
     pub(super) fn schedule_deadline(&mut self, node: u64) {
-        let now_us = self.now_us;
-        let machine = self.node(node);
-        let life = machine.life;
-        if let Some(at_us) = machine.schedule_deadline(now_us) {
-            self.events.push(at_us, Event::Deadline { node, life });
+        let machine = &mut self.nodes[slot(node)];
+        if let Some(at_us) = machine.schedule_deadline(self.now_us) {
+            self.events.push(at_us, Event::Deadline { node, life: machine.life });
         }
     }
 

@@ -21,10 +21,10 @@ use super::hunt::{self, Effort, Trial};
 use super::patch::{self, Finder, Mutant};
 use super::score::{self, Score};
 use super::scratch::{self, Product, Scratch};
+use crate::terminal::{print_line, threads};
 use clap::Args;
 use std::collections::BTreeMap;
-use std::io::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Mutex, mpsc};
 
 /// The arguments of `sim mutants`.
@@ -78,12 +78,6 @@ impl Arguments {
     }
 }
 
-/// A mutant that was built.
-struct Built {
-    mutant: Mutant,
-    program: PathBuf,
-}
-
 /// The result for one mutant: its searches, and the number of events left after shrinking.
 type Hunted = Result<(Vec<Trial>, Option<u64>), Error>;
 
@@ -102,7 +96,7 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
     let scratch = Scratch::new(&workspace, &directory).map_err(say)?;
     scratch.restore().map_err(say)?;
     let controls = build_controls(&scratch, &mutants).map_err(say)?;
-    let jobs = arguments.jobs.unwrap_or_else(default_jobs).max(1);
+    let jobs = threads(arguments.jobs).max(1);
     let total = mutants.len();
     let (mut scores, mut needed, mut broken) = (Vec::new(), Needed::new(), 0);
     hunt_all(&scratch, mutants, jobs, arguments.effort(), |mutant, hunted| match hunted {
@@ -128,10 +122,6 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
     print_end(arguments, &scores, broken, &failed);
     let are_found = scores.iter().all(Score::is_found);
     Ok(are_found && broken == 0 && failed.is_empty())
-}
-
-fn default_jobs() -> usize {
-    std::thread::available_parallelism().map_or(1, usize::from)
 }
 
 fn kind_of(finder: &Finder) -> u8 {
@@ -185,7 +175,7 @@ fn hunt_all(
     mut take: impl FnMut(Mutant, Hunted),
 ) {
     // Queue one built program per search thread: more would only fill the disk.
-    let (ready, waiting) = mpsc::sync_channel::<Built>(jobs);
+    let (ready, waiting) = mpsc::sync_channel::<(Mutant, PathBuf)>(jobs);
     let waiting = Mutex::new(waiting);
     let (sender, results) = mpsc::channel();
     std::thread::scope(|scope| {
@@ -193,7 +183,7 @@ fn hunt_all(
         scope.spawn(move || {
             for mutant in mutants {
                 let sent = match plant(scratch, &mutant) {
-                    Ok(program) => ready.send(Built { mutant, program }).is_ok(),
+                    Ok(program) => ready.send((mutant, program)).is_ok(),
                     Err(error) => failures.send((mutant, Err(error))).is_ok(),
                 };
                 if !sent {
@@ -206,10 +196,10 @@ fn hunt_all(
             scope.spawn(move || {
                 loop {
                     let next = waiting.lock().expect("the lock is not poisoned").recv();
-                    let Ok(built) = next else { break };
-                    let hunted = hunt_one(&built, effort);
-                    let _ = std::fs::remove_file(&built.program);
-                    if sender.send((built.mutant, hunted)).is_err() {
+                    let Ok((mutant, program)) = next else { break };
+                    let hunted = hunt_one(&mutant.finder, &program, effort);
+                    let _ = std::fs::remove_file(&program);
+                    if sender.send((mutant, hunted)).is_err() {
                         break;
                     }
                 }
@@ -220,9 +210,7 @@ fn hunt_all(
     });
 }
 
-fn hunt_one(built: &Built, effort: Effort) -> Hunted {
-    let Built { mutant, program } = built;
-    let finder = &mutant.finder;
+fn hunt_one(finder: &Finder, program: &Path, effort: Effort) -> Hunted {
     let starts = if finder.has_seeds() { effort.starts } else { 1 };
     let search = |ordinal| hunt::search(program, finder, hunt::start(ordinal), effort.seeds_max);
     let trials = (0..starts).map(search).collect::<Result<Vec<Trial>, Error>>()?;
@@ -297,7 +285,8 @@ fn print_end(arguments: &Arguments, scores: &[Score], broken: usize, failed: &[S
     summary["errors"] = broken.into();
     summary["control_failed"] = failed.into();
     if arguments.json {
-        return print_line(&summary.to_string());
+        print_line(&summary.to_string());
+        return;
     }
     print_line(score::table(scores).trim_end());
     let number = |name: &str| summary[name].as_u64().map_or("-".to_owned(), |it| it.to_string());
@@ -309,10 +298,5 @@ fn print_end(arguments: &Arguments, scores: &[Score], broken: usize, failed: &[S
         number("median_shrunk_events")
     ));
     print_line(&format!("control: {} failed", failed.len()));
-    failed.iter().for_each(|seed| print_line(&format!("  {seed}")));
-}
-
-/// Prints a line, ignoring a closed standard output.
-fn print_line(line: &str) {
-    let _ = writeln!(std::io::stdout(), "{line}");
+    failed.iter().all(|seed| print_line(&format!("  {seed}")));
 }

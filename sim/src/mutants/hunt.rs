@@ -74,7 +74,7 @@ struct Child {
 }
 
 impl Child {
-    fn run(program: &Path, arguments: &[String], cpu_s_max: u64) -> Result<Self, Error> {
+    fn run(program: &Path, arguments: &[&str], cpu_s_max: u64) -> Result<Self, Error> {
         const SCRIPT: &str = "ulimit -t \"$0\"; \"$@\"; status=$?; times >&2; exit $status";
         let mut shell = Command::new("sh");
         shell.args(["-c", SCRIPT, &cpu_s_max.to_string()]).arg(program).args(arguments);
@@ -83,7 +83,7 @@ impl Child {
             .env("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "1")
             .stdin(Stdio::null())
             .output()
-            .map_err(Error::file(format!("cannot run {}", program.display())))?;
+            .map_err(Error::cannot("run", program))?;
         let errors = String::from_utf8_lossy(&output.stderr).into_owned();
         let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
         Ok(Self {
@@ -119,10 +119,6 @@ fn children_cpu_s(errors: &str) -> f64 {
     last.split_whitespace().filter_map(seconds).sum()
 }
 
-fn words(words: &[&str]) -> Vec<String> {
-    words.iter().map(|word| (*word).to_owned()).collect()
-}
-
 /// Looks for the bug in `program` from one start.
 ///
 /// # Errors
@@ -131,7 +127,7 @@ pub fn search(program: &Path, finder: &Finder, start: u64, seeds_max: u64) -> Re
     match finder {
         Finder::Lockstep | Finder::Madsim => sweep(program, finder, start, seeds_max),
         Finder::Check(profile) => {
-            let arguments = words(&["check", "--profile", profile, "--threads", "1"]);
+            let arguments = ["check", "--profile", profile, "--threads", "1"];
             let child = Child::run(program, &arguments, CPU_S_MAX)?;
             let property = child.lines.iter().find_map(|line| line.strip_prefix("VIOLATED: "));
             // Keep the property's name and drop the reference after it.
@@ -144,7 +140,7 @@ pub fn search(program: &Path, finder: &Finder, start: u64, seeds_max: u64) -> Re
         }
         Finder::Test(suite) => {
             let module = suite.split_once('/').map_or(suite.as_str(), |(_, module)| module);
-            let arguments = words(&["--quiet", &format!("{module}::")]);
+            let arguments = ["--quiet", &format!("{module}::")];
             let child = Child::run(program, &arguments, CPU_S_MAX)?;
             let failed = child.lines.iter().find_map(|line| {
                 Some(line.strip_prefix("---- ")?.strip_suffix(" stdout ----")?.to_owned())
@@ -155,23 +151,15 @@ pub fn search(program: &Path, finder: &Finder, start: u64, seeds_max: u64) -> Re
     }
 }
 
+fn run_seeds(program: &Path, finder: &Finder, seeds: &str, more: &[&str]) -> Result<Child, Error> {
+    let usual = ["run", "--seeds", seeds, "--world", &finder.name(), "--jobs", "1", "--json"];
+    Child::run(program, &[&usual, more].concat(), CPU_S_MAX)
+}
+
 fn sweep(program: &Path, finder: &Finder, start: u64, seeds_max: u64) -> Result<Trial, Error> {
     let seeds = format!("{start}..{}", start + seeds_max);
-    let world = finder.name();
-    let arguments = words(&[
-        "run",
-        "--seeds",
-        &seeds,
-        "--world",
-        &world,
-        "--jobs",
-        "1",
-        "--json",
-        "--until-failure",
-        "--patience-s",
-        HANGS_AFTER_S,
-    ]);
-    let child = Child::run(program, &arguments, CPU_S_MAX)?;
+    let child =
+        run_seeds(program, finder, &seeds, &["--until-failure", "--patience-s", HANGS_AFTER_S])?;
     let failed = child.json().find(|line| line["verdict"].as_str().is_some_and(|it| it != "ok"));
     let mut oracle = failed.as_ref().map(|line| line["oracle"].as_str().unwrap_or("?").to_owned());
     let mut run = child.json().filter(|line| line["verdict"].is_string()).count() as u64;
@@ -190,7 +178,7 @@ fn sweep(program: &Path, finder: &Finder, start: u64, seeds_max: u64) -> Result<
 /// The program cannot be run.
 pub fn shrink(program: &Path, finder: &Finder, seed: u64) -> Result<Option<u64>, Error> {
     let (seed, file) = (seed.to_string(), format!("{}.shrunk-{seed}.toml", program.display()));
-    let arguments = words(&["shrink", &seed, "--world", &finder.name(), "--json", "--out", &file]);
+    let arguments = ["shrink", &seed, "--world", &finder.name(), "--json", "--out", &file];
     let child = Child::run(program, &arguments, SHRINK_CPU_S_MAX)?;
     Ok(child.json().rev().find_map(|line| line["shrunk_events"].as_u64()))
 }
@@ -201,9 +189,7 @@ pub fn shrink(program: &Path, finder: &Finder, seed: u64) -> Result<Option<u64>,
 /// The program cannot be run, or did not run all of them.
 pub fn control(program: &Path, finder: &Finder, start: u64, seeds: u64) -> Result<Vec<u64>, Error> {
     let range = format!("{start}..{}", start + seeds);
-    let arguments =
-        words(&["run", "--seeds", &range, "--world", &finder.name(), "--jobs", "1", "--json"]);
-    let child = Child::run(program, &arguments, CPU_S_MAX)?;
+    let child = run_seeds(program, finder, &range, &[])?;
     let summary = child.json().rev().find(|line| line["seeds"] == seeds);
     let Some(failed) = summary.as_ref().and_then(|line| line["failed"].as_array()) else {
         let what = format!("the control run of {range} did not end");
@@ -225,14 +211,14 @@ mod tests {
 
     #[test]
     fn property_tests_keep_no_case_of_a_planted_bug() {
-        let arguments = words(&["PROPTEST_DISABLE_FAILURE_PERSISTENCE"]);
+        let arguments = ["PROPTEST_DISABLE_FAILURE_PERSISTENCE"];
         let child = Child::run(Path::new("printenv"), &arguments, 5).expect("it runs");
         assert_eq!(child.lines, ["1"]);
     }
 
     #[test]
     fn a_child_that_takes_too_long_is_ended_and_its_time_is_counted() {
-        let arguments = words(&["-c", "while :; do :; done"]);
+        let arguments = ["-c", "while :; do :; done"];
         let child = Child::run(Path::new("/bin/sh"), &arguments, 1).expect("sh runs");
         assert_ne!(child.status, Some(0));
         assert!(child.cpu_s >= 0.9, "{}", child.cpu_s);

@@ -14,6 +14,8 @@ pub mod patch;
 pub mod score;
 pub mod scratch;
 
+use std::path::Path;
+
 /// A mutant could not be tried, or the search could not be run; says what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -62,8 +64,9 @@ pub enum Error {
 }
 
 impl Error {
-    fn file(what: impl Into<String>) -> impl FnOnce(std::io::Error) -> Self {
-        let what = what.into();
+    /// For `map_err`: the operation `verb` has failed on `path`.
+    fn cannot(verb: &str, path: &Path) -> impl FnOnce(std::io::Error) -> Self + use<> {
+        let what = format!("cannot {verb} {}", path.display());
         move |error| Self::File { what, error }
     }
 }

@@ -125,7 +125,7 @@ impl Mutant {
 /// A patch cannot be read or has an invalid header.
 pub fn catalogue(workspace: &Path) -> Result<Vec<Mutant>, Error> {
     let directory = workspace.join("sim/mutants");
-    let cannot = || Error::file(format!("cannot list {}", directory.display()));
+    let cannot = || Error::cannot("list", &directory);
     let mut mutants = Vec::new();
     for entry in std::fs::read_dir(&directory).map_err(cannot())? {
         let path = entry.map_err(cannot())?.path();
@@ -134,8 +134,7 @@ pub fn catalogue(workspace: &Path) -> Result<Vec<Mutant>, Error> {
         }
         let name = path.file_stem().map(|stem| stem.to_string_lossy().into_owned());
         let name = name.expect("a path with an extension has a stem");
-        let text = std::fs::read_to_string(&path)
-            .map_err(Error::file(format!("cannot read {}", path.display())))?;
+        let text = std::fs::read_to_string(&path).map_err(Error::cannot("read", &path))?;
         mutants.push(Mutant::parse(&name, &text)?);
     }
     mutants.sort_by(|a, b| a.name.cmp(&b.name));

@@ -6,6 +6,7 @@
 use super::Error;
 use super::hunt::Trial;
 use super::patch::Mutant;
+use crate::terminal::hundredths;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -104,10 +105,6 @@ pub fn median_trial(trials: &[Trial]) -> &Trial {
     sorted[sorted.len() / 2]
 }
 
-fn hundredths(value: f64) -> f64 {
-    (value * 100.0).round() / 100.0
-}
-
 fn cell<T: ToString>(value: Option<T>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
@@ -163,7 +160,6 @@ pub fn summary(scores: &[Score]) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mutants::patch::Finder;
 
     fn trial(seeds: u64, oracle: Option<&str>) -> Trial {
         Trial { start: 0, oracle: oracle.map(str::to_owned), seeds: Some(seeds), cpu_s: 1.0 }
@@ -171,14 +167,8 @@ mod tests {
 
     #[test]
     fn a_bug_that_does_not_apply_has_a_line_that_says_so() {
-        let mutant = Mutant {
-            name: "old".to_owned(),
-            what: String::new(),
-            stands_for: String::new(),
-            seen_by: String::new(),
-            finder: Finder::Lockstep,
-            is_in_short_form: false,
-        };
+        let header = "A bug.\nStands for: another\nSeen by: quorum\nFound by: lockstep";
+        let mutant = Mutant::parse("old", header).expect("a header");
         let name = mutant.name.clone();
         let line = not_tried(&mutant, &Error::Apply { name, output: "hunk 1".to_owned() });
         assert_eq!((&line["mutant"], &line["found"]), (&json!("old"), &json!(false)));

@@ -46,7 +46,7 @@ pub fn workspace() -> Result<PathBuf, Error> {
 }
 
 fn run(command: &mut Command, name: &str) -> Result<Output, Error> {
-    command.stdin(Stdio::null()).output().map_err(Error::file(format!("cannot run {name}")))
+    command.stdin(Stdio::null()).output().map_err(Error::cannot("run", Path::new(name)))
 }
 
 /// The end of what a program printed.
@@ -66,12 +66,9 @@ impl Scratch {
     pub fn new(workspace: &Path, directory: &Path) -> Result<Self, Error> {
         for part in ["tree", "bin"] {
             let path = directory.join(part);
-            std::fs::create_dir_all(&path)
-                .map_err(Error::file(format!("cannot make {}", path.display())))?;
+            std::fs::create_dir_all(&path).map_err(Error::cannot("make", &path))?;
         }
-        let directory = directory
-            .canonicalize()
-            .map_err(Error::file(format!("cannot find {}", directory.display())))?;
+        let directory = directory.canonicalize().map_err(Error::cannot("find", directory))?;
         // Include untracked files.
         const LIST: [&str; 5] = ["ls-files", "-z", "--cached", "--others", "--exclude-standard"];
         let mut git = Command::new("git");
@@ -82,8 +79,7 @@ impl Scratch {
             let path = workspace.join(name);
             // git also lists files whose deletion is not staged.
             if path.is_file() {
-                let content = std::fs::read(&path)
-                    .map_err(Error::file(format!("cannot read {}", path.display())))?;
+                let content = std::fs::read(&path).map_err(Error::cannot("read", &path))?;
                 files.insert(PathBuf::from(name), content);
             }
         }
@@ -103,7 +99,7 @@ impl Scratch {
     pub fn restore(&self) -> Result<(), Error> {
         for (file, wanted) in &self.files {
             let to = self.tree().join(file);
-            let cannot = |path: &Path| Error::file(format!("cannot write {}", path.display()));
+            let cannot = |path: &Path| Error::cannot("write", path);
             if std::fs::read(&to).is_ok_and(|found| found == *wanted) {
                 continue;
             }
@@ -119,14 +115,13 @@ impl Scratch {
         let tree = self.tree();
         let mut waiting = vec![tree.clone()];
         while let Some(directory) = waiting.pop() {
-            let cannot = || Error::file(format!("cannot list {}", directory.display()));
+            let cannot = || Error::cannot("list", &directory);
             for entry in std::fs::read_dir(&directory).map_err(cannot())? {
                 let path = entry.map_err(cannot())?.path();
                 if path.is_dir() {
                     waiting.push(path);
                 } else if path.strip_prefix(&tree).is_ok_and(|it| !self.files.contains_key(it)) {
-                    std::fs::remove_file(&path)
-                        .map_err(Error::file(format!("cannot delete {}", path.display())))?;
+                    std::fs::remove_file(&path).map_err(Error::cannot("delete", &path))?;
                 }
             }
         }
@@ -200,8 +195,7 @@ impl Scratch {
         let kept = self.directory.join("bin").join(name.replace('/', "-"));
         // Unlink instead of overwriting: the old program may still be running.
         let _ = std::fs::remove_file(&kept);
-        std::fs::copy(&built, &kept)
-            .map_err(Error::file(format!("cannot keep {}", built.display())))?;
+        std::fs::copy(&built, &kept).map_err(Error::cannot("keep", &built))?;
         Ok(kept)
     }
 }

@@ -121,18 +121,13 @@ fn skip<'b>(message: &Message, bytes: &'b [u8], head: &mut Vec<u8>) -> Option<&'
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixtures::message;
     use engine::hlc::Hlc;
-    use engine::ids::MessageId;
 
     fn send(header: &str, body: &[u8]) -> Command {
-        let message = Message {
-            id: MessageId([1; 16]),
-            from: "a".to_owned(),
-            to: "b".to_owned(),
-            sent_at: Hlc(7),
-            headers: vec![("name".to_owned(), header.to_owned())],
-            body: body.to_vec(),
-        };
+        let headers = vec![("name".to_owned(), header.to_owned())];
+        let (from, body) = ("a".to_owned(), body.to_vec());
+        let message = Message { from, sent_at: Hlc(7), headers, body, ..message(1, "b") };
         Command::Send { messages: vec![message.clone(), message] }
     }
 

@@ -65,7 +65,7 @@ impl Committed {
     }
 
     /// Whether `bytes` share their memory with a known record, and so need not be verified again.
-    fn holds(&self, (index, term): (LogIndex, Term), bytes: &[u8]) -> bool {
+    fn holds(&self, index: LogIndex, term: Term, bytes: &[u8]) -> bool {
         let committed = self.log.entry(index).filter(|entry| entry.term == term);
         let known = match committed {
             Some(entry) => Some(&entry.payload[..]),
@@ -88,8 +88,10 @@ impl Committed {
         for op in &job.ops {
             let DiskOp::Write { parts, .. } = op else { continue };
             for part in parts {
-                if let Some(entry) = Record::peek_entry(part).filter(|it| self.holds(*it, part)) {
-                    on_record(entry.0, entry.1);
+                if let Some((index, term)) = Record::peek_entry(part)
+                    && self.holds(index, term, part)
+                {
+                    on_record(index, term);
                 } else if let Ok(record) = Record::take(seed, &mut part.clone()) {
                     self.saw_record(at_us, &record)?;
                     on_record(record.index(), record.term());

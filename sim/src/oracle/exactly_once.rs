@@ -167,7 +167,7 @@ fn removed(operation: &Operation) -> impl Iterator<Item = Position> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::Outcome;
+    use crate::fixtures::{message, replied};
     use engine::hlc::Hlc;
     use engine::ids::{LogIndex, Sequence, SessionId, Term};
 
@@ -175,22 +175,13 @@ mod tests {
     fn check_sends_of_one_id(sends: &[(&str, u64, bool)]) -> Result<(), Violation> {
         let mut history = History::default();
         for (ordinal, (queue, index, duplicate)) in (1..).zip(sends) {
-            let message = Message {
-                id: MessageId([1; 16]),
-                from: String::new(),
-                to: (*queue).to_owned(),
-                sent_at: Hlc::ZERO,
-                headers: Vec::new(),
-                body: Vec::new(),
-            };
-            let command = Action::Command(Command::Send { messages: vec![message] });
+            let command = Action::Command(Command::Send { messages: vec![message(1, queue)] });
             let name = (SessionId(1), Sequence(ordinal));
             let operation = history.invoke(0, ordinal, Some(name), command);
             let position = Position { index: LogIndex(*index), offset: 0 };
             let receipt = Receipt { position, term: Term(1), stamp: Hlc::from_millis(*index) };
             let reply = Reply::SentOne(Sent { receipt, duplicate: *duplicate });
-            let (index, messages) = (LogIndex(ordinal), Vec::new());
-            history.conclude(operation, ordinal, Outcome::Replied { index, reply, messages });
+            history.conclude(operation, ordinal, replied(ordinal, reply));
         }
         check(&history, 100)
     }

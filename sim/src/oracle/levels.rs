@@ -35,7 +35,7 @@ pub fn check_stored(
     record: &Record,
 ) -> Result<(), Violation> {
     let needed = needed(record);
-    check(at_us, (node, spoken), needed, || format!("stores entry {}", record.index()))
+    check(at_us, node, spoken, needed, || format!("stores entry {}", record.index()))
 }
 
 /// Checks the level of an agreement that a node has applied.
@@ -47,12 +47,13 @@ pub fn check_applied(
     (node, spoken): (NodeId, u16),
     level: u16,
 ) -> Result<(), Violation> {
-    check(at_us, (node, spoken), level, || "goes by an agreement".to_owned())
+    check(at_us, node, spoken, level, || "goes by an agreement".to_owned())
 }
 
 fn check(
     at_us: u64,
-    (node, spoken): (NodeId, u16),
+    node: NodeId,
+    spoken: u16,
     needed: u16,
     what: impl FnOnce() -> String,
 ) -> Result<(), Violation> {

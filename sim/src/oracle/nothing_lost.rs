@@ -70,20 +70,18 @@ fn compare(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::scenario::Workload;
-    use crate::workload::{Generator, Intent};
+    use crate::fixtures::message;
     use engine::hlc::Hlc;
     use engine::ids::{LogIndex, Term};
+    use engine::queue::Command;
     use engine::state_machine::CommandContext;
 
     #[test]
     fn a_difference_behind_the_first_page_is_noticed() {
-        let generator = Generator::new(1, 0, &Workload::default());
         let [model, other] = [5_000, 5_001].map(|last| {
             let mut model = Model::new(1_000, 1);
             for offset in (0..PAGE_MAX).chain([last]) {
-                let ask = format!("send q0 m0.{}", 2 * offset + 1).parse().expect("a line");
-                let Some(Intent::Command(send)) = generator.intent(&ask) else { unreachable!() };
+                let send = Command::Send { messages: vec![message(offset.into(), "q")] };
                 let (term, index, log_time) = (Term(1), LogIndex(1), Hlc::ZERO);
                 model.queues.apply(CommandContext { term, index, log_time, offset }, &send);
             }

@@ -65,25 +65,12 @@ pub fn check(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::Outcome;
-    use engine::queue::{Command, Query, Reply};
-
-    /// Reads with (invoked, returned, place).
-    fn reads(operations: &[(u64, u64, u64)]) -> History {
-        let mut history = History::default();
-        for (invoked, returned, place) in operations {
-            let action = Action::Query(Query::List { after: None, max: 1 });
-            let id = history.invoke(0, *invoked, None, action);
-            let (index, reply) = (LogIndex(*place), Reply::Queues(Vec::new()));
-            let outcome = Outcome::Replied { index, reply, messages: Vec::new() };
-            history.conclude(id, *returned, outcome);
-        }
-        history
-    }
+    use crate::fixtures::{reads, replied};
+    use engine::queue::{Command, Reply};
 
     #[test]
     fn a_read_that_is_older_than_one_that_had_returned_is_stale() {
-        let history = reads(&[(0, 10, 5), (11, 20, 4)]);
+        let history = reads(Action::Query, &[(0, 10, 5), (11, 20, 4)]);
         let violation = check(&history, |_| None).expect_err("stale");
         assert_eq!(violation.rule, Rule::Linearizability);
         assert_eq!(violation.about, [0, 1]);
@@ -91,13 +78,11 @@ mod tests {
 
     #[test]
     fn a_command_takes_effect_after_what_was_told_before_it_was_invoked() {
-        let mut history = reads(&[(0, 10, 5)]);
+        let mut history = reads(Action::Query, &[(0, 10, 5)]);
         let purge = Command::Purge { queue: "q".to_owned() };
         let id = history.invoke(1, 11, None, Action::Command(purge));
         // The answer comes from a later entry, and so hides the violation.
-        let outcome =
-            Outcome::Replied { index: LogIndex(7), reply: Reply::Purged(0), messages: Vec::new() };
-        history.conclude(id, 20, outcome);
+        history.conclude(id, 20, replied(7, Reply::Purged(0)));
         assert_eq!(check(&history, |_| None), Ok(()));
         let at = |index| move |asked| (asked == id).then_some(LogIndex(index));
         assert_eq!(check(&history, at(6)), Ok(()));
@@ -107,7 +92,7 @@ mod tests {
 
     #[test]
     fn overlapping_reads_may_come_in_any_order() {
-        let history = reads(&[(0, 10, 5), (10, 20, 4), (11, 30, 5)]);
+        let history = reads(Action::Query, &[(0, 10, 5), (10, 20, 4), (11, 30, 5)]);
         assert_eq!(check(&history, |_| None), Ok(()));
     }
 }

@@ -248,11 +248,8 @@ pub fn is_linearizable(events: &[Event]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixtures::id;
     use crate::streams::Stream;
-
-    fn id(number: u64) -> MessageId {
-        MessageId(u128::from(number).to_le_bytes())
-    }
 
     /// A history of overlapping operations that is linearizable because it was made in one order.
     fn good_history(seed: u64) -> Vec<Event> {
@@ -282,6 +279,15 @@ mod tests {
         events
     }
 
+    fn event(invoked_us: u64, returned_us: u64, question: Question, told: Told) -> Event {
+        Event { invoked_us, returned_us, question, told: Some(told) }
+    }
+
+    /// A send of message 1 that was told to be new.
+    fn sent(queue: &str) -> Event {
+        event(0, 10, Question::Send(vec![(queue.to_owned(), id(1))]), Told::Duplicates(vec![false]))
+    }
+
     #[test]
     fn histories_made_in_one_order_are_linearizable() {
         for seed in 0..300 {
@@ -306,42 +312,24 @@ mod tests {
 
     #[test]
     fn a_read_that_misses_an_acknowledged_send_is_noticed() {
-        let event = |invoked_us, returned_us, question, told| Event {
-            invoked_us,
-            returned_us,
-            question,
-            told: Some(told),
-        };
-        let send = Question::Send(vec![("q".to_owned(), id(1))]);
         let browse = Question::Browse { queue: "q".to_owned(), max: 5 };
-        let sent = event(0, 10, send, Told::Duplicates(vec![false]));
         let stale = event(11, 20, browse.clone(), Told::Messages(Vec::new()));
         let overlapping = event(9, 20, browse, Told::Messages(Vec::new()));
-        assert!(!is_linearizable(&[sent.clone(), stale]));
-        assert!(is_linearizable(&[sent, overlapping]));
+        assert!(!is_linearizable(&[sent("q"), stale]));
+        assert!(is_linearizable(&[sent("q"), overlapping]));
     }
 
     #[test]
     fn two_queues_may_take_one_id_and_one_queue_may_not() {
-        let send = |queue: &str| {
-            let question = Question::Send(vec![(queue.to_owned(), id(1))]);
-            let told = Some(Told::Duplicates(vec![false]));
-            Event { invoked_us: 0, returned_us: 9, question, told }
-        };
-        assert!(is_linearizable(&[send("q"), send("r")]));
-        assert!(!is_linearizable(&[send("q"), send("q")]));
+        assert!(is_linearizable(&[sent("q"), sent("r")]));
+        assert!(!is_linearizable(&[sent("q"), sent("q")]));
     }
 
     #[test]
     fn a_message_taken_twice_is_noticed() {
         let take = Question::Take { queue: "q".to_owned(), max: 1 };
-        let event = |question, told| Event { invoked_us: 0, returned_us: 9, question, told };
-        let sent = event(
-            Question::Send(vec![("q".to_owned(), id(1))]),
-            Some(Told::Duplicates(vec![false])),
-        );
-        let taken = event(take, Some(Told::Messages(vec![id(1)])));
-        assert!(is_linearizable(&[sent.clone(), taken.clone()]));
-        assert!(!is_linearizable(&[sent, taken.clone(), taken]));
+        let taken = event(0, 10, take, Told::Messages(vec![id(1)]));
+        assert!(is_linearizable(&[sent("q"), taken.clone()]));
+        assert!(!is_linearizable(&[sent("q"), taken.clone(), taken]));
     }
 }

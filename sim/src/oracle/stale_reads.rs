@@ -51,17 +51,11 @@ pub fn check(history: &History, log: &CommittedLog) -> Result<(), Violation> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::{Action, Outcome, StaleRead};
-    use engine::queue::{Query, Reply};
+    use crate::history::{Action, StaleRead};
 
     fn history(reads: &[(u64, u64, u64)]) -> History {
-        let mut history = History::default();
-        for (invoked_us, returned_us, index) in reads {
-            let action = Action::StaleQuery(Query::List { after: None, max: 1 });
-            let operation = history.invoke(0, *invoked_us, None, action);
-            let (index, reply) = (LogIndex(*index), Reply::Queues(Vec::new()));
-            let outcome = Outcome::Replied { index, reply, messages: Vec::new() };
-            history.conclude(operation, *returned_us, outcome);
+        let mut history = crate::fixtures::reads(Action::StaleQuery, reads);
+        for operation in 0..reads.len() {
             let by = (NodeId(1), 1);
             history.stale_reads.push(StaleRead { operation, by, log_time: Hlc::ZERO });
         }

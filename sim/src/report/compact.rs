@@ -240,20 +240,17 @@ fn legend() -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::sync::{Arc, Mutex};
+    use std::sync::mpsc;
 
     fn log(steps: Vec<(u64, Party, What)>) -> Vec<String> {
-        let lines = Arc::new(Mutex::new(Vec::new()));
-        let sink = lines.clone();
-        let mut compact = Compact::new(
-            3,
-            Box::new(move |line| sink.lock().expect("one thread").push(line.to_owned())),
-        );
+        let (sink, lines) = mpsc::channel();
+        let sink = move |line: &str| sink.send(line.to_owned()).expect("the test reads");
+        let mut compact = Compact::new(3, Box::new(sink));
         for (at_us, who, what) in steps {
             compact.read(Step { at_us, who, role: ' ', what });
         }
         drop(compact);
-        let lines = lines.lock().expect("one thread").clone();
+        let lines: Vec<String> = lines.iter().collect();
         let head = lines.iter().position(|line| line.is_empty()).expect("a legend") + 2;
         lines[head..].to_vec()
     }

@@ -55,6 +55,5 @@ pub fn report(scenario: &Scenario, caption: &Caption, traced: Traced) -> (Outcom
 }
 
 fn run(scenario: &Scenario, traced: Traced, reader: impl FnMut(Step) + Send + 'static) -> Outcome {
-    sweep::guarded(|| traced(scenario, Trace::read_by(Box::new(reader))))
-        .unwrap_or_else(|message| Outcome::crashed(scenario.seed, message))
+    sweep::outcome_of(scenario.seed, || traced(scenario, Trace::read_by(Box::new(reader))))
 }

@@ -19,10 +19,6 @@ impl Scenario {
         let faults_ms = shape.skewed(3_000, 20_000);
         let engine = draw_engine(&mut Stream::new(seed, "engine settings"));
         let (spares, admin) = draw_churn(&mut Stream::new(seed, "churn"));
-        let network = draw_network(&mut Stream::new(seed, "network settings"));
-        let streams = Streams::draw(seed);
-        let disk = draw_disk(&mut Stream::new(seed, "disk settings"));
-        let workload = draw_workload(&mut Stream::new(seed, "workload settings"));
         let turns = Turns {
             delay_us_max: shape.pick(&[0, 5, 20, 20, 200, 2_000]),
             points: draw_points(&mut Stream::new(seed, "injection points")),
@@ -35,11 +31,11 @@ impl Scenario {
             faults_ms,
             healing_ms,
             engine,
-            workload,
+            workload: draw_workload(&mut Stream::new(seed, "workload settings")),
             admin,
-            network,
-            streams,
-            disk,
+            network: draw_network(&mut Stream::new(seed, "network settings")),
+            streams: Streams::draw(seed),
+            disk: draw_disk(&mut Stream::new(seed, "disk settings")),
             turns,
             faults: Vec::new(),
             tape: None,
@@ -256,33 +252,15 @@ fn draw_engine(stream: &mut Stream) -> EngineSettings {
         engine.election_timeout_ms = stream.between(100, 1_000);
         engine.heartbeat_interval_ms = (engine.election_timeout_ms / stream.between(5, 10)).max(1);
     }
-    if stream.one_in(3) {
-        engine.batch_bytes_target = stream.pick(&[1, 300, 4_096]);
-    }
-    if stream.one_in(3) {
-        engine.inflight_entries_max = stream.pick(&[1, 1, 2, 8]);
-    }
-    if stream.one_in(4) {
-        engine.inflight_bytes_max = stream.pick(&[1, 1_000, 20_000]);
-    }
-    if stream.one_in(4) {
-        engine.uncommitted_bytes_max = stream.pick(&[2_000, 20_000]);
-    }
-    if stream.one_in(3) {
-        engine.log_cache_bytes_max = stream.pick(&[0, 1_000, 20_000]);
-    }
-    if stream.one_in(5) {
-        engine.sessions_max = stream.pick(&[2, 4, 8]);
-    }
-    if stream.one_in(5) {
-        engine.waiting_requests_max = stream.pick(&[2, 8, 32]);
-    }
-    if stream.one_in(3) {
-        engine.dedup_window_millis = stream.pick(&[500, 2_000, 5_000]);
-    }
-    if stream.one_in(2) {
-        engine.segment_bytes_max = stream.pick(&[4_096, 16_384, 100_000]);
-    }
+    stream.maybe_pick(3, &mut engine.batch_bytes_target, &[1, 300, 4_096]);
+    stream.maybe_pick(3, &mut engine.inflight_entries_max, &[1, 1, 2, 8]);
+    stream.maybe_pick(4, &mut engine.inflight_bytes_max, &[1, 1_000, 20_000]);
+    stream.maybe_pick(4, &mut engine.uncommitted_bytes_max, &[2_000, 20_000]);
+    stream.maybe_pick(3, &mut engine.log_cache_bytes_max, &[0, 1_000, 20_000]);
+    stream.maybe_pick(5, &mut engine.sessions_max, &[2, 4, 8]);
+    stream.maybe_pick(5, &mut engine.waiting_requests_max, &[2, 8, 32]);
+    stream.maybe_pick(3, &mut engine.dedup_window_millis, &[500, 2_000, 5_000]);
+    stream.maybe_pick(2, &mut engine.segment_bytes_max, &[4_096, 16_384, 100_000]);
     if !stream.one_in(4) {
         engine.snapshot_log_bytes = stream.pick(&[2_000, 8_000, 64_000]);
         engine.snapshot_chunk_bytes_max = stream.pick(&[200, 2_000, 1_000_000]);
@@ -310,12 +288,8 @@ fn draw_network(stream: &mut Stream) -> Network {
     if network.latency_us_max <= UNEVEN_LATENCY_US_MAX {
         network.shape = stream.pick(&[Shape::Uniform, Shape::Exponential, Shape::Bimodal]);
     }
-    if stream.one_in(2) {
-        network.loss_ppm = stream.pick(&[1_000, 10_000, 50_000, 200_000]);
-    }
-    if stream.one_in(2) {
-        network.duplicate_ppm = stream.pick(&[1_000, 20_000, 200_000]);
-    }
+    stream.maybe_pick(2, &mut network.loss_ppm, &[1_000, 10_000, 50_000, 200_000]);
+    stream.maybe_pick(2, &mut network.duplicate_ppm, &[1_000, 20_000, 200_000]);
     if stream.one_in(2) {
         network.straggler_ppm = stream.pick(&[1_000, 10_000, 100_000]);
         network.straggler_us_max = stream.pick(&[10_000, 300_000, 3_000_000]);
@@ -341,12 +315,8 @@ fn draw_poor_links(stream: &mut Stream, nodes: u64) -> Vec<PoorLink> {
 /// A poor link may also duplicate and delay messages, and have its own latency distribution.
 fn draw_poor_ways(stream: &mut Stream, network: &mut Network) {
     for link in &mut network.poor_links {
-        if stream.one_in(3) {
-            link.duplicate_ppm = stream.pick(&[20_000, 200_000, 700_000]);
-        }
-        if stream.one_in(3) {
-            link.straggler_ppm = stream.pick(&[10_000, 100_000, 700_000]);
-        }
+        stream.maybe_pick(3, &mut link.duplicate_ppm, &[20_000, 200_000, 700_000]);
+        stream.maybe_pick(3, &mut link.straggler_ppm, &[10_000, 100_000, 700_000]);
         if network.latency_us_max <= UNEVEN_LATENCY_US_MAX && stream.one_in(3) {
             link.shape = Some(stream.pick(&[Shape::Uniform, Shape::Exponential, Shape::Bimodal]));
         }
@@ -380,21 +350,10 @@ fn draw_disk(stream: &mut Stream) -> DiskSettings {
 fn draw_workload(stream: &mut Stream) -> Workload {
     let mut mix = Mix::default();
     if stream.one_in(2) {
-        for weight in [
-            &mut mix.lease,
-            &mut mix.take,
-            &mut mix.nack,
-            &mut mix.extend,
-            &mut mix.delete,
-            &mut mix.purge,
-            &mut mix.get,
-            &mut mix.browse,
-            &mut mix.list,
-            &mut mix.watch,
-        ] {
-            if stream.one_in(3) {
-                *weight = stream.pick(&[0, 0, 1, 10, 30]);
-            }
+        let Mix { lease, take, nack, extend, delete, purge, get, browse, list, watch, .. } =
+            &mut mix;
+        for weight in [lease, take, nack, extend, delete, purge, get, browse, list, watch] {
+            stream.maybe_pick(3, weight, &[0, 0, 1, 10, 30]);
         }
     }
     // Queues with limits, and receivers that often nack.

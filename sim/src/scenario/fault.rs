@@ -221,7 +221,8 @@ pub enum Fault {
         /// True starts the fault, false ends it.
         lies: bool,
     },
-    /// The machine goes down and its disk is replaced with an empty one, if the [damage budget](crate::damage_budget) allows it.
+    /// The machine goes down and its disk is replaced with an empty one, if the
+    /// [damage budget](crate::damage_budget) allows it.
     DiskVanish {
         /// The id of the affected node.
         node: u64,

@@ -12,46 +12,36 @@ const CLOCK_RATES_PPM: [i64; 6] = [-200_000, -20_000, -500, 500, 20_000, 200_000
 /// Clock drifts for runs with read leases: any two differ by less than the lease's drift bound.
 const LEASED_CLOCK_RATES_PPM: [i64; 4] = [-20_000, -500, 500, 20_000];
 
-/// What can be broken; each seed draws its own subset.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum FaultClass {
-    Partitions,
-    Rotations,
-    Crashes,
-    CrashesInWrites,
-    Kills,
-    PowerLoss,
-    Pauses,
-    SlowTurns,
-    Clocks,
-    TimeServers,
-    SlowDisks,
-    DiskErrors,
-    FullDisks,
-    Elections,
-    Leaders,
-    Lags,
-    Changes,
+/// Adds the faults of one episode to a plan.
+type FaultClass = fn(&mut FaultPlan, Episode);
+
+/// When a fault begins and ends, and a node for the classes that do not draw their own.
+#[derive(Clone, Copy)]
+struct Episode {
+    node: u64,
+    at_ms: u64,
+    until_ms: u64,
 }
 
+/// What can be broken; each seed draws its own subset. Another order would change what seeds draw.
 const FAULT_CLASSES: [FaultClass; 17] = [
-    FaultClass::Partitions,
-    FaultClass::Rotations,
-    FaultClass::Crashes,
-    FaultClass::CrashesInWrites,
-    FaultClass::Kills,
-    FaultClass::PowerLoss,
-    FaultClass::Pauses,
-    FaultClass::SlowTurns,
-    FaultClass::Clocks,
-    FaultClass::TimeServers,
-    FaultClass::SlowDisks,
-    FaultClass::DiskErrors,
-    FaultClass::FullDisks,
-    FaultClass::Elections,
-    FaultClass::Leaders,
-    FaultClass::Lags,
-    FaultClass::Changes,
+    FaultPlan::draw_partition,
+    FaultPlan::draw_rotation,
+    FaultPlan::draw_crash,
+    FaultPlan::draw_crash_in_write,
+    |plan, it| plan.add_outage(Fault::Kill { node: it.node }, it.at_ms, it.until_ms),
+    FaultPlan::draw_power_loss,
+    FaultPlan::draw_pause,
+    FaultPlan::draw_slow_turns,
+    FaultPlan::draw_clock_fault,
+    FaultPlan::draw_time_server,
+    FaultPlan::draw_slow_disk,
+    |plan, it| plan.add_outage(Fault::DiskError { node: it.node }, it.at_ms, it.until_ms),
+    FaultPlan::draw_full_disks,
+    FaultPlan::draw_elections,
+    |plan, it| plan.draw_strike(it.at_ms, it.until_ms - it.at_ms),
+    FaultPlan::draw_lag,
+    FaultPlan::draw_ambush,
 ];
 
 impl Scenario {
@@ -115,7 +105,7 @@ impl FaultPlan {
     pub(super) fn draw_storm(mut self) -> Vec<TimedFault> {
         let timeout_ms = self.election_timeout_ms;
         let pause_ms = self.stream.pick(&[timeout_ms / 2, timeout_ms, 3 * timeout_ms]);
-        let others = [FaultClass::Crashes, FaultClass::Elections, FaultClass::Elections];
+        let others = [Self::draw_crash, Self::draw_elections, Self::draw_elections];
         let other = self.stream.pick(&others);
         let mut at_ms = 5 * timeout_ms;
         while at_ms < self.end_ms {
@@ -166,8 +156,7 @@ impl FaultPlan {
                     self.add(at_ms, Fault::DiskRot { node, how });
                     // Sometimes there is no restart, so the damage stays unnoticed until the bytes are read.
                     if !self.stream.one_in(3) {
-                        self.add(at_ms, Fault::Kill { node });
-                        self.add(until_ms, Fault::Restart { node });
+                        self.add_outage(Fault::Kill { node }, at_ms, until_ms);
                     }
                 }
                 1 => {
@@ -181,10 +170,7 @@ impl FaultPlan {
                     self.add(until_ms, Fault::DiskLies { node, lies: false });
                     self.add(until_ms, Fault::Restart { node });
                 }
-                _ => {
-                    self.add(at_ms, Fault::DiskVanish { node });
-                    self.add(until_ms, Fault::Restart { node });
-                }
+                _ => self.add_outage(Fault::DiskVanish { node }, at_ms, until_ms),
             }
             at_ms += self.stream.between(1, 2 * mean_pause_ms);
         }
@@ -201,8 +187,7 @@ impl FaultPlan {
             let how = if self.stream.one_in(4) { other } else { Decay::Sectors };
             self.add(at_ms, Fault::DiskRot { node, how });
             if self.stream.one_in(6) {
-                self.add(at_ms, Fault::Kill { node });
-                self.add(until_ms, Fault::Restart { node });
+                self.add_outage(Fault::Kill { node }, at_ms, until_ms);
             }
             at_ms += self.stream.between(1, 2 * mean_pause_ms);
         }
@@ -221,6 +206,13 @@ impl FaultPlan {
         }
     }
 
+    /// Adds a fault that stops one node, and the restart of that node.
+    fn add_outage(&mut self, fault: Fault, at_ms: u64, until_ms: u64) {
+        let node = fault.nodes()[0];
+        self.add(at_ms, fault);
+        self.add(until_ms, Fault::Restart { node });
+    }
+
     fn node(&mut self) -> u64 {
         self.stream.between(1, self.nodes)
     }
@@ -236,74 +228,66 @@ impl FaultPlan {
     }
 
     fn draw_fault(&mut self, class: FaultClass, at_ms: u64) {
-        let node = self.node();
-        let until_ms = at_ms + self.span_ms();
-        match class {
-            FaultClass::Partitions => self.draw_partition(at_ms, until_ms),
-            FaultClass::Rotations => self.draw_rotation(at_ms, until_ms),
-            FaultClass::Crashes => {
-                self.add(at_ms, Fault::Crash { node });
-                self.add(until_ms, Fault::Restart { node });
-            }
-            FaultClass::CrashesInWrites => {
-                // Few jobs have more operations: only saving a snapshot or deleting segments.
-                let operations = self.stream.skewed(0, 8);
-                let for_ms = until_ms - at_ms;
-                self.add(at_ms, Fault::CrashAtWrite { node, operations, for_ms });
-            }
-            FaultClass::Kills => {
-                self.add(at_ms, Fault::Kill { node });
-                self.add(until_ms, Fault::Restart { node });
-            }
-            FaultClass::PowerLoss => {
-                self.add(at_ms, Fault::CrashAll);
-                for node in 1..=self.nodes {
-                    let back_ms = at_ms + self.span_ms();
-                    self.add(back_ms, Fault::Restart { node });
-                }
-            }
-            FaultClass::Pauses => {
-                self.add(at_ms, Fault::Pause { node });
-                self.add(until_ms, Fault::Resume { node });
-            }
-            FaultClass::SlowTurns => {
-                let by_us = self.stream.pick(&[1_000, 20_000, 200_000, 1_000_000]);
-                self.add(at_ms, Fault::TurnSlow { node, by_us });
-                self.add(until_ms, Fault::TurnSlow { node, by_us: 0 });
-            }
-            FaultClass::Clocks => self.draw_clock_fault(at_ms, until_ms),
-            FaultClass::TimeServers => self.draw_time_server(at_ms, until_ms),
-            FaultClass::SlowDisks => {
-                let by_us = self.stream.pick(&[5_000, 50_000, 500_000, 5_000_000]);
-                self.add(at_ms, Fault::DiskSlow { node, by_us });
-                self.add(until_ms, Fault::DiskSlow { node, by_us: 0 });
-            }
-            FaultClass::DiskErrors => {
-                self.add(at_ms, Fault::DiskError { node });
-                self.add(until_ms, Fault::Restart { node });
-            }
-            FaultClass::Elections => self.draw_elections(at_ms),
-            FaultClass::Leaders => self.draw_strike(at_ms, until_ms - at_ms),
-            FaultClass::Changes => {
-                let moments = [Moment::JointEntered, Moment::SnapshotSent, Moment::TransferBegun];
-                let moments = vec![self.stream.pick(&moments)];
-                let blink = self.stream.one_in(2);
-                self.add(at_ms, Fault::Ambush { moments, blink });
-                self.add(until_ms, Fault::Heal);
-            }
-            FaultClass::Lags => {
-                let by_ms = self.span_ms();
-                self.add(at_ms, Fault::Lag { node, by_ms, for_ms: until_ms - at_ms + by_ms });
-            }
-            FaultClass::FullDisks => {
-                let room_bytes = self.stream.pick(&[0, 0, 100, 3_000, 30_000]);
-                let is_everywhere = self.stream.one_in(3);
-                let nodes = if is_everywhere { 1..=self.nodes } else { node..=node };
-                for node in nodes {
-                    self.add(at_ms, Fault::DiskFull { node, room_bytes });
-                    self.add(until_ms, Fault::DiskFree { node });
-                }
-            }
+        let (node, until_ms) = (self.node(), at_ms + self.span_ms());
+        class(self, Episode { node, at_ms, until_ms });
+    }
+
+    fn draw_crash(&mut self, Episode { node, at_ms, until_ms }: Episode) {
+        self.add_outage(Fault::Crash { node }, at_ms, until_ms);
+    }
+
+    fn draw_crash_in_write(&mut self, Episode { node, at_ms, until_ms }: Episode) {
+        // Few jobs have more operations: only saving a snapshot or deleting segments.
+        let operations = self.stream.skewed(0, 8);
+        let for_ms = until_ms - at_ms;
+        self.add(at_ms, Fault::CrashAtWrite { node, operations, for_ms });
+    }
+
+    fn draw_power_loss(&mut self, Episode { at_ms, .. }: Episode) {
+        self.add(at_ms, Fault::CrashAll);
+        for node in 1..=self.nodes {
+            let back_ms = at_ms + self.span_ms();
+            self.add(back_ms, Fault::Restart { node });
+        }
+    }
+
+    fn draw_pause(&mut self, Episode { node, at_ms, until_ms }: Episode) {
+        self.add(at_ms, Fault::Pause { node });
+        self.add(until_ms, Fault::Resume { node });
+    }
+
+    fn draw_slow_turns(&mut self, Episode { node, at_ms, until_ms }: Episode) {
+        let by_us = self.stream.pick(&[1_000, 20_000, 200_000, 1_000_000]);
+        self.add(at_ms, Fault::TurnSlow { node, by_us });
+        self.add(until_ms, Fault::TurnSlow { node, by_us: 0 });
+    }
+
+    fn draw_slow_disk(&mut self, Episode { node, at_ms, until_ms }: Episode) {
+        let by_us = self.stream.pick(&[5_000, 50_000, 500_000, 5_000_000]);
+        self.add(at_ms, Fault::DiskSlow { node, by_us });
+        self.add(until_ms, Fault::DiskSlow { node, by_us: 0 });
+    }
+
+    fn draw_ambush(&mut self, Episode { at_ms, until_ms, .. }: Episode) {
+        let moments = [Moment::JointEntered, Moment::SnapshotSent, Moment::TransferBegun];
+        let moments = vec![self.stream.pick(&moments)];
+        let blink = self.stream.one_in(2);
+        self.add(at_ms, Fault::Ambush { moments, blink });
+        self.add(until_ms, Fault::Heal);
+    }
+
+    fn draw_lag(&mut self, Episode { node, at_ms, until_ms }: Episode) {
+        let by_ms = self.span_ms();
+        self.add(at_ms, Fault::Lag { node, by_ms, for_ms: until_ms - at_ms + by_ms });
+    }
+
+    fn draw_full_disks(&mut self, Episode { node, at_ms, until_ms }: Episode) {
+        let room_bytes = self.stream.pick(&[0, 0, 100, 3_000, 30_000]);
+        let is_everywhere = self.stream.one_in(3);
+        let nodes = if is_everywhere { 1..=self.nodes } else { node..=node };
+        for node in nodes {
+            self.add(at_ms, Fault::DiskFull { node, room_bytes });
+            self.add(until_ms, Fault::DiskFree { node });
         }
     }
 
@@ -323,7 +307,7 @@ impl FaultPlan {
     }
 
     /// One leader after the other is cut off as it is elected or as it commits.
-    fn draw_elections(&mut self, at_ms: u64) {
+    fn draw_elections(&mut self, Episode { at_ms, .. }: Episode) {
         let count = self.stream.between(4, 12);
         let of_changes = [Moment::JointEntered, Moment::SnapshotSent, Moment::TransferBegun];
         let of_leaders = [Moment::Elected, Moment::Elected, Moment::Committed];
@@ -338,7 +322,7 @@ impl FaultPlan {
     }
 
     /// Isolates each node in turn, alone or with a neighbour, so that newly elected leaders are hit too.
-    fn draw_rotation(&mut self, at_ms: u64, until_ms: u64) {
+    fn draw_rotation(&mut self, Episode { at_ms, until_ms, .. }: Episode) {
         let (first, step_ms) = (self.node(), self.stream.between(1, 3 * self.election_timeout_ms));
         let size = self.stream.between(1, 2);
         let mut moved = 0;
@@ -354,17 +338,16 @@ impl FaultPlan {
     }
 
     /// Most nodes follow a time server that is wrong for a while.
-    fn draw_time_server(&mut self, at_ms: u64, until_ms: u64) {
+    fn draw_time_server(&mut self, Episode { at_ms, until_ms, .. }: Episode) {
         let nodes: Vec<u64> = (1..=self.nodes).filter(|_| !self.stream.one_in(4)).collect();
-        let size = i64::try_from(self.stream.skewed(1, 86_400_000)).expect("a day fits");
-        let by_ms = if self.stream.one_in(2) { size } else { -size };
+        let by_ms = self.stream.skewed_signed(1, 86_400_000);
         // 500 ppm is the kernel's slew limit; some daemons use 20,000.
         let slew_ppm = self.stream.pick(&[0, 0, 500, 20_000]);
         self.add(at_ms, Fault::TimeServer { nodes: nodes.clone(), by_ms, slew_ppm });
         self.add(until_ms, Fault::TimeServer { nodes, by_ms: 0, slew_ppm: 0 });
     }
 
-    fn draw_partition(&mut self, at_ms: u64, until_ms: u64) {
+    fn draw_partition(&mut self, Episode { at_ms, until_ms, .. }: Episode) {
         let node = self.node();
         match self.stream.weighted(&[8, 4, 4, 2, 2, 2, 2, 1, 1]) {
             0 => {
@@ -398,12 +381,11 @@ impl FaultPlan {
         }
     }
 
-    fn draw_clock_fault(&mut self, at_ms: u64, until_ms: u64) {
+    fn draw_clock_fault(&mut self, Episode { at_ms, until_ms, .. }: Episode) {
         let node = self.node();
         match self.stream.weighted(&[3, 3, 2, 2]) {
             0 => {
-                let size = i64::try_from(self.stream.skewed(1, 3_600_000)).expect("an hour fits");
-                let by_ms = if self.stream.one_in(2) { size } else { -size };
+                let by_ms = self.stream.skewed_signed(1, 3_600_000);
                 self.add(at_ms, Fault::ClockJump { node, by_ms });
             }
             1 => {
@@ -427,10 +409,8 @@ mod tests {
 
     #[test]
     fn every_fault_is_drawn_by_some_seed() {
-        let scenarios: Vec<Scenario> = (0..500).map(Scenario::from_seed).collect();
-        let drawn = |is_it: fn(&Fault) -> bool| {
-            scenarios.iter().any(|scenario| scenario.faults.iter().any(|timed| is_it(&timed.fault)))
-        };
+        let faults: Vec<_> = (0..500).flat_map(|seed| Scenario::from_seed(seed).faults).collect();
+        let drawn = |is_it: fn(&Fault) -> bool| faults.iter().any(|timed| is_it(&timed.fault));
         assert!(drawn(|fault| matches!(fault, Fault::Partition { .. })));
         assert!(drawn(|fault| matches!(fault, Fault::OneWay { .. })));
         assert!(drawn(|fault| matches!(fault, Fault::CrashAll)));
@@ -458,10 +438,7 @@ mod tests {
         assert!(drawn(|fault| matches!(fault, Fault::DiskVanish { .. })));
         for how in Decay::SILENT.into_iter().chain(Decay::OTHERS) {
             let rots = Fault::DiskRot { node: 1, how };
-            assert!(
-                scenarios.iter().flat_map(|one| &one.faults).any(|timed| timed.fault == rots),
-                "{how:?}"
-            );
+            assert!(faults.iter().any(|timed| timed.fault == rots), "{how:?}");
         }
     }
 

@@ -4,7 +4,6 @@
 //! judges: a run without a result becomes a [`Verdict::Crash`] with the reason.
 
 use super::Runner;
-use crate::coverage::Coverage;
 use crate::outcome::{Counts, Outcome, Verdict};
 use crate::scenario::Scenario;
 use crate::sweep::run_guarded;
@@ -80,8 +79,7 @@ impl Apart {
         let (verdict, counts, trace_hash) = serde_json::from_str::<End>(&end)
             .map_err(|error| format!("{:?} says {end:?}: {error}", self.command))?;
         self.worker = Some(worker);
-        let coverage = Coverage::default();
-        Ok(Outcome { seed: scenario.seed, verdict, trace_hash, counts, coverage })
+        Ok(Outcome { trace_hash, counts, ..Outcome::of(scenario.seed, verdict) })
     }
 }
 
@@ -146,18 +144,19 @@ mod tests {
         assert!(scenario.seed != 3, "seed 3 is unlucky");
         let violation = Violation::new(Rule::Quorum, 7, format!("seed {}", scenario.seed));
         let verdict = Verdict::Safety(violation);
-        let (counts, coverage) = (Counts::default(), Coverage::default());
-        Outcome { seed: scenario.seed, verdict, trace_hash: u64::MAX, counts, coverage }
+        Outcome { trace_hash: u64::MAX, ..Outcome::of(scenario.seed, verdict) }
+    }
+
+    /// What a child answers to the scenario of a seed.
+    fn answer(seed: u64) -> String {
+        let mut answer = Vec::new();
+        let line = serde_json::to_string(&Scenario::from_seed(seed)).expect("a scenario");
+        serve(broken, line.as_bytes(), &mut answer).expect("a panic is told as well");
+        String::from_utf8(answer).expect("it is text")
     }
 
     /// A fake child that runs `script` for each scenario and then gives a fixed answer.
     fn worker(script: &str, patience: Duration) -> Apart {
-        let answer = |seed| {
-            let mut answer = Vec::new();
-            let line = serde_json::to_string(&Scenario::from_seed(seed)).expect("a scenario");
-            serve(broken, line.as_bytes(), &mut answer).expect("it is read");
-            String::from_utf8(answer).expect("it is text")
-        };
         let script = format!("while read -r line; do {script}; echo '{}'; done", answer(1).trim());
         Apart::new(["sh", "-c", &script].map(str::to_owned).into(), patience)
     }
@@ -168,10 +167,7 @@ mod tests {
         let scenario = Scenario::from_seed(1);
         assert_eq!(apart.run(&scenario), broken(&scenario));
         assert!(apart.is_alive());
-        let mut answer = Vec::new();
-        let line = serde_json::to_string(&Scenario::from_seed(3)).expect("a scenario");
-        serve(broken, line.as_bytes(), &mut answer).expect("a panic is told as well");
-        assert!(String::from_utf8_lossy(&answer).contains("seed 3 is unlucky"));
+        assert!(answer(3).contains("seed 3 is unlucky"));
     }
 
     #[test]

@@ -41,9 +41,7 @@ impl Search<'_> {
     fn tighten(&mut self) {
         for tighter in TIGHTER {
             let before = self.best.clone();
-            let mut candidate = before.0.clone();
-            tighter(&mut candidate.engine);
-            if self.tries(candidate) {
+            if self.tries_with(|it| tighter(&mut it.engine)) {
                 self.cut();
                 self.drop_lines();
                 if events(&self.best.0, &self.best.1) >= events(&before.0, &before.1) {
@@ -52,6 +50,13 @@ impl Search<'_> {
                 }
             }
         }
+    }
+
+    /// Tries the best scenario with one change.
+    fn tries_with(&mut self, change: impl FnOnce(&mut Scenario)) -> bool {
+        let mut candidate = self.best().clone();
+        change(&mut candidate);
+        self.tries(candidate)
     }
 
     fn drop_lines(&mut self) {
@@ -103,11 +108,7 @@ impl Search<'_> {
     fn drop_clients(&mut self) {
         let clients = self.best().workload.clients;
         if self.best().tape.is_none() {
-            let _ = (1..clients).any(|fewer| {
-                let mut candidate = self.best().clone();
-                candidate.workload.clients = fewer;
-                self.tries(candidate)
-            });
+            let _ = (1..clients).any(|fewer| self.tries_with(|it| it.workload.clients = fewer));
             return;
         }
         self.tries(with_clients(self.best(), |client| client));
@@ -134,9 +135,7 @@ impl Search<'_> {
         }
         if !is_taped {
             for calmer in CALMER {
-                let mut candidate = self.best().clone();
-                calmer(&mut candidate);
-                self.tries(candidate);
+                self.tries_with(calmer);
             }
         }
     }
@@ -151,9 +150,7 @@ impl Search<'_> {
         });
         for at in 0..self.best().network.poor_links.len() {
             for better in BETTER {
-                let mut candidate = self.best().clone();
-                better(&mut candidate.network.poor_links[at]);
-                self.tries(candidate);
+                self.tries_with(|it| better(&mut it.network.poor_links[at]));
             }
         }
     }
@@ -182,10 +179,7 @@ impl Search<'_> {
             };
             while let Some(simpler) = operation(self.best()).map(|it| simpler(&it))
                 && simpler.into_iter().any(|simpler| {
-                    let mut candidate = self.best().clone();
-                    let tape = candidate.tape.get_or_insert_default();
-                    tape.operations[at] = simpler;
-                    self.tries(candidate)
+                    self.tries_with(|it| it.tape.get_or_insert_default().operations[at] = simpler)
                 })
             {}
         }
@@ -357,9 +351,8 @@ fn smaller(receive: Receive) -> Option<Receive> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::coverage::Coverage;
     use crate::oracle::{Rule, Violation};
-    use crate::outcome::{Counts, Outcome};
+    use crate::outcome::Outcome;
     use crate::shrink::Target;
     use std::time::{Duration, Instant};
 
@@ -369,8 +362,7 @@ mod tests {
         let is_taken = operations > 0 && operations * 100 >= scenario.engine.snapshot_log_bytes;
         let violation = Violation::new(Rule::Snapshots, 1_000, String::new());
         let verdict = if is_taken { Verdict::Safety(violation) } else { Verdict::Ok };
-        let (counts, coverage) = (Counts::default(), Coverage::default());
-        Outcome { seed: scenario.seed, verdict, trace_hash: 0, counts, coverage }
+        Outcome::of(scenario.seed, verdict)
     }
 
     #[test]

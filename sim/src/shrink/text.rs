@@ -2,7 +2,6 @@
 
 use crate::line_parser::Seconds;
 use crate::scenario::{Fault, Scenario};
-use std::fmt::Write;
 
 /// A readable list of a scenario's events. Lines without a time come last.
 #[must_use]
@@ -25,13 +24,10 @@ pub fn script(scenario: &Scenario) -> String {
     lines.extend(tape.stalls.iter().map(ToString::to_string));
     lines.extend(tape.damages.iter().map(ToString::to_string));
     lines.extend(tape.crashes.iter().map(ToString::to_string));
-    lines.into_iter().fold(String::new(), |mut text, line| {
-        let _ = writeln!(text, "  {line}");
-        text
-    })
+    lines.iter().map(|line| format!("  {line}\n")).collect()
 }
 
-/// A fault as its line in a scenario file has it: `crash node=2`.
+/// A fault with its fields in TOML, so that it can be copied to a scenario file: `crash node=2`.
 fn fault(fault: &Fault) -> String {
     let fields = toml::Table::try_from(fault).expect("a fault is a table");
     let name = fields.get("fault").and_then(toml::Value::as_str).unwrap_or_default();

@@ -4,6 +4,7 @@
 //! log and the report are made of these. Never influences a run. Next: `lockstep::queues::tracing` for who makes
 //! them, `report` for who reads them.
 
+use crate::line_parser::Seconds;
 use core::fmt;
 use engine::replica::Replica;
 use engine::state_machine::StateMachine;
@@ -332,7 +333,7 @@ impl Step {
 /// A time of a run, in seconds with all its microseconds.
 #[must_use]
 pub fn seconds(at_us: u64) -> String {
-    format!("{}.{:06}", at_us / 1_000_000, at_us % 1_000_000)
+    Seconds(at_us).to_string()
 }
 
 impl fmt::Display for Step {

@@ -337,8 +337,7 @@ impl Client {
             }
         }
         let late = self.requests.iter().filter(|(_, request)| request.is_late);
-        let excess = late.clone().count().saturating_sub(LATE_MAX);
-        let oldest: Vec<u64> = late.map(|(number, _)| *number).take(excess).collect();
+        let oldest: Vec<u64> = late.rev().skip(LATE_MAX).map(|(number, _)| *number).collect();
         for number in oldest {
             self.requests.remove(&number);
         }
@@ -403,9 +402,7 @@ impl Client {
                 around.history.answers.push(answer);
                 self.on_results(session, first, index, results, bodies, around)?;
             }
-            (Response::SessionOpened(session), Purpose::Open) => {
-                self.on_opened(session, around);
-            }
+            (Response::SessionOpened(session), Purpose::Open) => self.on_opened(session, around),
             (Response::SessionClosed, Purpose::Close) => {}
             (Response::Answer { at, reply, bodies }, Purpose::Query { operation }) => {
                 let messages = decode(around.now_us, &reply, &mut bodies.into_iter())?;
@@ -482,21 +479,16 @@ impl Client {
     ) -> Result<(), Violation> {
         let at_us = around.now_us;
         let mut bodies = bodies.into_iter();
-        let mut decoded = Vec::with_capacity(results.len());
-        for result in results {
-            decoded.push(match result {
-                Ok(reply) => decode(at_us, &reply, &mut bodies).map(|ids| Ok((reply, ids)))?,
-                Err(error) => Err(error),
-            });
-        }
+        let decoded = results.into_iter().map(|result| match result {
+            Ok(reply) => decode(at_us, &reply, &mut bodies).map(|ids| Ok((reply, ids))),
+            Err(error) => Ok(Err(error)),
+        });
+        let decoded = decoded.collect::<Result<_, _>>()?;
         if bodies.next().is_some() {
             let explanation = format!("entry {index}: more bodies than replies speak of");
             return Err(Violation::new(Rule::Integrity, at_us, explanation));
         }
-        let Some(session) = &mut self.session else { return Ok(()) };
-        if session.id() != id {
-            return Ok(());
-        }
+        let Some(session) = self.session.as_mut().filter(|it| it.id() == id) else { return Ok(()) };
         match session.finish(at_us, first, index, decoded, around.history)? {
             Finished::Replies(replies) => {
                 for operation in replies {

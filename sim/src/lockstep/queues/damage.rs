@@ -57,11 +57,10 @@ impl World<'_, QueueTest> {
 
     /// The machine loses its disk.
     pub(super) fn vanish(&mut self, node: u64) {
-        if !self.strike(node) {
-            return;
+        if self.strike(node) {
+            self.node(node).stop(Standstill::Crashed, false);
+            self.node(node).drive.vanish();
         }
-        self.node(node).stop(Standstill::Crashed, false);
-        self.node(node).drive.vanish();
     }
 
     /// Decides whether to misdirect the write job that is about to be performed.

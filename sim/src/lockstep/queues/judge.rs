@@ -9,6 +9,7 @@
 use crate::history::{
     Action, Answer, CommittedEntry, CommittedLog, History, Operation, OperationId,
 };
+use crate::lockstep::world::Checked;
 use crate::oracle::model::Model;
 use crate::oracle::replay::{Replay, State};
 use crate::oracle::{self, Rule, Violation, precedence, stale_reads};
@@ -65,12 +66,7 @@ impl Judge {
     ///
     /// # Errors
     /// As [`oracle::check_history`].
-    pub(super) fn follow(
-        &mut self,
-        now_us: u64,
-        history: &History,
-        log: &CommittedLog,
-    ) -> Result<(), Violation> {
+    pub(super) fn follow(&mut self, now_us: u64, history: &History, log: &CommittedLog) -> Checked {
         let answers = &history.answers[self.answers..];
         self.answers = history.answers.len();
         self.follow_to(now_us, history, log, log.last_index(), answers)
@@ -84,7 +80,7 @@ impl Judge {
         log: &CommittedLog,
         last: LogIndex,
         answers: &[Answer],
-    ) -> Result<(), Violation> {
+    ) -> Checked {
         self.applied_us.resize(usize::try_from(last.0).expect("it is in memory"), now_us);
         let followed = self.replay.follow_to(history, log, last);
         let mut answers = answers.iter();
@@ -111,7 +107,7 @@ impl Judge {
         read: OperationId,
         at: LogIndex,
         reply: &Reply,
-    ) -> Result<(), Violation> {
+    ) -> Checked {
         let operation = &history.operations[read];
         let is_before = |applied_us: &u64| *applied_us < operation.invoked_us;
         let applied = LogIndex(self.applied_us.partition_point(is_before) as u64);
@@ -143,7 +139,7 @@ impl Judge {
         history: &History,
         log: &CommittedLog,
         slowest: impl FnOnce() -> LogIndex,
-    ) -> Result<(), Violation> {
+    ) -> Checked {
         let is_due = |(index, _): &(LogIndex, u64)| *index >= self.behind.last_index();
         if !self.late_reads.keys().next_back().is_some_and(is_due) {
             return Ok(());
@@ -161,11 +157,7 @@ impl Judge {
     ///
     /// # Errors
     /// As [`oracle::check_history`].
-    pub(super) fn finish(
-        &self,
-        history: &History,
-        log: &CommittedLog,
-    ) -> Result<&Model, Violation> {
+    pub(super) fn finish(&self, history: &History, log: &CommittedLog) -> Checked<&Model> {
         oracle::check_promises(history, self.dedup_window_millis)?;
         stale_reads::check(history, log)?;
         let mut again = State::new(self.dedup_window_millis, self.sessions_max);
@@ -216,7 +208,7 @@ fn judge_late(
     history: &History,
     log: &CommittedLog,
     reads: &LateReads,
-) -> Result<(), Violation> {
+) -> Checked {
     reads.iter().try_for_each(|((index, _), LateRead { read, reply, at_us })| {
         behind.follow_to(replay, history, log, *index)?;
         behind.check_read(history, *read, reply, *at_us)

@@ -318,10 +318,8 @@ mod tests {
             let opened = run.history.sessions.iter().filter(|it| it.client == super::USERS);
             let sessions: Vec<SessionId> = opened.map(|it| it.session).collect();
             for entry in run.log.entries() {
-                users += usize::from(matches!(
-                    Decided::read(entry.kind, &entry.payload),
-                    Ok(Some(Decided::User(_)))
-                ));
+                let decided = Decided::read(entry.kind, &entry.payload);
+                users += usize::from(matches!(decided, Ok(Some(Decided::User(_)))));
                 if entry.kind == engine::record::EntryKind::Commands {
                     let blocks = block::in_payload(&entry.payload).filter_map(Result::ok);
                     commands += blocks.filter(|(_, it)| sessions.contains(&it.session)).count();

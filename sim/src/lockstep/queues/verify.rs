@@ -160,8 +160,7 @@ impl World<'_, QueueTest> {
     /// A leader whose disk is stalled must consider itself unfit, so that it transfers leadership.
     fn check_fitness(&mut self, node: u64) -> Checked {
         let patience = Micros::from_millis(2 * self.scenario.engine.election_timeout_ms);
-        let now_us = self.now_us;
-        let machine = self.node(node);
+        let (now_us, machine) = (self.now_us, &self.nodes[slot(node)]);
         let waits = machine.drive.durable.waits(machine.clock.now(now_us).monotonic);
         let takes_itself_for_fit =
             machine.replica.as_ref().is_some_and(|replica| replica.raft().is_fit());
@@ -180,20 +179,19 @@ impl World<'_, QueueTest> {
         if self.scenario.disk.lying_sync {
             return Ok(());
         }
-        let now_us = self.now_us;
-        let machine = self.node(node);
+        let (now_us, machine) = (self.now_us, &self.nodes[slot(node)]);
         let Some(term) = machine.replica.as_ref().and_then(|replica| replica.term_at(commit))
         else {
             return Ok(());
         };
-        let [before, now] = machine.seen.memberships.clone();
+        let [before, now] = &machine.seen.memberships;
         let holds = |voter: NodeId| {
             let mut machines = self.nodes.iter();
             // A damaged disk may lack entries that it acknowledged; the damage budget ensures that it is the only one.
             let has_it = |machine: &Node| machine.drive.is_struck || machine.holds(commit, term);
             machines.any(|machine| machine.id == voter && has_it(machine))
         };
-        quorums::check_commit(now_us, NodeId(node), commit, [&before, &now], holds)
+        quorums::check_commit(now_us, NodeId(node), commit, [before, now], holds)
     }
 
     /// Checks that the match index that a follower reports in `term` is durable on its disk.

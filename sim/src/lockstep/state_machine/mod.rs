@@ -164,7 +164,6 @@ impl<S: StateMachine> Simulation<S> {
     /// take all its randomness from the given stream.
     #[must_use]
     pub fn run(self, mut draw: impl FnMut(&mut Stream) -> Operation) -> Outcome {
-        let run = || subject::run(&self, &mut draw);
-        sweep::guarded(run).unwrap_or_else(|message| Outcome::crashed(self.scenario.seed, message))
+        sweep::outcome_of(self.scenario.seed, || subject::run(&self, &mut draw))
     }
 }

@@ -1,6 +1,7 @@
 //! The model and the real queues give the same replies.
 
 use super::*;
+use crate::fixtures::{id, message};
 use crate::streams::Stream;
 use engine::ids::Term;
 use engine::limits::Limits;
@@ -13,14 +14,9 @@ fn lengths_are_those_of_encodings() {
     for len in [0, 1, 250, 251, 70_000] {
         for sent_at in [0, 250, 251, 0xffff, 0x1_0000, 0xffff_ffff, 0x1_0000_0000] {
             let text = "t".repeat(len);
-            let message = Message {
-                id: MessageId([7; 16]),
-                from: text.clone(),
-                to: "q".to_owned(),
-                sent_at: Hlc(sent_at),
-                headers: vec![("name".to_owned(), text); len % 7],
-                body: vec![0; len],
-            };
+            let headers = vec![("name".to_owned(), text.clone()); len % 7];
+            let (sent_at, body) = (Hlc(sent_at), vec![0; len]);
+            let message = Message { from: text, sent_at, headers, body, ..message(7, "q") };
             assert_eq!(encoded_len(&message) as usize, message.encode().len());
         }
     }
@@ -29,7 +25,6 @@ fn lengths_are_those_of_encodings() {
 /// A random command over a few ids and queues; `dead` is the dead-letter queue.
 fn any_command(stream: &mut Stream, held: &mut Vec<Held>) -> Command {
     let queue = stream.pick(&["a", "b", "dead"]).to_owned();
-    let id = |number: u64| MessageId(u128::from(number).to_le_bytes());
     match stream.between(0, 11) {
         10 => {
             let window = (!stream.one_in(3)).then(|| stream.between(1, 40));
@@ -38,13 +33,10 @@ fn any_command(stream: &mut Stream, held: &mut Vec<Held>) -> Command {
         11 => Command::Purge { queue },
         0..=3 => Command::Send {
             messages: (0..stream.between(1, 3))
-                .map(|_| Message {
-                    id: id(stream.between(0, 4)),
-                    from: String::new(),
-                    to: stream.pick(&["a", "b", "c", "dead"]).to_owned(),
-                    sent_at: Hlc::from_millis(stream.between(0, 400)),
-                    headers: Vec::new(),
-                    body: Vec::new(),
+                .map(|_| {
+                    let empty =
+                        message(stream.between(0, 4), stream.pick(&["a", "b", "c", "dead"]));
+                    Message { sent_at: Hlc::from_millis(stream.between(0, 400)), ..empty }
                 })
                 .collect(),
         },
@@ -84,7 +76,6 @@ impl Both {
         let queues = ["a", "b", "c", "dead"].map(str::to_owned);
         let get = |queue: &String| {
             let queue = queue.clone();
-            let id = move |number: u8| MessageId(u128::from(number).to_le_bytes());
             (0..5).map(move |number| Query::Get { queue: queue.clone(), id: id(number) })
         };
         let browse = |queue: &String| Query::Browse { queue: queue.clone(), after: None, max: 99 };
@@ -138,14 +129,7 @@ fn an_entry_drops_as_many_messages_as_the_real_queues_do_and_the_same() {
     let limits = Limits::default();
     let mut model = QueueModel::new(limits.dedup_window_millis);
     let mut queues = Queues::new(&limits);
-    let message = |number: u32| Message {
-        id: MessageId(u128::from(number).to_le_bytes()),
-        from: String::new(),
-        to: if number.is_multiple_of(3) { "a" } else { "b" }.to_owned(),
-        sent_at: Hlc::ZERO,
-        headers: Vec::new(),
-        body: Vec::new(),
-    };
+    let message = |number: u64| message(number, if number.is_multiple_of(3) { "a" } else { "b" });
     let configure = |queue: &str| Command::Configure {
         queue: queue.to_owned(),
         retention: Retention { max_messages: Some(7), ..Retention::default() },

@@ -104,6 +104,15 @@ impl Id {
     pub fn minted(self) -> MessageId {
         mint(self.client, self.ordinal)
     }
+
+    fn read(words: &mut Words<'_>) -> Result<Self, String> {
+        let word = words.word("a message's id")?;
+        let parts = word.strip_prefix('m').and_then(|parts| parts.split_once('.'));
+        let id = parts.and_then(|(client, ordinal)| {
+            Some(Self { client: client.parse().ok()?, ordinal: ordinal.parse().ok()? })
+        });
+        id.ok_or_else(|| words.wrong(&format!("{word:?} is no id of a message, as m0.1 is")))
+    }
 }
 
 /// The id of a client's `ordinal`th message.
@@ -146,6 +155,12 @@ impl Receive {
             None => ReceiveMode::Take,
         };
         Command::Receive { queue: queue_name(self.queue), max: self.max, mode }
+    }
+
+    fn read(words: &mut Words<'_>, is_lease: bool) -> Result<Self, String> {
+        let (queue, max) = (words.number("q")?, words.number("")?);
+        let lease_ms = if is_lease { Some(millis(words, "for")?) } else { None };
+        Ok(Self { queue, max, lease_ms })
     }
 }
 
@@ -262,17 +277,6 @@ impl fmt::Display for Ask {
     }
 }
 
-impl Id {
-    fn read(words: &mut Words<'_>) -> Result<Self, String> {
-        let word = words.word("a message's id")?;
-        let parts = word.strip_prefix('m').and_then(|parts| parts.split_once('.'));
-        let id = parts.and_then(|(client, ordinal)| {
-            Some(Self { client: client.parse().ok()?, ordinal: ordinal.parse().ok()? })
-        });
-        id.ok_or_else(|| words.wrong(&format!("{word:?} is no id of a message, as m0.1 is")))
-    }
-}
-
 impl Letter {
     fn read(words: &mut Words<'_>) -> Result<Self, String> {
         let (queue, id) = (words.number("q")?, Id::read(words)?);
@@ -284,17 +288,8 @@ impl Letter {
     }
 }
 
-impl Receive {
-    fn read(words: &mut Words<'_>, is_lease: bool) -> Result<Self, String> {
-        let (queue, max) = (words.number("q")?, words.number("")?);
-        let lease_ms = if is_lease { Some(millis(words, "for")?) } else { None };
-        Ok(Self { queue, max, lease_ms })
-    }
-}
-
 fn millis(words: &mut Words<'_>, preposition: &str) -> Result<u64, String> {
-    words.expect(preposition)?;
-    let millis = words.number("")?;
+    let millis = words.number_after(preposition)?;
     words.expect("ms")?;
     Ok(millis)
 }

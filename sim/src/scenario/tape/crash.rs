@@ -66,8 +66,7 @@ impl FromStr for Crash {
     fn from_str(line: &str) -> Result<Self, String> {
         let mut words = Words::of(line);
         let node = words.number("n")?;
-        words.expect("crash")?;
-        let ordinal = words.number("")?;
+        let ordinal = words.number_after("crash")?;
         let (mut done, mut fates) = (Vec::new(), Vec::new());
         if words.takes("after") {
             let counts = words.word("a number of operations")?;

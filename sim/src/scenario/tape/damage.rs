@@ -52,12 +52,10 @@ impl FromStr for Damage {
         };
         let mut spot = Spot { kind, newer, at: 0, detail: 0 };
         if harm != Harm::Decay(Decay::File) {
-            words.expect("byte")?;
-            spot.at = words.number("")?;
+            spot.at = words.number_after("byte")?;
         }
         if let Some((what, most)) = harm.detail() {
-            words.expect(what)?;
-            spot.detail = words.number("")?;
+            spot.detail = words.number_after(what)?;
             if spot.detail > most {
                 return Err(words.wrong(&format!("{what} {} is above {most}", spot.detail)));
             }

@@ -29,9 +29,7 @@ impl Address {
             Self::Operator => 2,
         }
     }
-}
 
-impl Address {
     fn read(text: &str) -> Option<Self> {
         if text == "op" {
             return Some(Self::Operator);

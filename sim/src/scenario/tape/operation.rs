@@ -195,12 +195,9 @@ impl FromStr for Stall {
     fn from_str(line: &str) -> Result<Self, String> {
         let mut words = Words::of(line);
         let node = words.number("n")?;
-        words.expect("life")?;
-        let life = words.number("")?;
-        words.expect("job")?;
-        let job = words.number("")?;
-        words.expect("stalls")?;
-        let by_us = words.number("")?;
+        let life = words.number_after("life")?;
+        let job = words.number_after("job")?;
+        let by_us = words.number_after("stalls")?;
         words.expect("us")?;
         words.end()?;
         Ok(Self { job: [node, life, job], by_us })
