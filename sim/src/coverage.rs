@@ -3,7 +3,8 @@
 //! Owns the list of states: each combines a message with the condition of the member that receives it. A clean sweep
 //! means something only if it reached the states where bugs hide. Line coverage cannot show that, because one run
 //! covers all lines. Never influences a run.
-//! Next: `lockstep::world`, which observes; [`corpus`](crate::corpus), which keeps scenarios with high coverage.
+//! Next: `lockstep::queues::peers`, which observes;
+//!  [`corpus`](crate::corpus), which keeps scenarios with high coverage.
 
 use crate::clocks::Clocks;
 use core::fmt;
@@ -174,9 +175,10 @@ impl State {
     }
 
     fn ordinal(self) -> usize {
+        let role = ROLES.iter().position(|role| *role == self.role).expect("all roles are listed");
         // In the order in which the lists above have them.
         let mut ordinal = self.said as usize;
-        ordinal = ordinal * ROLES.len() + role_ordinal(self.role);
+        ordinal = ordinal * ROLES.len() + role;
         ordinal = ordinal * TERMS.len() + self.term as usize;
         ordinal = ordinal * LOGS.len() + self.log as usize;
         ordinal * 4 + 2 * usize::from(self.has_tail) + usize::from(self.is_joint)
@@ -222,15 +224,6 @@ impl State {
             );
         }
         None
-    }
-}
-
-fn role_ordinal(role: RoleName) -> usize {
-    match role {
-        RoleName::Follower => 0,
-        RoleName::PreCandidate => 1,
-        RoleName::Candidate => 2,
-        RoleName::Leader => 3,
     }
 }
 

@@ -13,6 +13,7 @@
 //! simulations: snapshots, reads, joins and promotions, requested leadership transfers, damaged and stalled disks, and
 //! repair.
 //!
+//! A tool of its own: it uses no world, scenario or oracle, and only the command line imports it.
 //! Next: `model` for the actions, `properties` for what must hold, `command` for the command line.
 
 mod catalog;
@@ -30,6 +31,7 @@ mod tests;
 pub use profile::{Bounds, Profile};
 pub use properties::Witness;
 
+use crate::terminal::{hundredths, threads};
 use model::{Group, Shared};
 use properties::Witnesses;
 use serde_json::{Value, json};
@@ -52,8 +54,7 @@ pub struct Limits {
 
 impl Default for Limits {
     fn default() -> Self {
-        let threads = std::thread::available_parallelism().map_or(1, usize::from);
-        Self { depth: None, states: 60_000_000, threads }
+        Self { depth: None, states: 60_000_000, threads: threads(None) }
     }
 }
 
@@ -123,7 +124,7 @@ impl Report {
 }
 
 fn seconds(wall: Duration) -> f64 {
-    (wall.as_secs_f64() * 100.0).round() / 100.0
+    hundredths(wall.as_secs_f64())
 }
 
 /// How far a check has come.

@@ -5,10 +5,9 @@ use crate::outcome::Outcome;
 use crate::scenario::Scenario;
 use crate::shrink::apart::{self, Apart};
 use crate::shrink::{self, Progress, Search, Target};
+use crate::terminal::spinner;
 use clap::Args;
-use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::json;
-use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -47,7 +46,7 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
     let Arguments { one: OneRun { subject, world }, budget_s, any_rule, out, json } = arguments;
     let (mut apart, scenario) = (candidates(*world)?, subject.scenario(*world)?);
     let began = Instant::now();
-    let until = began + Duration::from_secs(*budget_s);
+    let until = deadline(began, *budget_s);
     let outcome = apart.run(&scenario);
     // Tapes are recorded in this process, so a run that hangs or aborts cannot be recorded.
     let has_tape = apart.is_alive() && *world == World::Lockstep;
@@ -66,7 +65,7 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
         )
     };
     write(&file, &text(&failed.0, &failed.1, &about(events_before, 0)))?;
-    let bar = progress_bar();
+    let bar = spinner("{spinner} {elapsed} {msg}");
     let mut report = |Progress { runs, events, found }: Progress<'_>| {
         bar.set_message(format!("{events_before} events, {events} are left after {runs} runs"));
         if let Some((scenario, outcome)) = found {
@@ -95,6 +94,11 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
         print_line(&line.to_string());
     }
     Ok(true)
+}
+
+/// When a budget is spent. Capped at 136 years, because an `Instant` overflows.
+fn deadline(began: Instant, budget_s: u64) -> Instant {
+    began + Duration::from_secs(budget_s.min(u32::MAX.into()))
 }
 
 /// Another process of this program, which calls [`serve`].
@@ -145,15 +149,6 @@ fn text(scenario: &Scenario, outcome: &Outcome, about: &str) -> String {
     comment + &scenario.to_short_text()
 }
 
-fn progress_bar() -> ProgressBar {
-    if !std::io::stderr().is_terminal() {
-        return ProgressBar::hidden();
-    }
-    let style = ProgressStyle::with_template("{spinner} {elapsed} {msg}");
-    ProgressBar::new_spinner()
-        .with_style(style.unwrap_or_else(|_| ProgressStyle::default_spinner()))
-}
-
 #[cfg(all(test, unix))]
 #[allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 mod tests {
@@ -176,5 +171,10 @@ mod tests {
         assert_eq!(fs::read_to_string(&file).unwrap(), "third");
         assert_eq!(fs::read_dir(&directory).unwrap().count(), 2);
         fs::remove_dir_all(&directory).unwrap();
+    }
+
+    #[test]
+    fn the_largest_budget_ends_in_the_future() {
+        assert!(deadline(Instant::now(), u64::MAX) > Instant::now());
     }
 }

@@ -19,6 +19,12 @@ const HANGS_AFTER_S: &str = "60";
 /// CPU limit for shrinking a failure, in seconds.
 const SHRINK_CPU_S_MAX: u64 = 120;
 
+const SIGILL: i32 = 4;
+const SIGABRT: i32 = 6;
+const SIGKILL: i32 = 9;
+const SIGSEGV: i32 = 11;
+const SIGXCPU: i32 = 24;
+
 /// How much a search may cost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Effort {
@@ -62,12 +68,13 @@ pub const fn start(ordinal: u64) -> u64 {
 struct Child {
     lines: Vec<String>,
     errors: String,
-    is_ok: bool,
+    /// The shell's exit status: 128 plus the signal's number if a signal ended the program.
+    status: Option<i32>,
     cpu_s: f64,
 }
 
 impl Child {
-    fn run(program: &Path, arguments: &[String], cpu_s_max: u64) -> Result<Self, Error> {
+    fn run(program: &Path, arguments: &[&str], cpu_s_max: u64) -> Result<Self, Error> {
         const SCRIPT: &str = "ulimit -t \"$0\"; \"$@\"; status=$?; times >&2; exit $status";
         let mut shell = Command::new("sh");
         shell.args(["-c", SCRIPT, &cpu_s_max.to_string()]).arg(program).args(arguments);
@@ -76,15 +83,25 @@ impl Child {
             .env("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "1")
             .stdin(Stdio::null())
             .output()
-            .map_err(Error::file(format!("cannot run {}", program.display())))?;
+            .map_err(Error::cannot("run", program))?;
         let errors = String::from_utf8_lossy(&output.stderr).into_owned();
         let stdout = String::from_utf8_lossy(&output.stdout).into_owned();
         Ok(Self {
             lines: stdout.lines().map(str::to_owned).collect(),
             cpu_s: children_cpu_s(&errors),
             errors,
-            is_ok: output.status.success(),
+            status: output.status.code(),
         })
+    }
+
+    /// Judges a child that ended early without naming a broken rule. One that aborted has shown the bug, and one that
+    /// ran into its CPU limit has not. Any other did not search at all, which is the error `what`.
+    fn ended_early(&self, what: String) -> Result<Option<String>, Error> {
+        match self.status.map(|status| status - 128) {
+            Some(SIGKILL | SIGXCPU) => Ok(None),
+            Some(SIGILL | SIGABRT | SIGSEGV) => Ok(Some("abort".to_owned())),
+            _ => Err(Error::Program { what, output: self.errors.clone() }),
+        }
     }
 
     fn json(&self) -> impl DoubleEndedIterator<Item = Value> {
@@ -102,10 +119,6 @@ fn children_cpu_s(errors: &str) -> f64 {
     last.split_whitespace().filter_map(seconds).sum()
 }
 
-fn words(words: &[&str]) -> Vec<String> {
-    words.iter().map(|word| (*word).to_owned()).collect()
-}
-
 /// Looks for the bug in `program` from one start.
 ///
 /// # Errors
@@ -114,49 +127,46 @@ pub fn search(program: &Path, finder: &Finder, start: u64, seeds_max: u64) -> Re
     match finder {
         Finder::Lockstep | Finder::Madsim => sweep(program, finder, start, seeds_max),
         Finder::Check(profile) => {
-            let arguments = words(&["check", "--profile", profile, "--threads", "1"]);
+            let arguments = ["check", "--profile", profile, "--threads", "1"];
             let child = Child::run(program, &arguments, CPU_S_MAX)?;
             let property = child.lines.iter().find_map(|line| line.strip_prefix("VIOLATED: "));
             // Keep the property's name and drop the reference after it.
-            let oracle = property.map(|it| it.split(':').next().unwrap_or(it).to_owned());
+            let mut oracle = property.map(|it| it.split(':').next().unwrap_or(it).to_owned());
+            if oracle.is_none() && child.status != Some(0) {
+                oracle =
+                    child.ended_early(format!("{} did not end its check", program.display()))?;
+            }
             Ok(Trial { start, oracle, seeds: None, cpu_s: child.cpu_s })
         }
         Finder::Test(suite) => {
             let module = suite.split_once('/').map_or(suite.as_str(), |(_, module)| module);
-            let arguments = words(&["--quiet", &format!("{module}::")]);
+            let arguments = ["--quiet", &format!("{module}::")];
             let child = Child::run(program, &arguments, CPU_S_MAX)?;
             let failed = child.lines.iter().find_map(|line| {
                 Some(line.strip_prefix("---- ")?.strip_suffix(" stdout ----")?.to_owned())
             });
-            let oracle = failed.or((!child.is_ok).then(|| suite.clone()));
+            let oracle = failed.or((child.status != Some(0)).then(|| suite.clone()));
             Ok(Trial { start, oracle, seeds: None, cpu_s: child.cpu_s })
         }
     }
 }
 
+fn run_seeds(program: &Path, finder: &Finder, seeds: &str, more: &[&str]) -> Result<Child, Error> {
+    let usual = ["run", "--seeds", seeds, "--world", &finder.name(), "--jobs", "1", "--json"];
+    Child::run(program, &[&usual, more].concat(), CPU_S_MAX)
+}
+
 fn sweep(program: &Path, finder: &Finder, start: u64, seeds_max: u64) -> Result<Trial, Error> {
     let seeds = format!("{start}..{}", start + seeds_max);
-    let world = finder.name();
-    let arguments = words(&[
-        "run",
-        "--seeds",
-        &seeds,
-        "--world",
-        &world,
-        "--jobs",
-        "1",
-        "--json",
-        "--until-failure",
-        "--patience-s",
-        HANGS_AFTER_S,
-    ]);
-    let child = Child::run(program, &arguments, CPU_S_MAX)?;
+    let child =
+        run_seeds(program, finder, &seeds, &["--until-failure", "--patience-s", HANGS_AFTER_S])?;
     let failed = child.json().find(|line| line["verdict"].as_str().is_some_and(|it| it != "ok"));
-    let oracle = failed.as_ref().map(|line| line["oracle"].as_str().unwrap_or("?").to_owned());
-    let run = child.json().filter(|line| line["verdict"].is_string()).count() as u64;
-    if oracle.is_none() && run < seeds_max && child.is_ok {
-        let what = format!("{} ran {run} seeds of {seeds}", program.display());
-        return Err(Error::Program { what, output: child.errors });
+    let mut oracle = failed.as_ref().map(|line| line["oracle"].as_str().unwrap_or("?").to_owned());
+    let mut run = child.json().filter(|line| line["verdict"].is_string()).count() as u64;
+    if oracle.is_none() && run < seeds_max {
+        oracle = child.ended_early(format!("{} ran {run} seeds of {seeds}", program.display()))?;
+        // The seed that aborted has printed no line.
+        run += u64::from(oracle.is_some());
     }
     Ok(Trial { start, oracle, seeds: Some(run), cpu_s: child.cpu_s })
 }
@@ -167,9 +177,8 @@ fn sweep(program: &Path, finder: &Finder, start: u64, seeds_max: u64) -> Result<
 /// # Errors
 /// The program cannot be run.
 pub fn shrink(program: &Path, finder: &Finder, seed: u64) -> Result<Option<u64>, Error> {
-    let (seed, file) = (seed.to_string(), program.with_file_name(format!("shrunk-{seed}.toml")));
-    let mut arguments = words(&["shrink", &seed, "--world", &finder.name(), "--json", "--out"]);
-    arguments.push(file.display().to_string());
+    let (seed, file) = (seed.to_string(), format!("{}.shrunk-{seed}.toml", program.display()));
+    let arguments = ["shrink", &seed, "--world", &finder.name(), "--json", "--out", &file];
     let child = Child::run(program, &arguments, SHRINK_CPU_S_MAX)?;
     Ok(child.json().rev().find_map(|line| line["shrunk_events"].as_u64()))
 }
@@ -180,9 +189,7 @@ pub fn shrink(program: &Path, finder: &Finder, seed: u64) -> Result<Option<u64>,
 /// The program cannot be run, or did not run all of them.
 pub fn control(program: &Path, finder: &Finder, start: u64, seeds: u64) -> Result<Vec<u64>, Error> {
     let range = format!("{start}..{}", start + seeds);
-    let arguments =
-        words(&["run", "--seeds", &range, "--world", &finder.name(), "--jobs", "1", "--json"]);
-    let child = Child::run(program, &arguments, CPU_S_MAX)?;
+    let child = run_seeds(program, finder, &range, &[])?;
     let summary = child.json().rev().find(|line| line["seeds"] == seeds);
     let Some(failed) = summary.as_ref().and_then(|line| line["failed"].as_array()) else {
         let what = format!("the control run of {range} did not end");
@@ -204,16 +211,36 @@ mod tests {
 
     #[test]
     fn property_tests_keep_no_case_of_a_planted_bug() {
-        let arguments = words(&["PROPTEST_DISABLE_FAILURE_PERSISTENCE"]);
+        let arguments = ["PROPTEST_DISABLE_FAILURE_PERSISTENCE"];
         let child = Child::run(Path::new("printenv"), &arguments, 5).expect("it runs");
         assert_eq!(child.lines, ["1"]);
     }
 
     #[test]
     fn a_child_that_takes_too_long_is_ended_and_its_time_is_counted() {
-        let arguments = words(&["-c", "while :; do :; done"]);
+        let arguments = ["-c", "while :; do :; done"];
         let child = Child::run(Path::new("/bin/sh"), &arguments, 1).expect("sh runs");
-        assert!(!child.is_ok);
+        assert_ne!(child.status, Some(0));
         assert!(child.cpu_s >= 0.9, "{}", child.cpu_s);
+    }
+
+    #[test]
+    fn a_program_that_aborts_has_shown_its_bug_and_shrinks_into_a_file_of_its_own() {
+        let directory = std::env::temp_dir().join(format!("sim-hunt-{}", std::process::id()));
+        // A child writes the script: a file that this process has open for writing cannot be run.
+        let make =
+            r#"mkdir -p "$0" && printf '#!/bin/sh\n%s\n' "$1" >"$0/bug" && chmod +x "$0/bug""#;
+        let program = |script| {
+            let made = Command::new("sh").args(["-c", make]).arg(&directory).arg(script).status();
+            assert!(made.is_ok_and(|status| status.success()));
+            directory.join("bug")
+        };
+        let found = |script| search(&program(script), &Finder::Lockstep, 10, 5).ok();
+        let ends = ["ulimit -c 0; kill -ABRT $$", "kill -KILL $$", "exit 2"];
+        let seeds = ends.map(|end| found(end).map(|trial| trial.failed_seed()));
+        shrink(&program(r#"touch "$7""#), &Finder::Lockstep, 3).expect("it runs");
+        let has_own_file = directory.join("bug.shrunk-3.toml").exists();
+        std::fs::remove_dir_all(&directory).expect("it was made");
+        assert_eq!((seeds, has_own_file), ([Some(Some(10)), Some(None), None], true));
     }
 }

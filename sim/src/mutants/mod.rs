@@ -4,6 +4,7 @@
 //! Owns the catalogue (`sim/mutants/NAME.patch`), the scratch copy, and what is counted. The production
 //! code has no switches for bugs: a patch is applied to the copy, the copy is built, and the simulator that
 //! comes out is run as a child process. Never touches the workspace itself.
+//! A tool of its own: it uses no world, scenario or oracle, and only the command line imports it.
 //! Next: [`patch`] for patch headers, [`scratch`] for the copy, [`hunt`] for the search, [`score`] for the figures,
 //! [`command`] for `sim mutants`.
 
@@ -12,6 +13,8 @@ pub mod hunt;
 pub mod patch;
 pub mod score;
 pub mod scratch;
+
+use std::path::Path;
 
 /// A mutant could not be tried, or the search could not be run; says what to do.
 #[derive(Debug, thiserror::Error)]
@@ -61,8 +64,9 @@ pub enum Error {
 }
 
 impl Error {
-    fn file(what: impl Into<String>) -> impl FnOnce(std::io::Error) -> Self {
-        let what = what.into();
+    /// For `map_err`: the operation `verb` has failed on `path`.
+    fn cannot(verb: &str, path: &Path) -> impl FnOnce(std::io::Error) -> Self + use<> {
+        let what = format!("cannot {verb} {}", path.display());
         move |error| Self::File { what, error }
     }
 }

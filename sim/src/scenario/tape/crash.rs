@@ -1,7 +1,7 @@
 //! Lines of a tape: what power failures leave.
 
 use crate::disk::Fate;
-use crate::words::Words;
+use crate::line_parser::Words;
 use core::fmt;
 use core::str::FromStr;
 
@@ -66,8 +66,7 @@ impl FromStr for Crash {
     fn from_str(line: &str) -> Result<Self, String> {
         let mut words = Words::of(line);
         let node = words.number("n")?;
-        words.expect("crash")?;
-        let ordinal = words.number("")?;
+        let ordinal = words.number_after("crash")?;
         let (mut done, mut fates) = (Vec::new(), Vec::new());
         if words.takes("after") {
             let counts = words.word("a number of operations")?;

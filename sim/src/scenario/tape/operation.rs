@@ -1,9 +1,8 @@
 //! Lines of a tape: what clients and the operator do, and when.
 
 use super::Address;
-use crate::admin::Deed;
-use crate::words::{Seconds, Words};
-use crate::workload::Ask;
+use super::ask::Ask;
+use crate::line_parser::{Seconds, Words};
 use core::fmt;
 use core::str::FromStr;
 use engine::ids::NodeId;
@@ -34,6 +33,15 @@ pub enum Place {
     Here(u64),
     /// `stale n2`: this node, from its local state.
     Stale(u64),
+}
+
+/// A request of the operator.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Deed {
+    /// A membership change.
+    Change(ChangeRequest),
+    /// A leadership transfer, to the given node if there is one.
+    Transfer(Option<NodeId>),
 }
 
 /// `1.200000 transfer n2`: what the operator asks, and when.
@@ -187,12 +195,9 @@ impl FromStr for Stall {
     fn from_str(line: &str) -> Result<Self, String> {
         let mut words = Words::of(line);
         let node = words.number("n")?;
-        words.expect("life")?;
-        let life = words.number("")?;
-        words.expect("job")?;
-        let job = words.number("")?;
-        words.expect("stalls")?;
-        let by_us = words.number("")?;
+        let life = words.number_after("life")?;
+        let job = words.number_after("job")?;
+        let by_us = words.number_after("stalls")?;
         words.expect("us")?;
         words.end()?;
         Ok(Self { job: [node, life, job], by_us })

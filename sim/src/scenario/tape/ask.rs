@@ -1,18 +1,17 @@
 //! Client operations, with a text form for scripts.
 //!
 //! Owns operations in a form that is independent of the run: `acknowledge 2` applies to the leases that the client
-//! holds by then. So a shortened script is still valid. Next: [`Generator`](super::Generator) draws operations and
-//! converts them to requests.
+//! holds by then. So a shortened script is still valid. Next: [`Generator`](crate::workload::Generator) draws
+//! operations and converts them to requests.
 
-use super::mint;
-use crate::words::Words;
+use crate::line_parser::Words;
 use core::fmt;
 use core::str::FromStr;
 use engine::ids::MessageId;
 use engine::queue::{Command, ReceiveMode, Retention};
 
 /// The number of the waiting room of `q0`; those of the other queues follow.
-pub(super) const FIRST_ROOM: u64 = 1 << 63;
+pub(crate) const FIRST_ROOM: u64 = 1 << 63;
 
 /// An operation of a client. Queues are numbered: `q0`, `q1`, ...
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -105,6 +104,24 @@ impl Id {
     pub fn minted(self) -> MessageId {
         mint(self.client, self.ordinal)
     }
+
+    fn read(words: &mut Words<'_>) -> Result<Self, String> {
+        let word = words.word("a message's id")?;
+        let parts = word.strip_prefix('m').and_then(|parts| parts.split_once('.'));
+        let id = parts.and_then(|(client, ordinal)| {
+            Some(Self { client: client.parse().ok()?, ordinal: ordinal.parse().ok()? })
+        });
+        id.ok_or_else(|| words.wrong(&format!("{word:?} is no id of a message, as m0.1 is")))
+    }
+}
+
+/// The id of a client's `ordinal`th message.
+#[must_use]
+pub fn mint(client: u64, ordinal: u64) -> MessageId {
+    let mut id = [0; 16];
+    id[..8].copy_from_slice(&client.to_be_bytes());
+    id[8..].copy_from_slice(&ordinal.to_be_bytes());
+    MessageId(id)
 }
 
 /// A message to be sent.
@@ -138,6 +155,12 @@ impl Receive {
             None => ReceiveMode::Take,
         };
         Command::Receive { queue: queue_name(self.queue), max: self.max, mode }
+    }
+
+    fn read(words: &mut Words<'_>, is_lease: bool) -> Result<Self, String> {
+        let (queue, max) = (words.number("q")?, words.number("")?);
+        let lease_ms = if is_lease { Some(millis(words, "for")?) } else { None };
+        Ok(Self { queue, max, lease_ms })
     }
 }
 
@@ -254,17 +277,6 @@ impl fmt::Display for Ask {
     }
 }
 
-impl Id {
-    fn read(words: &mut Words<'_>) -> Result<Self, String> {
-        let word = words.word("a message's id")?;
-        let parts = word.strip_prefix('m').and_then(|parts| parts.split_once('.'));
-        let id = parts.and_then(|(client, ordinal)| {
-            Some(Self { client: client.parse().ok()?, ordinal: ordinal.parse().ok()? })
-        });
-        id.ok_or_else(|| words.wrong(&format!("{word:?} is no id of a message, as m0.1 is")))
-    }
-}
-
 impl Letter {
     fn read(words: &mut Words<'_>) -> Result<Self, String> {
         let (queue, id) = (words.number("q")?, Id::read(words)?);
@@ -276,17 +288,8 @@ impl Letter {
     }
 }
 
-impl Receive {
-    fn read(words: &mut Words<'_>, is_lease: bool) -> Result<Self, String> {
-        let (queue, max) = (words.number("q")?, words.number("")?);
-        let lease_ms = if is_lease { Some(millis(words, "for")?) } else { None };
-        Ok(Self { queue, max, lease_ms })
-    }
-}
-
 fn millis(words: &mut Words<'_>, preposition: &str) -> Result<u64, String> {
-    words.expect(preposition)?;
-    let millis = words.number("")?;
+    let millis = words.number_after(preposition)?;
     words.expect("ms")?;
     Ok(millis)
 }
@@ -336,7 +339,11 @@ impl Ask {
                 let timeout_ms = words.number("")?;
                 words.expect("ms")?;
                 words.expect("then")?;
-                let is_lease = words.word("what is received")? == "lease";
+                let is_lease = match words.word("what is received")? {
+                    "lease" => true,
+                    "take" => false,
+                    word => return Err(words.wrong(&format!("{word:?} is no lease and no take"))),
+                };
                 Self::Watch { timeout_ms, then: Receive::read(words, is_lease)? }
             }
             "leave" => Self::Leave,
@@ -398,5 +405,10 @@ mod tests {
             let error = line.parse::<Ask>().expect_err(line);
             assert!(error.starts_with(&format!("{line:?}: ")), "{error}");
         }
+    }
+
+    #[test]
+    fn a_watch_is_followed_by_a_receive_and_nothing_else() {
+        assert!("watch 200 ms then browse q0 3".parse::<Ask>().is_err());
     }
 }
