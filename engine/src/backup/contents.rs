@@ -127,7 +127,7 @@ pub fn check_with_state<E: core::error::Error + 'static>(
     let mut bytes = Vec::new();
     let mut expected = None;
     let (mut records, mut record_bytes) = (0, 0);
-    loop {
+    let end = loop {
         let at = reader.at();
         tell(at);
         match reader.next_section()? {
@@ -145,28 +145,14 @@ pub fn check_with_state<E: core::error::Error + 'static>(
                 records += found.len() as u64;
                 record_bytes += found.iter().map(|record| record.bytes().len() as u64).sum::<u64>();
             }
-            None => {
-                let expected = match expected {
-                    Some(expected) => expected,
-                    None => Expected::of(&header.meta, &bytes, at)?,
-                };
-                let state = expected.finish(at)?;
-                let (queues, file_bytes) = (state.queues(), reader.at());
-                let (messages, sessions) =
-                    (state.queues.message_count(), state.sessions.len() as u64);
-                let contents = Contents {
-                    header,
-                    queues,
-                    messages,
-                    sessions,
-                    records,
-                    record_bytes,
-                    file_bytes,
-                };
-                return Ok((contents, state));
-            }
+            None => break at,
         }
-    }
+    };
+    let state =
+        expected.map_or_else(|| Expected::of(&header.meta, &bytes, end), Ok)?.finish(end)?;
+    let (queues, file_bytes) = (state.queues(), reader.at());
+    let (messages, sessions) = (state.queues.message_count(), state.sessions.len() as u64);
+    Ok((Contents { header, queues, messages, sessions, records, record_bytes, file_bytes }, state))
 }
 
 /// The records that the state refers to, and how many of them were found so far.

@@ -173,12 +173,9 @@ impl Encoder {
     /// The trailer, which ends the file.
     #[must_use]
     pub fn finish(mut self) -> Vec<u8> {
-        let mut counts = Vec::new();
-        wire::encode_into(&self.counts, &mut counts);
-        let counts = Bytes::from(counts);
-        let mut bytes = self.section(SectionKind::Trailer, core::slice::from_ref(&counts)).to_vec();
-        bytes.extend_from_slice(&counts);
-        bytes
+        let counts = Bytes::from(wire::encode(&self.counts));
+        let head = self.section(SectionKind::Trailer, core::slice::from_ref(&counts));
+        [&head[..], &counts].concat()
     }
 
     fn section(&mut self, kind: SectionKind, parts: &[Bytes]) -> [u8; SECTION_HEAD_BYTES] {

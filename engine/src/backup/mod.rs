@@ -5,12 +5,14 @@
 //! disk at the client slows the pull, and nothing piles up at the member. The client restores the state to learn which
 //! records to pull.
 //!
-//! Owns the format and the check of a whole file. Reads and writes nothing: bytes come from a function
+//! Owns the format and the check of a whole file. Opens no file: bytes come from a function
 //! that the caller gives. Next: `format` for the layout, `contents` for what must be in a file,
-//! `engine::backups` for the member's side, `storage::restore` for the way back into a cluster.
+//! `engine::backups` for the member's side, `restore` for the way back into a cluster.
 
 mod contents;
 mod format;
+mod restore;
 
 pub use contents::{Contents, State, check, check_with_state};
 pub use format::{Encoder, FormatError, Header, ReadError, Reader, Section, SectionKind};
+pub use restore::{RestoreFileError, restore, restored_node};

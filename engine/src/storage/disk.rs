@@ -61,6 +61,11 @@ pub enum DiskOp {
 }
 
 impl DiskOp {
+    /// Writes `bytes` at `offset` of `file`, then syncs the file.
+    pub(super) fn write_synced(file: FileName, offset: u64, bytes: impl Into<Bytes>) -> [Self; 2] {
+        [Self::Write { file, offset, parts: Vec::from([bytes.into()]) }, Self::Sync { file }]
+    }
+
     /// Whether the operation returns data.
     #[must_use]
     pub fn brings_bytes(&self) -> bool {
@@ -172,6 +177,10 @@ pub struct JobDone {
 }
 
 impl Job {
+    pub(super) fn read(id: JobId, ops: impl IntoIterator<Item = DiskOp>) -> Self {
+        Self { id, lane: Lane::Read, ops: ops.into_iter().collect() }
+    }
+
     /// Performs the operations on `disk` in order, stopping at the first failure.
     pub fn perform(&self, disk: &mut impl Disk) -> JobDone {
         let mut reads = Vec::new();

@@ -3,7 +3,7 @@
 //! Owns the error types and their messages. Never detects an error: `scan` and `recovery` do. Next: `recovery`.
 
 use super::disk::{DiskError, FileName};
-pub(super) use crate::damage::{Damage, Damaged, SnapshotDamage};
+use crate::damage::{Damage, SnapshotDamage};
 use crate::ids::{ClusterId, GroupId, LogIndex, NodeId};
 use alloc::boxed::Box;
 use core::fmt;

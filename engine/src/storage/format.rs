@@ -90,10 +90,13 @@
 //! Little-endian throughout. Future versions keep the first twelve bytes of each layout, so that an old build reports
 //! an unknown version rather than damage.
 
-use super::error::SnapshotDamage;
-use super::{HardState, Identity};
+use super::disk::FileName;
+use super::error::{StorageError, Whose};
+use super::identity::Identity;
+use super::prefix::{PREFIX_BYTES, Prefix, u32_at, u64_at};
+use crate::damage::SnapshotDamage;
 use crate::ids::{ClusterId, GroupId, LogIndex, NodeId, Term};
-use crate::raft::{LogPosition, Snapshot, SnapshotMeta};
+use crate::raft::{HardState, LogPosition, Snapshot, SnapshotMeta};
 use crate::record::{ChecksumSeed, RECORD_HEADER_BYTES};
 use crate::wire;
 use alloc::vec;
@@ -101,6 +104,10 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+pub use super::prefix::HeaderError;
+
+/// The number of a new directory's first segment.
+pub(super) const SEGMENT_FIRST: u64 = 1;
 /// Bytes of a segment's header.
 pub const SEGMENT_HEADER_BYTES: usize = 64;
 /// Bytes of the header of a segment that resets the log.
@@ -119,27 +126,17 @@ pub const FORMAT_VERSION: u8 = 3;
 /// The version of the identity's layout; 2 has the node's own address.
 pub const IDENTITY_VERSION: u8 = 2;
 
-const SEGMENT_MAGIC: [u8; 3] = *b"PHS";
-const RESET_MAGIC: [u8; 3] = *b"PHR";
-const FLUSH_MAGIC: [u8; 3] = *b"PHF";
-const SNAPSHOT_MAGIC: [u8; 3] = *b"PHN";
-const IDENTITY_MAGIC: [u8; 3] = *b"PHI";
-/// Checksum, magic and version: the prefix that all versions share.
-const PREFIX_BYTES: usize = 12;
+const SEGMENT: Prefix = Prefix(*b"PHS", FORMAT_VERSION);
+const RESET: Prefix = Prefix(*b"PHR", FORMAT_VERSION);
+const FLUSH: Prefix = Prefix(*b"PHF", FORMAT_VERSION);
+const SNAPSHOT: Prefix = Prefix(*b"PHN", FORMAT_VERSION);
+const IDENTITY: Prefix = Prefix(*b"PHI", IDENTITY_VERSION);
 
 const _: () = {
     assert!(SEGMENT_HEADER_BYTES.is_multiple_of(FLUSH_ALIGNMENT));
     assert!(RESET_HEADER_BYTES.is_multiple_of(FLUSH_ALIGNMENT));
     assert!(FLUSH_HEADER_BYTES.is_multiple_of(FLUSH_ALIGNMENT));
 };
-
-fn u32_at(bytes: &[u8], at: usize) -> u32 {
-    u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"))
-}
-
-pub(super) fn u64_at(bytes: &[u8], at: usize) -> u64 {
-    u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"))
-}
 
 /// The owner of a log, and the checksum seeds derived from it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -163,6 +160,22 @@ impl Owner {
         Self { cluster, group, node, record_seed, flush_seed }
     }
 
+    pub(super) fn of(whose: Whose) -> Self {
+        Self::new(whose.cluster, whose.group, whose.node)
+    }
+
+    pub(super) fn whose(&self) -> Whose {
+        Whose { cluster: self.cluster, group: self.group, node: self.node }
+    }
+
+    /// Refuses a `file` that names another owner.
+    pub(super) fn require_own(&self, file: FileName, found: Whose) -> Result<(), StorageError> {
+        if found == self.whose() {
+            return Ok(());
+        }
+        Err(StorageError::Foreign { file, found: found.into(), expected: self.whose().into() })
+    }
+
     /// A checksum seeded with cluster, group and node, for data that is not replicated.
     #[must_use]
     pub fn checksum(&self, bytes: &[u8]) -> u64 {
@@ -174,15 +187,6 @@ impl Owner {
     pub fn record_seed(&self) -> ChecksumSeed {
         self.record_seed
     }
-}
-
-/// Why a header cannot be decoded.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum HeaderError {
-    /// Damaged or torn: too short, or the checksum, magic or padding is wrong.
-    Broken,
-    /// Intact, but of a version that this build does not know.
-    Version(u8),
 }
 
 /// Marks a segment that resets the log.
@@ -214,25 +218,37 @@ pub struct SegmentHeader {
 }
 
 impl SegmentHeader {
+    /// The header of a segment that continues `owner`'s log.
+    pub(super) fn new(owner: &Owner, segment: u64, first_index: LogIndex, sequence: u64) -> Self {
+        let Owner { cluster, group, node, .. } = *owner;
+        Self { cluster, group, node, segment, first_index, first_sequence: sequence, reset: None }
+    }
+
+    /// The header at the start of `bytes`, if it is intact and belongs to this segment of `owner`'s log.
+    pub(super) fn decode_own(owner: &Owner, segment: u64, bytes: &[u8]) -> Option<Self> {
+        Self::decode(bytes).ok().filter(|it| it.whose() == owner.whose() && it.segment == segment)
+    }
+
+    pub(super) fn whose(&self) -> Whose {
+        Whose { cluster: self.cluster, group: self.group, node: self.node }
+    }
+
     /// The header's bytes.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = vec![0; SEGMENT_HEADER_BYTES];
-        bytes[8..11].copy_from_slice(self.reset.map_or(&SEGMENT_MAGIC, |_| &RESET_MAGIC));
-        bytes[11] = FORMAT_VERSION;
         bytes[12..16].copy_from_slice(&self.group.0.to_le_bytes());
         bytes[16..32].copy_from_slice(&self.cluster.0);
         bytes[32..40].copy_from_slice(&self.node.0.to_le_bytes());
         bytes[40..48].copy_from_slice(&self.segment.to_le_bytes());
         bytes[48..56].copy_from_slice(&self.first_index.0.to_le_bytes());
         bytes[56..64].copy_from_slice(&self.first_sequence.to_le_bytes());
-        let checksum = xxh3_64(&bytes[8..]);
-        bytes[..8].copy_from_slice(&checksum.to_le_bytes());
+        self.reset.map_or(SEGMENT, |_| RESET).write(&mut bytes, xxh3_64);
         if let Some(mark) = self.reset {
             bytes.resize(RESET_HEADER_BYTES, 0);
             bytes[72..80].copy_from_slice(&mark.snapshot.0.to_le_bytes());
             bytes[80..88].copy_from_slice(&mark.base_term.0.to_le_bytes());
-            let checksum = xxh3_64_with_seed(&bytes[72..], checksum);
+            let checksum = xxh3_64_with_seed(&bytes[72..], u64_at(&bytes, 0));
             bytes[64..72].copy_from_slice(&checksum.to_le_bytes());
         }
         assert_eq!(bytes.len(), self.header_bytes());
@@ -251,14 +267,9 @@ impl SegmentHeader {
     /// The header is damaged, torn, or of an unknown version.
     pub fn decode(bytes: &[u8]) -> Result<Self, HeaderError> {
         let head = bytes.get(..SEGMENT_HEADER_BYTES).ok_or(HeaderError::Broken)?;
-        let is_reset = head[8..11] == RESET_MAGIC;
-        let has_magic = is_reset || head[8..11] == SEGMENT_MAGIC;
-        if !has_magic || u64_at(head, 0) != xxh3_64(&head[8..]) {
-            return Err(HeaderError::Broken);
-        }
-        if head[11] != FORMAT_VERSION {
-            return Err(HeaderError::Version(head[11]));
-        }
+        let is_reset = head[8..11] == RESET.0;
+        let prefix = if is_reset { RESET } else { SEGMENT };
+        prefix.check(head, xxh3_64)?;
         Ok(Self {
             cluster: ClusterId(head[16..32].try_into().expect("sixteen bytes")),
             group: GroupId(u32_at(head, 12)),
@@ -297,18 +308,19 @@ pub struct SnapshotHeader {
 }
 
 impl SnapshotHeader {
+    pub(super) fn whose(&self) -> Whose {
+        Whose { cluster: self.cluster, group: self.group, node: self.node }
+    }
+
     fn encode(&self) -> [u8; SNAPSHOT_HEADER_BYTES] {
         let mut bytes = [0; SNAPSHOT_HEADER_BYTES];
-        bytes[8..11].copy_from_slice(&SNAPSHOT_MAGIC);
-        bytes[11] = FORMAT_VERSION;
         bytes[12..16].copy_from_slice(&self.group.0.to_le_bytes());
         bytes[16..32].copy_from_slice(&self.cluster.0);
         bytes[32..40].copy_from_slice(&self.node.0.to_le_bytes());
         bytes[40..48].copy_from_slice(&self.last_index.0.to_le_bytes());
         bytes[48..52].copy_from_slice(&self.description_bytes.to_le_bytes());
         bytes[56..64].copy_from_slice(&self.description_checksum.to_le_bytes());
-        let checksum = xxh3_64(&bytes[8..]);
-        bytes[..8].copy_from_slice(&checksum.to_le_bytes());
+        SNAPSHOT.write(&mut bytes, xxh3_64);
         bytes
     }
 
@@ -318,12 +330,7 @@ impl SnapshotHeader {
     /// The header is damaged, torn, or of an unknown version.
     pub fn decode(bytes: &[u8]) -> Result<Self, HeaderError> {
         let bytes = bytes.get(..SNAPSHOT_HEADER_BYTES).ok_or(HeaderError::Broken)?;
-        if bytes[8..11] != SNAPSHOT_MAGIC || u64_at(bytes, 0) != xxh3_64(&bytes[8..]) {
-            return Err(HeaderError::Broken);
-        }
-        if bytes[11] != FORMAT_VERSION {
-            return Err(HeaderError::Version(bytes[11]));
-        }
+        SNAPSHOT.check(bytes, xxh3_64)?;
         Ok(Self {
             cluster: ClusterId(bytes[16..32].try_into().expect("sixteen bytes")),
             group: GroupId(u32_at(bytes, 12)),
@@ -353,16 +360,13 @@ pub fn encode_snapshot_head(owner: &Owner, meta: &SnapshotMeta) -> Vec<u8> {
         description_bytes: u32::try_from(description.len()).expect("a few runs and members"),
         description_checksum: xxh3_64(&description),
     };
-    let mut bytes = Vec::with_capacity(SNAPSHOT_HEADER_BYTES + description.len());
-    bytes.extend_from_slice(&header.encode());
-    bytes.extend_from_slice(&description);
-    bytes
+    [&header.encode()[..], &description].concat()
 }
 
 /// Whether `bytes` are the intact header and description of `owner`'s snapshot up to `index`.
 pub(super) fn is_snapshot_head(owner: &Owner, index: LogIndex, bytes: &[u8]) -> bool {
     SnapshotHeader::decode(bytes).is_ok_and(|header| {
-        (header.cluster, header.group, header.node) == (owner.cluster, owner.group, owner.node)
+        header.whose() == owner.whose()
             && header.last_index == index
             && header.description_checksum == xxh3_64(&bytes[SNAPSHOT_HEADER_BYTES..])
     })
@@ -467,8 +471,6 @@ impl FlushHeader {
     pub fn encode(&self, owner: &Owner, place: Place) -> [u8; FLUSH_HEADER_BYTES] {
         let voted_for = self.hard_state.voted_for.unwrap_or(NodeId::ZERO);
         let mut bytes = [0; FLUSH_HEADER_BYTES];
-        bytes[8..11].copy_from_slice(&FLUSH_MAGIC);
-        bytes[11] = FORMAT_VERSION;
         bytes[12..16].copy_from_slice(&self.records_bytes.to_le_bytes());
         bytes[16..20].copy_from_slice(&self.record_count.to_le_bytes());
         bytes[20..24].copy_from_slice(&self.archived_count.to_le_bytes());
@@ -483,8 +485,7 @@ impl FlushHeader {
         bytes[84..88].copy_from_slice(&self.previous.count.to_le_bytes());
         bytes[88..96].copy_from_slice(&self.vouched.term.0.to_le_bytes());
         bytes[96..104].copy_from_slice(&self.vouched.index.0.to_le_bytes());
-        let checksum = flush_checksum(owner, place, &bytes);
-        bytes[..8].copy_from_slice(&checksum.to_le_bytes());
+        FLUSH.write(&mut bytes, |fields| flush_checksum(owner, place, fields));
         bytes
     }
 
@@ -494,17 +495,10 @@ impl FlushHeader {
     /// The header is damaged, torn, or of an unknown version.
     pub fn decode(owner: &Owner, place: Place, bytes: &[u8]) -> Result<Self, HeaderError> {
         let bytes = bytes.get(..FLUSH_HEADER_BYTES).ok_or(HeaderError::Broken)?;
-        let bytes: &[u8; FLUSH_HEADER_BYTES] = bytes.try_into().expect("sliced to this length");
-        // The magic is compared first because a scan for later flushes tries every place.
-        if bytes[8..11] != FLUSH_MAGIC
-            || u64_at(bytes, 0) != flush_checksum(owner, place, bytes)
-            || bytes[FLUSH_FIELDS_END..] != [0; FLUSH_HEADER_BYTES - FLUSH_FIELDS_END]
-        {
+        if bytes[FLUSH_FIELDS_END..] != [0; FLUSH_HEADER_BYTES - FLUSH_FIELDS_END] {
             return Err(HeaderError::Broken);
         }
-        if bytes[11] != FORMAT_VERSION {
-            return Err(HeaderError::Version(bytes[11]));
-        }
+        FLUSH.check(bytes, |fields| flush_checksum(owner, place, fields))?;
         let voted_for = NodeId(u64_at(bytes, 48));
         Ok(Self {
             records_bytes: u32_at(bytes, 12),
@@ -545,9 +539,9 @@ pub fn chain_digest(digest: u64, checksum: u64) -> u64 {
     xxh3_64_with_seed(&checksum.to_le_bytes(), digest)
 }
 
-fn flush_checksum(owner: &Owner, place: Place, header: &[u8; FLUSH_HEADER_BYTES]) -> u64 {
+fn flush_checksum(owner: &Owner, place: Place, fields: &[u8]) -> u64 {
     let mut covered = [0; FLUSH_FIELDS_END + 8];
-    covered[..96].copy_from_slice(&header[8..FLUSH_FIELDS_END]);
+    covered[..96].copy_from_slice(&fields[..96]);
     covered[96..104].copy_from_slice(&place.segment.to_le_bytes());
     covered[104..].copy_from_slice(&place.offset.to_le_bytes());
     xxh3_64_with_seed(&covered, owner.flush_seed)
@@ -556,13 +550,9 @@ fn flush_checksum(owner: &Owner, place: Place, header: &[u8; FLUSH_HEADER_BYTES]
 /// The bytes of the identity file.
 #[must_use]
 pub fn encode_identity(identity: &Identity) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(PREFIX_BYTES);
-    bytes.resize(8, 0);
-    bytes.extend_from_slice(&IDENTITY_MAGIC);
-    bytes.push(IDENTITY_VERSION);
+    let mut bytes = vec![0; PREFIX_BYTES];
     wire::encode_into(identity, &mut bytes);
-    let checksum = xxh3_64(&bytes[8..]);
-    bytes[..8].copy_from_slice(&checksum.to_le_bytes());
+    IDENTITY.write(&mut bytes, xxh3_64);
     bytes
 }
 
@@ -571,15 +561,7 @@ pub fn encode_identity(identity: &Identity) -> Vec<u8> {
 /// # Errors
 /// The file is damaged or of an unknown version.
 pub fn decode_identity(bytes: &[u8]) -> Result<Identity, HeaderError> {
-    if bytes.len() < PREFIX_BYTES
-        || bytes[8..11] != IDENTITY_MAGIC
-        || u64_at(bytes, 0) != xxh3_64(&bytes[8..])
-    {
-        return Err(HeaderError::Broken);
-    }
-    if bytes[11] != IDENTITY_VERSION {
-        return Err(HeaderError::Version(bytes[11]));
-    }
+    IDENTITY.check(bytes, xxh3_64)?;
     wire::decode("identity", &bytes[PREFIX_BYTES..]).map_err(|_| HeaderError::Broken)
 }
 

@@ -3,8 +3,9 @@
 //! Owns the value in the identity file and the binding of a cluster id to its founders: eight random
 //! bytes, and a checksum of these, the group and every founder with its address. Nodes that were
 //! initialised with different lists cannot have one id, so no id ever names two clusters. Never
-//! decides who is a member later: that is `raft::membership`. Next: `recovery`, which writes it.
+//! decides who is a member later: that is `raft::membership`. Next: `directory`, which writes it.
 
+use super::error::Whose;
 use crate::ids::{ClusterId, GroupId, NodeId};
 use crate::wire;
 use alloc::string::{String, ToString};
@@ -56,6 +57,10 @@ impl Identity {
         let own = members.iter().find(|(founder, _)| *founder == node);
         let address = own.map(|(_, address)| address.clone()).unwrap_or_default();
         Self { cluster, group, node, address, members }
+    }
+
+    pub(super) fn whose(&self) -> Whose {
+        Whose { cluster: self.cluster, group: self.group, node: self.node }
     }
 
     /// Whether this node is one of the cluster's initial members.

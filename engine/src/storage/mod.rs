@@ -19,47 +19,46 @@
 //!
 //! Each closed segment has an index file, so that recovery need not read the segment.
 //!
-//! Next: [`format`] for the bytes, `store` for group commit, `clean` for what outlives the log, [`scan`]
-//! for the recovery scan, `generation` for which snapshot a recovery takes.
+//! | module | owns |
+//! |---|---|
+//! | `store` | the door: composes the next four |
+//! | `log` | the queue of persists, flushes and segments; `log::writer` makes term and vote durable |
+//! | `archive` | live entries before the log, repairs, cleaning |
+//! | `snapshots` | the snapshot files |
+//! | `scrub` | the search for damage while the node runs |
+//! | `directory`, `recovery` | making a directory, and opening it |
+//! | `offline` | inspection and rescue of a stopped node's directory |
+//! | [`mod@format`], [`scan`], `read` | the bytes, and their checks |
+//!
+//! Next: `store`.
 
-mod agreed;
 mod archive;
-mod clean;
-mod copy;
+mod directory;
 pub mod disk;
-mod entries;
 mod error;
-mod flush;
 pub mod format;
-mod generation;
-mod headers;
 mod identity;
-mod index;
-mod inspect;
-mod items;
-mod listing;
+mod log;
+mod offline;
+mod prefix;
 mod read;
 mod recovery;
-mod replay;
-mod rescue;
-mod restore;
 pub mod scan;
 mod scrub;
-mod segments;
 mod snapshots;
 mod store;
-mod vote;
 
+pub use crate::backup::{RestoreFileError, restore, restored_node};
 pub use crate::damage::{Damage, Damaged, SnapshotDamage};
 pub use crate::raft::{HardState, IoId, Persist, Recovered};
-pub use agreed::read_agreement;
-pub use clean::CleaningPlan;
+pub use archive::CleaningPlan;
 pub use error::{StorageError, Whose};
 pub use identity::{FoundersError, Identity};
-pub use inspect::{Inspection, SegmentFindings, SnapshotFindings, Start};
-pub use listing::{ListedRecord, Standing, list_records};
+pub(crate) use offline::LogWriter;
+pub use offline::{
+    Findings, Inspection, ListedRecord, Rescue, RescueError, SegmentFindings, SnapshotFindings,
+    Standing, Start, list_records, read_agreement,
+};
 pub use read::ReadPlan;
-pub use rescue::{Findings, Rescue, RescueError};
-pub use restore::{RestoreFileError, restore, restored_node};
 pub use scrub::{ScrubPlan, Scrubbed};
 pub use store::{Store, Written};

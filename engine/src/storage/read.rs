@@ -1,18 +1,23 @@
 //! Reading entries back: one read for a run of entries, every byte of it verified.
 //!
 //! Owns the plan from the moment the job goes out until its bytes come back. Never trusts the disk.
-//! Next: `store` for who makes plans.
+//! Next: `archive`, which finds the slots.
 
 use super::disk::{DiskOp, FileName};
-use super::entries::Slot;
 use super::error::StorageError;
+use super::log::Slot;
 use crate::ids::LogIndex;
 use crate::record::{ChecksumSeed, Record};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
 /// Largest gap between two entries of one read, bytes: room for flush headers and a few replaced entries.
-pub(super) const GAP_BYTES_MAX: u64 = 4_096;
+const GAP_BYTES_MAX: u64 = 4_096;
+
+/// Whether a read that ends at offset `end` can go on to `slot`. An archived entry may lie before its predecessor.
+pub(super) fn is_within_reach(end: u64, slot: Slot) -> bool {
+    (end..=end + GAP_BYTES_MAX).contains(&slot.offset())
+}
 
 /// The entries that a read job fetches, and their locations.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -22,8 +27,15 @@ pub struct ReadPlan {
 }
 
 impl ReadPlan {
-    pub(super) fn new(first: LogIndex, slot: Slot) -> Self {
-        Self { first, slots: Vec::from([slot]) }
+    /// A plan for the entries from `first` on that lie in `slots`: at least one, and as many as one read can fetch.
+    pub(super) fn of(
+        first: LogIndex,
+        mut slots: impl Iterator<Item = Slot>,
+        bytes_max: usize,
+    ) -> Option<Self> {
+        let mut plan = Self { first, slots: Vec::from([slots.next()?]) };
+        while slots.next().is_some_and(|slot| plan.extend(slot, bytes_max)) {}
+        Some(plan)
     }
 
     fn last_slot(&self) -> Slot {
@@ -31,12 +43,10 @@ impl ReadPlan {
     }
 
     /// Adds the next entry, unless it lies elsewhere or makes the read too long.
-    pub(super) fn extend(&mut self, slot: Slot, bytes_max: usize) -> bool {
+    fn extend(&mut self, slot: Slot, bytes_max: usize) -> bool {
         let last = self.last_slot();
         let fits = slot.segment() == last.segment()
-            // An archived entry may have a lower offset than its predecessor.
-            && slot.offset() >= last.end()
-            && slot.offset() <= last.end() + GAP_BYTES_MAX
+            && is_within_reach(last.end(), slot)
             && slot.end() - self.slots[0].offset() <= bytes_max as u64;
         if fits {
             self.slots.push(slot);

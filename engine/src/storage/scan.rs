@@ -1,7 +1,7 @@
 //! The recovery scan: finds the flushes in a segment, and which of them are torn or damaged.
 //!
 //! Owns the decision between torn and damaged, on which durability rests. Never truncates or repairs anything. Next:
-//! `replay`, which builds the log from the results.
+//! `recovery::replay`, which builds the log from the results.
 //!
 //! A flush starts only after the previous one was synced. So a bad flush with a valid one anywhere after it was once
 //! durable and is now damaged: it is a *hole*, and truncating it would forget acknowledged entries. A bad flush with
@@ -14,15 +14,16 @@
 //! mistaken for another. Each header repeats the previous flush's span of entries.
 
 use super::disk::{Disk, DiskOp, FileName};
-use super::error::{Damage, StorageError, Whose};
+use super::error::StorageError;
 use super::format::{
-    self, FLUSH_ALIGNMENT, FLUSH_HEADER_BYTES, FlushHeader, HeaderError, Owner, Place,
-    RESET_HEADER_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader,
+    self, FLUSH_ALIGNMENT, FLUSH_HEADER_BYTES, FlushHeader, Owner, Place, RESET_HEADER_BYTES,
+    SEGMENT_FIRST, SEGMENT_HEADER_BYTES, SegmentHeader,
 };
+use super::prefix::if_intact;
+use crate::damage::Damage;
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Term};
 use crate::record::{EntryKind, RECORD_HEADER_BYTES, Record, RecordError};
-use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -241,7 +242,7 @@ impl<'a, D: Disk> Scan<'a, D> {
     /// Judges a last segment in which neither the header nor any flush is whole. The header is synced
     /// before the first flush is written; the first segment's before the directory gets its identity.
     fn without_header(mut self, damage: Damage) -> Result<Self, StorageError> {
-        let is_first = self.expected.segment == super::recovery::SEGMENT_FIRST;
+        let is_first = self.expected.segment == SEGMENT_FIRST;
         let is_lost =
             is_first || self.expected.sequence.is_none() || self.window.len > RESET_HEADER_BYTES;
         if is_lost && !self.expected.may_be_lost {
@@ -398,10 +399,6 @@ impl<'a, D: Disk> Scan<'a, D> {
 
     /// Reads the flush at `start` into `self.flush`, noting any damage. The inner error means that there is no valid
     /// header with a sequence of at least `due`.
-    #[allow(
-        clippy::type_complexity,
-        reason = "two kinds of failure, told apart by the only caller"
-    )]
     fn scan_flush(&mut self, start: usize, due: u64) -> Result<Result<(), Damage>, StorageError> {
         let Some(header) = self.flush_header(start)? else {
             return Ok(Err(Damage::FlushHeader { sequence: due }));
@@ -432,13 +429,8 @@ impl<'a, D: Disk> Scan<'a, D> {
     fn flush_header(&mut self, start: usize) -> Result<Option<FlushHeader>, StorageError> {
         let place = Place { segment: self.expected.segment, offset: start as u64 };
         let bytes = self.window.at(start, FLUSH_HEADER_BYTES)?;
-        match FlushHeader::decode(self.owner, place, bytes) {
-            Ok(header) if header.is_sound() => Ok(Some(header)),
-            Ok(_) | Err(HeaderError::Broken) => Ok(None),
-            Err(HeaderError::Version(version)) => {
-                Err(unknown_version(place.segment, place.offset, version))
-            }
-        }
+        let header = FlushHeader::decode(self.owner, place, bytes);
+        Ok(if_intact(header, self.window.file, place.offset)?.filter(FlushHeader::is_sound))
     }
 
     /// The offset of the first flush at or after `from` whose sequence is at least `sequence`.
@@ -471,7 +463,8 @@ fn take_records(
         let head = match Record::verify(owner.record_seed(), rest) {
             Ok(head) => head,
             Err(RecordError::Unknown { version, .. }) => {
-                return Err(unknown_version(segment, offset, version));
+                let file = FileName::Segment(segment);
+                return Err(StorageError::UnknownVersion { file, offset, version });
             }
             Err(error) => {
                 let damage = Damage::Record { sequence, error };
@@ -525,31 +518,17 @@ fn keep_certain(flush: &mut ScannedFlush) {
     });
 }
 
-fn unknown_version(segment: u64, offset: u64, version: u8) -> StorageError {
-    StorageError::UnknownVersion { file: FileName::Segment(segment), offset, version }
-}
-
 /// The segment's header, or what is wrong with it.
-#[allow(clippy::type_complexity, reason = "two kinds of failure, told apart by the only caller")]
 fn take_segment_header(
     owner: &Owner,
     expected: Expected,
     bytes: &[u8],
 ) -> Result<Result<SegmentHeader, Damage>, StorageError> {
-    let header = match SegmentHeader::decode(bytes) {
-        Ok(header) => header,
-        Err(HeaderError::Version(version)) => {
-            return Err(unknown_version(expected.segment, 0, version));
-        }
-        Err(HeaderError::Broken) => return Ok(Err(Damage::SegmentHeader)),
+    let file = FileName::Segment(expected.segment);
+    let Some(header) = if_intact(SegmentHeader::decode(bytes), file, 0)? else {
+        return Ok(Err(Damage::SegmentHeader));
     };
-    let found = Whose { cluster: header.cluster, group: header.group, node: header.node };
-    let owned = Whose { cluster: owner.cluster, group: owner.group, node: owner.node };
-    if found != owned {
-        let (found, expected_owner) = (Box::new(found), Box::new(owned));
-        let file = FileName::Segment(expected.segment);
-        return Err(StorageError::Foreign { file, found, expected: expected_owner });
-    }
+    owner.require_own(file, header.whose())?;
     if header.segment != expected.segment {
         return Ok(Err(Damage::SegmentHeader));
     }

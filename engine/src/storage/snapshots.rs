@@ -3,13 +3,12 @@
 //! Owns the saved snapshots and the one being written. Never decides when a snapshot is made. A snapshot is written to
 //! a temporary file in pieces, each synced, so that no commit waits for more than one piece. The file is renamed once
 //! all persists queued before it are durable, so the log is never shorter than a snapshot made from it. Two generations
-//! are kept, in case the newer one is damaged. Next: `generation` for which one recovery chooses.
+//! are kept, in case the newer one is damaged. Next: `recovery::choose_snapshot`.
 
-use super::IoId;
 use super::disk::{DiskOp, FileName};
 use super::format::{self, Owner};
 use crate::ids::{LogIndex, Term};
-use crate::raft::{LogPosition, Snapshot};
+use crate::raft::{IoId, LogPosition, Snapshot, SnapshotMeta};
 use alloc::collections::VecDeque;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -28,6 +27,13 @@ pub(super) struct Saved {
     pub(super) state_bytes: u64,
     /// XXH3-64 of the state.
     pub(super) checksum: u64,
+}
+
+impl Saved {
+    pub(super) fn of(meta: &SnapshotMeta, state_offset: u64) -> Self {
+        let LogPosition { index, term } = meta.last;
+        Self { index, term, state_offset, state_bytes: meta.bytes, checksum: meta.checksum }
+    }
 }
 
 /// A snapshot that waits to be written.
@@ -106,12 +112,17 @@ impl Snapshots {
 
     /// Whether the snapshot up to `index` is durable.
     pub(super) fn is_saved(&self, index: LogIndex) -> bool {
-        self.saved.iter().any(|saved| saved.index == index)
+        self.find(index).is_some()
+    }
+
+    /// The snapshot up to `index`, if it is durable.
+    pub(super) fn find(&self, index: LogIndex) -> Option<&Saved> {
+        self.saved.iter().find(|saved| saved.index == index)
     }
 
     /// The position of the last entry in a durable snapshot.
     pub(super) fn position(&self, index: LogIndex) -> Option<LogPosition> {
-        let saved = self.saved.iter().find(|saved| saved.index == index)?;
+        let saved = self.find(index)?;
         Some(LogPosition { term: saved.term, index })
     }
 
@@ -188,14 +199,9 @@ impl Snapshots {
         Some((next.index, next.state_bytes))
     }
 
-    /// The checksum of a durable snapshot's state.
-    pub(super) fn checksum(&self, index: LogIndex) -> Option<u64> {
-        self.saved.iter().find(|saved| saved.index == index).map(|saved| saved.checksum)
-    }
-
     /// A read of `len` bytes of a snapshot's state at `offset`, fewer at its end; none if it is gone.
     pub(super) fn read(&self, index: LogIndex, offset: u64, len: usize) -> Option<DiskOp> {
-        let saved = self.saved.iter().find(|saved| saved.index == index)?;
+        let saved = self.find(index)?;
         let offset = offset.min(saved.state_bytes);
         let rest = usize::try_from(saved.state_bytes - offset).unwrap_or(usize::MAX);
         let file = FileName::Snapshot(index);
@@ -204,7 +210,7 @@ impl Snapshots {
 
     /// A read of a snapshot's header and description; `None` if the snapshot was deleted.
     pub(super) fn read_head(&self, index: LogIndex) -> Option<DiskOp> {
-        let saved = self.saved.iter().find(|saved| saved.index == index)?;
+        let saved = self.find(index)?;
         let len = usize::try_from(saved.state_offset).expect("it was in memory");
         Some(DiskOp::Read { file: FileName::Snapshot(index), offset: 0, len })
     }
@@ -229,13 +235,7 @@ impl Snapshots {
 impl Writing {
     fn begin(owner: &Owner, Waiting { snapshot, after }: Waiting) -> Self {
         let head = Bytes::from(format::encode_snapshot_head(owner, &snapshot.meta));
-        let saved = Saved {
-            index: snapshot.meta.last.index,
-            term: snapshot.meta.last.term,
-            state_offset: head.len() as u64,
-            state_bytes: snapshot.meta.bytes,
-            checksum: snapshot.meta.checksum,
-        };
+        let saved = Saved::of(&snapshot.meta, head.len() as u64);
         Self { saved, after, head, state: snapshot.bytes, written: 0 }
     }
 

@@ -1,39 +1,25 @@
-//! The store: turns persists into flushes, one under way at a time, and reads back what is durable.
+//! The store: the one door to log, archive, snapshots and scrub.
 //!
-//! Owns the slots of the log's entries and the queue of persists; `segments` and `snapshots` are its parts. Never
-//! performs an operation: it issues jobs and handles their results. Group commit: everything queued during one
-//! fdatasync is written with the next (Hagmann, "Reimplementing the Cedar File System Using Logging and Group Commit",
-//! SOSP 1987). Next: `read` for read plans.
+//! Owns the job of the write lane, and the order in which the parts add to it. Never performs an operation of a running
+//! node: it issues jobs and handles their results. Next: `log`.
 
-use super::archive::Archive;
-use super::clean::{Copies, PendingCopy};
-use super::disk::{DiskOp, FileName, Job, JobId, Lane};
-use super::entries::{Entries, Slot};
-use super::flush::Draft;
-use super::format::{
-    self, EntrySpan, FlushHeader, Owner, Place, ResetMark, SEGMENT_HEADER_BYTES, SegmentHeader,
-};
-use super::index;
+use super::archive::{Archive, CleaningPlan, Places};
+use super::directory::{create_log, read_identity, write_identity};
+use super::disk::{Disk, DiskOp, FileName, Job, JobId, Lane};
+use super::error::StorageError;
+use super::format::{Owner, SEGMENT_FIRST, SEGMENT_HEADER_BYTES};
+use super::identity::Identity;
+use super::log::Log;
 use super::read::ReadPlan;
-use super::scrub::Scrub;
-use super::segments::Segments;
+use super::recovery::{Opened, recover};
+use super::scrub::{Scrub, ScrubPlan, Scrubbed, Stored};
 use super::snapshots::Snapshots;
-use super::vote::Vote;
-use super::{HardState, IoId, Persist};
-use crate::ids::{LogIndex, Term};
-use crate::raft::{LogPosition, Reset, Snapshot};
+use crate::ids::{ClusterId, GroupId, LogIndex, NodeId};
+use crate::limits::Limits;
+use crate::raft::{IoId, Persist, Recovered, Snapshot};
 use crate::record::{ChecksumSeed, Record};
-use alloc::collections::VecDeque;
-use alloc::vec;
 use alloc::vec::Vec;
 use bytes::Bytes;
-
-/// Disk operations of an ordinary flush, a write and a sync: the initial capacity of a job.
-const FLUSH_OPS_MAX: usize = 2;
-/// Entries looked at by [`Store::check_latest`], so that it can run after every step: more than most steps add.
-const ENTRIES_CHECKED_MAX: usize = 16;
-/// Capacity for more slots than this is freed after each flush.
-const SLOTS_KEPT_MAX: usize = 1_024;
 
 /// The log of one group on one node.
 ///
@@ -45,75 +31,19 @@ const SLOTS_KEPT_MAX: usize = 1_024;
 /// as long as it wants to avoid a disk read.
 #[derive(Debug)]
 pub struct Store {
-    pub(super) owner: Owner,
-    pub(super) segment_bytes_max: u64,
-    /// Bytes that segments may hold beyond the log plus twice the archive.
-    pub(super) slack_bytes: u64,
-    /// Durable entries that no queued persist replaces.
-    pub(super) entries: Entries,
-    /// Durable entries before the log's first, and copies that repair holes in the log.
-    pub(super) archive: Archive,
-    pub(super) copies: Copies,
-    /// Whether `settle` has reduced the archive to the live entries.
-    pub(super) is_settled: bool,
-    pub(super) scrub: Scrub,
-    /// True if the last flush is empty: losing it loses nothing.
-    pub(super) is_sealed: bool,
-    pub(super) wants_seal: bool,
-    /// Number of records, headers and files found damaged.
-    pub(super) damaged: u64,
-    pub(super) segments: Segments,
-    /// The index of the last segment, as far as that is written.
-    pub(super) index: index::Draft,
-    pub(super) snapshots: Snapshots,
-    pub(super) next_sequence: u64,
-    /// The hard state of the last flush that was begun.
-    pub(super) hard_state: HardState,
-    /// The vote last written to the vote file; `None` if the file must be rewritten.
-    pub(super) vote_written: Option<Vote>,
-    /// The span of entries of the last flush that was begun.
-    pub(super) last_span: EntrySpan,
-    /// The log's last index as of that flush.
-    pub(super) flushed_last_index: LogIndex,
-    /// That entry's term.
-    pub(super) flushed_last_term: Term,
-    /// The position that this node has vouched for, while the log ends before it; see
-    /// [`Recovered::vouched`](super::Recovered::vouched).
-    pub(super) vouched: LogPosition,
-    /// The commit index of the last persist.
-    pub(super) commit: LogIndex,
-    /// The log's last index with everything that is queued.
-    pub(super) last_index: LogIndex,
-    pub(super) last_io: IoId,
-    pub(super) durable_io: IoId,
-    pub(super) queue: VecDeque<Persist>,
-    pub(super) under_way: Option<UnderWay>,
-    /// The places of the entries that the flush under way leaves in the log, in order.
-    pub(super) slots: Vec<(LogIndex, Slot)>,
+    log: Log,
+    archive: Archive,
+    snapshots: Snapshots,
+    scrub: Scrub,
+    under_way: Option<UnderWay>,
 }
 
 /// The job of the write lane that is being performed.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct UnderWay {
-    flush: Option<Flush>,
+struct UnderWay {
+    has_flush: bool,
     /// The snapshot that it makes durable.
     snapshot: Option<LogIndex>,
-}
-
-impl UnderWay {
-    fn is_reset(&self) -> bool {
-        self.flush.as_ref().is_some_and(|flush| flush.is_reset)
-    }
-}
-
-/// A flush that is being written, besides its [`slots`](Store::slots) and [`Copies`].
-#[derive(Clone, Copy, Debug)]
-struct Flush {
-    /// Its last persist, if it has any.
-    io: Option<IoId>,
-    segment: u64,
-    /// Whether the flush resets the log.
-    is_reset: bool,
 }
 
 /// What a job of the write lane made durable.
@@ -127,11 +57,62 @@ pub struct Written {
     pub archived: Vec<LogIndex>,
 }
 
-fn records_bytes(records: &[Record]) -> u64 {
-    records.iter().map(|record| record.bytes().len() as u64).sum()
-}
-
 impl Store {
+    /// Makes an empty log that belongs to `identity`'s node.
+    ///
+    /// The first segment is durable before the identity is renamed into place, so an identity without a segment means
+    /// damage. An interrupted call leaves no identity, and can be repeated.
+    ///
+    /// # Errors
+    /// [`StorageError::NotEmpty`] if there is an identity or a log; [`StorageError::Disk`].
+    pub fn format(disk: &mut impl Disk, identity: &Identity) -> Result<(), StorageError> {
+        create_log(disk, &Owner::of(identity.whose()), |file, len| {
+            let is_header =
+                file == FileName::Segment(SEGMENT_FIRST) && len <= SEGMENT_HEADER_BYTES as u64;
+            is_header || matches!(file, FileName::IdentityTemporary | FileName::Vote)
+        })?;
+        write_identity(disk, identity)
+    }
+
+    /// An empty log that consists of the first segment's header.
+    pub(super) fn empty(owner: Owner, limits: &Limits) -> Self {
+        Self {
+            log: Log::empty(owner, limits),
+            archive: Archive::new(Places::default(), limits),
+            snapshots: Snapshots::new(limits.snapshot_chunk_bytes_max, None, Vec::new()),
+            scrub: Scrub::default(),
+            under_way: None,
+        }
+    }
+
+    /// Reads the directory's identity file.
+    ///
+    /// # Errors
+    /// [`StorageError::NoIdentity`], [`StorageError::IdentityDamaged`],
+    /// [`StorageError::UnknownVersion`] or [`StorageError::Disk`].
+    pub fn read_identity(disk: &mut impl Disk) -> Result<Identity, StorageError> {
+        read_identity(disk)
+    }
+
+    /// Opens the log of `node`, truncates a torn tail, and makes the rest durable. Reads the newest snapshot, the
+    /// indices of the segments that it covers, and all other segments in full. Uses the segment size, the slack and the
+    /// snapshot chunk size from `limits`.
+    ///
+    /// # Errors
+    /// The directory is empty, foreign, damaged or of a newer version, or the disk failed. Each error names the remedy.
+    pub fn open(
+        disk: &mut impl Disk,
+        cluster: ClusterId,
+        group: GroupId,
+        node: NodeId,
+        limits: &Limits,
+    ) -> Result<(Self, Recovered), StorageError> {
+        let owner = Owner::new(cluster, group, node);
+        let Opened { log, archive, snapshots, recovered } = recover(disk, &owner, limits)?;
+        let scrub = Scrub::knowing(&recovered.damaged);
+        Ok((Self { log, archive, snapshots, scrub, under_way: None }, recovered))
+    }
+
     /// Queues a change. Its records replace all entries from the first record's index on, and cannot be read back until
     /// they are durable. A reset waits until its snapshot is durable.
     ///
@@ -139,28 +120,11 @@ impl Store {
     /// If the persist is not newer than the last, its records are not consecutive or leave a gap, or
     /// the snapshot of its reset was never handed over.
     pub fn persist(&mut self, persist: Persist) {
-        assert!(persist.io > self.last_io, "persists come in the order of their ids");
-        self.last_io = persist.io;
         if let Some(reset) = &persist.reset {
             assert!(self.snapshots.is_known(reset.snapshot), "the snapshot comes before the reset");
-            let first = reset.base.index.next();
-            let given_up = core::mem::replace(&mut self.entries, Entries::beginning_at(first));
-            self.archive.take_committed(&given_up, self.commit, first);
-            self.last_index = reset.base.index;
+            self.archive.take_committed(&self.log, reset.base.index.next());
         }
-        self.commit = persist.hard_state.commit;
-        if let Some(first) = persist.records.first() {
-            assert!(first.index() >= self.entries.first(), "what was purged is never replaced");
-            assert!(first.index() <= self.last_index.next(), "records leave no gap");
-            let mut expected = first.index();
-            for record in &persist.records {
-                assert_eq!(record.index(), expected, "records are consecutive");
-                expected = expected.next();
-            }
-            self.entries.truncate(first.index());
-            self.last_index = expected.previous();
-        }
-        self.queue.push_back(persist);
+        self.log.persist(persist);
     }
 
     /// Queues a snapshot. It is written in pieces between flushes, and becomes durable after every persist queued
@@ -169,24 +133,8 @@ impl Store {
     /// # Panics
     /// If it is older than the last one, or its length is not what its description says.
     pub fn save_snapshot(&mut self, snapshot: Snapshot) {
-        let queue = &self.queue;
-        let is_named = |index| {
-            let mut resets = queue.iter().filter_map(|persist| persist.reset.as_ref());
-            resets.any(|reset| reset.snapshot == index)
-        };
-        self.snapshots.save(snapshot, self.last_io, is_named);
-    }
-
-    /// Whether a reset is queued or being written, so that a crash could still bring back the old log.
-    pub(super) fn is_reset_pending(&self) -> bool {
-        self.under_way.as_ref().is_some_and(UnderWay::is_reset)
-            || self.queue.iter().any(|persist| persist.reset.is_some())
-    }
-
-    /// Whether a reset is pending or the log has not reached its newest snapshot. Until then the segment of the reset
-    /// is needed, and nothing may be purged.
-    pub(super) fn is_purge_blocked(&self) -> bool {
-        self.is_reset_pending() || self.entries.end() <= self.snapshots.newest_saved()
+        let is_named = |index| self.log.queued_resets().any(|reset| reset.snapshot == index);
+        self.snapshots.save(snapshot, self.log.last_io(), is_named);
     }
 
     /// A job for the write lane; none if there is nothing to do, or while one is under way. It makes
@@ -196,173 +144,46 @@ impl Store {
         if self.under_way.is_some() {
             return None;
         }
-        let mut ops = Vec::with_capacity(if self.queue.is_empty() { 0 } else { FLUSH_OPS_MAX });
+        let mut ops = Vec::new();
         // Delete first: on a full disk this frees the space that the writes need.
         self.delete_oldest(&mut ops);
-        let flush = self.begin_flush(&mut ops);
-        let flushed_io = flush.as_ref().and_then(|flush| flush.io);
-        let durable_io = flushed_io.unwrap_or(self.durable_io);
-        let snapshot = self.snapshots.next_piece(&self.owner, durable_io, &mut ops);
+        let has_flush = self.write_flush(&mut ops);
+        let snapshot = self.snapshots.next_piece(self.log.owner(), self.log.flushed_io(), &mut ops);
         if ops.is_empty() {
             return None;
         }
-        self.under_way = Some(UnderWay { flush, snapshot });
+        self.under_way = Some(UnderWay { has_flush, snapshot });
         Some(Job { id, lane: Lane::Write, ops })
     }
 
-    /// Builds one flush from the queue, if there is anything to write. A reset and all later persists wait for the
-    /// reset's snapshot; copies do not wait.
-    fn begin_flush(&mut self, ops: &mut Vec<DiskOp>) -> Option<Flush> {
-        let reset = self.queue.front().and_then(|persist| persist.reset.as_deref().copied());
-        let is_waiting = reset.is_some_and(|reset| !self.snapshots.is_saved(reset.snapshot));
-        let (persists, records_bytes) = if is_waiting { (0, 0) } else { self.persists_that_fit() };
-        let copies = self.copies_that_fit(records_bytes);
-        let is_seal = core::mem::take(&mut self.wants_seal);
-        if persists == 0 && copies.is_empty() && !is_seal {
-            return None;
+    /// Adds a flush of the log's persists and the archive's copies. Returns false if there is nothing to write.
+    fn write_flush(&mut self, ops: &mut Vec<DiskOp>) -> bool {
+        let Self { log, archive, snapshots, .. } = self;
+        let batch = log.next_batch(snapshots);
+        let copies = archive.copies_that_fit(log, batch.records_bytes);
+        let records = copies.iter().map(|copy| &copy.record);
+        let Some(mut draft) = log.begin_flush(batch, records, snapshots, ops) else { return false };
+        for copy in copies {
+            archive.write_copy(copy, |record| log.push_copy(&mut draft, record));
         }
-        let reset = reset.filter(|_| !is_waiting);
-        let copies_bytes: u64 = copies.iter().map(|copy| copy.record.bytes().len() as u64).sum();
-        let flush_bytes = format::flush_bytes(records_bytes + copies_bytes);
-        let is_full = self.segments.tail_bytes() > SEGMENT_HEADER_BYTES as u64
-            && self.segments.tail_bytes() + flush_bytes > self.segment_bytes_max;
-        if is_full || reset.is_some() {
-            self.begin_segment(reset, ops);
-        }
-        Some(self.write_flush(persists, copies, reset.is_some(), ops))
+        log.finish_flush(draft, ops);
+        true
     }
 
-    /// Writes the first persists of the queue, and copies, at the end of the last segment.
-    fn write_flush(
-        &mut self,
-        persists: usize,
-        copies: Vec<PendingCopy>,
-        is_reset: bool,
-        ops: &mut Vec<DiskOp>,
-    ) -> Flush {
-        let place = Place { segment: self.segments.last(), offset: self.segments.tail_bytes() };
-        self.is_sealed = persists == 0 && copies.is_empty();
-        let records_max: usize =
-            self.queue.range(..persists).map(|persist| persist.records.len()).sum();
-        let mut draft = Draft::at(place, records_max + copies.len());
-        self.slots.reserve(records_max);
-        let mut io = None;
-        for _ in 0..persists {
-            let persist = self.queue.pop_front().expect("the persists were counted in the queue");
-            io = Some(persist.io);
-            self.hard_state = persist.hard_state;
-            for record in persist.records {
-                let (index, term) = (record.index(), record.term());
-                // A persist may replace entries of an earlier persist in the same flush.
-                while self.slots.last().is_some_and(|(last, _)| *last >= index) {
-                    self.slots.pop();
-                }
-                self.index.push_record(&record, false);
-                self.slots.push((index, draft.push(record)));
-                self.flushed_last_term = term;
-            }
+    /// Deletes the oldest segment if nothing in it is needed. Returns whether it did.
+    fn delete_oldest(&mut self, ops: &mut Vec<DiskOp>) -> bool {
+        let may_go = self.log.can_spare_oldest()
+            && self.archive.places().first_segment() != Some(self.log.segments().first());
+        if may_go {
+            self.log.delete_oldest(ops);
         }
-        let archived_count = u32::try_from(copies.len()).expect("a segment is below 4 GiB");
-        if archived_count > 0 {
-            self.write_copies(copies, &mut draft);
-        }
-        if let Some((index, _)) = self.slots.last() {
-            self.flushed_last_index = *index;
-        }
-        let entries = EntrySpan {
-            first: self.slots.first().map_or(self.flushed_last_index.next(), |(index, _)| *index),
-            count: u32::try_from(self.slots.len()).expect("a segment is below 4 GiB"),
-        };
-        let header = FlushHeader {
-            archived_count,
-            sequence: self.next_sequence,
-            hard_state: self.hard_state,
-            entries,
-            previous: self.last_span,
-            vouched: self.note_vouched(),
-            ..draft.header()
-        };
-        draft.finish(&self.owner, &header, ops);
-        self.write_vote(ops);
-        self.index.end_flush(&header, place.offset);
-        self.segments.grow(header.flush_bytes());
-        self.next_sequence += 1;
-        self.last_span = entries;
-        Flush { io, segment: place.segment, is_reset }
+        may_go
     }
 
-    /// The `vouched` position for the current flush: the log's end, or a higher position that the log has yet to reach.
-    fn note_vouched(&mut self) -> LogPosition {
-        let last = LogPosition { term: self.flushed_last_term, index: self.flushed_last_index };
-        if last >= self.vouched {
-            self.vouched = LogPosition::default();
-        }
-        self.vouched.max(last)
-    }
-
-    /// How many whole persists of the queue fit into one segment, at least one, and the bytes of their
-    /// records. A reset begins a flush of its own.
-    fn persists_that_fit(&self) -> (usize, u64) {
-        let mut total = 0;
-        for (count, persist) in self.queue.iter().enumerate() {
-            let with_this = total + records_bytes(&persist.records);
-            let fits = format::flush_bytes(with_this) + SEGMENT_HEADER_BYTES as u64
-                <= self.segment_bytes_max;
-            if (!fits || persist.reset.is_some()) && count > 0 {
-                return (count, total);
-            }
-            total = with_this;
-        }
-        (self.queue.len(), total)
-    }
-
-    /// Closes the last segment, which the previous flush has synced, and begins another. The old segment's index, the
-    /// new header and the first flush become durable in that order. So a header proves that there was an index, and a
-    /// valid flush proves that there was a header.
-    #[cold]
-    fn begin_segment(&mut self, reset: Option<Reset>, ops: &mut Vec<DiskOp>) {
-        if let Some(reset) = reset {
-            self.flushed_last_index = reset.base.index;
-            self.flushed_last_term = reset.base.term;
-            // The snapshot may cover entries that the log has not reached yet.
-            let position = self.snapshots.position(reset.snapshot);
-            self.vouched = self.vouched.max(position.expect("a reset waits for its snapshot"));
-        }
-        let header = SegmentHeader {
-            cluster: self.owner.cluster,
-            group: self.owner.group,
-            node: self.owner.node,
-            segment: self.segments.last() + 1,
-            first_index: self.flushed_last_index.next(),
-            first_sequence: self.next_sequence,
-            reset: reset
-                .map(|reset| ResetMark { snapshot: reset.snapshot, base_term: reset.base.term }),
-        };
-        let draft = index::Draft::begin(header.first_index, header.first_sequence);
-        let closed = core::mem::replace(&mut self.index, draft);
-        self.segments.begin(header.first_index, header.header_bytes() as u64);
-        let file = FileName::Index(header.segment - 1);
-        if let Some(index) = closed.finish(&self.owner, header.segment - 1) {
-            self.segments.note_index(header.segment - 1, index.len() as u64);
-            ops.push(DiskOp::Write { file, offset: 0, parts: vec![index] });
-            ops.push(DiskOp::Sync { file });
-        }
-        let file = FileName::Segment(header.segment);
-        ops.push(DiskOp::Write { file, offset: 0, parts: vec![Bytes::from(header.encode())] });
-        ops.push(DiskOp::Sync { file });
-        ops.push(DiskOp::SyncDirectory);
-    }
-
-    /// Requests a flush even if nothing is queued, unless the last flush was already empty. The new flush proves that
-    /// the previous one was durable, so recovery will not mistake later damage there for a torn write.
-    pub fn seal(&mut self) {
-        self.wants_seal = !self.is_sealed;
-    }
-
-    /// Whether the last flush is empty, and so needs no [`seal`](Self::seal).
-    #[must_use]
-    pub fn is_sealed(&self) -> bool {
-        self.is_sealed
+    /// Deletes all unneeded segments at once, to free space on a full disk. Safe while a job is under way: these
+    /// segments are not needed, whether or not that job completes.
+    pub fn delete_all_that_may_go(&mut self, ops: &mut Vec<DiskOp>) {
+        while self.delete_oldest(ops) {}
     }
 
     /// The job of the write lane has succeeded: what it carried is durable.
@@ -374,29 +195,21 @@ impl Store {
         if done.snapshot.is_some() {
             self.snapshots.saved();
         }
-        let io = done.flush.as_ref().and_then(|flush| flush.io);
-        let archived = done.flush.map_or_else(Vec::new, |flush| self.take_flush(flush));
+        let io = if done.has_flush { self.log.flush_done() } else { None };
+        let archived = if done.has_flush { self.archive.flush_done(&self.log) } else { Vec::new() };
         Written { io, snapshot: done.snapshot, archived }
     }
 
-    fn take_flush(&mut self, flush: Flush) -> Vec<LogIndex> {
-        self.durable_io = flush.io.unwrap_or(self.durable_io);
-        self.segments.flushed(flush.segment);
-        if flush.is_reset {
-            self.segments.need_from(flush.segment);
-        }
-        // Skip the entries that queued persists replace; a queued reset replaces all.
-        let replaced = self.queue.iter().filter_map(|persist| match persist.reset {
-            Some(_) => Some(LogIndex::ZERO),
-            None => persist.records.first().map(Record::index),
-        });
-        let replaced_from = replaced.min();
-        let replaced_from = replaced_from.unwrap_or(LogIndex(u64::MAX));
-        for (index, slot) in self.slots.drain(..).filter(|(index, _)| *index < replaced_from) {
-            self.entries.put(index, slot);
-        }
-        self.slots.shrink_to(SLOTS_KEPT_MAX);
-        self.take_copied()
+    /// Requests a flush even if nothing is queued, unless the last flush was already empty. The new flush proves that
+    /// the previous one was durable, so recovery will not mistake later damage there for a torn write.
+    pub fn seal(&mut self) {
+        self.log.want_flush(!self.is_sealed());
+    }
+
+    /// Whether the last flush is empty, and so needs no [`seal`](Self::seal).
+    #[must_use]
+    pub fn is_sealed(&self) -> bool {
+        self.log.is_sealed()
     }
 
     /// Plans a job that reads entries in `first..limit_index`: at least one, then up to `bytes_max` bytes while they
@@ -412,18 +225,8 @@ impl Store {
         bytes_max: usize,
         id: JobId,
     ) -> Option<(Job, ReadPlan)> {
-        if first >= limit_index {
-            return None;
-        }
-        let slot = self.slot(first)?;
-        let mut plan = ReadPlan::new(first, slot);
-        let mut index = first.next();
-        while index < limit_index
-            && self.slot(index).is_some_and(|slot| plan.extend(slot, bytes_max))
-        {
-            index = index.next();
-        }
-        Some((Job { id, lane: Lane::Read, ops: vec![plan.op()] }, plan))
+        let plan = self.archive.plan_read(&self.log, first..limit_index, bytes_max)?;
+        Some((Job::read(id, [plan.op()]), plan))
     }
 
     /// A job for the read lane that fetches one entry; see [`plan_read`](Self::plan_read).
@@ -442,15 +245,155 @@ impl Store {
         len: usize,
         id: JobId,
     ) -> Option<Job> {
-        let op = self.snapshots.read(index, offset, len)?;
-        Some(Job { id, lane: Lane::Read, ops: vec![op] })
+        Some(Job::read(id, [self.snapshots.read(index, offset, len)?]))
+    }
+
+    /// Removes the entries before `first` from the log. The removed entries that are listed in `keep` are archived and
+    /// stay readable. The entries in `release` leave the archive.
+    ///
+    /// Removes only entries that the older saved snapshot covers. Removes none while a reset is pending or the log has
+    /// not reached the newer snapshot: until then the segment of the reset is needed. Entries that stay in the log for
+    /// these reasons must be listed again in a later call.
+    ///
+    /// # Panics
+    /// If `keep` or `release` is not in ascending order.
+    pub fn purge(&mut self, first: LogIndex, keep: &[LogIndex], release: &[LogIndex]) {
+        assert!(keep.is_sorted(), "entries to keep come in order");
+        assert!(release.is_sorted(), "entries to release come in order");
+        self.archive.release(release);
+        if !self.is_purge_blocked() {
+            let first = first.min(self.snapshots.covered().next()).min(self.log.entries().end());
+            self.archive.keep(&self.log, first, keep);
+            self.log.purge(first);
+        }
+    }
+
+    /// Whether a reset is pending or the log has not reached its newest snapshot. Until then the segment of the reset
+    /// is needed, and nothing may be purged.
+    fn is_purge_blocked(&self) -> bool {
+        self.log.is_reset_pending() || self.log.entries().end() <= self.snapshots.newest_saved()
+    }
+
+    /// Drops the archived entries before the log's first that are not in `live`. Returns, in order, the entries that
+    /// need repair: live ones that the archive lacks, and damaged ones in the log.
+    ///
+    /// Call this after opening the store and after a persist that resets the log. Cleaning waits for the first call.
+    ///
+    /// # Panics
+    /// If `live` is not in ascending order.
+    pub fn settle(&mut self, live: &[LogIndex]) -> Vec<LogIndex> {
+        if !self.is_purge_blocked() {
+            self.log.purge(self.first_index());
+        }
+        self.archive.settle(&self.log, live)
+    }
+
+    /// Queues repairs: records of committed entries that are missing, before the log's first entry or in the log. A
+    /// later [`Written`] reports each, once it is durable or was released.
+    pub fn archive(&mut self, records: Vec<Record>) {
+        self.archive.queue_repairs(records);
+    }
+
+    /// Marks an entry that cannot be read back as missing.
+    pub fn mark_damaged(&mut self, index: LogIndex) {
+        self.archive.mark_damaged(&mut self.log, index);
+    }
+
+    /// Marks an entry that `plan` failed to read as missing, unless it has moved since. Returns whether the entry is
+    /// missing now.
+    pub fn mark_unreadable(&mut self, plan: &ReadPlan, index: LogIndex) -> bool {
+        self.archive.mark_unreadable(&mut self.log, plan, index)
+    }
+
+    /// Takes archived entries with their live bytes. Returns the entries of which less than `1 / parts` is live, each
+    /// with its dead bytes.
+    #[must_use]
+    pub fn sparse(&self, entries: &[(LogIndex, u32)], parts: u64) -> Vec<(LogIndex, u64)> {
+        self.archive.sparse(entries, parts)
+    }
+
+    /// Plans a job that reads live records from the oldest segment, so that they can be moved. `None` if cleaning is
+    /// not due, not possible, or already reading. [`take_cleaned`](Self::take_cleaned) must follow.
+    pub fn plan_cleaning(&mut self, id: JobId) -> Option<(Job, CleaningPlan)> {
+        let plan = self.archive.plan_cleaning(&self.log, self.under_way.is_none())?;
+        Some((Job::read(id, plan.ops()), plan))
+    }
+
+    /// Handles the result of a [`plan_cleaning`](Self::plan_cleaning) job; `reads` is empty if the file was deleted.
+    /// Queues the intact records. Marks the damaged entries as missing and returns them.
+    pub fn take_cleaned(&mut self, plan: &CleaningPlan, reads: &[Bytes]) -> Vec<LogIndex> {
+        self.archive.take_cleaned(&mut self.log, plan, reads)
+    }
+
+    /// Handles a failed read of a [`plan_cleaning`](Self::plan_cleaning) job. A plan of several records is retried with
+    /// its first half, to isolate the damaged one. A single record is marked as missing and returned.
+    pub fn take_uncleaned(&mut self, plan: &CleaningPlan) -> Vec<LogIndex> {
+        self.archive.take_uncleaned(&mut self.log, plan)
+    }
+
+    /// Plans the next scrub job for the read lane; `None` if there is nothing to read.
+    /// [`take_scrubbed`](Self::take_scrubbed) must follow.
+    pub fn plan_scrub(&mut self, id: JobId) -> Option<(Job, ScrubPlan)> {
+        let Self { log, archive, snapshots, .. } = self;
+        self.scrub.plan(&Stored { log, archive, snapshots }, self.under_way.is_none(), id)
+    }
+
+    /// Handles the result of a [`plan_scrub`](Self::plan_scrub) job; `reads` is empty if the file was deleted. For
+    /// `is_outdated` see [`ReadPlan::decode_whole`].
+    pub fn take_scrubbed(
+        &mut self,
+        plan: &ScrubPlan,
+        reads: &[Bytes],
+        is_outdated: impl Fn(&Record) -> bool,
+    ) -> Scrubbed {
+        let Self { log, archive, snapshots, .. } = self;
+        self.scrub.take(Stored { log, archive, snapshots }, plan, reads, is_outdated)
+    }
+
+    /// Handles a failed read of a [`plan_scrub`](Self::plan_scrub) job. A plan of several records is retried with its
+    /// first half, to isolate the damaged one.
+    pub fn take_unscrubbed(&mut self, plan: &ScrubPlan) -> Scrubbed {
+        let Self { log, archive, snapshots, .. } = self;
+        self.scrub.take_failed(Stored { log, archive, snapshots }, plan)
+    }
+
+    /// Bytes that a round reads.
+    #[must_use]
+    pub fn scrubbed_bytes(&self) -> u64 {
+        // With small flushes, checking the headers means reading the whole segments.
+        self.live_bytes() + self.disk_bytes()
+    }
+
+    /// Number of records, headers and files, other than snapshots, found damaged since the store was opened.
+    #[must_use]
+    pub fn damaged(&self) -> u64 {
+        self.archive.damaged() + self.scrub.damaged()
+    }
+
+    /// How many entries are archived.
+    #[must_use]
+    pub fn archived_entries(&self) -> u64 {
+        self.archive.places().len()
+    }
+
+    /// Archived entries, in order.
+    pub fn archived(&self) -> impl Iterator<Item = LogIndex> + '_ {
+        self.archive.places().iter().map(|(index, _)| index)
+    }
+
+    /// Bytes of the records in the log and in the archive.
+    #[must_use]
+    pub fn live_bytes(&self) -> u64 {
+        self.log.entries().bytes() + self.archive.places().bytes()
     }
 
     /// Whether a file is still kept. A read that fails because its file was deleted meanwhile is not a disk failure.
     #[must_use]
     pub fn keeps(&self, file: FileName) -> bool {
         match file {
-            FileName::Segment(number) | FileName::Index(number) => number >= self.segments.first(),
+            FileName::Segment(number) | FileName::Index(number) => {
+                number >= self.log.segments().first()
+            }
             FileName::Snapshot(index) => self.snapshots.is_saved(index),
             FileName::Identity
             | FileName::IdentityTemporary
@@ -462,13 +405,13 @@ impl Store {
     /// The index at which the log begins, even if that entry is missing. Earlier entries may be archived.
     #[must_use]
     pub fn first_index(&self) -> LogIndex {
-        self.entries.first()
+        self.log.entries().first()
     }
 
     /// The seed of the records' checksums.
     #[must_use]
     pub fn record_seed(&self) -> ChecksumSeed {
-        self.owner.record_seed()
+        self.log.owner().record_seed()
     }
 
     /// Whether a job of the write lane is under way.
@@ -480,31 +423,19 @@ impl Store {
     /// The number of segment files.
     #[must_use]
     pub fn segments(&self) -> u64 {
-        self.segments.count()
+        self.log.segments().count()
     }
 
     /// Bytes in all segments, with the flush under way.
     #[must_use]
     pub fn bytes(&self) -> u64 {
-        self.segments.bytes()
+        self.log.segments().bytes()
     }
 
     /// Bytes in all files of the log, its indices and its snapshots, with what is being written.
     #[must_use]
     pub fn disk_bytes(&self) -> u64 {
-        self.bytes() + self.segments.index_bytes() + self.snapshots.bytes()
-    }
-
-    /// Deletes all unneeded segments at once, to free space on a full disk. Safe while a job is under way: these
-    /// segments are not needed, whether or not that job completes.
-    pub fn delete_all_that_may_go(&mut self, ops: &mut Vec<DiskOp>) {
-        loop {
-            let count = ops.len();
-            self.delete_oldest(ops);
-            if ops.len() == count {
-                return;
-            }
-        }
+        self.bytes() + self.log.segments().index_bytes() + self.snapshots.bytes()
     }
 
     /// Checks what must always hold; cheap enough to run after every step of a test.
@@ -512,8 +443,8 @@ impl Store {
     /// # Panics
     /// With the name of the invariant that does not hold.
     pub fn check_invariants(&self) {
-        self.segments.check_invariants();
-        self.archive.check_invariants();
+        self.log.segments().check_invariants();
+        self.archive.places().check_invariants();
         self.check_latest();
     }
 
@@ -522,34 +453,12 @@ impl Store {
     /// # Panics
     /// With the name of the invariant that does not hold.
     pub fn check_latest(&self) {
-        let archived_in = self.archive.first_segment().unwrap_or(self.segments.first());
-        assert!(archived_in >= self.segments.first(), "archived_entries_in_existing_segments");
+        let oldest = self.log.segments().first();
+        let archived_in = self.archive.places().first_segment().unwrap_or(oldest);
+        assert!(archived_in >= oldest, "archived_entries_in_existing_segments");
         self.snapshots.check_invariants();
-        let tail_bytes = self.segments.tail_bytes();
-        assert_eq!(tail_bytes % format::FLUSH_ALIGNMENT as u64, 0, "flushes_are_aligned");
-        assert!(self.entries.end() <= self.last_index.next(), "readable_entries_within_log");
-        assert!(
-            self.entries.first() == LogIndex(1) || self.snapshots.has_any(),
-            "snapshot_stands_for_what_is_gone"
-        );
-        // Segment and offset are packed into one number for speed: the simulator runs this after every turn.
-        let place = |segment: u64, offset: u64| segment << 32 | offset;
-        let mut next_place = place(self.segments.last(), tail_bytes);
-        self.entries.slots().rev().take(ENTRIES_CHECKED_MAX).for_each(|slot| {
-            // For the last entry, this checks that it is within the written bytes.
-            assert!(
-                place(slot.segment(), slot.end()) <= next_place,
-                "later_entries_lie_later_on_disk"
-            );
-            next_place = place(slot.segment(), slot.offset());
-        });
-        // If this holds for the earliest checked entry, it holds for the later ones.
-        assert!(next_place >> 32 >= self.segments.first(), "entries_in_existing_segments");
-        let flush = self.under_way.as_ref().and_then(|job| job.flush.as_ref());
-        let mut io = flush.and_then(|flush| flush.io).unwrap_or(self.durable_io);
-        for persist in &self.queue {
-            assert!(persist.io > io, "persists_in_order");
-            io = persist.io;
-        }
+        let is_covered = self.first_index() == LogIndex(1) || self.snapshots.has_any();
+        assert!(is_covered, "snapshot_stands_for_what_is_gone");
+        self.log.check_latest();
     }
 }

@@ -20,15 +20,16 @@
 //! there.
 //! Next: `raft::snapshot` for what the log before a snapshot's end is kept for.
 
-use super::disk::{Disk, FileName};
-use super::error::{Damage, Damaged, SnapshotDamage, StorageError, Whose};
-use super::format::{self, HeaderError, Owner, SnapshotHeader};
-use super::recovery::{SEGMENT_FIRST, read_file};
-use super::replay::Replay;
-use super::snapshots::Saved;
+use super::rebuilt_log::RebuiltLog;
+use crate::damage::{Damage, Damaged, SnapshotDamage};
 use crate::ids::{LogIndex, Term};
 use crate::raft::{LogPosition, Snapshot, SnapshotMeta};
-use alloc::boxed::Box;
+use crate::storage::directory::{Files, read_file};
+use crate::storage::disk::{Disk, FileName};
+use crate::storage::error::StorageError;
+use crate::storage::format::{self, Owner, SEGMENT_FIRST, SnapshotHeader};
+use crate::storage::prefix::if_intact;
+use crate::storage::snapshots::Saved;
 use alloc::vec::Vec;
 
 /// What a recovery starts from.
@@ -47,7 +48,7 @@ pub(super) struct Chosen {
 }
 
 /// The snapshots of a directory, with the newest intact one loaded.
-pub(super) struct Generations {
+pub(super) struct Candidates {
     /// Last index and file size of each snapshot, oldest first.
     all: Vec<(LogIndex, u64)>,
     /// How many of them have not been read.
@@ -56,30 +57,18 @@ pub(super) struct Generations {
     damaged: Vec<Damaged>,
 }
 
-impl Generations {
+impl Candidates {
     /// Lists the snapshots and reads the newest intact one.
     pub(super) fn read(
         disk: &mut impl Disk,
         owner: &Owner,
-        files: &[(FileName, u64)],
+        files: &Files,
     ) -> Result<Self, StorageError> {
-        let mut all: Vec<(LogIndex, u64)> = files
-            .iter()
-            .filter_map(|(file, len)| match file {
-                FileName::Snapshot(index) => Some((*index, *len)),
-                FileName::Identity
-                | FileName::IdentityTemporary
-                | FileName::Segment(_)
-                | FileName::Index(_)
-                | FileName::SnapshotTemporary
-                | FileName::Vote => None,
-            })
-            .collect();
-        all.sort_unstable();
+        let all: Vec<_> = files.snapshots().collect();
         let unread = all.len();
-        let mut generations = Self { all, unread, newest: None, damaged: Vec::new() };
-        generations.newest = generations.read_next(disk, owner)?;
-        Ok(generations)
+        let mut candidates = Self { all, unread, newest: None, damaged: Vec::new() };
+        candidates.newest = candidates.read_next(disk, owner)?;
+        Ok(candidates)
     }
 
     /// Reads the next older intact snapshot.
@@ -108,8 +97,8 @@ impl Generations {
     }
 
     /// Whether the log continues the newest intact snapshot.
-    pub(super) fn log_continues_newest(&self, replay: &Replay) -> bool {
-        self.newest.as_ref().is_some_and(|(snapshot, _)| log_continues(&snapshot.meta, replay))
+    pub(super) fn log_continues_newest(&self, log: &RebuiltLog) -> bool {
+        self.newest.as_ref().is_some_and(|(snapshot, _)| log_continues(&snapshot.meta, log))
     }
 
     /// Chooses the newest snapshot that the log continues.
@@ -117,22 +106,19 @@ impl Generations {
         mut self,
         disk: &mut impl Disk,
         owner: &Owner,
-        replay: &Replay,
+        log: &RebuiltLog,
+        first_segment: u64,
     ) -> Result<Chosen, StorageError> {
         let mut chosen = self.newest.take();
         let mut newest = None;
-        while let Some((snapshot, saved)) = chosen {
-            if log_continues(&snapshot.meta, replay) {
-                chosen = Some((snapshot, saved));
-                break;
-            }
-            newest = newest.or(Some((snapshot, saved)));
+        while chosen.as_ref().is_some_and(|(snapshot, _)| !log_continues(&snapshot.meta, log)) {
+            newest = newest.or(chosen);
             chosen = self.read_next(disk, owner)?;
         }
         let Self { all, damaged, .. } = self;
-        let is_usable = chosen.is_some() || is_whole_without(replay);
-        if !is_usable && !replay.has_flush {
-            return Err(refusal(replay, damaged.first(), all.is_empty()));
+        let is_usable = chosen.is_some() || is_whole_without(log);
+        if !is_usable && log.last_flush().is_none() {
+            return Err(refusal(log, damaged.first(), all.is_empty().then_some(first_segment)));
         }
         let (snapshot, saved) = if is_usable { chosen.unzip() } else { newest.unzip() };
         let used = saved.map(|saved: Saved| saved.index);
@@ -140,7 +126,7 @@ impl Generations {
         let others = others.filter(|index| Some(*index) != used).collect();
         let meta = snapshot.as_ref().map(|snapshot| &snapshot.meta);
         let (base, term_runs, last_index) = if is_usable {
-            join(meta, replay)
+            join(meta, log)
         } else {
             alone(meta.map_or(LogPosition::default(), |meta| meta.last))
         };
@@ -149,8 +135,7 @@ impl Generations {
 }
 
 /// Reads and verifies a snapshot. The inner error is damage, after which the caller can try another snapshot.
-#[allow(clippy::type_complexity, reason = "two kinds of failure, told apart by the only caller")]
-pub(super) fn read_snapshot(
+pub(crate) fn read_snapshot(
     disk: &mut impl Disk,
     owner: &Owner,
     index: LogIndex,
@@ -158,19 +143,10 @@ pub(super) fn read_snapshot(
 ) -> Result<Result<(Snapshot, Saved), SnapshotDamage>, StorageError> {
     let file = FileName::Snapshot(index);
     let bytes = read_file(disk, file, len)?;
-    let header = match SnapshotHeader::decode(&bytes) {
-        Ok(header) => header,
-        Err(HeaderError::Broken) => return Ok(Err(SnapshotDamage::Header)),
-        Err(HeaderError::Version(version)) => {
-            return Err(StorageError::UnknownVersion { file, offset: 0, version });
-        }
+    let Some(header) = if_intact(SnapshotHeader::decode(&bytes), file, 0)? else {
+        return Ok(Err(SnapshotDamage::Header));
     };
-    let found = Whose { cluster: header.cluster, group: header.group, node: header.node };
-    let expected = Whose { cluster: owner.cluster, group: owner.group, node: owner.node };
-    if found != expected {
-        let (found, expected) = (Box::new(found), Box::new(expected));
-        return Err(StorageError::Foreign { file, found, expected });
-    }
+    owner.require_own(file, header.whose())?;
     if header.last_index != index {
         return Ok(Err(SnapshotDamage::Name { found: header.last_index }));
     }
@@ -178,53 +154,52 @@ pub(super) fn read_snapshot(
         if snapshot.meta.last.index != index {
             return Err(SnapshotDamage::Description);
         }
-        let (state_bytes, checksum) = (snapshot.meta.bytes, snapshot.meta.checksum);
-        let (term, state_offset) = (snapshot.meta.last.term, header.state_offset());
-        Ok((snapshot, Saved { index, term, state_offset, state_bytes, checksum }))
+        let saved = Saved::of(&snapshot.meta, header.state_offset());
+        Ok((snapshot, saved))
     }))
 }
 
 /// Whether the log continues this snapshot.
-fn log_continues(meta: &SnapshotMeta, replay: &Replay) -> bool {
+fn log_continues(meta: &SnapshotMeta, log: &RebuiltLog) -> bool {
     let last = meta.last;
-    let first = replay.entries.first();
-    let began_with = replay.reset.map(|mark| mark.snapshot);
-    let is_lost = (first..=replay.last_index()).contains(&last.index)
-        && replay.entries.slot(last.index).is_none();
+    let first = log.entries().first();
+    let began_with = log.reset().map(|mark| mark.snapshot);
+    let is_missing = (first..=log.last_index()).contains(&last.index)
+        && log.entries().slot(last.index).is_none();
     // `last` itself may be gone from the log already, but only if nothing after it is.
     // Terms never decrease: a next entry with a lower term belongs to a log that was replaced.
     let is_next = first == last.index.next()
-        && replay.term_at(first).is_none_or(|first_term| first_term >= last.term);
-    let has_last = match replay.term_at(last.index) {
+        && log.term_at(first).is_none_or(|first_term| first_term >= last.term);
+    let has_last = match log.term_at(last.index) {
         Some(term) => term == last.term,
-        None => is_next || is_lost,
+        None => is_next || is_missing,
     };
     let is_connected = first <= last.index.next();
     // After a reset the node vouches for the entries up to the reset's snapshot, so it must reach that index.
-    let reaches = last.index.max(replay.last_index());
+    let reaches = last.index.max(log.last_index());
     is_connected
         && (has_last || began_with == Some(last.index))
         && began_with.is_none_or(|index| reaches >= index)
 }
 
 /// Whether the log can be replayed from its very beginning.
-fn is_whole_without(replay: &Replay) -> bool {
-    replay.entries.first() == LogIndex(1) && replay.reset.is_none()
+fn is_whole_without(log: &RebuiltLog) -> bool {
+    log.entries().first() == LogIndex(1) && log.reset().is_none()
 }
 
-fn refusal(replay: &Replay, damaged: Option<&Damaged>, is_without_snapshots: bool) -> StorageError {
-    let base = replay.entries.first().previous();
-    let first_segment = replay.segments.first();
-    match damaged {
-        Some(Damaged { file, damage: Damage::Snapshot(damage), .. }) => {
-            StorageError::SnapshotDamaged { file: *file, damage: *damage, base }
-        }
-        Some(_) | None
-            if is_without_snapshots && first_segment > SEGMENT_FIRST && replay.reset.is_none() =>
-        {
-            StorageError::MissingSegment { file: FileName::Segment(first_segment - 1) }
-        }
-        Some(_) | None => StorageError::MissingSnapshot { base },
+/// Why the node cannot start. `first_segment` is given if the directory has no snapshot at all.
+fn refusal(
+    log: &RebuiltLog,
+    damaged: Option<&Damaged>,
+    first_segment: Option<u64>,
+) -> StorageError {
+    let base = log.entries().first().previous();
+    if let Some(&Damaged { file, damage: Damage::Snapshot(damage), .. }) = damaged {
+        return StorageError::SnapshotDamaged { file, damage, base };
+    }
+    match first_segment.filter(|first| *first > SEGMENT_FIRST && log.reset().is_none()) {
+        Some(first) => StorageError::MissingSegment { file: FileName::Segment(first - 1) },
+        None => StorageError::MissingSnapshot { base },
     }
 }
 
@@ -232,45 +207,45 @@ fn refusal(replay: &Replay, damaged: Option<&Damaged>, is_without_snapshots: boo
 /// snapshot's own base are left out: their terms are not known, and nobody needs them.
 fn join(
     meta: Option<&SnapshotMeta>,
-    replay: &Replay,
+    log: &RebuiltLog,
 ) -> (LogPosition, Vec<(LogIndex, Term)>, LogIndex) {
     let Some(meta) = meta else {
-        let last_index = last_before_hole(LogIndex::ZERO, replay);
-        let runs = replay.term_runs.iter().filter(|(first, _)| *first <= last_index);
+        let last_index = last_before_hole(LogIndex::ZERO, log);
+        let runs = log.term_runs().iter().filter(|(first, _)| *first <= last_index);
         return (LogPosition::default(), runs.copied().collect(), last_index);
     };
-    let before_first = replay.entries.first().previous();
-    let index = before_first.max(meta.base.index.min(replay.last_index()));
-    let hole = replay.entries.first_hole(index.max(LogIndex(1)));
+    let before_first = log.entries().first().previous();
+    let index = before_first.max(meta.base.index.min(log.last_index()));
+    let hole = log.entries().first_hole(index.max(LogIndex(1)));
     if hole.is_some_and(|hole| hole <= meta.last.index) {
-        return after(meta.last, replay);
+        return after(meta.last, log);
     }
-    let last_index = last_before_hole(index, replay);
+    let last_index = last_before_hole(index, log);
     let is_in_log = index > before_first;
-    let known = if is_in_log { &replay.term_runs } else { &meta.term_runs };
+    let known = if is_in_log { log.term_runs() } else { &meta.term_runs };
     let run = known.iter().rfind(|(first, _)| *first <= index).copied();
-    let mark = replay.reset.filter(|_| !is_in_log);
+    let mark = log.reset().filter(|_| !is_in_log);
     let term = mark.map(|mark| mark.base_term).or(run.map(|(_, term)| term));
     let base = LogPosition { index, term: term.unwrap_or_default() };
     let first = run.filter(|(_, term)| *term == base.term).map_or(index, |(first, _)| first);
     let begins = if index > LogIndex::ZERO { Some((first, base.term)) } else { None };
-    (base, runs_from(begins, index, last_index, replay), last_index)
+    (base, runs_from(begins, index, last_index, log), last_index)
 }
 
 /// The log after `base`, when records up to `base` are missing. If the record of `base` itself is missing, the later
 /// ones may belong to a diverged log that the snapshot was to replace. They are kept only if they begin in the term of
 /// `base` (its one leader wrote them after `base`), or if this log was known to be committed up to `base` (so it had
 /// the same entry there).
-fn after(base: LogPosition, replay: &Replay) -> (LogPosition, Vec<(LogIndex, Term)>, LogIndex) {
-    let found = replay.term_at(base.index);
-    let is_committed = found.is_none() && replay.hard_state.commit >= base.index;
-    let known = found.or_else(|| replay.term_at(base.index.next()));
+fn after(base: LogPosition, log: &RebuiltLog) -> (LogPosition, Vec<(LogIndex, Term)>, LogIndex) {
+    let found = log.term_at(base.index);
+    let is_committed = found.is_none() && log.commit() >= base.index;
+    let known = found.or_else(|| log.term_at(base.index.next()));
     if known != Some(base.term) && !is_committed {
         return alone(base);
     }
-    let last_index = last_before_hole(base.index, replay);
+    let last_index = last_before_hole(base.index, log);
     let begins = Some((base.index, base.term));
-    (base, runs_from(begins, base.index, last_index, replay), last_index)
+    (base, runs_from(begins, base.index, last_index, log), last_index)
 }
 
 /// An empty log that begins after `base`.
@@ -281,20 +256,20 @@ fn alone(base: LogPosition) -> (LogPosition, Vec<(LogIndex, Term)>, LogIndex) {
 }
 
 /// The last of the entries that follow `base` without a gap.
-fn last_before_hole(base: LogIndex, replay: &Replay) -> LogIndex {
-    let hole = replay.entries.first_hole(base.next());
-    hole.map_or(replay.last_index(), LogIndex::previous).max(base)
+fn last_before_hole(base: LogIndex, log: &RebuiltLog) -> LogIndex {
+    let hole = log.entries().first_hole(base.next());
+    hole.map_or(log.last_index(), LogIndex::previous).max(base)
 }
 
 fn runs_from(
     begins: Option<(LogIndex, Term)>,
     base: LogIndex,
     last_index: LogIndex,
-    replay: &Replay,
+    log: &RebuiltLog,
 ) -> Vec<(LogIndex, Term)> {
     let mut term_runs: Vec<(LogIndex, Term)> = begins.into_iter().collect();
     let is_after = |run: &&(LogIndex, Term)| run.0 > base && run.0 <= last_index;
-    for run in replay.term_runs.iter().filter(is_after).copied() {
+    for run in log.term_runs().iter().filter(is_after).copied() {
         if term_runs.last().is_none_or(|(_, term)| *term != run.1) {
             term_runs.push(run);
         }

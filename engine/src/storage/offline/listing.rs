@@ -3,15 +3,15 @@
 //! Owns the iteration. Never writes, and never holds more than one read buffer in memory. Next: `inspect` for the
 //! directory as a whole, `scan` for the checks.
 
-use super::disk::{Disk, FileName};
-use super::error::{Damage, StorageError};
-use super::format::{FLUSH_HEADER_BYTES, Owner, RESET_HEADER_BYTES};
-use super::inspect::find_owner;
-use super::recovery::SEGMENT_FIRST;
-use super::rescue::ReadOnly;
-use super::scan::{Expected, Found, Scan, ScannedFlush};
-use super::store::Store;
+use super::read_only::{ReadOnly, find_owner};
+use crate::damage::Damage;
 use crate::record::{Record, RecordHead};
+use crate::storage::directory::Files;
+use crate::storage::disk::{Disk, FileName};
+use crate::storage::error::StorageError;
+use crate::storage::format::{FLUSH_HEADER_BYTES, Owner, RESET_HEADER_BYTES, SEGMENT_FIRST};
+use crate::storage::scan::{Expected, Found, Scan, ScannedFlush};
+use crate::storage::store::Store;
 
 /// The role of an intact record in the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,7 +38,7 @@ pub struct ListedRecord {
 }
 
 impl ListedRecord {
-    fn damaged(segment: u64, (offset, damage): (u64, Damage)) -> Self {
+    fn damaged(segment: u64, offset: u64, damage: Damage) -> Self {
         Self { segment, offset, len: None, content: Err(damage) }
     }
 }
@@ -55,22 +55,17 @@ pub fn list_records<E: From<StorageError>>(
     mut tell: impl FnMut(ListedRecord) -> Result<(), E>,
 ) -> Result<(), E> {
     let mut disk = ReadOnly(disk);
-    let mut files = disk.list().map_err(StorageError::from)?;
-    files.sort_unstable();
+    let files = Files::list(&mut disk)?;
     let identity = Store::read_identity(&mut disk);
     let Some(owner) = find_owner(&mut disk, &identity, &files)? else {
         return Ok(identity.map(drop)?);
     };
-    let is_segment = |(file, _): &&(FileName, u64)| matches!(file, FileName::Segment(_));
-    let last = files.iter().rfind(is_segment).map(|(file, _)| *file);
-    let mut is_there = only.is_none();
-    for (file, bytes) in files.iter().copied() {
-        let FileName::Segment(segment) = file else { continue };
-        if only.is_some_and(|only| only != segment) {
-            continue;
-        }
-        is_there = true;
-        let is_last = Some(file) == last;
+    if let Some(file) = only.map(FileName::Segment).filter(|file| files.bytes(*file).is_none()) {
+        return Err(StorageError::MissingSegment { file }.into());
+    }
+    let last = files.segments().next_back();
+    for (segment, bytes) in files.segments().filter(|(it, _)| only.is_none_or(|only| only == *it)) {
+        let is_last = Some((segment, bytes)) == last;
         if is_last && bytes <= RESET_HEADER_BYTES as u64 {
             // The segment was just created and has no flush.
             continue;
@@ -79,12 +74,7 @@ pub fn list_records<E: From<StorageError>>(
         let expected = Expected { segment, sequence, is_last, may_be_lost: false };
         list_segment(&mut disk, &owner, expected, bytes, &mut tell)?;
     }
-    match only {
-        Some(segment) if !is_there => {
-            Err(StorageError::MissingSegment { file: FileName::Segment(segment) }.into())
-        }
-        Some(_) | None => Ok(()),
-    }
+    Ok(())
 }
 
 fn list_segment<E: From<StorageError>>(
@@ -97,14 +87,14 @@ fn list_segment<E: From<StorageError>>(
     let segment = expected.segment;
     let mut scan = match Scan::begin(disk, owner, expected, bytes) {
         Err(StorageError::Damaged { offset, damage, .. }) => {
-            return tell(ListedRecord::damaged(segment, (offset, damage)));
+            return tell(ListedRecord::damaged(segment, offset, damage));
         }
         scan => scan?,
     };
     while let Some(found) = scan.next_found()? {
         match found {
             Found::Gap { offset, damage } => {
-                tell(ListedRecord::damaged(segment, (offset, damage)))?;
+                tell(ListedRecord::damaged(segment, offset, damage))?;
             }
             Found::Flush(_) => {
                 let (flush, bytes) = scan.last_flush()?;
@@ -124,8 +114,8 @@ fn list_flush<E>(
 ) -> Result<(), E> {
     // The loop below reports every damaged record; the scan names only the first.
     let of_flush = flush.damage.filter(|(_, damage)| !matches!(damage, Damage::Record { .. }));
-    if let Some(damage) = of_flush {
-        tell(ListedRecord::damaged(segment, damage))?;
+    if let Some((offset, damage)) = of_flush {
+        tell(ListedRecord::damaged(segment, offset, damage))?;
     }
     let sequence = flush.header.sequence;
     let mut certain = flush.records.iter().peekable();

@@ -1,23 +1,22 @@
 //! Reports the contents of a data directory, even a damaged one.
 //!
 //! Owns the inspection, which reads and checks every byte. Never writes, and never stops at damage: if a node would
-//! refuse to start, that is one of the findings. Next: `scan` and `generation` for the checks.
+//! refuse to start, that is one of the findings. Next: `scan` and `recovery` for the checks.
 
-use super::disk::{Disk, FileName};
-use super::error::{Damage, Damaged, StorageError};
-use super::format::{FlushHeader, Owner, SegmentHeader};
-use super::generation::read_snapshot;
-use super::index::Index;
-use super::recovery::{SEGMENT_FIRST, read_file};
-use super::rescue::ReadOnly;
-use super::scan::{Expected, Found, Scan, ScannedFlush, ScannedRecord};
-use super::store::Store;
-use super::vote::Vote;
-use super::{HardState, Identity};
+use super::read_only::{ReadOnly, find_owner};
+use crate::damage::{Damage, Damaged};
 use crate::hlc::Hlc;
 use crate::ids::LogIndex;
-use crate::limits::Limits;
-use crate::raft::LogPosition;
+use crate::raft::{HardState, LogPosition};
+use crate::storage::directory::{Files, read_file};
+use crate::storage::disk::{Disk, DiskError, FileName};
+use crate::storage::error::StorageError;
+use crate::storage::format::{FlushHeader, Owner, SEGMENT_FIRST};
+use crate::storage::identity::Identity;
+use crate::storage::log::{Index, Vote};
+use crate::storage::recovery::read_snapshot;
+use crate::storage::scan::{Expected, Found, Scan, ScannedFlush, ScannedRecord};
+use crate::storage::store::Store;
 use alloc::vec::Vec;
 
 /// The findings about one segment.
@@ -110,8 +109,7 @@ impl Inspection {
     /// The disk failed.
     pub fn of(disk: &mut impl Disk) -> Result<Self, StorageError> {
         let mut disk = ReadOnly(disk);
-        let mut files = disk.list()?;
-        files.sort_unstable();
+        let files = Files::list(&mut disk)?;
         let identity = match Store::read_identity(&mut disk) {
             Err(StorageError::Disk(error)) => return Err(error.into()),
             identity => identity,
@@ -126,37 +124,23 @@ impl Inspection {
         };
         let owner = find_owner(&mut disk, &inspection.identity, &files)?;
         let Some(owner) = owner else { return Ok(inspection) };
-        let segment_last = files.iter().rev().find_map(|(file, _)| match file {
-            FileName::Segment(number) => Some(*number),
-            FileName::Identity
-            | FileName::IdentityTemporary
-            | FileName::Index(_)
-            | FileName::Snapshot(_)
-            | FileName::SnapshotTemporary
-            | FileName::Vote => None,
-        });
+        if files.bytes(FileName::Vote).is_some()
+            && let Some(None) = inspection.unless_refused(Vote::read(&mut disk, &owner))?
+        {
+            inspection.damaged.push(Vote::DAMAGED);
+        }
         let mut due = None;
-        for (file, bytes) in files.iter().copied() {
-            match file {
-                FileName::Segment(segment) => {
-                    let is_last = Some(segment) == segment_last;
-                    inspection.inspect_segment(
-                        &mut disk,
-                        &owner,
-                        (segment, is_last),
-                        &files,
-                        &mut due,
-                    )?;
-                }
-                FileName::Snapshot(index) => {
-                    inspection.inspect_snapshot(&mut disk, &owner, index, bytes)?;
-                }
-                FileName::Vote => inspection.inspect_vote(&mut disk, &owner)?,
-                FileName::Identity
-                | FileName::IdentityTemporary
-                | FileName::Index(_)
-                | FileName::SnapshotTemporary => {}
+        for (segment, _) in files.segments() {
+            due = inspection.inspect_segment(&mut disk, &owner, &files, segment, due)?.or(due);
+        }
+        for (index, bytes) in files.snapshots() {
+            let read = inspection.unless_refused(read_snapshot(&mut disk, &owner, index, bytes))?;
+            if let Some(Err(damage)) = read {
+                let (file, damage) = (FileName::Snapshot(index), Damage::Snapshot(damage));
+                inspection.damaged.push(Damaged { file, offset: 0, damage });
             }
+            let is_whole = matches!(read, Some(Ok(_)));
+            inspection.snapshots.push(SnapshotFindings { index, bytes, is_whole });
         }
         Ok(inspection)
     }
@@ -170,25 +154,39 @@ impl Inspection {
             || !self.unreadable.is_empty()
     }
 
+    /// Turns the refusal of a file into a finding. Only a failure of the disk stays an error.
+    fn unless_refused<T>(&mut self, read: Result<T, StorageError>) -> Result<Option<T>, DiskError> {
+        match read {
+            Ok(read) => return Ok(Some(read)),
+            Err(StorageError::Disk(error)) => return Err(error),
+            Err(StorageError::Damaged { file, offset, damage }) => {
+                self.damaged.push(Damaged { file, offset, damage });
+            }
+            Err(error) => self.unreadable.push(error),
+        }
+        Ok(None)
+    }
+
+    /// Inspects a segment whose first flush should have the sequence `due`. Returns the sequence due after it.
     fn inspect_segment(
         &mut self,
         disk: &mut impl Disk,
         owner: &Owner,
-        (segment, is_last): (u64, bool),
-        files: &[(FileName, u64)],
-        due: &mut Option<u64>,
-    ) -> Result<(), StorageError> {
+        files: &Files,
+        segment: u64,
+        due: Option<u64>,
+    ) -> Result<Option<u64>, StorageError> {
         if self.segments.last().is_some_and(|before| before.segment + 1 < segment) {
             let file = FileName::Segment(segment - 1);
             self.damaged.push(Damaged { file, offset: 0, damage: Damage::MissingSegment });
         }
-        let sequence = if segment == SEGMENT_FIRST { Some(1) } else { *due };
-        let bytes_of = |name| files.iter().find(|(file, _)| *file == name).map(|(_, len)| *len);
+        let sequence = if segment == SEGMENT_FIRST { Some(1) } else { due };
+        let is_last = files.segments().next_back().is_some_and(|(last, _)| last == segment);
         let mut findings = SegmentFindings {
             segment,
-            bytes: bytes_of(FileName::Segment(segment)).unwrap_or_default(),
+            bytes: files.bytes(FileName::Segment(segment)).unwrap_or_default(),
             // An index of the last segment is a leftover, which the next recovery deletes.
-            index_bytes: bytes_of(FileName::Index(segment)).filter(|_| !is_last),
+            index_bytes: files.bytes(FileName::Index(segment)).filter(|_| !is_last),
             is_reset: false,
             flushes: 0,
             entries: 0,
@@ -198,16 +196,9 @@ impl Inspection {
         };
         // `start` reports whether the node could start without this segment.
         let expected = Expected { segment, sequence, is_last, may_be_lost: false };
-        match self.inspect_flushes(disk, owner, expected, &mut findings) {
-            Ok(next) => *due = next.or(*due),
-            Err(StorageError::Disk(error)) => return Err(error.into()),
-            Err(StorageError::Damaged { file, offset, damage }) => {
-                self.damaged.push(Damaged { file, offset, damage });
-            }
-            Err(error) => self.unreadable.push(error),
-        }
+        let next = self.inspect_flushes(disk, owner, expected, &mut findings);
         self.segments.push(findings);
-        Ok(())
+        Ok(self.unless_refused(next)?.flatten())
     }
 
     /// The index of a segment, if there is one that is whole.
@@ -273,64 +264,6 @@ impl Inspection {
         }
         Ok(due)
     }
-
-    fn inspect_vote(&mut self, disk: &mut impl Disk, owner: &Owner) -> Result<(), StorageError> {
-        match Vote::read(disk, owner) {
-            Ok(Some(_)) => {}
-            Ok(None) => {
-                self.damaged.push(Damaged {
-                    file: FileName::Vote,
-                    offset: 0,
-                    damage: Damage::Vote,
-                });
-            }
-            Err(StorageError::Disk(error)) => return Err(error.into()),
-            Err(error) => self.unreadable.push(error),
-        }
-        Ok(())
-    }
-
-    fn inspect_snapshot(
-        &mut self,
-        disk: &mut impl Disk,
-        owner: &Owner,
-        index: LogIndex,
-        bytes: u64,
-    ) -> Result<(), StorageError> {
-        let is_whole = match read_snapshot(disk, owner, index, bytes) {
-            Ok(Ok(_)) => true,
-            Ok(Err(damage)) => {
-                let (file, damage) = (FileName::Snapshot(index), Damage::Snapshot(damage));
-                self.damaged.push(Damaged { file, offset: 0, damage });
-                false
-            }
-            Err(StorageError::Disk(error)) => return Err(error.into()),
-            Err(error) => {
-                self.unreadable.push(error);
-                false
-            }
-        };
-        self.snapshots.push(SnapshotFindings { index, bytes, is_whole });
-        Ok(())
-    }
-}
-
-/// The owner of the files, from the identity or else from the first intact segment header.
-pub(super) fn find_owner(
-    disk: &mut impl Disk,
-    identity: &Result<Identity, StorageError>,
-    files: &[(FileName, u64)],
-) -> Result<Option<Owner>, StorageError> {
-    if let Ok(identity) = identity {
-        return Ok(Some(Owner::new(identity.cluster, identity.group, identity.node)));
-    }
-    for (file, bytes) in files {
-        let FileName::Segment(_) = file else { continue };
-        if let Ok(header) = SegmentHeader::decode(&read_file(disk, *file, *bytes)?) {
-            return Ok(Some(Owner::new(header.cluster, header.group, header.node)));
-        }
-    }
-    Ok(None)
 }
 
 /// Whether a flush from an index matches the scanned one. The records of a damaged flush are not compared.
@@ -346,12 +279,10 @@ fn is_same(indexed: &ScannedFlush, found: &ScannedFlush) -> bool {
 }
 
 fn open(
-    disk: &mut impl Disk,
+    disk: &mut ReadOnly<'_, impl Disk>,
     identity: &Result<Identity, StorageError>,
 ) -> Result<Start, StorageError> {
-    let identity = identity.clone()?;
-    let (cluster, group, node) = (identity.cluster, identity.group, identity.node);
-    let (store, recovered) = Store::open(disk, cluster, group, node, &Limits::default())?;
+    let (store, recovered) = disk.open(&identity.clone()?)?;
     let meta = recovered.snapshot.as_ref().map(|snapshot| &snapshot.meta);
     Ok(Start {
         hard_state: recovered.hard_state,

@@ -2,14 +2,14 @@
 //!
 //! Owns the sparse map from index to slot for entries before the log's first and for copies that repair damaged
 //! entries, and counts their bytes per segment. Never knows which entries are live: the engine decides that. Next:
-//! `clean`, which moves them.
+//! `cleaning`, which moves them.
 //!
 //! The map is a sequence of chunks, sorted by index. Each chunk keeps a lower bound on the segments of its items, so
 //! the entries of the oldest segment are found without visiting every item.
 
-use super::entries::{Entries, Slot};
-use super::items::{Item, Items};
+use super::packed_places::{Item, Items};
 use crate::ids::LogIndex;
+use crate::storage::log::{Entries, Slot};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
@@ -71,7 +71,7 @@ impl Chunk {
 
 /// The slots of archived entries.
 #[derive(Clone, Default, Debug)]
-pub(super) struct Archive {
+pub(crate) struct Places {
     chunks: Vec<Chunk>,
     len: u64,
     bytes: u64,
@@ -79,18 +79,18 @@ pub(super) struct Archive {
     by_segment: BTreeMap<u64, u64>,
 }
 
-impl Archive {
-    pub(super) fn len(&self) -> u64 {
+impl Places {
+    pub(crate) fn len(&self) -> u64 {
         self.len
     }
 
     /// Total bytes of the archived records.
-    pub(super) fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
 
     /// The oldest segment that holds an archived entry.
-    pub(super) fn first_segment(&self) -> Option<u64> {
+    pub(crate) fn first_segment(&self) -> Option<u64> {
         self.by_segment.keys().next().copied()
     }
 
@@ -104,20 +104,28 @@ impl Archive {
         self.chunks.partition_point(|chunk| chunk.first <= index).checked_sub(1)
     }
 
-    pub(super) fn slot(&self, index: LogIndex) -> Option<Slot> {
+    pub(crate) fn slot(&self, index: LogIndex) -> Option<Slot> {
         let chunk = &self.chunks[self.chunk_at(index)?];
         Some(chunk.items.get(chunk.find(index)?).slot)
     }
 
+    /// Where an entry lies, in the log or here, if it is durable and not replaced.
+    pub(crate) fn locate(&self, log: &Entries, index: LogIndex) -> Option<Slot> {
+        if index >= log.end() {
+            return None;
+        }
+        log.slot(index).or_else(|| self.slot(index))
+    }
+
     /// The first entry that is not before `index`.
-    pub(super) fn next_from(&self, index: LogIndex) -> Option<LogIndex> {
+    pub(crate) fn next_from(&self, index: LogIndex) -> Option<LogIndex> {
         let at = self.chunk_at(index).unwrap_or(0);
         let mut entries = self.chunks.iter().skip(at).flat_map(Chunk::iter);
         entries.find(|(found, _)| *found >= index).map(|(found, _)| found)
     }
 
     /// All entries, in order.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (LogIndex, Slot)> + '_ {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (LogIndex, Slot)> + '_ {
         self.chunks.iter().flat_map(Chunk::iter)
     }
 
@@ -139,7 +147,7 @@ impl Archive {
     }
 
     /// Inserts an entry, or replaces its slot.
-    pub(super) fn insert(&mut self, index: LogIndex, slot: Slot) {
+    pub(crate) fn insert(&mut self, index: LogIndex, slot: Slot) {
         self.count_in(slot);
         let Some(at) = self.chunk_at(index) else {
             return self.chunks.insert(0, Chunk::of(index, slot));
@@ -171,7 +179,7 @@ impl Archive {
 
     /// Archives the committed entries before `end` of a discarded log: they stay valid. A slot that is already in the
     /// archive is newer, and is kept.
-    pub(super) fn take_committed(&mut self, given_up: &Entries, commit: LogIndex, end: LogIndex) {
+    pub(crate) fn take_committed(&mut self, given_up: &Entries, commit: LogIndex, end: LogIndex) {
         let end = end.min(commit.next()).min(given_up.end());
         for index in (given_up.first().0..end.0).map(LogIndex) {
             if let Some(slot) = given_up.slot(index)
@@ -192,7 +200,7 @@ impl Archive {
     }
 
     /// Removes the entries in `first..end` for which `is_kept` returns false. Calls it in index order.
-    pub(super) fn retain(
+    pub(crate) fn retain(
         &mut self,
         first: LogIndex,
         end: LogIndex,
@@ -285,7 +293,7 @@ impl Archive {
         found
     }
 
-    pub(super) fn check_invariants(&self) {
+    pub(crate) fn check_invariants(&self) {
         let in_segments: u64 = self.by_segment.values().sum();
         assert_eq!(in_segments, self.bytes, "archived_bytes_add_up");
         let firsts = self.chunks.iter().map(|chunk| chunk.first);
@@ -318,11 +326,11 @@ mod tests {
         ]
     }
 
-    /// The map that `Archive` is compared with.
+    /// The map that `Places` is compared with.
     type Model = BTreeMap<LogIndex, Slot>;
 
-    fn perform(archive: &mut Archive, model: &mut Model, act: &Act) {
-        let put = |archive: &mut Archive, model: &mut Model, index, slot| {
+    fn perform(archive: &mut Places, model: &mut Model, act: &Act) {
+        let put = |archive: &mut Places, model: &mut Model, index, slot| {
             archive.insert(index, slot);
             model.insert(index, slot);
         };
@@ -361,7 +369,7 @@ mod tests {
         #![proptest_config(ProptestConfig::with_cases(128))]
         #[test]
         fn an_archive_is_a_sorted_map(acts in proptest::collection::vec(act(), 1..40)) {
-            let (mut archive, mut model) = (Archive::default(), Model::new());
+            let (mut archive, mut model) = (Places::default(), Model::new());
             for act in &acts {
                 perform(&mut archive, &mut model, act);
                 archive.check_invariants();
@@ -382,11 +390,11 @@ mod tests {
 
     #[test]
     fn an_archived_entry_takes_about_8_bytes_of_memory_and_never_more_than_32() {
-        let memory = |archive: &Archive| {
+        let memory = |archive: &Places| {
             let items: usize = archive.chunks.iter().map(|chunk| chunk.items.memory()).sum();
             items + archive.chunks.capacity() * size_of::<Chunk>()
         };
-        let mut archive = Archive::default();
+        let mut archive = Places::default();
         for index in 1..=100_000 {
             archive.insert(LogIndex(3 * index), Slot::new(1, index, 9));
         }
@@ -403,10 +411,10 @@ mod tests {
 
     #[test]
     fn entries_that_were_all_moved_to_a_far_segment_take_little_memory_again() {
-        let mut archive = Archive::default();
+        let mut archive = Places::default();
         let indices = || (1..=500).map(LogIndex);
         indices().for_each(|index| archive.insert(index, Slot::new(1, index.0, 9)));
-        let memory = |archive: &Archive| archive.chunks[0].items.memory();
+        let memory = |archive: &Places| archive.chunks[0].items.memory();
         let narrow = memory(&archive);
         indices().for_each(|index| archive.insert(index, Slot::new(900, index.0, 9)));
         assert!(memory(&archive) > narrow);

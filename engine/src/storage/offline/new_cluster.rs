@@ -1,25 +1,25 @@
-//! Writes one cluster's log into the directory of a new cluster: the part that `rescue` and `restore` share.
+//! Writes one cluster's log into the directory of a new cluster: the part that `rescue` and `backup::restore` share.
 //!
 //! Owns the order of the writes. Every record is resealed with the new cluster's checksum seed, and the last entry
 //! makes the new node the only member. The identity is written last, so that no node starts from an interrupted copy.
 //! Never reads the source. Next: `recovery` for how the result is opened.
 
-use super::disk::{Disk, DiskOp, FileName, JobId};
-use super::error::StorageError;
-use super::format::Owner;
-use super::recovery::{make_first_segment, require_empty, write_identity};
-use super::store::Store;
-use super::{HardState, Identity, IoId, Persist};
 use crate::hlc::Hlc;
 use crate::limits::Limits;
-use crate::raft::{LogPosition, Membership, Reset, Snapshot};
+use crate::raft::{HardState, IoId, LogPosition, Membership, Persist, Reset, Snapshot};
 use crate::record::{EntryKind, RECORD_HEADER_BYTES, Record, RecordBuilder};
+use crate::storage::directory::{create_log, write_identity};
+use crate::storage::disk::{Disk, DiskOp, FileName, JobId};
+use crate::storage::error::StorageError;
+use crate::storage::format::Owner;
+use crate::storage::identity::Identity;
+use crate::storage::store::Store;
 use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;
 
 /// Writes a whole log for a new cluster, with blocking calls.
-pub(super) struct LogWriter<'a, D: Disk> {
+pub(crate) struct LogWriter<'a, D: Disk> {
     store: Store,
     target: &'a mut D,
     identity: &'a Identity,
@@ -29,22 +29,21 @@ pub(super) struct LogWriter<'a, D: Disk> {
 
 impl<'a, D: Disk> LogWriter<'a, D> {
     /// Begins in an empty directory.
-    pub(super) fn begin(
+    pub(crate) fn begin(
         target: &'a mut D,
         identity: &'a Identity,
         hard_state: HardState,
     ) -> Result<Self, StorageError> {
-        require_empty(target, |_| false)?;
-        make_first_segment(target, identity)?;
+        let owner = Owner::of(identity.whose());
+        create_log(target, &owner, |_, _| false)?;
         target.perform(&DiskOp::SyncDirectory)?;
-        let owner = Owner::new(identity.cluster, identity.group, identity.node);
         let store = Store::empty(owner, &Limits::default());
         let hard_state = HardState { voted_for: None, ..hard_state };
         Ok(Self { store, target, identity, io: IoId(0), hard_state })
     }
 
     /// Writes the snapshot and resets the log to begin after `base`.
-    pub(super) fn write_snapshot(
+    pub(crate) fn write_snapshot(
         &mut self,
         snapshot: Snapshot,
         base: LogPosition,
@@ -55,20 +54,20 @@ impl<'a, D: Disk> LogWriter<'a, D> {
     }
 
     /// Writes the next entries of the log.
-    pub(super) fn write(&mut self, records: &[Record]) -> Result<(), StorageError> {
+    pub(crate) fn write(&mut self, records: &[Record]) -> Result<(), StorageError> {
         let records = records.iter().map(|record| self.reseal(record)).collect();
         self.persist(None, records)
     }
 
     /// Writes entries from before the log's first.
-    pub(super) fn archive(&mut self, records: &[Record]) -> Result<(), StorageError> {
+    pub(crate) fn archive(&mut self, records: &[Record]) -> Result<(), StorageError> {
         self.store.archive(records.iter().map(|record| self.reseal(record)).collect());
         self.perform_all()
     }
 
     /// Appends the entry that makes the new node the only member, with a later term and stamp than all others. Then
     /// writes the snapshot, unless it is already saved, and the identity.
-    pub(super) fn finish(
+    pub(crate) fn finish(
         mut self,
         snapshot: Option<Snapshot>,
         last: LogPosition,

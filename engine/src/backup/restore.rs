@@ -2,16 +2,14 @@
 //!
 //! Owns the copying: the new log begins after the backup's snapshot, and the backup's records are archived. The
 //! sessions in the snapshot stay open, and session ids are never reused. If an old client retries a command from before
-//! the backup, it gets the original reply; a later command is refused or applied for the first time. Next: `copy` for
-//! the writing, `crate::backup` for the file.
+//! the backup, it gets the original reply; a later command is refused or applied for the first time. Next: `format` for
+//! the file, `storage::offline::new_cluster` for the writing.
 
-use super::copy::LogWriter;
-use super::disk::Disk;
-use super::error::StorageError;
-use super::{HardState, Identity};
-use crate::backup::{FormatError, Header, ReadError, Reader, Section};
+use super::format::{FormatError, Header, ReadError, Reader, Section};
 use crate::ids::NodeId;
 use crate::raft::{Snapshot, SnapshotMeta};
+use crate::storage::disk::Disk;
+use crate::storage::{HardState, Identity, LogWriter, StorageError};
 use alloc::vec;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -22,16 +20,10 @@ use xxhash_rust::xxh3::xxh3_64;
 pub enum RestoreFileError<E: core::error::Error + 'static> {
     /// The backup cannot be read.
     #[error(transparent)]
-    Backup(ReadError<E>),
+    Backup(#[from] ReadError<E>),
     /// The directory cannot be used.
     #[error(transparent)]
     Storage(#[from] StorageError),
-}
-
-impl<E: core::error::Error + 'static> From<ReadError<E>> for RestoreFileError<E> {
-    fn from(error: ReadError<E>) -> Self {
-        Self::Backup(error)
-    }
 }
 
 /// The id of the new cluster's only member: higher than every id that was used before the backup.

@@ -2,7 +2,7 @@
 //!
 //! Owns the layout of the index file, which is written before the next segment begins. The index is redundant: if it is
 //! absent or damaged, the segment is scanned. Never decides which segments are loaded from their indices. Next:
-//! `replay`, which does.
+//! `recovery::replay`, which does.
 //!
 //! An index is used only if its checksum is valid, it matches the segment's length, header and last flush, the next
 //! segment continues with the following flush, and nothing before it is missing or damaged.
@@ -34,20 +34,21 @@
 //!                 [32: first and count of the flush before] [64: term and index of what is vouched for]
 //! ```
 
-use super::format::{
-    self, EntrySpan, FLUSH_HEADER_BYTES, FORMAT_VERSION, FlushHeader, Owner, Place,
-};
-use super::scan::{ScannedFlush, ScannedRecord};
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, NodeId, Term};
 use crate::raft::LogPosition;
 use crate::record::{EntryKind, RECORD_HEADER_BYTES, Record};
+use crate::storage::format::{
+    EntrySpan, FLUSH_HEADER_BYTES, FORMAT_VERSION, FlushHeader, Owner, Place,
+};
+use crate::storage::prefix::{Prefix, u64_at};
+use crate::storage::scan::{ScannedFlush, ScannedRecord};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
 /// Bytes before the tokens.
-pub(super) const INDEX_HEADER_BYTES: usize = 80;
-const INDEX_MAGIC: [u8; 3] = *b"PHX";
+const INDEX_HEADER_BYTES: usize = 80;
+const INDEX: Prefix = Prefix(*b"PHX", FORMAT_VERSION);
 
 const HAS_INDEX: u64 = 1;
 const HAS_TERM: u64 = 2;
@@ -154,7 +155,7 @@ fn put_difference(tokens: &mut Vec<u8>, likely: u64, number: u64) {
 
 /// An index that is built while its segment is written or scanned.
 #[derive(Clone, Debug)]
-pub(super) struct Draft {
+pub(crate) struct IndexDraft {
     first_index: LogIndex,
     first_sequence: u64,
     tokens: Vec<u8>,
@@ -166,9 +167,9 @@ pub(super) struct Draft {
     is_whole: bool,
 }
 
-impl Draft {
+impl IndexDraft {
     /// An empty index for the segment whose header has these values.
-    pub(super) fn begin(first_index: LogIndex, first_sequence: u64) -> Self {
+    pub(crate) fn begin(first_index: LogIndex, first_sequence: u64) -> Self {
         Self {
             first_index,
             first_sequence,
@@ -181,26 +182,21 @@ impl Draft {
     }
 
     /// A draft that ignores its input and yields no index.
-    pub(super) fn none() -> Self {
+    pub(crate) fn none() -> Self {
         Self { is_whole: false, ..Self::begin(LogIndex(1), 1) }
-    }
-
-    /// Makes no index of this segment.
-    pub(super) fn give_up(&mut self) {
-        *self = Self::none();
     }
 
     /// Adds a record.
     pub(super) fn push_record(&mut self, record: &Record, is_archived: bool) {
         let membership = (record.kind() == EntryKind::Membership).then(|| record.payload());
-        let place = (record.index(), record.term());
-        self.push(place, record.bytes().len(), is_archived, membership);
+        self.push(record.index(), record.term(), record.bytes().len(), is_archived, membership);
     }
 
     /// Adds a record; with its payload if it is a membership.
     fn push(
         &mut self,
-        (index, term): (LogIndex, Term),
+        index: LogIndex,
+        term: Term,
         len: usize,
         is_archived: bool,
         membership: Option<&[u8]>,
@@ -230,7 +226,7 @@ impl Draft {
     }
 
     /// One more than the greatest index that was appended to the log.
-    pub(super) fn log_end(&self) -> LogIndex {
+    pub(crate) fn log_end(&self) -> LogIndex {
         self.log_end
     }
 
@@ -280,27 +276,23 @@ impl Draft {
     }
 
     /// Adds a scanned flush.
-    pub(super) fn take(&mut self, flush: &ScannedFlush) {
+    pub(crate) fn take(&mut self, flush: &ScannedFlush) {
         for record in &flush.records {
             let membership = flush.membership_in(record).map(|payload| &payload[..]);
-            let place = (record.index, record.term);
-            self.push(place, record.len, record.is_archived, membership);
+            self.push(record.index, record.term, record.len, record.is_archived, membership);
         }
         self.end_flush(&flush.header, flush.offset);
     }
 
     /// Encodes the index; `None` if the draft was given up or the segment has no flush.
-    pub(super) fn finish(&self, owner: &Owner, segment: u64) -> Option<Bytes> {
+    pub(crate) fn finish(&self, owner: &Owner, segment: u64) -> Option<Bytes> {
         if !self.is_whole || self.last_offset == 0 {
             return None;
         }
         let last = &self.predictor.last;
         let place = Place { segment, offset: self.last_offset };
         let mut bytes = Vec::with_capacity(INDEX_HEADER_BYTES + self.tokens.len());
-        bytes.resize(8, 0);
-        bytes.extend_from_slice(&INDEX_MAGIC);
-        bytes.push(FORMAT_VERSION);
-        bytes.extend_from_slice(&[0; 4]);
+        bytes.resize(16, 0);
         for number in [
             segment,
             self.last_offset + last.flush_bytes(),
@@ -308,49 +300,45 @@ impl Draft {
             self.first_sequence,
             last.sequence,
             self.last_offset,
-            format::u64_at(&last.encode(owner, place), 0),
+            u64_at(&last.encode(owner, place), 0),
             self.log_end.0,
         ] {
             bytes.extend_from_slice(&number.to_le_bytes());
         }
         assert_eq!(bytes.len(), INDEX_HEADER_BYTES);
         bytes.extend_from_slice(&self.tokens);
-        let checksum = owner.checksum(&bytes[8..]);
-        bytes[..8].copy_from_slice(&checksum.to_le_bytes());
+        INDEX.write(&mut bytes, |rest| owner.checksum(rest));
         Some(Bytes::from(bytes))
     }
 }
 
 /// The index of a segment, with its checksum verified.
 #[derive(Clone, Debug)]
-pub(super) struct Index {
+pub(crate) struct Index {
     /// The segment's number.
     segment: u64,
     /// Bytes of the segment's file.
-    pub(super) segment_bytes: u64,
+    pub(crate) segment_bytes: u64,
     /// As in the segment's header.
-    pub(super) first_index: LogIndex,
-    pub(super) first_sequence: u64,
+    pub(crate) first_index: LogIndex,
+    pub(crate) first_sequence: u64,
     /// The segment's last flush.
-    pub(super) last_sequence: u64,
-    pub(super) last_offset: u64,
+    pub(crate) last_sequence: u64,
+    pub(crate) last_offset: u64,
     last_checksum: u64,
     /// One more than the greatest index that the segment appends to the log.
-    pub(super) log_end: LogIndex,
+    pub(crate) log_end: LogIndex,
     bytes: Bytes,
 }
 
 impl Index {
     /// Decodes the index of this segment of `owner`'s log; `None` if the bytes are damaged or are not that index.
-    pub(super) fn decode(owner: &Owner, segment: u64, bytes: Bytes) -> Option<Self> {
+    pub(crate) fn decode(owner: &Owner, segment: u64, bytes: Bytes) -> Option<Self> {
         let head = bytes.get(..INDEX_HEADER_BYTES)?;
-        let number = |at: usize| format::u64_at(head, 16 + 8 * at);
-        let is_ours = head[8..11] == INDEX_MAGIC
-            && head[11] == FORMAT_VERSION
-            && format::u64_at(head, 0) == owner.checksum(&bytes[8..])
-            && number(0) == segment;
+        let number = |at: usize| u64_at(head, 16 + 8 * at);
+        INDEX.check(&bytes, |rest| owner.checksum(rest)).ok()?;
         let index = Self {
-            segment,
+            segment: number(0),
             segment_bytes: number(1),
             first_index: LogIndex(number(2)),
             first_sequence: number(3),
@@ -360,21 +348,21 @@ impl Index {
             log_end: LogIndex(number(7)),
             bytes,
         };
-        (is_ours && index.first_sequence > 0).then_some(index)
+        (index.segment == segment && index.first_sequence > 0).then_some(index)
     }
 
     /// Whether `bytes`, read at `last_offset`, are still the flush header that the index was written for.
-    pub(super) fn ends_with(&self, owner: &Owner, bytes: &[u8]) -> bool {
+    pub(crate) fn ends_with(&self, owner: &Owner, bytes: &[u8]) -> bool {
         let place = Place { segment: self.segment, offset: self.last_offset };
         FlushHeader::decode(owner, place, bytes).is_ok_and(|header| {
             header.sequence == self.last_sequence
-                && format::u64_at(bytes, 0) == self.last_checksum
+                && u64_at(bytes, 0) == self.last_checksum
                 && self.last_offset.checked_add(header.flush_bytes()) == Some(self.segment_bytes)
         })
     }
 
     /// The flushes of the segment, the first of which begins at `offset`.
-    pub(super) fn flushes(&self, offset: u64) -> Flushes<'_> {
+    pub(crate) fn flushes(&self, offset: u64) -> Flushes<'_> {
         Flushes {
             index: self,
             tokens: &self.bytes[INDEX_HEADER_BYTES..],
@@ -387,10 +375,10 @@ impl Index {
 
 /// An index is malformed or inconsistent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Contradiction;
+pub(crate) struct Contradiction;
 
 /// The flushes in an index, as a scan would find them, but without stamps and digests.
-pub(super) struct Flushes<'a> {
+pub(crate) struct Flushes<'a> {
     index: &'a Index,
     /// The tokens not yet decoded.
     tokens: &'a [u8],
@@ -401,7 +389,7 @@ pub(super) struct Flushes<'a> {
 
 impl Flushes<'_> {
     /// The next flush; `None` after the last.
-    pub(super) fn next_flush(&mut self) -> Result<Option<&ScannedFlush>, Contradiction> {
+    pub(crate) fn next_flush(&mut self) -> Result<Option<&ScannedFlush>, Contradiction> {
         if self.tokens.is_empty() {
             let is_all = self.predictor.last.sequence == self.index.last_sequence
                 && self.offset == self.index.segment_bytes;

@@ -2,17 +2,16 @@
 //!
 //! Never writes. Next: `crate::agreement` for the values, `listing` for the records.
 
-use super::disk::{Disk, DiskOp, FileName};
-use super::error::StorageError;
-use super::format::Owner;
 use super::listing::{ListedRecord, Standing, list_records};
-use super::rescue::ReadOnly;
-use super::store::Store;
+use super::read_only::ReadOnly;
 use crate::agreement::Agreement;
 use crate::engine::split_state;
 use crate::ids::LogIndex;
 use crate::limits::Limits;
 use crate::record::{EntryKind, Record};
+use crate::storage::disk::{Disk, DiskOp, FileName};
+use crate::storage::error::StorageError;
+use crate::storage::store::Store;
 
 /// The newest agreement in a stopped node's snapshot and log. An entry at the end of the log may not be committed.
 ///
@@ -21,9 +20,7 @@ use crate::record::{EntryKind, Record};
 pub fn read_agreement(disk: &mut impl Disk) -> Result<Agreement, StorageError> {
     let mut disk = ReadOnly(disk);
     let identity = Store::read_identity(&mut disk)?;
-    let (cluster, group, node) = (identity.cluster, identity.group, identity.node);
-    let owner = Owner::new(cluster, group, node);
-    let (_, recovered) = Store::open(&mut disk, cluster, group, node, &Limits::default())?;
+    let (store, recovered) = disk.open(&identity)?;
     let snapshot = recovered.snapshot.as_ref();
     let of_state = snapshot.and_then(|snapshot| split_state(&snapshot.bytes).ok()?.agreement);
     let mut newest = of_state.unwrap_or_else(|| Agreement::of_release(&Limits::default()));
@@ -39,7 +36,7 @@ pub fn read_agreement(disk: &mut impl Disk) -> Result<Agreement, StorageError> {
         }
         let file = FileName::Segment(segment);
         let mut bytes = disk.perform(&DiskOp::Read { file, offset, len })?;
-        let record = Record::take(owner.record_seed(), &mut bytes).ok();
+        let record = Record::take(store.record_seed(), &mut bytes).ok();
         if let Some(agreement) =
             record.and_then(|it| Agreement::read(it.kind(), it.payload()).ok()?)
         {

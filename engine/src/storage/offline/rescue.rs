@@ -2,21 +2,20 @@
 //!
 //! Owns the reading of the log, the archive and the newest snapshot. Never writes to the source, and never decides that
 //! a quorum is lost: the operator does. Every record's checksum is bound to its cluster, so the new cluster rejects the
-//! old members' records, and one cluster id never has two histories. Next: `copy` for the writing.
+//! old members' records, and one cluster id never has two histories. Next: `new_cluster`, the writer.
 
-use super::copy::LogWriter;
-use super::disk::{Disk, DiskError, DiskOp, FileName, JobId};
-use super::error::StorageError;
-use super::store::Store;
-use super::{HardState, Identity, Recovered};
+use super::new_cluster::LogWriter;
+use super::read_only::ReadOnly;
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, NodeId, Term};
-use crate::limits::Limits;
-use crate::raft::{LogPosition, Membership};
+use crate::raft::{HardState, LogPosition, Membership, Recovered};
 use crate::record::Record;
+use crate::storage::disk::{Disk, DiskError, JobId};
+use crate::storage::error::StorageError;
+use crate::storage::identity::Identity;
+use crate::storage::store::Store;
 use alloc::string::String;
 use alloc::vec::Vec;
-use bytes::Bytes;
 
 /// Bytes that are read and written at a time.
 const PIECE_BYTES: usize = 8 * 1024 * 1024;
@@ -112,9 +111,7 @@ impl<'a, D: Disk> Rescue<'a, D> {
     pub fn open(disk: &'a mut D) -> Result<Self, StorageError> {
         let mut disk = ReadOnly(disk);
         let identity = Store::read_identity(&mut disk)?;
-        let (cluster, group, node) = (identity.cluster, identity.group, identity.node);
-        let limits = Limits::default();
-        let (store, recovered) = Store::open(&mut disk, cluster, group, node, &limits)?;
+        let (store, recovered) = disk.open(&identity)?;
         let meta = recovered.snapshot.as_ref().map(|snapshot| &snapshot.meta);
         let in_log = recovered.memberships.last().map(|(_, membership)| membership.clone());
         let membership = in_log
@@ -151,8 +148,8 @@ impl<'a, D: Disk> Rescue<'a, D> {
     /// The identity is written last, so that no node starts from an interrupted copy.
     ///
     /// # Errors
-    /// [`RescueError::Unfinished`]; [`RescueError::Missing`]; [`StorageError::NotEmpty`]; [`StorageError::Unreadable`]; a disk
-    /// failed.
+    /// [`RescueError::Unfinished`]; [`RescueError::Missing`]; [`RescueError::Damaged`]; [`StorageError::NotEmpty`];
+    /// [`StorageError::Unreadable`]; a disk failed.
     ///
     /// # Panics
     /// If the new identity has the old cluster's id.
@@ -219,27 +216,5 @@ impl<'a, D: Disk> Rescue<'a, D> {
         let (job, plan) = plan.ok_or(RescueError::Missing { index: first })?;
         let reads = job.perform(&mut self.disk).result?;
         Ok(plan.decode(self.store.record_seed(), &reads)?)
-    }
-}
-
-/// A disk that performs reads and silently ignores all changes.
-#[derive(Debug)]
-pub(super) struct ReadOnly<'a, D>(pub(super) &'a mut D);
-
-impl<D: Disk> Disk for ReadOnly<'_, D> {
-    fn list(&mut self) -> Result<Vec<(FileName, u64)>, DiskError> {
-        self.0.list()
-    }
-
-    fn perform(&mut self, op: &DiskOp) -> Result<Bytes, DiskError> {
-        match op {
-            DiskOp::Read { .. } | DiskOp::Space => self.0.perform(op),
-            DiskOp::Write { .. }
-            | DiskOp::Truncate { .. }
-            | DiskOp::Sync { .. }
-            | DiskOp::SyncDirectory
-            | DiskOp::Rename { .. }
-            | DiskOp::Delete { .. } => Ok(Bytes::new()),
-        }
     }
 }

@@ -2,11 +2,11 @@
 //!
 //! Owns the numbers, sizes and first indices of the segments. Never reads one. Segments are deleted oldest first, one
 //! per job and with a directory sync, so that the rest never has a gap. The segment with the last durable hard state is
-//! never deleted. Next: `clean`, for how archived entries delay a deletion.
+//! never deleted. Next: `archive`, for how archived entries delay a deletion.
 
-use super::disk::{DiskOp, FileName};
-use super::format::SEGMENT_HEADER_BYTES;
 use crate::ids::LogIndex;
+use crate::storage::disk::{DiskOp, FileName};
+use crate::storage::format::SEGMENT_HEADER_BYTES;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
@@ -21,7 +21,7 @@ struct Closed {
 
 /// The segments of a log, numbered without gaps.
 #[derive(Debug)]
-pub(super) struct Segments {
+pub(crate) struct Segments {
     first: u64,
     /// All but the last one.
     closed: VecDeque<Closed>,
@@ -40,7 +40,7 @@ pub(super) struct Segments {
 
 impl Segments {
     /// A log with the single segment `number`, whose header takes `bytes`.
-    pub(super) fn one(number: u64, first_index: LogIndex, bytes: u64) -> Self {
+    pub(crate) fn one(number: u64, first_index: LogIndex, bytes: u64) -> Self {
         Self {
             first: number,
             closed: VecDeque::new(),
@@ -55,7 +55,7 @@ impl Segments {
     }
 
     /// Closes the last segment and begins another with a header of `header_bytes`.
-    pub(super) fn begin(&mut self, next_first_index: LogIndex, header_bytes: u64) {
+    pub(crate) fn begin(&mut self, next_first_index: LogIndex, header_bytes: u64) {
         let (first_index, bytes) = (self.last_first_index, self.tail_bytes);
         let closed = Closed { first_index, bytes, index_bytes: 0 };
         self.closed.push_back(closed);
@@ -66,7 +66,7 @@ impl Segments {
     }
 
     /// Records the size of a closed segment's index.
-    pub(super) fn note_index(&mut self, number: u64, bytes: u64) {
+    pub(crate) fn note_index(&mut self, number: u64, bytes: u64) {
         let at = number.checked_sub(self.first).and_then(|at| usize::try_from(at).ok());
         if let Some(closed) = at.and_then(|at| self.closed.get_mut(at)) {
             self.index_bytes = self.index_bytes - closed.index_bytes + bytes;
@@ -76,7 +76,7 @@ impl Segments {
 
     /// The first segment from `number` on that has an index on disk, and the size of that index. An index is only
     /// certain to exist once the first flush of the next segment is durable.
-    pub(super) fn next_index(&self, number: u64) -> Option<(u64, u64)> {
+    pub(crate) fn next_index(&self, number: u64) -> Option<(u64, u64)> {
         let with_index = (self.first..self.durable).zip(&self.closed);
         let mut found = with_index.map(|(number, closed)| (number, closed.index_bytes));
         found.find(|(at, bytes)| *at >= number && *bytes > 0)
@@ -84,7 +84,7 @@ impl Segments {
 
     /// The number and size of the first segment from `number` on that is fully durable and not empty. The open segment
     /// qualifies only while no write is under way.
-    pub(super) fn next_durable(&self, number: u64, is_idle: bool) -> Option<(u64, u64)> {
+    pub(crate) fn next_durable(&self, number: u64, is_idle: bool) -> Option<(u64, u64)> {
         let closed = (self.first..=self.durable).zip(self.closed.iter().map(|closed| closed.bytes));
         let is_last_durable = is_idle && self.durable == self.last;
         let last = is_last_durable.then_some((self.last, self.tail_bytes));
@@ -92,30 +92,30 @@ impl Segments {
     }
 
     /// Bytes of all indices.
-    pub(super) fn index_bytes(&self) -> u64 {
+    pub(crate) fn index_bytes(&self) -> u64 {
         self.index_bytes
     }
 
     /// Adds `bytes` to the size of the open segment.
-    pub(super) fn grow(&mut self, bytes: u64) {
+    pub(crate) fn grow(&mut self, bytes: u64) {
         self.tail_bytes += bytes;
     }
 
     /// A flush in segment `number` is durable.
-    pub(super) fn flushed(&mut self, number: u64) {
+    pub(crate) fn flushed(&mut self, number: u64) {
         assert!(number >= self.durable);
         self.durable = number;
     }
 
     /// Notes that the segments before `number` no longer hold any part of the log.
-    pub(super) fn need_from(&mut self, number: u64) {
+    pub(crate) fn need_from(&mut self, number: u64) {
         assert!(number <= self.last);
         self.needed = self.needed.max(number);
     }
 
     /// Notes that the entries before `first` have left the log. All valid entries in earlier segments are below a
     /// segment's first index, so those segments are not needed once `first` reaches it.
-    pub(super) fn purge(&mut self, first: LogIndex) {
+    pub(crate) fn purge(&mut self, first: LogIndex) {
         while self.needed < self.last && self.first_index(self.needed + 1) <= first {
             self.needed += 1;
         }
@@ -132,13 +132,13 @@ impl Segments {
     }
 
     /// The numbers and sizes of the [deletable](Self::is_deletable) segments, oldest first.
-    pub(super) fn deletable(&self) -> impl Iterator<Item = (u64, u64)> + '_ {
+    pub(crate) fn deletable(&self) -> impl Iterator<Item = (u64, u64)> + '_ {
         let numbers = self.first..self.needed.min(self.durable);
         numbers.zip(self.closed.iter().map(|closed| closed.bytes))
     }
 
     /// Deletes the oldest segment, which must be deletable.
-    pub(super) fn delete_oldest(&mut self, ops: &mut Vec<DiskOp>) {
+    pub(crate) fn delete_oldest(&mut self, ops: &mut Vec<DiskOp>) {
         assert!(self.is_deletable(self.first));
         let closed = self.closed.pop_front().expect("the last one is never deleted");
         self.closed_bytes -= closed.bytes;
@@ -151,11 +151,11 @@ impl Segments {
         self.first += 1;
     }
 
-    pub(super) fn first(&self) -> u64 {
+    pub(crate) fn first(&self) -> u64 {
         self.first
     }
 
-    pub(super) fn last(&self) -> u64 {
+    pub(crate) fn last(&self) -> u64 {
         self.last
     }
 
@@ -163,15 +163,15 @@ impl Segments {
         self.tail_bytes
     }
 
-    pub(super) fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         self.last - self.first + 1
     }
 
-    pub(super) fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.closed_bytes + self.tail_bytes
     }
 
-    pub(super) fn check_invariants(&self) {
+    pub(crate) fn check_invariants(&self) {
         assert!(self.first <= self.last, "segments_are_numbered_upwards");
         assert_eq!(self.closed.len() as u64, self.last - self.first, "each_segment_is_known");
         let index_bytes: u64 = self.closed.iter().map(|closed| closed.index_bytes).sum();

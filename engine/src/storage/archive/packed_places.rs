@@ -1,7 +1,7 @@
 //! The slots of one chunk of the archive, packed into eight bytes each where possible.
 //!
 //! Owns the packing. Neighbouring entries are usually short and close together on disk. While any item does not fit the
-//! layout below, all items of its chunk take 16 bytes. Next: `archive`, which holds the chunks.
+//! layout below, all items of its chunk take 16 bytes. Next: `places`, which holds the chunks.
 //!
 //! ```text
 //!  63      52 51     46 45        20 19     0
@@ -10,7 +10,7 @@
 //!  +---------+---------+------------+--------+
 //! ```
 
-use super::entries::Slot;
+use crate::storage::log::Slot;
 use alloc::vec::Vec;
 
 /// An archived entry and its slot.
