@@ -125,30 +125,28 @@ pub fn run(bytes: &[u8]) {
         End::Crash { fates } => {
             let mut fates = fates.iter().copied();
             disk.crash_with(|_, _| fate(fates.next().unwrap_or(0)));
-            let opened = open(&mut disk).expect("a power failure makes no log unusable");
-            assert!(read_all(&opened, &disk).iter().all(Option::is_some), "a record is missing");
+            let (store, recovered) =
+                open(&mut disk).expect("a power failure makes no log unusable");
+            let records = read_all(&store, &recovered, &disk);
+            assert!(records.iter().all(Option::is_some), "a record is missing");
             let last_synced = states.len() - if reached { 2 } else { 1 };
-            check_is_one_of(&opened, &states[last_synced..], &snapshots, &disk);
+            check_is_one_of(&store, &recovered, &states[last_synced..], &snapshots, &disk);
         }
         End::Flip { file, bit } => {
             // Only durable data is damaged here; `End::Crash` covers torn flushes.
             damage(&mut disk, &Damage::Flip { file, bit });
-            if let Ok(opened) = open(&mut disk) {
+            if let Ok((store, recovered)) = open(&mut disk) {
                 let lost_at_most = if reached { 3 } else { 2 };
-                check_is_one_of(
-                    &opened,
-                    &states[states.len().saturating_sub(lost_at_most)..],
-                    &snapshots,
-                    &disk,
-                );
+                let allowed = &states[states.len().saturating_sub(lost_at_most)..];
+                check_is_one_of(&store, &recovered, allowed, &snapshots, &disk);
             }
         }
         End::Damage(damages) => {
             for damaged in damages.iter().take(8) {
                 damage(&mut disk, damaged);
             }
-            if let Ok(opened) = open(&mut disk) {
-                check_is_one_of(&opened, &states, &snapshots, &disk);
+            if let Ok((store, recovered)) = open(&mut disk) {
+                check_is_one_of(&store, &recovered, &states, &snapshots, &disk);
             }
         }
     }
@@ -414,16 +412,16 @@ fn pick(disk: &mut SimDisk, which: u8) -> Option<(FileName, Vec<u8>)> {
 /// Checks that the log opened in an `allowed` state, reads back byte for byte, and reopens. For entries that the
 /// snapshot covers, recovery reads only index files, so damage there shows when the record is read.
 fn check_is_one_of(
-    opened: &(Store, Recovered),
+    store: &Store,
+    recovered: &Recovered,
     allowed: &[State],
     snapshots: &[Snapshot],
     disk: &SimDisk,
 ) {
-    let (store, recovered) = opened;
     store.check_invariants();
     let mut disk = disk.clone();
     let base = recovered.base.index;
-    let records = read_all(opened, &disk);
+    let records = read_all(store, recovered, &disk);
     let is_it = |state: &State| {
         let kept = base.0.checked_sub(state.base.index.0).map(|gone| gone as usize);
         state.position(base) == Some(recovered.base)
@@ -507,7 +505,7 @@ fn is_same(record: &Record, read: Option<&Record>) -> bool {
 }
 
 /// The records of an opened log; `None` for each damaged record.
-fn read_all((store, recovered): &(Store, Recovered), disk: &SimDisk) -> Vec<Option<Record>> {
+fn read_all(store: &Store, recovered: &Recovered, disk: &SimDisk) -> Vec<Option<Record>> {
     let mut disk = disk.clone();
     let stands_for = recovered.snapshot.as_ref().map_or(LogIndex::ZERO, |it| it.meta.last.index);
     (recovered.base.index.0 + 1..=recovered.last_index.0)

@@ -1,28 +1,6 @@
 //! Data that outlives the log: archived entries, the cleaning of old segments, and disk usage.
 
-use super::{CLUSTER, GROUP, NODE, identity, record};
-use bytes::Bytes;
-use engine::hlc::Hlc;
-use engine::ids::{LogIndex, NodeId, Term};
-use engine::limits::Limits;
-use engine::raft::{LogPosition, Membership, Reset, Snapshot, SnapshotMeta};
-use engine::record::{ChecksumSeed, Record};
-use engine::storage::disk::{Disk, DiskOp, FileName, Job, JobId};
-use engine::storage::format::{EntrySpan, FlushHeader, Owner, Place, SEGMENT_HEADER_BYTES};
-use engine::storage::{CleaningPlan, HardState, IoId, Persist, Recovered, Store};
-use proptest::prelude::*;
-use rand::rngs::Xoshiro256PlusPlus;
-use rand::{RngExt, SeedableRng};
-use sim::disk::{CrashMode, SimDisk};
-use std::collections::{BTreeMap, BTreeSet};
-
-/// Segments that a few entries fill.
-const SEGMENT_BYTES: u64 = 2_048;
-const TERM: Term = Term(1);
-
-fn limits(segment_bytes_max: u64) -> Limits {
-    Limits { segment_bytes_max, slack_bytes: 2 * segment_bytes_max, ..Limits::default() }
-}
+use super::*;
 
 /// The entry at `index`, whose content depends only on the index. Entries commit as soon as they are appended.
 fn entry(index: u64) -> Record {
@@ -30,25 +8,9 @@ fn entry(index: u64) -> Record {
 }
 
 fn open(disk: &mut SimDisk, segment_bytes_max: u64) -> (Store, Recovered) {
-    Store::open(disk, CLUSTER, GROUP, NODE, &limits(segment_bytes_max)).unwrap()
-}
-
-fn snapshot(last: u64, base: u64) -> Snapshot {
-    let bytes = vec![last as u8; 30];
-    let position = |index| LogPosition {
-        term: if index > 0 { TERM } else { Term::ZERO },
-        index: LogIndex(index),
-    };
-    let meta = SnapshotMeta {
-        last: position(last),
-        stamp: Hlc(last),
-        base: position(base),
-        term_runs: vec![(LogIndex(base.max(1)), TERM)],
-        membership: (LogIndex::ZERO, Membership::new(vec![NodeId(1)])),
-        bytes: bytes.len() as u64,
-        checksum: ChecksumSeed(0).checksum(&bytes),
-    };
-    Snapshot { meta, bytes: Bytes::from(bytes) }
+    let limits =
+        Limits { segment_bytes_max, slack_bytes: 2 * segment_bytes_max, ..Limits::default() };
+    Store::open(disk, CLUSTER, GROUP, NODE, &limits).unwrap()
 }
 
 /// A store, and a model of its engine's state.
@@ -57,7 +19,6 @@ struct World {
     store: Store,
     segment_bytes_max: u64,
     next_io: u64,
-    jobs: u64,
     /// The log's last entry, including queued persists.
     last: u64,
     /// The last entry of each persist that is not durable, by its id.
@@ -95,7 +56,6 @@ impl World {
             store,
             segment_bytes_max,
             next_io: 1,
-            jobs: 0,
             last: 0,
             waiting: BTreeMap::new(),
             durable: 0,
@@ -110,11 +70,6 @@ impl World {
         }
     }
 
-    fn job(&mut self) -> JobId {
-        self.jobs += 1;
-        JobId(self.jobs)
-    }
-
     fn persist(&mut self, reset: Option<Reset>, commit: u64, records: Vec<Record>) {
         let io = IoId(self.next_io);
         self.next_io += 1;
@@ -124,6 +79,10 @@ impl World {
     }
 
     fn append(&mut self, count: u64) {
+        self.append_with(count, entry);
+    }
+
+    fn append_with(&mut self, count: u64, entry: impl Fn(u64) -> Record) {
         let records = (self.last + 1..=self.last + count).map(entry).collect();
         self.live.extend(self.last + 1..=self.last + count);
         self.last += count;
@@ -192,8 +151,7 @@ impl World {
 
     /// Performs up to `operations` of the next write job. Returns whether a job was completed.
     fn write(&mut self, operations: usize) -> bool {
-        let id = self.job();
-        let Some(job) = self.store.next_write(id) else { return false };
+        let Some(job) = self.store.next_write(JobId(1)) else { return false };
         if operations < job.ops.len() {
             job.ops.iter().take(operations).for_each(|op| assert!(self.disk.perform(op).is_ok()));
             return false;
@@ -222,8 +180,7 @@ impl World {
 
     /// Performs a write job and checks every crash state after each operation. Returns the number of states.
     fn write_with_power_failures(&mut self) -> usize {
-        let id = self.job();
-        let Some(job) = self.store.next_write(id) else { return 0 };
+        let Some(job) = self.store.next_write(JobId(1)) else { return 0 };
         let mut failures = 0;
         let mut disk = self.disk.clone();
         for op in &job.ops {
@@ -238,9 +195,8 @@ impl World {
     }
 
     fn begin_cleaning(&mut self) -> bool {
-        let id = self.job();
         if self.cleaning.is_none() {
-            self.cleaning = self.store.plan_cleaning(id);
+            self.cleaning = self.store.plan_cleaning(JobId(1));
         }
         self.cleaning.is_some()
     }
@@ -275,10 +231,7 @@ impl World {
     }
 
     fn read(&mut self, index: u64) -> Option<Record> {
-        let id = self.job();
-        let (job, plan) = self.store.plan_read_one(LogIndex(index), id)?;
-        let reads = job.perform(&mut self.disk).result.unwrap();
-        Some(plan.decode(self.store.record_seed(), &reads).unwrap().remove(0))
+        read(&self.store, &mut self.disk, LogIndex(index))
     }
 
     /// Checks that every live entry that is not known to be missing reads back unchanged.
@@ -317,7 +270,7 @@ impl World {
     }
 
     fn restart(&mut self) {
-        super::index::assert_adds_nothing(&self.disk, self.segment_bytes_max);
+        index::assert_adds_nothing(&self.disk, self.segment_bytes_max);
         let (store, recovered) = open(&mut self.disk, self.segment_bytes_max);
         self.store = store;
         self.cleaning = None;
@@ -351,12 +304,6 @@ impl World {
             self.make_snapshot();
             self.work();
         }
-    }
-
-    fn segment_bytes(&mut self) -> u64 {
-        let files = self.disk.list().unwrap();
-        let segments = files.iter().filter(|(file, _)| matches!(file, FileName::Segment(_)));
-        segments.map(|(_, len)| *len).sum()
     }
 
     fn live_bytes(&self) -> u64 {
@@ -446,7 +393,8 @@ proptest! {
         // Shortens the log, so that archived entries dominate the disk usage.
         world.leave_behind();
         prop_assert!(world.archiving.is_empty(), "each record that was handed over is reported");
-        let (bytes, live_bytes) = (world.segment_bytes(), world.live_bytes());
+        let bytes: u64 = world.disk.segments().map(|file| world.disk.size(file)).sum();
+        let live_bytes = world.live_bytes();
         let bound = 2 * live_bytes + 3 * SEGMENT_BYTES;
         prop_assert!(bytes <= bound, "{bytes} bytes on the disk, {live_bytes} live");
         world.crash(CrashMode::LoseAll, 0);
@@ -497,12 +445,10 @@ pub(super) fn cleaned() -> SimDisk {
 #[test]
 fn an_entry_found_damaged_while_it_is_moved_is_reported_and_holds_nothing_up() {
     let mut world = sparse();
-    let (job, _) = world.store.plan_read_one(LogIndex(3), JobId(0)).unwrap();
-    let [DiskOp::Read { file, offset, .. }] = job.ops[..] else { panic!("one read: {job:?}") };
+    let (file, offset, _) = place_of(&world.store, LogIndex(3));
     assert!(world.disk.flip_bit(file, offset + 50, 3));
     (0..40).for_each(|_| world.end(5));
-    let mut release: Vec<LogIndex> = world.ended.iter().copied().map(LogIndex).collect();
-    release.sort();
+    let release: Vec<LogIndex> = world.ended.iter().copied().map(LogIndex).collect();
     world.store.purge(world.store.first_index(), &[], &release);
     let (job, plan) = world.store.plan_cleaning(JobId(7)).unwrap();
     let reads = job.perform(&mut world.disk).result.unwrap();
@@ -542,8 +488,7 @@ fn a_damaged_entry_of_the_log_is_made_good_beside_it() {
 fn a_flush_takes_along_twice_as_many_moved_bytes_as_it_has_itself() {
     let segment_bytes_max = 512 * 1024;
     let mut world = World::on(SimDisk::new(), segment_bytes_max);
-    world.live.clear();
-    // Entry 1 lives on for ever, 40 others for a while.
+    // Entries 1 to 4 stay live; 20 more are released below.
     let large = |index| record(index, TERM.0, 60_000);
     let persist = |world: &mut World, first: u64, count: u64| {
         let records = (first..first + count).map(large).collect();
@@ -552,8 +497,7 @@ fn a_flush_takes_along_twice_as_many_moved_bytes_as_it_has_itself() {
         assert!(world.write(usize::MAX));
     };
     (0..8).for_each(|at| persist(&mut world, 1 + 8 * at, 8));
-    let live: Vec<u64> = (1..=24).collect();
-    world.live.extend(&live);
+    world.live.extend(1..=24);
     for _ in 0..2 {
         let next = world.last + 1;
         persist(&mut world, next, 1);
@@ -571,9 +515,7 @@ fn a_flush_takes_along_twice_as_many_moved_bytes_as_it_has_itself() {
     let release: Vec<LogIndex> = (5..=24).map(LogIndex).collect();
     world.store.purge(world.store.first_index(), &[], &release);
     assert!(world.begin_cleaning());
-    let (job, plan) = world.cleaning.take().unwrap();
-    let reads = job.perform(&mut world.disk).result.unwrap();
-    assert_eq!(world.store.take_cleaned(&plan, &reads), []);
+    world.end_cleaning();
     let idle = world.store.next_write(JobId(1)).unwrap();
     assert!((60_000..70_000).contains(&written(&idle)), "one record: {}", written(&idle));
     world.perform(&idle);
@@ -602,16 +544,11 @@ fn each_flush_repeats_what_the_one_before_left_at_the_logs_end() {
     world.missing.insert(2);
     world.repair();
     assert!(world.write(usize::MAX));
-    let bytes = world.disk.contents(FileName::Segment(1)).unwrap();
-    let owner = Owner::new(CLUSTER, GROUP, NODE);
-    let (mut offset, mut spans) = (SEGMENT_HEADER_BYTES as u64, vec![(1, 0)]);
-    while offset < bytes.len() as u64 {
-        let place = Place { segment: 1, offset };
-        let header = FlushHeader::decode(&owner, place, &bytes[offset as usize..]).unwrap();
+    let mut spans = vec![(1, 0)];
+    for (_, header) in flushes(&world.disk) {
         let span = |span: EntrySpan| (span.first.0, span.count);
         assert_eq!(Some(&span(header.previous)), spans.last());
         spans.push(span(header.entries));
-        offset += header.flush_bytes();
     }
     assert_eq!(spans, [(1, 0), (1, 0), (1, 6), (3, 1), (4, 0)]);
 }
@@ -619,11 +556,7 @@ fn each_flush_repeats_what_the_one_before_left_at_the_logs_end() {
 /// Appends five entries and releases those picked by `choose` until at most `live_max` are live. Runs one cleaning read
 /// and one write job. Returns the bytes on disk beyond twice the live bytes.
 fn load(world: &mut World, live_max: usize, mut choose: impl FnMut() -> usize) -> u64 {
-    let records = (world.last + 1..=world.last + 5).map(|index| record(index, TERM.0, 20_000));
-    let records: Vec<Record> = records.collect();
-    world.live.extend(world.last + 1..=world.last + 5);
-    world.last += 5;
-    world.persist(None, world.last, records);
+    world.append_with(5, |index| record(index, TERM.0, 20_000));
     while world.live.len() > live_max {
         world.end(choose());
     }

@@ -1,84 +1,34 @@
 //! Headers that are damaged while the node runs: the scrub finds them, and the records that the next recovery would
 //! miss are rewritten beforehand.
 
-use super::{
-    CLUSTER, GROUP, NODE, SEGMENT_BYTES_LARGE, SEGMENT_BYTES_SMALL, identity, limits, record,
-    recover_damaged,
-};
-use engine::ids::{LogIndex, Term};
-use engine::raft::LogPosition;
-use engine::storage::disk::{DiskError, FileName, JobId};
-use engine::storage::format::{FLUSH_HEADER_BYTES, FlushHeader, Owner, Place, SegmentHeader};
-use engine::storage::{Damage, Damaged, HardState, IoId, Persist, Scrubbed, Store};
-use sim::disk::{Fate, SimDisk};
+use super::*;
 
 const ENTRIES: u64 = 24;
 const HARD_STATE: HardState =
     HardState { term: Term(3), voted_for: Some(NODE), commit: LogIndex(ENTRIES) };
 
-fn write_all(store: &mut Store, disk: &mut SimDisk) {
-    while let Some(job) = store.next_write(JobId(1)) {
-        job.perform(disk).result.unwrap();
-        store.write_done();
-    }
-    disk.crash_with(|_, _| Fate::Lost);
-}
-
 fn open(disk: &mut SimDisk, segment_bytes_max: u64) -> Store {
-    let opened = Store::open(disk, CLUSTER, GROUP, NODE, &limits(segment_bytes_max));
-    let (mut store, _) = opened.unwrap();
+    let (mut store, _) = support::open(disk, segment_bytes_max).unwrap();
     store.settle(&[]);
     store
 }
 
 /// A fully committed log with one or two entries per flush.
 fn log(segment_bytes_max: u64) -> (Store, SimDisk) {
-    let mut disk = SimDisk::new();
-    Store::format(&mut disk, &identity()).unwrap();
+    let mut disk = formatted(SimDisk::new(), NODE);
     let mut store = open(&mut disk, segment_bytes_max);
     let mut next = 1;
     for io in (1..).map(IoId) {
         let last = (next + io.0 % 2).min(ENTRIES);
         let records = (next..=last).map(|index| record(index, 3, 20)).collect();
         store.persist(Persist { io, hard_state: HARD_STATE, reset: None, records });
-        write_all(&mut store, &mut disk);
+        write_and_crash(&mut store, &mut disk);
         if next > ENTRIES {
             return (store, disk);
         }
         next = last + 1;
     }
     unreachable!("it ends")
-}
-
-/// Runs one full scrub, tolerating medium errors; returns the damage found.
-fn scrub(store: &mut Store, disk: &mut SimDisk) -> Vec<Scrubbed> {
-    let mut found = Vec::new();
-    while let Some((job, plan)) = store.plan_scrub(JobId(1)) {
-        let scrubbed = match job.perform(disk).result {
-            Ok(reads) => store.take_scrubbed(&plan, &reads, |_| false),
-            Err(DiskError { is_medium: true, .. }) => store.take_unscrubbed(&plan),
-            Err(error) => panic!("{error}"),
-        };
-        found.extend(Some(scrubbed).filter(|scrubbed| *scrubbed != Scrubbed::Whole));
-    }
-    found
-}
-
-/// The location of every flush header.
-fn flushes(disk: &SimDisk) -> Vec<Place> {
-    let mut places = Vec::new();
-    for segment in 1.. {
-        let Some(bytes) = disk.contents(FileName::Segment(segment)) else { return places };
-        let mut offset = SegmentHeader::decode(&bytes).unwrap().header_bytes() as u64;
-        while offset < bytes.len() as u64 {
-            let place = Place { segment, offset };
-            let header = &bytes[offset as usize..];
-            let header = FlushHeader::decode(&Owner::new(CLUSTER, GROUP, NODE), place, header);
-            places.push(place);
-            offset += header.unwrap().flush_bytes();
-        }
-    }
-    places
 }
 
 fn has_everything(disk: &mut SimDisk, case: &str) {
@@ -92,7 +42,7 @@ fn a_flush_whose_header_decays_is_found_and_misses_nothing_at_the_next_start() {
     for segment_bytes_max in [SEGMENT_BYTES_SMALL, SEGMENT_BYTES_LARGE] {
         let (mut store, disk) = log(segment_bytes_max);
         assert_eq!(scrub(&mut store, &mut disk.clone()), [], "an intact log has no damage");
-        for Place { segment, offset } in flushes(&disk) {
+        for (Place { segment, offset }, _) in flushes(&disk) {
             for at in [0, 8, 40, FLUSH_HEADER_BYTES as u64 - 1] {
                 let (file, case) =
                     (FileName::Segment(segment), format!("{segment}: {offset}+{at}"));
@@ -106,7 +56,7 @@ fn a_flush_whose_header_decays_is_found_and_misses_nothing_at_the_next_start() {
                     panic!("{case}: {found:?}")
                 };
                 assert_eq!(scrub(&mut store, &mut disk), [], "{case}: reported once");
-                write_all(&mut store, &mut disk);
+                write_and_crash(&mut store, &mut disk);
                 store.check_invariants();
                 has_everything(&mut disk, &case);
                 let mut store = open(&mut disk, segment_bytes_max);
@@ -119,16 +69,16 @@ fn a_flush_whose_header_decays_is_found_and_misses_nothing_at_the_next_start() {
 #[test]
 fn a_flush_whose_header_cannot_be_read_misses_nothing_at_the_next_start() {
     let (_, disk) = log(SEGMENT_BYTES_LARGE);
-    for Place { segment, offset } in flushes(&disk) {
+    for (Place { segment, offset }, _) in flushes(&disk) {
         let mut disk = disk.clone();
         let mut store = open(&mut disk, SEGMENT_BYTES_LARGE);
         let file = FileName::Segment(segment);
         assert!(disk.make_unreadable(file, offset + 8, 1));
         let found = scrub(&mut store, &mut disk);
         assert!(matches!(found[..], [Scrubbed::File(_)]), "{offset}: {found:?}");
-        write_all(&mut store, &mut disk);
+        write_and_crash(&mut store, &mut disk);
         // Some disks replace an unreadable sector with zeros.
-        let mut bytes = disk.contents(file).unwrap().to_vec();
+        let mut bytes = disk.bytes_of(file);
         bytes[offset as usize + 8] = 0;
         disk.set_contents(file, bytes);
         has_everything(&mut disk, &format!("flush at {offset}"));
@@ -141,13 +91,13 @@ fn of_two_copies_that_fill_a_hole_the_newer_one_counts() {
     let (_, disk) = log(SEGMENT_BYTES_LARGE);
     // The last flush is empty, and the one before it holds the last entry.
     let places = flushes(&disk);
-    let flush = places[places.len() - 3];
+    let (flush, _) = places[places.len() - 3];
     let mut disk = disk.clone();
     let mut store = open(&mut disk, SEGMENT_BYTES_LARGE);
     assert!(disk.flip_bit(FileName::Segment(flush.segment), flush.offset, 1));
     for _ in 0..2 {
         store.archive(vec![record(ENTRIES - 2, 3, 20), record(ENTRIES - 1, 3, 20)]);
-        write_all(&mut store, &mut disk);
+        write_and_crash(&mut store, &mut disk);
     }
     has_everything(&mut disk, "two copies");
 }
@@ -155,7 +105,7 @@ fn of_two_copies_that_fill_a_hole_the_newer_one_counts() {
 #[test]
 fn every_flipped_bit_of_a_segments_header_and_of_the_identity_is_told_once() {
     let (_, disk) = log(SEGMENT_BYTES_SMALL);
-    let identity_bytes = disk.contents(FileName::Identity).unwrap().len() as u64;
+    let identity_bytes = disk.size(FileName::Identity);
     let segments = (1..4).map(|segment| (FileName::Segment(segment), 64, Damage::SegmentHeader));
     for (file, len, damage) in
         segments.chain([(FileName::Identity, identity_bytes, Damage::Identity)])

@@ -1,33 +1,14 @@
 //! Segment indices: they save reads, and never change the result of recovery.
 
-use super::{CLUSTER, GROUP, NODE, identity, record};
-use bytes::Bytes;
-use engine::hlc::Hlc;
-use engine::ids::{LogIndex, NodeId, Term};
-use engine::limits::Limits;
-use engine::raft::{LogPosition, Membership, Snapshot, SnapshotMeta};
-use engine::record::ChecksumSeed;
-use engine::storage::disk::{Disk, DiskError, DiskOp, FileName, Job, JobId};
-use engine::storage::{
-    Damage, HardState, Identity, Inspection, IoId, Persist, Recovered, Scrubbed, StorageError,
-    Store,
-};
-use sim::disk::SimDisk;
-
-/// Segments that a few flushes fill.
-const SEGMENT_BYTES: u64 = 2_048;
-const TERM: Term = Term(1);
-
-fn limits(segment_bytes_max: u64) -> Limits {
-    Limits { segment_bytes_max, slack_bytes: u64::MAX >> 1, ..Limits::default() }
-}
+use super::*;
 
 fn open_as(
     disk: &mut impl Disk,
     node: NodeId,
     segment_bytes_max: u64,
 ) -> Result<(Store, Recovered), StorageError> {
-    Store::open(disk, CLUSTER, GROUP, node, &limits(segment_bytes_max))
+    let limits = Limits { segment_bytes_max, slack_bytes: u64::MAX >> 1, ..Limits::default() };
+    Store::open(disk, CLUSTER, GROUP, node, &limits)
 }
 
 /// A disk that counts the bytes read from segments.
@@ -70,36 +51,14 @@ fn opened(disk: &SimDisk, segment_bytes_max: u64) -> Result<Opened, StorageError
 }
 
 fn indices(disk: &SimDisk) -> Vec<FileName> {
-    let files = disk.clone().list().unwrap().into_iter().map(|(file, _)| file);
-    files.filter(|file| matches!(file, FileName::Index(_))).collect()
+    disk.files().into_iter().filter(|file| matches!(file, FileName::Index(_))).collect()
 }
 
 /// Checks that a directory opens with its indices as it does without them.
 pub(super) fn assert_adds_nothing(disk: &SimDisk, segment_bytes_max: u64) {
-    let mut without = disk.clone();
-    for file in indices(disk) {
-        without.perform(&DiskOp::Delete { file }).unwrap();
-    }
+    let without = disk.without(indices(disk));
     let (with, without) = (opened(disk, segment_bytes_max), opened(&without, segment_bytes_max));
     assert_eq!(with, without);
-}
-
-fn snapshot(last: u64, base: u64) -> Snapshot {
-    let bytes = vec![last as u8; 30];
-    let position = |index| LogPosition {
-        term: if index > 0 { TERM } else { Term::ZERO },
-        index: LogIndex(index),
-    };
-    let meta = SnapshotMeta {
-        last: position(last),
-        stamp: Hlc(last),
-        base: position(base),
-        term_runs: vec![(LogIndex(base.max(1)), TERM)],
-        membership: (LogIndex::ZERO, Membership::new(vec![NODE])),
-        bytes: bytes.len() as u64,
-        checksum: ChecksumSeed(0).checksum(&bytes),
-    };
-    Snapshot { meta, bytes: Bytes::from(bytes) }
 }
 
 /// A log that snapshots cover almost entirely, with every second entry archived.
@@ -111,19 +70,14 @@ struct Log {
 
 impl Log {
     fn of(node: NodeId) -> Self {
-        let mut disk = SimDisk::new();
-        let identity = Identity { node, ..identity() };
-        Store::format(&mut disk, &identity).unwrap();
+        let mut disk = formatted(SimDisk::new(), node);
         let (mut store, _) = open_as(&mut disk, node, SEGMENT_BYTES).unwrap();
         store.settle(&[]);
         Self { disk, store, io: 0 }
     }
 
     fn write_all(&mut self) {
-        while let Some(job) = self.store.next_write(JobId(1)) {
-            job.perform(&mut self.disk).result.unwrap();
-            self.store.write_done();
-        }
+        write_all(&mut self.store, &mut self.disk);
     }
 
     fn append(&mut self, indexes: std::ops::RangeInclusive<u64>) {
@@ -155,10 +109,6 @@ fn log_of(node: NodeId) -> Log {
     log
 }
 
-fn bytes_of(disk: &SimDisk, file: FileName) -> Vec<u8> {
-    disk.contents(file).expect("the file is there").to_vec()
-}
-
 #[test]
 fn opening_reads_indices_of_what_a_snapshot_stands_for_and_not_the_segments() {
     let log = log_of(NODE);
@@ -170,10 +120,7 @@ fn opening_reads_indices_of_what_a_snapshot_stands_for_and_not_the_segments() {
         open_as(&mut counting, NODE, SEGMENT_BYTES).unwrap();
         counting.segment_bytes
     };
-    let mut without = log.disk.clone();
-    for file in indices(&log.disk) {
-        without.perform(&DiskOp::Delete { file }).unwrap();
-    }
+    let without = log.disk.without(indices(&log.disk));
     let (with, without, all) = (read_bytes(&log.disk), read_bytes(&without), log.store.bytes());
     assert!(without >= all, "{without} bytes of {all} are read without indices");
     // The log after entry 180 is a tenth. Per segment, two headers and the last flush's header are read too.
@@ -190,24 +137,23 @@ fn a_damaged_a_missing_a_foreign_or_another_segments_index_changes_nothing() {
         assert_eq!(opened(disk, SEGMENT_BYTES), whole, "{case}");
     };
     for file in [FileName::Index(1), FileName::Index(7), *indices(&log.disk).last().unwrap()] {
-        let bytes = bytes_of(&log.disk, file);
+        let bytes = log.disk.bytes_of(file);
         for at in 0..bytes.len() as u64 {
-            let mut disk = log.disk.clone();
-            assert!(disk.flip_bit(file, at, (at % 8) as u32));
+            let mut disk = log.disk.flipped(file, at, (at % 8) as u32);
             assert_same(&disk, &format!("byte {at} of {file}"));
             disk.set_contents(file, bytes[..at as usize].to_vec());
             assert_same(&disk, &format!("{file} cut to {at} bytes"));
         }
-        let mut disk = log.disk.clone();
-        disk.perform(&DiskOp::Delete { file }).unwrap();
-        assert_same(&disk, &format!("no {file}"));
-        let mut disk = log.disk.clone();
-        disk.set_contents(file, bytes_of(&foreign, file));
-        assert_same(&disk, &format!("{file} of another node"));
+        assert_same(&log.disk.without([file]), &format!("no {file}"));
+        assert_same(
+            &log.disk.with(file, foreign.bytes_of(file)),
+            &format!("{file} of another node"),
+        );
         for other in indices(&log.disk) {
-            let mut disk = log.disk.clone();
-            disk.set_contents(file, bytes_of(&log.disk, other));
-            assert_same(&disk, &format!("{other} in the place of {file}"));
+            assert_same(
+                &log.disk.with(file, log.disk.bytes_of(other)),
+                &format!("{other} in the place of {file}"),
+            );
         }
     }
 }
@@ -216,13 +162,9 @@ fn a_damaged_a_missing_a_foreign_or_another_segments_index_changes_nothing() {
 fn an_index_that_is_missing_or_damaged_is_written_again_as_it_was() {
     let log = log_of(NODE);
     for file in indices(&log.disk).into_iter().take(20) {
-        let mut missing = log.disk.clone();
-        missing.perform(&DiskOp::Delete { file }).unwrap();
-        let mut damaged = log.disk.clone();
-        assert!(damaged.flip_bit(file, 90, 1));
-        for mut disk in [missing, damaged] {
+        for mut disk in [log.disk.without([file]), log.disk.flipped(file, 90, 1)] {
             open_as(&mut disk, NODE, SEGMENT_BYTES).unwrap();
-            assert_eq!(bytes_of(&disk, file), bytes_of(&log.disk, file));
+            assert_eq!(disk.bytes_of(file), log.disk.bytes_of(file));
         }
     }
 }
@@ -236,7 +178,7 @@ fn an_index_from_before_a_segment_grew_counts_no_more() {
         index += 1;
         log.append(index..=index);
     }
-    let older = bytes_of(&log.disk, FileName::Index(2));
+    let older = log.disk.bytes_of(FileName::Index(2));
     log.disk.set_contents(FileName::Segment(3), vec![0; 64]);
     let (store, recovered) = open_as(&mut log.disk, NODE, 2 * SEGMENT_BYTES).unwrap();
     assert_eq!(log.disk.contents(FileName::Index(2)), None, "segment 2 is not closed any more");
@@ -256,10 +198,8 @@ fn what_no_snapshot_stands_for_is_read_though_there_is_an_index() {
     let log = log_of(NODE);
     let (store, _) = open_as(&mut log.disk.clone(), NODE, SEGMENT_BYTES).unwrap();
     for (index, is_read) in [(5, false), (171, false), (185, true), (199, true)] {
-        let (job, _) = store.plan_read_one(LogIndex(index), JobId(0)).unwrap();
-        let [DiskOp::Read { file, offset, .. }] = job.ops[..] else { panic!("one read") };
-        let mut disk = log.disk.clone();
-        assert!(disk.flip_bit(file, offset + 20, 0));
+        let (file, offset, _) = place_of(&store, LogIndex(index));
+        let mut disk = log.disk.flipped(file, offset + 20, 0);
         let (mut store, recovered) = open_as(&mut disk, NODE, SEGMENT_BYTES).unwrap();
         assert_eq!(!recovered.damaged.is_empty(), is_read, "entry {index}");
         if is_read {
@@ -277,23 +217,10 @@ fn when_the_newest_snapshot_is_damaged_nothing_is_taken_from_an_index_on_its_wor
     let mut log = log_of(NODE);
     for last in [180, 170] {
         let file = FileName::Snapshot(LogIndex(last));
-        let len = bytes_of(&log.disk, file).len() as u64;
+        let len = log.disk.size(file);
         assert!(log.disk.flip_bit(file, len - 1, 0));
         assert_adds_nothing(&log.disk, SEGMENT_BYTES);
     }
-}
-
-/// Runs one full scrub; returns the damage found.
-fn scrub(store: &mut Store, disk: &mut SimDisk) -> Vec<Scrubbed> {
-    let mut found = Vec::new();
-    while let Some((job, plan)) = store.plan_scrub(JobId(1)) {
-        let reads = job.perform(disk).result.unwrap();
-        match store.take_scrubbed(&plan, &reads, |_| false) {
-            Scrubbed::Whole => {}
-            other => found.push(other),
-        }
-    }
-    found
 }
 
 #[test]
@@ -306,16 +233,17 @@ fn a_look_over_the_store_and_an_inspection_find_every_flipped_bit_of_an_index() 
         assert_eq!(segment.index_bytes.is_none(), is_last, "segment {}", segment.segment);
     }
     let file = FileName::Index(9);
-    for at in 0..bytes_of(&log.disk, file).len() as u64 {
+    for at in 0..log.disk.size(file) {
         let (mut store, _) = open_as(&mut log.disk.clone(), NODE, SEGMENT_BYTES).unwrap();
-        let mut disk = log.disk.clone();
-        assert!(disk.flip_bit(file, at, 5));
+        let mut disk = log.disk.flipped(file, at, 5);
         assert_eq!(scrub(&mut store, &mut disk), [Scrubbed::Index(9)], "byte {at}");
         assert_eq!(scrub(&mut store, &mut disk), [], "it is reported once");
         let found = Inspection::of(&mut disk).unwrap();
-        let damaged: Vec<(FileName, Damage)> =
-            found.damaged.iter().map(|damaged| (damaged.file, damaged.damage)).collect();
-        assert_eq!(damaged, [(file, Damage::Index)], "byte {at}");
+        assert_eq!(
+            found.damaged,
+            [Damaged { file, offset: 0, damage: Damage::Index }],
+            "byte {at}"
+        );
         assert!(found.is_damaged());
     }
 }
@@ -332,15 +260,12 @@ fn an_index_of_another_time_is_whole_and_still_not_believed() {
     other.append(6..=100);
     for segment in 2..10 {
         let file = FileName::Index(segment);
-        let mut disk = log.disk.clone();
-        disk.set_contents(file, bytes_of(&other.disk, file));
+        let mut disk = log.disk.with(file, other.disk.bytes_of(file));
         let found = Inspection::of(&mut disk).unwrap();
-        let damaged: Vec<(FileName, Damage)> =
-            found.damaged.iter().map(|damaged| (damaged.file, damaged.damage)).collect();
-        assert_eq!(damaged, [(file, Damage::Index)]);
+        assert_eq!(found.damaged, [Damaged { file, offset: 0, damage: Damage::Index }]);
         assert_eq!(opened(&disk, SEGMENT_BYTES), whole);
         open_as(&mut disk, NODE, SEGMENT_BYTES).unwrap();
-        assert_eq!(bytes_of(&disk, file), bytes_of(&log.disk, file), "the right one is written");
+        assert_eq!(disk.bytes_of(file), log.disk.bytes_of(file), "the right one is written");
     }
 }
 
@@ -353,9 +278,5 @@ fn an_index_that_the_disk_does_not_bring_is_as_good_as_a_damaged_one() {
     let (_, recovered) = open_as(&mut disk, NODE, SEGMENT_BYTES).unwrap();
     assert_eq!(recovered.damaged.len(), 1, "{:?}", recovered.damaged);
     assert_eq!(recovered.last_index, LogIndex(200));
-    assert_eq!(
-        bytes_of(&disk, file),
-        bytes_of(&log.disk, file),
-        "the disk has replaced the sector"
-    );
+    assert_eq!(disk.bytes_of(file), log.disk.bytes_of(file), "the disk has replaced the sector");
 }

@@ -1,12 +1,6 @@
 //! Listing a directory's records: every intact record appears, and so does each damaged location.
 
-use super::archive::cleaned;
-use super::{CLUSTER, GROUP, SEGMENT_BYTES_SMALL, Writer, small_log};
-use engine::record::{ChecksumSeed, Record};
-use engine::storage::disk::FileName;
-use engine::storage::format::FLUSH_HEADER_BYTES;
-use engine::storage::{Inspection, ListedRecord, Standing, StorageError, list_records};
-use sim::disk::SimDisk;
+use super::*;
 
 fn list(disk: &SimDisk, only: Option<u64>) -> Result<Vec<ListedRecord>, StorageError> {
     let mut listed = Vec::new();
@@ -19,7 +13,7 @@ fn list(disk: &SimDisk, only: Option<u64>) -> Result<Vec<ListedRecord>, StorageE
 
 #[test]
 fn every_record_is_listed_where_it_is_with_what_it_is() {
-    let disk = cleaned();
+    let disk = archive::cleaned();
     let all = list(&disk, None).unwrap();
     assert!(all.iter().any(|record| record.content.unwrap().1 == Standing::Archived));
     for record in &all {
@@ -44,17 +38,14 @@ fn every_record_is_listed_where_it_is_with_what_it_is() {
 
 #[test]
 fn a_flipped_bit_is_listed_as_damage_and_hides_no_record_of_another_flush() {
-    let writer = small_log(512, SEGMENT_BYTES_SMALL, Writer::flush);
+    let writer = written_log(SEGMENT_BYTES_SMALL);
     let whole = list(&writer.disk, None).unwrap();
     assert!(whole.iter().all(|record| record.content.is_ok()));
-    let (last_file, last_start) = *writer.places.last().unwrap();
-    let last_header = last_start..last_start + FLUSH_HEADER_BYTES as u64;
-    for file in (1..=writer.store.segments()).map(FileName::Segment) {
-        for offset in 0..writer.bytes_of(file).len() as u64 {
-            let mut disk = writer.disk.clone();
-            assert!(disk.flip_bit(file, offset, 3));
-            let found = list(&disk, None).unwrap();
-            let is_torn = file == last_file && last_header.contains(&offset);
+
+    for file in writer.disk.segments() {
+        for offset in 0..writer.disk.size(file) {
+            let found = list(&writer.disk.flipped(file, offset, 3), None).unwrap();
+            let is_torn = writer.is_in_last_header(file, offset);
             let is_damaged = found.iter().any(|record| record.content.is_err());
             assert_eq!(is_damaged, !is_torn, "byte {offset} of {file}: {found:?}");
             // A segment's header belongs to no flush.

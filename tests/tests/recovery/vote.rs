@@ -1,30 +1,27 @@
 //! Term and vote are stored in both the log and the vote file, and survive as long as one copy is intact.
 
-use super::{SEGMENT_BYTES_LARGE, SEGMENT_BYTES_SMALL, State, Writer, open, recover, small_log};
-use engine::ids::NodeId;
-use engine::storage::disk::{Disk, DiskOp, FileName, JobId};
-use engine::storage::{Damage, Damaged, Scrubbed, StorageError};
-use sim::disk::{Fate, SimDisk};
+use super::*;
 
 const DAMAGED: Damaged = Damaged { file: FileName::Vote, offset: 0, damage: Damage::Vote };
 
 /// Two logs whose last flush has a vote: one of several segments, one of a single segment.
 fn logs() -> [Writer; 2] {
     [SEGMENT_BYTES_SMALL, SEGMENT_BYTES_LARGE].map(|segment_bytes_max| {
-        let mut writer = small_log(512, segment_bytes_max, Writer::flush);
-        writer.append(6, 5, &[9]);
-        writer.flush();
+        let mut writer = written_log(segment_bytes_max);
+        writer.append_durably(6, 5, &[9]);
         assert_eq!(writer.latest.hard_state.voted_for, Some(NodeId(6)));
         writer
     })
 }
 
+fn assert_opens_undamaged(disk: &mut SimDisk, writer: &Writer) {
+    let (_, recovered) = open(disk, SEGMENT_BYTES_SMALL).unwrap();
+    assert_eq!((recovered.hard_state, recovered.damaged), (writer.latest.hard_state, vec![]));
+}
+
 /// The writer's disk with its last segment zeroed.
 fn without_last_segment(writer: &Writer) -> SimDisk {
-    let mut disk = writer.disk.clone();
-    let len = writer.bytes_of(writer.tail()).len();
-    disk.set_contents(writer.tail(), vec![0; len]);
-    disk
+    writer.disk.with(writer.tail(), vec![0; writer.disk.size(writer.tail()) as usize])
 }
 
 #[test]
@@ -45,7 +42,7 @@ fn a_log_that_loses_its_last_segment_keeps_what_was_before_it_and_the_vote() {
             (state.hard_state.term, state.hard_state.voted_for),
             (latest.term, latest.voted_for)
         );
-        disk.crash_with(|_, _| Fate::Lost);
+        disk.lose_power();
         assert_eq!(recover(&mut disk), Ok(state), "what was recovered is durable");
     }
 }
@@ -60,9 +57,8 @@ fn a_log_that_lost_its_last_segment_goes_on() {
         (writer.disk, writer.latest.records) = (disk, records);
         let next = writer.latest.records.len() as u64 + 1;
         for index in next..next + 9 {
-            writer.append(7, index, &[100]);
-            writer.flush();
-            writer.disk.crash_with(|_, _| Fate::Lost);
+            writer.append_durably(7, index, &[100]);
+            writer.disk.lose_power();
             assert_eq!(recover(&mut writer.disk).as_ref(), Ok(&writer.latest));
         }
     }
@@ -81,18 +77,12 @@ fn a_vote_that_is_lost_in_both_places_is_no_vote_to_give_again() {
 #[test]
 fn every_flipped_bit_of_the_vote_is_told_by_the_next_start_and_repaired() {
     for writer in logs() {
-        let len = writer.bytes_of(FileName::Vote).len() as u64;
-        for (at, bit) in (0..len).flat_map(|at| (0..8).map(move |bit| (at, bit))) {
-            let mut disk = writer.disk.clone();
-            assert!(disk.flip_bit(FileName::Vote, at, bit));
+        for (at, bit) in bits(writer.disk.size(FileName::Vote)) {
+            let mut disk = writer.disk.flipped(FileName::Vote, at, bit);
             let (_, recovered) = open(&mut disk, SEGMENT_BYTES_SMALL).unwrap();
             assert_eq!(recovered.damaged, [DAMAGED], "bit {bit} of byte {at}");
-            disk.crash_with(|_, _| Fate::Lost);
-            let (_, recovered) = open(&mut disk, SEGMENT_BYTES_SMALL).unwrap();
-            assert_eq!(
-                (recovered.hard_state, recovered.damaged),
-                (writer.latest.hard_state, vec![])
-            );
+            disk.lose_power();
+            assert_opens_undamaged(&mut disk, &writer);
         }
     }
 }
@@ -104,20 +94,9 @@ fn a_vote_that_decays_while_the_node_runs_is_found_and_written_again() {
         let mut store = open(&mut disk, SEGMENT_BYTES_SMALL).unwrap().0;
         store.settle(&[]);
         assert!(disk.flip_bit(FileName::Vote, 20, 1));
-        let mut found = Vec::new();
-        while let Some((job, plan)) = store.plan_scrub(JobId(1)) {
-            let reads = job.perform(&mut disk).result.unwrap();
-            found.push(store.take_scrubbed(&plan, &reads, |_| false));
-        }
-        found.retain(|scrubbed| *scrubbed != Scrubbed::Whole);
-        assert_eq!(found, [Scrubbed::File(DAMAGED)]);
-        while let Some(job) = store.next_write(JobId(1)) {
-            job.perform(&mut disk).result.unwrap();
-            store.write_done();
-        }
-        disk.crash_with(|_, _| Fate::Lost);
-        let (_, recovered) = open(&mut disk, SEGMENT_BYTES_SMALL).unwrap();
-        assert_eq!((recovered.hard_state, recovered.damaged), (writer.latest.hard_state, vec![]));
+        assert_eq!(scrub(&mut store, &mut disk), [Scrubbed::File(DAMAGED)]);
+        write_and_crash(&mut store, &mut disk);
+        assert_opens_undamaged(&mut disk, &writer);
     }
 }
 
@@ -125,12 +104,10 @@ fn a_vote_that_decays_while_the_node_runs_is_found_and_written_again() {
 #[test]
 fn a_log_without_a_vote_beside_it_gets_one() {
     for writer in logs() {
-        let mut disk = writer.disk.clone();
-        disk.perform(&DiskOp::Delete { file: FileName::Vote }).unwrap();
+        let mut disk = writer.disk.without([FileName::Vote]);
         disk.perform(&DiskOp::SyncDirectory).unwrap();
-        let (_, recovered) = open(&mut disk, SEGMENT_BYTES_SMALL).unwrap();
-        assert_eq!((recovered.hard_state, recovered.damaged), (writer.latest.hard_state, vec![]));
-        disk.crash_with(|_, _| Fate::Lost);
+        assert_opens_undamaged(&mut disk, &writer);
+        disk.lose_power();
         assert_eq!(disk.contents(FileName::Vote), writer.disk.contents(FileName::Vote));
     }
 }
