@@ -6,6 +6,7 @@
 //! the others. Next: `support`, `log`.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod agreement;
 mod archive;
 mod headers;
 mod index;
