@@ -8,7 +8,7 @@ use crate::damage::{Damage, Damaged};
 use crate::hlc::Hlc;
 use crate::ids::LogIndex;
 use crate::raft::{HardState, LogPosition};
-use crate::storage::directory::{Files, read_file};
+use crate::storage::directory::{Files, read_replaceable};
 use crate::storage::disk::{Disk, DiskError, FileName};
 use crate::storage::error::StorageError;
 use crate::storage::format::{FlushHeader, Owner, SEGMENT_FIRST};
@@ -209,7 +209,7 @@ impl Inspection {
         findings: &SegmentFindings,
     ) -> Result<Option<Index>, StorageError> {
         let Some(bytes) = findings.index_bytes else { return Ok(None) };
-        let read = read_file(disk, FileName::Index(findings.segment), bytes)?;
+        let read = read_replaceable(disk, FileName::Index(findings.segment), bytes)?;
         let index = Index::decode(owner, findings.segment, read);
         if index.is_none() {
             self.note_damaged_index(findings.segment);

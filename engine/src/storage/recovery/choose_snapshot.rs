@@ -24,7 +24,7 @@ use super::rebuilt_log::RebuiltLog;
 use crate::damage::{Damage, Damaged, SnapshotDamage};
 use crate::ids::{LogIndex, Term};
 use crate::raft::{LogPosition, Snapshot, SnapshotMeta};
-use crate::storage::directory::{Files, read_file};
+use crate::storage::directory::{Files, read_replaceable};
 use crate::storage::disk::{Disk, FileName};
 use crate::storage::error::StorageError;
 use crate::storage::format::{self, Owner, SEGMENT_FIRST, SnapshotHeader};
@@ -142,7 +142,7 @@ pub(crate) fn read_snapshot(
     len: u64,
 ) -> Result<Result<(Snapshot, Saved), SnapshotDamage>, StorageError> {
     let file = FileName::Snapshot(index);
-    let bytes = read_file(disk, file, len)?;
+    let bytes = read_replaceable(disk, file, len)?;
     let Some(header) = if_intact(SnapshotHeader::decode(&bytes), file, 0)? else {
         return Ok(Err(SnapshotDamage::Header));
     };

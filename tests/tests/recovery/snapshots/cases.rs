@@ -411,3 +411,14 @@ fn a_directory_with_a_snapshot_is_never_formatted() {
     let file = FileName::Snapshot(LogIndex(4));
     assert_eq!(Store::format(&mut writer.disk, &identity()), Err(StorageError::NotEmpty { file }));
 }
+
+#[test]
+fn a_snapshot_or_an_index_on_a_bad_sector_counts_as_damaged() {
+    let mut writer = purged_log();
+    let index = writer.disk.files().into_iter().find(|file| matches!(file, FileName::Index(_)));
+    let files = [index.unwrap(), FileName::Snapshot(LogIndex(8))];
+    assert!(files.iter().all(|file| writer.disk.make_unreadable(*file, 70, 1)));
+    let found = Inspection::of(&mut writer.disk);
+    assert_eq!(writer.reopen().snapshot.as_ref(), writer.snapshots.first());
+    assert!(found.unwrap().damaged.iter().map(|damaged| damaged.file).eq(files));
+}
