@@ -21,7 +21,7 @@
 //!  +-----+------------+-------------+---------+-------+----
 //! ```
 //!
-//! Little-endian. Next: `referenced` for when an entry is released, `storage::clean` for how its space is reclaimed.
+//! Little-endian. Next: `referenced` for when an entry is released, `storage::archive` for how its space is reclaimed.
 
 use super::apply::Unappliable;
 use super::fetches::{Purpose, body_of};
