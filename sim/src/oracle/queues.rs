@@ -606,18 +606,16 @@ impl QueueModel {
                 let queue = self.numbers.get(queue);
                 let found = queue.and_then(|queue| self.find(*queue, id)).map(|known| {
                     let place = self.place(known.receipt.position);
-                    let found = browsed((&place, &self.queues[known.queue].messages[&place]));
-                    let attempts =
-                        if self.queues[known.queue].is_room { 0 } else { found.attempts };
-                    Browsed { attempts, ..found }
+                    let queue = &self.queues[known.queue];
+                    browsed(queue, place, &queue.messages[&place])
                 });
                 Reply::Got(found.map(Box::new))
             }
             Query::Browse { queue, after, max } => {
                 let mut found = Vec::new();
                 let mut bytes = 0;
-                let messages = self.queue(queue).map(|queue| &queue.messages);
-                for (place, message) in messages.into_iter().flatten() {
+                let Some(queue) = self.queue(queue) else { return Reply::Browsed(found) };
+                for (place, message) in &queue.messages {
                     if Some(*place) <= *after {
                         continue;
                     }
@@ -626,7 +624,7 @@ impl QueueModel {
                     if is_full || found.len() == *max as usize {
                         break;
                     }
-                    found.push(browsed((place, message)));
+                    found.push(browsed(queue, *place, message));
                 }
                 Reply::Browsed(found)
             }
@@ -657,13 +655,14 @@ impl QueueModel {
     }
 }
 
-fn browsed((place, message): (&Position, &Waiting)) -> Browsed {
+fn browsed(queue: &Queue, place: Position, message: &Waiting) -> Browsed {
     Browsed {
         receipt: message.receipt,
         len: message.len,
-        attempts: message.attempts,
+        // The stay in a waiting room is no delivery.
+        attempts: if queue.is_room { 0 } else { message.attempts },
         unavailable_until: message.holder.until(),
-        place: *place,
+        place,
     }
 }
 

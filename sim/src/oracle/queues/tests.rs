@@ -74,6 +74,7 @@ impl Both {
 
     fn compare(&self) {
         let queues = ["a", "b", "c", "dead"].map(str::to_owned);
+        let room = format!("{ROOM}a");
         let get = |queue: &String| {
             let queue = queue.clone();
             (0..5).map(move |number| Query::Get { queue: queue.clone(), id: id(number) })
@@ -81,7 +82,9 @@ impl Both {
         let browse = |queue: &String| Query::Browse { queue: queue.clone(), after: None, max: 99 };
         let list = [None, Some(BEFORE_ROOMS.to_owned())];
         let list = list.map(|after| Query::List { after, max: 99 });
-        for query in queues.iter().flat_map(get).chain(queues.iter().map(browse)).chain(list) {
+        for query in
+            queues.iter().flat_map(get).chain(queues.iter().chain([&room]).map(browse)).chain(list)
+        {
             assert_eq!(self.queues.query(&query.encode()), self.model.query(&query), "{query:?}");
         }
     }
