@@ -33,6 +33,8 @@ pub mod oracle;
 pub mod outcome;
 #[cfg(all(feature = "processes", not(feature = "sim")))]
 pub mod processes;
+#[cfg(any(feature = "sim", feature = "processes"))]
+mod real_nodes;
 pub mod report;
 pub mod scenario;
 pub mod shrink;

@@ -3,19 +3,17 @@
 //! A change that adds a node is retried, because the node id that the log assigns must match the machine at that
 //! address. Next: `crate::admin` for the requests.
 
-use super::machine::address;
-use super::pause::pause_us;
+use super::hosts::{Subnet, address};
 use super::world::{Shared, kind};
 use crate::admin::{Deed, Operator};
 use crate::history::ChangeAnswer;
+use crate::real_nodes::pause::pause_us;
 use crate::scenario::Scenario;
 use crate::streams::Stream;
 use crate::trace::Party;
 use client::{CallError, Client, Options};
 use engine::raft::{ChangeRequest, Leave, Membership, Step};
-use madsim::runtime::{Handle, NodeHandle};
-use madsim::task::NodeId as Host;
-use std::net::{IpAddr, Ipv4Addr};
+use madsim::runtime::NodeHandle;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -29,32 +27,23 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The operator.
 pub(super) struct Admin {
-    host: NodeHandle,
-    is_active: Arc<AtomicBool>,
-    is_busy: Arc<AtomicBool>,
+    shared: Shared,
+    pub(super) host: NodeHandle,
+    is_active: AtomicBool,
+    is_busy: AtomicBool,
 }
 
 impl Admin {
     /// Starts the operator of the scenario, if it has one.
-    pub(super) fn start(shared: &Shared) -> Self {
-        let ip = IpAddr::V4(Ipv4Addr::new(10, 0, 2, 1));
-        let host = Handle::current().create_node().name("operator").ip(ip).build();
+    pub(super) fn start(shared: &Shared) -> Arc<Self> {
+        let host = Subnet::Visitors.host(1, "operator");
         let has_deeds = shared.lock().scenario.admin.pause_ms > 0;
-        let is_active = Arc::new(AtomicBool::new(has_deeds));
-        let is_busy = Arc::new(AtomicBool::new(has_deeds));
+        let (is_active, is_busy) = (has_deeds.into(), has_deeds.into());
+        let admin = Arc::new(Self { shared: shared.clone(), host, is_active, is_busy });
         if has_deeds {
-            let acting = Acting {
-                shared: shared.clone(),
-                is_active: Arc::clone(&is_active),
-                is_busy: Arc::clone(&is_busy),
-            };
-            drop(host.spawn(acting.act()));
+            admin.host.spawn(Arc::clone(&admin).act());
         }
-        Self { host, is_active, is_busy }
-    }
-
-    pub(super) fn host(&self) -> Host {
-        self.host.id()
+        admin
     }
 
     /// Stops making requests, except to leave a joint membership that must be left explicitly.
@@ -66,37 +55,21 @@ impl Admin {
     pub(super) fn is_busy(&self) -> bool {
         self.is_busy.load(Ordering::Relaxed)
     }
-}
-
-struct Acting {
-    shared: Shared,
-    is_active: Arc<AtomicBool>,
-    is_busy: Arc<AtomicBool>,
-}
-
-impl Acting {
-    fn is_active(&self) -> bool {
-        self.is_active.load(Ordering::Relaxed)
-    }
 
     fn membership(&self) -> Membership {
         self.shared.lock().committed.memberships().newest().1.clone()
     }
 
-    async fn act(self) {
+    async fn act(self: Arc<Self>) {
         let scenario: Scenario = self.shared.lock().scenario.clone();
         let mut operator = Operator::new(&scenario, address);
         let client = self.connect(&scenario).await;
-        while self.is_active() {
+        while self.is_active.load(Ordering::Relaxed) {
             pause_us(operator.draw_pause_us()).await;
             let Some(deed) = operator.draw(&self.membership()) else { continue };
             self.perform(&client, &mut operator, deed).await;
         }
-        loop {
-            let membership = self.membership();
-            if !membership.is_joint() || membership.leave() != Leave::Explicit {
-                break;
-            }
+        while self.membership().is_joint() && self.membership().leave() == Leave::Explicit {
             // Refused if the joint phase has already ended; the next iteration checks.
             drop(self.ask(&client, Deed::Change(ChangeRequest::Leave)).await);
             pause_us(PAUSE_US).await;
@@ -109,7 +82,7 @@ impl Acting {
         loop {
             let seed = Some(seeds.next_u64());
             let options = Options { timeout: TIMEOUT, seed, ..Options::default() };
-            if let Ok(client) = self.shared.connect(options).await {
+            if let Some(client) = self.shared.connect(options).await {
                 return client;
             }
         }

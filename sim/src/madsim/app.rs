@@ -28,30 +28,27 @@
 //! hash maps, no threads. [`each_seed`] runs the first seed twice and compares, so that a slip is noticed.
 
 use super::admin::Admin;
-use super::cluster::{POLL_INTERVAL_US, TEARDOWN_DELAY, build_node, run_faults, wait_until};
+use super::course::Stage;
 use super::faults::Faults;
-use super::machine::address;
-use super::world::{Shared, kind};
-use super::{network, pause::pause_us};
-use crate::lockstep::clock::EPOCH_US;
-use crate::oracle::progress::stuck;
+use super::hosts::Subnet;
+use super::world::{Shared, World, kind, options_with_clock};
+use super::{process, simulate};
 use crate::oracle::{Rule, Violation};
 use crate::outcome::Outcome;
+use crate::real_nodes::course::POLL_INTERVAL_US;
+use crate::real_nodes::pause::pause_us;
 use crate::scenario::Scenario;
 use crate::streams::Stream;
 use crate::sweep;
 pub use crate::sweep::{SEED_VARIABLE, each_seed, find_failure};
 use crate::trace::{Party, Trace};
-use ::madsim::runtime::{Handle, NodeHandle, Runtime};
-use ::madsim::task::NodeId as Host;
+use ::madsim::runtime::{Handle, NodeHandle};
 use client::{Client, Options};
 use core::fmt::Display;
-use madsim_tokio::time::{Instant, sleep};
-use std::future::Future;
-use std::net::{IpAddr, Ipv4Addr};
+use madsim_tokio::time::Instant;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// Default time limit of a story, in simulated time from the repair.
@@ -138,120 +135,45 @@ impl Simulation {
         E: Display,
     {
         let seed = self.scenario.seed;
-        let config = ::madsim::Config { net: network(&self.scenario), ..Default::default() };
-        // A thread of its own: madsim seeds the hash maps of a thread once, at its first runtime.
-        let run = std::thread::spawn(move || {
-            sweep::guarded(|| {
-                let runtime = Runtime::with_seed_and_config(seed, config);
-                let story = |cluster| {
-                    let ending = story(cluster);
-                    async { ending.await.map_err(|error| error.to_string()) }
-                };
-                runtime.block_on(self.course(trace, story))
-            })
-        });
-        let crashed = |message| Outcome::crashed(seed, message);
-        match run.join() {
-            Ok(Ok(outcome)) => outcome,
-            Ok(Err(message)) => crashed(message),
-            Err(_) => crashed(
-                "the thread of a run ended without a word: no result and no panic message"
-                    .to_owned(),
-            ),
-        }
+        let outcome = simulate(self.scenario.clone(), |_| self.course(trace, story));
+        outcome.unwrap_or_else(|message| Outcome::crashed(seed, message))
     }
 
-    async fn course<F, R>(self, trace: Trace, story: F) -> Outcome
+    async fn course<R, E: Display>(self, trace: Trace, story: impl FnOnce(Cluster) -> R) -> Outcome
     where
-        F: FnOnce(Cluster) -> R,
-        R: Future<Output = Result<(), String>> + Send + 'static,
+        R: Future<Output = Result<(), E>> + Send + 'static,
     {
         let Self { scenario, programs, limit } = self;
         let shared = Shared::new(scenario.clone(), trace);
-        let nodes = (1..=scenario.machines()).map(|node| build_node(&shared, node)).collect();
+        let nodes = process::start_all(&shared);
         let cluster = Cluster::new(&shared);
         let admin = Admin::start(&shared);
-        let stage = Handle::current().create_node().name("story").ip(ip(0)).build();
+        let story_host = Subnet::TimeServers.host(1, "story");
         let programs = Programs::start(&cluster, programs);
-        let hosts = [stage.id(), admin.host()].into_iter().chain(programs.hosts()).collect();
-        let mut faults = Faults::new(&shared, nodes, hosts);
-        let ending = StoryResult::default();
-        let end = ending.clone();
-        let running = story(cluster.clone());
-        drop(stage.spawn(async move { end.put(running.await) }));
-        let ended = Arc::clone(&cluster.is_repaired);
-        drop(::madsim::task::spawn(programs.live(scenario.clone(), ended)));
+        let program_hosts = programs.hosts.iter().map(|(_, host)| host);
+        let hosts = [&story_host, &admin.host].into_iter().chain(program_hosts);
+        let faults = Faults::new(&shared, nodes, hosts);
+        let ending = Arc::new(OnceLock::new());
+        let (running, end) = (story(cluster.clone()), Arc::clone(&ending));
+        story_host.spawn(async move { end.set(running.await.map_err(|error| error.to_string())) });
+        ::madsim::task::spawn(programs.live(scenario.clone()));
 
-        let mut result = run_faults(&shared, &mut faults, &scenario).await;
-        if result.is_ok() {
-            faults.repair();
-            admin.stop();
-            cluster.is_repaired.store(true, Ordering::Relaxed);
-            let until_us = scenario.healed_us() + limit.as_micros() as u64;
-            result = converge(&shared, &mut faults, (&ending, until_us, &admin)).await;
-        }
-        faults.end();
-        sleep(TEARDOWN_DELAY).await;
-        let world = shared.lock();
-        world.outcome(result)
-    }
-}
-
-/// The story's result, once it has ended.
-#[derive(Clone, Default)]
-struct StoryResult(Arc<Mutex<Option<Result<(), String>>>>);
-
-impl StoryResult {
-    fn put(&self, result: Result<(), String>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(result);
-    }
-
-    fn take(&self) -> Option<Result<(), String>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
-    }
-}
-
-/// After the repair: waits until the story ends and all nodes reach the same state.
-async fn converge(
-    shared: &Shared,
-    faults: &mut Faults,
-    (ending, until_us, admin): (&StoryResult, u64, &Admin),
-) -> Result<(), Violation> {
-    let mut has_ended = false;
-    loop {
-        let now_us = shared.lock().now_us();
-        wait_until(shared, now_us + POLL_INTERVAL_US).await?;
-        match ending.take() {
-            Some(Ok(())) => has_ended = true,
-            Some(Err(what)) => {
-                return Err(Violation::new(Rule::Application, shared.lock().now_us(), what));
+        let deadline_us = scenario.healed_us() + limit.as_micros() as u64;
+        let on_repair = || cluster.is_repaired.store(true, Ordering::Relaxed);
+        let obstacles = |world: &World| {
+            let mut found = world.obstacles(&[], true);
+            match ending.get().cloned() {
+                None => found.insert(0, "the story has not come to its end".to_owned()),
+                Some(end) => {
+                    end.map_err(|it| Violation::new(Rule::Application, world.now_us(), it))?
+                }
             }
-            None => {}
-        }
-        faults.restart_failed_or_outdated();
-        let (now_us, healed_us, mut found) = {
-            let world = shared.lock();
-            (world.now_us(), world.scenario.healed_us(), world.obstacles(&[], true))
+            Ok(found)
         };
-        if admin.is_busy() {
-            found.push("the operator waits for an answer".to_owned());
-        }
-        if !has_ended {
-            found.insert(0, "the story has not come to its end".to_owned());
-        }
-        if found.is_empty() {
-            return Ok(());
-        }
-        if now_us >= until_us {
-            return Err(stuck(now_us, healed_us, &found));
-        }
+        let stage = Stage { shared: shared.clone(), scenario, faults, admin };
+        let result = stage.play(deadline_us, on_repair, obstacles).await;
+        shared.lock().outcome(result)
     }
-}
-
-/// The address of the story's machine (0) and of those of the programs.
-fn ip(number: usize) -> IpAddr {
-    let last = u8::try_from(number + 1).expect("programs are few");
-    IpAddr::V4(Ipv4Addr::new(10, 0, 3, last))
 }
 
 /// Your code's handle on the simulated cluster. Clones share their state.
@@ -282,30 +204,21 @@ impl Cluster {
     /// The nodes' addresses, for [`Client::connect`].
     #[must_use]
     pub fn addresses(&self) -> Vec<String> {
-        let machines = self.shared.lock().scenario.machines();
-        (1..=machines).map(address).collect()
+        self.shared.addresses()
     }
 
     /// Client options that use the run's entropy and clock. Each call returns a different seed.
     #[must_use]
     pub fn options(&self) -> Options {
         let number = self.clients.fetch_add(1, Ordering::Relaxed);
-        let origin = self.origin;
-        Options {
-            timeout: Duration::from_secs(2),
-            seed: Some(Stream::of(self.seed(), "application's client", number).next_u64()),
-            now_millis: Arc::new(move || {
-                let elapsed_us = u64::try_from(origin.elapsed().as_micros());
-                (EPOCH_US + elapsed_us.expect("runs are short")) / 1_000
-            }),
-            ..Options::default()
-        }
+        let seed = Some(Stream::of(self.seed(), "application's client", number).next_u64());
+        Options { timeout: Duration::from_secs(2), seed, ..options_with_clock(self.origin, 0) }
     }
 
     /// Connects with [`options`](Self::options), however long it takes.
     pub async fn connect(&self) -> Client {
         loop {
-            if let Ok(client) = Client::connect(&self.addresses(), self.options()).await {
+            if let Some(client) = self.shared.connect(self.options()).await {
                 return client;
             }
         }
@@ -350,22 +263,16 @@ struct Programs {
 
 impl Programs {
     fn start(cluster: &Cluster, programs: Vec<(String, Program)>) -> Self {
-        let handle = Handle::current();
-        let build = |(number, (name, program)): (usize, (String, Program))| {
-            let it = cluster.clone();
-            let builder = handle.create_node().name(name.clone()).ip(ip(number + 1));
-            (name, builder.init(move || program(it.clone())).build())
-        };
-        let hosts = programs.into_iter().enumerate().map(build).collect();
-        Self { cluster: cluster.clone(), hosts }
-    }
-
-    fn hosts(&self) -> Vec<Host> {
-        self.hosts.iter().map(|(_, host)| host.id()).collect()
+        let hosts = (2..).zip(programs).map(|(number, (name, program))| {
+            let cluster = cluster.clone();
+            let host = Subnet::TimeServers.run(number, &name, move || program(cluster.clone()));
+            (name, host)
+        });
+        Self { cluster: cluster.clone(), hosts: hosts.collect() }
     }
 
     /// Kills and restarts programs until the repair, then restarts any that are down.
-    async fn live(self, scenario: Scenario, is_repaired: Arc<AtomicBool>) {
+    async fn live(self, scenario: Scenario) {
         let handle = Handle::current();
         let mut stream = Stream::new(scenario.seed, "programs");
         let gap_us_max = (scenario.healed_us() / 2).max(KILL_GAP_US_MIN);
@@ -374,7 +281,7 @@ impl Programs {
         for _ in &self.hosts {
             lives.push((stream.skewed(KILL_GAP_US_MIN, gap_us_max), true));
         }
-        while !is_repaired.load(Ordering::Relaxed) {
+        while !self.cluster.is_repaired() {
             // A random pause, so that kills do not fall only on whole milliseconds.
             pause_us(stream.between(100, 2_000)).await;
             let now_us = self.cluster.shared.lock().now_us();

@@ -1,10 +1,12 @@
-//! Damaging disks, within the bounds of the atlas.
+//! Damages disks, but only if the other nodes can make up for it. Next: `crate::atlas` for that rule.
 
-use super::machine::{Machine, address};
+use super::hosts::address;
+use super::machine::Machine;
 use super::world::World;
 use crate::atlas::{self, Copy, Needs, Place, Promises};
 use crate::damage::{self, Decay};
 use crate::disk::Fate;
+use crate::real_nodes::ordinal;
 use crate::trace::Party;
 use engine::engine::Config;
 use engine::ids::{NodeId, Term};
@@ -14,22 +16,18 @@ use engine::storage::disk::DiskOp;
 impl World {
     /// Whether the node's disk may be damaged in any way now. If so, marks it as struck and forgives its past votes.
     pub(super) fn strike(&mut self, node: u64) -> bool {
-        let verdict = self.may_damage(node);
-        match &verdict {
-            Ok(()) => {
-                self.machine(node).is_struck = true;
-                self.votes.forgive(NodeId(node));
-            }
-            Err(refusal) => {
-                self.tell(Party::Node(node), format_args!("is not damaged: {refusal}"));
-            }
+        if let Err(refusal) = self.may_damage(node) {
+            self.tell(Party::Node(node), format_args!("is not damaged: {refusal}"));
+            return false;
         }
-        verdict.is_ok()
+        self.machine(node).is_struck = true;
+        self.votes.forgive(NodeId(node));
+        true
     }
 
     /// Whether the disk was struck and is not intact now.
     pub(super) fn is_damaged(&self, node: u64) -> bool {
-        let machine = &self.machines[usize::try_from(node - 1).expect("nodes are few")];
+        let machine = &self.machines[ordinal(node)];
         machine.is_struck && Copy::claimed(&machine.disk, self.config(machine)).is_none()
     }
 
@@ -39,7 +37,7 @@ impl World {
         let index = log.last_index();
         let term = log.entry(index).map_or_else(Default::default, |entry| entry.term);
         let committed = LogPosition { term, index };
-        let machine = &self.machines[usize::try_from(node - 1).expect("nodes are few")];
+        let machine = &self.machines[ordinal(node)];
         let promises = Promises::claimed(&machine.disk, &self.config(machine));
         let Promises { vouched: claimed, term, .. } = promises.unwrap_or_default();
         let needs = Needs { committed, claimed, term };

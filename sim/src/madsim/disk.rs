@@ -4,8 +4,9 @@
 //! disk between any two of them. The disk itself belongs to the machine and outlives the process.
 //! Next: `crate::disk` for what a power failure does to what was not synced.
 
-use super::pause::pause_us;
-use super::world::{Shared, kind};
+use super::world::{Port, kind};
+use crate::real_nodes::ordinal;
+use crate::real_nodes::pause::pause_us;
 use crate::scenario::{CLUSTER, GROUP};
 use bytes::Bytes;
 use engine::record::{ChecksumSeed, Record};
@@ -16,7 +17,7 @@ use node::DiskPort;
 /// A machine's disk as its process uses it.
 #[derive(Debug)]
 pub(super) struct DiskOfMachine {
-    access: Access,
+    port: Port,
     running: Option<Running>,
 }
 
@@ -26,48 +27,40 @@ struct Running {
     writes: UnboundedSender<Job>,
 }
 
-/// The disk of one node, wherever the node's process is.
-#[derive(Clone, Debug)]
-pub(super) struct Access {
-    shared: Shared,
-    node: u64,
-}
-
 impl DiskOfMachine {
-    /// The disk of a node.
-    pub(super) fn new(shared: &Shared, node: u64) -> Self {
-        Self { access: Access { shared: shared.clone(), node }, running: None }
+    pub(super) fn new(port: Port) -> Self {
+        Self { port, running: None }
     }
 }
 
 impl DiskPort for DiskOfMachine {
-    type Recovery = Access;
+    type Recovery = Port;
 
-    fn recovery(&mut self) -> &mut Access {
-        &mut self.access
+    fn recovery(&mut self) -> &mut Port {
+        &mut self.port
     }
 
     fn start(&mut self, done: UnboundedSender<JobDone>) {
         let (writes, jobs) = unbounded_channel();
-        drop(madsim_tokio::spawn(self.access.clone().perform_all(jobs, done.clone())));
+        drop(madsim_tokio::spawn(self.port.clone().perform_all(jobs, done.clone())));
         self.running = Some(Running { done, writes });
     }
 
     fn submit(&mut self, job: Job) {
         let running = self.running.as_ref().expect("jobs follow the start");
-        self.access.show_records(&job);
+        self.port.show_records(&job);
         match job.lane {
             // Sending fails only if the process has ended, and then nothing waits for the job.
             Lane::Write => drop(running.writes.send(job)),
             Lane::Read => {
-                let (access, done) = (self.access.clone(), running.done.clone());
-                drop(madsim_tokio::spawn(async move { access.perform_job(job, &done).await }));
+                let (port, done) = (self.port.clone(), running.done.clone());
+                drop(madsim_tokio::spawn(async move { port.perform_job(job, &done).await }));
             }
         }
     }
 }
 
-impl Access {
+impl Port {
     async fn perform_all(self, mut jobs: UnboundedReceiver<Job>, done: UnboundedSender<JobDone>) {
         while let Some(job) = jobs.recv().await {
             self.perform_job(job, &done).await;
@@ -95,8 +88,7 @@ impl Access {
 
     fn latency_us(&self) -> u64 {
         let world = &mut *self.shared.lock();
-        let node = usize::try_from(self.node - 1).expect("nodes are few");
-        world.machines[node].disk_latency_us(&world.scenario, world.is_healed)
+        world.machines[ordinal(self.node)].disk_latency_us(&world.scenario, world.is_healed)
     }
 
     fn perform_faulty(&self, op: &DiskOp) -> Result<Bytes, DiskError> {
@@ -129,7 +121,7 @@ impl Access {
     }
 }
 
-impl Disk for Access {
+impl Disk for Port {
     fn list(&mut self) -> Result<Vec<(FileName, u64)>, DiskError> {
         self.shared.lock().machine(self.node).disk.list()
     }

@@ -12,104 +12,15 @@
 //!
 //! Never looks at a node. Next: `matching` for the search, `oracle::check_history` for the judgement.
 
+use super::calls::{Call, Effect, End, without_lengths};
 use super::matching::Matched;
 use crate::history::{Action, CommittedLog, History, Operation, Outcome, StaleRead};
 use crate::oracle::model::Model;
-use crate::oracle::replay::blocks;
 use crate::oracle::{Rule, Violation};
-use engine::hlc::Hlc;
-use engine::ids::{LogIndex, MessageId, NodeId, Sequence, SessionId};
-use engine::queue::{Command, Delivered, Query, Reply};
-use engine::record::EntryKind;
-use engine::state_machine::CommandContext;
+use crate::real_nodes::verdict::apply;
+use engine::ids::LogIndex;
+use engine::queue::{Query, Reply};
 use std::collections::BTreeMap;
-
-/// How a call ended. Message lengths in replies are 0.
-#[derive(Clone, PartialEq, Debug)]
-pub(super) enum End {
-    /// A command was answered with this.
-    Answered(Reply),
-    /// A read was answered with this.
-    Read(Reply, Source),
-    /// Rejected: it has no effect, now or later.
-    NoEffect(String),
-    /// The outcome is unknown.
-    Unknown,
-}
-
-/// Where the answer to a read is from.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Source {
-    /// The applied index at which the read was answered.
-    pub(super) at: LogIndex,
-    /// That entry's stamp, for a stale read.
-    pub(super) log_time: Option<Hlc>,
-    /// Who answered.
-    pub(super) node: NodeId,
-    /// The life of the node's process, unless it restarted during the call.
-    pub(super) life: Option<u64>,
-}
-
-/// A call of the client library.
-#[derive(Clone, Debug)]
-pub(super) struct Call {
-    pub(super) client: u64,
-    pub(super) action: Action,
-    /// Whether this is a waiting receive. It may send several commands, of which all but the last get nothing.
-    pub(super) is_waiting: bool,
-    invoked_us: u64,
-    returned_us: u64,
-    end: End,
-}
-
-impl Call {
-    pub(super) fn new(client: u64, action: Action, is_waiting: bool, now_us: u64) -> Self {
-        let (invoked_us, returned_us) = (now_us, u64::MAX);
-        Self { client, action, is_waiting, invoked_us, returned_us, end: End::Unknown }
-    }
-
-    /// Records the end of the call.
-    pub(super) fn conclude(&mut self, now_us: u64, end: End) {
-        assert!(now_us >= self.invoked_us, "a call cannot return before it begins");
-        (self.returned_us, self.end) = (now_us, end);
-    }
-
-    /// Whether it was answered.
-    pub(super) fn is_answered(&self) -> bool {
-        matches!(self.end, End::Answered(_) | End::Read(..))
-    }
-
-    /// Whether it may take effect at a time.
-    pub(super) fn is_under_way(&self, at_us: u64) -> bool {
-        self.invoked_us <= at_us && at_us <= self.open_until_us()
-    }
-
-    /// Whether this call may have caused an effect at `at_us`, with `reply` as the library exposes it.
-    pub(super) fn fits(&self, at_us: u64, reply: &Reply) -> bool {
-        self.is_under_way(at_us)
-            && match &self.end {
-                End::Answered(answer) => answer == reply,
-                End::Unknown => true,
-                End::NoEffect(_) | End::Read(..) => false,
-            }
-    }
-
-    /// The latest time at which the call may take effect; unbounded if it was not answered.
-    pub(super) fn open_until_us(&self) -> u64 {
-        if self.is_answered() { self.returned_us } else { u64::MAX }
-    }
-}
-
-/// A command that took effect.
-#[derive(Debug)]
-pub(super) struct Effect {
-    /// When its entry was first applied anywhere, microseconds.
-    pub(super) at_us: u64,
-    pub(super) index: LogIndex,
-    pub(super) name: (SessionId, Sequence),
-    pub(super) command: Command,
-    pub(super) reply: Reply,
-}
 
 /// The result of replaying the log.
 struct Explanation {
@@ -118,7 +29,7 @@ struct Explanation {
     reads: BTreeMap<usize, Reply>,
 }
 
-/// The history of calls.
+/// The history of calls. `model` is empty and has the limits of the engines.
 ///
 /// # Errors
 /// An answer that the log does not explain.
@@ -126,11 +37,9 @@ pub(super) fn explain(
     calls: &[Call],
     log: &CommittedLog,
     applied_us: &[u64],
-    dedup_window_millis: u64,
-    sessions_max: usize,
+    model: Model,
 ) -> Result<History, Violation> {
-    let model = Model::new(dedup_window_millis, sessions_max);
-    let explanation = walk(calls, log, applied_us, model)?;
+    let explanation = replay(calls, log, applied_us, model)?;
     let matched = Matched::new(calls, &explanation.effects);
     for (number, call) in calls.iter().enumerate().filter(|(_, call)| call.is_answered()) {
         let is_explained = match call.action {
@@ -160,7 +69,7 @@ fn unexplained(number: usize, call: &Call) -> Violation {
 }
 
 /// Replays the log on the model, and checks each read at its index.
-fn walk(
+fn replay(
     calls: &[Call],
     log: &CommittedLog,
     applied_us: &[u64],
@@ -170,30 +79,15 @@ fn walk(
     let reads = Reads::new(calls, applied_us);
     reads.check(LogIndex::ZERO, &model, &mut explanation.reads);
     for (entry, at_us) in log.entries().iter().zip(applied_us) {
-        model.advance(entry);
-        let commands = if entry.kind == EntryKind::Commands { &entry.payload[..] } else { &[] };
-        for block in blocks(commands) {
-            let bad = |what| Violation::new(Rule::Integrity, *at_us, what);
-            let Some((start, _, block)) = block else {
-                return Err(bad(format!("entry {} holds what is no block", entry.index)));
-            };
-            let context = CommandContext {
-                term: entry.term,
-                index: entry.index,
-                log_time: entry.stamp,
-                offset: u32::try_from(start).expect("payloads are bounded"),
-            };
-            let mut effects = Vec::new();
-            let applied = model.apply_block(context, &block, &mut effects);
-            applied.map_err(|why| bad(format!("entry {} holds: {why}", entry.index)))?;
-            explanation.effects.extend(effects.into_iter().map(|effect| Effect {
-                at_us: *at_us,
-                index: entry.index,
-                name: (effect.session, effect.sequence),
-                command: effect.command,
-                reply: effect.reply,
-            }));
-        }
+        let malformed = |what| Violation::new(Rule::Integrity, *at_us, what);
+        let effects = apply(&mut model, entry).map_err(malformed)?;
+        explanation.effects.extend(effects.into_iter().map(|effect| Effect {
+            at_us: *at_us,
+            index: entry.index,
+            name: (effect.session, effect.sequence),
+            command: effect.command,
+            reply: effect.reply,
+        }));
         reads.check(entry.index, &model, &mut explanation.reads);
     }
     Ok(explanation)
@@ -207,7 +101,7 @@ impl<'a> Reads<'a> {
     fn new(calls: &'a [Call], applied_us: &[u64]) -> Self {
         let mut reads: BTreeMap<LogIndex, Vec<_>> = BTreeMap::new();
         for (number, call) in calls.iter().enumerate() {
-            let End::Read(reply, Source { at, .. }) = &call.end else { continue };
+            let End::Read { read, .. } = &call.end else { continue };
             // A linearizable read must see every entry applied anywhere before the call. No read can see an entry that
             // was first applied after it returned.
             let applied_by = |us: u64| applied_us.partition_point(|at_us| *at_us <= us) as u64;
@@ -218,45 +112,22 @@ impl<'a> Reads<'a> {
                 Action::StaleQuery(query) => (query, 0),
                 Action::Command(_) => continue,
             };
-            if (first..=applied_by(call.returned_us)).contains(&at.0) {
-                reads.entry(*at).or_default().push((number, query, reply));
+            if (first..=applied_by(call.returned_us)).contains(&read.at.0) {
+                reads.entry(read.at).or_default().push((number, query, &read.value));
             }
         }
         Self(reads)
     }
 
     /// Compares the reads answered at `index` with the model's answers.
-    fn check(&self, index: LogIndex, model: &Model, is_true: &mut BTreeMap<usize, Reply>) {
+    fn check(&self, index: LogIndex, model: &Model, correct: &mut BTreeMap<usize, Reply>) {
         for (number, query, reply) in self.0.get(&index).into_iter().flatten() {
             let expected = model.queues.query(query);
             if without_lengths(&expected) == **reply {
-                is_true.insert(*number, expected);
+                correct.insert(*number, expected);
             }
         }
     }
-}
-
-/// Sets the message lengths in a reply to 0, because the client library does not expose them.
-pub(super) fn without_lengths(reply: &Reply) -> Reply {
-    let mut reply = reply.clone();
-    match &mut reply {
-        Reply::Received { deliveries, .. } => {
-            deliveries.iter_mut().for_each(|delivered: &mut Delivered| delivered.len = 0);
-        }
-        Reply::Got(found) => found.iter_mut().for_each(|browsed| browsed.len = 0),
-        Reply::Browsed(found) => found.iter_mut().for_each(|browsed| browsed.len = 0),
-        Reply::SentOne(_)
-        | Reply::SentMany(_)
-        | Reply::Settled(_)
-        | Reply::Deleted(_)
-        | Reply::Purged(_)
-        | Reply::Queues(_)
-        | Reply::Available(_)
-        | Reply::Configured
-        | Reply::Moved { .. }
-        | Reply::Invalid(_) => {}
-    }
-    reply
 }
 
 fn write_history(calls: &[Call], explanation: &Explanation, matched: &Matched) -> History {
@@ -287,13 +158,13 @@ fn write_history(calls: &[Call], explanation: &Explanation, matched: &Matched) -
             operation.command = Some(effect.name);
             operation.action = Action::Command(effect.command.clone());
             operation.outcome = replied(call, effect.index, &effect.reply);
-        } else if let (End::Read(_, source), Some(reply)) =
+        } else if let (End::Read { read, life }, Some(reply)) =
             (&call.end, explanation.reads.get(&number))
         {
-            operation.outcome = replied(call, source.at, reply);
+            operation.outcome = replied(call, read.at, reply);
             // Monotonicity cannot be checked if the answer may be from either of two lives.
-            if let (Some(log_time), Some(life)) = (source.log_time, source.life) {
-                let by = (source.node, life);
+            if let (Some(log_time), Some(life)) = (read.log_time, *life) {
+                let by = (read.node, life);
                 let operation = history.operations.len();
                 history.stale_reads.push(StaleRead { operation, by, log_time });
             }
@@ -309,16 +180,18 @@ fn replied(call: &Call, index: LogIndex, reply: &Reply) -> Outcome {
     if !call.is_answered() {
         return Outcome::Unknown;
     }
-    let messages: Vec<MessageId> = Vec::new();
-    Outcome::Replied { index, reply: reply.clone(), messages }
+    Outcome::Replied { index, reply: reply.clone(), messages: Vec::new() }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use client::Read;
+    use engine::ids::{MessageId, NodeId};
+    use engine::queue::Command;
 
     fn explained(call: &Call) -> Result<History, Violation> {
-        explain(core::slice::from_ref(call), &CommittedLog::default(), &[], 1_000, 10)
+        explain(core::slice::from_ref(call), &CommittedLog::default(), &[], Model::new(1_000, 10))
     }
 
     fn ended(action: Action, end: End) -> Call {
@@ -338,8 +211,8 @@ mod tests {
     }
 
     fn read(action: Action, reply: Reply, at: u64) -> Call {
-        let source = Source { at: LogIndex(at), log_time: None, node: NodeId(1), life: None };
-        ended(action, End::Read(reply, source))
+        let read = Read { value: reply, at: LogIndex(at), log_time: None, node: NodeId(1) };
+        ended(action, End::Read { read, life: None })
     }
 
     #[test]

@@ -1,22 +1,26 @@
-//! Injects faults on schedule, and repairs everything at the end of the fault phase.
+//! Injects faults, and repairs everything at the end of the fault phase.
 //!
 //! Owns the links and the lives of processes. A power failure pauses a node's tasks and drops them only at the restart:
 //! madsim notifies the peers of a killed node at once, but a real power failure is silent.
+//! Next: `real_nodes::cuts` for the links that a fault cuts, `damage` for disks.
 
 use super::machine::{Machine, Process};
 use super::world::{Shared, kind};
 use crate::damage::Decay;
+use crate::real_nodes::course::FollowUps;
+use crate::real_nodes::cuts::{Cut, End, cuts};
+use crate::real_nodes::ordinal;
 use crate::scenario::{Fault, follow_time_server};
 use crate::trace::{Party, Sign, What, phrase};
 use madsim::net::NetSim;
-use madsim::runtime::Handle;
+use madsim::runtime::{Handle, NodeHandle};
 use madsim::task::NodeId as Host;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Number of consecutive writes that are tried for a misdirection.
-const MISDIRECTIONS_TRIED_MAX: u32 = 20;
+const MISDIRECTS_MAX: u32 = 20;
 
 /// Highest latency after the repair: no leader can be elected if a round trip takes
 /// longer than the election timeout.
@@ -35,63 +39,47 @@ pub(super) struct Faults {
 
 impl Faults {
     /// Nothing is broken yet.
-    pub(super) fn new(shared: &Shared, nodes: Vec<Host>, clients: Vec<Host>) -> Self {
-        Self {
-            shared: shared.clone(),
-            handle: Handle::current(),
-            net: NetSim::current(),
-            nodes,
-            clients,
-            cut: BTreeSet::new(),
-        }
+    pub(super) fn new<'a>(
+        shared: &Shared,
+        nodes: Vec<Host>,
+        clients: impl Iterator<Item = &'a NodeHandle>,
+    ) -> Self {
+        let (handle, net) = (Handle::current(), NetSim::current());
+        let clients = clients.map(NodeHandle::id).collect();
+        Self { shared: shared.clone(), handle, net, nodes, clients, cut: BTreeSet::new() }
     }
 
     fn host(&self, node: u64) -> Host {
-        self.nodes[usize::try_from(node - 1).expect("nodes are numbered from 1")]
+        self.nodes[ordinal(node)]
     }
 
-    /// Injects a fault or a repair. Returns the follow-up faults, each with its delay in milliseconds.
-    pub(super) fn inject(&mut self, ordinal: usize, fault: &Fault) -> Vec<(u64, Fault)> {
-        {
-            let mut world = self.shared.lock();
-            world.event(kind::FAULT, 0, [ordinal as u64, 0]);
-            if world.trace.is_read() {
-                world.trace_step(Party::World, What::Fault(phrase::fault(fault)));
-            }
-        }
+    /// Injects a fault or its repair.
+    pub(super) fn inject(&mut self, number: usize, fault: &Fault) -> FollowUps {
+        self.shared.lock().event(kind::FAULT, 0, [number as u64, 0]);
+        self.shared.lock().trace_step(Party::World, || What::Fault(phrase::fault(fault)));
+        let now_us = self.shared.lock().now_us();
         match *fault {
-            Fault::Partition { ref group } => self.partition(group),
-            Fault::OneWay { from, to } => self.cut(self.host(from), self.host(to)),
-            Fault::Deafen { node } => self.cut_all(node, |it, other| (other, it)),
-            Fault::Mute { node } => self.cut_all(node, |it, other| (it, other)),
-            Fault::HideFromClients { node } => self.hide(node),
+            Fault::Partition { .. }
+            | Fault::OneWay { .. }
+            | Fault::CutPair { .. }
+            | Fault::Bridge { .. }
+            | Fault::Chain { .. }
+            | Fault::Deafen { .. }
+            | Fault::Mute { .. }
+            | Fault::HideFromClients { .. } => self.cut(fault),
             Fault::Ambush { .. } => self.ambush(),
             Fault::StrikeLeader { blow, for_ms } => {
                 let leader = self.shared.lock().last_leader;
                 return leader.map_or(Vec::new(), |(_, leader)| blow.against(leader, for_ms));
             }
-            Fault::CutPair { one, other } => self.cut_pair(one, other),
-            Fault::Bridge { node } => {
-                let others = (1..=self.nodes.len() as u64).filter(|other| *other != node);
-                let others: Vec<u64> = others.collect();
-                let (left, right) = others.split_at(others.len() / 2);
-                for one in left {
-                    right.iter().for_each(|other| self.cut_pair(*one, *other));
-                }
-            }
-            Fault::Chain { ref nodes } => {
-                for (at, one) in nodes.iter().enumerate() {
-                    nodes.iter().skip(at + 2).for_each(|other| self.cut_pair(*one, *other));
-                }
-            }
             // A cut link only delays TCP data, so a temporary cut simulates lag.
             Fault::Lag { node, by_ms: 0, .. } => self.hear(node),
             Fault::Lag { node, by_ms, .. } => {
-                self.cut_all(node, |it, other| (other, it));
+                self.cut(&Fault::Deafen { node });
                 return vec![(by_ms, Fault::Lag { node, by_ms: 0, for_ms: 0 })];
             }
             Fault::Rejoin { node } => self.rejoin(node),
-            Fault::Heal => self.heal(),
+            Fault::Heal => self.repair_links(|_, _| true),
             Fault::Crash { node } => self.crash(node),
             // Jobs are done operation by operation here, so that any crash may come between two.
             Fault::CrashAtWrite { node, for_ms, .. } => {
@@ -112,88 +100,51 @@ impl Faults {
             Fault::TimeServer { ref nodes, by_ms, slew_ppm } => {
                 return follow_time_server(nodes, by_ms, slew_ppm);
             }
-            Fault::ClockJump { .. }
-            | Fault::ClockRate { .. }
-            | Fault::ClockFreeze { .. }
-            | Fault::ClockRepair { .. } => self.set_clock(fault),
-            Fault::DiskSlow { node, by_us } => {
-                self.shared.lock().machine(node).disk_slow_us = by_us;
+            Fault::ClockJump { node, by_ms } => {
+                self.on(node, |it| it.clock.jump(now_us, by_ms.saturating_mul(1_000)));
             }
-            Fault::DiskError { node } => {
-                self.shared.lock().machine(node).fails_next_operation = true;
-            }
+            Fault::ClockRate { node, ppm } => self.on(node, |it| it.clock.set_rate(now_us, ppm)),
+            Fault::ClockFreeze { node } => self.on(node, |it| it.clock.freeze(now_us)),
+            Fault::ClockRepair { node } => self.on(node, |it| it.clock.repair(now_us)),
+            Fault::DiskSlow { node, by_us } => self.on(node, |it| it.disk_slow_us = by_us),
+            Fault::DiskError { node } => self.on(node, |it| it.fails_next_operation = true),
             Fault::DiskFull { node, room_bytes } => {
-                self.shared.lock().machine(node).disk.set_room(Some(room_bytes));
+                self.on(node, |it| it.disk.set_room(Some(room_bytes)));
             }
-            Fault::DiskFree { node } => self.shared.lock().machine(node).disk.set_room(None),
+            Fault::DiskFree { node } => self.on(node, |it| it.disk.set_room(None)),
             Fault::DiskRot { node, how } => self.rot(node, how),
-            Fault::DiskMisdirect { node } => {
-                self.shared.lock().machine(node).misdirects = MISDIRECTIONS_TRIED_MAX;
-            }
-            Fault::DiskLies { node, lies } => self.shared.lock().machine(node).set_lying(lies),
+            Fault::DiskMisdirect { node } => self.on(node, |it| it.misdirects = MISDIRECTS_MAX),
+            Fault::DiskLies { node, lies } => self.on(node, |it| it.set_lying(lies)),
             Fault::DiskVanish { node } => self.vanish(node),
         }
         Vec::new()
     }
 
-    fn cut_pair(&mut self, one: u64, other: u64) {
-        let (one, other) = (self.host(one), self.host(other));
-        self.cut(one, other);
-        self.cut(other, one);
+    /// Reads or changes a node's machine.
+    fn on<T>(&self, node: u64, action: impl FnOnce(&mut Machine) -> T) -> T {
+        action(self.shared.lock().machine(node))
     }
 
-    fn set_clock(&self, fault: &Fault) {
-        let mut world = self.shared.lock();
-        let now_us = world.now_us();
-        match *fault {
-            Fault::ClockJump { node, by_ms } => {
-                world.machine(node).clock.jump(now_us, by_ms.saturating_mul(1_000));
-            }
-            Fault::ClockRate { node, ppm } => world.machine(node).clock.set_rate(now_us, ppm),
-            Fault::ClockFreeze { node } => world.machine(node).clock.freeze(now_us),
-            Fault::ClockRepair { node } => world.machine(node).clock.repair(now_us),
-            _ => unreachable!("only faults of clocks come here"),
+    fn cut(&mut self, fault: &Fault) {
+        let (nodes, clients) = (self.nodes.len() as u64, self.clients.len() as u64);
+        for Cut { from, to, is_mutual } in cuts(fault, nodes, clients) {
+            let [from, to] = [from, to].map(|end| match end {
+                End::Node(node) => self.host(node),
+                End::Client(client) => self.clients[client as usize],
+            });
+            self.cut.insert((from, to));
+            self.cut.extend(is_mutual.then_some((to, from)));
         }
-    }
-
-    fn cut(&mut self, from: Host, to: Host) {
-        if from != to && self.cut.insert((from, to)) {
-            self.net.clog_link(from, to);
-        }
-    }
-
-    fn cut_all(&mut self, node: u64, way: fn(Host, Host) -> (Host, Host)) {
-        for other in self.nodes.clone() {
-            let (from, to) = way(self.host(node), other);
-            self.cut(from, to);
-        }
-    }
-
-    /// Cuts all links between the group and the rest. Each client is on the side of one node: only clients that reach
-    /// nothing but a deposed leader can detect its stale answers.
-    fn partition(&mut self, group: &[u64]) {
-        let count = self.nodes.len();
-        let is_inside = |ordinal: usize| group.contains(&((ordinal % count) as u64 + 1));
-        let sides = |hosts: &[Host]| -> Vec<(Host, bool)> {
-            hosts.iter().copied().zip((0..).map(is_inside)).collect()
-        };
-        let (nodes, mut everybody) = (sides(&self.nodes), sides(&self.clients));
-        everybody.extend(&nodes);
-        for (node, is_node_inside) in nodes {
-            for (other, _) in everybody.iter().filter(|(_, inside)| *inside != is_node_inside) {
-                self.cut(node, *other);
-                self.cut(*other, node);
-            }
-        }
+        self.cut.iter().for_each(|(from, to)| self.net.clog_link(*from, *to));
     }
 
     /// Isolates the latest leader. Faults follow a fixed schedule in this world, so the moment after an election is hit
     /// only by chance, and no follower loses power.
     fn ambush(&mut self) {
-        self.heal();
+        self.repair_links(|_, _| true);
         let leader = self.shared.lock().last_leader;
         if let Some((_, leader)) = leader {
-            self.partition(&[leader]);
+            self.cut(&Fault::Partition { group: vec![leader] });
         }
     }
 
@@ -210,26 +161,9 @@ impl Faults {
     }
 
     fn repair_links(&mut self, is_meant: impl Fn(Host, Host) -> bool) {
-        let (again, still) =
-            std::mem::take(&mut self.cut).into_iter().partition(|(from, to)| is_meant(*from, *to));
-        self.cut = still;
-        let again: BTreeSet<(Host, Host)> = again;
-        for (from, to) in again {
-            self.net.unclog_link(from, to);
-        }
-    }
-
-    fn hide(&mut self, node: u64) {
-        for client in self.clients.clone() {
-            self.cut(self.host(node), client);
-            self.cut(client, self.host(node));
-        }
-    }
-
-    fn heal(&mut self) {
-        for (from, to) in std::mem::take(&mut self.cut) {
-            self.net.unclog_link(from, to);
-        }
+        let meant = self.cut.iter().filter(|(from, to)| is_meant(*from, *to));
+        meant.for_each(|(from, to)| self.net.unclog_link(*from, *to));
+        self.cut.retain(|(from, to)| !is_meant(*from, *to));
     }
 
     /// Damages durable bytes. If a whole file disappears, the process is killed first, so that it has no open handle.
@@ -250,15 +184,14 @@ impl Faults {
     fn vanish(&mut self, node: u64) {
         if self.shared.lock().strike(node) {
             self.kill(node);
-            self.shared.lock().machine(node).vanish();
+            self.on(node, Machine::vanish);
         }
     }
 
     /// Cuts the power. Unsynced writes are at risk even if the process is already dead. A lying disk also drops
     /// acknowledged writes, so unless other nodes hold them, the process is only killed.
     fn crash(&mut self, node: u64) {
-        let is_lying = self.shared.lock().machine(node).is_lying;
-        if is_lying && !self.shared.lock().strike(node) {
+        if self.on(node, |it| it.is_lying) && !self.shared.lock().strike(node) {
             return self.kill(node);
         }
         let mut world = self.shared.lock();
@@ -275,25 +208,17 @@ impl Faults {
 
     /// The process is killed: its connections end, and what it wrote stays written.
     fn kill(&mut self, node: u64) {
-        let is_alive = {
-            let mut world = self.shared.lock();
-            let is_alive = world.machine(node).is_alive();
-            if is_alive {
-                world.machine(node).end_life(Process::Killed);
-                world.event(kind::STOP, node, [2, 0]);
-                world.trace_sign(node, Sign::Crashes, "is killed");
-            }
-            is_alive
-        };
-        if is_alive {
+        if self.on(node, |it| it.is_alive()) {
+            self.on(node, |it| it.end_life(Process::Killed));
+            self.shared.lock().event(kind::STOP, node, [2, 0]);
+            self.shared.lock().trace_sign(node, Sign::Crashes, "is killed");
             self.handle.kill(self.host(node));
         }
     }
 
     /// Restarts the process if it is dead.
-    pub(super) fn restart(&mut self, node: u64) {
-        let is_alive = self.shared.lock().machine(node).is_alive();
-        if !is_alive {
+    fn restart(&mut self, node: u64) {
+        if !self.on(node, |it| it.is_alive()) {
             // Frees the ports, which madsim keeps bound after a process exits by itself.
             self.handle.kill(self.host(node));
             self.handle.restart(self.host(node));
@@ -322,30 +247,17 @@ impl Faults {
 
     /// The fault phase is over: everything is repaired.
     pub(super) fn repair(&mut self) {
-        self.heal();
+        self.repair_links(|_, _| true);
         self.net.update_config(|config| {
             config.packet_loss_rate = 0.0;
             config.send_latency.start = config.send_latency.start.min(HEALED_LATENCY_MAX / 2);
             config.send_latency.end = config.send_latency.end.min(HEALED_LATENCY_MAX);
         });
+        self.shared.lock().is_healed = true;
+        let now_us = self.shared.lock().now_us();
         for node in 1..=self.nodes.len() as u64 {
-            {
-                let mut world = self.shared.lock();
-                world.is_healed = true;
-                let now_us = world.now_us();
-                let machine = world.machine(node);
-                machine.disk.set_room(None);
-                machine.disk.mend();
-                machine.fails_next_operation = false;
-                machine.disk_slow_us = 0;
-                machine.misdirects = 0;
-                if machine.is_lying {
-                    machine.set_lying(false);
-                }
-                machine.clock.repair(now_us);
-                machine.clock.set_rate(now_us, 0);
-                world.event(kind::REPAIR, node, [0, 0]);
-            }
+            self.on(node, |it| it.repair(now_us));
+            self.shared.lock().event(kind::REPAIR, node, [0, 0]);
             self.resume(node);
             // Restart a process that may not have noticed its damage, so that recovery finds it.
             if self.shared.lock().is_damaged(node) {
@@ -359,12 +271,9 @@ impl Faults {
     /// the cluster.
     pub(super) fn restart_failed_or_outdated(&mut self) {
         for node in 1..=self.nodes.len() as u64 {
-            let (process, is_too_old) = {
-                let mut world = self.shared.lock();
-                let Machine { id, life, ref process, .. } = *world.machine(node);
-                let process = process.clone();
-                (process, world.scenario.level(id, life) < world.agreed)
-            };
+            let (id, life, process) = self.on(node, |it| (it.id, it.life, it.process.clone()));
+            let level = self.shared.lock().scenario.level(id, life);
+            let is_too_old = level < self.shared.lock().agreed;
             if is_too_old && process == Process::Running {
                 self.kill(node);
                 self.restart(node);

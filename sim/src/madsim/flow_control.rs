@@ -3,8 +3,7 @@
 //! madsim's network buffers without limit. So a node asks here for room before it writes, and the relay at the other
 //! end reports what it has read. Next: `tcp_faults` for the relay and its stalls.
 
-use super::tcp_faults::tell;
-use super::world::Shared;
+use super::world::{Port, Shared};
 use madsim_tokio::sync::Notify;
 use node::{Room, WindowPort};
 use std::collections::BTreeMap;
@@ -16,17 +15,6 @@ use std::sync::Arc;
 pub(super) struct Windows {
     unread: BTreeMap<SocketAddr, usize>,
     read: Arc<Notify>,
-}
-
-impl Windows {
-    /// The other end has read this many bytes.
-    fn take(&mut self, caller: SocketAddr, bytes: usize) {
-        if let Some(unread) = self.unread.get_mut(&caller) {
-            // What was written before the connection was known is not counted.
-            *unread = unread.saturating_sub(bytes);
-            self.read.notify_waiters();
-        }
-    }
 }
 
 /// The relay's side of a connection. Flow control applies until this is dropped.
@@ -45,7 +33,12 @@ impl Reader {
 
     /// Reports that the relay has read this many bytes.
     pub(super) fn take(&self, bytes: usize) {
-        self.shared.lock().windows.take(self.caller, bytes);
+        let windows = &mut self.shared.lock().windows;
+        if let Some(unread) = windows.unread.get_mut(&self.caller) {
+            // What was written before the connection was known is not counted.
+            *unread = unread.saturating_sub(bytes);
+            windows.read.notify_waiters();
+        }
     }
 }
 
@@ -62,23 +55,17 @@ impl Drop for Reader {
 }
 
 /// A node's side of all its connections.
-#[derive(Debug)]
-pub(super) struct Writer {
-    pub(super) shared: Shared,
-    pub(super) node: u64,
-}
-
-impl WindowPort for Writer {
+impl WindowPort for Port {
     fn room(&self, caller: SocketAddr, wanted: usize) -> Room {
-        Box::pin(wait_for_room(self.shared.clone(), self.node, caller, wanted))
+        Box::pin(wait_for_room(self.clone(), caller, wanted))
     }
 }
 
-async fn wait_for_room(shared: Shared, node: u64, caller: SocketAddr, wanted: usize) -> usize {
+async fn wait_for_room(port: Port, caller: SocketAddr, wanted: usize) -> usize {
     let mut is_held = false;
     loop {
         let read = {
-            let world = &mut *shared.lock();
+            let world = &mut *port.shared.lock();
             if world.is_healed {
                 return wanted;
             }
@@ -94,7 +81,7 @@ async fn wait_for_room(shared: Shared, node: u64, caller: SocketAddr, wanted: us
         // No wake-up is missed after the unlock, because there is only one thread.
         let read = read.notified();
         if !std::mem::replace(&mut is_held, true) {
-            tell(&shared, node, "takes nothing more: nobody reads");
+            port.trace_connection("takes nothing more: nobody reads");
         }
         read.await;
     }

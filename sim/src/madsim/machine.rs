@@ -1,25 +1,21 @@
 //! A simulated machine: its disk and its clocks through all the lives of its process.
 //!
 //! Owns what outlives a process and what faults do to it. Knows nothing of the network.
-//! Next: `disk` for the port to the disk, `cluster` for who starts and stops processes.
+//! Next: `disk` for the port to the disk, `process` for what runs on it.
 
-use super::world::Shared;
+use super::hosts::address;
 use crate::disk::{CrashMode, SimDisk};
 use crate::lockstep::clock::Clock;
 use crate::oracle::excuses::Excuse;
 use crate::oracle::progress::NodeState;
+use crate::real_nodes::verdict::Contents;
 use crate::scenario::{CLUSTER, GROUP, Scenario};
 use crate::streams::Stream;
 use engine::ids::{LogIndex, NodeId, Term};
-use engine::queue::{Query, Reply};
 use engine::storage::{Identity, Store};
-use node::{ClockPort, NodeConfig, Wall};
-use std::net::IpAddr;
+use node::NodeConfig;
 use std::sync::Arc;
-use std::time::Duration;
 
-/// The port on which every simulated node listens.
-const PORT: u16 = 7_400;
 /// Longest disk operation on a repaired disk, microseconds.
 const HEALED_LATENCY_US_MAX: u64 = 500;
 
@@ -39,16 +35,13 @@ pub(super) enum Process {
     Refuses(Excuse),
 }
 
-/// Questions about all queues, and what a node's queues answered.
-pub(super) type Answers = Arc<Vec<(Query, Reply)>>;
-
 /// The last observed state of a node.
 #[derive(Clone, Debug)]
 pub(super) struct Seen {
     /// Its indices, leader and digest.
     pub(super) state: NodeState,
-    /// What its queues answered when it had applied everything, while the cluster healed.
-    pub(super) answers: Answers,
+    /// Its queues; empty unless it has applied its whole log after the repair.
+    pub(super) contents: Arc<Contents>,
 }
 
 #[derive(Debug)]
@@ -83,27 +76,6 @@ pub(super) struct Machine {
     identity: Identity,
     pub(super) stream: Stream,
     pace: Stream,
-}
-
-/// Where a node listens.
-pub(super) fn address(node: u64) -> String {
-    format!("10.0.0.{node}:{PORT}")
-}
-
-/// The node on the machine with this address, if there is one.
-pub(super) fn node_at(ip: IpAddr) -> Option<u64> {
-    match ip {
-        IpAddr::V4(ip) => match ip.octets() {
-            [10, 0, 0, node] => Some(node.into()),
-            _ => None,
-        },
-        IpAddr::V6(_) => None,
-    }
-}
-
-/// Where a node listens if it is behind a relay.
-pub(super) fn address_behind(node: u64) -> String {
-    format!("10.0.0.{node}:{}", PORT + 1)
 }
 
 impl Machine {
@@ -177,6 +149,20 @@ impl Machine {
         self.disk.crash(mode, self.stream.rng());
     }
 
+    /// Ends the faults of its disk and clocks. Damaged bytes stay damaged.
+    pub(super) fn repair(&mut self, now_us: u64) {
+        self.disk.set_room(None);
+        self.disk.mend();
+        self.fails_next_operation = false;
+        self.disk_slow_us = 0;
+        self.misdirects = 0;
+        if self.is_lying {
+            self.set_lying(false);
+        }
+        self.clock.repair(now_us);
+        self.clock.set_rate(now_us, 0);
+    }
+
     /// Whether the process is running or paused.
     pub(super) fn is_alive(&self) -> bool {
         matches!(self.process, Process::Running | Process::Paused)
@@ -213,35 +199,6 @@ impl Machine {
             (Process::Running, Some(seen)) => seen.state.clone(),
             (process, _) => NodeState::Down { reason: format!("{process:?}") },
         }
-    }
-}
-
-/// A machine's wall clock as its process reads it.
-#[derive(Debug)]
-pub(super) struct WallClock {
-    shared: Shared,
-    node: u64,
-}
-
-impl WallClock {
-    /// The clock of a node.
-    pub(super) fn new(shared: &Shared, node: u64) -> Self {
-        Self { shared: shared.clone(), node }
-    }
-}
-
-impl ClockPort for WallClock {
-    fn wall(&mut self) -> Wall {
-        let mut world = self.shared.lock();
-        let now_us = world.now_us();
-        let now = world.machine(self.node).clock.now(now_us);
-        Wall { time: now.wall, error: now.wall_error }
-    }
-
-    fn steady(&mut self) -> Option<Duration> {
-        let mut world = self.shared.lock();
-        let now_us = world.now_us();
-        Some(Duration::from_micros(world.machine(self.node).clock.steady(now_us).0))
     }
 }
 

@@ -5,15 +5,12 @@
 //! receives and calls with unknown outcome can mislead it, so augmenting paths (Kuhn, 1955) then complete the matching.
 //! Next: `explain`.
 
-use super::explain::{Call, Effect, without_lengths};
+use super::calls::{Call, Effect, without_lengths};
 use crate::history::Action;
+use crate::real_nodes::library::{self, is_placeholder};
 use engine::hlc::Hlc;
-use engine::ids::LeaseToken;
 use engine::queue::{Command, Reply};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// The client library replaces an abandoned command with a delete of a nonexistent message from this queue.
-const PLACEHOLDER_QUEUE: &str = "-";
 
 /// Who an effect belongs to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -174,10 +171,6 @@ impl<'a> Matched<'a> {
     }
 }
 
-fn is_placeholder(command: &Command) -> bool {
-    matches!(command, Command::Delete { queue, .. } if queue == PLACEHOLDER_QUEUE)
-}
-
 /// A command as its caller gave it, before the client stamped its messages.
 fn content(command: &Command) -> Vec<u8> {
     let mut command = command.clone();
@@ -192,19 +185,16 @@ fn content(command: &Command) -> Vec<u8> {
 /// A reply as the client library exposes it.
 fn exposed(reply: &Reply) -> Reply {
     match reply {
-        Reply::Received { deliveries, .. } if deliveries.is_empty() => {
-            let token = LeaseToken::ZERO;
-            Reply::Received { token, until: Hlc::ZERO, deliveries: Vec::new() }
-        }
+        Reply::Received { deliveries, .. } if deliveries.is_empty() => library::received(&[]),
         other => without_lengths(other),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::explain::End;
+    use super::super::calls::End;
     use super::*;
-    use engine::ids::{LogIndex, Position, Sequence, SessionId};
+    use engine::ids::{LeaseToken, LogIndex, Position, Sequence, SessionId};
     use engine::queue::{Delivered, ReceiveMode};
 
     fn receive() -> Command {

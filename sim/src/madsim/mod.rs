@@ -6,21 +6,24 @@
 //! Only the lockstep world loses, duplicates and reorders single messages. Only this world simulates framing, sockets,
 //! dialers, the driver's loop, and the client's session and failover.
 //!
-//! Next: `cluster` for the phases of a run, `machine` for a node's environment, `watcher` for its observer, `actor` for
-//! the clients, `explain` for matching calls with the log; [`app`] runs users' applications instead of our clients.
+//! Next: `course` for the phases of a run, `process` for a node, `machine` for its environment, `watcher` for its
+//! observer, `clients` for the calls, `explain` for matching them with the log; [`app`] runs users' applications
+//! instead of our clients. What this world shares with that of processes is in `real_nodes`.
 
-mod actor;
 mod admin;
 pub mod app;
-mod cluster;
+mod calls;
+mod clients;
+mod course;
 mod damage;
 mod disk;
 mod explain;
 mod faults;
 mod flow_control;
+mod hosts;
 mod machine;
 mod matching;
-mod pause;
+mod process;
 mod stranger;
 mod tcp_faults;
 mod time_servers;
@@ -61,22 +64,20 @@ pub fn run_scenario(scenario: &Scenario) -> Outcome {
 /// As [`run_scenario`].
 #[must_use]
 pub fn run_traced(scenario: &Scenario, trace: Trace) -> Run {
+    simulate(scenario.clone(), |scenario| course::run(scenario, trace))
+        .unwrap_or_else(|message| panic!("{message}"))
+}
+
+/// Runs `course` on a new runtime with the scenario's seed and network. The error is the message of a panic.
+fn simulate<F: Future<Output: Send + 'static>>(
+    scenario: Scenario,
+    course: impl FnOnce(Scenario) -> F + Send + 'static,
+) -> Result<F::Output, String> {
+    let config = ::madsim::Config { net: network(&scenario), ..Default::default() };
+    let run = || Runtime::with_seed_and_config(scenario.seed, config).block_on(course(scenario));
     // A thread of its own: madsim seeds the hash maps of a thread once, at its first runtime.
-    let scenario = scenario.clone();
-    let run = std::thread::spawn(move || {
-        sweep::guarded(|| {
-            let config = ::madsim::Config { net: network(&scenario), ..Default::default() };
-            let runtime = Runtime::with_seed_and_config(scenario.seed, config);
-            runtime.block_on(cluster::run(scenario, trace))
-        })
-    });
-    match run.join() {
-        Ok(Ok(run)) => run,
-        Ok(Err(message)) => panic!("{message}"),
-        Err(_) => {
-            panic!("the thread of a run ended without a word: no result and no panic message")
-        }
-    }
+    let ended = std::thread::spawn(|| sweep::guarded(run)).join();
+    ended.map_err(|_| "the thread of a run ended without a word: no result and no panic message")?
 }
 
 /// The network of the fault phase. Loss only delays, because TCP retransmits. If there are relays, they add the latency

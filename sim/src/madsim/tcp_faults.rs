@@ -6,12 +6,11 @@
 //! checksum. Bytes are never skipped or reordered. Next: `faults` for faults of whole links.
 
 use super::flow_control::Reader;
-use super::machine::node_at;
-use super::pause::pause_until;
-use super::world::{Shared, kind};
+use super::hosts::{address, address_behind, node_at};
+use super::world::Port;
+use crate::real_nodes::pause::pause_until;
 use crate::scenario::{Network, PoorLink, Scenario, Streams};
 use crate::streams::Stream;
-use crate::trace::Party;
 use bytes::Bytes;
 use madsim_tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
 use madsim_tokio::net::{TcpListener, TcpStream};
@@ -37,49 +36,41 @@ pub(super) fn needs_relays(scenario: &Scenario) -> bool {
     scenario.streams.are_rough() || scenario.network.is_uneven()
 }
 
-/// Accepts connections at `address` for as long as the process lives, and passes each on to `node`.
-pub(super) async fn relay(shared: Shared, node: u64, life: u64, address: String, behind: String) {
-    let listener = TcpListener::bind(&address).await.expect("the address is this machine's own");
-    let seed = shared.lock().scenario.seed;
-    let mut connections = Stream::of(seed ^ life << 32, "streams", node);
+/// Accepts connections at a node's address for one life of its process, and passes each on to the node.
+pub(super) async fn relay(port: Port, life: u64) {
+    let listener =
+        TcpListener::bind(address(port.node)).await.expect("the address is this machine's own");
+    let seed = port.shared.lock().scenario.seed;
+    let mut connections = Stream::of(seed ^ life << 32, "streams", port.node);
     loop {
         let Ok((caller, from)) = listener.accept().await else { continue };
-        let (shared, behind, seed) = (shared.clone(), behind.clone(), connections.next_u64());
-        madsim_tokio::spawn(async move {
-            // The error needs no handling: both ends see the connection close.
-            let _ = join(shared, (node_at(from.ip()), node), caller, behind, seed).await;
-        });
+        // The task's error needs no handling: both ends see the connection close.
+        madsim_tokio::spawn(join(port.clone(), node_at(from.ip()), caller, connections.next_u64()));
     }
 }
 
-/// Forwards bytes in both directions until one side or a fault closes the connection.
-async fn join(
-    shared: Shared,
-    (from, node): (Option<u64>, u64),
-    caller: TcpStream,
-    behind: String,
-    seed: u64,
-) -> io::Result<()> {
+/// Forwards bytes in both directions until one side or a fault closes the connection. `from` is `None` for a client.
+async fn join(port: Port, from: Option<u64>, caller: TcpStream, seed: u64) -> io::Result<()> {
+    let Port { ref shared, node } = port;
     let caller_at = caller.peer_addr()?;
-    let callee = TcpStream::connect(behind).await?;
+    let callee = TcpStream::connect(address_behind(node)).await?;
     // Flow control applies only to bytes that a node writes, as caller or as callee.
-    let written_there = from.map(|_| Reader::new(&shared, caller_at));
-    let written_back = Some(Reader::new(&shared, callee.local_addr()?));
+    let written_there = from.map(|_| Reader::new(shared, caller_at));
+    let written_back = Some(Reader::new(shared, callee.local_addr()?));
     let (from_caller, to_caller) = split(caller);
     let (from_callee, to_callee) = split(callee);
     let Scenario { streams, network, .. } = shared.lock().scenario.clone();
-    let pipe = |name, link: Option<(u64, u64)>, reader| Pipe {
+    let pipe = |name, poor: Option<&PoorLink>, reader| Pipe {
         reader,
-        shared: shared.clone(),
-        node,
+        port: port.clone(),
         settings: streams.clone(),
-        poor: link.and_then(|(from, to)| network.poor_link(from, to)).copied(),
+        poor: poor.copied(),
         network: network.clone(),
         stream: Stream::new(seed, name),
         flips: Stream::of(seed, name, 1),
     };
-    let there = pipe("there", from.map(|from| (from, node)), written_there);
-    let back = pipe("back", from.map(|from| (node, from)), written_back);
+    let there = pipe("there", from.and_then(|from| network.poor_link(from, node)), written_there);
+    let back = pipe("back", from.and_then(|from| network.poor_link(node, from)), written_back);
     select! {
         biased;
         ended = there.pass_on(from_caller, to_callee) => ended,
@@ -89,11 +80,10 @@ async fn join(
 
 /// One direction of a connection.
 struct Pipe {
-    shared: Shared,
+    /// The node behind the relay.
+    port: Port,
     /// Opens the send window of the writing node as bytes are read.
     reader: Option<Reader>,
-    /// The node behind the relay.
-    node: u64,
     settings: Streams,
     network: Network,
     /// What is wrong with the link, if anything.
@@ -143,7 +133,7 @@ impl Pipe {
     fn draw_way_us(&mut self) -> u64 {
         let Network { latency_us_min, mut loss_ppm, mut straggler_ppm, straggler_us_max, .. } =
             self.network;
-        if self.shared.lock().is_healed {
+        if self.port.shared.lock().is_healed {
             return latency_us_min.min(HEALED_WAY_US_MAX);
         }
         if let Some(poor) = self.poor {
@@ -164,42 +154,31 @@ impl Pipe {
 
     /// Injects faults into the connection and into the bytes just read.
     async fn inject_faults(&mut self, bytes: &mut [u8]) -> io::Result<()> {
-        if self.shared.lock().is_healed {
+        if self.port.shared.lock().is_healed {
             return Ok(());
         }
         if self.settings.flip(&mut self.flips, bytes) {
-            self.tell("brings wrong bits");
+            self.port.trace_connection("brings wrong bits");
         }
         let Streams { reset_ppm, stall_ppm, stall_us_max, half_open_ppm, .. } = self.settings;
         if self.stream.chance(reset_ppm) {
-            self.tell("is reset");
+            self.port.trace_connection("is reset");
             return Err(io::ErrorKind::ConnectionReset.into());
         }
         if self.stream.chance(stall_ppm) {
-            self.tell("stands still");
+            self.port.trace_connection("stands still");
             // Nothing is read meanwhile either: a node that writes has to wait once the window is full.
             sleep(Duration::from_micros(self.stream.between(0, stall_us_max))).await;
         }
         if self.stream.chance(half_open_ppm) {
-            self.tell("is half open");
-            while !self.shared.lock().is_healed {
+            self.port.trace_connection("is half open");
+            while !self.port.shared.lock().is_healed {
                 sleep(POLL_INTERVAL).await;
             }
             return Err(io::ErrorKind::TimedOut.into());
         }
         Ok(())
     }
-
-    fn tell(&self, what: &str) {
-        tell(&self.shared, self.node, what);
-    }
-}
-
-/// Traces a fault on a node's connection.
-pub(super) fn tell(shared: &Shared, node: u64, what: &str) {
-    let mut world = shared.lock();
-    world.event(kind::STREAM, node, [what.len() as u64, 0]);
-    world.tell(Party::Node(node), format_args!("a connection {what}"));
 }
 
 /// Hands pieces over when they are due, one after the other.
@@ -218,6 +197,7 @@ async fn deliver(
 
 #[cfg(test)]
 mod tests {
+    use super::super::world::Shared;
     use super::*;
     use crate::trace::Trace;
     use madsim::runtime::Runtime;
@@ -229,9 +209,8 @@ mod tests {
         Runtime::with_seed_and_config(1, madsim::Config::default()).block_on(async {
             let shared = Shared::new(scenario.clone(), Trace::hash_only());
             let mut pipe = Pipe {
-                shared: shared.clone(),
+                port: Port { shared: shared.clone(), node: 1 },
                 reader: None,
-                node: 1,
                 settings: scenario.streams,
                 network: scenario.network,
                 poor: None,

@@ -2,14 +2,13 @@
 //!
 //! Next: `lockstep::time_servers` for what each is like.
 
+use super::hosts::Subnet;
 use super::world::Shared;
-use madsim::runtime::{Handle, NodeHandle};
 use madsim_tokio::net::UdpSocket;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 
 fn address(server: usize) -> SocketAddr {
-    let last = u8::try_from(server + 1).expect("time servers are few");
-    SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 0, 3, last)), 123)
+    SocketAddr::new(Subnet::TimeServers.ip(server as u64 + 1), 123)
 }
 
 /// The servers' addresses, for the nodes' configuration.
@@ -18,15 +17,12 @@ pub(super) fn names(count: usize) -> Vec<String> {
 }
 
 /// Starts all time servers, for the rest of the run.
-pub(super) fn start(shared: &Shared) -> Vec<NodeHandle> {
-    let (handle, count) = (Handle::current(), shared.lock().time_servers.len());
-    let start = |server| {
-        let builder = handle.create_node().name(format!("time server {server}"));
-        let host = builder.ip(address(server).ip()).build();
-        drop(host.spawn(serve(shared.clone(), server)));
-        host
-    };
-    (0..count).map(start).collect()
+pub(super) fn start(shared: &Shared) {
+    let count = shared.lock().time_servers.len();
+    for server in 0..count {
+        let host = Subnet::TimeServers.host(server as u64 + 1, &format!("time server {server}"));
+        host.spawn(serve(shared.clone(), server));
+    }
 }
 
 async fn serve(shared: Shared, server: usize) {

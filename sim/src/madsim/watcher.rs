@@ -2,7 +2,7 @@
 //!
 //! One for each life of a process. Next: `crate::oracle` for the rules.
 
-use super::machine::{Answers, Seen};
+use super::machine::Seen;
 use super::world::{Shared, World, kind};
 use crate::lockstep::clock::EPOCH_US;
 use crate::oracle::committed::{Applied, Indices};
@@ -12,19 +12,18 @@ use crate::oracle::progress::NodeState;
 use crate::oracle::true_time::Moment;
 use crate::oracle::wake_ups::WakeUps;
 use crate::oracle::{Rule, Violation, quorums};
+use crate::real_nodes::verdict::{Contents, LIST, browses};
 use crate::trace::{NodeState as NodeNumbers, Party, Role, What, phrase};
 use engine::api::Request;
 use engine::engine::{RoleName, Status};
 use engine::ids::{LogIndex, NodeId, Term};
-use engine::queue::{Query, Queues, Reply};
+use engine::queue::{Queues, Reply};
 use engine::raft::{Body, Membership, Message};
 use engine::replica::{Effect, Event, Input, Replica};
 use engine::state_machine::StateMachine;
 use engine::time::{Micros, Now};
 use node::Observer;
-
-/// Most messages that are compared in a queue at the end.
-const BROWSE_MAX: u32 = 4_096;
+use std::sync::Arc;
 
 /// Watches one life of a node's process.
 #[derive(Debug)]
@@ -43,8 +42,8 @@ pub(super) struct Watcher {
     memberships: [Membership; 2],
     /// Whether the node knows that it was removed.
     is_removed: bool,
-    /// Cached after the repair: an applied index, and the digest and answers at that index.
-    settled: Option<(LogIndex, u64, Answers)>,
+    /// Cached after the repair: an applied index, and the digest and contents at that index.
+    settled: Option<(LogIndex, u64, Arc<Contents>)>,
     /// The state last written to the trace.
     traced: NodeNumbers,
 }
@@ -140,7 +139,7 @@ impl Watcher {
     }
 
     /// Traces the node's state if it has changed.
-    fn tell(&mut self, world: &mut World, now: Now, replica: &Replica<Queues>) {
+    fn trace_state(&mut self, world: &mut World, now: Now, replica: &Replica<Queues>) {
         let wall_us = i64::try_from(now.wall.0).expect("wall times fit");
         let true_us = i64::try_from(EPOCH_US + world.now_us()).expect("runs are short");
         let role = match replica.raft().role() {
@@ -153,7 +152,7 @@ impl Watcher {
         let numbers = NodeNumbers { role, life, clock_ms, ..self.traced }.with_numbers_of(replica);
         if numbers.differs_from(&self.traced) {
             self.traced = numbers;
-            world.trace_step(Party::Node(self.node.0), What::State(numbers));
+            world.trace_step(Party::Node(self.node.0), || What::State(numbers));
         }
     }
 
@@ -162,11 +161,11 @@ impl Watcher {
         let is_known =
             self.settled.as_ref().is_some_and(|(index, ..)| *index == status.applied_index);
         if is_settled && !is_known {
-            self.settled = Some((status.applied_index, machine.digest(), answers(machine)));
+            self.settled = Some((status.applied_index, machine.digest(), contents(machine)));
         }
-        let (digest, answers) = match &self.settled {
-            Some((_, digest, answers)) if is_settled => (*digest, answers.clone()),
-            Some(_) | None => (0, Answers::default()),
+        let (digest, contents) = match &self.settled {
+            Some((_, digest, contents)) if is_settled => (*digest, contents.clone()),
+            Some(_) | None => (0, Arc::default()),
         };
         let state = NodeState::Up {
             term: status.term,
@@ -176,29 +175,9 @@ impl Watcher {
             applied: status.applied_index,
             digest,
         };
-        Seen { state, answers }
+        Seen { state, contents }
     }
-}
 
-/// Lists all queues and browses each.
-fn answers(machine: &Queues) -> Answers {
-    let list = Query::List { after: None, max: BROWSE_MAX };
-    let listed = machine.query(&list.encode());
-    let names: Vec<String> = match &listed {
-        Reply::Queues(queues) => queues.iter().map(|queue| queue.name.clone()).collect(),
-        _ => Vec::new(),
-    };
-    let browses = names.into_iter().map(|queue| {
-        let browse = Query::Browse { queue, after: None, max: BROWSE_MAX };
-        let mut reply = machine.query(&browse.encode());
-        Queues::tell(&mut reply);
-        (browse, reply)
-    });
-    let all: Vec<_> = core::iter::once((list, listed.clone())).chain(browses).collect();
-    all.into()
-}
-
-impl Watcher {
     /// Passes an outgoing message to the oracles.
     fn on_send(&self, world: &mut World, to: NodeId, message: &Message) -> Result<(), Violation> {
         let (now_us, node, term) = (world.now_us(), self.node, message.term);
@@ -239,12 +218,8 @@ impl Watcher {
 
     fn on_event(&mut self, world: &mut World, event: &Event) {
         let node = self.node.0;
-        if world.trace.is_read() {
-            world.trace_step(
-                Party::Node(node),
-                phrase::event(event, self.traced.role == Role::Leader),
-            );
-        }
+        let was_leader = self.traced.role == Role::Leader;
+        world.trace_step(Party::Node(node), || phrase::event(event, was_leader));
         match event {
             Event::Role { role, term, leader } => {
                 self.term = *term;
@@ -328,7 +303,7 @@ impl Observer for Watcher {
         let mut world = shared.lock();
         world.event(kind::TURN, self.node.0, [self.life, 0]);
         if world.trace.is_read() {
-            self.tell(&mut world, now, replica);
+            self.trace_state(&mut world, now, replica);
         }
         let result = self.watch(&mut world, now, replica);
         world.judge(result);
@@ -336,4 +311,15 @@ impl Observer for Watcher {
         let seen = self.state(world.is_healed, &replica.status(), replica.machine());
         world.machine(self.node.0).seen = Some(seen);
     }
+}
+
+/// Lists all queues and browses each.
+fn contents(machine: &Queues) -> Arc<Contents> {
+    let queries = [LIST].into_iter().chain(browses(&machine.query(&LIST.encode())));
+    let answered = queries.map(|query| {
+        let mut reply = machine.query(&query.encode());
+        Queues::tell(&mut reply);
+        (query, reply)
+    });
+    Arc::new(answered.collect())
 }

@@ -1,15 +1,16 @@
 //! What everybody in a run shares: the machines, what was seen of them, and what clients did.
 //!
 //! One lock around all of it, never held across an await. Next: `machine` and `watcher` for who
-//! fills it, `cluster` for who judges.
+//! fills it, `course` for who judges.
 
-use super::explain::Call;
+use super::calls::Call;
 use super::flow_control::Windows;
-use super::machine::{Machine, address};
+use super::hosts::address;
+use super::machine::Machine;
 use crate::coverage::Coverage;
 use crate::history::ChangeAnswer;
+use crate::lockstep::clock::EPOCH_US;
 use crate::lockstep::time_servers::TimeServers;
-use crate::oracle::Violation;
 use crate::oracle::committed::Committed;
 use crate::oracle::digests::Digests;
 use crate::oracle::leaders::Leaders;
@@ -17,11 +18,13 @@ use crate::oracle::progress::{ClientState, obstacles};
 use crate::oracle::quorums::Votes;
 use crate::oracle::snapshots::Snapshots;
 use crate::oracle::true_time::TrueTime;
+use crate::oracle::{Rule, Violation};
 use crate::outcome::{Counts, Outcome, Verdict};
+use crate::real_nodes::{lock, ordinal};
 use crate::scenario::Scenario;
 use crate::streams::Stream;
 use crate::trace::{Party, Sign, Step, Trace, What};
-use client::{Client, ConnectError, Options};
+use client::{Client, Options};
 use engine::agreement::{LEVEL_MAX, LEVEL_MIN};
 use engine::ids::{NodeId, Term};
 use engine::raft::Membership;
@@ -113,7 +116,38 @@ impl Shared {
 
     /// Locks the world. Never keep the guard across an await.
     pub(super) fn lock(&self) -> MutexGuard<'_, World> {
-        self.0.lock().expect("a run that panicked is not looked at again")
+        lock(&self.0)
+    }
+
+    /// The addresses of all nodes.
+    pub(super) fn addresses(&self) -> Vec<String> {
+        (1..=self.lock().scenario.machines()).map(address).collect()
+    }
+
+    /// One attempt to connect the real client library, as the administrator if the cluster is secured.
+    pub(super) async fn connect(&self, options: Options) -> Option<Client> {
+        let secret = self.lock().secret.clone();
+        let Some(secret) = secret else {
+            return Client::connect(&self.addresses(), options).await.ok();
+        };
+        let pass = secret.administrator(self.addresses()).expect("deriving keys needs no entropy");
+        Client::connect_as(pass, options).await.ok()
+    }
+}
+
+/// A process's access to its machine: clocks (in `process`), `disk`, and send windows (in `flow_control`).
+#[derive(Clone, Debug)]
+pub(super) struct Port {
+    pub(super) shared: Shared,
+    pub(super) node: u64,
+}
+
+impl Port {
+    /// Traces a fault on one of the node's connections.
+    pub(super) fn trace_connection(&self, what: &str) {
+        let mut world = self.shared.lock();
+        world.event(kind::STREAM, self.node, [what.len() as u64, 0]);
+        world.tell(Party::Node(self.node), format_args!("a connection {what}"));
     }
 }
 
@@ -126,22 +160,10 @@ pub(super) fn is_secured(scenario: &Scenario) -> bool {
         && (1..=scenario.machines()).all(is_new)
 }
 
-impl Shared {
-    /// Connects the real client library, as the administrator if the cluster is secured.
-    pub(super) async fn connect(&self, options: Options) -> Result<Client, ConnectError> {
-        let (nodes, secret) = {
-            let world = self.lock();
-            let nodes: Vec<String> = (1..=world.scenario.machines()).map(address).collect();
-            (nodes, world.secret.clone())
-        };
-        match secret {
-            None => Client::connect(&nodes, options).await,
-            Some(secret) => {
-                let pass = secret.administrator(nodes).expect("deriving keys needs no entropy");
-                Client::connect_as(pass, options).await
-            }
-        }
-    }
+/// Client options whose clock shows true time. `origin` is `origin_us` after the start of the run.
+pub(super) fn options_with_clock(origin: Instant, origin_us: u64) -> Options {
+    let now_millis = move || (EPOCH_US + origin_us + origin.elapsed().as_micros() as u64) / 1_000;
+    Options { now_millis: Arc::new(now_millis), ..Options::default() }
 }
 
 impl World {
@@ -152,33 +174,40 @@ impl World {
 
     /// The machine of a node.
     pub(super) fn machine(&mut self, node: u64) -> &mut Machine {
-        &mut self.machines[usize::try_from(node - 1).expect("nodes are few")]
+        &mut self.machines[ordinal(node)]
+    }
+
+    /// The machines of the newest committed membership.
+    pub(super) fn members(&self) -> impl Iterator<Item = &Machine> {
+        let (_, membership) = self.committed.memberships().newest();
+        self.machines.iter().filter(move |machine| membership.contains(machine.id))
     }
 
     /// Notes an event in the trace, now.
     pub(super) fn event(&mut self, kind: u8, who: u64, numbers: [u64; 2]) {
-        let now_us = self.now_us();
-        self.trace.event(now_us, kind, who, numbers);
+        self.trace.event(self.now_us(), kind, who, numbers);
     }
 
     /// Traces a line of text, if the trace has a reader.
     pub(super) fn tell(&mut self, who: Party, what: std::fmt::Arguments<'_>) {
-        if self.trace.is_read() {
-            self.trace_step(who, What::Words(what.to_string()));
-        }
+        self.trace_step(who, || What::Words(what.to_string()));
     }
 
     /// Traces a major event of a node, if the trace has a reader.
     pub(super) fn trace_sign(&mut self, node: u64, sign: Sign, words: &str) {
+        self.trace_step(Party::Node(node), || What::Turn(sign, words.to_owned()));
+    }
+
+    /// Traces a step at the current time, if the trace has a reader.
+    pub(super) fn trace_step(&mut self, who: Party, what: impl FnOnce() -> What) {
         if self.trace.is_read() {
-            self.trace_step(Party::Node(node), What::Turn(sign, words.to_owned()));
+            self.trace.tell(Step { at_us: self.now_us(), who, role: ' ', what: what() });
         }
     }
 
-    /// Traces a step at the current time.
-    pub(super) fn trace_step(&mut self, who: Party, what: What) {
-        let at_us = self.now_us();
-        self.trace.tell(Step { at_us, who, role: ' ', what });
+    /// Reports that a rule is violated now.
+    pub(super) fn violate(&mut self, rule: Rule, what: String) {
+        self.judge(Err(Violation::new(rule, self.now_us(), what)));
     }
 
     /// Keeps the first violation.
@@ -191,12 +220,9 @@ impl World {
 
     /// Why the cluster has not converged, one line each; empty once it has.
     pub(super) fn obstacles(&self, clients: &[ClientState], is_probe_served: bool) -> Vec<String> {
-        let memberships = self.committed.memberships();
-        let (_, membership) = memberships.newest();
-        let members = self.machines.iter().filter(|machine| membership.contains(machine.id));
-        let states = members.map(|machine| (machine.id, machine.state()));
+        let states = self.members().map(|machine| (machine.id, machine.state()));
         let mut found = obstacles(&states.collect::<Vec<_>>(), clients, is_probe_served);
-        if !memberships.is_settled() {
+        if !self.committed.memberships().is_settled() {
             found.push("the membership is joint".to_owned());
         }
         found

@@ -1,4 +1,4 @@
-//! `sim run ... --world processes`: what is printed.
+//! `sim run ... --world processes`: finds the `node` binary, runs scenarios and prints their reports.
 //!
 //! Next: `sim::processes` for what is run.
 

@@ -1,11 +1,14 @@
-//! Injects faults on schedule, and repairs everything at the end of the fault phase.
+//! Injects faults.
 //!
 //! Owns the mapping of a scenario's faults to processes and links, and the list of unsupported faults.
 //! Next: `links` and `nodes` for what is done.
 
 use super::direct;
-use super::links::{End, Links};
+use super::links::Links;
 use super::nodes::Member;
+use crate::real_nodes::course::FollowUps;
+use crate::real_nodes::cuts::{Cut, End, cuts};
+use crate::real_nodes::ordinal;
 use crate::scenario::tape::Tape;
 use crate::scenario::{Fault, Scenario};
 use crate::streams::Stream;
@@ -25,6 +28,7 @@ pub(super) struct Faults {
     links: Arc<Links>,
     /// The nodes, in the order of their numbers.
     pub(super) members: Vec<Member>,
+    /// How many clients there are, with the probe.
     clients: u64,
     stream: Stream,
     /// Counts of skipped faults and settings, by name.
@@ -34,13 +38,9 @@ pub(super) struct Faults {
 }
 
 impl Faults {
-    /// Nothing is broken yet. Clients are numbered below `clients`.
-    pub(super) fn new(
-        scenario: &Scenario,
-        links: Arc<Links>,
-        members: Vec<Member>,
-        clients: u64,
-    ) -> Self {
+    /// Nothing is broken yet.
+    pub(super) fn new(scenario: &Scenario, links: Arc<Links>, members: Vec<Member>) -> Self {
+        let clients = scenario.workload.clients + 1;
         let stream = Stream::new(scenario.seed, "resets");
         let (skipped, replaced) = (unsupported(scenario), approximated(scenario));
         Self { links, members, clients, stream, skipped, replaced }
@@ -51,7 +51,7 @@ impl Faults {
     }
 
     fn member(&mut self, node: u64) -> &mut Member {
-        &mut self.members[usize::try_from(node - 1).expect("nodes are few")]
+        &mut self.members[ordinal(node)]
     }
 
     fn skip(&mut self, name: &str) {
@@ -62,11 +62,11 @@ impl Faults {
         *self.replaced.entry(how.to_owned()).or_default() += 1;
     }
 
-    /// Injects a fault or a repair. Returns the follow-up faults, each with its delay in milliseconds.
+    /// Injects a fault or its repair.
     ///
     /// # Errors
     /// A process cannot be started.
-    pub(super) async fn inject(&mut self, fault: &Fault) -> Result<Vec<(u64, Fault)>, String> {
+    pub(super) async fn inject(&mut self, fault: &Fault) -> Result<FollowUps, String> {
         if fault.nodes().iter().any(|node| *node > self.count()) {
             self.skip("faults of spares");
             return Ok(Vec::new());
@@ -80,7 +80,7 @@ impl Faults {
                 self.replace("ambush, by cutting off whoever leads at that time");
                 self.links.repair_where(|_, _| true);
                 if let Some(leader) = self.leader().await {
-                    self.partition(&[leader]);
+                    self.cut(&Fault::Partition { group: vec![leader] });
                 }
             }
             Fault::Crash { node } => {
@@ -105,12 +105,19 @@ impl Faults {
             | Fault::CutPair { .. }
             | Fault::Bridge { .. }
             | Fault::Chain { .. }
-            | Fault::Lag { .. }
-            | Fault::Rejoin { .. }
             | Fault::Deafen { .. }
             | Fault::Mute { .. }
-            | Fault::HideFromClients { .. }
-            | Fault::Heal => self.change_links(fault),
+            | Fault::HideFromClients { .. } => self.cut(fault),
+            Fault::Lag { node, by_ms, for_ms } => {
+                let lasts = Duration::from_millis(for_ms).min(LAG_MAX);
+                self.links.lag(node, Duration::from_millis(by_ms), lasts);
+            }
+            Fault::Rejoin { node } => {
+                self.links.catch_up(node);
+                let node = End::Node(node);
+                self.links.repair_where(|from, to| from == node || to == node);
+            }
+            Fault::Heal => self.links.repair_where(|_, _| true),
             Fault::TurnSlow { .. } => self.skip("turn_slow"),
             Fault::TimeServer { .. } => self.skip("time_server"),
             Fault::ClockJump { .. } => self.skip("clock_jump"),
@@ -129,67 +136,14 @@ impl Faults {
         Ok(Vec::new())
     }
 
-    fn change_links(&mut self, fault: &Fault) {
-        let all = 1..=self.count();
-        match *fault {
-            Fault::Partition { ref group } => self.partition(group),
-            Fault::OneWay { from, to } => self.cut(End::Node(from), End::Node(to)),
-            Fault::CutPair { one, other } => self.cut_pair(End::Node(one), End::Node(other)),
-            Fault::Bridge { node } => {
-                let others: Vec<u64> = all.filter(|other| *other != node).collect();
-                let (left, right) = others.split_at(others.len() / 2);
-                for one in left {
-                    right.iter().for_each(|it| self.cut_pair(End::Node(*one), End::Node(*it)));
-                }
+    fn cut(&mut self, fault: &Fault) {
+        for Cut { from, to, is_mutual } in cuts(fault, self.count(), self.clients) {
+            self.links.cut(from, to);
+            if is_mutual {
+                self.links.cut(to, from);
             }
-            Fault::Chain { ref nodes } => {
-                for (at, one) in nodes.iter().enumerate() {
-                    let far = nodes.iter().skip(at + 2);
-                    far.for_each(|it| self.cut_pair(End::Node(*one), End::Node(*it)));
-                }
-            }
-            Fault::Deafen { node } => all.for_each(|it| self.cut(End::Node(it), End::Node(node))),
-            Fault::Mute { node } => all.for_each(|it| self.cut(End::Node(node), End::Node(it))),
-            Fault::HideFromClients { node } => {
-                (0..self.clients).for_each(|it| self.cut_pair(End::Client(it), End::Node(node)));
-            }
-            Fault::Lag { node, by_ms, for_ms } => {
-                let lasts = Duration::from_millis(for_ms).min(LAG_MAX);
-                self.links.lag(node, Duration::from_millis(by_ms), lasts);
-            }
-            Fault::Rejoin { node } => {
-                self.links.catch_up(node);
-                let node = End::Node(node);
-                self.links.repair_where(|from, to| from == node || to == node);
-            }
-            _ => self.links.repair_where(|_, _| true),
-        }
-    }
-
-    fn cut(&mut self, from: End, to: End) {
-        self.links.cut(from, to);
-        if self.stream.one_in(RESET_ONE_IN) {
-            self.links.reset(from, to);
-        }
-    }
-
-    fn cut_pair(&mut self, one: End, other: End) {
-        self.links.cut(other, one);
-        self.cut(one, other);
-    }
-
-    /// Cuts all links between the group and the rest. Each client is on the side of one node: only clients that reach
-    /// nothing but a deposed leader can detect its stale answers.
-    fn partition(&mut self, group: &[u64]) {
-        let count = self.count();
-        let nodes = (1..=count).map(|node| (End::Node(node), group.contains(&node)));
-        let nodes: Vec<(End, bool)> = nodes.collect();
-        let clients = 0..self.clients;
-        let clients = clients.map(|it| (End::Client(it), group.contains(&(it % count + 1))));
-        let everybody: Vec<(End, bool)> = clients.chain(nodes.iter().copied()).collect();
-        for (node, is_inside) in nodes {
-            for (other, _) in everybody.iter().filter(|(_, inside)| *inside != is_inside) {
-                self.cut_pair(node, *other);
+            if self.stream.one_in(RESET_ONE_IN) {
+                self.links.reset(from, to);
             }
         }
     }
@@ -204,24 +158,6 @@ impl Faults {
         let statuses = asked.join_all().await.into_iter().flatten();
         let leaders = statuses.filter(|status| status.role == "leader");
         leaders.max_by_key(|status| status.term).map(|status| status.node.0)
-    }
-
-    /// Describes the first process that exited unexpectedly, with the end of its log.
-    pub(super) fn ended(&mut self) -> Option<String> {
-        self.members.iter_mut().find_map(Member::ended)
-    }
-
-    /// The fault phase is over: everything is repaired.
-    ///
-    /// # Errors
-    /// A process cannot be started.
-    pub(super) fn repair(&mut self) -> Result<(), String> {
-        self.links.repair();
-        for member in &mut self.members {
-            member.resume();
-            member.start()?;
-        }
-        Ok(())
     }
 }
 

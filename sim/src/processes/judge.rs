@@ -5,29 +5,21 @@
 //! it may end in uncommitted entries, which is harmless: no client was answered from them.
 //! Next: `crate::oracle` for the rules.
 
-use super::direct;
 use super::nodes::Member;
 use crate::history::{Action, CommittedEntry, CommittedLog, History, OperationId};
 use crate::oracle::committed::check_logs_match;
 use crate::oracle::model::Model;
-use crate::oracle::replay::blocks;
 use crate::oracle::{Rule, Violation, check_history, nothing_lost, stamps};
 use crate::outcome::Verdict;
+use crate::real_nodes::verdict::{apply, look_up};
 use crate::scenario::Scenario;
 use engine::hlc::Hlc;
 use engine::ids::{LogIndex, NodeId};
 use engine::queue::{Command, Query, Reply};
-use engine::record::{EntryKind, Record};
-use engine::state_machine::CommandContext;
+use engine::record::Record;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::Path;
-
-/// Most queues that are listed, and most messages that are compared in one, at the end.
-const QUESTION_MAX: u32 = 4_096;
-
-/// Questions to a node, and its answers.
-pub(super) type Questions = Vec<(Query, Reply)>;
 
 /// All that a run is judged by.
 #[derive(Clone, Debug)]
@@ -54,11 +46,8 @@ pub fn judge(evidence: &Evidence) -> Result<(), Violation> {
     let Evidence { history, log, dedup_window_millis, sessions_max, answers, at_us } = evidence;
     let model = check_history(history, Some(log), *dedup_window_millis, *sessions_max)?;
     let model = model.expect("there was a log");
-    for (node, questions) in answers {
-        nothing_lost::check(*at_us, *node, &model, |question| {
-            let known = questions.iter().find(|(asked, _)| asked == question);
-            known.map_or(Reply::Browsed(Vec::new()), |(_, reply)| reply.clone())
-        })?;
+    for (node, contents) in answers {
+        nothing_lost::check(*at_us, *node, &model, |query| look_up(contents, query))?;
     }
     Ok(())
 }
@@ -66,61 +55,24 @@ pub fn judge(evidence: &Evidence) -> Result<(), Violation> {
 /// Where the client library sent both a command and a placeholder under one session and sequence, records the one that
 /// took effect in the log. If neither did, the operation is unchanged.
 pub(super) fn resolve_placeholders(
-    mut history: History,
+    evidence: &mut Evidence,
     placeholders: &BTreeMap<OperationId, Vec<Command>>,
-    log: &CommittedLog,
-    (dedup_window_millis, sessions_max): (u64, usize),
-) -> History {
-    let mut model = Model::new(dedup_window_millis, sessions_max);
-    let mut effects = Vec::new();
-    for entry in log.entries() {
-        model.advance(entry);
-        let payload = if entry.kind == EntryKind::Commands { &entry.payload[..] } else { &[] };
-        // Stop at a malformed block; `check_history` reports it as an integrity violation.
-        for (start, _, block) in blocks(payload).map_while(|block| block) {
-            let context = CommandContext {
-                term: entry.term,
-                index: entry.index,
-                log_time: entry.stamp,
-                offset: u32::try_from(start).expect("payloads are bounded"),
-            };
-            if model.apply_block(context, &block, &mut effects).is_err() {
-                return history;
-            }
-        }
-    }
-    let effects = effects.into_iter();
+) {
+    let mut model = Model::new(evidence.dedup_window_millis, evidence.sessions_max);
+    // Stop at a malformed entry; `check_history` reports it as an integrity violation.
+    let effects = evidence.log.entries().iter().map_while(|entry| apply(&mut model, entry).ok());
     let mut commands: BTreeMap<_, Command> =
-        effects.map(|effect| ((effect.session, effect.sequence), effect.command)).collect();
+        effects.flatten().map(|it| ((it.session, it.sequence), it.command)).collect();
     for (operation, others) in placeholders {
-        let operation = &mut history.operations[*operation];
+        let operation = &mut evidence.history.operations[*operation];
         let effective = operation.command.and_then(|name| commands.remove(&name));
         if let Some(command) = effective.filter(|command| others.contains(command)) {
             operation.action = Action::Command(command);
         }
     }
-    history
 }
 
-/// Lists and browses all queues of a node. Also returns the index of each answer.
-pub(super) async fn question(address: &str) -> Option<(Vec<LogIndex>, Questions)> {
-    let list = Query::List { after: None, max: QUESTION_MAX };
-    let (at, listed) = direct::query(address, &list).await?;
-    let names: Vec<String> = match &listed {
-        Reply::Queues(queues) => queues.iter().map(|queue| queue.name.clone()).collect(),
-        _ => return None,
-    };
-    let (mut places, mut questions) = (vec![at], vec![(list, listed)]);
-    for queue in names {
-        let browse = Query::Browse { queue, after: None, max: QUESTION_MAX };
-        let (at, reply) = direct::query(address, &browse).await?;
-        places.push(at);
-        questions.push((browse, reply));
-    }
-    Some((places, questions))
-}
-
-/// Reads the committed log from the nodes' disks, up to `settled` if the cluster has converged.
+/// Reads the committed log from the nodes' disks and compares them, up to `settled` if the cluster has converged.
 pub(super) fn committed_log(
     at_us: u64,
     members: &[Member],
@@ -132,15 +84,6 @@ pub(super) fn committed_log(
         let records = records.map_err(|what| Violation::new(Rule::Recovery, at_us, what))?;
         logs.push((NodeId(member.node), records));
     }
-    compare(at_us, &logs, settled)
-}
-
-/// Compares complete logs and returns the most up-to-date one.
-fn compare(
-    at_us: u64,
-    logs: &[(NodeId, Vec<Record>)],
-    settled: Option<LogIndex>,
-) -> Result<CommittedLog, Violation> {
     let up_to_date = |(_, records): &&(NodeId, Vec<Record>)| {
         records.last().map(|record| (record.term(), record.index()))
     };

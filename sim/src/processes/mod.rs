@@ -13,7 +13,8 @@
 //! are not observed.
 //!
 //! Next: `course` for a run from beginning to end, `proxy` and `links` for the network, `tap` for the
-//! history, `nodes` for the processes, `clients` for the workload, [`judge()`] for the verdict.
+//! history, `nodes` for the processes, `clients` for the workload, [`judge()`] for the verdict. What this world shares
+//! with the madsim world is in `real_nodes`.
 
 mod clients;
 pub mod command;

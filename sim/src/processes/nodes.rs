@@ -3,6 +3,7 @@
 //! Owns their data directories and logs. Ports are below the ephemeral range, so that no outgoing connection takes a
 //! killed node's port. Next: `faults`, which controls the processes; `judge`, which reads their directories.
 
+use crate::real_nodes::ordinal;
 use crate::scenario::{GROUP, Scenario};
 use engine::ids::{ClusterId, NodeId};
 use engine::limits::Limits;
@@ -34,9 +35,8 @@ pub(super) struct Member {
     pub(super) address: String,
     data: PathBuf,
     binary: PathBuf,
-    arguments: Vec<String>,
+    flags: Vec<String>,
     process: Option<Child>,
-    is_paused: bool,
     /// How often it was started.
     pub(super) lives: u64,
 }
@@ -76,7 +76,7 @@ impl Member {
         binary: &Path,
         identity: &Identity,
         address: String,
-        settings: &[String],
+        scenario: &Scenario,
     ) -> Result<Self, String> {
         let node = identity.node.0;
         let data = home.join(format!("node-{node}"));
@@ -84,20 +84,8 @@ impl Member {
             |error: &dyn std::fmt::Display| format!("cannot initialise node {node}: {error}");
         let mut disk = FileDisk::create(&data).map_err(|error| failed(&error))?;
         Store::format(disk.recovery(), identity).map_err(|error| failed(&error))?;
-        let mut arguments = vec!["start".to_owned(), "--stop-with-parent".to_owned()];
-        arguments.extend(["--listen".to_owned(), address.clone()]);
-        arguments.extend_from_slice(settings);
-        let binary = binary.to_owned();
-        Ok(Self {
-            node,
-            address,
-            data,
-            binary,
-            arguments,
-            process: None,
-            is_paused: false,
-            lives: 0,
-        })
+        let (binary, flags) = (binary.to_owned(), flags(scenario, node));
+        Ok(Self { node, address, data, binary, flags, process: None, lives: 0 })
     }
 
     fn log(&self) -> PathBuf {
@@ -119,7 +107,8 @@ impl Member {
         };
         let log = File::options().create(true).append(true).open(self.log()).map_err(failed)?;
         let process = Command::new(&self.binary)
-            .args(&self.arguments)
+            .args(["start", "--stop-with-parent", "--listen", &self.address])
+            .args(&self.flags)
             .arg("--data")
             .arg(&self.data)
             .env_remove("RUST_LOG")
@@ -129,7 +118,7 @@ impl Member {
             .spawn()
             .map_err(failed)?;
         self.process = Some(process);
-        (self.is_paused, self.lives) = (false, self.lives + 1);
+        self.lives += 1;
         Ok(())
     }
 
@@ -142,20 +131,14 @@ impl Member {
         }
     }
 
-    /// SIGSTOP.
-    pub(super) fn pause(&mut self) {
-        if !self.is_paused {
-            self.signal(Signal::STOP);
-            self.is_paused = true;
-        }
+    /// SIGSTOP, which does nothing to a stopped process.
+    pub(super) fn pause(&self) {
+        self.signal(Signal::STOP);
     }
 
-    /// SIGCONT.
-    pub(super) fn resume(&mut self) {
-        if self.is_paused {
-            self.signal(Signal::CONT);
-            self.is_paused = false;
-        }
+    /// SIGCONT, which does nothing to a running process.
+    pub(super) fn resume(&self) {
+        self.signal(Signal::CONT);
     }
 
     fn signal(&self, signal: Signal) {
@@ -206,27 +189,23 @@ impl Drop for Member {
     }
 }
 
-/// A scenario's settings, adapted to real nodes.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Setup {
-    /// Flags of `node start`, except the priority.
-    pub(super) flags: Vec<String>,
-    /// The dedup window after clamping.
-    pub(super) dedup_window_millis: u64,
+/// The scenario's dedup window, clamped to the range that a real node accepts.
+pub(super) fn dedup_window_millis(scenario: &Scenario) -> u64 {
+    scenario.engine.dedup_window_millis.clamp(1_000, 7 * 86_400_000)
 }
 
-/// Clamps settings to the ranges that a real node accepts. Snapshots are off, because the oracles need the whole log.
-pub(super) fn setup(scenario: &Scenario) -> Setup {
+/// The scenario's settings as flags of `node start`, clamped to the ranges that it accepts. Snapshots are off, because
+/// the oracles need the whole log.
+fn flags(scenario: &Scenario, node: u64) -> Vec<String> {
     const MIB: usize = 1024 * 1024;
     let engine = &scenario.engine;
     let election_ms = engine.election_timeout_ms.clamp(100, 60_000);
     let heartbeat_ms = engine.heartbeat_interval_ms.clamp(1, election_ms / 4);
-    let dedup_window_millis = engine.dedup_window_millis.clamp(1_000, 7 * 86_400_000);
     let flag = |name: &str, value: String| format!("--{name}={value}");
     let mut flags = vec![
         flag("election-timeout", format!("{election_ms}ms")),
         flag("heartbeat-interval", format!("{heartbeat_ms}ms")),
-        flag("dedup-window", format!("{dedup_window_millis}ms")),
+        flag("dedup-window", format!("{}ms", dedup_window_millis(scenario))),
         flag("body-bytes-max", engine.body_bytes_max.to_string()),
         flag("batch-bytes-target", engine.batch_bytes_target.to_string()),
         flag("inflight-entries-max", engine.inflight_entries_max.to_string()),
@@ -240,5 +219,7 @@ pub(super) fn setup(scenario: &Scenario) -> Setup {
     if let Some(ppm) = engine.lease_drift_ppm {
         flags.push(flag("read-leases", format!("{}ppm", ppm.clamp(1, 100_000))));
     }
-    Setup { flags, dedup_window_millis }
+    let priority = engine.priorities.iter().cycle().nth(ordinal(node));
+    flags.extend(priority.map(|priority| flag("priority", priority.to_string())));
+    flags
 }

@@ -5,8 +5,11 @@
 //! cannot bypass its links. Bytes are delayed or dropped, but never changed.
 //! Next: `links` for the delays and cuts, `tap` for the recording of client traffic.
 
-use super::links::{End, Links};
+use super::links::Links;
 use super::tap::{Conversation, Recorder};
+use crate::real_nodes::cuts::End;
+use crate::real_nodes::lock;
+use crate::scenario::Scenario;
 use bytes::{Bytes, BytesMut};
 use engine::wire::client::{Caller, Hello};
 use engine::wire::{decode, take_frame};
@@ -36,87 +39,62 @@ pub(super) struct Proxy {
     pub(super) recorder: Arc<Mutex<Recorder>>,
 }
 
-/// A port of the loopback interface, and its address.
-pub(super) async fn listen() -> Result<(TcpListener, String), String> {
-    let refused = |error: io::Error| format!("cannot listen on 127.0.0.1: {error}");
-    let listener = TcpListener::bind(("127.0.0.1", 0)).await.map_err(refused)?;
-    let address = listener.local_addr().map_err(refused)?.to_string();
-    Ok((listener, address))
-}
-
 impl Proxy {
-    /// Forwards connections from peers to `node`, which listens at `target`.
-    pub(super) fn serve_nodes(&self, listener: TcpListener, node: u64, target: String) {
-        let proxy = self.clone();
-        drop(tokio::spawn(async move {
-            while let Ok((mut near, _)) = listener.accept().await {
-                let (proxy, target) = (proxy.clone(), target.clone());
-                drop(tokio::spawn(async move {
-                    let introduced = timeout(HELLO_TIMEOUT, read_hello(&mut near)).await;
-                    if let Ok(Some((from, first))) = introduced {
-                        let ends = (End::Node(from), End::Node(node));
-                        proxy.connect(near, &target, ends, first).await;
-                    }
-                }));
-            }
-        }));
+    pub(super) fn new(scenario: &Scenario) -> Self {
+        let links = Arc::new(Links::new(scenario.seed, &scenario.network));
+        Self { links, recorder: Arc::new(Mutex::new(Recorder::new())) }
     }
 
-    /// Forwards a client's connections to `node`, which listens at `target`.
-    pub(super) fn serve_client(
+    /// Opens a port in front of each of the nodes at `targets`, for one client or else for all peers. Returns the
+    /// addresses of these ports.
+    pub(super) async fn listen(
         &self,
-        listener: TcpListener,
-        client: u64,
-        node: u64,
-        target: String,
-    ) {
-        let proxy = self.clone();
-        drop(tokio::spawn(async move {
-            while let Ok((near, _)) = listener.accept().await {
-                let (proxy, target) = (proxy.clone(), target.clone());
-                let ends = (End::Client(client), End::Node(node));
-                drop(tokio::spawn(async move {
-                    proxy.connect(near, &target, ends, Bytes::new()).await;
-                }));
-            }
-        }));
+        client: Option<u64>,
+        targets: &[String],
+    ) -> Result<Vec<String>, String> {
+        let refused = |error: io::Error| format!("cannot listen on 127.0.0.1: {error}");
+        let mut addresses = Vec::new();
+        for (node, target) in (1..).zip(targets) {
+            let listener = TcpListener::bind(("127.0.0.1", 0)).await.map_err(refused)?;
+            addresses.push(listener.local_addr().map_err(refused)?.to_string());
+            let (proxy, target) = (self.clone(), target.clone());
+            tokio::spawn(async move {
+                while let Ok((near, _)) = listener.accept().await {
+                    tokio::spawn(proxy.clone().connect(near, client, node, target.clone()));
+                }
+            });
+        }
+        Ok(addresses)
     }
 
     /// One connection from its beginning to its end.
-    async fn connect(&self, mut near: TcpStream, target: &str, ends: (End, End), first: Bytes) {
-        let (from, to) = ends;
+    async fn connect(self, mut near: TcpStream, client: Option<u64>, node: u64, target: String) {
+        let (from, first) = match client {
+            Some(client) => (End::Client(client), Bytes::new()),
+            None => match timeout(HELLO_TIMEOUT, read_hello(&mut near)).await {
+                Ok(Some((peer, first))) => (End::Node(peer), first),
+                Ok(None) | Err(_) => return,
+            },
+        };
+        let to = End::Node(node);
         let before = self.links.resets(from, to);
         // While the link is cut, the caller must not learn whether the target is listening.
-        self.links.works(from, to).await;
+        self.links.until_working(from, to).await;
         let Ok(mut far) = TcpStream::connect(target).await else { return };
         if near.set_nodelay(true).is_err() || far.set_nodelay(true).is_err() {
             return;
         }
-        let conversation = match ends {
-            (End::Client(client), End::Node(node)) => {
-                let recorder = Arc::clone(&self.recorder);
-                Some(Mutex::new(Conversation::new(recorder, client, node)))
-            }
-            _ => None,
-        };
+        let tap = client.map(|client| Mutex::new(Conversation::new(self.recorder, client, node)));
         let is_reset = {
             let (near_reader, near_writer) = near.split();
             let (far_reader, far_writer) = far.split();
-            let ask = |bytes: &[u8]| {
-                if let Some(conversation) = &conversation {
-                    conversation.lock().expect("the lock is not poisoned").asked(bytes);
-                }
-            };
-            let answer = |bytes: &[u8]| {
-                if let Some(conversation) = &conversation {
-                    conversation.lock().expect("the lock is not poisoned").answered(bytes);
-                }
-            };
-            let there = pass(&self.links, (from, to), near_reader, far_writer, first, ask);
-            let back = pass(&self.links, (to, from), far_reader, near_writer, Bytes::new(), answer);
+            let ask = |bytes: &[u8]| tap.iter().for_each(|tap| lock(tap).asked(bytes));
+            let answer = |bytes: &[u8]| tap.iter().for_each(|tap| lock(tap).answered(bytes));
+            let there = pass(&self.links, from, to, near_reader, far_writer, first, ask);
+            let back = pass(&self.links, to, from, far_reader, near_writer, Bytes::new(), answer);
             let (mut there, mut back) = (pin!(there), pin!(back));
             tokio::select! {
-                () = self.links.is_reset(from, to, before) => true,
+                () = self.links.until_reset(from, to, before) => true,
                 () = async {
                     tokio::select! {
                         () = &mut there => drop(timeout(CLOSE_TIMEOUT, back).await),
@@ -152,7 +130,8 @@ async fn read_hello(stream: &mut TcpStream) -> Option<(u64, Bytes)> {
 /// they come out of the link.
 async fn pass(
     links: &Links,
-    (from, to): (End, End),
+    from: End,
+    to: End,
     mut reader: impl AsyncRead + Unpin,
     mut writer: impl AsyncWrite + Unpin,
     first: Bytes,
@@ -178,14 +157,14 @@ async fn pass(
     let write = async move {
         while let Some((due, piece)) = pieces.recv().await {
             sleep_until(due).await;
-            links.works(from, to).await;
+            links.until_working(from, to).await;
             // A request is recorded before the node can see it, and a response after the node has sent it.
             note(&piece);
             if writer.write_all(&piece).await.is_err() {
                 return;
             }
         }
-        links.works(from, to).await;
+        links.until_working(from, to).await;
         // Fails if the end is gone already.
         let _ = writer.shutdown().await;
     };

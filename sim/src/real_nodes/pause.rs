@@ -1,16 +1,16 @@
 //! Sleeping for less than a millisecond, which madsim's own `sleep` rounds up.
 
-use madsim_tokio::time::{Instant, sleep_until};
+use super::runtime::time::{Instant, sleep_until};
 use std::pin::pin;
 use std::time::Duration;
 
 /// Sleeps for this many microseconds.
-pub(super) async fn pause_us(span_us: u64) {
+pub(crate) async fn pause_us(span_us: u64) {
     pause_until(Instant::now() + Duration::from_micros(span_us)).await;
 }
 
 /// Sleeps until the deadline, without rounding.
-pub(super) async fn pause_until(until: Instant) {
+pub(crate) async fn pause_until(until: Instant) {
     let mut sleep = pin!(sleep_until(until));
     // madsim does not round a deadline that is set by `reset`.
     sleep.as_mut().reset(until);

@@ -1,0 +1,143 @@
+//! The clients of this world: each has a machine of its own, and records every call of the library with its result.
+//!
+//! Next: `real_nodes::clients` for the workload; `explain`, which checks the records.
+
+use super::calls::{Call, End};
+use super::hosts::Subnet;
+use super::world::{Shared, kind, options_with_clock};
+use crate::history::Action;
+use crate::oracle::Rule;
+use crate::real_nodes::clients::{Caller, Clients};
+use crate::real_nodes::library::{self, Request};
+use crate::trace::{Party, What, phrase};
+use crate::workload::is_intact;
+use client::{CallError, Client, Options};
+use engine::access::ADMINISTRATOR;
+use engine::queue::{Command, Message, Reply};
+use madsim::runtime::{Handle, NodeHandle};
+use madsim_tokio::time::Instant;
+use std::sync::Arc;
+
+/// Longest body, in bytes: madsim's TCP hands over one packet a millisecond, so a longer one would hold up heartbeats.
+const BODY_BYTES_MAX: u64 = 100_000;
+/// Limit on clients: each is a machine whose library instance keeps searching for the leader.
+const CLIENTS_MAX: u64 = 50;
+
+/// Starts the scenario's clients. Also returns their machines; the last is for the probe.
+pub(super) fn start(shared: &Shared) -> (Arc<Clients<Recorded>>, Vec<NodeHandle>) {
+    let mut scenario = shared.lock().scenario.clone();
+    scenario.workload.body_bytes_max = scenario.workload.body_bytes_max.min(BODY_BYTES_MAX);
+    let (count, machines) = (scenario.workload.clients.min(CLIENTS_MAX), scenario.machines());
+    let caller = |client| Recorded { shared: shared.clone(), client };
+    let clients = Clients::new(&scenario, count, caller);
+    let hosts = clients.actors.iter().cloned().map(|actor| {
+        Subnet::Clients.run(actor.number + 1, &format!("c{}", actor.number), move || {
+            let life = Arc::clone(&actor).act(machines);
+            async {
+                life.await;
+                // The process stays for the answers to its last calls.
+                std::future::pending().await
+            }
+        })
+    });
+    let mut hosts: Vec<NodeHandle> = hosts.collect();
+    hosts.push(Subnet::Clients.host(count + 1, &format!("c{count}")));
+    (clients, hosts)
+}
+
+/// Makes and records the calls of one client.
+pub(super) struct Recorded {
+    shared: Shared,
+    client: u64,
+}
+
+impl Caller for Recorded {
+    fn options(&self) -> Options {
+        options_with_clock(Instant::now(), self.shared.lock().now_us())
+    }
+
+    async fn connect(&self, options: Options) -> Option<Client> {
+        self.shared.connect(options).await
+    }
+
+    async fn call(&self, client: &Client, request: Request) -> Option<Reply> {
+        let Request { mut action, from, wait } = request;
+        // In a secured cluster a message's `from` must name the authenticated user.
+        if let Action::Command(Command::Send { messages }) = &mut action
+            && self.shared.lock().secret.is_some()
+        {
+            messages.iter_mut().for_each(|it| it.from = format!("{ADMINISTRATOR}/{}", it.from));
+        }
+        let number = self.begin(&action, !wait.is_zero());
+        let check = |message: &Message| self.check_intact(message);
+        let result = match action {
+            Action::Command(command) => {
+                library::command(client, command, wait, check).await.map(End::Answered)
+            }
+            Action::Query(query) | Action::StaleQuery(query) => {
+                let since_us = self.shared.lock().now_us();
+                library::query(&client.reader(from), query, check).await.map(|read| {
+                    let life = self.shared.lock().machine(read.node.0).life_since(since_us);
+                    End::Read { read, life }
+                })
+            }
+        };
+        let end = result.unwrap_or_else(|error| match error {
+            CallError::Rejected(rejected) => End::NoEffect(rejected.to_string()),
+            CallError::Unknown(_) => End::Unknown,
+        });
+        let reply = end.reply().cloned();
+        self.end(number, end);
+        reply
+    }
+
+    /// The outcomes of its pending calls stay unknown.
+    fn restart(&self) -> bool {
+        self.shared.lock().event(kind::STOP, u64::MAX, [self.client, 0]);
+        self.shared.lock().tell(Party::Client(self.client), format_args!("dies and comes back"));
+        let (handle, host) = (Handle::current(), madsim::plugin::node());
+        // Closes its connections. Every task on the host, including this one, stops at its next await.
+        handle.kill(host);
+        handle.restart(host);
+        true
+    }
+}
+
+impl Recorded {
+    /// Records the start of a call, and returns its number.
+    fn begin(&self, action: &Action, is_waiting: bool) -> usize {
+        let mut world = self.shared.lock();
+        let (now_us, operation) = (world.now_us(), world.calls.len());
+        world.event(kind::CALL, self.client, [operation as u64, 0]);
+        let asks = || What::Asks { operation, what: phrase::action(action) };
+        world.trace_step(Party::Client(self.client), asks);
+        world.calls.push(Call::new(self.client, action.clone(), is_waiting, now_us));
+        operation
+    }
+
+    fn end(&self, operation: usize, end: End) {
+        let mut world = self.shared.lock();
+        let mark = match &end {
+            End::Answered(_) | End::Read { .. } => 1,
+            End::NoEffect(_) => 2,
+            End::Unknown => 3,
+        };
+        world.event(kind::ANSWER, self.client, [operation as u64, mark]);
+        let words = || match &end {
+            End::Answered(reply) => phrase::reply(reply),
+            End::Read { read, .. } => phrase::reply(&read.value),
+            End::NoEffect(why) => format!("has no effect: {why}"),
+            End::Unknown => "nobody knows".to_owned(),
+        };
+        world.trace_step(Party::Client(self.client), || What::IsTold { operation, what: words() });
+        let now_us = world.now_us();
+        world.calls[operation].conclude(now_us, end);
+    }
+
+    fn check_intact(&self, Message { id, body, .. }: &Message) {
+        if !is_intact(*id, body) {
+            let what = format!("message {id} came with another body than it was sent with");
+            self.shared.lock().violate(Rule::Integrity, what);
+        }
+    }
+}

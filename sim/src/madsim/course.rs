@@ -1,0 +1,129 @@
+//! The course of a run: start, break, repair, converge, drain, judge.
+//!
+//! Runs on madsim's supervisor, which no fault touches. Next: `real_nodes::course` for the phases, `faults` for what
+//! breaks, `explain` for the judgement.
+
+use super::admin::Admin;
+use super::explain::explain;
+use super::faults::Faults;
+use super::world::{Shared, World, is_secured};
+use super::{Run, clients, process, stranger, time_servers};
+use crate::history::History;
+use crate::oracle::model::Model;
+use crate::oracle::{Violation, check_history, nothing_lost};
+use crate::real_nodes::course::{Course, FollowUps};
+use crate::real_nodes::verdict::{conclude, look_up};
+use crate::scenario::{EngineSettings, Fault, Scenario};
+use crate::trace::Trace;
+use madsim_tokio::time::sleep;
+use node::security::Secret;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Time for the runtime to drop killed tasks.
+const TEARDOWN_DELAY: Duration = Duration::from_millis(2);
+/// Longest delay after which a message is available again, beyond the longest lease.
+const DRAIN_SLACK_US: u64 = 5_000_000;
+
+/// Runs a scenario with its own clients, from the start to the verdict.
+pub(super) async fn run(scenario: Scenario, trace: Trace) -> Run {
+    let shared = Shared::new(scenario.clone(), trace);
+    shared.lock().secret = is_secured(&scenario).then(|| Secret::from([5; 32]));
+    let nodes = process::start_all(&shared);
+    let (clients, hosts) = clients::start(&shared);
+    let admin = Admin::start(&shared);
+    stranger::start(&shared);
+    time_servers::start(&shared);
+    let faults = Faults::new(&shared, nodes, hosts.iter().chain([&admin.host]));
+
+    let deadline_us = scenario.end_us() + scenario.workload.lease_ms_max * 1_000 + DRAIN_SLACK_US;
+    let on_repair = || {
+        clients.stop();
+        hosts.last().expect("the probe has a host").spawn(Arc::clone(&clients).probe());
+    };
+    let obstacles = |world: &World| Ok(world.obstacles(&clients.poll(), clients.is_drained()));
+    let stage = Stage { shared: shared.clone(), scenario, faults, admin };
+    let result = stage.play(deadline_us, on_repair, obstacles).await;
+    judge(&shared.lock(), result)
+}
+
+/// A started cluster, whoever its clients are.
+pub(super) struct Stage {
+    pub(super) shared: Shared,
+    pub(super) scenario: Scenario,
+    pub(super) faults: Faults,
+    pub(super) admin: Arc<Admin>,
+}
+
+impl Stage {
+    /// Runs the fault phase, repairs everything, waits until there are no `obstacles`, and ends all processes.
+    pub(super) async fn play(
+        mut self,
+        deadline_us: u64,
+        on_repair: impl FnOnce(),
+        obstacles: impl Fn(&World) -> Result<Vec<String>, Violation>,
+    ) -> Result<(), Violation> {
+        let all_obstacles = async |stage: &mut Self| {
+            stage.faults.restart_failed_or_outdated();
+            let mut found = obstacles(&stage.shared.lock())?;
+            if stage.admin.is_busy() {
+                found.push("the operator waits for an answer".to_owned());
+            }
+            Ok(found)
+        };
+        let mut result = self.run_faults().await;
+        if result.is_ok() {
+            self.faults.repair();
+            self.admin.stop();
+            on_repair();
+            result = self.converge(deadline_us, all_obstacles).await;
+        }
+        self.faults.end();
+        sleep(TEARDOWN_DELAY).await;
+        result
+    }
+}
+
+impl Course for Stage {
+    type Halt = Violation;
+
+    fn scenario(&self) -> &Scenario {
+        &self.scenario
+    }
+
+    fn now_us(&self) -> u64 {
+        self.shared.lock().now_us()
+    }
+
+    fn violation(&mut self) -> Option<Violation> {
+        self.shared.lock().violation.clone()
+    }
+
+    async fn inject(&mut self, number: usize, fault: &Fault) -> Result<FollowUps, Violation> {
+        Ok(self.faults.inject(number, fault))
+    }
+}
+
+/// Checks all rules over the whole run.
+fn judge(world: &World, result: Result<(), Violation>) -> Run {
+    let (engine, log) = (&world.scenario.engine, world.committed.log());
+    let model = Model::new(engine.dedup_window_millis, engine.sessions_max);
+    let history = explain(&world.calls, log, &world.applied_us, model);
+    let has_converged = result.is_ok();
+    let checks = || verify(world, history.as_ref().map_err(Violation::clone)?, has_converged);
+    let outcome = world.outcome(conclude(result, checks));
+    Run { outcome, history: history.unwrap_or_default(), log: log.clone() }
+}
+
+fn verify(world: &World, history: &History, has_converged: bool) -> Result<(), Violation> {
+    let EngineSettings { dedup_window_millis, sessions_max, .. } = world.scenario.engine;
+    let log = world.committed.log();
+    let model = check_history(history, Some(log), dedup_window_millis, sessions_max)?;
+    let model = model.expect("there was a log");
+    world.committed.memberships().check_answers(&world.changes, log)?;
+    for machine in world.members().filter(|_| has_converged) {
+        let Some(seen) = &machine.seen else { continue };
+        nothing_lost::check(world.now_us(), machine.id, &model, |it| look_up(&seen.contents, it))?;
+    }
+    Ok(())
+}

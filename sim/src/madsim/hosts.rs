@@ -1,0 +1,55 @@
+//! The hosts on the simulated network, and all their addresses. Next: `faults` for the links between them.
+
+use madsim::runtime::{Handle, NodeHandle};
+use std::net::IpAddr;
+
+/// The port on which every simulated node listens.
+const PORT: u16 = 7_400;
+
+/// Each kind of host has the addresses `10.0.SUBNET.NUMBER`, numbered from 1.
+#[derive(Clone, Copy)]
+pub(super) enum Subnet {
+    Nodes = 0,
+    Clients = 1,
+    /// The operator and the stranger.
+    Visitors = 2,
+    TimeServers = 3,
+}
+
+impl Subnet {
+    pub(super) fn ip(self, number: u64) -> IpAddr {
+        IpAddr::from([10, 0, self as u8, u8::try_from(number).expect("hosts are few")])
+    }
+
+    /// Adds a host that runs nothing yet.
+    pub(super) fn host(self, number: u64, name: &str) -> NodeHandle {
+        Handle::current().create_node().name(name).ip(self.ip(number)).build()
+    }
+
+    /// Adds a host that runs `process` now and after each restart.
+    pub(super) fn run<F: Future<Output = ()> + 'static>(
+        self,
+        number: u64,
+        name: &str,
+        process: impl Fn() -> F + Send + Sync + 'static,
+    ) -> NodeHandle {
+        Handle::current().create_node().name(name).ip(self.ip(number)).init(process).build()
+    }
+}
+
+/// Where a node is reached.
+pub(super) fn address(node: u64) -> String {
+    format!("{}:{PORT}", Subnet::Nodes.ip(node))
+}
+
+/// Where a node listens if it is behind a relay.
+pub(super) fn address_behind(node: u64) -> String {
+    format!("{}:{}", Subnet::Nodes.ip(node), PORT + 1)
+}
+
+/// The node on the host with this address, if there is one.
+pub(super) fn node_at(ip: IpAddr) -> Option<u64> {
+    let IpAddr::V4(ip) = ip else { return None };
+    let [.., subnet, number] = ip.octets();
+    (subnet == Subnet::Nodes as u8).then_some(number.into())
+}

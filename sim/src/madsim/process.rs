@@ -1,0 +1,114 @@
+//! A node's process: the real `node::run_with` on the ports of a simulated machine.
+//!
+//! Owns the start of each life, and judges a process that ends by itself. Next: `faults`, which kills and restarts it.
+
+use super::disk::DiskOfMachine;
+use super::hosts::{Subnet, address_behind};
+use super::machine::Process;
+use super::watcher::Watcher;
+use super::world::{Port, Shared, World, kind};
+use super::{tcp_faults, time_servers};
+use crate::oracle::excuses::{self, Excuse};
+use crate::oracle::{Rule, Violation};
+use crate::real_nodes::ordinal;
+use crate::trace::Sign;
+use engine::ids::NodeId;
+use madsim::task::NodeId as Host;
+use node::claims::Claims;
+use node::security::Security;
+use node::{ClockPort, NodeError, Ports, RunOptions, Wall};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Starts all nodes, and returns their hosts in the order of their numbers.
+pub(super) fn start_all(shared: &Shared) -> Vec<Host> {
+    let machines = shared.lock().scenario.machines();
+    let start = |node| {
+        let shared = shared.clone();
+        Subnet::Nodes.run(node, &format!("n{node}"), move || live(shared.clone(), node)).id()
+    };
+    (1..=machines).map(start).collect()
+}
+
+/// One life of a node's process.
+async fn live(shared: Shared, node: u64) {
+    let (config, ports, options, relay) = {
+        let world = &mut *shared.lock();
+        let port = Port { shared: shared.clone(), node };
+        let now_us = world.now_us();
+        let (mut config, seed) = world.machines[ordinal(node)].begin_life(&world.scenario, now_us);
+        let life = world.machine(node).life;
+        let mut options = RunOptions::default();
+        options.level_max = world.scenario.level(NodeId(node), life);
+        options.time_servers = time_servers::names(world.time_servers.len());
+        options.security = world.secret.as_ref().map(|secret| {
+            Security::new(secret, &config.identity, false).expect("deriving keys needs no entropy")
+        });
+        world.event(kind::START, node, [life, seed]);
+        world.trace_sign(node, Sign::Starts, &format!("starts, life {life}"));
+        let ports = Ports {
+            disk: DiskOfMachine::new(port.clone()),
+            claims: Claims::default(),
+            clock: port.clone(),
+            seed,
+            shutdown: Box::pin(std::future::pending()),
+            window: (world.scenario.streams.window_bytes > 0)
+                .then(|| Arc::new(port.clone()) as Arc<_>),
+            observer: Some(Box::new(Watcher::new(&shared, NodeId(node), life)) as Box<_>),
+        };
+        let relay = tcp_faults::needs_relays(&world.scenario).then(|| {
+            config.listen = address_behind(node);
+            tcp_faults::relay(port, life)
+        });
+        (config, ports, options, relay)
+    };
+    let relay = relay.map(madsim_tokio::spawn);
+    let result = node::run_with(config, ports, options).await;
+    relay.inspect(|relay| relay.abort());
+    let mut world = shared.lock();
+    world.trace_sign(node, Sign::Refuses, &format!("ends: {result:?}"));
+    world.event(kind::STOP, node, [3, 0]);
+    let result = end(&mut world, node, result);
+    world.judge(result);
+}
+
+/// Handles a process that exited by itself, which is allowed only after a disk fault.
+fn end(world: &mut World, node: u64, result: Result<(), NodeError>) -> Result<(), Violation> {
+    let now_us = world.now_us();
+    let machine = world.machine(node);
+    let violation = |what: String| Err(Violation::new(Rule::Recovery, now_us, what));
+    match result {
+        Err(NodeError::Disk { reason }) if machine.has_broken_disk || machine.is_struck => {
+            // The same failure twice means that restarts do not help: the node must be replaced.
+            let stopped_before = machine.last_failure.as_ref() == Some(&reason);
+            machine.last_failure = Some(reason.clone());
+            machine.end_life(match stopped_before {
+                true => Process::Refuses(Excuse::StopsAgain),
+                false => Process::DiskFailed(reason),
+            });
+            Ok(())
+        }
+        Err(NodeError::Open(error)) => {
+            let excuse = excuses::check(now_us, machine.id, &error, &machine.disk)?;
+            machine.end_life(Process::Refuses(excuse));
+            Ok(())
+        }
+        Err(error) => violation(format!("node {node} stopped, and its disk is sound: {error}")),
+        Ok(()) => violation(format!("node {node} stopped, and nobody asked it to")),
+    }
+}
+
+impl ClockPort for Port {
+    fn wall(&mut self) -> Wall {
+        let mut world = self.shared.lock();
+        let now_us = world.now_us();
+        let now = world.machine(self.node).clock.now(now_us);
+        Wall { time: now.wall, error: now.wall_error }
+    }
+
+    fn steady(&mut self) -> Option<Duration> {
+        let mut world = self.shared.lock();
+        let now_us = world.now_us();
+        Some(Duration::from_micros(world.machine(self.node).clock.steady(now_us).0))
+    }
+}

@@ -1,0 +1,213 @@
+//! The clients: the real client library, driven by the scenario's workload.
+//!
+//! An [`Actor`] draws operations and keeps as many in flight as its window allows. One more, the *probe*, starts after
+//! the repair, checks that the cluster serves it, and drains all queues. Records nothing.
+//! Next: each world's `clients` for its [`Caller`].
+
+use super::library::Request;
+use super::pause::pause_us;
+use super::verdict::LIST;
+use super::{lock, runtime};
+use crate::history::Action;
+use crate::oracle::progress::ClientState;
+use crate::scenario::tape::Place;
+use crate::scenario::{Scenario, Workload};
+use crate::streams::Stream;
+use crate::workload::{Ask, Generator, Intent, body_of, mint};
+use client::{Client, Options};
+use engine::hlc::Hlc;
+use engine::queue::{Command, Message, ReceiveMode, Reply};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// Shortest mean pause between operations of all clients together, in microseconds. A faster stream would only queue
+/// up: madsim's TCP hands over one packet a millisecond, and real processes share one machine.
+const PAUSE_US_MIN: u64 = 3_000;
+/// The queue of the probe, which no other client uses.
+const PROBE_QUEUE: &str = "probe";
+/// Retry and polling interval of the probe, in microseconds.
+const PROBE_PAUSE_US: u64 = 100_000;
+/// Most messages that the probe takes at once.
+const PROBE_RECEIVE_MAX: u32 = 100;
+
+/// How one client uses the library in its world.
+pub(crate) trait Caller: Send + Sync + 'static {
+    /// The options that do not depend on the workload.
+    fn options(&self) -> Options;
+
+    /// One attempt to connect.
+    fn connect(&self, options: Options) -> impl Future<Output = Option<Client>> + Send;
+
+    /// Makes a call; `None` if it is rejected or its outcome is unknown.
+    fn call(&self, client: &Client, request: Request)
+    -> impl Future<Output = Option<Reply>> + Send;
+
+    /// Kills and restarts the client's process, if it has one of its own. Returns whether it did.
+    fn restart(&self) -> bool {
+        false
+    }
+}
+
+/// One client, through all the lives of its process.
+pub(crate) struct Actor<C> {
+    pub(crate) number: u64,
+    caller: C,
+    workload: Workload,
+    pub(crate) generator: Mutex<Generator>,
+    /// Yields a new seed for each session.
+    seeds: Mutex<Stream>,
+    is_stopped: AtomicBool,
+    /// Calls that have not ended.
+    pub(crate) unanswered: AtomicUsize,
+}
+
+impl<C: Caller> Actor<C> {
+    /// One life of the client's process, in a cluster of this many machines.
+    pub(crate) async fn act(self: Arc<Self>, machines: u64) {
+        let mut connection = None;
+        loop {
+            let span_us = lock(&self.generator).draw_pause_us();
+            pause_us(span_us).await;
+            if self.is_stopped.load(Relaxed) {
+                return;
+            }
+            let churn = lock(&self.generator).draw_churn();
+            // The library does not persist sessions, so a client that should resume its session opens a new one too.
+            if churn == Some(Ask::Resume) && self.caller.restart() {
+                lock(&self.generator).forget_leases();
+                self.unanswered.store(0, Relaxed);
+                return;
+            }
+            if churn.is_some() || connection.is_none() {
+                drop(connection);
+                connection = self.connect().await;
+            }
+            let Some(client) = connection.clone() else { return };
+            if self.unanswered.load(Relaxed) < 2 * self.workload.window {
+                let mut generator = lock(&self.generator);
+                let intent = generator.draw_intent();
+                let is_read = matches!(intent, Intent::Query(_));
+                let place = if is_read { generator.draw_place(machines) } else { Place::Leader };
+                let actor = Arc::clone(&self);
+                runtime::spawn(async move { drop(actor.ask(&client, intent, place).await) });
+            }
+        }
+    }
+
+    /// Retries until it is connected; `None` if the client is stopped first.
+    pub(crate) async fn connect(&self) -> Option<Client> {
+        let timeout = Duration::from_millis(2 * self.workload.request_timeout_ms);
+        let options = Options { timeout, window: self.workload.window, ..self.caller.options() };
+        let mut seed = lock(&self.seeds).next_u64();
+        loop {
+            let client = self.caller.connect(Options { seed: Some(seed), ..options.clone() }).await;
+            if client.is_some() || self.is_stopped.load(Relaxed) {
+                return client;
+            }
+            seed = seed.wrapping_add(1);
+        }
+    }
+
+    /// Makes a call, and learns from its reply which leases the client holds.
+    pub(crate) async fn ask(&self, client: &Client, intent: Intent, place: Place) -> Option<Reply> {
+        let request = Request::new(intent, place);
+        let action = request.action.clone();
+        self.unanswered.fetch_add(1, Relaxed);
+        let reply = self.caller.call(client, request).await;
+        self.unanswered.fetch_sub(1, Relaxed);
+        if let (Action::Command(command), Some(reply)) = (&action, &reply) {
+            lock(&self.generator).learn(command, reply);
+        }
+        reply
+    }
+
+    /// Takes messages from all queues until none has any.
+    async fn drain(&self, client: &Client) {
+        loop {
+            let listed = self.ask(client, Intent::Query(LIST), Place::Leader).await;
+            let Some(Reply::Queues(mut queues)) = listed else { continue };
+            if queues.iter().all(|queue| queue.available + queue.leased + queue.delayed == 0) {
+                return;
+            }
+            queues.retain(|queue| queue.available > 0);
+            if queues.is_empty() {
+                pause_us(PROBE_PAUSE_US).await;
+            }
+            for queue in queues {
+                let (max, mode) = (PROBE_RECEIVE_MAX, ReceiveMode::Take);
+                let take = Command::Receive { queue: queue.name, max, mode };
+                // Whatever the result, the next round finds any remaining messages.
+                self.ask(client, Intent::Command(take), Place::Leader).await;
+            }
+        }
+    }
+}
+
+/// All clients of a run. The world spawns their tasks.
+pub(crate) struct Clients<C> {
+    pub(crate) actors: Vec<Arc<Actor<C>>>,
+    /// Its number follows those of the actors.
+    probe: Arc<Actor<C>>,
+    may_drain: AtomicBool,
+    is_drained: AtomicBool,
+}
+
+impl<C: Caller> Clients<C> {
+    /// The first `count` clients of a scenario, and the probe. `caller` gets a client's number.
+    pub(crate) fn new(scenario: &Scenario, count: u64, caller: impl Fn(u64) -> C) -> Arc<Self> {
+        let actor = |number, workload: Workload| {
+            Arc::new(Actor {
+                number,
+                caller: caller(number),
+                generator: Mutex::new(Generator::new(scenario.seed, number, &workload)),
+                workload,
+                seeds: Mutex::new(Stream::of(scenario.seed, "client library", number)),
+                is_stopped: AtomicBool::new(false),
+                unanswered: AtomicUsize::new(0),
+            })
+        };
+        let mut workload = scenario.workload.clone();
+        workload.pause_us = workload.pause_us.max(PAUSE_US_MIN * workload.clients);
+        let actors = (0..count).map(|number| actor(number, workload.clone())).collect();
+        let probe = actor(count, Workload { request_timeout_ms: 1_000, ..Workload::default() });
+        Arc::new(Self { actors, probe, may_drain: false.into(), is_drained: false.into() })
+    }
+
+    /// Stops the actors from making new calls.
+    pub(crate) fn stop(&self) {
+        self.actors.iter().for_each(|actor| actor.is_stopped.store(true, Relaxed));
+    }
+
+    /// The probe's task: sends a message, waits for [`poll`](Self::poll) to allow it, and drains all queues.
+    pub(crate) async fn probe(self: Arc<Self>) {
+        let client = self.probe.connect().await.expect("the probe is never stopped");
+        let id = mint(self.probe.number, 1);
+        let (from, to, body) = ("probe".to_owned(), PROBE_QUEUE.to_owned(), body_of(id, 16));
+        let message = Message { id, from, to, sent_at: Hlc::ZERO, headers: Vec::new(), body };
+        let send = Intent::Command(Command::Send { messages: vec![message] });
+        while self.probe.ask(&client, send.clone(), Place::Leader).await.is_none() {
+            pause_us(PROBE_PAUSE_US).await;
+        }
+        while !self.may_drain.load(Relaxed) {
+            pause_us(PROBE_PAUSE_US).await;
+        }
+        self.probe.drain(&client).await;
+        self.is_drained.store(true, Relaxed);
+    }
+
+    /// The state of each client. Lets the probe drain the queues once the actors' last calls have ended.
+    pub(crate) fn poll(&self) -> Vec<ClientState> {
+        let unanswered = |actor: &Arc<Actor<C>>| actor.unanswered.load(Relaxed);
+        if self.actors.iter().all(|actor| unanswered(actor) == 0) {
+            self.may_drain.store(true, Relaxed);
+        }
+        let all = self.actors.iter().chain([&self.probe]);
+        all.map(|it| ClientState { client: it.number, unanswered: unanswered(it) }).collect()
+    }
+
+    /// Whether the probe was served and found all queues empty.
+    pub(crate) fn is_drained(&self) -> bool {
+        self.is_drained.load(Relaxed)
+    }
+}

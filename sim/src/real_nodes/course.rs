@@ -1,0 +1,80 @@
+//! The two phases of a run: faults on schedule, then convergence after the repair.
+//!
+//! Owns the schedule and the polling. Each world injects and repairs faults itself. Next: `verdict`.
+
+use super::runtime::time::sleep;
+use crate::oracle::Violation;
+use crate::oracle::progress::stuck;
+use crate::scenario::{Fault, Scenario};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Interval between checks of the cluster, in microseconds.
+pub(crate) const POLL_INTERVAL_US: u64 = 20_000;
+
+/// The faults that follow from another, each with its delay in milliseconds.
+pub(crate) type FollowUps = Vec<(u64, Fault)>;
+
+/// A world's running cluster.
+pub(crate) trait Course {
+    /// Why a run ends early.
+    type Halt: From<Violation>;
+
+    fn scenario(&self) -> &Scenario;
+
+    /// Time since the run began, in microseconds.
+    fn now_us(&self) -> u64;
+
+    /// The first violation so far.
+    fn violation(&mut self) -> Option<Violation>;
+
+    /// Injects a fault or its repair. Follow-ups are numbered after the scenario's own faults.
+    async fn inject(&mut self, number: usize, fault: &Fault) -> Result<FollowUps, Self::Halt>;
+
+    /// The fault phase.
+    async fn run_faults(&mut self) -> Result<(), Self::Halt> {
+        let timed = self.scenario().faults.iter().enumerate();
+        let timed = timed.map(|(number, timed)| ((timed.at_ms, number), timed.fault.clone()));
+        let mut due: BTreeMap<(u64, usize), Fault> = timed.collect();
+        let mut next_number = due.len();
+        while let Some(((at_ms, number), fault)) = due.pop_first()
+            && at_ms < self.scenario().faults_ms
+        {
+            self.wait_until(at_ms * 1_000).await?;
+            for (after_ms, follow_up) in self.inject(number, &fault).await? {
+                due.insert((at_ms + after_ms, next_number), follow_up);
+                next_number += 1;
+            }
+        }
+        Ok(self.wait_until(self.scenario().healed_us()).await?)
+    }
+
+    /// After the repair: polls until there are no `obstacles`. Any that remain at the deadline violate progress.
+    async fn converge(
+        &mut self,
+        deadline_us: u64,
+        mut obstacles: impl AsyncFnMut(&mut Self) -> Result<Vec<String>, Violation>,
+    ) -> Result<(), Violation> {
+        loop {
+            self.wait_until(self.now_us() + POLL_INTERVAL_US).await?;
+            let found = obstacles(self).await?;
+            if found.is_empty() {
+                return Ok(());
+            }
+            if self.now_us() >= deadline_us {
+                return Err(stuck(self.now_us(), self.scenario().healed_us(), &found));
+            }
+        }
+    }
+
+    /// Waits until `until_us`, polling for violations.
+    async fn wait_until(&mut self, until_us: u64) -> Result<(), Violation> {
+        loop {
+            self.violation().map_or(Ok(()), Err)?;
+            match until_us.saturating_sub(self.now_us()) {
+                0 => return Ok(()),
+                left_us => sleep(Duration::from_micros(left_us.min(POLL_INTERVAL_US))).await,
+            }
+        }
+    }
+}

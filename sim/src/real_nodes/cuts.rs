@@ -1,0 +1,64 @@
+//! The links that a fault cuts. Next: each world's `faults`, which cuts and repairs them.
+
+use crate::scenario::Fault;
+use End::{Client, Node};
+
+/// Who is at the end of a link. Nodes are numbered from 1, clients from 0.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum End {
+    Node(u64),
+    Client(u64),
+}
+
+/// A link to cut.
+pub(crate) struct Cut {
+    pub(crate) from: End,
+    pub(crate) to: End,
+    /// Whether the opposite direction is cut too.
+    pub(crate) is_mutual: bool,
+}
+
+/// The links that `fault` cuts among this many nodes and clients. A link may be named twice.
+pub(crate) fn cuts(fault: &Fault, nodes: u64, clients: u64) -> Vec<Cut> {
+    let one_way = |from, to| Cut { from: Node(from), to: Node(to), is_mutual: false };
+    let mutual = |node, to| Cut { from: Node(node), to, is_mutual: true };
+    let others = |node| (1..=nodes).filter(move |other| *other != node);
+    let mut cuts = Vec::new();
+    match *fault {
+        Fault::OneWay { from, to } => cuts.push(one_way(from, to)),
+        Fault::CutPair { one, other } => cuts.push(mutual(one, Node(other))),
+        Fault::Deafen { node } => cuts.extend(others(node).map(|other| one_way(other, node))),
+        Fault::Mute { node } => cuts.extend(others(node).map(|other| one_way(node, other))),
+        Fault::HideFromClients { node } => {
+            cuts.extend((0..clients).map(|client| mutual(node, Client(client))));
+        }
+        Fault::Bridge { node } => {
+            let others: Vec<u64> = others(node).collect();
+            let (left, right) = others.split_at(others.len() / 2);
+            for one in left {
+                cuts.extend(right.iter().map(|other| mutual(*one, Node(*other))));
+            }
+        }
+        Fault::Chain { nodes: ref chain } => {
+            for (at, one) in chain.iter().enumerate() {
+                cuts.extend(chain.iter().skip(at + 2).map(|other| mutual(*one, Node(*other))));
+            }
+        }
+        // Each client is on the side of one node: only clients that reach nothing but a deposed leader can detect its
+        // stale answers.
+        Fault::Partition { ref group } => {
+            let is_inside = |end| match end {
+                Node(node) => group.contains(&node),
+                Client(client) => group.contains(&(client % nodes + 1)),
+            };
+            for node in 1..=nodes {
+                let everybody = (0..clients).map(Client).chain(others(node).map(Node));
+                let across = everybody.filter(|end| is_inside(*end) != group.contains(&node));
+                cuts.extend(across.map(|end| mutual(node, end)));
+            }
+        }
+        _ => unreachable!("{fault:?} cuts no link"),
+    }
+    cuts.retain(|cut| cut.from != cut.to);
+    cuts
+}

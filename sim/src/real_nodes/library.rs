@@ -1,0 +1,125 @@
+//! Makes the workload's commands and queries through the client library, and rebuilds the replies from its results.
+//!
+//! Message lengths in these replies are 0, because the library does not expose them. Next: `clients`, the caller.
+
+use crate::history::Action;
+use crate::scenario::tape::Place;
+use crate::workload::Intent;
+use client::{CallError, Client, Delivery, Handle, Read, ReadFrom, Reader, ReceiveOptions, Stored};
+use engine::hlc::Hlc;
+use engine::ids::LeaseToken;
+use engine::queue::{Browsed, Command, Delivered, Held, Message, Query, Reply};
+use std::time::Duration;
+
+/// An action and the options of its call.
+pub(crate) struct Request {
+    pub(crate) action: Action,
+    /// Who answers it, if it is a read.
+    pub(crate) from: ReadFrom,
+    /// How long it waits for a message, if it receives.
+    pub(crate) wait: Duration,
+}
+
+impl Request {
+    /// The node in `place` is ignored, because the library chooses it.
+    pub(crate) fn new(intent: Intent, place: Place) -> Self {
+        let from = match place {
+            Place::Leader | Place::From(_) => ReadFrom::Leader,
+            Place::Here(_) => ReadFrom::Anywhere,
+            Place::Stale(_) => ReadFrom::Stale,
+        };
+        let (action, wait_ms) = match intent {
+            Intent::Command(command) => (Action::Command(command), 0),
+            Intent::Query(query) if from == ReadFrom::Stale => (Action::StaleQuery(query), 0),
+            Intent::Query(query) => (Action::Query(query), 0),
+            Intent::Watch { timeout_ms, then, .. } => (Action::Command(then), timeout_ms),
+        };
+        Self { action, from, wait: Duration::from_millis(wait_ms) }
+    }
+}
+
+/// Whether the library sent this in place of an abandoned command, under that command's sequence. If the command is
+/// still in flight, either of the two may take effect.
+pub(crate) fn is_placeholder(command: &Command) -> bool {
+    matches!(command, Command::Delete { queue, .. } if queue == "-")
+}
+
+/// Runs a command. `inspect` sees each message that it returns.
+pub(crate) async fn command(
+    client: &Client,
+    command: Command,
+    wait: Duration,
+    inspect: impl Fn(&Message),
+) -> Result<Reply, CallError> {
+    let handles = |held: Vec<Held>| held.into_iter().map(Handle).collect::<Vec<Handle>>();
+    match command {
+        Command::Send { mut messages } if messages.len() == 1 => {
+            client.send(messages.remove(0)).await.map(Reply::SentOne)
+        }
+        Command::Send { messages } => {
+            let messages = messages.into_iter().map(Into::into).collect();
+            client.send_many(messages).await.map(Reply::SentMany)
+        }
+        Command::Receive { queue, max, mode } => {
+            let options = ReceiveOptions { max: max as usize, mode, wait };
+            let deliveries = client.receive(&queue, options).await?;
+            deliveries.iter().for_each(|delivery| inspect(&delivery.message));
+            Ok(received(&deliveries))
+        }
+        Command::Acknowledge { queue, held } => {
+            client.ack(&queue, &handles(held)).await.map(Reply::Settled)
+        }
+        Command::Nack { queue, held, delay_millis } => {
+            let delay = Duration::from_millis(delay_millis);
+            client.nack(&queue, &handles(held), delay).await.map(Reply::Settled)
+        }
+        Command::Extend { queue, held, lease_millis } => {
+            let lease = Duration::from_millis(lease_millis);
+            client.extend(&queue, &handles(held), lease).await.map(Reply::Settled)
+        }
+        Command::Delete { queue, ids } => client.delete(&queue, &ids).await.map(Reply::Deleted),
+        Command::Purge { queue } => client.purge(&queue).await.map(Reply::Purged),
+        Command::Configure { queue, retention } => {
+            client.configure(&queue, retention).await.map(|()| Reply::Configured)
+        }
+    }
+}
+
+/// The reply to a receive. Token and lease are zero if nothing was delivered.
+pub(crate) fn received(deliveries: &[Delivery]) -> Reply {
+    let token = deliveries.first().map_or(LeaseToken::ZERO, |first| first.handle.0.token);
+    let until = deliveries.first().map_or(Hlc::ZERO, |first| first.leased_until);
+    let delivered =
+        |it: &Delivery| Delivered { position: it.handle.0.position, len: 0, attempt: it.attempt };
+    Reply::Received { token, until, deliveries: deliveries.iter().map(delivered).collect() }
+}
+
+/// Runs a query. `inspect` sees each message that it returns.
+pub(crate) async fn query(
+    reader: &Reader,
+    query: Query,
+    inspect: impl Fn(&Message),
+) -> Result<Read<Reply>, CallError> {
+    let browsed = |Stored { receipt, message, attempts, unavailable_until, place }| {
+        inspect(&message);
+        Browsed { receipt, len: 0, attempts, unavailable_until, place }
+    };
+    Ok(match query {
+        Query::Get { queue, id } => {
+            map(reader.get(&queue, id).await?, |found| Reply::Got(found.map(browsed).map(Box::new)))
+        }
+        Query::Browse { queue, after, max } => {
+            let read = reader.browse(&queue, after, max as usize).await?;
+            map(read, |found| Reply::Browsed(found.into_iter().map(browsed).collect()))
+        }
+        // The library always lists all queues.
+        Query::List { max, .. } => map(reader.list().await?, |queues| {
+            Reply::Queues(queues.into_iter().take(max as usize).collect())
+        }),
+        Query::Available { .. } => unreachable!("only the library sends this query"),
+    })
+}
+
+fn map<T>(read: Read<T>, to_reply: impl FnOnce(T) -> Reply) -> Read<Reply> {
+    Read { value: to_reply(read.value), at: read.at, log_time: read.log_time, node: read.node }
+}

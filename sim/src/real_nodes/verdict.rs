@@ -1,0 +1,57 @@
+//! The steps of the final judgement that both worlds take. Next: `crate::oracle` for the rules.
+
+use crate::history::CommittedEntry;
+use crate::oracle::model::{Effect, Model};
+use crate::oracle::replay::blocks;
+use crate::oracle::{Rule, Violation};
+use engine::queue::{Query, Reply};
+use engine::record::EntryKind;
+use engine::state_machine::CommandContext;
+
+/// Most queues that are listed, and most messages that are browsed in one. Must equal what `nothing_lost` asks for.
+const PAGE_MAX: u32 = 4_096;
+/// Lists all queues.
+pub(crate) const LIST: Query = Query::List { after: None, max: PAGE_MAX };
+
+/// A node's replies to [`LIST`] and to its [`browses`].
+pub(crate) type Contents = Vec<(Query, Reply)>;
+
+/// A browse of each queue in the reply to [`LIST`].
+pub(crate) fn browses(listed: &Reply) -> Vec<Query> {
+    let Reply::Queues(queues) = listed else { return Vec::new() };
+    let names = queues.iter().map(|queue| queue.name.clone());
+    names.map(|queue| Query::Browse { queue, after: None, max: PAGE_MAX }).collect()
+}
+
+/// Answers a query from a node's recorded contents. A queue that it did not list is empty.
+pub(crate) fn look_up(contents: &Contents, query: &Query) -> Reply {
+    let known = contents.iter().find(|(asked, _)| asked == query);
+    known.map_or(Reply::Browsed(Vec::new()), |(_, reply)| reply.clone())
+}
+
+/// Applies the next entry to the model. Returns the commands that take effect, or why the entry is malformed.
+pub(crate) fn apply(model: &mut Model, entry: &CommittedEntry) -> Result<Vec<Effect>, String> {
+    let CommittedEntry { index, term, stamp: log_time, kind, ref payload } = *entry;
+    model.advance(entry);
+    let mut effects = Vec::new();
+    for block in blocks(if kind == EntryKind::Commands { payload } else { &[] }) {
+        let malformed = || format!("entry {index} holds what is no block");
+        let (start, _, block) = block.ok_or_else(malformed)?;
+        let offset = u32::try_from(start).expect("payloads are bounded");
+        let context = CommandContext { term, index, log_time, offset };
+        let applied = model.apply_block(context, &block, &mut effects);
+        applied.map_err(|why| format!("entry {index} holds: {why}"))?;
+    }
+    Ok(effects)
+}
+
+/// Adds the final `checks` to the result of a run. A safety violation takes precedence over a liveness violation.
+pub(crate) fn conclude(
+    result: Result<(), Violation>,
+    checks: impl FnOnce() -> Result<(), Violation>,
+) -> Result<(), Violation> {
+    match result {
+        Err(violation) if violation.rule != Rule::Progress => Err(violation),
+        result => checks().and(result),
+    }
+}
