@@ -3,7 +3,7 @@
 //! ```text
 //! cargo run -p sim --features sim --example order_service               # 50 seeds: nobody is charged twice
 //! cargo run -p sim --features sim --example order_service -- --remembers  # the first seed that charges twice
-//! cargo run -p sim --features sim --example order_service -- --remembers --seed 3   # all that happened in it
+//! cargo run -p sim --features sim --example order_service -- --remembers --seed 9   # all that happened in it
 //! ```
 //!
 //! `service` is the application. docs/test-your-app.md walks through it.

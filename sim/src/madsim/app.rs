@@ -32,7 +32,7 @@ use super::course::Stage;
 use super::faults::Faults;
 use super::hosts::Subnet;
 use super::world::{Shared, World, kind, options_with_clock};
-use super::{process, simulate};
+use super::{process, simulate, time_servers};
 use crate::oracle::{Rule, Violation};
 use crate::outcome::Outcome;
 use crate::real_nodes::course::POLL_INTERVAL_US;
@@ -148,7 +148,8 @@ impl Simulation {
         let nodes = process::start_all(&shared);
         let cluster = Cluster::new(&shared);
         let admin = Admin::start(&shared);
-        let story_host = Subnet::TimeServers.host(1, "story");
+        time_servers::start(&shared);
+        let story_host = Subnet::Application.host(1, "story");
         let programs = Programs::start(&cluster, programs);
         let program_hosts = programs.hosts.iter().map(|(_, host)| host);
         let hosts = [&story_host, &admin.host].into_iter().chain(program_hosts);
@@ -265,7 +266,7 @@ impl Programs {
     fn start(cluster: &Cluster, programs: Vec<(String, Program)>) -> Self {
         let hosts = (2..).zip(programs).map(|(number, (name, program))| {
             let cluster = cluster.clone();
-            let host = Subnet::TimeServers.run(number, &name, move || program(cluster.clone()));
+            let host = Subnet::Application.run(number, &name, move || program(cluster.clone()));
             (name, host)
         });
         Self { cluster: cluster.clone(), hosts: hosts.collect() }
@@ -313,5 +314,27 @@ impl Programs {
         let what = if is_alive { "starts again" } else { "is killed" };
         world.tell(Party::Program(name.clone()), format_args!("{what}"));
         host
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::lockstep::time_servers::TimeServers;
+    use engine::timekeeping::PACKET_BYTES;
+    use madsim_tokio::net::UdpSocket;
+
+    #[test]
+    fn the_time_servers_that_the_nodes_are_given_answer() {
+        let question = [0; PACKET_BYTES];
+        let seed = (0..100).find(|seed| TimeServers::of(*seed).answer(0, &question, 0).is_some());
+        let simulation = Simulation::calm(seed.expect("half of all seeds have time servers"));
+        let outcome = simulation.limit(Duration::from_secs(5)).run(async move |cluster| {
+            cluster.repaired().await;
+            let socket = UdpSocket::bind("0.0.0.0:0").await?;
+            socket.send_to(time_servers::names(1).remove(0), &question).await?;
+            socket.recv_from(&mut [0; PACKET_BYTES]).await.map(drop)
+        });
+        assert!(outcome.verdict.is_ok(), "{}", outcome.verdict);
     }
 }

@@ -14,6 +14,8 @@ pub(super) enum Subnet {
     /// The operator and the stranger.
     Visitors = 2,
     TimeServers = 3,
+    /// A user's story and programs.
+    Application = 4,
 }
 
 impl Subnet {
