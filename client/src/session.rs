@@ -409,10 +409,11 @@ impl Refusal {
 impl<T> Slot<T> {
     fn end(self, how: Ended, ended: &mut impl FnMut(T, Ended)) {
         let Some(caller) = self.caller else { return };
-        // A placeholder replies `Deleted`; any other reply is the original command's, from an earlier leader.
-        let is_placeholders = matches!(how, Ended::Applied(Reply::Deleted(_), _));
+        // A placeholder deletes nothing. Any other reply is the original command's, from an earlier transmission.
+        let has_no_effect =
+            matches!(&how, Ended::Applied(Reply::Deleted(found), _) if !found.contains(&true));
         match self.refusal {
-            Some(refusal) if is_placeholders => ended(caller, refusal.into_ended()),
+            Some(refusal) if has_no_effect => ended(caller, refusal.into_ended()),
             Some(_) | None => ended(caller, how),
         }
     }

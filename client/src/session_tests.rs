@@ -345,3 +345,16 @@ fn a_reply_without_its_bodies_is_not_passed_off_as_whole() {
     assert_eq!(answer(&mut window, 1, came, &mut ended), Progress::Answered);
     assert_eq!(ended, [(0, Ended::BodiesMissing)]);
 }
+
+#[test]
+fn a_delete_that_took_effect_is_not_reported_as_refused() {
+    let (_, mut window) = Log::new(|_| false);
+    push(&mut window, 0..1);
+    let (mut ended, deleted) = (Vec::new(), Reply::Deleted(vec![true]));
+    window.transmit(1);
+    answer(&mut window, 1, Answer::Invalid(0), &mut ended);
+    window.transmit(2);
+    // The session remembers this reply from an earlier leader.
+    answer(&mut window, 2, Answer::Applied(vec![Ok(deleted.clone())]), &mut ended);
+    assert_eq!(ended, [(0, Ended::Applied(deleted, Vec::new()))]);
+}
