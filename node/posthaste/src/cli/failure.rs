@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use std::io;
 
 /// Exit code: the outcome is unknown.
-pub(super) const UNKNOWN: u8 = 3;
+const UNKNOWN: u8 = 3;
 /// Exit code: something could not be read or written.
 pub(super) const UNREADABLE: u8 = 6;
 /// Exit code: partial success.

@@ -26,7 +26,7 @@ mod values;
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use client::{Client, ConnectError, Options, Pass};
-use failure::{Failure, IN_PART, UNKNOWN, UNREADABLE};
+use failure::{Failure, IN_PART, UNREADABLE};
 use output::Printer;
 use std::io;
 use std::path::PathBuf;

@@ -7,7 +7,7 @@ use super::input::{Lines, read_whole, without_line_end};
 use super::output::{Printer, time};
 use super::time::{annotate_bound, stamp_bounds};
 use super::values::{parse_header, parse_id};
-use super::{Failure, IN_PART, Outcome, UNKNOWN, UNREADABLE};
+use super::{Failure, IN_PART, Outcome, UNREADABLE};
 use clap::Args;
 use client::{CallError, Client, NewMessage, OperateError, Pending, Rejected};
 use engine::ids::MessageId;
@@ -257,10 +257,10 @@ impl Tally {
             self.printer.complain(&value, &format!("line {line}: the same, with --id {id}"));
         }
         self.last_reason = Some(reason);
-        // The exit code should report an unknown outcome rather than a rejection.
-        self.exit_code =
-            self.exit_code.max(Some(failure.exit_code()).filter(|code| *code == UNKNOWN));
-        self.exit_code = self.exit_code.or(Some(failure.exit_code()));
+        // An unknown outcome wins: every other code promises that nothing was stored.
+        if is_unknown || self.exit_code.is_none() {
+            self.exit_code = Some(failure.exit_code());
+        }
     }
 
     fn stop_reading(&mut self, error: io::Error) {
@@ -328,5 +328,14 @@ mod tests {
     fn numbers_in_a_row_are_told_as_ranges() {
         assert_eq!(ranges(&[2]), "2");
         assert_eq!(ranges(&[1, 2, 3, 5, 7, 8]), "1 to 3, 5, 7 to 8");
+    }
+
+    #[test]
+    fn one_unknown_line_makes_the_outcome_unknown() {
+        let unreached = Rejected::Deadline { timeout: Default::default(), trouble: String::new() };
+        let mut tally = Tally::new(Printer::new(true));
+        tally.count(2, MessageId::default(), Err(unreached.into()));
+        tally.count(1, MessageId::default(), Err(client::Unknown::Closed.into()));
+        assert_eq!(tally.finish(2).map_err(|failure| failure.exit_code()), Err(3));
     }
 }
