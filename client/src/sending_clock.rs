@@ -30,6 +30,7 @@ pub(crate) struct SendingClock {
     /// The number of the latest time request, and when it was sent.
     asked: Option<(u64, Micros)>,
     ask_at: Micros,
+    /// The latest stamp in cluster time.
     last: Hlc,
 }
 
@@ -52,10 +53,6 @@ impl SendingClock {
         };
         if let Some(Claim { earliest, latest, .. }) = claim {
             let claim = Claim::between(earliest, latest + now.monotonic.since(asked_at));
-            if self.told.is_none() {
-                // Earlier stamps may have come from a local clock that is far ahead.
-                self.last = Hlc::ZERO;
-            }
             self.told = Some(Sample { claim, at: now });
             self.ask_at = now.monotonic + ASK_EVERY;
         }
@@ -69,10 +66,12 @@ impl SendingClock {
         is_sound.then(|| claim.aged(measured, &RATE))
     }
 
-    /// The next stamp, later than all before it.
+    /// The next stamp, later than all earlier ones in cluster time. It may precede a stamp of a local clock that was
+    /// ahead: following that one would keep the sender wrong for as long as its clock is off.
     pub(crate) fn stamp(&mut self, now: Now) -> Hlc {
-        let Some(claim) = self.claim(now) else { return self.own.stamp(now) };
-        self.last = self.last.next().max(Hlc::from_millis(claim.middle().as_millis()));
+        self.last = self.last.next();
+        let Some(claim) = self.claim(now) else { return self.own.stamp(now).max(self.last) };
+        self.last = self.last.max(Hlc::from_millis(claim.middle().as_millis()));
         self.last
     }
 }
@@ -122,5 +121,13 @@ mod tests {
         let clock = told();
         let woken = Now { wall: at(5_000_000).wall, ..at(20) };
         assert!(clock.is_due(woken) && clock.claim(woken).is_none());
+    }
+
+    #[test]
+    fn stamps_rise_though_the_local_clock_is_set_back() {
+        let mut clock = SendingClock { own: Clock::default(), ..told() };
+        let set_back = Now { wall: Micros::from_secs(1), ..at(5_000) };
+        let (first, second) = (clock.stamp(at(5_000)), clock.stamp(set_back));
+        assert!(first < second, "{first}, {second}");
     }
 }
