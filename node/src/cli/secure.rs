@@ -109,11 +109,12 @@ pub(super) fn secure(
     secret: &Secret,
     identity: &Identity,
 ) -> Result<Security, Failure> {
-    secret.keep_pass(data, nodes(identity))?;
     let mut secrets = Secret::all_of(data)?;
     if secrets.is_empty() {
         secrets.push(secret.clone());
     }
+    // During a rotation, the given secret may not be the active one.
+    secrets[0].keep_pass(data, nodes(identity))?;
     Ok(Security::of_all(&secrets, identity, Secret::is_gradual(data))?.kept_in(data))
 }
 

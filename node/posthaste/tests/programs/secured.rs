@@ -500,3 +500,17 @@ fn the_doctor_names_what_is_wrong_and_what_mends_it() {
         );
     });
 }
+
+#[test]
+fn a_start_with_the_old_secret_writes_the_administrators_pass_of_the_new_one() {
+    let mut cluster = Cluster::init(1);
+    secure(&cluster);
+    let [data, old] = [1, 9].map(|node| cluster.data(NodeId(node)));
+    std::fs::copy(secret_file(&cluster, 1), &old).unwrap();
+    let old_token = done(&pass_file(&cluster), &["pass", "token"]);
+    for step in ["begin", "switch"] {
+        assert!(run(&["secure", "--replace", step, "--data", &data]).status.success());
+    }
+    cluster.start_all(&["--secret-file", &old]);
+    assert_ne!(done(&pass_file(&cluster), &["pass", "token"]), old_token);
+}
