@@ -31,7 +31,7 @@ impl Counts {
         let reason = match denial {
             Denial::NoSuchUser { .. } => 1,
             Denial::WrongToken { .. } | Denial::OldToken { .. } => 2,
-            Denial::WrongCertificate => 3,
+            Denial::WrongCertificate | Denial::OtherCertificate { .. } => 3,
             _ => 0,
         };
         self.refused[reason].fetch_add(1, Ordering::Relaxed);
@@ -54,5 +54,17 @@ impl Counts {
         let [denied, strangers] =
             [&self.denied, &self.strangers].map(|count| count.load(Ordering::Relaxed));
         Counted { refused: refused.collect(), denied, strangers }
+    }
+}
+
+#[cfg(all(test, not(feature = "sim")))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_users_certificate_is_a_wrong_certificate() {
+        let counts = Counts::default();
+        counts.refused(&Denial::OtherCertificate { user: "shop".to_owned() });
+        assert!(counts.read().refused.contains(&("wrong_certificate", 1)));
     }
 }
