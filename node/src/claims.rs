@@ -445,10 +445,10 @@ impl Claims {
         if let Some(before) = known.get(&caller) {
             return if *before == said.caller { Ok(()) } else { Err(Forgetful::Caller) };
         }
-        known.insert(caller, said.caller);
-        if known.len() > KNOWN_MAX {
+        if known.len() >= KNOWN_MAX {
             known.pop_first();
         }
+        known.insert(caller, said.caller);
         let written = home.write(KNOWN, &encode(&*known));
         if written.is_err() {
             // A full disk must not partition the cluster. The write is retried at the peer's next connection.
@@ -651,5 +651,15 @@ mod tests {
             [0x7d, 0xf0, 0x85, 0x1c, 0x01, 0xc8, 0x7d, 0x61],
         ];
         assert_eq!(checksums, expected);
+    }
+
+    #[test]
+    fn a_full_table_keeps_the_claim_that_it_has_just_learnt() {
+        let home = tempfile::tempdir().unwrap();
+        let claims = open(home.path()).unwrap();
+        let others = (10..).take(KNOWN_MAX).map(|node| (NodeId(node), Claim([1; 16])));
+        claims.known.lock().unwrap().extend(others);
+        assert_eq!(claims.meet(CALLER, said(7, None)), Ok(()));
+        assert_eq!(claims.meet(CALLER, said(8, None)), Err(Forgetful::Caller));
     }
 }
