@@ -14,7 +14,7 @@
 //! ```
 //!
 //! The package also has the programs: `posthaste`, the command line, whose code is beside this file in `cli`, and
-//! `posthasted`, the server, whose code is in [`node`](https://docs.rs/node). Without its default features only
+//! `posthasted`, the server, whose code is in the crate `node`. Without its default features only
 //! the library is built.
 
 pub use client::*;

@@ -5,6 +5,7 @@
 //! it does not exist. The OS releases them however the process ends.
 
 use super::{DirectoryError, refused};
+use crate::program::program;
 use rustix::fs::{FlockOperation, Mode, OFlags};
 use rustix::io::Errno;
 use std::fs;
@@ -77,7 +78,7 @@ fn in_use(path: &Path, handle: &OwnedFd) -> DirectoryError {
     // The file names only the last writer. Readers hold a shared lock.
     let is_looked_at = rustix::fs::flock(handle, FlockOperation::NonBlockingLockShared).is_ok();
     let holder = match fs::read_to_string(path.join(LOCK_FILE)) {
-        _ if is_looked_at => "a process that reads it, such as `node inspect`".to_owned(),
+        _ if is_looked_at => format!("a process that reads it, such as `{} inspect`", program()),
         Ok(holder) if !holder.trim().is_empty() => format!("process {}", holder.trim()),
         Ok(_) | Err(_) => "another process".to_owned(),
     };

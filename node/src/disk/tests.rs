@@ -206,3 +206,11 @@ fn a_long_range_is_read_ahead_in_pieces_that_the_system_does_not_cut() {
     assert!(pieces.iter().all(|piece| piece.end - piece.start <= READ_AHEAD_BYTES));
     assert!(pieces.windows(2).all(|pair| pair[0].end == pair[1].start));
 }
+
+#[test]
+fn a_reader_in_the_way_is_named_as_the_installed_program() {
+    let home = tempfile::tempdir().unwrap();
+    let _reader = Directory::open_to_look(home.path()).unwrap();
+    let error = FileDisk::open(home.path()).unwrap_err().to_string();
+    assert!(error.contains("`posthasted inspect`"), "{error}");
+}
