@@ -136,6 +136,10 @@ impl Outbound {
     /// Completes when the connection is to be dropped.
     pub(crate) async fn is_cut(&self) {
         self.cut.notified().await;
+        // A wake-up may be left over from an earlier connection.
+        while self.lock().state != State::Closed {
+            self.cut.notified().await;
+        }
     }
 
     /// Takes all queued bytes; `None` when the connection should end. `written` is an empty buffer to reuse.
@@ -233,5 +237,17 @@ mod tests {
             written.unwrap();
             assert_eq!(read, b"in pieces");
         });
+    }
+
+    #[test]
+    fn a_late_cut_does_not_end_the_next_connection() {
+        let outbound = Outbound::closed(1_000);
+        let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
+        outbound.cut();
+        outbound.reopen();
+        let mut is_cut = std::pin::pin!(outbound.is_cut());
+        assert!(is_cut.as_mut().poll(&mut cx).is_pending());
+        outbound.cut();
+        assert!(is_cut.poll(&mut cx).is_ready());
     }
 }
