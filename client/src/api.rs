@@ -5,25 +5,22 @@
 
 use crate::driver::{Driver, Ports, Published};
 use crate::entropy::Entropy;
-use crate::error::{CallError, ConnectError, Rejected, Unknown};
+use crate::error::{CallError, ConnectError, Rejected, closed, invalid, no_entropy, unexpected};
 use crate::handover::{Answered, Ask, BODIES_WEIGHT, Caller, CommandCall, Payload};
 use crate::members::{Changed, Members};
 use crate::message::{
-    Delivery, Handle, NewMessage, ReceiveOptions, Stored, check_count, check_queue,
+    Delivery, Handle, NewMessage, ReceiveOptions, check_count, check_queue, decode,
     encoded_bytes_max,
 };
 use crate::options::{Cluster, Options};
 use crate::pass::Pass;
 use crate::peers::DIAL_TIMEOUT;
-use crate::reader::{ReadFrom, Reader};
 use crate::unfinished::{Asked, Unfinished};
 use bytes::Bytes;
 use engine::block::{BLOCK_HEADER_BYTES, LENGTH_BYTES};
-use engine::ids::{MessageId, NodeId, Position};
+use engine::ids::{MessageId, NodeId};
 use engine::limits;
-use engine::queue::{
-    Command, Held, Invalid, Message, Query, QueueInfo, ReceiveMode, Reply, Retention, Sent,
-};
+use engine::queue::{Command, Held, Message, Query, ReceiveMode, Reply, Retention, Sent};
 use engine::raft::ChangeRequest;
 use engine::wire::client::NodeStatus;
 use std::future::Future;
@@ -43,8 +40,6 @@ const RETENTION_BYTES_MAX: usize = 4 * 10 + 1 + 9;
 /// A waiting receive asks again after this long at the latest.
 const WATCH_MAX: Duration = Duration::from_secs(30);
 
-/// Default for how long `connect` looks for a node.
-pub(crate) const CONNECT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
 /// How much longer `connect` waits for the system's resolver.
 const RESOLVER_PATIENCE: Duration = Duration::from_secs(10);
 
@@ -115,10 +110,7 @@ impl Client {
         pass: Option<Pass>,
         patience: Duration,
     ) -> Result<Self, ConnectError> {
-        let fail = |waited, attempts| ConnectError { waited, attempts };
-        let entropy = Entropy::new(options.seed).map_err(|error| {
-            fail(Duration::ZERO, vec![("entropy".to_owned(), error.to_string())])
-        })?;
+        let entropy = Entropy::new(options.seed).map_err(no_entropy)?;
         let (entropy, pass) = (Arc::new(entropy), pass.map(Arc::new));
         let (timeout, connect_timeout, start) =
             (options.timeout, options.connect_timeout, Instant::now());
@@ -137,7 +129,7 @@ impl Client {
                 let untold = |address: &String| (address.clone(), "no answer".to_owned());
                 attempts = addresses.iter().map(untold).collect();
             }
-            return Err(fail(start.elapsed(), attempts));
+            return Err(ConnectError { waited: start.elapsed(), attempts });
         }
         Ok(Self { ports, entropy, timeout, unfinished: Arc::default(), pass })
     }
@@ -212,8 +204,11 @@ impl Client {
             messages.into_iter().map(|message| self.message(message)).collect();
         let messages = messages?;
         let bytes = messages.iter().map(encoded_bytes_max).sum();
-        let answer = self.submit(Command::Send { messages }, bytes).await?;
-        Pending { answer, read: read_sent_many }.await
+        match self.apply(Command::Send { messages }, bytes).await? {
+            Reply::SentOne(sent) => Ok(vec![sent]),
+            Reply::SentMany(sent) => Ok(sent),
+            other => Err(unexpected(&other)),
+        }
     }
 
     /// Receives messages of a queue, oldest first; none if there are none within `options.wait`.
@@ -343,8 +338,10 @@ impl Client {
         check_count(handles.len(), limits::MESSAGES_PER_RECEIVE_MAX).map_err(invalid)?;
         let held = handles.iter().map(|handle| handle.0).collect();
         let bytes = queue.len() + handles.len() * ITEM_BYTES_MAX;
-        let answer = self.submit(command(queue.to_owned(), held), bytes).await?;
-        Pending { answer, read: read_settled }.await
+        match self.apply(command(queue.to_owned(), held), bytes).await? {
+            Reply::Settled(held) => Ok(held),
+            other => Err(unexpected(&other)),
+        }
     }
 
     /// Removes messages by id, waiting or leased. Returns for each whether it was found.
@@ -356,8 +353,10 @@ impl Client {
         check_count(ids.len(), limits::MESSAGES_PER_RECEIVE_MAX).map_err(invalid)?;
         let bytes = queue.len() + ids.len() * ITEM_BYTES_MAX;
         let command = Command::Delete { queue: queue.to_owned(), ids: ids.to_vec() };
-        let answer = self.submit(command, bytes).await?;
-        Pending { answer, read: read_deleted }.await
+        match self.apply(command, bytes).await? {
+            Reply::Deleted(found) => Ok(found),
+            other => Err(unexpected(&other)),
+        }
     }
 
     /// Removes all messages of a queue, including leased ones, and returns their number.
@@ -367,8 +366,10 @@ impl Client {
     pub async fn purge(&self, queue: &str) -> Result<u64, CallError> {
         check_queue(queue).map_err(invalid)?;
         let command = Command::Purge { queue: queue.to_owned() };
-        let answer = self.submit(command, queue.len()).await?;
-        Pending { answer, read: read_purged }.await
+        match self.apply(command, queue.len()).await? {
+            Reply::Purged(count) => Ok(count),
+            other => Err(unexpected(&other)),
+        }
     }
 
     /// Replaces the limits of a queue. Excess messages are dropped, oldest first, and messages delivered too often move
@@ -384,44 +385,10 @@ impl Client {
         let name_bytes = queue.len() + dead_letter.map_or(0, str::len);
         let command = Command::Configure { queue: queue.to_owned(), retention };
         let bytes = name_bytes + RETENTION_BYTES_MAX;
-        let answer = self.submit(command, bytes).await?;
-        Pending { answer, read: read_configured }.await
-    }
-
-    /// A reader whose queries go to the nodes that `from` selects, and whose results report how fresh they are.
-    #[must_use]
-    pub fn reader(&self, from: ReadFrom) -> Reader {
-        Reader::new(self.clone(), from)
-    }
-
-    /// Looks a message up by id, if it is waiting or leased.
-    ///
-    /// # Errors
-    /// See [`CallError`]. A read has no effect, so a timeout is a rejection, never an unknown outcome.
-    pub async fn get(&self, queue: &str, id: MessageId) -> Result<Option<Stored>, CallError> {
-        Ok(self.reader(ReadFrom::Leader).get(queue, id).await?.value)
-    }
-
-    /// Returns up to `max` (1 to 4,096) messages of a queue in order, waiting and leased, without receiving them.
-    /// Starts after `after`, a [`Stored::place`].
-    ///
-    /// # Errors
-    /// As [`get`](Self::get).
-    pub async fn browse(
-        &self,
-        queue: &str,
-        after: Option<Position>,
-        max: usize,
-    ) -> Result<Vec<Stored>, CallError> {
-        Ok(self.reader(ReadFrom::Leader).browse(queue, after, max).await?.value)
-    }
-
-    /// All queues in the order of their names.
-    ///
-    /// # Errors
-    /// As [`get`](Self::get).
-    pub async fn list(&self) -> Result<Vec<QueueInfo>, CallError> {
-        Ok(self.reader(ReadFrom::Leader).list().await?.value)
+        match self.apply(command, bytes).await? {
+            Reply::Configured => Ok(()),
+            other => Err(unexpected(&other)),
+        }
     }
 
     /// The members as their leader sees them, and any change in progress.
@@ -429,8 +396,7 @@ impl Client {
     /// # Errors
     /// As [`get`](Self::get).
     pub async fn members(&self) -> Result<Members, CallError> {
-        let (caller, answer) = Caller::new(self.timeout);
-        let status = self.ask(Ask::Status { node: None, caller }, answer).await?;
+        let status = self.ask(|caller| Ask::Status { node: None, caller }).await?;
         Ok(Members::of(&status))
     }
 
@@ -441,8 +407,7 @@ impl Client {
     /// See [`CallError`]. A change that cannot be made, or not now, is rejected with
     /// [`Rejected::Change`].
     pub async fn change_membership(&self, change: ChangeRequest) -> Result<Changed, CallError> {
-        let (caller, answer) = Caller::new(self.timeout);
-        self.ask(Ask::Change { change, unanswered: 0, caller }, answer).await
+        self.ask(|caller| Ask::Change { change, unanswered: 0, caller }).await
     }
 
     /// Transfers leadership to the voter `to`, or to the best voter, and returns the new leader.
@@ -450,8 +415,7 @@ impl Client {
     /// # Errors
     /// See [`CallError`]. Leadership that cannot be handed over is rejected with [`Rejected::Transfer`].
     pub async fn transfer(&self, to: Option<NodeId>) -> Result<NodeId, CallError> {
-        let (caller, answer) = Caller::new(self.timeout);
-        self.ask(Ask::Transfer { to, asked: None, unanswered: 0, caller }, answer).await
+        self.ask(|caller| Ask::Transfer { to, asked: None, unanswered: 0, caller }).await
     }
 
     /// The cluster as it is known at this moment.
@@ -480,8 +444,7 @@ impl Client {
             let known: Vec<String> = cluster.nodes.iter().map(|n| n.node.to_string()).collect();
             return Err(Rejected::NoSuchNode { node: node.0, known: known.join(", ") }.into());
         }
-        let (caller, answer) = Caller::new(self.timeout);
-        self.ask(Ask::Status { node: Some(node), caller }, answer).await
+        self.ask(|caller| Ask::Status { node: Some(node), caller }).await
     }
 
     pub(crate) fn timeout(&self) -> Duration {
@@ -489,13 +452,15 @@ impl Client {
     }
 
     /// Hands an unsequenced request to the driver, and waits for the answer.
-    pub(crate) async fn ask<R>(
-        &self,
-        ask: Ask,
-        answer: oneshot::Receiver<Result<R, CallError>>,
-    ) -> Result<R, CallError> {
-        hand_over(&self.ports.asks, ask, self.timeout).await?;
+    pub(crate) async fn ask<R>(&self, ask: impl FnOnce(Caller<R>) -> Ask) -> Result<R, CallError> {
+        let (caller, answer) = Caller::new(self.timeout);
+        hand_over(&self.ports.asks, ask(caller), self.timeout).await?;
         answer.await.map_err(closed)?
+    }
+
+    /// Submits a command whose reply has no bodies, and waits for that reply.
+    async fn apply(&self, command: Command, bytes_max: usize) -> Result<Reply, CallError> {
+        Pending { answer: self.submit(command, bytes_max).await?, read: Ok }.await
     }
 
     /// Hands a command to the driver. `bytes_max` bounds the size of its names, messages and handles.
@@ -569,7 +534,7 @@ async fn hand_over<T>(port: &mpsc::Sender<T>, call: T, timeout: Duration) -> Res
 #[derive(Debug)]
 pub struct Pending<T> {
     answer: Answer,
-    read: fn(Answered) -> Result<T, CallError>,
+    read: fn(Reply) -> Result<T, CallError>,
 }
 
 impl<T> Future for Pending<T> {
@@ -577,71 +542,23 @@ impl<T> Future for Pending<T> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let read = self.read;
-        Pin::new(&mut self.answer).poll(cx).map(|answer| answer.map_err(closed)?.and_then(read))
+        Pin::new(&mut self.answer).poll(cx).map(|answer| read(answer.map_err(closed)??.0))
     }
-}
-
-pub(crate) fn closed(_: oneshot::error::RecvError) -> CallError {
-    Unknown::Closed.into()
-}
-
-pub(crate) fn invalid(invalid: Invalid) -> CallError {
-    Rejected::Invalid(invalid).into()
 }
 
 fn millis(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }
 
-pub(crate) fn unexpected(reply: &Reply) -> CallError {
-    let reason = format!("{reply:?}").chars().take(80).collect();
-    Unknown::Reply { reason }.into()
-}
-
-fn read_sent((reply, _): Answered) -> Result<Sent, CallError> {
+fn read_sent(reply: Reply) -> Result<Sent, CallError> {
     match reply {
         Reply::SentOne(sent) => Ok(sent),
         other => Err(unexpected(&other)),
     }
 }
 
-fn read_sent_many((reply, _): Answered) -> Result<Vec<Sent>, CallError> {
-    match reply {
-        Reply::SentOne(sent) => Ok(vec![sent]),
-        Reply::SentMany(sent) => Ok(sent),
-        other => Err(unexpected(&other)),
-    }
-}
-
-fn read_settled((reply, _): Answered) -> Result<Vec<bool>, CallError> {
-    match reply {
-        Reply::Settled(held) => Ok(held),
-        other => Err(unexpected(&other)),
-    }
-}
-
-fn read_deleted((reply, _): Answered) -> Result<Vec<bool>, CallError> {
-    match reply {
-        Reply::Deleted(found) => Ok(found),
-        other => Err(unexpected(&other)),
-    }
-}
-
-fn read_purged((reply, _): Answered) -> Result<u64, CallError> {
-    match reply {
-        Reply::Purged(count) => Ok(count),
-        other => Err(unexpected(&other)),
-    }
-}
-
-fn read_configured((reply, _): Answered) -> Result<(), CallError> {
-    match reply {
-        Reply::Configured => Ok(()),
-        other => Err(unexpected(&other)),
-    }
-}
-
-fn read_received((reply, bodies): Answered) -> Result<Vec<Delivery>, CallError> {
+fn read_received(answered: Answered) -> Result<Vec<Delivery>, CallError> {
+    let (reply, bodies) = answered;
     let Reply::Received { token, until, deliveries } = reply else {
         return Err(unexpected(&reply));
     };
@@ -654,8 +571,4 @@ fn read_received((reply, bodies): Answered) -> Result<Vec<Delivery>, CallError> 
         })
     };
     deliveries.into_iter().zip(bodies).map(delivery).collect()
-}
-
-pub(crate) fn decode(body: &[u8]) -> Result<Message, CallError> {
-    Message::decode(body).map_err(|error| Unknown::Reply { reason: error.to_string() }.into())
 }

@@ -7,8 +7,8 @@
 
 use crate::api::Client;
 use crate::error::CallError;
-use crate::handover::{Ask, Caller};
-use crate::reader::ReadFrom;
+use crate::freshness::ReadFrom;
+use crate::handover::Ask;
 use bytes::Bytes;
 use engine::api::{BackupAnswer, BackupRequest};
 use engine::backup::{Encoder, Header, State};
@@ -121,9 +121,9 @@ impl Client {
         mut write: impl FnMut(&[u8]) -> io::Result<()>,
         mut tell: impl FnMut(BackupProgress),
     ) -> Result<Header, BackupError> {
-        let (caller, answer) = Caller::new(self.timeout());
         let query = Query::List { after: None, max: 1 };
-        let wanted = self.ask(Ask::Query { query, from: ReadFrom::Leader, caller }, answer).await?;
+        let wanted =
+            self.ask(|caller| Ask::Query { query, from: ReadFrom::Leader, caller }).await?;
         let name = self.mint_id().0[..8].try_into().expect("eight bytes of sixteen");
         let pull = Pull { client: self, node, backup: u64::from_le_bytes(name) };
         let done = pull.run(wanted.at, &mut write, &mut tell).await;
@@ -251,9 +251,7 @@ impl Pull<'_> {
     }
 
     async fn ask(&self, request: BackupRequest) -> Result<(BackupAnswer, Vec<Bytes>), BackupError> {
-        let (caller, answer) = Caller::new(self.client.timeout());
-        let ask = Ask::Backup { node: self.node, request, caller };
-        Ok(self.client.ask(ask, answer).await?)
+        Ok(self.client.ask(|caller| Ask::Backup { node: self.node, request, caller }).await?)
     }
 
     fn wrong(&self, what: String) -> BackupError {

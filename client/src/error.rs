@@ -11,6 +11,7 @@ use engine::raft::ChangeError;
 use std::fmt;
 use std::time::Duration;
 use thiserror::Error;
+use tokio::sync::oneshot;
 
 /// A call that was not acknowledged.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
@@ -200,3 +201,21 @@ impl fmt::Display for ConnectError {
 }
 
 impl std::error::Error for ConnectError {}
+
+pub(crate) fn no_entropy(error: getrandom::Error) -> ConnectError {
+    let attempts = vec![("entropy".to_owned(), error.to_string())];
+    ConnectError { waited: Duration::ZERO, attempts }
+}
+
+pub(crate) fn closed(_: oneshot::error::RecvError) -> CallError {
+    Unknown::Closed.into()
+}
+
+pub(crate) fn invalid(invalid: Invalid) -> CallError {
+    Rejected::Invalid(invalid).into()
+}
+
+pub(crate) fn unexpected(reply: &impl fmt::Debug) -> CallError {
+    let reason = format!("{reply:?}").chars().take(80).collect();
+    Unknown::Reply { reason }.into()
+}

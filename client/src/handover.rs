@@ -1,8 +1,8 @@
 //! Calls that a handle passes to the driver: the request, its deadline, and the channel for its answer.
 
 use crate::error::{CallError, Rejected, Unknown};
+use crate::freshness::{Read, ReadFrom};
 use crate::members::Changed;
-use crate::reader::{Read, ReadFrom};
 use bytes::Bytes;
 use engine::api::{AskError, BackupAnswer, BackupRequest};
 use engine::ids::NodeId;

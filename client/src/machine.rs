@@ -262,7 +262,9 @@ impl<M: StateMachine> MachineClient<M> {
         let (Session::Open { id, .. } | Session::Doubtful(id)) = self.session else {
             return Ok(());
         };
-        match self.ask_for_session(BlockBuilder::close_session(id), until).await {
+        // Safe to repeat, so an unanswered attempt does not matter.
+        let block = Bytes::from(BlockBuilder::close_session(id));
+        match self.conversation.ask(&Call::Propose, &block, until).await.answer {
             Some((Answer::SessionClosed, _)) => self.session = Session::Closed,
             answer => return Err(self.failure(answer, false)),
         }
@@ -276,19 +278,12 @@ impl<M: StateMachine> MachineClient<M> {
         }
         // Closing a doubtful session fences off its commands in flight.
         self.close_session(until).await?;
-        match self.ask_for_session(BlockBuilder::open_session(), until).await {
+        // Safe to repeat, so an unanswered attempt does not matter.
+        let block = Bytes::from(BlockBuilder::open_session());
+        match self.conversation.ask(&Call::Propose, &block, until).await.answer {
             Some((Answer::SessionOpened(id), _)) => Ok((id, Sequence(1))),
             answer => Err(self.failure(answer, false)),
         }
-    }
-
-    /// Opens or closes a session. Both are safe to repeat, so an unanswered attempt does not matter.
-    async fn ask_for_session(
-        &mut self,
-        block: Vec<u8>,
-        until: Instant,
-    ) -> Option<(Answer, Vec<Bytes>)> {
-        self.conversation.ask(&Call::Propose, &block.into(), until).await.answer
     }
 
     /// Proposes commands under their sequences; `None` if the session is gone and none of them was applied.

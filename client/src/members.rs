@@ -120,11 +120,8 @@ impl MemberRole {
 
 impl Members {
     pub(crate) fn of(status: &NodeStatus) -> Self {
-        let list = status.membership.members().iter().map(|member| {
-            let role = MemberRole::of(&status.membership, member);
-            let follower = status.followers.iter().find(|follower| follower.node == member.node);
-            MemberStatus::of(status, member, role, follower)
-        });
+        let list =
+            status.membership.members().iter().map(|member| MemberStatus::of(status, member));
         Self {
             leader: status.node,
             last_index: status.last_index,
@@ -155,12 +152,9 @@ impl Members {
             return self.joining();
         };
         let index = self.membership_index;
-        let silent: Vec<NodeId> = self
-            .list
-            .iter()
-            .filter(|m| self.votes(m) && !m.is_in_touch())
-            .map(|m| m.node)
-            .collect();
+        let voters =
+            self.list.iter().filter(|m| matches!(m.role, MemberRole::Voter | MemberRole::Outgoing));
+        let silent: Vec<NodeId> = voters.filter(|m| !m.is_in_touch()).map(|m| m.node).collect();
         let why = if self.membership_index <= self.commit_index {
             match membership.leave() {
                 Leave::Explicit => "waits for `posthaste members leave` or `cancel`".to_owned(),
@@ -187,10 +181,6 @@ impl Members {
                 joining.address
             ),
         })
-    }
-
-    fn votes(&self, member: &MemberStatus) -> bool {
-        matches!(member.role, MemberRole::Voter | MemberRole::Outgoing)
     }
 
     /// The share of the log that a member has, from 0 to 1, and a description.
@@ -221,19 +211,15 @@ impl Members {
 }
 
 impl MemberStatus {
-    fn of(
-        status: &NodeStatus,
-        member: &Member,
-        role: MemberRole,
-        follower: Option<&FollowerStatus>,
-    ) -> Self {
+    fn of(status: &NodeStatus, member: &Member) -> Self {
+        let follower = status.followers.iter().find(|follower| follower.node == member.node);
         let silent_for =
             |f: &FollowerStatus| Duration::from_micros(status.uptime.since(f.responded_at).0);
         let is_founder = status.membership.is_voter(member.node);
         Self {
             node: member.node,
             address: member.address.clone(),
-            role,
+            role: MemberRole::of(&status.membership, member),
             is_taken: member.claim.is_some() || is_founder,
             silent_for: follower.map_or(Duration::ZERO, silent_for),
             match_index: follower.map_or(status.durable_index, |f| f.match_index),

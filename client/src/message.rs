@@ -3,6 +3,7 @@
 //! Owns what a caller fills in ([`NewMessage`]) and what it gets ([`Delivery`], [`Stored`]), and the
 //! checks that need no node. Never decides a limit: those are the engine's.
 
+use crate::error::{CallError, Unknown};
 use engine::access::VerifiedSenders;
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, MessageId, Position};
@@ -90,6 +91,10 @@ impl From<Message> for NewMessage {
         let Message { id, from, to, sent_at: _, headers, body } = message;
         Self { id: Some(id), from, to, headers, body }
     }
+}
+
+pub(crate) fn decode(body: &[u8]) -> Result<Message, CallError> {
+    Message::decode(body).map_err(|error| Unknown::Reply { reason: error.to_string() }.into())
 }
 
 /// Checks a queue's name.

@@ -3,8 +3,8 @@
 //! Next: `engine::agreement` for what the members agree on.
 
 use crate::api::Client;
-use crate::error::{CallError, Unknown};
-use crate::handover::{Ask as Call, Caller, Operated};
+use crate::error::{CallError, Unknown, unexpected};
+use crate::handover::{Ask as Call, Operated};
 use crate::members::Changed;
 use crate::message::Delivery;
 use engine::agreement::{AgreementStatus, SettingsChange};
@@ -151,9 +151,7 @@ impl Client {
         question: Question,
         node: Option<NodeId>,
     ) -> Result<Operated, OperateError> {
-        let (caller, answer) = Caller::new(self.timeout());
-        let call = Call::Operate { question, node, unanswered: 0, caller };
-        match self.ask(call, answer).await? {
+        match self.ask(|caller| Call::Operate { question, node, unanswered: 0, caller }).await? {
             Operated::Refused(error) => Err(OperateError::Refused(error)),
             Operated::TooOld(node) => {
                 let release = self.status(node).await?.version;
@@ -166,7 +164,6 @@ impl Client {
 
 impl OperateError {
     pub(crate) fn unexpected(answer: &impl Debug) -> Self {
-        let reason = format!("{answer:?}").chars().take(80).collect();
-        CallError::from(Unknown::Reply { reason }).into()
+        unexpected(answer).into()
     }
 }

@@ -1,6 +1,5 @@
 //! A client's options, and its view of the cluster.
 
-use crate::api::CONNECT_TIMEOUT_DEFAULT;
 use engine::ids::{ClusterId, NodeId, Term};
 use engine::limits;
 use engine::wire::client::Health;
@@ -32,7 +31,7 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             timeout: Duration::from_secs(10),
-            connect_timeout: CONNECT_TIMEOUT_DEFAULT,
+            connect_timeout: Duration::from_secs(5),
             window: 1_024,
             cluster: None,
             seed: None,

@@ -3,9 +3,9 @@
 //! Next: `engine::queue::order_by_sent_at` for how it is done.
 
 use crate::api::Client;
-use crate::error::{CallError, Rejected};
+use crate::error::{CallError, invalid};
+use crate::freshness::ReadFrom;
 use crate::operate::OperateError;
-use crate::reader::ReadFrom;
 use engine::agreement::LEVEL_TIME;
 use engine::api::AskError;
 use engine::queue::{
@@ -43,10 +43,10 @@ impl Client {
         };
         let max = ORDER_WINDOW_MILLIS_MAX;
         if let Some(millis) = window.filter(|window| !(1..=max).contains(window)) {
-            return Err(invalid(Invalid::Span { millis, max }));
+            return Err(invalid(Invalid::Span { millis, max }).into());
         }
         if queue.len() > ORDERED_NAME_BYTES_MAX {
-            return Err(invalid(Invalid::QueueName { bytes: queue.len() as u64 }));
+            return Err(invalid(Invalid::QueueName { bytes: queue.len() as u64 }).into());
         }
         let status = self.agreement().await?;
         let level = status.agreement.level;
@@ -73,8 +73,4 @@ impl Client {
             |(queue, millis): (&str, u64)| (queue.to_owned(), Duration::from_millis(millis));
         Ok(ordered.map(window).collect())
     }
-}
-
-fn invalid(invalid: Invalid) -> OperateError {
-    CallError::from(Rejected::Invalid(invalid)).into()
 }

@@ -5,9 +5,10 @@
 use crate::connection::Trouble;
 use crate::tls::{self, Wire};
 use engine::wire::access::Credentials;
-use rustls::ClientConfig;
+use rustls::client::WantsClientCert;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::{ClientConfig, ConfigBuilder};
 use serde::{Deserialize, Serialize};
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::Path;
@@ -78,6 +79,18 @@ fn is_empty(text: &Zeroizing<String>) -> bool {
     text.is_empty()
 }
 
+/// A TLS configuration that lacks only the client's authentication.
+type Trusting = ConfigBuilder<ClientConfig, WantsClientCert>;
+
+/// Trusts only this authority, a certificate in PEM. Also returns the name that its nodes present.
+fn trusting(authority: &str) -> Result<(Trusting, ServerName<'static>), String> {
+    let certificate = CertificateDer::from_pem_slice(authority.as_bytes())
+        .map_err(|error| format!("`authority` is no certificate: {error}"))?;
+    let (roots, name) = tls::trust(certificate)
+        .map_err(|error| format!("`authority` is no authority's certificate: {error}"))?;
+    Ok((tls::calling().with_root_certificates(roots), name))
+}
+
 impl Pass {
     /// Creates a pass with a token. `authority` is a certificate in PEM.
     ///
@@ -89,12 +102,8 @@ impl Pass {
         token: Zeroizing<[u8; 32]>,
         authority: String,
     ) -> Result<Self, String> {
-        let certificate = CertificateDer::from_pem_slice(authority.as_bytes())
-            .map_err(|error| format!("`authority` is no certificate: {error}"))?;
-        let (roots, name) = tls::trust(certificate)
-            .map_err(|error| format!("`authority` is no authority's certificate: {error}"))?;
-        let config = tls::calling().with_root_certificates(roots).with_no_client_auth();
-        let (config, certificate) = (tls::finished(config), None);
+        let (config, name) = trusting(&authority)?;
+        let (config, certificate) = (tls::finished(config.with_no_client_auth()), None);
         Ok(Self { nodes, user, token, certificate, authority, config, name })
     }
 
@@ -112,11 +121,7 @@ impl Pass {
         let chain = chain.map_err(|error| format!("`certificate` is none: {error}"))?;
         let parsed = PrivateKeyDer::from_pem_slice(key.as_bytes())
             .map_err(|error| format!("`key` is none: {error}"))?;
-        let authority = CertificateDer::from_pem_slice(self.authority.as_bytes());
-        let (roots, _) = authority
-            .map_err(|error| error.to_string())
-            .and_then(|authority| tls::trust(authority).map_err(|error| error.to_string()))?;
-        let config = tls::calling().with_root_certificates(roots);
+        let (config, _) = trusting(&self.authority)?;
         let config = config
             .with_client_auth_cert(chain, parsed)
             .map_err(|error| format!("`certificate` and `key` do not fit: {error}"))?;
@@ -179,21 +184,6 @@ impl Pass {
         let text =
             toml::to_string(&written).expect("strings and lists of strings serialise as TOML");
         Zeroizing::new(format!("# Whoever has this file is the user that it names.\n{text}"))
-    }
-
-    /// A pass for another user of the same cluster.
-    pub(crate) fn for_user(
-        &self,
-        nodes: Vec<String>,
-        user: String,
-        token: Zeroizing<[u8; 32]>,
-    ) -> Self {
-        let certificate = CertificateDer::from_pem_slice(self.authority.as_bytes());
-        let trusted = certificate.ok().and_then(|certificate| tls::trust(certificate).ok());
-        let (roots, _) = trusted.expect("the authority was validated when this pass was made");
-        let config = tls::calling().with_root_certificates(roots).with_no_client_auth();
-        let config = tls::finished(config);
-        Self { nodes, user, token, certificate: None, config, ..self.clone() }
     }
 
     /// A pass with the same credentials, and these nodes and this authority.

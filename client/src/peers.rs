@@ -11,8 +11,9 @@ use crate::pass::Pass;
 use crate::resolver::Resolver;
 use engine::ids::{ClusterId, NodeId};
 use engine::wire::Frame;
-use engine::wire::client::{ClientFrame, ClusterView, Welcome};
+use engine::wire::client::{ClientFrame, ClusterView, NodeView, Welcome};
 use engine::wire::operator::Question;
+use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -41,31 +42,23 @@ pub(crate) struct LinkId(u64);
 #[derive(Debug)]
 pub(crate) enum PeerEvent {
     /// A node welcomed us.
-    Up {
-        welcome: Welcome,
-    },
+    Up { welcome: Welcome },
     /// A connection has closed; frames sent on it may or may not have arrived.
-    Down {
-        link: LinkId,
-    },
-    Frame {
-        link: LinkId,
-        node: NodeId,
-        frame: Frame,
-    },
+    Down { link: LinkId },
+    /// A node sent a frame.
+    Frame { link: LinkId, node: NodeId, frame: Frame },
 }
 
 type Dialling = Pin<Box<dyn Future<Output = Result<(Connection, Welcome), Trouble>> + Send>>;
 
 enum State {
-    Down {
-        retry_at: Instant,
-    },
+    /// Waiting to be dialled.
+    Down { retry_at: Instant },
     /// Its addresses are being looked up.
-    Resolving {
-        since: Instant,
-    },
+    Resolving { since: Instant },
+    /// Connecting, or in the handshake.
     Dialling(Box<Attempt>),
+    /// Welcomed by the node.
     Up(Box<Link>),
 }
 
@@ -108,6 +101,12 @@ pub(crate) struct Peers {
     handshake: Handshake,
     links_opened: u64,
     frames: Vec<Frame>,
+    events: VecDeque<PeerEvent>,
+    /// The newest view that names any member.
+    view: ClusterView,
+    /// Round-robin counter of `next_in_turn`.
+    turns: usize,
+    entropy: Arc<Entropy>,
 }
 
 impl Peers {
@@ -115,8 +114,9 @@ impl Peers {
         addresses: &[String],
         options: &Options,
         pass: Option<Arc<Pass>>,
-        now: Instant,
+        entropy: Arc<Entropy>,
     ) -> Self {
+        let now = Instant::now();
         let mut list: Vec<Peer> = Vec::new();
         for address in addresses {
             if !list.iter().any(|peer| peer.address == *address) {
@@ -128,6 +128,10 @@ impl Peers {
             handshake: Handshake { cluster: options.cluster, pass },
             links_opened: 0,
             frames: Vec::new(),
+            events: VecDeque::new(),
+            view: ClusterView::default(),
+            turns: 0,
+            entropy,
         }
     }
 
@@ -144,6 +148,22 @@ impl Peers {
     /// The connected nodes.
     pub(crate) fn connected(&self) -> impl Iterator<Item = NodeId> {
         self.list.iter().filter(|peer| peer.link().is_some()).filter_map(|peer| peer.node)
+    }
+
+    /// Another connected node each time, to ask while no leader is known.
+    pub(crate) fn next_in_turn(&mut self) -> Option<NodeId> {
+        self.turns = self.turns.wrapping_add(1);
+        self.connected().nth(self.turns % self.connected().count().max(1))
+    }
+
+    /// The members in the newest view.
+    pub(crate) fn members(&self) -> &[NodeView] {
+        &self.view.nodes
+    }
+
+    /// What polling has found, oldest first; the owner takes it from here.
+    pub(crate) fn events(&mut self) -> &mut VecDeque<PeerEvent> {
+        &mut self.events
     }
 
     /// Queues a frame on a connection. Does nothing if the connection is down: its `Down` event follows.
@@ -179,10 +199,9 @@ impl Peers {
     }
 
     /// Each failing address with its last error.
-    pub(crate) fn troubles(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.list
-            .iter()
-            .filter_map(|peer| Some((peer.address.as_str(), peer.trouble.as_ref()?.words.as_str())))
+    pub(crate) fn troubles(&self) -> impl Iterator<Item = (String, String)> {
+        let of = |peer: &Peer| Some((peer.address.clone(), peer.trouble.as_ref()?.words.clone()));
+        self.list.iter().filter_map(of)
     }
 
     /// Describes why the leader has not answered.
@@ -201,11 +220,13 @@ impl Peers {
         self.troubles().map(|(address, why)| format!("; {address}: {why}")).collect()
     }
 
-    /// Why a node, which is a member at `address`, does not answer.
-    pub(crate) fn trouble_with(&self, node: NodeId, address: &str) -> String {
+    /// Why a node does not answer.
+    pub(crate) fn trouble_with(&self, node: NodeId) -> String {
         if self.link_to(node).is_some() {
             return format!("node {node} is connected and has not answered");
         }
+        let member = self.members().iter().find(|member| member.node == node);
+        let address = member.map_or("", |member| &member.address);
         let is_its = |peer: &&Peer| peer.node == Some(node) || peer.address == address;
         let mut words = format!("node {node} cannot be reached");
         for peer in self.list.iter().filter(is_its) {
@@ -227,12 +248,19 @@ impl Peers {
         self.list.iter().any(|peer| matches!(peer.state, State::Resolving { .. }))
     }
 
-    /// Learns the members: dials those that are not covered yet, forgets learned addresses that no
-    /// member has.
-    pub(crate) fn learn(&mut self, view: &ClusterView, now: Instant) {
-        if view.nodes.is_empty() {
-            return;
+    /// Adopts a view unless it is outdated: nodes that lag or were removed push theirs as well.
+    pub(crate) fn on_view(&mut self, view: ClusterView, now: Instant) {
+        let age = |view: &ClusterView| (view.term, view.membership_index);
+        if !view.nodes.is_empty() && age(&view) >= age(&self.view) {
+            self.view = view;
+            self.cover_members(now);
         }
+    }
+
+    /// Dials the members that are not covered, and forgets learned addresses that no member has. Also needed after a
+    /// connection is lost, when another address of that node may have to take over.
+    pub(crate) fn cover_members(&mut self, now: Instant) {
+        let view = &self.view;
         self.list.retain(|peer| {
             let is_member = || view.nodes.iter().any(|member| member.address == peer.address);
             peer.is_seed || peer.link().is_some() || is_member()
@@ -248,36 +276,24 @@ impl Peers {
     }
 
     /// Dials, reads and pings; what happens goes to `events`.
-    pub(crate) fn poll(
-        &mut self,
-        cx: &mut Context<'_>,
-        now: Instant,
-        entropy: &Entropy,
-        events: &mut Vec<PeerEvent>,
-    ) {
+    pub(crate) fn poll(&mut self, cx: &mut Context<'_>, now: Instant) {
         for at in 0..self.list.len() {
             if matches!(&self.list[at].state, State::Down { retry_at } if *retry_at <= now) {
                 self.list[at].state = State::Resolving { since: now };
             }
-            self.list[at].poll_resolver(cx, now, entropy, &self.handshake);
-            self.poll_dialling(at, cx, now, entropy, events);
-            self.poll_link(at, cx, now, entropy, events);
+            self.list[at].poll_resolver(cx, now, &self.entropy, &self.handshake);
+            self.poll_dialling(at, cx, now);
+            self.poll_link(at, cx, now);
         }
     }
 
     /// Writes what was queued.
-    pub(crate) fn poll_write(
-        &mut self,
-        cx: &mut Context<'_>,
-        now: Instant,
-        entropy: &Entropy,
-        events: &mut Vec<PeerEvent>,
-    ) {
+    pub(crate) fn poll_write(&mut self, cx: &mut Context<'_>, now: Instant) {
         for peer in &mut self.list {
             let State::Up(link) = &mut peer.state else { continue };
             if let Err(trouble) = link.connection.poll_write(cx) {
-                events.push(PeerEvent::Down { link: link.id });
-                peer.fail(trouble.into(), now, entropy);
+                self.events.push_back(PeerEvent::Down { link: link.id });
+                peer.fail(trouble.into(), now, &self.entropy);
             }
         }
     }
@@ -288,35 +304,23 @@ impl Peers {
     }
 
     /// Closes a connection after a protocol violation.
-    pub(crate) fn disconnect(
-        &mut self,
-        link: LinkId,
-        trouble: String,
-        now: Instant,
-        entropy: &Entropy,
-    ) {
+    pub(crate) fn disconnect(&mut self, link: LinkId, trouble: String, now: Instant) {
         if let Some(peer) = self.list.iter_mut().find(|peer| peer.link() == Some(link)) {
-            peer.fail(trouble.into(), now, entropy);
+            peer.fail(trouble.into(), now, &self.entropy);
         }
     }
 
-    fn poll_dialling(
-        &mut self,
-        at: usize,
-        cx: &mut Context<'_>,
-        now: Instant,
-        entropy: &Entropy,
-        events: &mut Vec<PeerEvent>,
-    ) {
+    fn poll_dialling(&mut self, at: usize, cx: &mut Context<'_>, now: Instant) {
         let peer = &mut self.list[at];
-        let Some((connection, welcome)) = peer.poll_attempt(cx, now, entropy, &self.handshake)
+        let Some((connection, welcome)) =
+            peer.poll_attempt(cx, now, &self.entropy, &self.handshake)
         else {
             return;
         };
         if *self.handshake.cluster.get_or_insert(welcome.cluster) != welcome.cluster {
             // Concurrent dials reached two clusters: the first to answer wins.
             let trouble = format!("belongs to another cluster, {}", welcome.cluster);
-            return peer.fail(trouble.into(), now, entropy);
+            return peer.fail(trouble.into(), now, &self.entropy);
         }
         peer.node = Some(welcome.node);
         peer.trouble = None;
@@ -330,17 +334,10 @@ impl Peers {
         let protocol = welcome.protocol;
         let link = Link { id, connection, protocol, heard_at: now, pinged_at: None };
         self.list[at].state = State::Up(Box::new(link));
-        events.push(PeerEvent::Up { welcome });
+        self.events.push_back(PeerEvent::Up { welcome });
     }
 
-    fn poll_link(
-        &mut self,
-        at: usize,
-        cx: &mut Context<'_>,
-        now: Instant,
-        entropy: &Entropy,
-        events: &mut Vec<PeerEvent>,
-    ) {
+    fn poll_link(&mut self, at: usize, cx: &mut Context<'_>, now: Instant) {
         let peer = &mut self.list[at];
         let (State::Up(link), Some(node)) = (&mut peer.state, peer.node) else { return };
         let read = link.connection.poll_frames(cx, &mut self.frames);
@@ -349,14 +346,11 @@ impl Peers {
             link.pinged_at = None;
         }
         let id = link.id;
-        events.extend(self.frames.drain(..).map(|frame| PeerEvent::Frame {
-            link: id,
-            node,
-            frame,
-        }));
+        let event = |frame| PeerEvent::Frame { link: id, node, frame };
+        self.events.extend(self.frames.drain(..).map(event));
         if let Err(trouble) = read.and_then(|()| link.check_health(now)) {
-            peer.fail(trouble.into(), now, entropy);
-            events.push(PeerEvent::Down { link: id });
+            peer.fail(trouble.into(), now, &self.entropy);
+            self.events.push_back(PeerEvent::Down { link: id });
             self.hurry_aliases(node, now);
         }
     }
@@ -532,19 +526,18 @@ mod tests {
 
         let entropy = Entropy::new(Some(1)).unwrap();
         let name = ["node-1:7400".to_owned()];
-        let mut peers = Peers::new(&name, &Options::default(), None, Instant::now());
+        let mut peers = Peers::new(&name, &Options::default(), None, Arc::new(entropy));
         peers.list[0].resolver =
             Resolver::remembering(known.iter().map(ToString::to_string).collect());
-        let mut events = Vec::new();
-        while events.is_empty() {
+        while peers.events.is_empty() {
             assert_eq!(peers.troubles().next(), None);
             let deadline = peers.next_deadline().unwrap();
             let something = std::future::poll_fn(|cx| {
-                peers.poll(cx, Instant::now(), &entropy, &mut events);
-                if events.is_empty() { Poll::Pending } else { Poll::Ready(()) }
+                peers.poll(cx, Instant::now());
+                if peers.events.is_empty() { Poll::Pending } else { Poll::Ready(()) }
             });
             let _in_time = tokio::time::timeout_at(deadline, something).await;
         }
-        assert!(matches!(events[0], PeerEvent::Up { .. }), "{events:?}");
+        assert!(matches!(peers.events[0], PeerEvent::Up { .. }), "{:?}", peers.events);
     }
 }

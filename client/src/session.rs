@@ -53,15 +53,7 @@ struct Slot<T> {
     /// The command was replaced by the placeholder.
     placeholder: bool,
     /// Why a leader refused the command, if one did.
-    refusal: Option<Box<Refusal>>,
-}
-
-/// Why a leader refused a command.
-#[derive(Clone, PartialEq, Eq, Debug)]
-enum Refusal {
-    Invalid(Reply),
-    NoSpace(Shortage),
-    Denied(Denied),
+    refusal: Option<Box<Ended>>,
 }
 
 /// How a command of the window ended.
@@ -195,20 +187,13 @@ impl<T> Window<T> {
         if results.len() as u64 != block.count {
             return Progress::Contradiction;
         }
-        let first_error = |wanted: fn(&CommandError) -> bool| {
-            results
-                .iter()
-                .filter_map(|result| result.as_ref().err())
-                .find(|error| wanted(error))
-                .copied()
-        };
-        if first_error(|error| matches!(error, CommandError::SessionExpired)).is_some() {
+        if results.contains(&Err(CommandError::SessionExpired)) {
             return Progress::Expired;
         }
-        if let Some(CommandError::SequenceGap { expected }) =
-            first_error(|error| matches!(error, CommandError::SequenceGap { .. }))
-        {
-            return self.on_gap(at, expected);
+        for result in &results {
+            if let Err(CommandError::SequenceGap { expected }) = result {
+                return self.on_gap(at, *expected);
+            }
         }
         let mut bodies = bodies.into_iter();
         for (slot, result) in std::mem::take(&mut block.slots).into_iter().zip(results) {
@@ -218,11 +203,9 @@ impl<T> Window<T> {
             };
             let wanted = body_count(&reply);
             let own: Vec<Bytes> = bodies.by_ref().take(wanted).collect();
-            let whole = own.len() == wanted;
-            slot.end(
-                if whole { Ended::Applied(reply, own) } else { Ended::BodiesMissing },
-                &mut ended,
-            );
+            let how =
+                if own.len() == wanted { Ended::Applied(reply, own) } else { Ended::BodiesMissing };
+            slot.end(how, &mut ended);
         }
         block.bytes = Bytes::new();
         block.request = None;
@@ -244,12 +227,11 @@ impl<T> Window<T> {
         Progress::Rewound
     }
 
-    /// Rewinds to the block of a transmission that was refused or has an unknown outcome. Returns false if the
-    /// transmission was already superseded.
-    pub(crate) fn on_undone(&mut self, request: u64) -> bool {
-        let Some(at) = self.position_of(request) else { return false };
+    /// Rewinds to the block of a transmission that was refused or has an unknown outcome.
+    pub(crate) fn on_undone(&mut self, request: u64) -> Progress {
+        let Some(at) = self.position_of(request) else { return Progress::Stale };
         self.rewind_to(self.blocks[at].first);
-        true
+        Progress::Rewound
     }
 
     /// The leader is lost: everything unanswered is to be sent again.
@@ -261,17 +243,17 @@ impl<T> Window<T> {
     /// command. The caller is answered once the placeholder is applied, which proves that no earlier leader applied the
     /// command.
     pub(crate) fn on_invalid(&mut self, request: u64, command: usize, refusal: Reply) -> Progress {
-        self.on_refused(request, command, Refusal::Invalid(refusal))
+        self.on_refused(request, command, Ended::Refused(refusal))
     }
 
     /// As `on_invalid`, for lack of rights. An earlier transmission may have been permitted and applied; then the
     /// caller gets that reply.
     pub(crate) fn on_denied(&mut self, request: u64, denied: Denied) -> Progress {
         let command = denied.command.map_or(usize::MAX, |command| command as usize);
-        self.on_refused(request, command, Refusal::Denied(denied))
+        self.on_refused(request, command, Ended::Denied(denied))
     }
 
-    fn on_refused(&mut self, request: u64, command: usize, refusal: Refusal) -> Progress {
+    fn on_refused(&mut self, request: u64, command: usize, refusal: Ended) -> Progress {
         let Some(at) = self.position_of(request) else { return Progress::Stale };
         let block = &mut self.blocks[at];
         let Some(slot) = block.slots.get_mut(command) else { return Progress::Contradiction };
@@ -301,7 +283,7 @@ impl<T> Window<T> {
             for (slot, command) in block.slots.iter_mut().zip(commands) {
                 if !slot.placeholder && refused(&command) {
                     slot.placeholder = true;
-                    slot.refusal = Some(Box::new(Refusal::NoSpace(shortage.clone())));
+                    slot.refusal = Some(Box::new(Ended::NoSpace(shortage.clone())));
                 }
             }
             if !block.is_answered() {
@@ -340,7 +322,7 @@ impl<T> Window<T> {
             for (slot, command) in block.slots.into_iter().zip(commands) {
                 let Some(caller) = slot.caller else { continue };
                 let fate = match slot.refusal {
-                    Some(refusal) if never_applied => Fate::Refused(refusal.into_ended()),
+                    Some(refusal) if never_applied => Fate::Refused(*refusal),
                     None if never_applied => Fate::NeverApplied(command),
                     Some(_) | None => Fate::Unknown,
                 };
@@ -396,16 +378,6 @@ impl<T> InFlight<T> {
     }
 }
 
-impl Refusal {
-    fn into_ended(self) -> Ended {
-        match self {
-            Self::Invalid(reply) => Ended::Refused(reply),
-            Self::NoSpace(shortage) => Ended::NoSpace(shortage),
-            Self::Denied(denied) => Ended::Denied(denied),
-        }
-    }
-}
-
 impl<T> Slot<T> {
     fn end(self, how: Ended, ended: &mut impl FnMut(T, Ended)) {
         let Some(caller) = self.caller else { return };
@@ -413,14 +385,14 @@ impl<T> Slot<T> {
         let has_no_effect =
             matches!(&how, Ended::Applied(Reply::Deleted(found), _) if !found.contains(&true));
         match self.refusal {
-            Some(refusal) if has_no_effect => ended(caller, refusal.into_ended()),
+            Some(refusal) if has_no_effect => ended(caller, *refusal),
             Some(_) | None => ended(caller, how),
         }
     }
 }
 
 /// How many bodies follow a reply.
-pub(crate) fn body_count(reply: &Reply) -> usize {
+fn body_count(reply: &Reply) -> usize {
     match reply {
         Reply::Received { deliveries, .. } => deliveries.len(),
         Reply::Got(found) => usize::from(found.is_some()),

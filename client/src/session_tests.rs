@@ -188,10 +188,7 @@ impl World {
         let (request, came) = self.answers.remove(which % self.answers.len());
         let progress = match came {
             Some(came) => answer(&mut self.window, request, came, &mut self.ended),
-            None => {
-                self.window.on_undone(request);
-                Progress::Rewound
-            }
+            None => self.window.on_undone(request),
         };
         assert!(!matches!(progress, Progress::Expired | Progress::Contradiction), "{progress:?}");
     }

@@ -3,8 +3,7 @@
 //! Such a request may still be answered: with messages, which would be stuck until their lease ends, or with a wake-up,
 //! which other waiters would miss. So the client's next `receive` resumes it. Next: `api` for `receive`.
 
-use crate::api::closed;
-use crate::error::CallError;
+use crate::error::{CallError, closed};
 use crate::handover::Answered;
 use engine::queue::ReceiveMode;
 use std::future::{Future, poll_fn};

@@ -162,6 +162,7 @@ impl Client {
         let own = self.pass().expect("`mint_token` checked that there is a pass");
         let nodes = self.addresses();
         let nodes = if nodes.is_empty() { own.nodes.clone() } else { nodes };
-        Ok(own.for_user(nodes, name.to_owned(), token))
+        let pass = Pass::new(nodes, name.to_owned(), token, own.authority().to_owned());
+        Ok(pass.expect("the authority was validated when this client's pass was made"))
     }
 }

@@ -4,10 +4,10 @@
 //! types.
 
 use crate::error::Rejected;
+use crate::freshness::{Read, ReadFrom};
 use crate::handover::{Ask, Operated, Route, micros};
 use crate::members::Changed;
 use crate::peers::LinkId;
-use crate::reader::{Read, ReadFrom};
 use bytes::Bytes;
 use engine::api::{AskError, Rejection, Response};
 use engine::ids::NodeId;
@@ -92,15 +92,7 @@ impl Asks {
     pub(super) fn on_told(&mut self, now: Instant, request: u64, told: Told) {
         let Some((_, ask)) = self.sent.remove(&request) else { return };
         match (ask, told) {
-            (
-                mut ask,
-                Told::Refused(AskError::Rejected(
-                    Rejection::NotLeader { .. }
-                    | Rejection::Full { .. }
-                    | Rejection::ShuttingDown
-                    | Rejection::Transferring { .. },
-                )),
-            ) => {
+            (mut ask, Told::Refused(AskError::Rejected(why))) if is_transient(&why) => {
                 ask.on_refused();
                 self.held.push((now + LEADER_PAUSE, ask));
             }
@@ -134,14 +126,16 @@ impl Asks {
     }
 
     fn requeue(&mut self, is_lost: impl Fn(LinkId, &Ask) -> bool) {
-        for request in self.requests_where(is_lost).into_iter().rev() {
-            self.again(request);
+        for ask in self.take_sent(is_lost).into_iter().rev() {
+            self.waiting.push_front(ask);
         }
     }
 
-    fn requests_where(&self, is_wanted: impl Fn(LinkId, &Ask) -> bool) -> Vec<u64> {
+    /// Removes the sent requests that match, oldest first.
+    fn take_sent(&mut self, is_wanted: impl Fn(LinkId, &Ask) -> bool) -> Vec<Ask> {
         let wanted = self.sent.iter().filter(|(_, (link, ask))| is_wanted(*link, ask));
-        wanted.map(|(request, _)| *request).collect()
+        let wanted: Vec<u64> = wanted.map(|(request, _)| *request).collect();
+        wanted.iter().filter_map(|request| self.sent.remove(request)).map(|(_, ask)| ask).collect()
     }
 
     /// Handles a node's status. False if the request was for the leader and this node is not the leader.
@@ -176,15 +170,7 @@ impl Asks {
             (ask, Response::BodyMissing { entry, is_lost: true }) => {
                 ask.reject(Rejected::BodyLost { entry });
             }
-            (
-                mut ask,
-                Response::Rejected(
-                    Rejection::NotLeader { .. }
-                    | Rejection::Full { .. }
-                    | Rejection::ShuttingDown
-                    | Rejection::Transferring { .. },
-                ),
-            ) => {
+            (mut ask, Response::Rejected(why)) if is_transient(&why) => {
                 ask.on_refused();
                 self.waiting.push_front(ask);
             }
@@ -249,11 +235,7 @@ impl Asks {
                 self.waiting.push_back(ask);
             }
         }
-        for request in self.requests_where(|_, ask| ask.deadline() <= now) {
-            if let Some((_, ask)) = self.sent.remove(&request) {
-                end(ask);
-            }
-        }
+        self.take_sent(|_, ask| ask.deadline() <= now).into_iter().for_each(end);
     }
 
     pub(super) fn deadlines(&self) -> impl Iterator<Item = Instant> {
@@ -265,12 +247,6 @@ impl Asks {
     /// The earliest retry time of a held request.
     pub(super) fn next_release(&self) -> Option<Instant> {
         self.held.iter().map(|(at, _)| *at).min()
-    }
-
-    fn again(&mut self, request: u64) {
-        if let Some((_, ask)) = self.sent.remove(&request) {
-            self.waiting.push_front(ask);
-        }
     }
 }
 
@@ -319,6 +295,12 @@ fn encode(ask: &mut Ask, node: NodeId, request: u64, now: Instant) -> Outgoing {
         }
     };
     Outgoing::Frame(ClientFrame::Call { request, call }, tail)
+}
+
+/// Whether another node, or this one later, may accept the request.
+fn is_transient(rejection: &Rejection) -> bool {
+    use Rejection::{Full, NotLeader, ShuttingDown, Transferring};
+    matches!(rejection, NotLeader { .. } | Full { .. } | ShuttingDown | Transferring { .. })
 }
 
 /// Whether a refused change should be retried: the leader is new, or the change in progress may be this one, from an

@@ -4,7 +4,7 @@
 //! Next: `peers` for the connections, `leadership` for whom to ask.
 
 use crate::entropy::Entropy;
-use crate::error::ConnectError;
+use crate::error::{ConnectError, no_entropy};
 use crate::leadership::{Leadership, REFUSED_PAUSE};
 use crate::options::Options;
 use crate::peers::{LinkId, PeerEvent, Peers};
@@ -14,6 +14,7 @@ use engine::wire::client::{
     Answer, Call, ClientFrame, ClusterView, ServerFrame, read_server_frame,
 };
 use std::future::poll_fn;
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
@@ -36,12 +37,9 @@ struct Sent {
 /// A client's side of all its connections.
 pub(super) struct Conversation {
     peers: Peers,
-    entropy: Entropy,
+    entropy: Arc<Entropy>,
     leadership: Leadership,
-    view: ClusterView,
     requests: u64,
-    guesses: usize,
-    events: Vec<PeerEvent>,
 }
 
 impl Conversation {
@@ -50,24 +48,14 @@ impl Conversation {
         options: &Options,
     ) -> Result<Self, ConnectError> {
         let begun = Instant::now();
-        let entropy = Entropy::new(options.seed).map_err(|error| ConnectError {
-            waited: Duration::ZERO,
-            attempts: vec![("entropy".to_owned(), error.to_string())],
-        })?;
-        let mut conversation = Self {
-            peers: Peers::new(addresses, options, None, begun),
-            entropy,
-            leadership: Leadership::default(),
-            view: ClusterView::default(),
-            requests: 0,
-            guesses: 0,
-            events: Vec::new(),
-        };
+        let entropy = Arc::new(Entropy::new(options.seed).map_err(no_entropy)?);
+        let peers = Peers::new(addresses, options, None, Arc::clone(&entropy));
+        let mut conversation =
+            Self { peers, entropy, leadership: Leadership::default(), requests: 0 };
         let until = begun + options.connect_timeout;
         while conversation.peers.connected().next().is_none() {
             if Instant::now() >= until {
-                let own = |(address, why): (&str, &str)| (address.to_owned(), why.to_owned());
-                let attempts = conversation.peers.troubles().map(own).collect();
+                let attempts = conversation.peers.troubles().collect();
                 return Err(ConnectError { waited: begun.elapsed(), attempts });
             }
             conversation.work(until).await;
@@ -119,9 +107,7 @@ impl Conversation {
     /// Sends to the leader, or to the nodes in turn if no leader is known.
     fn send(&mut self, call: &Call, tail: &Bytes) -> Option<Sent> {
         if self.leadership.candidate().is_none() {
-            let connected: Vec<NodeId> = self.peers.connected().collect();
-            self.guesses = self.guesses.wrapping_add(1);
-            self.leadership.guess(*connected.get(self.guesses % connected.len().max(1))?);
+            self.leadership.guess(self.peers.next_in_turn()?);
         }
         let link = self.peers.link_to(self.leadership.candidate()?)?;
         self.requests += 1;
@@ -146,15 +132,15 @@ impl Conversation {
 
     /// Polls the connections until an event occurs, a timer is due or `until` passes.
     async fn work(&mut self, until: Instant) {
-        let (peers, entropy, events) = (&mut self.peers, &self.entropy, &mut self.events);
+        let peers = &mut self.peers;
         let wake_at = peers.next_deadline().map_or(until, |deadline| deadline.min(until));
         let worked = poll_fn(|cx| {
             let now = Instant::now();
-            peers.poll(cx, now, entropy, events);
-            peers.poll_write(cx, now, entropy, events);
+            peers.poll(cx, now);
+            peers.poll_write(cx, now);
             // Polling may have set a deadline earlier than the timer below.
             let is_late = peers.next_deadline().is_some_and(|deadline| deadline < wake_at);
-            if events.is_empty() && !is_late { Poll::Pending } else { Poll::Ready(()) }
+            if peers.events().is_empty() && !is_late { Poll::Pending } else { Poll::Ready(()) }
         });
         tokio::select! {
             biased;
@@ -167,7 +153,7 @@ impl Conversation {
     /// with its node and bodies.
     fn handle_events(&mut self, sent: &mut Option<Sent>) -> Option<(NodeId, Answer, Vec<Bytes>)> {
         let mut found = None;
-        for event in std::mem::take(&mut self.events) {
+        while let Some(event) = self.peers.events().pop_front() {
             match event {
                 PeerEvent::Up { welcome } => self.on_view(welcome.view),
                 PeerEvent::Down { link } => self.on_down(link, sent),
@@ -180,8 +166,7 @@ impl Conversation {
                     }
                     Ok((ServerFrame::Status { .. } | ServerFrame::Pong(_), _)) => {}
                     Err(error) => {
-                        let (trouble, now) = (error.to_string(), Instant::now());
-                        self.peers.disconnect(link, trouble, now, &self.entropy);
+                        self.peers.disconnect(link, error.to_string(), Instant::now());
                         self.on_down(link, sent);
                     }
                 },
@@ -192,17 +177,11 @@ impl Conversation {
 
     fn on_down(&mut self, link: LinkId, sent: &mut Option<Sent>) {
         sent.take_if(|sent| sent.link == link);
-        // Another address of the same node may have to take over.
-        self.peers.learn(&self.view, Instant::now());
+        self.peers.cover_members(Instant::now());
     }
 
     fn on_view(&mut self, view: ClusterView) {
         self.leadership.on_view(&view);
-        let age = |view: &ClusterView| (view.term, view.membership_index);
-        // Nodes that lag or were removed push their views as well.
-        if !view.nodes.is_empty() && age(&view) >= age(&self.view) {
-            self.peers.learn(&view, Instant::now());
-            self.view = view;
-        }
+        self.peers.on_view(view, Instant::now());
     }
 }

@@ -1,0 +1,237 @@
+//! The driver's side of the session: opens and closes it, packs waiting commands into blocks, and answers their callers.
+//!
+//! Next: `session` for the window, which decides what is sent again.
+
+use super::{Driver, Session};
+use crate::error::{Rejected, Unknown};
+use crate::handover::{BLOCK_WEIGHT_MAX, BODIES_WEIGHT, Caller, CommandCall, Payload};
+use crate::peers::LinkId;
+use crate::session::{Ended, Fate, Progress, Window};
+use bytes::Bytes;
+use engine::access::Denied;
+use engine::api::{Rejection, Response};
+use engine::block::{BlockBuilder, LENGTH_BYTES};
+use engine::ids::SessionId;
+use engine::limits;
+use engine::queue::{Command, Invalid, Reply};
+use engine::wire::client::{Call, ClientFrame};
+use engine::wire::operator::Question;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// A block takes no further command once it has this many bytes.
+const BLOCK_BYTES_TARGET: usize = 256 * 1024;
+/// Unanswered blocks beyond which commands wait and batch.
+const BLOCKS_IN_FLIGHT_MAX: usize = 4;
+/// Timeout for closing the session.
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
+
+const _: () = assert!(BLOCK_BYTES_TARGET <= limits::BLOCK_BYTES_MAX);
+
+impl Driver {
+    pub(super) fn send_session(&mut self, now: Instant) {
+        let Some(link) = self.leader_link() else { return };
+        if !self.waiting.is_empty() {
+            self.ask_for_time(link);
+        }
+        match &mut self.session {
+            Session::Closed { opening: None } if !self.waiting.is_empty() => {
+                let request = self.propose(link, Bytes::from(BlockBuilder::open_session()));
+                self.session = Session::Closed { opening: Some(request) };
+            }
+            Session::Open(window) if self.handles_gone && window.callers().next().is_none() => {
+                let goodbye = BlockBuilder::close_session(window.session());
+                self.propose(link, Bytes::from(goodbye));
+                self.session = Session::Closing { until: now + CLOSE_TIMEOUT };
+            }
+            Session::Open(_) => self.send_blocks(link),
+            Session::Closed { .. } | Session::Closing { .. } => {}
+        }
+    }
+
+    fn send_blocks(&mut self, link: LinkId) {
+        let Session::Open(mut window) = self.take_session() else { return };
+        loop {
+            while let Some(block) = window.transmit(self.requests + 1) {
+                self.propose(link, block);
+            }
+            let room = self.options.window_clamped().saturating_sub(window.span());
+            let is_turn = window.unanswered_blocks() < BLOCKS_IN_FLIGHT_MAX;
+            if room == 0 || !is_turn || self.waiting.is_empty() {
+                break;
+            }
+            self.build_block(&mut window, room.min(limits::COMMANDS_PER_BLOCK_MAX));
+        }
+        self.session = Session::Open(window);
+    }
+
+    /// Moves waiting commands, in order, into one block.
+    fn build_block(&mut self, window: &mut Window<Caller>, count_max: usize) {
+        assert!(window.is_all_sent());
+        let now = self.now();
+        let mut builder = window.start_block();
+        let mut callers = Vec::with_capacity(count_max.min(self.waiting.len()));
+        let mut weight = 0;
+        while callers.len() < count_max
+            && let Some(call) = self.waiting.front()
+            && (builder.is_empty()
+                || builder.bytes_len() + call.bytes_max <= BLOCK_BYTES_TARGET
+                    && weight + call.weight <= BLOCK_WEIGHT_MAX)
+        {
+            let Some(call) = self.waiting.pop_front() else { break };
+            let CommandCall { payload, caller, weight: own, .. } = call;
+            weight += own;
+            match payload {
+                Payload::Encoded(command) => builder.push(&command),
+                Payload::Fresh(mut command) => {
+                    if let Command::Send { messages } = &mut command {
+                        messages.iter_mut().for_each(|m| m.sent_at = self.clock.stamp(now));
+                    }
+                    builder.push_with(|out| command.encode_into(out));
+                }
+            }
+            callers.push(caller);
+        }
+        window.push_block(builder, callers);
+    }
+
+    /// Requests the cluster time along with a call, if a refresh is due and the node's build supports it.
+    fn ask_for_time(&mut self, link: LinkId) {
+        let now = self.now();
+        if self.clock.is_due(now) {
+            self.requests += 1;
+            self.peers.write_question(link, self.requests, &Question::Now);
+            self.clock.on_asked(now, self.requests);
+        }
+    }
+
+    fn propose(&mut self, link: LinkId, block: Bytes) -> u64 {
+        self.requests += 1;
+        let call = ClientFrame::Call { request: self.requests, call: Call::Propose };
+        self.peers.write(link, &call, &[block]);
+        self.requests
+    }
+
+    pub(super) fn on_session_response(
+        &mut self,
+        request: u64,
+        response: Response<Reply>,
+    ) -> Result<(), String> {
+        if matches!(&self.session, Session::Closed { opening: Some(own) } if *own == request) {
+            return self.on_opened(response);
+        }
+        let Session::Open(window) = &mut self.session else { return Ok(()) };
+        let progress = match response {
+            Response::Applied { results, bodies, .. } => {
+                window.on_applied(request, results, bodies, answer_command)
+            }
+            Response::Invalid { command, reply } => {
+                window.on_invalid(request, command as usize, reply)
+            }
+            Response::Rejected(Rejection::Malformed { reason }) => match Denied::of_text(&reason) {
+                Some(denied) if denied.command.is_some() => window.on_denied(request, denied),
+                Some(_) | None => return self.on_malformed(request, &reason),
+            },
+            Response::Rejected(Rejection::NoSpace(shortage)) => {
+                window.on_no_space(request, &shortage, Command::is_send)
+            }
+            Response::Rejected(_) | Response::Unknown { .. } | Response::BodyMissing { .. } => {
+                window.on_undone(request)
+            }
+            Response::SessionOpened(_)
+            | Response::SessionClosed
+            | Response::Answer { .. }
+            | Response::Stale { .. }
+            | Response::Changed { .. }
+            | Response::Transferred { .. }
+            | Response::Backup { .. }
+            // Blocks are built so that their answers fit.
+            | Response::TooLarge { .. }
+            | Response::Ready
+            | Response::TimedOut => Progress::Contradiction,
+        };
+        match progress {
+            Progress::Answered | Progress::Rewound | Progress::Stale => Ok(()),
+            Progress::Expired => {
+                self.expire_session(Some(request));
+                Ok(())
+            }
+            Progress::Contradiction => {
+                self.expire_session(None);
+                Err(format!("answer to request {request} contradicts the protocol"))
+            }
+        }
+    }
+
+    fn on_opened(&mut self, response: Response<Reply>) -> Result<(), String> {
+        self.session = Session::Closed { opening: None };
+        match response {
+            Response::SessionOpened(session) if session != SessionId::ZERO => {
+                // A no-op: deletes an unused id from a queue that need not exist.
+                let ids = vec![self.entropy.message_id()];
+                let mut placeholder = Vec::new();
+                Command::Delete { queue: "-".to_owned(), ids }.encode_into(&mut placeholder);
+                self.session = Session::Open(Window::new(session, placeholder));
+                Ok(())
+            }
+            Response::Rejected(_) | Response::Unknown { .. } => Ok(()),
+            other => Err(format!("a request to open a session was answered with {other:?}")),
+        }
+    }
+
+    /// A node cannot parse a block, so this transmission had no effect. The faulty command is unknown, so the whole
+    /// session is dropped.
+    fn on_malformed(&mut self, request: u64, reason: &str) -> Result<(), String> {
+        let Session::Open(window) = self.take_session() else { return Ok(()) };
+        window.expire(Some(request), |caller, fate| match fate {
+            Fate::NeverApplied(_) => {
+                caller.end(Err(Rejected::Malformed { reason: reason.to_owned() }.into()));
+            }
+            Fate::Refused(ended) => answer_command(caller, ended),
+            Fate::Unknown => caller.end(Err(Unknown::SessionExpired.into())),
+        });
+        Ok(())
+    }
+
+    /// Ends the session. Commands that were certainly not applied are queued for the next session.
+    fn expire_session(&mut self, request: Option<u64>) {
+        let Session::Open(window) = self.take_session() else { return };
+        tracing::debug!(target: "client::driver", session = %window.session(), "session expired");
+        let mut again = Vec::new();
+        window.expire(request, |caller, fate| match fate {
+            Fate::NeverApplied(command) => again.push(CommandCall {
+                bytes_max: LENGTH_BYTES + command.len(),
+                // The command's kind is no longer known, so assume the largest reply.
+                weight: BODIES_WEIGHT,
+                payload: Payload::Encoded(command),
+                caller,
+            }),
+            Fate::Refused(ended) => answer_command(caller, ended),
+            Fate::Unknown => caller.end(Err(Unknown::SessionExpired.into())),
+        });
+        for call in again.into_iter().rev() {
+            self.waiting.push_front(call);
+        }
+    }
+
+    fn take_session(&mut self) -> Session {
+        std::mem::replace(&mut self.session, Session::Closed { opening: None })
+    }
+}
+
+fn answer_command(caller: Caller, ended: Ended) {
+    caller.end(match ended {
+        Ended::Applied(Reply::Invalid(invalid), _) | Ended::Refused(Reply::Invalid(invalid)) => {
+            Err(Rejected::Invalid(invalid).into())
+        }
+        Ended::Applied(reply, bodies) => Ok((reply, bodies)),
+        Ended::Refused(_) => Err(Rejected::Invalid(Invalid::Undecodable).into()),
+        Ended::NoSpace(shortage) => Err(Rejected::NoSpace(shortage).into()),
+        Ended::Denied(denied) => Err(Rejected::Malformed { reason: denied.to_text() }.into()),
+        Ended::Forgotten => Err(Unknown::ReplyForgotten.into()),
+        Ended::BodiesMissing => {
+            let reason = "it lacks message bodies".to_owned();
+            Err(Unknown::Reply { reason }.into())
+        }
+    });
+}

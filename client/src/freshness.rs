@@ -1,0 +1,29 @@
+//! How fresh a read must be, and how fresh its answer is. Next: `reader` for the queries.
+
+use engine::hlc::Hlc;
+use engine::ids::{LogIndex, NodeId};
+
+/// Which node answers a read, and how fresh the answer is.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
+pub enum ReadFrom {
+    /// The leader. The read sees everything acknowledged before it began.
+    #[default]
+    Leader,
+    /// Any node, after it gets a read index from the leader. Equally fresh, with less load on the leader.
+    Anywhere,
+    /// Any node, at once, from its applied state, however old. Works without a leader.
+    Stale,
+}
+
+/// An answer, and when it was true.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Read<T> {
+    /// The result of the query.
+    pub value: T,
+    /// The index of the last entry that the result reflects.
+    pub at: LogIndex,
+    /// For a stale read, that entry's stamp. On a busy cluster it shows the age of the result.
+    pub log_time: Option<Hlc>,
+    /// The node that answered.
+    pub node: NodeId,
+}
