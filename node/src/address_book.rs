@@ -13,6 +13,11 @@ use std::collections::BTreeMap;
 /// not override the membership.
 const SETTLED_AFTER: Micros = Micros::from_secs(1);
 
+/// The host of a `host:port`.
+pub(crate) fn host_of(address: &str) -> &str {
+    address.rsplit_once(':').map_or(address, |(host, _)| host)
+}
+
 /// The addresses that the operator gave at start-up.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct GivenAddresses {
@@ -53,7 +58,7 @@ pub(crate) struct AddressBook {
 }
 
 /// The known addresses of one member.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct MemberAddresses {
     /// Its address in the newest membership.
     registered: String,
@@ -86,14 +91,7 @@ impl AddressBook {
             let registered = member.address.clone();
             match self.members.get_mut(&member.node) {
                 None => {
-                    let (advertised, answered) = (None, None);
-                    let place = MemberAddresses {
-                        registered,
-                        since: now,
-                        advertised,
-                        answered,
-                        is_advertised: false,
-                    };
+                    let place = MemberAddresses { registered, since: now, ..Default::default() };
                     self.members.insert(member.node, place);
                 }
                 Some(place) if place.registered != registered => {

@@ -17,9 +17,16 @@ use engine::wire::{self, Frame, WireError};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+/// A caller that has not said hello by then is dropped.
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const SILENT: ConnectionError =
+    ConnectionError::Silent { millis: HANDSHAKE_TIMEOUT.as_millis() };
+/// Longest hello or greeting, bytes. A greeting names every member.
+pub(crate) const HANDSHAKE_BYTES_MAX: usize = 16 * 1024;
 /// The initial read size, kept until a read fills the buffer.
 const READ_BYTES_MIN: usize = 8 * 1024;
 /// Bytes asked of the socket on a busy connection. A longer frame grows its buffer as it comes in, so

@@ -6,9 +6,10 @@
 
 use crate::address_book::Reached;
 use crate::claims::Claims;
-use crate::connection::{ConnectionError, FrameReader, Inbound};
+use crate::connection::{
+    ConnectionError, FrameReader, HANDSHAKE_BYTES_MAX, HANDSHAKE_TIMEOUT, Inbound, SILENT,
+};
 use crate::levels::Levels;
-use crate::listener::{HANDSHAKE_BYTES_MAX, HANDSHAKE_TIMEOUT};
 use crate::outbound::Outbound;
 use crate::peers::Callee;
 use crate::ports::WindowPort;
@@ -21,14 +22,14 @@ use client::tls::Wire;
 use engine::ids::{GroupId, NodeId};
 use engine::storage::Identity;
 use engine::wire::access::{Denial, read_denial};
-use engine::wire::client::{Caller, Greeting, Hello, Refusal, Welcome};
+use engine::wire::client::{Acquaintance, Caller, Greeting, Hello, Refusal, Welcome};
 use engine::wire::{self, TailCheck};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 
@@ -67,34 +68,19 @@ impl Dialling {
 
     /// Dials a peer until the returned task is dropped.
     pub(crate) fn start(&self, callee: Callee) -> AbortOnDrop {
-        let dialer = Dialer {
-            identity: self.identity.clone(),
-            claims: self.claims.clone(),
-            levels: self.levels.clone(),
-            inbox: self.inbox.clone(),
-            window: self.window.clone(),
-            seed: seed_for(self.seed, self.identity.group, callee.node),
-            security: self.security.clone(),
-            callee,
-        };
+        let dialer = Dialer { shared: self.clone(), callee };
         AbortOnDrop(tokio::spawn(dialer.run()))
     }
 }
 
 #[derive(Debug)]
 struct Dialer {
-    identity: Identity,
-    claims: Arc<Claims>,
-    levels: Arc<Levels>,
+    shared: Dialling,
     callee: Callee,
-    inbox: mpsc::Sender<Inbound>,
-    window: Option<Arc<dyn WindowPort>>,
-    seed: u64,
-    security: Option<Security>,
 }
 
 #[derive(Debug, thiserror::Error)]
-enum DialError {
+pub(crate) enum DialError {
     #[error("{0}")]
     Connection(#[from] ConnectionError),
     #[error("no connection within {} ms", .0.as_millis())]
@@ -134,7 +120,7 @@ impl Dialer {
     /// Connects and reconnects until the node stops.
     async fn run(self) {
         let to = self.callee.node;
-        let mut pause = Backoff::new(self.seed);
+        let mut pause = Backoff::new(seed_for(self.shared.seed, self.shared.identity.group, to));
         let mut places: Vec<_> = self.callee.places.iter().cloned().map(Resolver::new).collect();
         let [mut patience, patience_max] = PLACE_TIMEOUTS;
         // Log only when the reason for failing changes, not for every attempt.
@@ -152,10 +138,10 @@ impl Dialer {
                     tracing::info!(peer = to.0, address, "disconnected");
                 }
                 Err(DialError::Refused(Refusal::Forgetful { node }))
-                    if node == self.identity.node =>
+                    if node == self.shared.identity.node =>
                 {
                     // This refusal is permanent, so the node stops.
-                    let _ = self.inbox.send(Inbound::Disowned { by: to }).await;
+                    let _ = self.shared.inbox.send(Inbound::Disowned { by: to }).await;
                     return;
                 }
                 Err(error) => {
@@ -188,7 +174,7 @@ impl Dialer {
                 Ok(connected) if connected.reached.is_advertised() => return Ok(connected),
                 Ok(connected) => fallback = fallback.or(Some(connected)),
                 Err(DialError::Refused(refusal @ Refusal::Forgetful { node }))
-                    if node == self.identity.node =>
+                    if node == self.shared.identity.node =>
                 {
                     return Err(DialError::Refused(refusal));
                 }
@@ -222,7 +208,7 @@ impl Dialer {
             .await
             .map_err(|_| DialError::Timeout(CONNECT_TIMEOUT))??;
         stream.set_nodelay(true)?;
-        let window = Window::new(self.window.clone(), stream.local_addr()?);
+        let window = Window::new(self.shared.window.clone(), stream.local_addr()?);
         let shaken = tokio::time::timeout(HANDSHAKE_TIMEOUT, async {
             let mut stream = match self.encrypt(stream).await {
                 // The peer does not have the secret yet.
@@ -236,55 +222,37 @@ impl Dialer {
             let welcome = self.shake_hands(&mut stream).await?;
             Ok::<_, DialError>((stream, welcome))
         });
-        let silent = ConnectionError::Silent { millis: HANDSHAKE_TIMEOUT.as_millis() };
         let (stream, Welcome { protocol: level, view, .. }) =
-            shaken.await.map_err(|_| DialError::from(silent))??;
+            shaken.await.map_err(|_| SILENT)??;
         // If the node is stopping, `serve` notices it.
-        let _ = self.inbox.send(Inbound::Speaks { node: self.callee.node, level }).await;
+        let _ = self.shared.inbox.send(Inbound::Speaks { node: self.callee.node, level }).await;
         let place_of = |node| {
             let found = view.nodes.iter().find(|member| member.node == node);
             found.filter(|_| level >= LEVEL_PLACES).map(|member| member.address.clone())
         };
-        let (own, caller) = (place_of(self.callee.node), place_of(self.identity.node));
+        let (own, caller) = (place_of(self.callee.node), place_of(self.shared.identity.node));
         let reached = Reached { at: at.to_owned(), own, caller };
         Ok(Connected { stream, window, reached })
     }
 
     fn is_gradual(&self) -> bool {
-        self.security.as_ref().is_some_and(Security::is_gradual)
+        self.shared.security.as_ref().is_some_and(Security::is_gradual)
     }
 
     async fn encrypt(&self, stream: TcpStream) -> Result<Wire, DialError> {
-        let Some(security) = &self.security else { return Ok(Wire::Plain(stream)) };
+        let Some(security) = &self.shared.security else { return Ok(Wire::Plain(stream)) };
         Ok(security.connect(self.callee.node, stream).await?)
     }
 
-    async fn shake_hands(
-        &self,
-        stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
-    ) -> Result<Welcome, DialError> {
-        let Identity { cluster, group, node, .. } = self.identity;
-        let address = self.identity.address.clone();
-        let to = self.callee.node;
-        let mut bytes = BytesMut::new();
-        let caller = Caller::Peer { cluster, group, from: node, to, address };
-        let acquaintance = self.claims.introduce(to);
-        let tail: Vec<Bytes> = acquaintance.iter().map(|said| wire::encode(said).into()).collect();
-        let hello = Hello { protocol_max: self.levels.max, ..Hello::new(caller) };
-        wire::write_frame(&mut bytes, &hello, &tail, TailCheck::Frame);
-        stream.write_all(&bytes).await?;
-        stream.flush().await?;
-        let mut reader = FrameReader::new(stream);
-        let frame = reader.first_frame(HANDSHAKE_BYTES_MAX).await?.ok_or(DialError::NoGreeting)?;
-        if let Some(denial) = read_denial(&frame) {
-            return Err(DialError::Denied(denial));
-        }
-        let greeting = wire::decode("a greeting", &frame.head).map_err(ConnectionError::from)?;
-        match greeting {
+    async fn shake_hands(&self, stream: &mut Wire) -> Result<Welcome, DialError> {
+        let Dialling { identity, claims, levels, .. } = &self.shared;
+        let (cluster, to) = (identity.cluster, self.callee.node);
+        let hello = Hello { protocol_max: levels.max, ..hello_to(to, identity) };
+        match say_hello(stream, &hello, claims.introduce(to)).await? {
             Greeting::Refused(refusal) => Err(DialError::Refused(refusal)),
             Greeting::Welcome(welcome) => {
                 let Welcome { cluster: theirs, node, protocol: level, .. } = welcome;
-                let agreed = self.levels.agreed();
+                let agreed = levels.agreed();
                 if (theirs, node) != (cluster, to) {
                     Err(DialError::Stranger { node, cluster: theirs })
                 } else if level < agreed {
@@ -302,20 +270,45 @@ impl Dialer {
         let Callee { dialer, node: to, ref outbound, .. } = self.callee;
         let dialled = |reached| Inbound::Dialled { dialer, to, reached };
         outbound.reopen();
-        if self.inbox.send(dialled(Some(reached))).await.is_err() {
+        if self.shared.inbox.send(dialled(Some(reached))).await.is_err() {
             return false;
         }
         let (mut reader, writer) = tokio::io::split(stream);
         tokio::select! {
             biased;
             () = outbound.is_cut() => {}
-            () = self.inbox.closed() => {}
+            () = self.shared.inbox.closed() => {}
             () = wait_for_end(&mut reader, outbound) => {}
             _ = outbound.write_to(writer, &window) => {}
         }
         outbound.close();
-        self.inbox.send(dialled(None)).await.is_ok()
+        self.shared.inbox.send(dialled(None)).await.is_ok()
     }
+}
+
+/// The hello with which the node of `identity` calls a peer.
+pub(crate) fn hello_to(to: NodeId, identity: &Identity) -> Hello {
+    let Identity { cluster, group, node: from, .. } = *identity;
+    Hello::new(Caller::Peer { cluster, group, from, to, address: identity.address.clone() })
+}
+
+/// The caller's side of the handshake: sends the hello, and reads the greeting.
+pub(crate) async fn say_hello(
+    stream: &mut Wire,
+    hello: &Hello,
+    acquaintance: Option<Acquaintance>,
+) -> Result<Greeting, DialError> {
+    let tail: Vec<Bytes> = acquaintance.iter().map(|said| wire::encode(said).into()).collect();
+    let mut bytes = BytesMut::new();
+    wire::write_frame(&mut bytes, hello, &tail, TailCheck::Frame);
+    stream.write_all(&bytes).await?;
+    stream.flush().await?;
+    let mut reader = FrameReader::new(stream);
+    let frame = reader.first_frame(HANDSHAKE_BYTES_MAX).await?.ok_or(DialError::NoGreeting)?;
+    if let Some(denial) = read_denial(&frame) {
+        return Err(DialError::Denied(denial));
+    }
+    Ok(wire::decode("a greeting", &frame.head).map_err(ConnectionError::from)?)
 }
 
 /// Waits until the connection has ended, or is half open: what was sent has not been answered by a sign of

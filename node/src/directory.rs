@@ -12,13 +12,13 @@ use crate::ports::{DiskPort, MachinePorts, Shutdown};
 use client::{CallError, Client};
 use engine::ids::{ClusterId, GroupId, NodeId};
 use engine::limits::VOTERS_MAX;
-use engine::raft::{Change, ChangeRequest, Step};
+use engine::raft::{Change, ChangeRequest, Claim, Step};
 use engine::storage::{FoundersError, Identity, StorageError, Store};
 use std::path::Path;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The one Raft group that there is today.
-const GROUP: GroupId = GroupId(0);
+pub(crate) const GROUP: GroupId = GroupId(0);
 
 /// Why a node's data directory cannot be made or used.
 #[derive(Debug, thiserror::Error)]
@@ -147,8 +147,7 @@ impl DataDirectory {
             DirectoryError::Missing { path } => SetupError::Missing { path },
             error => SetupError::Directory(error),
         })?;
-        let identity = Store::read_identity(disk.recovery());
-        let identity = identity.map_err(|error| unusable(path, error))?;
+        let identity = read_identity(&mut disk, path)?;
         identity.check_founders()?;
         Self::of(path, disk, identity)
     }
@@ -163,29 +162,20 @@ impl DataDirectory {
     /// The cluster does not add the node, the directory is another node's, or an I/O operation fails.
     pub async fn join(path: &Path, address: &str, client: &Client) -> Result<Self, SetupError> {
         let mut disk = FileDisk::create(path).map_err(SetupError::Directory)?;
-        match Store::read_identity(disk.recovery()) {
-            Ok(identity) => match address_of(path, &identity) {
-                own if own == address => return Self::of(path, disk, identity),
-                own => return Err(ClaimError::OtherAddress { own }.into()),
-            },
-            Err(StorageError::NoIdentity) => {}
-            Err(error) => return Err(unusable(path, error)),
+        if let Some(identity) = identity_if_any(&mut disk, path)? {
+            return match address_of(path, &identity) {
+                own if own == address => Self::of(path, disk, identity),
+                own => Err(ClaimError::OtherAddress { own }.into()),
+            };
         }
         // Persist the claim before sending it: it identifies the new member.
         let claim = read_or_make_claim(path, address)?;
-        let address = address.to_owned();
-        let step = Step::Add { address: address.clone(), claim: Some(claim), is_joining: true };
-        let change = ChangeRequest::Change(Change { steps: vec![step], ..Change::default() });
-        let changed = match client.change_membership(change).await {
-            Ok(changed) => changed,
-            Err(error) => return Err(SetupError::NoPlace { address, error }),
+        let request = JoinRequest { address: address.to_owned(), claim, is_learner: false };
+        let identity = match request.ask(client).await {
+            Ok(Some(identity)) => identity,
+            Ok(None) => return Err(SetupError::PlaceLost { address: request.address }),
+            Err(error) => return Err(SetupError::NoPlace { address: request.address, error }),
         };
-        let Some(member) = changed.claimed_by(claim) else {
-            return Err(SetupError::PlaceLost { address });
-        };
-        let cluster = client.nodes().cluster.expect("a connected client knows its cluster");
-        let (group, node, members) = (GROUP, member.node, Vec::new());
-        let identity = Identity { cluster, group, node, address, members };
         Store::format(disk.recovery(), &identity).map_err(|error| unusable(path, error))?;
         Self::of(path, disk, identity)
     }
@@ -229,6 +219,41 @@ impl DataDirectory {
         let Self { disk, claims, identity } = self;
         let ports = MachinePorts::new(disk, claims, SystemClock, entropy()?, shutdown);
         Ok((NodeConfig::new(identity), ports))
+    }
+}
+
+/// A request to become a member. Safe to repeat: the claim identifies the new member.
+pub(crate) struct JoinRequest {
+    pub(crate) address: String,
+    pub(crate) claim: Claim,
+    pub(crate) is_learner: bool,
+}
+
+impl JoinRequest {
+    /// The new member's identity; `None` if it was removed again at once.
+    pub(crate) async fn ask(&self, client: &Client) -> Result<Option<Identity>, CallError> {
+        let (address, claim) = (self.address.clone(), Some(self.claim));
+        let step = Step::Add { address: address.clone(), claim, is_joining: !self.is_learner };
+        let change = ChangeRequest::Change(Change { steps: vec![step], ..Change::default() });
+        let changed = client.change_membership(change).await?;
+        let cluster = client.nodes().cluster.expect("a connected client knows its cluster");
+        let node = changed.claimed_by(self.claim).map(|member| member.node);
+        Ok(node.map(|node| Identity { cluster, group: GROUP, node, address, members: Vec::new() }))
+    }
+}
+
+pub(crate) fn read_identity(disk: &mut FileDisk, path: &Path) -> Result<Identity, SetupError> {
+    Store::read_identity(disk.recovery()).map_err(|error| unusable(path, error))
+}
+
+/// As [`read_identity`], for a directory that may hold no node yet.
+pub(crate) fn identity_if_any(
+    disk: &mut FileDisk,
+    path: &Path,
+) -> Result<Option<Identity>, SetupError> {
+    match read_identity(disk, path) {
+        Err(SetupError::Storage { error: StorageError::NoIdentity, .. }) => Ok(None),
+        read => read.map(Some),
     }
 }
 

@@ -2,9 +2,12 @@
 //!
 //! Owns the replica and all state that only the loop touches. Every turn feeds in all pending input, from sockets and
 //! disk alike, before the engine seals its batch; so a batch is whatever arrived while the last one was in flight, and
-//! no timer delays anything. Never waits for a socket or a file. Next: `opener` for start-up, `place` for the
-//! listening address, `clock` for time, `calls` for client requests, `admission` for authentication, `damage` for
-//! reports of disk damage, `stop` for shutdown, `engine::replica` for what happens in a step.
+//! no timer delays anything. Never waits for a socket or the log; only small files are written on its thread, and
+//! seldom: a new peer's claim, a new address, whether strangers are admitted.
+//!
+//! Next: `opener` for start-up, `place` for the listening address, `clock` for time, `calls` for client requests,
+//! `admission` for authentication, `damage` for reports of disk damage, `stop` for shutdown, `engine::replica` for what
+//! happens in a step.
 
 mod admission;
 mod agreement;
@@ -31,7 +34,7 @@ use crate::outbound::Outbound;
 use crate::peers::Peers;
 use crate::ports::{ClockPort, DiskPort, MachinePorts, Ports};
 use crate::program::program;
-use crate::service::{MachineService, QueueService, ReplyOf, Service};
+use crate::service::{MachineService, QueueService, ReplyOf, Served, Service};
 use crate::task::AbortOnDrop;
 use crate::time_servers::TimeServers;
 use admission::Admission;
@@ -93,7 +96,7 @@ pub async fn run_with<D: DiskPort, C: ClockPort>(
     let Ports { disk, claims, clock, seed, shutdown, window, observer } = ports;
     let ports = MachinePorts { disk, claims, clock, seed, shutdown, window };
     let machine = Queues::new(&config.limits);
-    serve(config, ports, (machine, QueueService(observer)), options).await
+    serve(config, ports, Served { machine, service: QueueService(observer) }, options).await
 }
 
 /// Runs a node whose cluster replicates `machine` instead of queues, until its shutdown signal, or until its disk
@@ -128,13 +131,13 @@ pub async fn run_machine_with<D: DiskPort, C: ClockPort, M>(
 where
     M: StateMachine<Reply: Send> + Send + 'static,
 {
-    serve(config, ports, (machine, MachineService::new()), options).await
+    serve(config, ports, Served { machine, service: MachineService::new() }, options).await
 }
 
 async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     mut config: NodeConfig,
     ports: MachinePorts<D, C>,
-    served: (S::Machine, S),
+    served: Served<S>,
     options: RunOptions,
 ) -> Result<(), NodeError> {
     let listener = listener::bind(&config.listen).await?;
@@ -250,7 +253,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         cancellation: &Cancellation,
         done: mpsc::UnboundedSender<JobDone>,
         dialling: Dialling,
-        (machine, mut service): (S::Machine, S),
+        Served { machine, mut service }: Served<S>,
     ) -> Result<Self, NodeError> {
         let now = clock.now();
         let engine = config.engine(dialling.seed);

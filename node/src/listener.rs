@@ -8,7 +8,8 @@
 use crate::claims::{Claims, Forgetful};
 use crate::config::NodeConfig;
 use crate::connection::{
-    Admitted, Asked, ConnectionError, ConnectionId, FrameReader, Inbound, InboxRoom,
+    Admitted, Asked, ConnectionError, ConnectionId, FrameReader, HANDSHAKE_BYTES_MAX,
+    HANDSHAKE_TIMEOUT, Inbound, InboxRoom, SILENT,
 };
 use crate::dialer::Dialling;
 use crate::error::NodeError;
@@ -16,8 +17,7 @@ use crate::handshake_slots::{HandshakeSlots, Slot};
 use crate::levels::Levels;
 use crate::log_limit::LogLimit;
 use crate::outbound::Outbound;
-use crate::ports::WindowPort;
-use crate::security::{Claimed, Security, Shown};
+use crate::security::{Claimed, Shown};
 use crate::window::Window;
 use bytes::{BufMut, BytesMut};
 use client::tls::Wire;
@@ -37,14 +37,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::mpsc;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
-/// A caller that has not said hello by then is dropped.
-pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
-const SILENT: ConnectionError = ConnectionError::Silent { millis: HANDSHAKE_TIMEOUT.as_millis() };
-/// Longest hello or greeting, bytes. A greeting names every member.
-pub(crate) const HANDSHAKE_BYTES_MAX: usize = 16 * 1024;
 /// Bytes that may be queued for the driver, separately for clients and for peers; then connections stop reading.
 const INBOX_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// The shortest interval between signs of life to a sending peer.
@@ -92,15 +86,9 @@ async fn listen(address: &str) -> io::Result<TcpListener> {
 /// What every connection's task needs.
 #[derive(Debug)]
 struct Shared {
-    identity: Identity,
-    claims: Arc<Claims>,
-    levels: Arc<Levels>,
+    node: Dialling,
     checksum_seed: ChecksumSeed,
     outbound_bytes_max: usize,
-    window: Option<Arc<dyn WindowPort>>,
-    /// `None` in an open cluster.
-    security: Option<Security>,
-    inbox: mpsc::Sender<Inbound>,
     client_room: InboxRoom,
     /// A separate budget, so that a flood of clients cannot block peer traffic.
     peer_room: InboxRoom,
@@ -115,16 +103,11 @@ pub(crate) async fn accept_all(
     dialling: &Dialling,
     handshakes_max: usize,
 ) {
-    let identity = config.identity.clone();
+    let identity = &config.identity;
     let shared = Arc::new(Shared {
         checksum_seed: ChecksumSeed::of(identity.cluster, identity.group),
-        identity,
-        claims: dialling.claims.clone(),
-        levels: dialling.levels.clone(),
+        node: dialling.clone(),
         outbound_bytes_max: config.connection_outbound_bytes_max,
-        window: dialling.window.clone(),
-        security: dialling.security.clone(),
-        inbox: dialling.inbox.clone(),
         client_room: InboxRoom::new(INBOX_BYTES_MAX),
         peer_room: InboxRoom::new(INBOX_BYTES_MAX),
         started: Instant::now(),
@@ -189,26 +172,24 @@ impl Shared {
         let Introduction { hello, acquaintance, credentials, read } = introduction;
         let (reader, mut writer) = tokio::io::split(wire);
         let mut reader = FrameReader::resumed(reader, read);
-        let claimed = match (&self.security, &shown) {
-            (Some(security), Some(shown)) => {
-                security.check(&hello.caller, shown, credentials.as_ref())
-            }
-            (None, _) | (_, None) => Ok(Claimed::Nobody),
+        let claimed = match &self.node.security {
+            Some(security) => security.check(&hello.caller, &shown, credentials.as_ref()),
+            None => Ok(Claimed::Nobody),
         };
         let claimed = match claimed {
             Ok(claimed) => claimed,
             Err(denial) => return self.deny(&mut writer, address, &denial).await,
         };
-        let admitted = admit(&self.identity, &self.claims, &self.levels, &hello, acquaintance);
-        let (protocol, admission) = match admitted {
+        let Dialling { identity, claims, levels, .. } = &self.node;
+        let (protocol, admission) = match admit(identity, claims, levels, &hello, acquaintance) {
             Ok(admitted) => admitted,
             Err(refusal) => {
                 self.warn(format_args!("refused the connection from {address}: {refusal}"));
                 if let (Refusal::Forgetful { node }, Caller::Peer { from, .. }) =
                     (&refusal, &hello.caller)
-                    && *node == self.identity.node
+                    && *node == self.node.identity.node
                 {
-                    let _ = self.inbox.send(Inbound::Disowned { by: *from }).await;
+                    let _ = self.node.inbox.send(Inbound::Disowned { by: *from }).await;
                 }
                 return refuse(&mut writer, refusal).await;
             }
@@ -223,7 +204,7 @@ impl Shared {
         let outbound = Arc::new(Outbound::open(self.outbound_bytes_max));
         let opened = Inbound::Opened { connection, caller, outbound: outbound.clone() };
         // The inbox closes when the node stops; then there is nobody to serve.
-        if self.inbox.send(opened).await.is_err() {
+        if self.node.inbox.send(opened).await.is_err() {
             return Ok(());
         }
         let read = async {
@@ -232,17 +213,17 @@ impl Shared {
                 Some(from) => self.read_messages(from, &mut reader, &outbound).await,
             }
         };
-        let window = Window::new(self.window.clone(), address);
+        let window = Window::new(self.node.window.clone(), address);
         let ended = tokio::select! {
             biased;
             () = outbound.is_cut() => Ok(()),
-            () = self.inbox.closed() => Ok(()),
+            () = self.node.inbox.closed() => Ok(()),
             ended = read => ended,
             ended = outbound.write_to(&mut writer, &window) => ended.map_err(ConnectionError::from),
         };
         outbound.close();
         if peer.is_none() {
-            let _ = self.inbox.send(Inbound::Closed { connection }).await;
+            let _ = self.node.inbox.send(Inbound::Closed { connection }).await;
         }
         ended.or_else(|error| if is_disconnect(&error) { Ok(()) } else { Err(error) })
     }
@@ -251,18 +232,15 @@ impl Shared {
     async fn meet(
         &self,
         stream: TcpStream,
-    ) -> Result<Option<(Wire, Option<Shown>, Introduction)>, ConnectionError> {
-        let (mut wire, shown) = self.encrypt(stream).await?;
+    ) -> Result<Option<(Wire, Shown, Introduction)>, ConnectionError> {
+        let (mut wire, shown) = match &self.node.security {
+            Some(security) => {
+                timeout(HANDSHAKE_TIMEOUT, security.accept(stream)).await.map_err(|_| SILENT)??
+            }
+            None => (Wire::Plain(stream), Shown::Nobody),
+        };
         let introduction = read_hello(&mut wire).await?;
         Ok(introduction.map(|introduction| (wire, shown, introduction)))
-    }
-
-    /// In a secured cluster, accepts TLS and also returns what the caller presented.
-    async fn encrypt(&self, stream: TcpStream) -> Result<(Wire, Option<Shown>), ConnectionError> {
-        let Some(security) = &self.security else { return Ok((Wire::Plain(stream), None)) };
-        let accepted = tokio::time::timeout(HANDSHAKE_TIMEOUT, security.accept(stream)).await;
-        let (wire, shown) = accepted.map_err(|_| SILENT)??;
-        Ok((wire, Some(shown)))
     }
 
     async fn deny(
@@ -272,7 +250,7 @@ impl Shared {
         denial: &Denial,
     ) -> Result<(), ConnectionError> {
         self.warn(format_args!("refused the connection from {address}: {denial}"));
-        if let Some(security) = &self.security {
+        if let Some(security) = &self.node.security {
             security.counts().refused(denial);
         }
         let mut bytes = BytesMut::new();
@@ -291,7 +269,7 @@ impl Shared {
             let room = self.client_room.take(&frames).await;
             let calls: Result<Vec<_>, _> = frames.drain(..).map(Asked::read).collect();
             let calls = Inbound::Calls { connection, calls: calls?, room };
-            if self.inbox.send(calls).await.is_err() {
+            if self.node.inbox.send(calls).await.is_err() {
                 break;
             }
         }
@@ -324,10 +302,10 @@ impl Shared {
             let room = self.peer_room.take(&frames).await;
             let messages: Result<Vec<_>, _> = frames
                 .drain(..)
-                .map(|frame| read_said(self.checksum_seed, self.identity.group, &frame))
+                .map(|frame| read_said(self.checksum_seed, self.node.identity.group, &frame))
                 .collect();
             let messages = Inbound::Messages { from, messages: messages?, room };
-            if self.inbox.send(messages).await.is_err() {
+            if self.node.inbox.send(messages).await.is_err() {
                 break;
             }
         }
@@ -346,11 +324,9 @@ struct Introduction {
     read: BytesMut,
 }
 
-async fn read_hello(
-    stream: &mut (impl AsyncRead + Unpin),
-) -> Result<Option<Introduction>, ConnectionError> {
+async fn read_hello(stream: &mut Wire) -> Result<Option<Introduction>, ConnectionError> {
     let mut reader = FrameReader::new(stream);
-    let frame = tokio::time::timeout(HANDSHAKE_TIMEOUT, reader.first_frame(HANDSHAKE_BYTES_MAX))
+    let frame = timeout(HANDSHAKE_TIMEOUT, reader.first_frame(HANDSHAKE_BYTES_MAX))
         .await
         .map_err(|_| SILENT)??;
     let Some(frame) = frame else { return Ok(None) };
@@ -403,7 +379,8 @@ fn admit(
     }
 }
 
-async fn refuse(
+/// Sends a refusal in place of the greeting.
+pub(crate) async fn refuse(
     writer: &mut (impl AsyncWrite + Unpin),
     refusal: Refusal,
 ) -> Result<(), ConnectionError> {

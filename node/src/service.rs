@@ -19,7 +19,13 @@ use std::marker::PhantomData;
 /// The reply type of a service's state machine.
 pub(crate) type ReplyOf<S> = <<S as Service>::Machine as StateMachine>::Reply;
 
-/// A state machine, and how a node serves it. The `on_` methods only observe.
+/// An empty state machine with its service, as a node starts with them.
+pub(crate) struct Served<S: Service> {
+    pub(crate) machine: S::Machine,
+    pub(crate) service: S,
+}
+
+/// How a node serves a state machine. The `on_` methods only observe.
 pub(crate) trait Service: Send + 'static {
     /// The replicated state machine.
     type Machine: StateMachine<Reply: Send> + Send + 'static;
@@ -28,42 +34,31 @@ pub(crate) trait Service: Send + 'static {
     fn write_response(out: &mut BytesMut, request: u64, response: Response<ReplyOf<Self>>);
 
     /// The numbers of messages and queues, for the status; zero for other machines.
-    fn count(machine: &Self::Machine) -> (u64, u64) {
-        let _ = machine;
+    fn count(_machine: &Self::Machine) -> (u64, u64) {
         (0, 0)
     }
 
     /// The stamp of the entry that carried a message that a client holds.
-    fn stamp_of_held(machine: &Self::Machine, position: Position) -> Option<Hlc> {
-        let _ = (machine, position);
+    fn stamp_of_held(_machine: &Self::Machine, _position: Position) -> Option<Hlc> {
         None
     }
 
     /// Describes a command for the audit log, as in *purges `orders`*; `None` if it is not audited.
-    fn deed(command: &[u8]) -> Option<String> {
-        let _ = command;
+    fn deed(_command: &[u8]) -> Option<String> {
         None
     }
 
     /// See [`Observer::on_open`].
-    fn on_open(&mut self, status: &Status) {
-        let _ = status;
-    }
+    fn on_open(&mut self, _status: &Status) {}
 
     /// See [`Observer::on_input`].
-    fn on_input(&mut self, now: Now, input: &Input) {
-        let _ = (now, input);
-    }
+    fn on_input(&mut self, _now: Now, _input: &Input) {}
 
     /// See [`Observer::on_effect`].
-    fn on_effect(&mut self, now: Now, effect: &Effect<ReplyOf<Self>>) {
-        let _ = (now, effect);
-    }
+    fn on_effect(&mut self, _now: Now, _effect: &Effect<ReplyOf<Self>>) {}
 
     /// See [`Observer::on_turn`].
-    fn on_turn(&mut self, now: Now, replica: &Replica<Self::Machine>) {
-        let _ = (now, replica);
-    }
+    fn on_turn(&mut self, _now: Now, _replica: &Replica<Self::Machine>) {}
 }
 
 /// The queues, with an optional observer.

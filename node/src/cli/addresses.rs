@@ -3,6 +3,7 @@
 //! Owns the rules and their error messages. Addresses are passed on to peers and clients, so one that means "this
 //! machine" would make each of them connect to itself.
 
+use crate::address_book::host_of;
 use engine::wire::client::PEER_ADDRESS_BYTES_MAX;
 use std::net::{IpAddr, TcpListener};
 
@@ -45,10 +46,6 @@ pub(super) fn parse_callee(text: &str) -> Result<String, String> {
         Ok(_) => Ok(text.to_owned()),
         Err(_) => Err(form("is not an address: a port is a number from 1 to 65535")),
     }
-}
-
-fn host_of(address: &str) -> &str {
-    address.rsplit_once(':').map_or(address, |(host, _)| host)
 }
 
 fn ip_of(host: &str) -> Option<IpAddr> {

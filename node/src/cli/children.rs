@@ -3,15 +3,15 @@
 //! Owns the processes: none outlives this one. Dropping kills them, and if this process dies without
 //! dropping anything, they notice the end of their standard input. Next: `cluster`, `demo`.
 
-use super::Failure;
-use super::init::{GROUP, mint_cluster};
+use super::init::mint_cluster;
 use super::start::variables;
-use crate::DiskPort;
+use super::{Failure, data};
+use crate::directory::GROUP;
 use crate::disk::FileDisk;
 use crate::security::Secret;
 use client::{Client, Options};
 use engine::ids::{ClusterId, NodeId};
-use engine::storage::{Identity, Store};
+use engine::storage::Identity;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::{self, File};
 use std::net::TcpListener;
@@ -36,7 +36,11 @@ pub(super) enum Home {
 }
 
 impl Home {
-    pub(super) fn temporary() -> Result<Self, Failure> {
+    /// The given directory, or else a temporary one.
+    fn new(given: Option<PathBuf>) -> Result<Self, Failure> {
+        if let Some(given) = given {
+            return Ok(Self::Given(given));
+        }
         let home = tempfile::Builder::new().prefix("posthaste-").tempdir();
         let home = home.map_err(|error| format!("cannot make a temporary directory: {error}"))?;
         Ok(Self::Temporary(home))
@@ -75,13 +79,16 @@ pub(super) struct Member {
 
 impl Nodes {
     /// Initialises `count` nodes in `home` on the loopback interface, from `first_port` on or on free ports, or
-    /// reuses the nodes already there.
+    /// reuses the nodes already there. Without a `home`, they get a temporary one.
     pub(super) fn prepare(
-        home: Home,
+        home: Option<PathBuf>,
         count: u64,
         first_port: Option<u16>,
     ) -> Result<Self, Failure> {
-        let identity = match existing(&data_of(home.path(), NodeId(1)))? {
+        let home = Home::new(home)?;
+        let first = data_of(home.path(), NodeId(1));
+        let existing = if first.exists() { Some(data::open(&first)?.1) } else { None };
+        let identity = match existing {
             Some(identity) if identity.members.len() as u64 == count => {
                 check_port(&identity, first_port)?;
                 identity
@@ -128,6 +135,11 @@ impl Nodes {
         self.members.iter_mut().find_map(Member::ended)
     }
 
+    /// Fails if a process has exited unexpectedly.
+    pub(super) fn check(&mut self) -> Result<(), Failure> {
+        self.ended().map_or(Ok(()), |words| Err(words.into()))
+    }
+
     /// Connects, and waits until there is a leader; fails if a node does.
     pub(super) async fn wait_for_leader(&mut self) -> Result<(Client, NodeId), Failure> {
         let options = Options {
@@ -136,14 +148,9 @@ impl Nodes {
             cluster: Some(self.cluster),
             ..Options::default()
         };
-        let addresses = self.addresses();
-        let secret = Secret::of(&self.members[0].data)?;
-        let pass = secret.map(|secret| secret.administrator(addresses.clone())).transpose()?;
+        let (first, addresses) = (self.members[0].data.clone(), self.addresses());
         let found = async {
-            let client = match pass {
-                Some(pass) => Client::connect_as(pass, options).await?,
-                None => Client::connect(&addresses, options).await?,
-            };
+            let client = data::connect(&first, &addresses, options).await?;
             let mut view = client.nodes();
             loop {
                 if let Some(leader) = view.leader {
@@ -157,12 +164,10 @@ impl Nodes {
             found = found => found,
             failure = async {
                 loop {
-                    if let Some(words) = self.ended() {
-                        return words;
-                    }
+                    self.check()?;
                     tokio::time::sleep(CHECK_INTERVAL).await;
                 }
-            } => Err(failure.into()),
+            } => failure,
         }
     }
 
@@ -256,16 +261,6 @@ fn data_of(home: &Path, node: NodeId) -> PathBuf {
     home.join(format!("node-{node}"))
 }
 
-fn existing(data: &Path) -> Result<Option<Identity>, Failure> {
-    if !data.exists() {
-        return Ok(None);
-    }
-    let mut disk = FileDisk::open(data)?;
-    let identity = Store::read_identity(disk.recovery())
-        .map_err(|error| format!("cannot use {}: {error}", data.display()))?;
-    Ok(Some(identity))
-}
-
 /// Refuses other ports than those that a cluster was made with.
 fn check_port(identity: &Identity, first_port: Option<u16>) -> Result<(), Failure> {
     let Some(port) = first_port else { return Ok(()) };
@@ -282,21 +277,16 @@ fn initialise(home: &Path, count: u64, first_port: Option<u16>) -> Result<Identi
         Some(first) => ports_from(first, count)?,
         None => free_ports(count)?,
     };
-    let mut members = Vec::new();
-    for (node, port) in (1..=count).zip(ports) {
-        members.push((NodeId(node), format!("127.0.0.1:{port}")));
-    }
+    let addresses = ports.iter().map(|port| format!("127.0.0.1:{port}"));
+    let members: Vec<_> = (1..).map(NodeId).zip(addresses).collect();
     let cluster = mint_cluster(&members)?;
-    let mut identity = Identity::founder(cluster, GROUP, NodeId(1), members.clone());
+    let identity = |node| Identity::founder(cluster, GROUP, node, members.clone());
     // Node 1 comes last: its directory marks the cluster as complete.
-    for node in (1..=count).rev() {
-        identity = Identity::founder(cluster, GROUP, NodeId(node), members.clone());
-        let data = data_of(home, identity.node);
-        let mut disk = FileDisk::create(&data)?;
-        Store::format(disk.recovery(), &identity)
-            .map_err(|error| format!("cannot initialise {}: {error}", data.display()))?;
+    for node in (1..=count).rev().map(NodeId) {
+        let data = data_of(home, node);
+        data::format(&mut FileDisk::create(&data)?, &data, &identity(node))?;
     }
-    Ok(identity)
+    Ok(identity(NodeId(1)))
 }
 
 /// Ports for local clusters. They are below the ephemeral range, so that no outgoing connection takes a node's port

@@ -36,11 +36,7 @@ pub(super) struct Cluster {
 
 impl Cluster {
     pub(super) fn run(self) -> Result<ExitCode, Failure> {
-        let home = match self.data {
-            Some(home) => Home::Given(home),
-            None => Home::temporary()?,
-        };
-        let mut nodes = Nodes::prepare(home, self.nodes, self.port)?;
+        let mut nodes = Nodes::prepare(self.data, self.nodes, self.port)?;
         if self.secure {
             nodes.secure()?;
         }

@@ -4,21 +4,21 @@
 //! same either way. So every founder has to agree: see `roll_call`. Founders record each other's claims before the
 //! first vote, so a lost directory is recreated only if all founders have lost theirs at once.
 
-use super::Failure;
 use super::addresses::{check_reach, is_called, is_here, parse_address};
-use super::init::{GROUP, Member, check_members};
+use super::init::{Member, check_members};
 use super::roll_call::{Objection, RollCall};
-use super::shell::quoted;
-use super::start::{Places, Setup, variable};
-use crate::DiskPort;
+use super::secure::GivenSecret;
+use super::shell::{quoted, variable};
+use super::{Failure, data};
 use crate::claims::{ClaimError, Claims, read_or_make_claim};
+use crate::directory::{GROUP, identity_if_any};
 use crate::disk::{DirectoryError, FileDisk};
 use crate::program::program;
 use crate::security::{Secret, Security};
 use engine::ids::{ClusterId, NodeId};
 use engine::raft::Claim;
+use engine::storage::Identity;
 use engine::storage::disk::FileName;
-use engine::storage::{Identity, StorageError, Store};
 use engine::wire::client::Acquaintance;
 use std::path::Path;
 use std::str::FromStr;
@@ -120,6 +120,13 @@ pub(super) struct Founders {
     address: Option<String>,
 }
 
+/// The member addresses given at this start.
+#[derive(Debug, Default)]
+pub(super) struct Places {
+    pub(super) own: Option<String>,
+    pub(super) others: Vec<(NodeId, String)>,
+}
+
 impl Founding {
     /// Merges flags and environment, where flags win; `None` if neither sets anything. Reports all errors.
     pub(super) fn read(
@@ -203,26 +210,22 @@ impl Founders {
         Ok(cluster)
     }
 
-    /// Opens the node's directory, or creates it with the consent of all founders. `None` if `stop` completes first.
-    pub(super) async fn open_or_found(
+    /// Creates the node's directory with the consent of all founders. `None` if `stop` completes first.
+    pub(super) async fn found(
         &self,
-        setup: &mut Setup,
-        stop: &mut (impl Future<Output = &'static str> + Unpin),
+        data: &Path,
+        secret: &GivenSecret,
+        listen: Option<&str>,
+        stop: impl Future,
     ) -> Result<Option<(FileDisk, Identity)>, Failure> {
-        let data = &setup.data.clone();
-        if let Some((disk, identity)) = open_existing(data)? {
-            self.compare(data, &identity)?;
-            setup.places = self.places(&identity)?;
-            return Ok(Some((disk, identity)));
-        }
         let identity = self.identity(data)?;
         if identity.members.len() == 1 {
             return Err(lone_founder(data, &identity).into());
         }
         let mut disk = FileDisk::create(data)?;
-        setup.keep_secret()?;
+        secret.keep(data)?;
         let claim = own_claim(data, &identity)?;
-        let listen = setup.listen().unwrap_or(&identity.address);
+        let listen = listen.unwrap_or(&identity.address);
         let secret = Secret::of(data)?;
         let security = secret.map(|secret| Security::new(&secret, &identity, false)).transpose()?;
         let roll_call = RollCall::begin(&identity, claim, listen, security).await?;
@@ -233,7 +236,7 @@ impl Founders {
         };
         match heard {
             Ok(heard) => {
-                found(data, &mut disk, &identity, heard)?;
+                initialise(data, &mut disk, &identity, heard)?;
                 Ok(Some((disk, identity)))
             }
             Err(Objection { by, address }) => {
@@ -244,9 +247,17 @@ impl Founders {
         }
     }
 
-    /// Checks that the existing directory belongs to the named cluster. Members are not compared: the node may have
-    /// joined later, and the list may have been updated.
-    fn compare(&self, data: &Path, identity: &Identity) -> Result<(), Failure> {
+    /// Opens the directory if it holds a node, which must belong to the named cluster. Members are not compared: the
+    /// node may have joined later, and the list may have been updated.
+    pub(super) fn open_existing(
+        &self,
+        data: &Path,
+    ) -> Result<Option<(FileDisk, Identity)>, Failure> {
+        let mut disk = match FileDisk::open(data) {
+            Err(DirectoryError::Missing { .. }) => return Ok(None),
+            opened => opened?,
+        };
+        let Some(identity) = identity_if_any(&mut disk, data)? else { return Ok(None) };
         let (cluster, shown) = (identity.cluster, data.display());
         if let Some(name) = self.name.as_ref().filter(|name| !name.is_of(cluster)) {
             return Err(format!(
@@ -255,11 +266,11 @@ impl Founders {
             )
             .into());
         }
-        Ok(())
+        Ok(Some((disk, identity)))
     }
 
     /// The addresses that the flags give for this node and for the others.
-    fn places(&self, identity: &Identity) -> Result<Places, Failure> {
+    pub(super) fn places(&self, identity: &Identity) -> Result<Places, Failure> {
         let node = identity.node;
         let (own, others): (Vec<_>, Vec<_>) =
             self.members.iter().cloned().partition(|(member, _)| *member == node);
@@ -331,20 +342,6 @@ impl Founders {
     }
 }
 
-/// Opens the directory, if it holds a node.
-fn open_existing(data: &Path) -> Result<Option<(FileDisk, Identity)>, Failure> {
-    let mut disk = match FileDisk::open(data) {
-        Ok(disk) => disk,
-        Err(DirectoryError::Missing { .. }) => return Ok(None),
-        Err(error) => return Err(error.into()),
-    };
-    match Store::read_identity(disk.recovery()) {
-        Ok(identity) => Ok(Some((disk, identity))),
-        Err(StorageError::NoIdentity) => Ok(None),
-        Err(error) => Err(format!("cannot use {}: {error}", data.display()).into()),
-    }
-}
-
 /// The claim of a directory that has no identity yet. It outlives a restart, since the others may know it already.
 fn own_claim(data: &Path, identity: &Identity) -> Result<Claim, Failure> {
     let claim = match read_or_make_claim(data, &identity.address) {
@@ -372,14 +369,13 @@ fn clear_claims(data: &Path) -> Result<(), Failure> {
 
 /// Initialises the directory, and records the other founders' claims. The identity comes first, since a bound claim
 /// without one means that it was lost. After a crash in between, the node learns the claims when its peers connect.
-fn found(
+fn initialise(
     data: &Path,
     disk: &mut FileDisk,
     identity: &Identity,
     heard: Vec<(NodeId, Claim)>,
 ) -> Result<(), Failure> {
-    Store::format(disk.recovery(), identity)
-        .map_err(|error| format!("cannot initialise {}: {error}", data.display()))?;
+    data::format(disk, data, identity)?;
     let claims = Claims::open(data, identity)?;
     for (node, claim) in heard {
         let said = Acquaintance { caller: claim, callee: None };

@@ -3,21 +3,17 @@
 use super::addresses::{check_reach, parse_address};
 use super::secure::{GivenSecret, VARIABLE, print_pass_hint, secure};
 use super::shell::quoted;
-use super::{Failure, STRONG};
-use crate::DiskPort;
+use super::{Failure, STRONG, data};
 use crate::claims::Claims;
-use crate::disk::FileDisk;
+use crate::directory::GROUP;
 use crate::program::program;
 use crate::security::Secret;
-use engine::ids::{ClusterId, GroupId, NodeId};
+use engine::ids::{ClusterId, NodeId};
 use engine::limits::VOTERS_MAX;
-use engine::storage::{Identity, Store};
+use engine::storage::Identity;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::str::FromStr;
-
-/// The one Raft group that there is today.
-pub(super) const GROUP: GroupId = GroupId(0);
 
 /// Make the data directory of a node that a new cluster begins with.
 ///
@@ -118,14 +114,9 @@ impl Init {
             None if self.secure => Some(Secret::mint()?),
             given => given,
         };
-        let mut disk = FileDisk::create(&self.data)?;
-        if let Some(secret) = &secret {
-            // Store the secret first, so that the node can never start without it.
-            secret.keep(&self.data)?;
-        }
+        let mut disk = data::create(&self.data, secret.as_ref())?;
+        data::format(&mut disk, &self.data, &identity)?;
         let data = self.data.display();
-        Store::format(disk.recovery(), &identity)
-            .map_err(|error| format!("cannot initialise {data}: {error}"))?;
         // Leftover claims would make this directory pass for the previous node's.
         Claims::clear(&self.data)
             .map_err(|error| format!("cannot clear the claims in {data}: {error}"))?;
@@ -134,8 +125,8 @@ impl Init {
         say!("{STRONG}cluster {cluster}{STRONG:#}");
         say!("Initialised node {node} of {count} in {data}.\n");
         print_others(&identity, secret.as_ref());
-        if let Some(secret) = &secret {
-            secure(&self.data, secret, &identity)?;
+        if secret.is_some() {
+            secure(&self.data, &identity)?;
             print_pass_hint(&self.data);
         }
         say!("Start this node:\n\n  {} start --data {}", program(), quoted(&self.data));

@@ -5,20 +5,19 @@
 //! `engine::raft::membership` for how the leader uses the claim.
 
 use super::addresses::{check_reach, parse_address, parse_callee};
-use super::init::GROUP;
 use super::shell::quoted;
 use super::signals::stop_signal;
-use super::start::{RunArgs, Setup};
-use super::{Failure, runtime};
-use crate::DiskPort;
+use super::start::RunArgs;
+use super::{Failure, data, runtime};
 use crate::claims::{address_of, read_or_make_claim};
+use crate::directory::{JoinRequest, identity_if_any};
 use crate::disk::FileDisk;
 use crate::program::program;
-use crate::security::Secret;
-use client::{CallError, Changed, Client, MemberRole, Options, Pass, Rejected};
+use crate::task::AbortOnDrop;
+use client::{CallError, Client, MemberRole, Options, Rejected};
 use engine::ids::NodeId;
-use engine::raft::{Change, ChangeError, ChangeRequest, Claim, Step};
-use engine::storage::{Identity, StorageError, Store};
+use engine::raft::ChangeError;
+use engine::storage::Identity;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -69,23 +68,27 @@ impl Join {
             let identity = match known {
                 Some(identity) => identity,
                 None => {
-                    setup.keep_secret()?;
+                    setup.secret.keep(&setup.data)?;
                     let claim = read_or_make_claim(&setup.data, &address)?;
-                    let request = JoinRequest { address, claim, learner };
-                    let connector = Connector::new(&setup.data, cluster_addresses.clone())?;
-                    let asked = request.ask(&connector);
+                    let request = JoinRequest { address, claim, is_learner: learner };
+                    let asked = ask_for_place(&request, &setup.data, &cluster_addresses);
                     let identity = tokio::select! {
                         biased;
                         _ = &mut stop => return Ok(ExitCode::SUCCESS),
                         identity = asked => identity?,
                     };
-                    Store::format(disk.recovery(), &identity).map_err(|error| {
-                        format!("cannot initialise {}: {error}", setup.data.display())
-                    })?;
+                    data::format(&mut disk, &setup.data, &identity)?;
                     identity
                 }
             };
-            run_and_tell(setup, disk, identity, cluster_addresses, stop).await
+            let (node, data) = (identity.node, setup.data.clone());
+            let _teller = AbortOnDrop(tokio::spawn(async move {
+                // This only logs progress; joining does not depend on it.
+                if let Err(error) = tell_progress(node, &data, &cluster_addresses).await {
+                    tracing::warn!("cannot tell how far node {node} is: {error}");
+                }
+            }));
+            setup.serve(disk, identity, stop).await
         })
     }
 }
@@ -97,137 +100,77 @@ fn known_identity(
     address: &str,
 ) -> Result<Option<Identity>, Failure> {
     let shown = data.display();
-    match Store::read_identity(disk.recovery()) {
-        Ok(identity) => match address_of(data, &identity) {
-            own if own == address => Ok(Some(identity)),
-            own => Err(format!(
-                "{shown} belongs to node {node}, which is reached at {own} and not at {address}. If that node has \
-                 moved, start it with `{program} start --data {quoted} --address {address}`; to add another node, join \
-                 with an empty directory",
-                node = identity.node,
-                program = program(),
-                quoted = quoted(data),
-            )
-            .into()),
-        },
-        Err(StorageError::NoIdentity) => Ok(None),
-        Err(error) => Err(format!("cannot use {shown}: {error}").into()),
+    let Some(identity) = identity_if_any(disk, data)? else { return Ok(None) };
+    match address_of(data, &identity) {
+        own if own == address => Ok(Some(identity)),
+        own => Err(format!(
+            "{shown} belongs to node {node}, which is reached at {own} and not at {address}. If that node has \
+             moved, start it with `{program} start --data {quoted} --address {address}`; to add another node, join \
+             with an empty directory",
+            node = identity.node,
+            program = program(),
+            quoted = quoted(data),
+        )
+        .into()),
     }
 }
 
-/// A request to become a member.
-struct JoinRequest {
-    address: String,
-    claim: Claim,
-    learner: bool,
-}
-
-impl JoinRequest {
-    /// Sends the request to the leader, and retries temporary failures for ever.
-    async fn ask(self, connector: &Connector) -> Result<Identity, Failure> {
-        let client = connector.connect().await?;
-        let cluster = client.nodes().cluster.expect("a connected client knows its cluster");
-        tracing::info!("asking cluster {cluster} for a place at {}", self.address);
-        let step = Step::Add {
-            address: self.address.clone(),
-            claim: Some(self.claim),
-            is_joining: !self.learner,
-        };
-        let request = ChangeRequest::Change(Change { steps: vec![step], ..Change::default() });
-        let client = client.with_timeout(ASK_TIMEOUT);
-        let changed = loop {
-            match client.change_membership(request.clone()).await {
-                Ok(changed) => break changed,
-                Err(error) => self.judge(error)?,
-            }
-            sleep(LOOK_INTERVAL).await;
-        };
-        let node = self.find(&changed)?;
-        tracing::info!("the cluster has a place for this node: it is node {node}");
-        let address = self.address;
-        Ok(Identity { cluster, group: GROUP, node, address, members: Vec::new() })
-    }
-
-    /// `Ok` if the error is temporary, so that the request should be retried.
-    fn judge(&self, error: CallError) -> Result<(), Failure> {
-        match error {
-            CallError::Rejected(Rejected::Change(ChangeError::AddressTaken { address, node })) => {
-                Err(format!(
-                    "{address} is the address of node {node}, which has another data directory. If \
-                     that directory is lost, remove the node with `posthaste members remove {node}` \
-                     and run this again: this machine comes back as a new node. Otherwise start the \
-                     node with its own directory, or give another --address"
-                )
-                .into())
-            }
-            CallError::Rejected(
-                Rejected::Change(
-                    ChangeError::Pending { .. } | ChangeError::Joint | ChangeError::LeaderTooNew,
-                )
-                | Rejected::Deadline { .. },
-            )
-            | CallError::Unknown(_) => {
-                tracing::info!("no place yet, asking on: {error}");
-                Ok(())
-            }
-            CallError::Rejected(_) => Err(format!("{error}; {}", error.remedy()).into()),
+/// Sends the request to the leader, and retries temporary failures for ever.
+async fn ask_for_place(
+    request: &JoinRequest,
+    data: &Path,
+    nodes: &[String],
+) -> Result<Identity, Failure> {
+    let (client, address) = (connect(data, nodes).await?, &request.address);
+    let cluster = client.nodes().cluster.expect("a connected client knows its cluster");
+    tracing::info!("asking cluster {cluster} for a place at {address}");
+    let identity = loop {
+        match request.ask(&client).await {
+            Ok(identity) => break identity,
+            Err(error) => judge(error)?,
         }
-    }
-
-    fn find(&self, changed: &Changed) -> Result<NodeId, Failure> {
-        let member = changed.claimed_by(self.claim).map(|member| member.node);
-        member.ok_or_else(|| {
-            let address = &self.address;
-            format!("the place at {address} was taken away again; run this once more").into()
-        })
-    }
+        sleep(LOOK_INTERVAL).await;
+    };
+    let gone = || format!("the place at {address} was taken away again; run this once more");
+    let identity = identity.ok_or_else(gone)?;
+    tracing::info!("the cluster has a place for this node: it is node {}", identity.node);
+    Ok(identity)
 }
 
-/// How a node reaches its cluster as a client.
-struct Connector {
-    addresses: Vec<String>,
-    /// As the administrator, if the cluster is secured.
-    pass: Option<Pass>,
-}
-
-impl Connector {
-    fn new(data: &Path, addresses: Vec<String>) -> Result<Self, Failure> {
-        let secret = Secret::of(data)?;
-        let pass = secret.map(|secret| secret.administrator(addresses.clone())).transpose()?;
-        Ok(Self { addresses, pass })
-    }
-
-    async fn connect(&self) -> Result<Client, Failure> {
-        let options = Options { connect_timeout: CONNECT_TIMEOUT, ..Options::default() };
-        Ok(match &self.pass {
-            Some(pass) => Client::connect_as(pass.clone(), options).await?,
-            None => Client::connect(&self.addresses, options).await?,
-        })
-    }
-}
-
-async fn run_and_tell(
-    setup: Setup,
-    disk: FileDisk,
-    identity: Identity,
-    cluster: Vec<String>,
-    stop: impl Future<Output = &'static str> + Send + 'static,
-) -> Result<ExitCode, Failure> {
-    let (node, connector) = (identity.node, Connector::new(&setup.data, cluster)?);
-    let teller = tokio::spawn(async move {
-        // This only logs progress; joining does not depend on it.
-        if let Err(error) = tell_progress(node, &connector).await {
-            tracing::warn!("cannot tell how far node {node} is: {error}");
+/// `Ok` if the error is temporary, so that the request should be retried.
+fn judge(error: CallError) -> Result<(), Failure> {
+    match error {
+        CallError::Rejected(Rejected::Change(ChangeError::AddressTaken { address, node })) => {
+            Err(format!(
+                "{address} is the address of node {node}, which has another data directory. If \
+                 that directory is lost, remove the node with `posthaste members remove {node}` \
+                 and run this again: this machine comes back as a new node. Otherwise start the \
+                 node with its own directory, or give another --address"
+            )
+            .into())
         }
-    });
-    let served = setup.serve(disk, identity, stop).await;
-    teller.abort();
-    served
+        CallError::Rejected(
+            Rejected::Change(
+                ChangeError::Pending { .. } | ChangeError::Joint | ChangeError::LeaderTooNew,
+            )
+            | Rejected::Deadline { .. },
+        )
+        | CallError::Unknown(_) => {
+            tracing::info!("no place yet, asking on: {error}");
+            Ok(())
+        }
+        CallError::Rejected(_) => Err(format!("{error}; {}", error.remedy()).into()),
+    }
+}
+
+async fn connect(data: &Path, nodes: &[String]) -> Result<Client, Failure> {
+    let options = Options { connect_timeout: CONNECT_TIMEOUT, ..Options::default() };
+    Ok(data::connect(data, nodes, options).await?.with_timeout(ASK_TIMEOUT))
 }
 
 /// Logs the node's progress until it has caught up in its intended role.
-async fn tell_progress(node: NodeId, connector: &Connector) -> Result<(), Failure> {
-    let client = connector.connect().await?.with_timeout(ASK_TIMEOUT);
+async fn tell_progress(node: NodeId, data: &Path, nodes: &[String]) -> Result<(), Failure> {
+    let client = connect(data, nodes).await?;
     let mut told = String::new();
     loop {
         if let Ok(members) = client.members().await

@@ -10,6 +10,7 @@ mod bench;
 mod children;
 mod cluster;
 mod cluster_time;
+mod data;
 mod demo;
 mod founding;
 mod init;

@@ -6,9 +6,9 @@
 use super::addresses::parse_address;
 use super::init::mint_cluster;
 use super::shell::quoted;
-use super::{Failure, STRONG};
+use super::{Failure, STRONG, data};
 use crate::DiskPort;
-use crate::disk::{Directory, FileDisk};
+use crate::disk::Directory;
 use crate::program::program;
 use crate::security::Secret;
 use engine::ids::{ClusterId, LogIndex};
@@ -127,23 +127,15 @@ impl Recover {
 
     fn copy(&self, rescue: &mut Rescue<'_, Directory>) -> Result<ExitCode, Failure> {
         let (node, group) = (rescue.next_node(), rescue.findings().identity.group);
-        let address = match self.address.clone().unwrap_or_else(|| rescue.findings().address()) {
-            address if address.is_empty() => {
-                return Err(
-                    "this node does not know its own address; give --address HOST:PORT".into()
-                );
-            }
-            address => address,
-        };
+        let address = self.address.clone().unwrap_or_else(|| rescue.findings().address());
+        if address.is_empty() {
+            return Err("this node does not know its own address; give --address HOST:PORT".into());
+        }
         let members = vec![(node, address.clone())];
         let identity = Identity::founder(mint_cluster(&members)?, group, node, members);
         let data = self.data.display();
-        let secret = Secret::of(&self.from)?;
-        let mut target = FileDisk::create(&self.data)?;
-        if let Some(secret) = secret {
-            // A secured cluster stays secured, and existing passes stay valid.
-            secret.keep(&self.data)?;
-        }
+        // A secured cluster stays secured, and existing passes stay valid.
+        let mut target = data::create(&self.data, Secret::of(&self.from)?.as_ref())?;
         let last = rescue.findings().last.index;
         let bar = indicatif::ProgressBar::new(last.0);
         rescue.copy(target.recovery(), &identity, |index| bar.set_position(index.0)).map_err(

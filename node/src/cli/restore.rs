@@ -8,9 +8,8 @@ use super::init::mint_cluster;
 use super::recover::check_is_empty;
 use super::secure::{GivenSecret, print_pass_hint, secure};
 use super::shell::quoted;
-use super::{Failure, STRONG};
+use super::{Failure, STRONG, data};
 use crate::DiskPort;
-use crate::disk::FileDisk;
 use crate::program::program;
 use crate::security::Secret;
 use bytes::Bytes;
@@ -55,10 +54,7 @@ impl Restore {
         // A backup with users must not become an open cluster.
         let is_new = given.is_none() && state.has_users();
         let secret = if is_new { Some(Secret::mint()?) } else { given };
-        let mut target = FileDisk::create(&self.data)?;
-        if let Some(secret) = &secret {
-            secret.keep(&self.data)?;
-        }
+        let mut target = data::create(&self.data, secret.as_ref())?;
         let bar = bar("writing", contents.file_bytes)?;
         let tell = |at| bar.set_position(at);
         restore(target.recovery(), &identity, self.reader()?, tell).map_err(|error| {
@@ -82,8 +78,8 @@ impl Restore {
             quoted(&self.address),
             program = program()
         );
-        if let Some(secret) = &secret {
-            secure(&self.data, secret, &identity)?;
+        if secret.is_some() {
+            secure(&self.data, &identity)?;
             let file = quoted(self.data.join("secret"));
             say!(
                 "\nThey need the cluster's secret, which is in {file}: give each --secret-file FILE.\n"

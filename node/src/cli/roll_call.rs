@@ -6,17 +6,18 @@
 //! `listener` and `dialer`, which do the same handshake in a running node.
 
 use super::Failure;
-use crate::connection::FrameReader;
-use crate::listener::{self, HANDSHAKE_BYTES_MAX, HANDSHAKE_TIMEOUT};
+use crate::connection::{FrameReader, HANDSHAKE_BYTES_MAX, HANDSHAKE_TIMEOUT};
+use crate::dialer::{DialError, hello_to, say_hello};
+use crate::listener;
 use crate::security::{Security, Shown};
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use client::tls::Wire;
 use engine::ids::NodeId;
 use engine::raft::Claim;
 use engine::storage::Identity;
-use engine::wire::access::{read_denial, write_denial};
+use engine::wire;
+use engine::wire::access::write_denial;
 use engine::wire::client::{Acquaintance, Caller, Greeting, Hello, Refusal, Welcome};
-use engine::wire::{self, TailCheck};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -210,10 +211,8 @@ impl RollCall {
             }
             _ => None,
         };
-        let mut bytes = BytesMut::new();
-        wire::write_frame(&mut bytes, &Greeting::Refused(refusal), &[], TailCheck::Frame);
         // A caller that misses the reply calls again.
-        let _ = stream.write_all(&bytes).await;
+        let _ = listener::refuse(&mut stream, refusal).await;
         let _ = stream.shutdown().await;
         objection
     }
@@ -258,10 +257,18 @@ async fn call(
     address: String,
     security: Option<Security>,
 ) -> Answer {
-    let greeted = greet(&identity, claim, to, &address, security.as_ref());
-    let greeted = timeout(HANDSHAKE_TIMEOUT, greeted).await;
-    let greeting = match greeted {
+    let greeted = async {
+        let stream = TcpStream::connect(address).await?;
+        let mut stream = match security {
+            Some(security) => security.connect(to, stream).await?,
+            None => Wire::Plain(stream),
+        };
+        let said = Acquaintance { caller: claim, callee: None };
+        say_hello(&mut stream, &hello_to(to, &identity), Some(said)).await
+    };
+    let greeting = match timeout(HANDSHAKE_TIMEOUT, greeted).await {
         Ok(Ok(greeting)) => greeting,
+        Ok(Err(DialError::Denied(denial))) => return Answer::Nothing(denial.to_string()),
         Ok(Err(error)) => return Answer::Nothing(error.to_string()),
         Err(_) => {
             let millis = HANDSHAKE_TIMEOUT.as_millis();
@@ -285,31 +292,4 @@ async fn call(
             "node {node} of cluster {cluster} answers there; check the members' addresses"
         )),
     }
-}
-
-async fn greet(
-    identity: &Identity,
-    claim: Claim,
-    to: NodeId,
-    address: &str,
-    security: Option<&Security>,
-) -> Result<Greeting, Failure> {
-    let stream = TcpStream::connect(address).await?;
-    let mut stream = match security {
-        Some(security) => security.connect(to, stream).await?,
-        None => Wire::Plain(stream),
-    };
-    let Identity { cluster, group, node: from, .. } = *identity;
-    let caller = Caller::Peer { cluster, group, from, to, address: identity.address.clone() };
-    let said = Acquaintance { caller: claim, callee: None };
-    let mut bytes = BytesMut::new();
-    let tail = [Bytes::from(wire::encode(&said))];
-    wire::write_frame(&mut bytes, &Hello::new(caller), &tail, TailCheck::Frame);
-    stream.write_all(&bytes).await?;
-    let frame = FrameReader::new(&mut stream).first_frame(HANDSHAKE_BYTES_MAX).await?;
-    let frame = frame.ok_or("it closed the connection instead of greeting")?;
-    if let Some(denial) = read_denial(&frame) {
-        return Err(denial.into());
-    }
-    Ok(wire::decode("a greeting", &frame.head)?)
 }

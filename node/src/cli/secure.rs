@@ -5,14 +5,11 @@
 mod replace;
 mod watch;
 
-use super::shell::quoted;
-use super::start::variable;
-use super::{Failure, STRONG};
-use crate::DiskPort;
-use crate::disk::FileDisk;
+use super::shell::{quoted, variable};
+use super::{Failure, STRONG, data};
 use crate::program::program;
 use crate::security::{Secret, Security};
-use engine::storage::{Identity, Store};
+use engine::storage::Identity;
 use replace::Step;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -33,6 +30,11 @@ pub(super) struct GivenSecret {
 impl GivenSecret {
     pub(super) fn read(&self) -> Result<Option<Secret>, Failure> {
         Ok(self.read_all()?.into_iter().next())
+    }
+
+    /// Stores the secret, if one is given, in a new directory.
+    pub(super) fn keep(&self, data: &Path) -> Result<(), Failure> {
+        Ok(self.read()?.map_or(Ok(()), |secret| secret.keep(data))?)
     }
 
     fn read_all(&self) -> Result<Vec<Secret>, Failure> {
@@ -78,22 +80,14 @@ impl Secure {
         if let Some(step) = self.replace {
             return step.take(&self.data, self.given.read_all()?);
         }
-        // This locks the directory.
-        let mut disk = FileDisk::open(&self.data)?;
+        let (_locked, identity) = data::open(&self.data)?;
         let data = self.data.display();
-        let identity = Store::read_identity(disk.recovery())
-            .map_err(|error| format!("cannot use {data}: {error}"))?;
-        let given = self.given.read()?;
-        let known = Secret::of(&self.data)?;
-        let secret = match (given, known) {
-            (Some(given), _) => given,
-            (None, Some(known)) => known,
-            (None, None) => Secret::mint()?,
-        };
+        let known = self.given.read()?.or(Secret::of(&self.data)?);
+        let secret = known.map_or_else(Secret::mint, Ok)?;
         // Before the secret: after a crash in between, the node must not lock out its peers.
         Secret::set_gradual(&self.data, self.gradually)?;
         secret.keep(&self.data)?;
-        secure(&self.data, &secret, &identity)?;
+        secure(&self.data, &identity)?;
         say!("Node {} in {data} is one of a secured cluster.\n", identity.node);
         say!("Then the others, each on its machine:\n");
         let gradually = if self.gradually { " --gradually" } else { "" };
@@ -103,18 +97,11 @@ impl Secure {
     }
 }
 
-/// Derives a node's keys, and writes the administrator's pass to its directory.
-pub(super) fn secure(
-    data: &Path,
-    secret: &Secret,
-    identity: &Identity,
-) -> Result<Security, Failure> {
-    let mut secrets = Secret::all_of(data)?;
-    if secrets.is_empty() {
-        secrets.push(secret.clone());
-    }
-    // During a rotation, the given secret may not be the active one.
-    secrets[0].keep_pass(data, nodes(identity))?;
+/// Derives a node's keys from the secrets in its directory, and writes the administrator's pass there.
+pub(super) fn secure(data: &Path, identity: &Identity) -> Result<Security, Failure> {
+    let secrets = Secret::all_of(data)?;
+    let active = secrets.first().ok_or_else(|| format!("{} has no secret", data.display()))?;
+    active.keep_pass(data, nodes(identity))?;
     Ok(Security::of_all(&secrets, identity, Secret::is_gradual(data))?.kept_in(data))
 }
 

@@ -1,6 +1,11 @@
-//! Shell quoting for printed commands.
+//! The operator's shell: its variables, and quoting for printed commands.
 
 use std::ffi::OsStr;
+
+/// The value of an environment variable, unless it is blank.
+pub(super) fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.trim().is_empty())
+}
 
 /// Quotes a word for the shell if needed. Invalid UTF-8 is converted lossily.
 pub fn quoted(word: impl AsRef<OsStr>) -> String {

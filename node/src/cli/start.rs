@@ -2,21 +2,20 @@
 //!
 //! Owns where its settings come from. Next: `founding` for the first start, `driver` for what runs.
 
-use super::founding::{self, Founders, Founding};
+use super::founding::{self, Founders, Founding, Places};
 use super::log::start_log;
 use super::secure::{self, GivenSecret, secure, watch};
-use super::shell::quoted;
+use super::shell::{quoted, variable};
 use super::signals::stop_signal;
-use super::{Failure, metrics, runtime};
+use super::{Failure, data, metrics, runtime};
 use crate::claims::Claims;
 use crate::clock::SystemClock;
 use crate::disk::FileDisk;
 use crate::program::program;
 use crate::security::{OwnFiles, Secret, Security};
 use crate::settings::{Gathered, SecuritySettings, Settings, SettingsError, TimeSettings};
-use crate::{DiskPort, NodeConfig, Observer, Ports};
-use engine::ids::NodeId;
-use engine::storage::{Identity, Store};
+use crate::{NodeConfig, Observer, Ports};
+use engine::storage::Identity;
 use std::env;
 use std::ffi::OsString;
 use std::net::ToSocketAddrs;
@@ -74,20 +73,13 @@ pub(super) struct Setup {
     settings: Settings,
     time: TimeSettings,
     security: SecuritySettings,
-    secret: GivenSecret,
+    pub(super) secret: GivenSecret,
     stop_with_parent: bool,
     /// Feeds the HTTP endpoint, which is already up while the cluster is being founded.
     observer: Option<Box<dyn Observer>>,
     /// Known once there is an identity.
     secured: Arc<OnceLock<Security>>,
-    pub(super) places: Places,
-}
-
-/// The member addresses given at this start.
-#[derive(Debug, Default)]
-pub(super) struct Places {
-    pub(super) own: Option<String>,
-    pub(super) others: Vec<(NodeId, String)>,
+    places: Places,
 }
 
 impl Start {
@@ -102,26 +94,14 @@ impl Start {
         let mut setup = self.run_args.setup(how_to_get_a_directory)?;
         runtime()?.block_on(async {
             let mut stop = Box::pin(stop_signal()?);
-            let (disk, identity) = match founders {
-                None => open(&setup)?,
-                Some(founders) => {
-                    setup.offer_metrics()?;
-                    match founders.open_or_found(&mut setup, &mut stop).await? {
-                        Some(opened) => opened,
-                        None => return Ok(ExitCode::SUCCESS),
-                    }
-                }
+            let opened = match founders {
+                None => Some(data::open(&setup.data)?),
+                Some(founders) => setup.open_or_found(&founders, &mut stop).await?,
             };
+            let Some((disk, identity)) = opened else { return Ok(ExitCode::SUCCESS) };
             setup.serve(disk, identity, stop).await
         })
     }
-}
-
-fn open(setup: &Setup) -> Result<(FileDisk, Identity), Failure> {
-    let mut disk = FileDisk::open(&setup.data)?;
-    let identity = Store::read_identity(disk.recovery())
-        .map_err(|error| format!("cannot use {}: {error}", setup.data.display()))?;
-    Ok((disk, identity))
 }
 
 impl RunArgs {
@@ -200,11 +180,6 @@ impl RunArgs {
     }
 }
 
-/// The value of an environment variable, unless it is blank.
-pub(super) fn variable(name: &str) -> Option<String> {
-    env::var(name).ok().filter(|value| !value.trim().is_empty())
-}
-
 /// All variables that `start` reads.
 pub(super) fn variables() -> impl Iterator<Item = String> {
     let others = founding::VARIABLES
@@ -232,28 +207,26 @@ fn combine_errors(errors: Vec<String>) -> Failure {
 }
 
 impl Setup {
-    /// Where to listen, if not at the node's own address.
-    pub(super) fn listen(&self) -> Option<&str> {
-        self.settings.listen.as_deref()
-    }
-
-    /// Stores the given secret in a new directory. An existing directory already has it, or its cluster is open.
-    pub(super) fn keep_secret(&self) -> Result<(), Failure> {
-        if let Some(secret) = self.secret.read()? {
-            secret.keep(&self.data)?;
+    /// Opens the node's directory, or creates it with the consent of all founders. `None` if `stop` completes first.
+    async fn open_or_found(
+        &mut self,
+        founders: &Founders,
+        stop: impl Future,
+    ) -> Result<Option<(FileDisk, Identity)>, Failure> {
+        self.offer_metrics()?;
+        if let Some((disk, identity)) = founders.open_existing(&self.data)? {
+            self.places = founders.places(&identity)?;
+            return Ok(Some((disk, identity)));
         }
-        Ok(())
+        founders.found(&self.data, &self.secret, self.settings.listen.as_deref(), stop).await
     }
 
     fn security(&self, identity: &Identity) -> Result<Option<Security>, Failure> {
-        let secret = match (Secret::of(&self.data)?, self.secret.read()?) {
+        match (Secret::of(&self.data)?, self.secret.read()?) {
             (None, Some(_)) => return Err(open_with_a_secret(&self.data)),
             // `keep` fails unless the directory already has this secret.
-            (Some(_), Some(given)) => {
-                given.keep(&self.data)?;
-                given
-            }
-            (Some(known), None) => known,
+            (Some(_), Some(given)) => given.keep(&self.data)?,
+            (Some(_), None) => {}
             (None, None) => {
                 if self.security.own_files() != OwnFiles::default() {
                     return Err(open_with_certificates(&self.data));
@@ -264,8 +237,8 @@ impl Setup {
                 }
                 return Ok(None);
             }
-        };
-        let security = secure(&self.data, &secret, identity)?;
+        }
+        let security = secure(&self.data, identity)?;
         watch(&self.data, identity, &security, self.security.own_files())?;
         tracing::info!(
             "this cluster is secured, and its secret is that of {}",
@@ -302,12 +275,13 @@ impl Setup {
         self.settings.apply(&mut config)?;
         let seed = getrandom::u64()
             .map_err(|error| format!("the system gives no entropy for a seed: {error}"))?;
-        let parent_is_gone = if self.stop_with_parent { Some(end_of_input()) } else { None };
+        let input = self.stop_with_parent.then(end_of_input);
+        let parent_is_gone = async { Some(input?.await) };
         let shutdown = Box::pin(async move {
             let reason = tokio::select! {
                 biased;
                 signal = stop => signal,
-                () = wait_for(parent_is_gone) => "end of standard input",
+                Some(_) = parent_is_gone => "end of standard input",
             };
             tracing::info!("stopping: {reason}");
         });
@@ -369,13 +343,4 @@ fn end_of_input() -> oneshot::Receiver<()> {
         let _ = ended.send(());
     });
     end
-}
-
-async fn wait_for(end: Option<oneshot::Receiver<()>>) {
-    match end {
-        Some(end) => {
-            let _ = end.await;
-        }
-        None => std::future::pending().await,
-    }
 }

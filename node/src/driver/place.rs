@@ -3,6 +3,7 @@
 //! Many systems write their own name into /etc/hosts with a loopback address, 127.0.1.1 (Debian Reference, 5.1.1).
 //! A node with that name listens on loopback only, and yet looks healthy.
 
+use crate::address_book::host_of;
 use engine::ids::NodeId;
 use engine::raft::Membership;
 use std::net::{IpAddr, SocketAddr};
@@ -27,10 +28,10 @@ fn cut_off<'a>(
     local: SocketAddr,
     members: impl Iterator<Item = (NodeId, &'a str)> + Clone,
 ) -> Option<(NodeId, &'a str)> {
-    let host = |address: &'a str| address.rsplit_once(':').map_or(address, |(host, _)| host);
-    let own = members.clone().find(|(member, _)| *member == node).map(|(_, address)| host(address));
+    let own =
+        members.clone().find(|(member, _)| *member == node).map(|(_, address)| host_of(address));
     let is_here = |address: &'a str| {
-        let host = host(address);
+        let host = host_of(address);
         let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
         Some(host) == own || host == "localhost" || ip.is_ok_and(|ip| ip.is_loopback())
     };

@@ -8,6 +8,7 @@ use super::authority::{Authority, fresh_key};
 use super::own::Own;
 use super::secret::{Secret, SecretError};
 use super::{broken, hash, name_of};
+use crate::address_book::host_of;
 use client::tls::{self, fingerprint};
 use engine::access::TokenHash;
 use engine::storage::Identity;
@@ -54,7 +55,7 @@ impl Issued {
         identity: &Identity,
     ) -> Result<Self, SecretError> {
         let fingerprint = fingerprint(authority.public_key());
-        let (host, _) = identity.address.rsplit_once(':').unwrap_or((&identity.address, ""));
+        let host = host_of(&identity.address);
         let names = [
             name_of(identity.node, identity.cluster),
             format!("{fingerprint}.posthaste"),

@@ -58,7 +58,7 @@ struct Report {
 
 impl Backlog {
     pub(super) async fn run(self) -> Result<ExitCode, Failure> {
-        let mut nodes = Nodes::prepare(self.shared.home()?, 1, None)?;
+        let mut nodes = Nodes::prepare(self.shared.data.clone(), 1, None)?;
         let idle_bytes = self.start(&mut nodes).await?;
         let (send_s, tenth_bytes) = self.fill(&mut nodes).await?;
         let process = only(&mut nodes).process_id().ok_or("the node has ended")?;

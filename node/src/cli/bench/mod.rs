@@ -6,7 +6,7 @@
 mod backlog;
 mod space;
 
-use super::children::{Home, Nodes};
+use super::children::Nodes;
 use super::{Failure, runtime};
 use clap::Subcommand;
 use client::{Client, NewMessage, Options};
@@ -47,13 +47,6 @@ struct Shared {
 }
 
 impl Shared {
-    fn home(&self) -> Result<Home, Failure> {
-        match &self.data {
-            Some(data) => Ok(Home::Given(data.clone())),
-            None => Home::temporary(),
-        }
-    }
-
     /// How many messages of this size fit into one call.
     fn batch(&self) -> usize {
         BATCH.min(4 * 1024 * 1024 / (self.payload as usize + 128)).max(1)

@@ -12,6 +12,8 @@ use std::process::ExitCode;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+/// Long enough that cleaning on the node causes no timeout.
+const PATIENCE: Duration = Duration::from_secs(60);
 /// How often disk use is sampled.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 /// Sending pauses while the queue exceeds the backlog by more than this.
@@ -60,14 +62,14 @@ struct Counts {
 
 impl Space {
     pub(super) async fn run(self) -> Result<ExitCode, Failure> {
-        let mut nodes = Nodes::prepare(self.shared.home()?, 1, None)?;
+        let mut nodes = Nodes::prepare(self.shared.data.clone(), 1, None)?;
         nodes.start_all()?;
         let (client, _) = nodes.wait_for_leader().await?;
         let counts = Rc::new(Counts::default());
         let end = Instant::now() + Duration::from_secs(self.seconds);
         let data = only(&mut nodes).data.clone();
         let (sender, receiver) =
-            (connect(&nodes, client_patience()).await?, connect(&nodes, client_patience()).await?);
+            (connect(&nodes, PATIENCE).await?, connect(&nodes, PATIENCE).await?);
         let mut report =
             Report { seconds: self.seconds, payload: self.shared.payload, ..Report::default() };
         let sampling = self.sample(&data, &counts, end, &mut report);
@@ -179,9 +181,4 @@ impl Space {
         );
         Ok(())
     }
-}
-
-/// Long enough that cleaning on the node causes no timeout.
-const fn client_patience() -> Duration {
-    Duration::from_secs(60)
 }

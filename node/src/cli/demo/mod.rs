@@ -6,7 +6,7 @@
 mod tally;
 mod traffic;
 
-use super::children::{CHECK_INTERVAL, Home, Nodes};
+use super::children::{CHECK_INTERVAL, Nodes};
 use super::shell::quoted;
 use super::signals::stop_signal;
 use super::{Failure, STRONG, runtime};
@@ -75,7 +75,7 @@ impl Demo {
             .map_err(|error| format!("cannot draw a progress bar: {error}"))?;
         let bar = ProgressBar::new(self.messages).with_style(style);
         let teller = Teller { began: Instant::now(), bar, on_stderr: self.json };
-        let mut nodes = Nodes::prepare(Home::temporary()?, self.nodes, None)?;
+        let mut nodes = Nodes::prepare(None, self.nodes, None)?;
         let runtime = runtime()?;
         // Senders share the tally without locks, all on this thread.
         let tasks = tokio::task::LocalSet::new();
@@ -194,9 +194,7 @@ async fn wait_for_successor(
         if let Some(leader) = view.leader.filter(|_| view.term > term) {
             return Ok((leader, view.term));
         }
-        if let Some(words) = nodes.ended() {
-            return Err(words.into());
-        }
+        nodes.check()?;
         if let Ok(changed) = timeout(CHECK_INTERVAL, client.nodes_changed(&view)).await {
             view = changed?;
         }
@@ -212,9 +210,7 @@ async fn wait_until_caught_up(
     let deadline = Instant::now() + CATCH_UP_TIMEOUT;
     let client = client.with_timeout(Duration::from_secs(1));
     loop {
-        if let Some(words) = nodes.ended() {
-            return Err(words.into());
-        }
+        nodes.check()?;
         if let Some(leader) = client.nodes().leader
             && let (Ok(ahead), Ok(behind)) =
                 tokio::join!(client.status(leader), client.status(node))

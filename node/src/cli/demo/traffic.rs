@@ -68,9 +68,7 @@ impl Traffic {
     /// Waits until `count` messages are acknowledged.
     pub(super) async fn acknowledged(&self, count: u64, nodes: &mut Nodes) -> Result<(), Failure> {
         while self.tally.borrow().acknowledged() < count {
-            if let Some(words) = nodes.ended() {
-                return Err(words.into());
-            }
+            nodes.check()?;
             if self.senders.iter().all(JoinHandle::is_finished) {
                 // `finish` reports their errors.
                 break;

@@ -1,0 +1,239 @@
+//! The small files that a node keeps beside the engine's: their bytes, and how each is replaced atomically.
+//!
+//! ```text
+//!  claim: the directory's own claim, and the address of its node
+//!  0        8     11  12
+//!  +--------+-----+---+--------------------------------------+
+//!  |checksum|"PHC"|ver| bincode of `(Claim, String)`         |
+//!  +--------+-----+---+--------------------------------------+
+//!
+//!  known: the claims of other nodes
+//!  0        8     11  12
+//!  +--------+-----+---+--------------------------------------+
+//!  |checksum|"PHK"|ver| bincode of `BTreeMap<NodeId, Claim>` |
+//!  +--------+-----+---+--------------------------------------+
+//!
+//!  vouched: how far each member's log has reached
+//!  0        8     11  12
+//!  +--------+-----+---+--------------------------------------------+
+//!  |checksum|"PHP"|ver| bincode of `BTreeMap<NodeId, LogPosition>` |
+//!  +--------+-----+---+--------------------------------------------+
+//!
+//!  settings: the settings in force before any were agreed on
+//!  0        8     11  12
+//!  +--------+-----+---+---------------------------------+
+//!  |checksum|"PHS"|ver| bincode of `ReplicatedSettings` |
+//!  +--------+-----+---+---------------------------------+
+//!
+//!  address: where a node that has moved is reached
+//!  0        8     11  12
+//!  +--------+-----+---+---------------------+
+//!  |checksum|"PHA"|ver| bincode of `String` |
+//!  +--------+-----+---+---------------------+
+//! ```
+//!
+//! The checksum is seeded with cluster, node and group, like that of a flush. A joining node has no number yet; until
+//! it gets one, its claim uses the seed of node 0 of cluster 0.
+
+use engine::agreement::ReplicatedSettings;
+use engine::ids::{ClusterId, GroupId, NodeId};
+use engine::raft::{Claim, LogPosition};
+use engine::storage::Identity;
+use engine::storage::format::Owner;
+use engine::wire::{decode, encode};
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Write};
+use std::path::{Path, PathBuf};
+
+/// Describes one of the files.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Kind {
+    pub(super) name: &'static str,
+    magic: [u8; 3],
+    /// The end of the error message if the file is damaged.
+    remedy: &'static str,
+}
+
+/// The directory's own claim.
+pub(super) const CLAIM: Kind = Kind {
+    name: "claim",
+    magic: *b"PHC",
+    remedy: "put it back from a copy, or join with an empty directory",
+};
+/// The claims of other nodes.
+pub(super) const KNOWN: Kind =
+    Kind { name: "known", magic: *b"PHK", remedy: "it is learnt anew from the other nodes" };
+/// How far each member's log has reached.
+pub(super) const VOUCHED: Kind = Kind { name: "vouched", magic: *b"PHP", remedy: KNOWN.remedy };
+/// The settings in force before the cluster agreed on any.
+pub(super) const SETTINGS: Kind =
+    Kind { name: "settings", magic: *b"PHS", remedy: "the node's own settings are taken instead" };
+/// Where a node that has moved is reached.
+pub(super) const ADDRESS: Kind = Kind {
+    name: "address",
+    magic: *b"PHA",
+    remedy: "the node says that it is where it was made, until it is started with --address HOST:PORT",
+};
+/// The version of all layouts.
+pub(super) const VERSION: u8 = 1;
+/// Checksum, magic and version.
+const PREFIX_BYTES: usize = 12;
+
+/// Why a directory's claims cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum ClaimError {
+    /// An I/O operation failed.
+    #[error("cannot use {file}: {error}")]
+    Io {
+        /// The path of the file.
+        file: String,
+        /// The error of the operating system.
+        error: io::Error,
+    },
+    /// The file is damaged, or belongs to another node.
+    #[error("{file} is damaged: {reason}; {remedy}")]
+    Damaged {
+        /// The path of the file.
+        file: String,
+        /// What is wrong with it.
+        reason: String,
+        /// What the operator should do, or what the node does by itself.
+        remedy: &'static str,
+    },
+    /// Written by a newer build.
+    #[error(
+        "{file} has version {version}, which this build does not know; start the build that wrote it, or \
+         a newer one"
+    )]
+    UnknownVersion {
+        /// The path of the file.
+        file: String,
+        /// The version found.
+        version: u8,
+    },
+    /// The directory is that of a node at another address.
+    #[error(
+        "this directory has asked for a place at {own} before; join with --address {own}, or with an empty \
+         directory"
+    )]
+    OtherAddress {
+        /// The address recorded in the directory.
+        own: String,
+    },
+}
+
+/// A data directory and its owner.
+#[derive(Debug)]
+pub(super) struct Home {
+    data: PathBuf,
+    pub(super) owner: Owner,
+}
+
+impl Home {
+    pub(super) fn of(data: &Path, identity: &Identity) -> Self {
+        let owner = Owner::new(identity.cluster, identity.group, identity.node);
+        Self { data: data.to_owned(), owner }
+    }
+
+    /// The directory of a node that has no number yet.
+    pub(super) fn unnamed(data: &Path) -> Self {
+        let owner = Owner::new(ClusterId::default(), GroupId(0), NodeId::ZERO);
+        Self { data: data.to_owned(), owner }
+    }
+
+    fn file(&self, kind: Kind) -> String {
+        self.data.join(kind.name).display().to_string()
+    }
+
+    /// What a file holds, if there is one.
+    fn read(&self, kind: Kind) -> Result<Option<Vec<u8>>, ClaimError> {
+        let mut bytes = match fs::read(self.data.join(kind.name)) {
+            Ok(bytes) => bytes,
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(ClaimError::Io { file: self.file(kind), error }),
+        };
+        let is_whole = bytes.len() >= PREFIX_BYTES
+            && bytes[8..11] == kind.magic
+            && bytes[..8] == self.owner.checksum(&bytes[8..]).to_le_bytes();
+        if !is_whole {
+            let reason = if bytes.starts_with(b"{") {
+                "it has no checksum, since a build from before the first release wrote it"
+            } else {
+                "its bytes are not those that this node wrote"
+            };
+            return Err(self.damaged(kind, reason.to_owned()));
+        }
+        match bytes[11] {
+            VERSION => Ok(Some(bytes.split_off(PREFIX_BYTES))),
+            version => Err(ClaimError::UnknownVersion { file: self.file(kind), version }),
+        }
+    }
+
+    pub(super) fn write(&self, kind: Kind, content: &[u8]) -> io::Result<()> {
+        let covered = [&kind.magic, &[VERSION][..], content].concat();
+        let checksum = self.owner.checksum(&covered).to_le_bytes();
+        let temporary = self.data.join(format!("{}.tmp", kind.name));
+        let mut file = File::create(&temporary)?;
+        file.write_all(&[&checksum, &covered[..]].concat())?;
+        file.sync_all()?;
+        fs::rename(&temporary, self.data.join(kind.name))?;
+        File::open(&self.data)?.sync_all()
+    }
+
+    fn damaged(&self, kind: Kind, reason: String) -> ClaimError {
+        ClaimError::Damaged { file: self.file(kind), reason, remedy: kind.remedy }
+    }
+
+    pub(super) fn read_claim(&self, address: &str) -> Result<Option<Claim>, ClaimError> {
+        let Some(content) = self.read(CLAIM)? else { return Ok(None) };
+        let (claim, own): (Claim, String) =
+            decode("a claim", &content).map_err(|error| self.damaged(CLAIM, error.to_string()))?;
+        if own == address { Ok(Some(claim)) } else { Err(ClaimError::OtherAddress { own }) }
+    }
+
+    pub(super) fn write_claim(&self, claim: Claim, address: &str) -> Result<(), ClaimError> {
+        let written = self.write(CLAIM, &encode(&(claim, address)));
+        written.map_err(|error| ClaimError::Io { file: self.file(CLAIM), error })
+    }
+
+    pub(super) fn write_address(&self, address: &str) -> Result<(), ClaimError> {
+        let written = self.write(ADDRESS, &encode(&address));
+        written.map_err(|error| ClaimError::Io { file: self.file(ADDRESS), error })
+    }
+
+    pub(super) fn read_or_make_claim(&self, address: &str) -> Result<Claim, ClaimError> {
+        if let Some(claim) = self.read_claim(address)? {
+            return Ok(claim);
+        }
+        let mut claim = [0; 16];
+        getrandom::fill(&mut claim).map_err(|error| ClaimError::Io {
+            file: self.file(CLAIM),
+            error: io::Error::other(error),
+        })?;
+        self.write_claim(Claim(claim), address)?;
+        Ok(Claim(claim))
+    }
+
+    pub(super) fn read_known(&self) -> Result<BTreeMap<NodeId, Claim>, ClaimError> {
+        let Some(content) = self.read(KNOWN)? else { return Ok(BTreeMap::new()) };
+        decode("known claims", &content).map_err(|error| self.damaged(KNOWN, error.to_string()))
+    }
+
+    pub(super) fn read_vouched(&self) -> Result<BTreeMap<NodeId, LogPosition>, ClaimError> {
+        let Some(content) = self.read(VOUCHED)? else { return Ok(BTreeMap::new()) };
+        decode("positions", &content).map_err(|error| self.damaged(VOUCHED, error.to_string()))
+    }
+
+    pub(super) fn read_settings(&self) -> Result<Option<ReplicatedSettings>, ClaimError> {
+        let Some(content) = self.read(SETTINGS)? else { return Ok(None) };
+        let settings = decode("settings", &content);
+        settings.map(Some).map_err(|error| self.damaged(SETTINGS, error.to_string()))
+    }
+
+    pub(super) fn read_address(&self) -> Result<Option<String>, ClaimError> {
+        let Some(content) = self.read(ADDRESS)? else { return Ok(None) };
+        let address = decode("an address", &content);
+        address.map(Some).map_err(|error| self.damaged(ADDRESS, error.to_string()))
+    }
+}

@@ -1,0 +1,201 @@
+//! Claims in real directories, whole and damaged.
+#![allow(clippy::unwrap_used, reason = "a test may fail")]
+
+use super::files::VERSION;
+use super::*;
+use engine::ids::{ClusterId, GroupId, LogIndex, Term};
+
+const CALLER: NodeId = NodeId(2);
+const MADE_AT: &str = "a:1";
+
+fn identity(cluster: u8, node: u64) -> Identity {
+    let (cluster, members) = (ClusterId([cluster; 16]), vec![(NodeId(node), MADE_AT.into())]);
+    Identity::founder(cluster, GroupId(0), NodeId(node), members)
+}
+
+fn open(data: &Path) -> Result<Claims, ClaimError> {
+    Claims::open(data, &identity(1, 1))
+}
+
+fn own(claims: &Claims) -> Option<Claim> {
+    claims.own.as_ref().map(|(claim, _)| *claim)
+}
+
+fn known(claims: &Claims) -> usize {
+    claims.known.lock().unwrap().len()
+}
+
+fn said(caller: u8, callee: Option<Claim>) -> Option<Acquaintance> {
+    Some(Acquaintance { caller: Claim([caller; 16]), callee })
+}
+
+/// A directory that has met another node.
+fn some_home() -> tempfile::TempDir {
+    let home = tempfile::tempdir().unwrap();
+    assert_eq!(open(home.path()).unwrap().meet(CALLER, said(7, None)), Ok(()));
+    assert_eq!(inspect(home.path(), &identity(1, 1)).len(), 0);
+    home
+}
+
+/// Every single-bit flip and every truncation of a file.
+fn damages(bytes: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+    let flipped = (0..bytes.len() * 8).map(|bit| {
+        let mut bytes = bytes.to_vec();
+        bytes[bit / 8] ^= 1 << (bit % 8);
+        bytes
+    });
+    flipped.chain((0..bytes.len()).map(|len| bytes[..len].to_vec()))
+}
+
+#[test]
+fn a_directory_keeps_its_claim_and_its_address() {
+    let home = tempfile::tempdir().unwrap();
+    let claim = read_or_make_claim(home.path(), "a:1").unwrap();
+    assert_eq!(read_or_make_claim(home.path(), "a:1").unwrap(), claim);
+    let error = read_or_make_claim(home.path(), "b:1").unwrap_err().to_string();
+    assert!(error.contains("join with --address a:1"), "{error}");
+    Claims::clear(home.path()).unwrap();
+    assert_ne!(read_or_make_claim(home.path(), "a:1").unwrap(), claim, "wiped, so another");
+}
+
+#[test]
+fn a_node_keeps_the_claim_by_which_it_got_its_number_and_nobody_else_can_use_it() {
+    let home = tempfile::tempdir().unwrap();
+    let claim = read_or_make_claim(home.path(), MADE_AT).unwrap();
+    assert_eq!(inspect(home.path(), &identity(1, 1)).len(), 0);
+    for _ in 0..2 {
+        assert_eq!(own(&open(home.path()).unwrap()), Some(claim));
+    }
+    for other in [identity(1, 2), identity(2, 1)] {
+        let error = Claims::open(home.path(), &other).unwrap_err();
+        assert!(matches!(error, ClaimError::Damaged { .. }), "{error}");
+    }
+}
+
+#[test]
+fn a_damaged_claim_is_never_taken_for_another() {
+    let home = some_home();
+    let path = home.path().join(CLAIM.name);
+    for damaged in damages(&fs::read(&path).unwrap()) {
+        fs::write(&path, &damaged).unwrap();
+        let error = open(home.path()).unwrap_err();
+        assert!(matches!(error, ClaimError::Damaged { .. }), "{error}: {damaged:x?}");
+        assert_eq!(inspect(home.path(), &identity(1, 1)).len(), 1, "{damaged:x?}");
+        assert_eq!(fs::read(&path).unwrap(), damaged, "it is left for whoever wants to see");
+    }
+}
+
+#[test]
+fn damaged_memories_of_others_are_made_anew() {
+    let home = some_home();
+    let path = home.path().join(KNOWN.name);
+    let whole = fs::read(&path).unwrap();
+    for damaged in damages(&whole) {
+        fs::write(&path, &damaged).unwrap();
+        assert_eq!(inspect(home.path(), &identity(1, 1)).len(), 1, "{damaged:x?}");
+        assert_eq!(known(&open(home.path()).unwrap()), 0, "{damaged:x?}");
+    }
+    assert_eq!(open(home.path()).unwrap().meet(CALLER, said(7, None)), Ok(()));
+    assert_eq!(fs::read(&path).unwrap(), whole);
+
+    let by = BTreeMap::from([(CALLER, LogPosition { term: Term(3), index: LogIndex(70) })]);
+    open(home.path()).unwrap().note_vouched(&by);
+    assert_eq!(open(home.path()).unwrap().vouched(), by);
+    let path = home.path().join(VOUCHED.name);
+    for damaged in damages(&fs::read(&path).unwrap()) {
+        fs::write(&path, &damaged).unwrap();
+        assert_eq!(inspect(home.path(), &identity(1, 1)).len(), 1, "{damaged:x?}");
+        assert_eq!(open(home.path()).unwrap().vouched(), BTreeMap::new(), "{damaged:x?}");
+    }
+}
+
+#[test]
+fn files_of_builds_before_the_first_release_and_of_later_ones_are_told_as_such() {
+    let home = some_home();
+    let path = home.path().join(CLAIM.name);
+    let mut bytes = fs::read(&path).unwrap();
+    fs::write(&path, "{\"claim\":\"x\",\"address\":\"a:1\"}").unwrap();
+    let error = open(home.path()).unwrap_err().to_string();
+    assert!(error.contains("before the first release"), "{error}");
+
+    bytes[11] = VERSION + 1;
+    let checksum = Home::of(home.path(), &identity(1, 1)).owner.checksum(&bytes[8..]);
+    bytes[..8].copy_from_slice(&checksum.to_le_bytes());
+    fs::write(&path, bytes).unwrap();
+    let error = open(home.path()).unwrap_err().to_string();
+    assert!(error.contains("has version 2"), "{error}");
+}
+
+#[test]
+fn the_first_directory_of_a_number_is_the_only_one_and_is_remembered_through_restarts() {
+    let home = tempfile::tempdir().unwrap();
+    let claims = open(home.path()).unwrap();
+    let own = own(&claims);
+    assert_eq!(claims.introduce(CALLER).unwrap().callee, None);
+    assert_eq!(claims.meet(CALLER, said(7, None)), Ok(()));
+    for claims in [claims, open(home.path()).unwrap()] {
+        assert_eq!(claims.introduce(CALLER).unwrap().callee, Some(Claim([7; 16])));
+        assert_eq!(claims.meet(CALLER, said(7, own)), Ok(()));
+        assert_eq!(claims.meet(CALLER, said(8, own)), Err(Forgetful::Caller));
+        let other = Some(Claim([9; 16]));
+        assert_eq!(claims.meet(CALLER, said(7, other)), Err(Forgetful::Callee));
+        assert_eq!(claims.meet(CALLER, None), Ok(()), "a build that knows of no claims");
+    }
+}
+
+#[test]
+fn a_node_remembers_where_it_has_moved_and_its_claim_can_be_read_by_builds_that_do_not() {
+    let home = tempfile::tempdir().unwrap();
+    let locate = |given: Option<&str>| {
+        let mut claims = open(home.path()).unwrap();
+        let located = claims.locate(identity(1, 1), given.map(str::to_owned), []).unwrap();
+        assert_eq!(address_of(home.path(), &identity(1, 1)), located.address);
+        located.address
+    };
+    let path = home.path().join(ADDRESS.name);
+    assert_eq!(locate(None), MADE_AT);
+    assert_eq!(locate(Some(MADE_AT)), MADE_AT);
+    assert!(!path.exists(), "nothing has moved");
+    assert_eq!(locate(Some("b:1")), "b:1");
+    assert_eq!(locate(None), "b:1");
+    let whole = fs::read(&path).unwrap();
+    assert_eq!(whole[8..], *b"PHA\x01\x03b:1");
+    for damaged in damages(&whole) {
+        fs::write(&path, &damaged).unwrap();
+        assert_eq!(inspect(home.path(), &identity(1, 1)).len(), 1, "{damaged:x?}");
+        assert_eq!(locate(None), MADE_AT, "{damaged:x?}");
+    }
+    assert_eq!(locate(Some(MADE_AT)), MADE_AT);
+}
+
+#[test]
+fn what_a_caller_says_keeps_its_bytes() {
+    let bytes = encode(&said(7, Some(Claim([9; 16]))).unwrap());
+    assert_eq!(bytes, [&[7; 16][..], &[1], &[9; 16]].concat());
+}
+
+#[test]
+fn the_files_keep_their_bytes() {
+    let home = some_home();
+    Home::of(home.path(), &identity(1, 1)).write_claim(Claim([9; 16]), MADE_AT).unwrap();
+    let claim = fs::read(home.path().join(CLAIM.name)).unwrap();
+    assert_eq!(claim[8..], [&b"PHC\x01"[..], &[9; 16], b"\x03a:1"].concat());
+    let known = fs::read(home.path().join(KNOWN.name)).unwrap();
+    assert_eq!(known[8..], [&b"PHK\x01\x01\x02"[..], &[7; 16]].concat());
+    let checksums = [claim, known].map(|bytes| bytes[..8].to_vec());
+    let expected = [
+        [0x65, 0x92, 0x26, 0xb1, 0x5d, 0xf4, 0x3c, 0x60],
+        [0x7d, 0xf0, 0x85, 0x1c, 0x01, 0xc8, 0x7d, 0x61],
+    ];
+    assert_eq!(checksums, expected);
+}
+
+#[test]
+fn a_full_table_keeps_the_claim_that_it_has_just_learnt() {
+    let home = tempfile::tempdir().unwrap();
+    let claims = open(home.path()).unwrap();
+    let others = (10..).take(KNOWN_MAX).map(|node| (NodeId(node), Claim([1; 16])));
+    claims.known.lock().unwrap().extend(others);
+    assert_eq!(claims.meet(CALLER, said(7, None)), Ok(()));
+    assert_eq!(claims.meet(CALLER, said(8, None)), Err(Forgetful::Caller));
+}

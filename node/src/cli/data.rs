@@ -1,0 +1,42 @@
+//! What several commands do with a data directory. Next: `directory`, which does the same for embedded nodes.
+
+use super::Failure;
+use crate::DiskPort;
+use crate::directory::read_identity;
+use crate::disk::FileDisk;
+use crate::security::Secret;
+use client::{Client, Options};
+use engine::storage::{Identity, Store};
+use std::path::Path;
+
+/// Opens and locks the directory of an existing node.
+pub(super) fn open(data: &Path) -> Result<(FileDisk, Identity), Failure> {
+    let mut disk = FileDisk::open(data)?;
+    let identity = read_identity(&mut disk, data)?;
+    Ok((disk, identity))
+}
+
+/// Creates a directory. The secret is stored first, so that the node can never start without it.
+pub(super) fn create(data: &Path, secret: Option<&Secret>) -> Result<FileDisk, Failure> {
+    let disk = FileDisk::create(data)?;
+    secret.map_or(Ok(()), |secret| secret.keep(data))?;
+    Ok(disk)
+}
+
+/// Makes a new directory that of this node.
+pub(super) fn format(disk: &mut FileDisk, data: &Path, identity: &Identity) -> Result<(), Failure> {
+    Store::format(disk.recovery(), identity)
+        .map_err(|error| format!("cannot initialise {}: {error}", data.display()).into())
+}
+
+/// Connects to the directory's cluster; as its administrator, if it is secured.
+pub(super) async fn connect(
+    data: &Path,
+    nodes: &[String],
+    options: Options,
+) -> Result<Client, Failure> {
+    Ok(match Secret::of(data)? {
+        Some(secret) => Client::connect_as(secret.administrator(nodes.to_vec())?, options).await?,
+        None => Client::connect(nodes, options).await?,
+    })
+}
