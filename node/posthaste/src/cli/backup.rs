@@ -3,6 +3,7 @@
 //! Owns the file: it is written under a temporary name, synced and then renamed, so a file with the final name is
 //! complete. Next: `client::backup` for the pull, `posthasted restore` for restoring.
 
+use super::inspect::print_counts;
 use super::output::{Printer, time};
 use super::{Failure, Outcome};
 use bytes::Bytes;
@@ -10,8 +11,7 @@ use clap::Args;
 use client::{BackupError, BackupProgress, Client};
 use engine::backup::{Contents, Header, check};
 use engine::ids::NodeId;
-use engine::queue::QueueInfo;
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use indicatif::{ProgressBar, ProgressStyle};
 use node::cli::quoted;
 use serde_json::json;
 use std::fs::{self, File};
@@ -47,14 +47,8 @@ pub(super) async fn backup(client: &Client, args: &BackupArgs, printer: Printer)
     temporary.push(".tmp");
     let temporary = PathBuf::from(temporary);
     let pulled = pull_from_any(client, args, &temporary, printer).await;
-    let header = match pulled {
-        Ok(header) => header,
-        Err(failure) => {
-            // Best effort: the partial file is useless, and the first error matters more.
-            let _removed = fs::remove_file(&temporary);
-            return Err(failure);
-        }
-    };
+    // Best effort: the partial file is useless, and the first error matters more.
+    let header = pulled.inspect_err(|_| _ = fs::remove_file(&temporary))?;
     fs::rename(&temporary, &args.file)?;
     let parent = args.file.parent().filter(|parent| !parent.as_os_str().is_empty());
     File::open(parent.unwrap_or(Path::new(".")))?.sync_all()?;
@@ -83,14 +77,11 @@ async fn write_out(client: &Client, args: &BackupArgs, printer: Printer) -> Outc
     let mut troubles = Vec::new();
     for node in candidates(client, args) {
         let (mut out, mut written) = (io::stdout(), 0);
-        let bar = bar(printer);
         let write = |bytes: &[u8]| {
             written += bytes.len();
             out.write_all(bytes)
         };
-        let pulled = client.backup(node, write, |progress| show(&bar, node, progress)).await;
-        bar.finish_and_clear();
-        match pulled {
+        match pull(client, node, write, printer).await {
             Ok(_) => return Ok(out.flush()?),
             Err(error) => troubles.push(format!("node {node}: {error}")),
         }
@@ -118,16 +109,17 @@ async fn pull_from_any(
     temporary: &Path,
     printer: Printer,
 ) -> Result<Header, Failure> {
+    let unwritable =
+        |error| Failure::Backup(format!("cannot write {}: {error}", temporary.display()));
     let mut troubles = Vec::new();
     for node in candidates(client, args) {
-        match pull(client, node, temporary, printer).await {
-            Ok(header) => return Ok(header),
-            Err(BackupError::Write(error)) => {
-                return Err(Failure::Backup(format!(
-                    "cannot write {}: {error}",
-                    temporary.display()
-                )));
+        let mut file = BufWriter::new(File::create(temporary).map_err(unwritable)?);
+        match pull(client, node, |bytes| file.write_all(bytes), printer).await {
+            Ok(header) => {
+                file.flush().and_then(|()| file.get_ref().sync_all()).map_err(unwritable)?;
+                return Ok(header);
             }
+            Err(BackupError::Write(error)) => return Err(unwritable(error)),
             Err(error) => {
                 let error = error.to_string();
                 printer.note(
@@ -150,25 +142,13 @@ async fn pull_from_any(
 async fn pull(
     client: &Client,
     node: NodeId,
-    temporary: &Path,
+    write: impl FnMut(&[u8]) -> io::Result<()>,
     printer: Printer,
 ) -> Result<Header, BackupError> {
-    let mut file = BufWriter::new(File::create(temporary)?);
-    let bar = bar(printer);
-    let tell = |progress| show(&bar, node, progress);
-    let header = client.backup(node, |bytes| file.write_all(bytes), tell).await;
+    let bar = printer.bar(None);
+    let pulled = client.backup(node, write, |progress| show(&bar, node, progress)).await;
     bar.finish_and_clear();
-    let header = header?;
-    file.into_inner().map_err(io::IntoInnerError::into_error)?.sync_all()?;
-    Ok(header)
-}
-
-fn bar(printer: Printer) -> ProgressBar {
-    let bar = ProgressBar::no_length();
-    if printer.is_json() || !io::stderr().is_terminal() {
-        bar.set_draw_target(ProgressDrawTarget::hidden());
-    }
-    bar
+    pulled
 }
 
 fn show(bar: &ProgressBar, node: NodeId, progress: BackupProgress) {
@@ -191,7 +171,7 @@ fn show(bar: &ProgressBar, node: NodeId, progress: BackupProgress) {
 pub(super) fn verify(args: &BackupArgs, printer: Printer) -> Outcome {
     let shown = args.file.display();
     let unreadable = |error| Failure::Backup(format!("cannot read {shown}: {error}"));
-    let bar = bar(printer);
+    let bar = printer.bar(None);
     let mut file: Box<dyn Read> = if args.file == Path::new(STANDARD) {
         bar.set_style(ProgressStyle::with_template("{spinner} {bytes}").expect("valid"));
         Box::new(io::stdin().lock())
@@ -217,13 +197,8 @@ fn print(contents: &Contents, printer: Printer) -> Outcome {
         contents;
     let Header { cluster, node, meta, .. } = header;
     let (index, term, at) = (meta.last.index, meta.last.term, time(meta.stamp));
-    let members: Vec<String> = meta
-        .membership
-        .1
-        .members()
-        .iter()
-        .map(|member| format!("{} at {}", member.node, member.address))
-        .collect();
+    let members = meta.membership.1.members().iter();
+    let members: Vec<String> = members.map(|it| format!("{} at {}", it.node, it.address)).collect();
     let value = json!({
         "is_whole": true, "cluster": cluster.to_string(), "node": node.0, "index": index.0,
         "term": term.0, "log_time": at, "members": members, "queues": queues.len(),
@@ -238,18 +213,5 @@ fn print(contents: &Contents, printer: Printer) -> Outcome {
         queues.len()
     );
     printer.line(&value, &text)?;
-    let row = |queue: &QueueInfo| {
-        let QueueInfo { name, available, leased, delayed, sent_total, .. } = queue;
-        let value = json!({
-            "queue": name, "available": available, "leased": leased, "delayed": delayed,
-            "sent_total": sent_total,
-        });
-        let numbers = [available, leased, delayed, sent_total].map(u64::to_string);
-        (value, [name.clone()].into_iter().chain(numbers).collect())
-    };
-    printer.table(
-        &["queue", "available", "leased", "delayed", "sent in all"],
-        queues.iter().map(row),
-    )?;
-    Ok(())
+    print_counts(queues, printer)
 }

@@ -8,6 +8,7 @@ use super::inspect::wait_for_connections;
 use super::output::Printer;
 use super::status::ask_all;
 use super::{Outcome, users};
+use Urgency::{Later, Now, Soon};
 use client::{Client, Members, OperateError};
 use engine::agreement::AgreementStatus;
 use engine::ids::NodeId;
@@ -38,6 +39,11 @@ enum Urgency {
 }
 
 impl Urgency {
+    /// A finding of this urgency: what is wrong, and what mends it.
+    fn mend(self, what: String, remedy: impl Into<String>) -> Finding {
+        Finding { urgency: self, what, remedy: remedy.into() }
+    }
+
     fn name(self) -> &'static str {
         match self {
             Self::Now => "now",
@@ -54,10 +60,6 @@ struct Finding {
     remedy: String,
 }
 
-fn finding(urgency: Urgency, what: String, remedy: impl Into<String>) -> Finding {
-    Finding { urgency, what, remedy: remedy.into() }
-}
-
 pub(super) async fn doctor(client: &Client, printer: Printer) -> Outcome {
     let client = &client.with_timeout(PATIENCE);
     let mut found = look(client).await;
@@ -70,7 +72,7 @@ pub(super) async fn doctor(client: &Client, printer: Printer) -> Outcome {
         (object, vec![urgency.name().to_owned(), format!("{what}\n  {remedy}")])
     });
     printer.table(&["mend", "what is wrong, and what mends it"], rows)?;
-    match found.iter().filter(|finding| finding.urgency == Urgency::Now).count() {
+    match found.iter().filter(|finding| finding.urgency == Now).count() {
         0 => Ok(()),
         count => Err(Failure::Refused(format!("{count} of these cannot wait"))),
     }
@@ -83,8 +85,7 @@ async fn look(client: &Client) -> Vec<Finding> {
     for row in ask_all(client, &cluster, nodes).await {
         match row.answer {
             Ok(status) => found.extend(of_node(&status)),
-            Err(error) => found.push(finding(
-                Urgency::Soon,
+            Err(error) => found.push(Soon.mend(
                 format!("node {} does not answer at {}: {error}", row.node, row.address),
                 format!(
                     "start it: `posthasted start --data DIR`; if its disk is lost, `posthaste members replace {} HOST:PORT`",
@@ -93,22 +94,18 @@ async fn look(client: &Client) -> Vec<Finding> {
             )),
         }
     }
-    found.extend(of_security(
-        &users::security_statuses(client).await,
-        |node| {
-            let known = cluster.nodes.iter().find(|known| known.node == node);
-            known.map_or(String::new(), |known| known.address.clone())
-        },
-        since_epoch(),
-    ));
+    let address = |node| {
+        let known = cluster.nodes.iter().find(|known| known.node == node);
+        known.map_or(String::new(), |known| known.address.clone())
+    };
+    found.extend(of_security(&users::security_statuses(client).await, address, since_epoch()));
     let unseen = |what: &str, error: &dyn std::fmt::Display| {
         let what = format!("{what} cannot be seen: {error}");
-        finding(Urgency::Later, what, "ask as somebody who may (`--observe`), or upgrade the nodes")
+        Later.mend(what, "ask as somebody who may (`--observe`), or upgrade the nodes")
     };
     match client.members().await {
         Ok(members) => found.extend(of_members(&members)),
-        Err(error) => found.push(finding(
-            Urgency::Now,
+        Err(error) => found.push(Now.mend(
             format!("nobody leads, so nothing is taken or delivered: {error}"),
             "start more nodes: a majority has to reach each other",
         )),
@@ -132,31 +129,24 @@ fn of_node(status: &NodeStatus) -> Vec<Finding> {
     let (node, room, wear) = (status.node, &status.room, &status.wear);
     let mut found = Vec::new();
     if let Some(shortage) = &room.shortage {
-        found.push(finding(
-            Urgency::Now,
+        found.push(Now.mend(
             format!("node {node} refuses sends: {shortage}"),
             "give the nodes disk space, or receive or purge what waits",
         ));
     } else if room.is_short {
         let free = room.free_bytes.unwrap_or_default() >> 20;
         let what = format!("node {node} has only {free} MiB of disk space left");
-        found.push(finding(
-            Urgency::Soon,
-            what,
-            "give it disk space, or receive or purge what waits",
-        ));
+        found.push(Soon.mend(what, "give it disk space, or receive or purge what waits"));
     }
     if status.lost > 0 {
-        found.push(finding(
-            Urgency::Now,
+        found.push(Now.mend(
             format!("{} entries with messages in them are on no node any more", status.lost),
             "`posthaste browse QUEUE` names what cannot be read; a backup may have it: `posthasted restore --help`",
         ));
     }
     let damaged = wear.damaged_at_start + wear.damaged_since;
     if damaged > 0 {
-        found.push(finding(
-            Urgency::Soon,
+        found.push(Soon.mend(
             format!(
                 "the disk of node {node} has damaged data in {damaged} places since it started"
             ),
@@ -173,36 +163,25 @@ fn of_members(members: &Members) -> Vec<Finding> {
         let lag = members.last_index.0.saturating_sub(member.match_index.0);
         if lag > LAG_ENTRIES_MAX {
             let what = format!("node {node} lacks {lag} entries that the leader has");
-            found.push(finding(Urgency::Soon, what, "see that its disk and its network keep up"));
+            found.push(Soon.mend(what, "see that its disk and its network keep up"));
         } else if !member.is_complete {
             let what =
                 format!("node {node} is getting entries from the others that its disk had lost");
-            found.push(finding(
-                Urgency::Soon,
-                what,
-                "wait; `posthaste status` shows how many are missing",
-            ));
+            found.push(Soon.mend(what, "wait; `posthaste status` shows how many are missing"));
         } else if !member.is_fit {
             let what = format!("node {node} does not keep up, and will not lead");
-            found.push(finding(
-                Urgency::Soon,
-                what,
-                "its log says whether that is its disk or its clock",
-            ));
+            found.push(Soon.mend(what, "its log says whether that is its disk or its clock"));
         }
     }
     let voters = members.membership.voters().count();
     if voters < 3 {
-        found.push(finding(
-            Urgency::Later,
+        found.push(Later.mend(
             format!("the cluster has {voters} voting node(s), and stops when one fails"),
             "add nodes until there are three: `posthasted join --help`",
         ));
     }
     found.extend(
-        members
-            .under_way()
-            .map(|what| finding(Urgency::Later, what, "`posthaste members` shows how far it is")),
+        members.under_way().map(|what| Later.mend(what, "`posthaste members` shows how far it is")),
     );
     found
 }
@@ -212,16 +191,12 @@ fn of_time(time: &TimeStatus) -> Vec<Finding> {
     let mut found: Vec<Finding> = wrong
         .map(|member| {
             let what = format!("the clock of node {} is wrong", member.node);
-            finding(
-                Urgency::Soon,
-                what,
-                "check chronyd or ntpd there; `posthaste time` shows by how much",
-            )
+            Soon.mend(what, "check chronyd or ntpd there; `posthaste time` shows by how much")
         })
         .collect();
     if time.cluster.is_none() {
         let what = "the nodes contradict each other about the time".to_owned();
-        found.push(finding(Urgency::Soon, what, "`posthaste time` shows who says what"));
+        found.push(Soon.mend(what, "`posthaste time` shows who says what"));
     }
     found
 }
@@ -233,7 +208,7 @@ fn of_builds(agreement: &AgreementStatus) -> Vec<Finding> {
             "node {} runs an older build, and keeps the cluster from what is new",
             member.node
         );
-        finding(Urgency::Later, what, "start it with the build that the others have")
+        Later.mend(what, "start it with the build that the others have")
     });
     older.collect()
 }
@@ -243,7 +218,7 @@ fn of_queue(queue: &QueueInfo) -> Option<Finding> {
     let (name, count) = (&queue.name, queue.dead_lettered_total);
     let what =
         format!("{count} message(s) of `{name}` were delivered too often, and went to `{dead}`");
-    Some(finding(Urgency::Later, what, format!("see why: `posthaste browse {dead}`")))
+    Some(Later.mend(what, format!("see why: `posthaste browse {dead}`")))
 }
 
 /// Checks the security status of the nodes that reported one.
@@ -258,8 +233,7 @@ fn of_security(
     for (node, status) in &known {
         let address = address(*node);
         if status.fingerprint.is_none() && is_reached_by_others(&address) {
-            found.push(finding(
-                Urgency::Now,
+            found.push(Now.mend(
                 format!(
                     "whoever reaches node {node} at {address} can read and delete every message"
                 ),
@@ -269,11 +243,7 @@ fn of_security(
         found.extend(status.certificate_ends_at.and_then(|end| of_certificate(*node, end, now)));
         if status.fingerprint.is_some() && status.admits_strangers {
             let what = format!("node {node} still lets in whoever has no pass");
-            found.push(finding(
-                Urgency::Soon,
-                what,
-                "once all have one: `posthaste security require`",
-            ));
+            found.push(Soon.mend(what, "once all have one: `posthaste security require`"));
         }
     }
     let secrets: BTreeSet<&str> =
@@ -281,11 +251,7 @@ fn of_security(
     if secrets.len() > 1 {
         let what =
             format!("the nodes use different secrets: {}", Vec::from_iter(secrets).join(", "));
-        found.push(finding(
-            Urgency::Soon,
-            what,
-            "do the same step on all: `posthasted secure --help`",
-        ));
+        found.push(Soon.mend(what, "do the same step on all: `posthasted secure --help`"));
     }
     found
 }
@@ -298,13 +264,13 @@ fn since_epoch() -> u64 {
 fn of_certificate(node: NodeId, end: u64, now: u64) -> Option<Finding> {
     let days = end.saturating_sub(now) / DAY_SECONDS;
     let (urgency, when) = match days {
-        _ if end <= now => (Urgency::Now, "has ended".to_owned()),
-        ..7 => (Urgency::Soon, format!("ends in {days} days")),
-        7..30 => (Urgency::Later, format!("ends in {days} days")),
+        _ if end <= now => (Now, "has ended".to_owned()),
+        ..7 => (Soon, format!("ends in {days} days")),
+        7..30 => (Later, format!("ends in {days} days")),
         _ => return None,
     };
     let what = format!("the certificate that node {node} shows to browsers and scrapers {when}");
-    Some(finding(urgency, what, "put a new one into the files of tls_certificate and tls_key"))
+    Some(urgency.mend(what, "put a new one into the files of tls_certificate and tls_key"))
 }
 
 fn is_reached_by_others(address: &str) -> bool {
@@ -332,7 +298,7 @@ mod tests {
     fn an_open_node_is_urgent_if_others_can_reach_it() {
         assert_eq!(of(vec![security(None, true)], "127.0.0.1:7400"), []);
         let found = of(vec![security(None, true)], "10.0.0.1:7400");
-        assert!(found[0].urgency == Urgency::Now && found[0].what.contains("10.0.0.1:7400"));
+        assert!(found[0].urgency == Now && found[0].what.contains("10.0.0.1:7400"));
     }
 
     #[test]
@@ -351,8 +317,8 @@ mod tests {
             status.certificate_ends_at = Some(days * DAY_SECONDS);
             of(vec![status], "10.0.0.1:7400").first().map(|finding| finding.urgency)
         };
-        assert_eq!([31, 29, 6].map(urgency), [None, Some(Urgency::Later), Some(Urgency::Soon)]);
-        assert_eq!(urgency(0), Some(Urgency::Now));
+        assert_eq!([31, 29, 6].map(urgency), [None, Some(Later), Some(Soon)]);
+        assert_eq!(urgency(0), Some(Now));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! How a command can fail: the message, the remedy, and the exit code that scripts rely on.
 
-use client::{CallError, ConnectError, Rejected};
+use client::{CallError, ConnectError, OperateError, Rejected};
 use engine::ids::MessageId;
 use engine::wire::access::Denial;
 use serde_json::{Value, json};
@@ -46,6 +46,15 @@ impl From<CallError> for Failure {
 impl From<ConnectError> for Failure {
     fn from(error: ConnectError) -> Self {
         Self::Connect(error)
+    }
+}
+
+impl From<OperateError> for Failure {
+    fn from(error: OperateError) -> Self {
+        match error {
+            OperateError::Call(error) => Self::Call(error),
+            error => Self::Refused(error.to_string()),
+        }
     }
 }
 

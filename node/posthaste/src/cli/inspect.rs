@@ -8,6 +8,7 @@ use super::{Failure, Outcome};
 use clap::Args;
 use client::{Client, Cluster, Node, Read, ReadFrom, Reader, Stored};
 use engine::ids::MessageId;
+use engine::queue::QueueInfo;
 use engine::wire::client::Health;
 use serde_json::{Value, json};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -202,19 +203,28 @@ pub(super) async fn list(client: &Client, args: ListArgs, printer: Printer) -> O
         let what = "there are no queues; a queue exists once something was sent to it";
         return Err(Failure::Nothing(what.to_owned()));
     }
+    print_counts(&queues, printer)
+}
+
+/// Prints how many messages are in each queue.
+pub(super) fn print_counts(queues: &[QueueInfo], printer: Printer) -> Outcome {
     let rows = queues.iter().map(|queue| {
         let counts = [queue.available, queue.leased, queue.delayed, queue.sent_total];
-        let value = json!({
-            "queue": queue.name,
-            "available": queue.available,
-            "leased": queue.leased,
-            "delayed": queue.delayed,
-            "sent_total": queue.sent_total,
-        });
-        let name = escape(queue.name.as_bytes());
-        (value, std::iter::once(name).chain(counts.map(|count| count.to_string())).collect())
+        let mut cells = vec![escape(queue.name.as_bytes())];
+        cells.extend(counts.map(|count| count.to_string()));
+        (counts_json(queue), cells)
     });
     Ok(printer.table(&["queue", "available", "leased", "delayed", "sent in all"], rows)?)
+}
+
+pub(super) fn counts_json(queue: &QueueInfo) -> Value {
+    json!({
+        "queue": queue.name,
+        "available": queue.available,
+        "leased": queue.leased,
+        "delayed": queue.delayed,
+        "sent_total": queue.sent_total,
+    })
 }
 
 pub(super) async fn delete(client: &Client, args: DeleteArgs, printer: Printer) -> Outcome {

@@ -4,6 +4,7 @@
 //! and only "has not caught up yet" is retried here.
 
 use super::output::{Printer, Waiting};
+use super::status::ask_all;
 use super::values::parse_address;
 use super::{Failure, Outcome};
 use clap::{Args, Subcommand};
@@ -18,7 +19,6 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::str::FromStr;
 use std::time::Duration;
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 /// Interval for polling progress, and for retrying a change while a node catches up.
@@ -204,13 +204,9 @@ impl Context<'_> {
     /// The release of each member that answers.
     async fn releases(&self, members: &Members) -> BTreeMap<NodeId, String> {
         let client = self.client.with_timeout(RELEASE_TIMEOUT);
-        let mut asked = JoinSet::new();
-        for node in members.list.iter().map(|member| member.node) {
-            let client = client.clone();
-            asked.spawn(async move { (node, client.status(node).await) });
-        }
-        let answers = asked.join_all().await.into_iter();
-        answers.filter_map(|(node, status)| Some((node, status.ok()?.version))).collect()
+        let nodes = members.list.iter().map(|member| member.node).collect();
+        let rows = ask_all(&client, &client.nodes(), nodes).await.into_iter();
+        rows.filter_map(|row| Some((row.node, row.answer.ok()?.version))).collect()
     }
 
     /// The cluster's level, and the members that hold it back.

@@ -26,7 +26,7 @@ mod values;
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use client::{Client, ConnectError, Options, Pass};
-use failure::{Failure, IN_PART, UNREADABLE};
+use failure::Failure;
 use output::Printer;
 use std::io;
 use std::path::PathBuf;
@@ -119,7 +119,7 @@ enum Command {
     /// List the queues and how many messages are in each
     List(inspect::ListArgs),
     /// List the queues with their limits and what they dropped
-    Queues(queues::QueuesArgs),
+    Queues,
     /// Configure a queue's limits and delivery order
     #[command(subcommand)]
     Queue(queues::QueueCommand),
@@ -254,7 +254,7 @@ async fn ask(client: &Client, shared: &Shared, command: Command, printer: Printe
         Command::Get(args) => inspect::get(client, args, printer).await,
         Command::Browse(args) => inspect::browse(client, args, printer).await,
         Command::List(args) => inspect::list(client, args, printer).await,
-        Command::Queues(args) => queues::queues(client, args, printer).await,
+        Command::Queues => queues::queues(client, printer).await,
         Command::Queue(command) => queues::queue(client, command, printer).await,
         Command::Delete(args) => inspect::delete(client, args, printer).await,
         Command::Purge(args) => inspect::purge(client, args, printer).await,
@@ -284,15 +284,20 @@ impl Shared {
         let timeout = self.timeout.unwrap_or(CALL_TIMEOUT);
         let connect_timeout = options.connect_timeout.min(timeout);
         let options = Options { timeout, connect_timeout, ..options };
-        let target = self.target()?;
+        let pass = self.read_pass()?;
+        let nodes = if self.nodes.is_empty() { vec![NODE.to_owned()] } else { self.nodes.clone() };
+        let connect = async |options| match &pass {
+            Some(pass) => Client::connect_to_running_as(pass.clone(), options).await,
+            None => Client::connect_to_running(&nodes, options).await,
+        };
         let Some(patience) = self.connect_timeout else {
-            return Ok(target.connect(options).await?);
+            return Ok(connect(options).await?);
         };
         let until = Instant::now() + patience;
         loop {
             let connect_timeout = until.saturating_duration_since(Instant::now());
             let options = Options { connect_timeout, ..options.clone() };
-            match target.connect(options).await {
+            match connect(options).await {
                 Ok(client) => return Ok(client),
                 Err(error) if Instant::now() + CONNECT_PAUSE >= until => {
                     let ConnectError { attempts, .. } = error;
@@ -302,34 +307,17 @@ impl Shared {
             }
         }
     }
-}
 
-/// The cluster's addresses, with credentials if it is secured.
-enum Target {
-    Open(Vec<String>),
-    Secured(Pass),
-}
-
-impl Shared {
-    fn target(&self) -> Result<Target, Failure> {
+    /// The given pass, if any; `--nodes` replaces its addresses.
+    fn read_pass(&self) -> Result<Option<Pass>, Failure> {
         let Some(file) = self.pass.as_ref().filter(|file| !file.as_os_str().is_empty()) else {
-            let nodes = self.nodes.clone();
-            return Ok(Target::Open(if nodes.is_empty() { vec![NODE.to_owned()] } else { nodes }));
+            return Ok(None);
         };
         let mut pass = users::read_pass(file)?;
         if !self.nodes.is_empty() {
             pass.nodes.clone_from(&self.nodes);
         }
-        Ok(Target::Secured(pass))
-    }
-}
-
-impl Target {
-    async fn connect(&self, options: Options) -> Result<Client, ConnectError> {
-        match self {
-            Self::Open(nodes) => Client::connect_to_running(nodes, options).await,
-            Self::Secured(pass) => Client::connect_to_running_as(pass.clone(), options).await,
-        }
+        Ok(Some(pass))
     }
 }
 

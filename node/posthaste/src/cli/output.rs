@@ -15,8 +15,13 @@ use std::time::{Duration, Instant};
 const ERROR: Style = AnsiColor::Red.on_default().bold();
 const DIM: Style = Style::new().dimmed();
 
+/// The items of a list, each as an object for programs and as cells for people.
+pub(super) trait Rows: IntoIterator<Item = (Value, Vec<String>)> {}
+
+impl<T: IntoIterator<Item = (Value, Vec<String>)>> Rows for T {}
+
 /// Prints what a command found.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Printer {
     json: bool,
 }
@@ -43,29 +48,16 @@ impl Printer {
 
     /// A list: an object a line for programs, or a table for people. Only the last column is broken into lines where
     /// the terminal is narrow, so that names and ids can be copied.
-    pub(super) fn table(
-        self,
-        header: &[&str],
-        rows: impl IntoIterator<Item = (Value, Vec<String>)>,
-    ) -> io::Result<()> {
+    pub(super) fn table(self, header: &[&str], rows: impl Rows) -> io::Result<()> {
         self.list(header, rows, Last::Wraps)
     }
 
     /// As [`table`](Self::table), with the last column cut off where the terminal ends.
-    pub(super) fn table_cut(
-        self,
-        header: &[&str],
-        rows: impl IntoIterator<Item = (Value, Vec<String>)>,
-    ) -> io::Result<()> {
+    pub(super) fn table_cut(self, header: &[&str], rows: impl Rows) -> io::Result<()> {
         self.list(header, rows, Last::IsCut)
     }
 
-    fn list(
-        self,
-        header: &[&str],
-        rows: impl IntoIterator<Item = (Value, Vec<String>)>,
-        last: Last,
-    ) -> io::Result<()> {
+    fn list(self, header: &[&str], rows: impl Rows, last: Last) -> io::Result<()> {
         let mut out = anstream::stdout().lock();
         let mut cells = Vec::new();
         for (value, row) in rows {
@@ -125,12 +117,7 @@ impl Printer {
 
     /// Starts a progress display for a wait.
     pub(super) fn waiting(self) -> Waiting {
-        let is_drawn = !self.json && io::stderr().is_terminal();
-        let bar = ProgressBar::new(WAITING_STEPS);
-        if !is_drawn {
-            bar.set_draw_target(ProgressDrawTarget::hidden());
-        }
-        Waiting { printer: self, bar, is_drawn, told: None }
+        Waiting { printer: self, bar: self.bar(Some(WAITING_STEPS)), told: None }
     }
 
     /// Prints an error on standard error.
@@ -144,18 +131,27 @@ impl Printer {
         };
     }
 
-    /// A bar of `total` messages, or a counter without one, on standard error; invisible unless that
-    /// is a terminal.
-    pub(super) fn progress(self, total: Option<u64>) -> ProgressBar {
+    fn draws_bars(self) -> bool {
+        !self.json && io::stderr().is_terminal()
+    }
+
+    /// A progress bar on standard error; invisible unless that is a terminal.
+    pub(super) fn bar(self, total: Option<u64>) -> ProgressBar {
         let bar = total.map_or_else(ProgressBar::no_length, ProgressBar::new);
-        if self.json || !io::stderr().is_terminal() {
+        if !self.draws_bars() {
             bar.set_draw_target(ProgressDrawTarget::hidden());
         }
+        bar
+    }
+
+    /// A bar of `total` messages, or a counter without one.
+    pub(super) fn progress(self, total: Option<u64>) -> ProgressBar {
         let template = match total {
             Some(_) => "{bar:40} {human_pos}/{human_len} messages, {per_sec}, {eta} left",
             None => "{spinner} {human_pos} messages, {per_sec}",
         };
-        bar.with_style(ProgressStyle::with_template(template).expect("a valid template"))
+        self.bar(total)
+            .with_style(ProgressStyle::with_template(template).expect("a valid template"))
     }
 }
 
@@ -200,14 +196,13 @@ const WAITING_LINES_APART: Duration = Duration::from_secs(5);
 pub(super) struct Waiting {
     printer: Printer,
     bar: ProgressBar,
-    is_drawn: bool,
     told: Option<(Instant, String)>,
 }
 
 impl Waiting {
     /// Shows the progress (0 to 1), if known, and the reason for waiting.
     pub(super) fn tell(&mut self, share: Option<f64>, why: &str) {
-        if self.is_drawn {
+        if self.printer.draws_bars() {
             let template = if share.is_some() { "{bar:30} {msg}" } else { "{spinner} {msg}" };
             let style = ProgressStyle::with_template(template).expect("a valid template");
             self.bar.set_style(style);

@@ -1,5 +1,6 @@
 //! Queue limits and delivery order: `queues`, `queue set`.
 
+use super::inspect::counts_json;
 use super::output::Printer;
 use super::values::{escape, parse_duration, parse_size};
 use super::{Failure, Outcome};
@@ -10,9 +11,6 @@ use engine::time::Micros;
 use node::settings::{Size, Span};
 use serde_json::{Value, json};
 use std::time::Duration;
-
-#[derive(Args, Debug)]
-pub(super) struct QueuesArgs {}
 
 #[derive(Subcommand, Debug)]
 pub(super) enum QueueCommand {
@@ -82,7 +80,7 @@ pub(super) async fn queue(client: &Client, command: QueueCommand, printer: Print
     Ok(printer.line(&value, &format!("{} keeps: {limits}", escape(queue.as_bytes())))?)
 }
 
-pub(super) async fn queues(client: &Client, _: QueuesArgs, printer: Printer) -> Outcome {
+pub(super) async fn queues(client: &Client, printer: Printer) -> Outcome {
     let queues = client.list().await?;
     if queues.is_empty() {
         let what =
@@ -96,16 +94,10 @@ pub(super) async fn queues(client: &Client, _: QueuesArgs, printer: Printer) -> 
 }
 
 fn row(queue: &QueueInfo, window: Option<Duration>) -> (Value, Vec<String>) {
-    let mut value = json!({
-        "queue": queue.name,
-        "available": queue.available,
-        "bytes": queue.bytes,
-        "leased": queue.leased,
-        "delayed": queue.delayed,
-        "sent_total": queue.sent_total,
-        "dropped_total": queue.dropped_total,
-        "dead_lettered_total": queue.dead_lettered_total,
-    });
+    let mut value = counts_json(queue);
+    value["bytes"] = json!(queue.bytes);
+    value["dropped_total"] = json!(queue.dropped_total);
+    value["dead_lettered_total"] = json!(queue.dead_lettered_total);
     add_limits(&queue.retention, &mut value);
     add_order(window, &mut value);
     let QueueInfo { available, leased, delayed, bytes, .. } = *queue;

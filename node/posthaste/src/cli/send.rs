@@ -3,11 +3,12 @@
 //! Sends one message, from the command line, a file or standard input, or one message per line. Each line has its own
 //! outcome, so that the user knows which lines to resend. Next: `input` for how input is read.
 
+use super::failure::{IN_PART, UNREADABLE};
 use super::input::{Lines, read_whole, without_line_end};
 use super::output::{Printer, time};
 use super::time::{annotate_bound, stamp_bounds};
 use super::values::{parse_header, parse_id};
-use super::{Failure, IN_PART, Outcome, UNREADABLE};
+use super::{Failure, Outcome};
 use clap::Args;
 use client::{CallError, Client, NewMessage, OperateError, Pending, Rejected};
 use engine::ids::MessageId;
@@ -151,7 +152,7 @@ fn print(
 
 async fn send_lines(client: &Client, args: SendArgs, printer: Printer) -> Outcome {
     let mut lines = read_lines();
-    let mut tally = Tally::new(printer);
+    let mut tally = Tally { printer, ..Tally::default() };
     let progress = printer.progress(None);
     let mut pending: VecDeque<Underway> = VecDeque::new();
     let mut number = 0;
@@ -194,6 +195,7 @@ async fn front(pending: &mut VecDeque<Underway>) -> (u64, MessageId, Result<Sent
 }
 
 /// The outcomes of the lines so far.
+#[derive(Default)]
 struct Tally {
     printer: Printer,
     stored: u64,
@@ -213,20 +215,6 @@ struct Tally {
 }
 
 impl Tally {
-    fn new(printer: Printer) -> Self {
-        Self {
-            printer,
-            stored: 0,
-            missing: Vec::new(),
-            exit_code: None,
-            last_reason: None,
-            input_error: None,
-            output_error: None,
-            is_over: false,
-            is_cut: false,
-        }
-    }
-
     fn count(&mut self, line: u64, id: MessageId, answer: Result<Sent, CallError>) {
         let error = match answer {
             Ok(sent) => {
@@ -333,7 +321,7 @@ mod tests {
     #[test]
     fn one_unknown_line_makes_the_outcome_unknown() {
         let unreached = Rejected::Deadline { timeout: Default::default(), trouble: String::new() };
-        let mut tally = Tally::new(Printer::new(true));
+        let mut tally = Tally::default();
         tally.count(2, MessageId::default(), Err(unreached.into()));
         tally.count(1, MessageId::default(), Err(client::Unknown::Closed.into()));
         assert_eq!(tally.finish(2).map_err(|failure| failure.exit_code()), Err(3));

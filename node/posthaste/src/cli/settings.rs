@@ -2,10 +2,10 @@
 //!
 //! Owns the settings' names and the syntax of their values. Next: `engine::agreement` for the settings.
 
+use super::Outcome;
 use super::output::Printer;
-use super::{Failure, Outcome};
 use clap::{Args, Subcommand};
-use client::{Client, OperateError};
+use client::Client;
 use engine::agreement::{LEVEL_SETTINGS, ReplicatedSettings, SettingsChange};
 use engine::time::Micros;
 use node::settings::Span;
@@ -102,15 +102,6 @@ fn rows(
         ),
     ]
     .into_iter()
-}
-
-impl From<OperateError> for Failure {
-    fn from(error: OperateError) -> Self {
-        match error {
-            OperateError::Call(error) => Self::Call(error),
-            error => Self::Refused(error.to_string()),
-        }
-    }
 }
 
 #[cfg(test)]

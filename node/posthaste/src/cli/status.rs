@@ -76,18 +76,20 @@ pub(super) async fn ask_all(client: &Client, cluster: &Cluster, nodes: Vec<NodeI
     rows.into_iter().map(|(_, row)| row).collect()
 }
 
-/// Builds a node's row, given the highest applied index of all nodes.
-type Cells = fn(&NodeStatus, u64) -> Vec<String>;
+/// A title, and the cell for a node's status, given the highest applied index of all nodes.
+type Column = (&'static str, fn(&NodeStatus, u64) -> String);
 
 fn print_table(rows: &[Row], is_wide: bool, printer: Printer) -> Outcome {
     let newest = rows.iter().flat_map(|row| &row.answer).map(|status| status.applied_index.0).max();
     let newest = newest.unwrap_or_default();
-    let (header, cells): (&[&str], Cells) =
-        if is_wide { (&WIDE, wide_cells) } else { (&NARROW, narrow_cells) };
+    let columns = if is_wide { WIDE } else { NARROW };
+    let header: Vec<&str> = columns.iter().map(|(title, _)| *title).collect();
     let state =
         header.iter().position(|title| *title == "state").expect("both tables have a state column");
     let row = |row: &Row| match &row.answer {
-        Ok(status) => (row_json(row), cells(status, newest)),
+        Ok(status) => {
+            (row_json(row), columns.iter().map(|(_, cell)| cell(status, newest)).collect())
+        }
         Err(_) => {
             let mut cells = vec!["-".to_owned(); header.len()];
             cells[0] = row.node.to_string();
@@ -95,7 +97,7 @@ fn print_table(rows: &[Row], is_wide: bool, printer: Printer) -> Outcome {
             (row_json(row), cells)
         }
     };
-    Ok(printer.table(header, rows.iter().map(row))?)
+    Ok(printer.table(&header, rows.iter().map(row))?)
 }
 
 /// The state of a node that does not answer.
@@ -117,8 +119,8 @@ fn row_json(row: &Row) -> Value {
 fn print_lists(rows: &[Row], printer: Printer) -> Outcome {
     for (at, row) in rows.iter().enumerate() {
         let Ok(status) = &row.answer else { continue };
-        let facts = WIDE.iter().zip(wide_cells(status, status.applied_index.0));
-        let facts = facts.filter(|(title, _)| **title != "lag");
+        let columns = WIDE.iter().filter(|(title, _)| *title != "lag");
+        let facts = columns.map(|(title, cell)| (title, cell(status, status.applied_index.0)));
         let mut lines: Vec<String> =
             facts.map(|(title, fact)| format!("{title:<12}{fact}")).collect();
         lines.insert(1, format!("{:<12}{}", "address", row.address));
@@ -129,71 +131,42 @@ fn print_lists(rows: &[Row], printer: Printer) -> Outcome {
 }
 
 /// The columns that fit into 80 characters.
-const NARROW: [&str; 7] = ["node", "role", "term", "lag", "messages", "disk", "state"];
-
-fn narrow_cells(status: &NodeStatus, newest: u64) -> Vec<String> {
-    vec![
-        status.node.to_string(),
-        status.role.clone(),
-        status.term.to_string(),
-        newest.saturating_sub(status.applied_index.0).to_string(),
-        status.messages.to_string(),
-        HumanBytes(status.log_bytes).to_string(),
-        state(status).to_owned(),
-    ]
-}
-
-const WIDE: [&str; 22] = [
-    "node",
-    "role",
-    "term",
-    "leader",
-    "lag",
-    "last",
-    "durable",
-    "commit",
-    "applied",
-    "messages",
-    "queues",
-    "sessions",
-    "log bytes",
-    "free bytes",
-    "snapshot",
-    "damaged",
-    "repaired",
-    "torn bytes",
-    "priority",
-    "uptime",
-    "version",
-    "state",
+const NARROW: &[Column] = &[
+    ("node", |status, _| status.node.to_string()),
+    ("role", |status, _| status.role.clone()),
+    ("term", |status, _| status.term.to_string()),
+    ("lag", |status, newest| newest.saturating_sub(status.applied_index.0).to_string()),
+    ("messages", |status, _| status.messages.to_string()),
+    ("disk", |status, _| HumanBytes(status.log_bytes).to_string()),
+    ("state", |status, _| state(status).to_owned()),
 ];
 
-fn wide_cells(status: &NodeStatus, newest: u64) -> Vec<String> {
-    vec![
-        status.node.to_string(),
-        status.role.clone(),
-        status.term.to_string(),
-        status.leader.map_or("none".to_owned(), |leader| leader.to_string()),
-        newest.saturating_sub(status.applied_index.0).to_string(),
-        status.last_index.to_string(),
-        status.durable_index.to_string(),
-        status.commit_index.to_string(),
-        status.applied_index.to_string(),
-        status.messages.to_string(),
-        status.queues.to_string(),
-        status.sessions.to_string(),
-        status.log_bytes.to_string(),
-        status.room.free_bytes.map_or("unknown".to_owned(), |bytes| bytes.to_string()),
-        status.snapshot_index.to_string(),
-        (status.wear.damaged_at_start + status.wear.damaged_since).to_string(),
-        status.wear.repaired.to_string(),
-        status.wear.torn_bytes.to_string(),
-        status.priority.to_string(),
-        format!("{}s", status.uptime.as_millis() / 1_000),
-        status.version.clone(),
-        state(status).to_owned(),
-    ]
-}
+const WIDE: &[Column] = &[
+    ("node", |status, _| status.node.to_string()),
+    ("role", |status, _| status.role.clone()),
+    ("term", |status, _| status.term.to_string()),
+    ("leader", |status, _| status.leader.map_or("none".to_owned(), |leader| leader.to_string())),
+    ("lag", |status, newest| newest.saturating_sub(status.applied_index.0).to_string()),
+    ("last", |status, _| status.last_index.to_string()),
+    ("durable", |status, _| status.durable_index.to_string()),
+    ("commit", |status, _| status.commit_index.to_string()),
+    ("applied", |status, _| status.applied_index.to_string()),
+    ("messages", |status, _| status.messages.to_string()),
+    ("queues", |status, _| status.queues.to_string()),
+    ("sessions", |status, _| status.sessions.to_string()),
+    ("log bytes", |status, _| status.log_bytes.to_string()),
+    ("free bytes", |status, _| {
+        status.room.free_bytes.map_or("unknown".to_owned(), |bytes| bytes.to_string())
+    }),
+    ("snapshot", |status, _| status.snapshot_index.to_string()),
+    ("damaged", |status, _| (status.wear.damaged_at_start + status.wear.damaged_since).to_string()),
+    ("repaired", |status, _| status.wear.repaired.to_string()),
+    ("torn bytes", |status, _| status.wear.torn_bytes.to_string()),
+    ("priority", |status, _| status.priority.to_string()),
+    ("uptime", |status, _| format!("{}s", status.uptime.as_millis() / 1_000)),
+    ("version", |status, _| status.version.clone()),
+    ("state", |status, _| state(status).to_owned()),
+];
 
 /// The text of a node's `state` column.
 fn state(status: &NodeStatus) -> &'static str {

@@ -341,12 +341,12 @@ pub(super) async fn pass(shared: &Shared, command: &PassCommand, printer: Printe
     let (name, value) = match command {
         PassCommand::Token => ("token", pass.token().to_string()),
         PassCommand::Authority => ("authority", pass.authority().trim_end().to_owned()),
-        PassCommand::Update => return update(shared, (pass, file), printer).await,
+        PassCommand::Update => return update(shared, pass, file, printer).await,
     };
     Ok(printer.line(&json!({name: value}), &value)?)
 }
 
-async fn update(shared: &Shared, (pass, file): (Pass, &Path), printer: Printer) -> Outcome {
+async fn update(shared: &Shared, pass: Pass, file: &Path, printer: Printer) -> Outcome {
     if pass.user == ADMINISTRATOR {
         let why = "the pass of `admin` follows from the cluster's secret: take admin.pass of a node's data directory";
         return Err(Failure::Refused(why.to_owned()));
