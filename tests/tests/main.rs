@@ -14,6 +14,7 @@ mod dead_letters;
 mod faults;
 mod full_disk;
 mod hlc;
+mod imports;
 mod lockstep;
 mod madsim_cluster;
 mod model_check;

@@ -80,3 +80,16 @@ fn no_source_names_a_page_or_a_heading_that_is_not_there() {
         }
     }
 }
+
+/// A build plants only a few of the bugs, so the others could go stale unnoticed.
+#[test]
+fn every_planted_bug_still_finds_its_lines() {
+    let mut patches = Vec::new();
+    files_below(&root().join("sim/mutants"), &["patch"], &mut patches);
+    patches.retain(|patch| {
+        let mut git = std::process::Command::new("git");
+        git.current_dir(root()).args(["apply", "--check"]).arg(patch);
+        !git.status().expect("git is installed").success()
+    });
+    assert!(patches.is_empty(), "make the same mistakes in today's code: {patches:#?}");
+}
