@@ -7,7 +7,7 @@
 //! claim that it expects of the callee, so a node learns of its loss even if it dials nobody.
 //!
 //! A directory may also be an older copy of itself. The members remember how far each one's log has reached
-//! (`raft::vouched`), and a node persists this at shutdown, since all nodes may be stopped together. Owns the files
+//! (`raft::promises`), and a node persists this at shutdown, since all nodes may be stopped together. Owns the files
 //! `claim`, `known`, `vouched`, `settings` and `address`, beside the engine's.
 //!
 //! Also records the settings under which the log was written before the cluster agreed on any: see

@@ -1,4 +1,4 @@
-//! Repository checks beyond the compiler's: links in the documentation, and references to it in sources, resolve.
+//! Repository checks beyond the compiler's: links to and in the documentation resolve, and planted bugs apply.
 
 use std::path::{Path, PathBuf};
 

@@ -9,7 +9,7 @@ use crate::history::Action;
 use crate::oracle::Rule;
 use crate::real_nodes::clients::{Caller, Clients};
 use crate::real_nodes::library::{self, Request};
-use crate::trace::{Party, What, phrase};
+use crate::trace::{Party, What, format};
 use crate::workload::is_intact;
 use client::{CallError, Client, Options};
 use engine::access::ADMINISTRATOR;
@@ -109,7 +109,7 @@ impl Recorded {
         let mut world = self.shared.lock();
         let (now_us, operation) = (world.now_us(), world.calls.len());
         world.event(kind::CALL, self.client, [operation as u64, 0]);
-        let asks = || What::Asks { operation, what: phrase::action(action) };
+        let asks = || What::Asks { operation, what: format::action(action) };
         world.trace_step(Party::Client(self.client), asks);
         world.calls.push(Call::new(self.client, action.clone(), is_waiting, now_us));
         operation
@@ -124,8 +124,8 @@ impl Recorded {
         };
         world.event(kind::ANSWER, self.client, [operation as u64, mark]);
         let words = || match &end {
-            End::Answered(reply) => phrase::reply(reply),
-            End::Read { read, .. } => phrase::reply(&read.value),
+            End::Answered(reply) => format::reply(reply),
+            End::Read { read, .. } => format::reply(&read.value),
             End::NoEffect(why) => format!("has no effect: {why}"),
             End::Unknown => "nobody knows".to_owned(),
         };

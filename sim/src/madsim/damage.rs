@@ -1,10 +1,10 @@
-//! Damages disks, but only if the other nodes can make up for it. Next: `crate::atlas` for that rule.
+//! Damages disks, but only if the other nodes can make up for it. Next: `crate::damage_budget` for that rule.
 
 use super::hosts::address;
 use super::machine::Machine;
 use super::world::World;
-use crate::atlas::{self, Copy, Needs, Place, Promises};
 use crate::damage::{self, Decay};
+use crate::damage_budget::{self, Copy, Needs, Place, Promises};
 use crate::disk::Fate;
 use crate::real_nodes::ordinal;
 use crate::trace::Party;
@@ -31,7 +31,7 @@ impl World {
         machine.is_struck && Copy::claimed(&machine.disk, self.config(machine)).is_none()
     }
 
-    fn may_damage(&self, node: u64) -> Result<(), atlas::Refusal> {
+    fn may_damage(&self, node: u64) -> Result<(), damage_budget::Refusal> {
         let (_, membership) = self.committed.memberships().newest();
         let log = self.committed.log();
         let index = log.last_index();
@@ -53,7 +53,7 @@ impl World {
             }
         };
         let places: Vec<Place> = self.machines.iter().map(place).collect();
-        atlas::may_damage(machine.id, false, &needs, membership, &places)
+        damage_budget::may_damage(machine.id, false, &needs, membership, &places)
     }
 
     fn config(&self, machine: &Machine) -> Config {

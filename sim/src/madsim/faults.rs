@@ -11,7 +11,7 @@ use crate::real_nodes::course::FollowUps;
 use crate::real_nodes::cuts::{Cut, End, cuts};
 use crate::real_nodes::ordinal;
 use crate::scenario::{Fault, follow_time_server};
-use crate::trace::{Party, Sign, What, phrase};
+use crate::trace::{Party, Sign, What, format};
 use madsim::net::NetSim;
 use madsim::runtime::{Handle, NodeHandle};
 use madsim::task::NodeId as Host;
@@ -56,7 +56,7 @@ impl Faults {
     /// Injects a fault or its repair.
     pub(super) fn inject(&mut self, number: usize, fault: &Fault) -> FollowUps {
         self.shared.lock().event(kind::FAULT, 0, [number as u64, 0]);
-        self.shared.lock().trace_step(Party::World, || What::Fault(phrase::fault(fault)));
+        self.shared.lock().trace_step(Party::World, || What::Fault(format::fault(fault)));
         let now_us = self.shared.lock().now_us();
         match *fault {
             Fault::Partition { .. }

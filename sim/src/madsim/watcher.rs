@@ -13,7 +13,7 @@ use crate::oracle::true_time::Moment;
 use crate::oracle::wake_ups::WakeUps;
 use crate::oracle::{Rule, Violation, quorums};
 use crate::real_nodes::verdict::{Contents, LIST, browses};
-use crate::trace::{NodeState as NodeNumbers, Party, Role, What, phrase};
+use crate::trace::{NodeState as NodeNumbers, Party, Role, What, format};
 use engine::api::Request;
 use engine::engine::{RoleName, Status};
 use engine::ids::{LogIndex, NodeId, Term};
@@ -219,7 +219,7 @@ impl Watcher {
     fn on_event(&mut self, world: &mut World, event: &Event) {
         let node = self.node.0;
         let was_leader = self.traced.role == Role::Leader;
-        world.trace_step(Party::Node(node), || phrase::event(event, was_leader));
+        world.trace_step(Party::Node(node), || format::event(event, was_leader));
         match event {
             Event::Role { role, term, leader } => {
                 self.term = *term;

@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
 /// Name prefix of an ordered queue's waiting room. A listing shows waiting rooms only if it starts at or after
 /// `BEFORE_ROOMS`.
-pub(super) const ROOM: &str = "\0sent at\0";
+pub(crate) const ROOM: &str = "\0sent at\0";
 const BEFORE_ROOMS: &str = "\0sent at";
 
 /// Who has a message.

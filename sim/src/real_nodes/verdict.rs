@@ -2,6 +2,7 @@
 
 use crate::history::CommittedEntry;
 use crate::oracle::model::{Effect, Model};
+use crate::oracle::queues::ROOM;
 use crate::oracle::replay::blocks;
 use crate::oracle::{Rule, Violation};
 use engine::queue::{Query, Reply};
@@ -16,11 +17,13 @@ pub(crate) const LIST: Query = Query::List { after: None, max: PAGE_MAX };
 /// A node's replies to [`LIST`] and to its [`browses`].
 pub(crate) type Contents = Vec<(Query, Reply)>;
 
-/// A browse of each queue in the reply to [`LIST`].
+/// A browse of each queue in the reply to [`LIST`], and of the waiting rooms that may hold messages.
 pub(crate) fn browses(listed: &Reply) -> Vec<Query> {
     let Reply::Queues(queues) = listed else { return Vec::new() };
     let names = queues.iter().map(|queue| queue.name.clone());
-    names.map(|queue| Query::Browse { queue, after: None, max: PAGE_MAX }).collect()
+    let delaying = queues.iter().filter(|queue| queue.delayed > 0);
+    let rooms = delaying.map(|queue| format!("{ROOM}{}", queue.name));
+    names.chain(rooms).map(|queue| Query::Browse { queue, after: None, max: PAGE_MAX }).collect()
 }
 
 /// Answers a query from a node's recorded contents. A queue that it did not list is empty.
