@@ -18,7 +18,7 @@ use tests::cluster::{self, Cluster};
 use tests::commands::{self, applied, proposal, take};
 use tests::messages::matched_by;
 use tests::single_replica::SingleReplica;
-use tests::sole_voter::{boot, identity};
+use tests::sole_voter::{SoleVoter, boot, identity};
 
 /// Commands of the script, each answered before the next.
 const COMMANDS: u64 = 40;
@@ -39,28 +39,23 @@ struct Node {
     host: Host<Queues, SimDisk>,
     session: Session,
     syncs_after_failure: usize,
-    /// The number of jobs that delete several segments, as a retry on a full disk does first.
-    clearances: usize,
 }
 
 impl Node {
     fn new() -> Self {
         let disk = host::formatted(SimDisk::with_sector_bytes(64), &identity(1, 1));
         let host = boot(disk, &identity(1, 1), &small());
-        Self { host, session: Session::default(), syncs_after_failure: 0, clearances: 0 }
+        Self { host, session: Session::default(), syncs_after_failure: 0 }
     }
 
     /// Steps until nothing is left to do at this time.
     fn step(&mut self, input: Input) {
         let is_sync = |op: &&DiskOp| matches!(op, DiskOp::Sync { .. });
-        let is_deletion =
-            |op: &&DiskOp| matches!(op, DiskOp::Delete { file: FileName::Segment(_) });
         self.host.run_with(input, |host| {
             for job in &host.jobs {
                 if host.replica.failure().is_some() {
                     self.syncs_after_failure += job.ops.iter().filter(is_sync).count();
                 }
-                self.clearances += usize::from(job.ops.iter().filter(is_deletion).count() > 1);
             }
         });
     }
@@ -130,7 +125,7 @@ fn script_bytes() -> u64 {
 fn a_disk_that_fills_up_at_any_byte_holds_a_node_up_and_nothing_more() {
     let mut expected = Node::new();
     expected.run_script();
-    let (mut held_up, mut in_snapshots, mut clearances) = (0, 0, 0);
+    let (mut held_up, mut in_snapshots) = (0, 0);
     for room in (0..script_bytes()).step_by(29) {
         let mut node = Node::new();
         node.host.disk.set_room(Some(room));
@@ -168,12 +163,10 @@ fn a_disk_that_fills_up_at_any_byte_holds_a_node_up_and_nothing_more() {
             node.host.replica.status().is_fit && !node.host.replica.status().room.is_short,
             "{room}"
         );
-        clearances += node.clearances;
         assert_eq!(node.messages_after(&Fate::Kept), expected.messages(), "room for {room} bytes");
     }
     assert!(held_up > 50, "{held_up} rooms were too small");
     assert!(in_snapshots > 5, "{in_snapshots} of them in the middle of a snapshot");
-    println!("{clearances} times a full disk was cleared of several segments");
 }
 
 /// Any failed sync stops the node, since a later sync could report the dropped data as durable. Acknowledged messages
@@ -366,6 +359,39 @@ fn on_full_disks_everything_but_sends_works_and_then_sends_too() {
     cluster.run_until("there is space", |cluster| !is_short(cluster));
     cluster.send([13]);
     cluster.take_all(6..=13);
+}
+
+#[test]
+fn a_purge_frees_the_disk_without_further_sends() {
+    let mut node = SoleVoter::new(&small());
+    (1..=400).for_each(|ordinal| _ = node.command(&send(ordinal)));
+    let mut node = SoleVoter::start(node.host.disk, &identity(1, 1), &small());
+    let before = node.host.replica.store_size().1;
+    node.open_session();
+    node.command(&purge());
+    (0..100).for_each(|_| node.wait(limits::SPACE_CHECK_INTERVAL));
+    let after = node.host.replica.store_size().1;
+    assert!(after < before / 2, "{after} of {before} bytes are left");
+}
+
+/// The log is too short for any regular snapshot, so no entry is archived yet.
+#[test]
+fn a_purge_ends_a_shortage() {
+    let (data_bytes_max, snapshot_log_bytes) = (200_000, 1_000_000);
+    let limits = Limits { reserve_bytes: 40_000, data_bytes_max, snapshot_log_bytes, ..small() };
+    let mut cluster = Cluster::of(1, 3, limits);
+    let is_short = |cluster: &Cluster| cluster.status(1).room.shortage.is_some();
+    for ordinal in 1.. {
+        applied(cluster.command(&commands::send("q", ordinal, 10_000)));
+        cluster.wait(Micros::from_secs(1));
+        if is_short(&cluster) {
+            break;
+        }
+    }
+    applied(cluster.command(&purge()));
+    cluster.run_until("there is space", |cluster| !is_short(cluster));
+    cluster.send([100]);
+    cluster.take_all([100]);
 }
 
 /// The replica queries its disk for free space, which the quota caps.

@@ -8,7 +8,7 @@
 //! | the vocabulary | `io`, `event`, `config` |
 //! | a request, in order | `access`, `admit`, `propose` or `read`, `apply`, `fetches` |
 //! | operators' requests | `change` (members and leader), `agreement` (levels and settings), `backups` |
-//! | a short log | `snapshots`, `referenced`, `relocation` |
+//! | a short log | `snapshots`, `referenced`, `reclaim`, `relocation` |
 //! | missing entries | `repair`, `repair_server`, `repair_count` |
 //! | clocks and disks | `stamping`, `fitness`, `space` |
 
@@ -26,6 +26,7 @@ mod index_set;
 mod io;
 mod propose;
 mod read;
+mod reclaim;
 mod referenced;
 mod relocation;
 mod repair;
@@ -90,6 +91,8 @@ pub struct Engine<S: StateMachine> {
     /// Whether anything was applied since watchers were last woken.
     has_applied: bool,
     snapshots: Snapshots,
+    /// The earliest time for the next snapshot that a shortage of space asks for.
+    reclaim_at: Micros,
     backups: Backups,
     changes: Changes,
     fitness: Fitness,
@@ -175,6 +178,7 @@ impl<S: StateMachine> Engine<S> {
             applied_index: meta.map_or(LogIndex::ZERO, |meta| meta.last.index),
             applied_stamp,
             has_applied: false,
+            reclaim_at: Micros::ZERO,
             snapshots: Snapshots::recovered(recovered.snapshot.as_ref()),
             backups: Backups::default(),
             fitness: Fitness::default(),

@@ -16,6 +16,9 @@ const WORD_BITS: u64 = u64::BITS as u64;
 /// The state machine's body changes are collected after this many applied entries.
 const NOTED_EVERY: u64 = 64;
 
+/// Bounds the work of one turn after a purge of millions of entries.
+const WEIGHED_AT_ONCE_MAX: usize = 32_768;
+
 /// The set of referenced entries.
 #[derive(Debug, Default)]
 pub(super) struct Referenced {
@@ -27,6 +30,9 @@ pub(super) struct Referenced {
     words: VecDeque<u64>,
     /// Archived entries that the state machine no longer refers to.
     ended: BTreeSet<LogIndex>,
+    /// The archived entries that died since the last purge: the bytes of those already weighed, and the others.
+    dead_bytes: u64,
+    unweighed: Vec<LogIndex>,
     /// Up to date as of this entry. Later changes are collected on demand, or once there are many.
     noted_index: LogIndex,
     /// A reused buffer.
@@ -85,8 +91,16 @@ impl Referenced {
                 self.set(index, false);
             } else {
                 self.ended.insert(index);
+                self.unweighed.push(index);
             }
         }
+    }
+
+    /// The bytes of the archived entries that died since the last purge. Weighs each entry only once.
+    pub(super) fn dead_bytes(&mut self, weigh: impl Fn(LogIndex) -> u64) -> u64 {
+        let rest = self.unweighed.len().saturating_sub(WEIGHED_AT_ONCE_MAX);
+        self.dead_bytes += self.unweighed.drain(rest..).map(weigh).sum::<u64>();
+        self.dead_bytes
     }
 
     /// The log's base as the store knows it.
@@ -101,6 +115,7 @@ impl Referenced {
 
     /// The log begins with `first` from now on.
     fn pass(&mut self, first: LogIndex, pinned: &BTreeSet<LogIndex>) -> ArchiveChanges {
+        (self.dead_bytes, self.unweighed) = (0, Vec::new());
         let mut release = Vec::new();
         self.ended.retain(|index| {
             let is_pinned = pinned.contains(index);

@@ -69,6 +69,11 @@ impl Snapshots {
         self.writing.is_some()
     }
 
+    /// Whether the last snapshot is saved and its purge is done.
+    pub(super) fn is_idle(&self) -> bool {
+        self.writing.is_none() && self.saving.is_none() && self.purge.is_none()
+    }
+
     pub(super) fn recovered(snapshot: Option<&Snapshot>) -> Self {
         let newest_bytes = snapshot.map_or(0, |snapshot| snapshot.meta.bytes);
         Self { newest_bytes, ..Self::default() }
@@ -89,7 +94,7 @@ impl Snapshots {
 
     /// Bytes of entries between two snapshots. At least the size of a snapshot, so that snapshots cost no more to write
     /// than the entries did.
-    fn interval_bytes(&self, limits: &Limits) -> u64 {
+    pub(super) fn interval_bytes(&self, limits: &Limits) -> u64 {
         limits.snapshot_log_bytes.max(self.newest_bytes)
     }
 

@@ -49,6 +49,11 @@ pub(super) struct SpaceWatch {
 }
 
 impl SpaceWatch {
+    /// Whether this node's disk has room for `bytes` more.
+    pub(super) fn fits(&self, bytes: u64) -> bool {
+        self.own.is_some_and(|space| !space.is_refusing && space.free_bytes >= bytes)
+    }
+
     /// Updates whether this node is short, with hysteresis.
     fn judge(&mut self, reserve_bytes: u64) {
         let Some(Space { free_bytes, is_refusing }) = self.own else { return };

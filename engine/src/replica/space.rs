@@ -58,6 +58,8 @@ impl<S: StateMachine> Replica<S> {
             self.room.asked = Some(id);
             self.room.ask_at = now.monotonic + limits::SPACE_CHECK_INTERVAL;
             effects.push(Effect::Disk(Job { id, lane: Lane::Read, ops: vec![DiskOp::Space] }));
+            self.engine
+                .reclaim_space(now.monotonic, |index| self.store.archived_entry_bytes(index));
         }
         let is_due = |refused: &Refused| !refused.is_under_way && refused.again_at <= now.monotonic;
         if !self.room.refused.as_ref().is_some_and(is_due) {

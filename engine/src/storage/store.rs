@@ -376,6 +376,11 @@ impl Store {
         self.archive.places().len()
     }
 
+    /// The size of an archived entry's record; 0 for any other entry.
+    pub(crate) fn archived_entry_bytes(&self, index: LogIndex) -> u64 {
+        self.archive.places().slot(index).map_or(0, |slot| slot.len() as u64)
+    }
+
     /// Archived entries, in order.
     pub fn archived(&self) -> impl Iterator<Item = LogIndex> + '_ {
         self.archive.places().iter().map(|(index, _)| index)
