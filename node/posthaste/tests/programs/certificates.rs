@@ -1,13 +1,12 @@
 //! Client certificates instead of tokens, and certificates from an operator's own authority.
 
 use crate::secured::{as_user, curl, done, pass_file, refusal, secure, start_secured};
-use crate::support::{Cluster, complaint, free_addresses, run};
+use crate::support::{Cluster, assert_says, complaint, free_addresses, run, succeeded};
 use client::Pass;
 use engine::ids::NodeId;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
-use tempfile::TempDir;
 
 /// An authority that is not the cluster's.
 struct Authority(CertifiedIssuer<'static, KeyPair>);
@@ -35,18 +34,13 @@ impl Authority {
     }
 }
 
-fn file(home: &TempDir, name: &str) -> String {
-    home.path().join(name).display().to_string()
-}
-
 #[test]
 fn operators_show_browsers_a_certificate_of_their_own_and_renew_it_while_the_node_runs() {
     let mut cluster = Cluster::init(1);
     secure(&cluster);
     let (first, second) = (Authority::new(), Authority::new());
-    let home = tempfile::tempdir().unwrap();
     let [certificate, key, trusted] =
-        ["certificate.pem", "key.pem", "trusted.pem"].map(|name| file(&home, name));
+        ["certificate.pem", "key.pem", "trusted.pem"].map(|name| cluster.file(name));
     let put = |(chain, its_key): (String, String)| {
         std::fs::write(&certificate, chain).unwrap();
         std::fs::write(&key, its_key).unwrap();
@@ -78,27 +72,26 @@ fn operators_show_browsers_a_certificate_of_their_own_and_renew_it_while_the_nod
 #[test]
 fn certificates_are_no_use_without_a_key_or_in_an_open_cluster() {
     let cluster = Cluster::init(1);
-    let home = tempfile::tempdir().unwrap();
-    let [certificate, key] = ["certificate.pem", "key.pem"].map(|name| file(&home, name));
+    let [certificate, key] = ["certificate.pem", "key.pem"].map(|name| cluster.file(name));
     let (chain, its_key) = Authority::new().issue("localhost", 1);
     std::fs::write(&certificate, chain).unwrap();
     std::fs::write(&key, its_key).unwrap();
     let data = cluster.data(NodeId(1));
     let start = |flags: &[&str]| complaint(&run(&[&["start", "--data", &data], flags].concat()));
     let told = start(&["--tls-certificate", &certificate, "--tls-key", &key]);
-    assert!(told.contains("one of an open cluster, which shows none"), "{told}");
+    assert_says(&told, "one of an open cluster, which shows none");
     secure(&cluster);
     let told = start(&["--tls-certificate", &certificate]);
-    assert!(told.contains("tls_certificate and tls_key go together"), "{told}");
+    assert_says(&told, "tls_certificate and tls_key go together");
     let told = start(&["--tls-certificate", &key, "--tls-key", &key]);
-    assert!(told.contains("key.pem is not a certificate in PEM"), "{told}");
+    assert_says(&told, "key.pem is not a certificate in PEM");
 }
 
 #[test]
 fn a_certificate_ends_with_the_user_that_it_was_issued_for() {
     let cluster = start_secured(3);
-    let (admin, home) = (pass_file(&cluster), tempfile::tempdir().unwrap());
-    let [token, pass] = ["token.pass", "shop.pass"].map(|name| file(&home, name));
+    let admin = pass_file(&cluster);
+    let [token, pass] = ["token.pass", "shop.pass"].map(|name| cluster.file(name));
     let add = |out: &str| {
         done(&admin, &["user", "add", "shop", "--send", "*", "--out", out]);
     };
@@ -114,20 +107,17 @@ fn a_certificate_ends_with_the_user_that_it_was_issued_for() {
     assert!(done(&admin, &["receive", "q", "--json", "--take"]).contains("\"from\":\"shop\""));
     // The certificate must not work for a later user with the same name.
     done(&admin, &["user", "remove", "shop"]);
-    add(&file(&home, "another.pass"));
+    add(&cluster.file("another.pass"));
     let told = refusal(&["--pass", &pass, "send", "q", "x"]);
-    assert!(
-        told.contains("the certificate in this pass does not make its holder `shop`"),
-        "{told}"
-    );
+    assert_says(&told, "the certificate in this pass does not make its holder `shop`");
 }
 
 #[test]
 fn an_authority_of_the_operators_says_who_clients_are() {
     let mut cluster = Cluster::init(1);
     secure(&cluster);
-    let (authority, home) = (Authority::new(), tempfile::tempdir().unwrap());
-    let [trusted, token] = ["authority.pem", "shop.pass"].map(|name| file(&home, name));
+    let authority = Authority::new();
+    let [trusted, token] = ["authority.pem", "shop.pass"].map(|name| cluster.file(name));
     std::fs::write(&trusted, authority.pem()).unwrap();
     cluster.start_all(&["--tls-clients-authority", &trusted]);
     let admin = pass_file(&cluster);
@@ -138,13 +128,12 @@ fn an_authority_of_the_operators_says_who_clients_are() {
         let (certificate, key) = authority.issue(host, 1);
         let pass = Pass::read(Path::new(&token)).unwrap();
         let pass = pass.with_certificate(certificate, key.into()).unwrap();
-        let file = file(&home, "certified.pass");
+        let file = cluster.file("certified.pass");
         std::fs::write(&file, pass.to_text().as_bytes()).unwrap();
         as_user(&file, &["--timeout", "2s", "send", "q", "x"])
     };
-    let output = with(&authority, name);
-    assert!(output.status.success(), "{}", complaint(&output));
+    succeeded(&with(&authority, name));
     let told = complaint(&with(&authority, "other.example.com"));
-    assert!(told.contains("`posthaste user set shop --certificate NAME`"), "{told}");
+    assert_says(&told, "`posthaste user set shop --certificate NAME`");
     assert!(!with(&Authority::new(), name).status.success(), "nobody knows that authority");
 }

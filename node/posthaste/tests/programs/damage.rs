@@ -4,8 +4,8 @@
 //! `DAMAGE_ROUNDS` sets the number of rounds and `DAMAGE_SEED` the seed; a failure prints both.
 
 use super::{QUEUE, block_on};
-use crate::support::{Cluster, PATIENCE};
-use client::{Client, NewMessage, Options, ReceiveOptions};
+use crate::support::{Cluster, connect_to};
+use client::{Client, NewMessage, ReceiveOptions};
 use engine::ids::{MessageId, NodeId, Position};
 use engine::wire::client::NodeStatus;
 use rand::rngs::Xoshiro256PlusPlus;
@@ -86,8 +86,7 @@ fn load(cluster: &Cluster, seed: u64, is_over: &Arc<AtomicBool>) -> JoinHandle<S
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
         let mut seen = Seen::default();
         block_on(async {
-            let options = Options { cluster: Some(id), timeout: PATIENCE, ..Options::default() };
-            let client = Client::connect(&addresses, options).await.unwrap();
+            let client = connect_to(&addresses, Some(id)).await;
             while !is_over.load(Ordering::Relaxed) {
                 seen.send(&client, &mut rng).await;
                 seen.receive(&client, rng.random_range(1..24)).await;

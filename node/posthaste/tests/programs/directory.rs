@@ -1,8 +1,8 @@
 //! Data directories of real nodes, as an operator meets them: damaged, inspected, and put back from an
 //! older copy.
 
-use crate::support::{Cluster, PATIENCE, complaint, run};
-use crate::{Promised, block_on, enqueue, settle};
+use crate::Sends;
+use crate::support::{Cluster, PATIENCE, assert_says, complaint, failed, objects, run, succeeded};
 use client::Client;
 use engine::ids::NodeId;
 use engine::limits::VOUCHED_INTERVAL;
@@ -18,7 +18,7 @@ const CALM: &[&str] = &["--election-timeout", "3s"];
 
 /// Sends `count` messages, and waits until the leader knows that every node has them.
 async fn send(client: &Client, leader: NodeId, count: usize) {
-    settle(&mut enqueue(client, count).await, count, &mut Promised::new()).await;
+    Sends::begin(client, count, count).await;
     let deadline = Instant::now() + PATIENCE;
     loop {
         let status = client.status(leader).await.unwrap();
@@ -55,115 +55,95 @@ fn damage(data: &str) {
     fs::write(path, bytes).unwrap();
 }
 
-#[test]
-fn what_a_start_finds_damaged_and_that_it_is_repaired_is_in_the_log_and_the_status() {
-    block_on(async {
-        let mut cluster = Cluster::start(3, CALM);
-        let client = cluster.connect().await;
-        let leader = cluster.leader(&client).await;
-        let node = some_follower(leader);
-        fill(&client, leader).await;
-        cluster.kill(node);
-        damage(&cluster.data(node));
-        let path = first_segment(&cluster.data(node));
-        let mut bytes = fs::read(&path).unwrap();
-        bytes.extend([7; 104]);
-        fs::write(&path, bytes).unwrap();
+#[tokio::test]
+async fn what_a_start_finds_damaged_and_that_it_is_repaired_is_in_the_log_and_the_status() {
+    let (mut cluster, client, leader) = Cluster::with_leader(CALM).await;
+    let node = some_follower(leader);
+    fill(&client, leader).await;
+    cluster.kill(node);
+    damage(&cluster.data(node));
+    let path = first_segment(&cluster.data(node));
+    let mut bytes = fs::read(&path).unwrap();
+    bytes.extend([7; 104]);
+    fs::write(&path, bytes).unwrap();
 
-        cluster.start_node(node, CALM);
-        let process = cluster.process(node);
-        let torn = process.wait_for_line("cut off the end of the log");
-        assert!(torn.contains("torn_bytes=104"), "{torn}");
-        process.wait_for_line("the disk has damaged 0000000000000001.seg at byte ");
-        process.wait_for_line("places=1");
-        process.wait_for_line("repair is finished");
-        let status = client.status(node).await.unwrap();
-        let wear = status.wear;
-        assert_eq!((wear.torn_bytes, wear.damaged_at_start, status.missing), (104, 1, 0));
-        assert!(wear.repaired > 0, "{wear:?}");
-    });
+    cluster.start_node(node, CALM);
+    let process = cluster.process(node);
+    assert_says(&process.wait_for_line("cut off the end of the log"), "torn_bytes=104");
+    process.wait_for_line("the disk has damaged 0000000000000001.seg at byte ");
+    process.wait_for_line("places=1");
+    process.wait_for_line("repair is finished");
+    let status = client.status(node).await.unwrap();
+    let wear = status.wear;
+    assert_eq!((wear.torn_bytes, wear.damaged_at_start, status.missing), (104, 1, 0));
+    assert!(wear.repaired > 0, "{wear:?}");
 }
 
 fn text(output: &Output) -> String {
     String::from_utf8(output.stdout.clone()).unwrap()
 }
 
-#[test]
-fn an_inspection_shows_a_directory_and_fails_only_if_it_is_to_verify_a_damaged_one() {
-    block_on(async {
-        let mut cluster = Cluster::start(3, CALM);
-        let client = cluster.connect().await;
-        let leader = cluster.leader(&client).await;
-        let node = some_follower(leader);
-        fill(&client, leader).await;
-        let data = cluster.data(node);
-        let refused = run(&["inspect", &data]);
-        assert_eq!(refused.status.code(), Some(1), "its node runs");
-        assert!(complaint(&refused).contains("is in use by"), "{}", complaint(&refused));
+#[tokio::test]
+async fn an_inspection_shows_a_directory_and_fails_only_if_it_is_to_verify_a_damaged_one() {
+    let (mut cluster, client, leader) = Cluster::with_leader(CALM).await;
+    let node = some_follower(leader);
+    fill(&client, leader).await;
+    let data = cluster.data(node);
+    let refused = run(&["inspect", &data]);
+    assert_eq!(refused.status.code(), Some(1), "its node runs");
+    assert_says(&complaint(&refused), "is in use by");
 
-        cluster.kill(node);
-        let whole = run(&["inspect", "--verify", &data]);
-        assert!(whole.status.success(), "{}", text(&whole));
-        for part in [&cluster.id.to_string(), "0000000000000001: ", "Nothing is damaged."] {
-            assert!(text(&whole).contains(part), "{part}: {}", text(&whole));
-        }
+    cluster.kill(node);
+    let whole = run(&["inspect", "--verify", &data]);
+    assert!(whole.status.success(), "{}", text(&whole));
+    for part in [&cluster.id.to_string(), "0000000000000001: ", "Nothing is damaged."] {
+        assert!(text(&whole).contains(part), "{part}: {}", text(&whole));
+    }
 
-        damage(&data);
-        let before = fs::read(first_segment(&data)).unwrap();
-        let (shown, verified) = (run(&["inspect", &data]), run(&["inspect", "--verify", &data]));
-        assert_eq!((shown.status.code(), verified.status.code()), (Some(0), Some(1)));
-        assert!(text(&shown).contains("damaged       0000000000000001.seg at byte"));
-        assert_eq!(text(&shown), text(&verified));
-        let json = text(&run(&["inspect", "--json", &data]));
-        let json: Value = serde_json::from_str(&json).unwrap();
-        assert_eq!(json["is_damaged"], true);
-        assert_eq!(json["damaged"].as_array().unwrap().len(), 1);
-        assert_eq!(fs::read(first_segment(&data)).unwrap(), before, "nothing is written");
-    });
+    damage(&data);
+    let before = fs::read(first_segment(&data)).unwrap();
+    let (shown, verified) = (run(&["inspect", &data]), run(&["inspect", "--verify", &data]));
+    assert_eq!((shown.status.code(), verified.status.code()), (Some(0), Some(1)));
+    assert!(text(&shown).contains("damaged       0000000000000001.seg at byte"));
+    assert_eq!(text(&shown), text(&verified));
+    let json = text(&run(&["inspect", "--json", &data]));
+    let json: Value = serde_json::from_str(&json).unwrap();
+    assert_eq!(json["is_damaged"], true);
+    assert_eq!(json["damaged"].as_array().unwrap().len(), 1);
+    assert_eq!(fs::read(first_segment(&data)).unwrap(), before, "nothing is written");
 }
 
-#[test]
-fn every_record_of_a_directory_is_on_a_line_and_a_damaged_one_says_so() {
-    block_on(async {
-        let mut cluster = Cluster::start(3, CALM);
-        let client = cluster.connect().await;
-        let leader = cluster.leader(&client).await;
-        let node = some_follower(leader);
-        fill(&client, leader).await;
-        let last_index = client.status(leader).await.unwrap().last_index;
-        let data = cluster.data(node);
-        cluster.kill(node);
-        let lines = |flags: &[&str]| -> Vec<String> {
-            let output = run(&[&["inspect", &data, "--records"], flags].concat());
-            assert!(output.status.success(), "{}", complaint(&output));
-            text(&output).lines().map(str::to_owned).collect()
-        };
-        let list = || -> Vec<Value> {
-            lines(&["--json"]).iter().map(|line| serde_json::from_str(line).unwrap()).collect()
-        };
-        let whole = list();
-        // Ticks may have been appended after `last_index`.
-        assert!(whole.len() as u64 >= last_index.0, "{whole:#?}");
-        assert!((1..).zip(&whole).all(|(index, record)| record["index"] == index), "{whole:#?}");
-        assert!(whole.iter().all(|record| record["state"] == "appended"));
-        assert!(whole.iter().any(|record| record["kind"] == "commands"));
+#[tokio::test]
+async fn every_record_of_a_directory_is_on_a_line_and_a_damaged_one_says_so() {
+    let (mut cluster, client, leader) = Cluster::with_leader(CALM).await;
+    let node = some_follower(leader);
+    fill(&client, leader).await;
+    let last_index = client.status(leader).await.unwrap().last_index;
+    let data = cluster.data(node);
+    cluster.kill(node);
+    let records =
+        |flags: &[&str]| succeeded(&run(&[&["inspect", &data, "--records"], flags].concat()));
+    let list = || objects(&records(&["--json"]));
+    let whole = list();
+    // Ticks may have been appended after `last_index`.
+    assert!(whole.len() as u64 >= last_index.0, "{whole:#?}");
+    assert!((1..).zip(&whole).all(|(index, record)| record["index"] == index), "{whole:#?}");
+    assert!(whole.iter().all(|record| record["state"] == "appended"));
+    assert!(whole.iter().any(|record| record["kind"] == "commands"));
 
-        damage(&data);
-        let found = list();
-        let struck = found.iter().position(|record| record["state"] == "damaged").unwrap();
-        for field in ["segment", "offset", "bytes"] {
-            assert_eq!(found[struck][field], whole[struck][field]);
-        }
-        assert_eq!(
-            (&found[..struck], &found[struck + 1..]),
-            (&whole[..struck], &whole[struck + 1..])
-        );
-        let shown = lines(&["--segment", "1"]);
-        assert_eq!(shown.len(), whole.len() + 1, "a line each, below the titles");
-        assert!(shown[struck + 1].contains("damaged: a record of flush"), "{}", shown[struck + 1]);
-        let missing = run(&["inspect", &data, "--records", "--segment", "ff"]);
-        assert!(complaint(&missing).contains("00000000000000ff.seg is missing"));
-    });
+    damage(&data);
+    let found = list();
+    let struck = found.iter().position(|record| record["state"] == "damaged").unwrap();
+    for field in ["segment", "offset", "bytes"] {
+        assert_eq!(found[struck][field], whole[struck][field]);
+    }
+    assert_eq!((&found[..struck], &found[struck + 1..]), (&whole[..struck], &whole[struck + 1..]));
+    let shown = records(&["--segment", "1"]);
+    let shown: Vec<&str> = shown.lines().collect();
+    assert_eq!(shown.len(), whole.len() + 1, "a line each, below the titles");
+    assert!(shown[struck + 1].contains("damaged: a record of flush"), "{}", shown[struck + 1]);
+    let missing = run(&["inspect", &data, "--records", "--segment", "ff"]);
+    assert!(complaint(&missing).contains("00000000000000ff.seg is missing"));
 }
 
 /// Flips a bit in the middle of a file.
@@ -174,40 +154,44 @@ fn flip(path: &Path) {
     fs::write(path, bytes).unwrap();
 }
 
-#[test]
-fn a_flipped_bit_in_what_nodes_know_each_other_by_is_found_and_takes_no_other_node_along() {
-    block_on(async {
-        let mut cluster = Cluster::start(3, CALM);
-        let client = cluster.connect().await;
-        let leader = cluster.leader(&client).await;
-        let node = some_follower(leader);
-        send(&client, leader, 10).await;
-        let data = cluster.data(node);
-        for name in ["known", "claim"] {
-            cluster.kill(node);
-            flip(&Path::new(&data).join(name));
-            let verified = run(&["inspect", "--verify", &data]);
-            assert_eq!(verified.status.code(), Some(1));
-            let told = format!("{data}/{name} is damaged");
-            assert!(text(&verified).contains(&told), "{}", text(&verified));
-            if name == "known" {
-                cluster.start_node(node, CALM);
-                send(&client, leader, 10).await;
-            }
+#[tokio::test]
+async fn a_flipped_bit_in_what_nodes_know_each_other_by_is_found_and_takes_no_other_node_along() {
+    let (mut cluster, client, leader) = Cluster::with_leader(CALM).await;
+    let node = some_follower(leader);
+    send(&client, leader, 10).await;
+    let data = cluster.data(node);
+    for name in ["known", "claim"] {
+        cluster.kill(node);
+        flip(&Path::new(&data).join(name));
+        let verified = run(&["inspect", "--verify", &data]);
+        assert_eq!(verified.status.code(), Some(1));
+        let told = format!("{data}/{name} is damaged");
+        assert!(text(&verified).contains(&told), "{}", text(&verified));
+        if name == "known" {
+            cluster.start_node(node, CALM);
+            send(&client, leader, 10).await;
         }
-        let refused = run(&["start", "--data", &data]);
-        assert_eq!(refused.status.code(), Some(1));
-        assert!(complaint(&refused).contains("put it back from a copy"), "{}", complaint(&refused));
-    });
+    }
+    assert_says(&failed(1, &run(&["start", "--data", &data])), "put it back from a copy");
 }
 
 /// A copy of a directory, to overwrite it with later.
 struct OlderCopy(Vec<(PathBuf, Vec<u8>)>);
 
 impl OlderCopy {
-    fn of(data: &str) -> Self {
-        let copied = |path: PathBuf| (path.clone(), fs::read(path).unwrap());
-        Self(fs::read_dir(data).unwrap().map(|entry| copied(entry.unwrap().path())).collect())
+    /// Copies the directory of a follower, and lets that go on until the copy is known to be out of date.
+    async fn make(cluster: &mut Cluster, client: &Client, leader: NodeId, node: NodeId) -> Self {
+        send(client, leader, 10).await;
+        cluster.kill(node);
+        let paths = fs::read_dir(cluster.data(node)).unwrap().map(|entry| entry.unwrap().path());
+        let files = paths.map(|path| (path.clone(), fs::read(path).unwrap())).collect();
+        cluster.start_node(node, CALM);
+        // By then the leader has shared how far each member has acknowledged the log.
+        let told_by = Instant::now() + 2 * Duration::from_micros(VOUCHED_INTERVAL.0);
+        while Instant::now() < told_by {
+            send(client, leader, 10).await;
+        }
+        Self(files)
     }
 
     fn put_back(&self, data: &str) {
@@ -217,63 +201,35 @@ impl OlderCopy {
     }
 }
 
-/// Keeps sending until the leader must have shared how far each member has acknowledged the log.
-async fn send_until_told(client: &Client, leader: NodeId) {
-    let told_by = Instant::now() + 2 * Duration::from_micros(VOUCHED_INTERVAL.0);
-    while Instant::now() < told_by {
-        send(client, leader, 10).await;
-    }
-}
-
 fn assert_stops_on_an_older_copy(cluster: &mut Cluster, node: NodeId) {
     let process = cluster.process(node);
     let told = process.wait_for_line("is an older copy of itself");
     let remedy = format!("remove node {node} from the cluster");
-    assert!(told.contains(&remedy), "{told}");
+    assert_says(&told, &remedy);
     assert_eq!(process.wait().code(), Some(1));
 }
 
-#[test]
-fn a_node_on_an_older_copy_of_its_directory_stops_and_says_what_to_do() {
-    block_on(async {
-        let mut cluster = Cluster::start(3, CALM);
-        let client = cluster.connect().await;
-        let leader = cluster.leader(&client).await;
-        let node = some_follower(leader);
-        send(&client, leader, 10).await;
-        cluster.kill(node);
-        let data = cluster.data(node);
-        let older = OlderCopy::of(&data);
-
-        cluster.start_node(node, CALM);
-        send_until_told(&client, leader).await;
-        cluster.kill(node);
-        let next = NodeId(6 - leader.0 - node.0);
-        assert_eq!(client.transfer(Some(next)).await.unwrap(), next);
-        older.put_back(&data);
-        cluster.start_node(node, CALM);
-        assert_stops_on_an_older_copy(&mut cluster, node);
-    });
+#[tokio::test]
+async fn a_node_on_an_older_copy_of_its_directory_stops_and_says_what_to_do() {
+    let (mut cluster, client, leader) = Cluster::with_leader(CALM).await;
+    let node = some_follower(leader);
+    let older = OlderCopy::make(&mut cluster, &client, leader, node).await;
+    cluster.kill(node);
+    let next = NodeId(6 - leader.0 - node.0);
+    assert_eq!(client.transfer(Some(next)).await.unwrap(), next);
+    older.put_back(&cluster.data(node));
+    cluster.start_node(node, CALM);
+    assert_stops_on_an_older_copy(&mut cluster, node);
 }
 
-#[test]
-fn an_older_copy_is_found_out_though_all_nodes_were_stopped_meanwhile() {
-    block_on(async {
-        let mut cluster = Cluster::start(3, CALM);
-        let client = cluster.connect().await;
-        let leader = cluster.leader(&client).await;
-        let node = some_follower(leader);
-        send(&client, leader, 10).await;
-        cluster.kill(node);
-        let data = cluster.data(node);
-        let older = OlderCopy::of(&data);
-
-        cluster.start_node(node, CALM);
-        send_until_told(&client, leader).await;
-        let all = (1..=3).map(NodeId);
-        all.clone().for_each(|node| assert!(cluster.process(node).terminate().success()));
-        older.put_back(&data);
-        all.for_each(|node| cluster.start_node(node, CALM));
-        assert_stops_on_an_older_copy(&mut cluster, node);
-    });
+#[tokio::test]
+async fn an_older_copy_is_found_out_though_all_nodes_were_stopped_meanwhile() {
+    let (mut cluster, client, leader) = Cluster::with_leader(CALM).await;
+    let node = some_follower(leader);
+    let older = OlderCopy::make(&mut cluster, &client, leader, node).await;
+    let all = (1..=3).map(NodeId);
+    all.clone().for_each(|node| assert!(cluster.process(node).terminate().success()));
+    older.put_back(&cluster.data(node));
+    all.for_each(|node| cluster.start_node(node, CALM));
+    assert_stops_on_an_older_copy(&mut cluster, node);
 }

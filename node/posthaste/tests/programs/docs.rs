@@ -14,9 +14,8 @@
 
 use crate::support::{Process, free_addresses};
 use std::collections::BTreeMap;
-use std::io::{BufRead, BufReader, Lines};
 use std::os::unix::fs::symlink;
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::{Command, Stdio};
 use tempfile::TempDir;
 
 /// The number of machines that the pages mention.
@@ -71,7 +70,9 @@ fn blocks(page: &str) -> Vec<Block> {
 /// The state of a reader who follows a page.
 struct Story {
     /// `posthasted cluster`, whose nodes end with it.
-    toy: Option<Toy>,
+    toy: Option<Process>,
+    /// `POSTHASTE_NODES=` and the addresses of `toy`.
+    toy_nodes: String,
     /// The node that runs on each machine.
     nodes: BTreeMap<usize, Process>,
     /// Machines whose nodes were just started, and what their logs say once they are up.
@@ -94,8 +95,8 @@ impl Story {
         symlink(env!("CARGO_BIN_EXE_posthasted"), programs.join("posthasted")).unwrap();
         let addresses = free_addresses(MACHINES);
         let (nodes, starting) = (BTreeMap::new(), Vec::new());
-        let (cluster, exports) = (String::new(), String::new());
-        Self { toy: None, nodes, starting, addresses, cluster, exports, home }
+        let [toy_nodes, cluster, exports] = Default::default();
+        Self { toy: None, toy_nodes, nodes, starting, addresses, cluster, exports, home }
     }
 
     fn run(&mut self, block: &Block) {
@@ -128,10 +129,7 @@ impl Story {
         for (at, address) in self.addresses.iter().enumerate() {
             command = command.replace(&format!("10.0.0.{}:7400", at + 1), address);
         }
-        match &self.toy {
-            Some(toy) => command.replace("POSTHASTE_NODES=...", &toy.nodes),
-            None => command,
-        }
+        command.replace("POSTHASTE_NODES=...", &self.toy_nodes)
     }
 
     fn perform(&mut self, command: &str, machine: usize) {
@@ -139,7 +137,10 @@ impl Story {
         match words[..] {
             [] => {}
             ["export", ..] => self.exports += &format!("{command}\n"),
-            ["posthasted", "cluster", ..] => self.toy = Some(Toy::start()),
+            ["posthasted", "cluster", ..] => {
+                let toy = self.toy.insert(Process::start_toy(&[]));
+                self.toy_nodes = toy.wait_for_line("export POSTHASTE_NODES=").replace("export", "");
+            }
             ["posthasted", how @ ("start" | "join"), ..] => {
                 let line = if how == "join" { "promoted: node" } else { "log recovered" };
                 self.nodes.insert(machine, Process::start(&words[1..], &[]));
@@ -164,40 +165,5 @@ impl Story {
             let id = said.split_whitespace().find(|word| uuid::Uuid::parse_str(word).is_ok());
             self.cluster = id.unwrap_or(&self.cluster).to_owned();
         }
-    }
-}
-
-/// A cluster to try things out with.
-struct Toy {
-    process: Child,
-    /// Keeps the pipe open for further output.
-    _said: Lines<BufReader<ChildStdout>>,
-    /// `POSTHASTE_NODES=` and its addresses.
-    nodes: String,
-}
-
-impl Toy {
-    fn start() -> Self {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_posthasted"));
-        let mut process =
-            command.arg("cluster").stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
-        let mut said = BufReader::new(process.stdout.take().unwrap()).lines();
-        // Only the full node list has several addresses in one word.
-        let is_list = |word: &&str| word.matches("127.0.0.1:").count() > 1;
-        let list = loop {
-            let line = said.next().expect("the cluster says where its nodes are").unwrap();
-            if let Some(list) = line.split_whitespace().find(is_list) {
-                break list.to_owned();
-            }
-        };
-        let addresses = list.rsplit('=').next().unwrap_or_default();
-        Self { process, _said: said, nodes: format!("POSTHASTE_NODES={addresses}") }
-    }
-}
-
-impl Drop for Toy {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }

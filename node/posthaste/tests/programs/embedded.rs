@@ -1,8 +1,8 @@
 //! Nodes that a program embeds, with a state machine of its own: over real sockets, with real files.
 
 use super::block_on;
-use super::support::{PATIENCE, free_addresses, until};
 use super::time::time_server;
+use crate::support::{connect_to, free_addresses, patient, until};
 use bytes::Bytes;
 use client::{Client, MachineClient, MachineError, MemberRole, Options};
 use engine::ids::{LogIndex, NodeId, Position};
@@ -85,108 +85,93 @@ fn init(home: &Path, node: NodeId, addresses: &[String]) -> DataDirectory {
 }
 
 async fn connect(addresses: &[String]) -> MachineClient<Echo> {
-    let options = Options { timeout: PATIENCE, ..Options::default() };
-    MachineClient::connect(addresses, options).await.unwrap()
+    MachineClient::connect(addresses, patient()).await.unwrap()
 }
 
-#[test]
-fn nodes_that_die_amid_commands_repeat_none_and_lose_none() {
-    block_on(async {
-        let (home, addresses) = (tempfile::tempdir().unwrap(), free_addresses(3));
-        let nodes = (1..=3).map(|node| start(init(home.path(), NodeId(node), &addresses)));
-        let mut nodes: Vec<_> = nodes.collect();
-        let mut client = connect(&addresses).await;
-        for count in 1..=200 {
-            if count % 20 != 0 {
-                assert_eq!(client.command(b"once").await.unwrap().reply.0, count);
-                continue;
+#[tokio::test]
+async fn nodes_that_die_amid_commands_repeat_none_and_lose_none() {
+    let (home, addresses) = (tempfile::tempdir().unwrap(), free_addresses(3));
+    let nodes = (1..=3).map(|node| start(init(home.path(), NodeId(node), &addresses)));
+    let mut nodes: Vec<_> = nodes.collect();
+    let mut client = connect(&addresses).await;
+    for count in 1..=200 {
+        if count % 20 != 0 {
+            assert_eq!(client.command(b"once").await.unwrap().reply.0, count);
+            continue;
+        }
+        let leader = client.leader().unwrap();
+        let node = &mut nodes[usize::try_from(leader.0).unwrap() - 1];
+        // Dies later each time: before the command arrives, while it is written, before the answer is sent.
+        let die = async {
+            for _ in 0..count / 20 {
+                yield_now().await;
             }
-            let leader = client.leader().unwrap();
-            let node = &mut nodes[usize::try_from(leader.0).unwrap() - 1];
-            // Dies later each time: before the command arrives, while it is written, before the answer is sent.
-            let die = async {
-                for _ in 0..count / 20 {
-                    yield_now().await;
-                }
-                node.abort();
-                node.await.unwrap_err();
-            };
-            let (answer, ()) = tokio::join!(client.command(b"once"), die);
-            assert_eq!(answer.unwrap().reply.0, count);
-            let data = home.path().join(leader.to_string());
-            nodes[usize::try_from(leader.0).unwrap() - 1] =
-                start(DataDirectory::open(&data).unwrap());
-        }
-        assert_eq!(client.query(b"").await.unwrap().reply.0, 200);
-    });
-}
-
-#[test]
-fn each_reply_arrives_with_its_bodies_however_large_all_are_together() {
-    block_on(async {
-        let (home, addresses) = (tempfile::tempdir().unwrap(), free_addresses(1));
-        let _node = start(init(home.path(), NodeId(1), &addresses));
-        let mut client = connect(&addresses).await;
-        let commands: Vec<Vec<u8>> = (1..=9).map(|at| vec![at; usize::from(at) * 1_000]).collect();
-        let answers = client.commands(&commands).await.unwrap();
-        for ((command, answer), count) in commands.iter().zip(answers).zip(1..) {
-            assert_eq!(
-                (answer.reply.0, answer.bodies),
-                (count, vec![Bytes::from(command.clone())])
-            );
-        }
-        // 32 MiB of replies, of which an answer has room for about half.
-        let answers = client.commands(&[LONG; 8]).await.unwrap();
-        assert!(answers.iter().all(|answer| answer.reply.2.len() == 4 << 20));
-        assert_eq!(
-            answers.iter().map(|answer| answer.reply.0).collect::<Vec<_>>(),
-            [10, 11, 12, 13, 14, 15, 16, 17]
-        );
-        let too_many = vec![b"x"; 5_000];
-        let error = client.commands(&too_many).await.unwrap_err();
-        assert!(matches!(error, MachineError::TooLarge { count: 5_000, .. }), "{error}");
-    });
-}
-
-#[test]
-fn a_node_that_joins_gets_the_state_and_votes() {
-    block_on(async {
-        let (home, addresses) = (tempfile::tempdir().unwrap(), free_addresses(2));
-        let _first = start(init(home.path(), NodeId(1), &addresses[..1]));
-        let mut machine = connect(&addresses[..1]).await;
-        machine.command(b"before").await.unwrap();
-
-        let options = Options { timeout: PATIENCE, ..Options::default() };
-        let client = Client::connect(&addresses[..1], options).await.unwrap();
-        let data = home.path().join("joined");
-        let join = || DataDirectory::join(&data, &addresses[1], &client);
-        let node = join().await.unwrap().identity().node;
-        let elsewhere = DataDirectory::join(&data, "127.0.0.1:1", &client).await.unwrap_err();
-        assert!(matches!(elsewhere, SetupError::Claims(_)), "{elsewhere}");
-        let again = join().await.unwrap();
-        assert_eq!(again.identity().node, node, "it has its place");
-        let _second = start(again);
-        let votes = async || {
-            client.members().await.unwrap().member(node).unwrap().role == MemberRole::Voter
+            node.abort();
+            node.await.unwrap_err();
         };
-        until("it votes", votes).await;
-        let knows =
-            async || client.time().await.is_ok_and(|it| it.cluster.is_some_and(|it| it.is_known));
-        until("the members know the time from their servers", knows).await;
-        assert_eq!(client.transfer(Some(node)).await.unwrap(), node);
-        assert_eq!(machine.command(b"after").await.unwrap().reply.0, 2);
-    });
+        let (answer, ()) = tokio::join!(client.command(b"once"), die);
+        assert_eq!(answer.unwrap().reply.0, count);
+        let data = home.path().join(leader.to_string());
+        nodes[usize::try_from(leader.0).unwrap() - 1] = start(DataDirectory::open(&data).unwrap());
+    }
+    assert_eq!(client.query(b"").await.unwrap().reply.0, 200);
 }
 
-#[test]
-fn the_client_of_queues_tells_how_the_nodes_of_a_state_machine_are() {
-    block_on(async {
-        let (home, addresses) = (tempfile::tempdir().unwrap(), free_addresses(1));
-        let _node = start(init(home.path(), NodeId(1), &addresses));
-        connect(&addresses).await.command(b"one").await.unwrap();
-        let client = Client::connect(&addresses, Options::default()).await.unwrap();
-        let status = client.status(NodeId(1)).await.unwrap();
-        assert_eq!((status.role.as_str(), status.messages, status.queues), ("leader", 0, 0));
-        assert_eq!(client.members().await.unwrap().leader, NodeId(1));
-    });
+#[tokio::test]
+async fn each_reply_arrives_with_its_bodies_however_large_all_are_together() {
+    let (home, addresses) = (tempfile::tempdir().unwrap(), free_addresses(1));
+    let _node = start(init(home.path(), NodeId(1), &addresses));
+    let mut client = connect(&addresses).await;
+    let commands: Vec<Vec<u8>> = (1..=9).map(|at| vec![at; usize::from(at) * 1_000]).collect();
+    let answers = client.commands(&commands).await.unwrap();
+    for ((command, answer), count) in commands.iter().zip(answers).zip(1..) {
+        assert_eq!((answer.reply.0, answer.bodies), (count, vec![Bytes::from(command.clone())]));
+    }
+    // 32 MiB of replies, of which an answer has room for about half.
+    let answers = client.commands(&[LONG; 8]).await.unwrap();
+    assert!(answers.iter().all(|answer| answer.reply.2.len() == 4 << 20));
+    assert_eq!(
+        answers.iter().map(|answer| answer.reply.0).collect::<Vec<_>>(),
+        [10, 11, 12, 13, 14, 15, 16, 17]
+    );
+    let too_many = vec![b"x"; 5_000];
+    let error = client.commands(&too_many).await.unwrap_err();
+    assert!(matches!(error, MachineError::TooLarge { count: 5_000, .. }), "{error}");
+}
+
+#[tokio::test]
+async fn a_node_that_joins_gets_the_state_and_votes() {
+    let (home, addresses) = (tempfile::tempdir().unwrap(), free_addresses(2));
+    let _first = start(init(home.path(), NodeId(1), &addresses[..1]));
+    let mut machine = connect(&addresses[..1]).await;
+    machine.command(b"before").await.unwrap();
+
+    let client = connect_to(&addresses[..1], None).await;
+    let data = home.path().join("joined");
+    let join = || DataDirectory::join(&data, &addresses[1], &client);
+    let node = join().await.unwrap().identity().node;
+    let elsewhere = DataDirectory::join(&data, "127.0.0.1:1", &client).await.unwrap_err();
+    assert!(matches!(elsewhere, SetupError::Claims(_)), "{elsewhere}");
+    let again = join().await.unwrap();
+    assert_eq!(again.identity().node, node, "it has its place");
+    let _second = start(again);
+    let votes =
+        async || client.members().await.unwrap().member(node).unwrap().role == MemberRole::Voter;
+    until("it votes", votes).await;
+    let knows =
+        async || client.time().await.is_ok_and(|it| it.cluster.is_some_and(|it| it.is_known));
+    until("the members know the time from their servers", knows).await;
+    assert_eq!(client.transfer(Some(node)).await.unwrap(), node);
+    assert_eq!(machine.command(b"after").await.unwrap().reply.0, 2);
+}
+
+#[tokio::test]
+async fn the_client_of_queues_tells_how_the_nodes_of_a_state_machine_are() {
+    let (home, addresses) = (tempfile::tempdir().unwrap(), free_addresses(1));
+    let _node = start(init(home.path(), NodeId(1), &addresses));
+    connect(&addresses).await.command(b"one").await.unwrap();
+    let client = Client::connect(&addresses, Options::default()).await.unwrap();
+    let status = client.status(NodeId(1)).await.unwrap();
+    assert_eq!((status.role.as_str(), status.messages, status.queues), ("leader", 0, 0));
+    assert_eq!(client.members().await.unwrap().leader, NodeId(1));
 }

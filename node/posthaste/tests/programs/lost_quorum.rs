@@ -1,8 +1,10 @@
 //! A majority is lost for good, and a survivor's directory becomes a cluster of one.
 
-use crate::support::{Cluster, PATIENCE, Process, complaint, run};
-use crate::{Promised, QUEUE, assert_kept, block_on, enqueue, receive_all, settle};
-use client::{Client, NewMessage, Options};
+use crate::support::{
+    Cluster, Process, assert_says, cluster_made, complaint, connect_to, failed, run, succeeded,
+};
+use crate::{QUEUE, Sends};
+use client::NewMessage;
 use engine::ids::{ClusterId, NodeId};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -14,58 +16,41 @@ fn files_of(data: &str) -> BTreeMap<String, Vec<u8>> {
     files.map(|path| (path.display().to_string(), std::fs::read(&path).unwrap())).collect()
 }
 
-#[test]
-fn everything_acknowledged_is_received_from_a_cluster_of_one_after_a_lost_quorum() {
-    block_on(async {
-        let mut cluster = Cluster::start(3, &[]);
-        let client = cluster.connect().await;
-        let leader = cluster.leader(&client).await;
-        let mut promised = Promised::new();
-        let mut underway = enqueue(&client, 500).await;
-        let (first, _) = underway.front().unwrap();
-        let first = *first;
-        settle(&mut underway, 500, &mut promised).await;
-        for node in (1..=3).map(NodeId).filter(|node| *node != leader) {
-            cluster.kill(node);
-            std::fs::remove_dir_all(cluster.data(node)).unwrap();
-        }
-        assert!(cluster.process(leader).terminate().success());
+#[tokio::test]
+async fn everything_acknowledged_is_received_from_a_cluster_of_one_after_a_lost_quorum() {
+    let (mut cluster, client, leader) = Cluster::with_leader(&[]).await;
+    let sends = Sends::begin(&client, 500, 500).await;
+    for node in (1..=3).map(NodeId).filter(|node| *node != leader) {
+        cluster.kill(node);
+        std::fs::remove_dir_all(cluster.data(node)).unwrap();
+    }
+    assert!(cluster.process(leader).terminate().success());
 
-        let (from, new) = (cluster.data(leader), cluster.data(NodeId(9)));
-        let before = files_of(&from);
-        let mut arguments = vec!["recover-from-lost-quorum", "--from", &from, "--data", &new];
-        let report = run(&arguments);
-        let text = String::from_utf8(report.stdout.clone()).unwrap();
-        assert!(report.status.success(), "{}", complaint(&report));
-        let (old, other) = (cluster.id.to_string(), ClusterId([7; 16]).to_string());
-        assert!(text.contains("Messages may be lost."), "{text}");
-        assert!(text.contains(&format!("--confirm-cluster {old}")), "{text}");
-        assert!(!Path::new(&new).exists(), "a report makes nothing");
+    let (from, new) = (cluster.data(leader), cluster.data(NodeId(9)));
+    let before = files_of(&from);
+    let mut arguments = vec!["recover-from-lost-quorum", "--from", &from, "--data", &new];
+    let text = succeeded(&run(&arguments));
+    let (old, other) = (cluster.id.to_string(), ClusterId([7; 16]).to_string());
+    assert_says(&text, "Messages may be lost.");
+    assert_says(&text, &format!("--confirm-cluster {old}"));
+    assert!(!Path::new(&new).exists(), "a report makes nothing");
 
-        arguments.extend(["--confirm-cluster", &other]);
-        let refused = run(&arguments);
-        assert_eq!(refused.status.code(), Some(1));
-        let complaint_text = complaint(&refused);
-        assert!(complaint_text.contains(&old) && complaint_text.contains(&other));
+    arguments.extend(["--confirm-cluster", &other]);
+    let complaint_text = failed(1, &run(&arguments));
+    assert!(complaint_text.contains(&old) && complaint_text.contains(&other));
 
-        *arguments.last_mut().unwrap() = &old;
-        let copied = run(&arguments);
-        assert!(copied.status.success(), "{}", complaint(&copied));
-        assert_eq!(files_of(&from), before, "the old directory is as it was");
-        let text = String::from_utf8(copied.stdout).unwrap();
-        let id = text.lines().find_map(|line| line.strip_prefix("cluster ")).unwrap();
-        let id = ClusterId(uuid::Uuid::parse_str(id).unwrap().into_bytes());
-        assert_ne!(id, cluster.id);
-        let again = run(&arguments);
-        assert!(complaint(&again).contains("is not empty"), "{}", complaint(&again));
+    *arguments.last_mut().unwrap() = &old;
+    let id = cluster_made(&run(&arguments));
+    assert_eq!(files_of(&from), before, "the old directory is as it was");
+    assert_ne!(id, cluster.id);
+    assert_says(&complaint(&run(&arguments)), "is not empty");
 
-        let process = Process::start(&["start", "--data", &new], &[]);
-        process.wait_for_line("log recovered");
-        let address = &cluster.addresses[usize::try_from(leader.0).unwrap() - 1];
-        let options = Options { cluster: Some(id), timeout: PATIENCE, ..Options::default() };
-        let client = Client::connect(std::slice::from_ref(address), options).await.unwrap();
-        let sent = client.send(NewMessage::to(QUEUE).id(first)).await.unwrap();
-        assert_eq!((sent.receipt, sent.duplicate), (promised[&first], true));
-        assert_kept(&promised, &receive_all(&client).await);
-    });
+    let process = Process::start(&["start", "--data", &new], &[]);
+    process.wait_for_line("log recovered");
+    let address = &cluster.addresses[usize::try_from(leader.0).unwrap() - 1];
+    let client = connect_to(std::slice::from_ref(address), Some(id)).await;
+    let (first, receipt) = sends.promised[0];
+    let sent = client.send(NewMessage::to(QUEUE).id(first)).await.unwrap();
+    assert_eq!((sent.receipt, sent.duplicate), (receipt, true));
+    sends.assert_kept(&client).await;
 }

@@ -1,17 +1,19 @@
 //! Operating system limits: full disks and pipes, few descriptors, deleted files that are still open.
 
-use super::support::{Cluster, PATIENCE, command};
 use super::{QUEUE, block_on, say_hello};
+use crate::support::{
+    Cluster, KillOnDrop, PATIENCE, assert_says, command, complaint, failed, init_alone,
+};
 use client::{Client, NewMessage};
 use engine::ids::NodeId;
 use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, kill_process, setrlimit};
 use std::fs::File;
 use std::io::Read;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Instant;
 
 /// A node whose process is looked at from outside, and whose log goes where the test wants it.
-struct Node(Child);
+type Node = KillOnDrop;
 
 impl Node {
     fn start(command: &mut Command) -> Self {
@@ -34,33 +36,24 @@ impl Node {
     }
 }
 
-impl Drop for Node {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 async fn send(client: &Client, bytes: usize) {
     client.send(NewMessage::to(QUEUE).body(vec![7; bytes])).await.unwrap();
 }
 
-#[test]
-fn nodes_whose_log_cannot_be_written_elect_a_new_leader_and_serve() {
-    block_on(async {
-        let cluster = Cluster::init(3);
-        let start = |node| {
-            let full = File::options().write(true).open("/dev/full").unwrap();
-            Node::start(command(&["start", "--data", &cluster.data(NodeId(node))]).stderr(full))
-        };
-        let mut nodes: Vec<Node> = (1..=3).map(start).collect();
-        let client = cluster.connect().await;
-        send(&client, 1).await;
-        let leader = cluster.leader(&client).await;
-        drop(nodes.remove(usize::try_from(leader.0).unwrap() - 1));
-        send(&client, 1).await;
-        assert!(nodes.iter_mut().all(Node::is_running));
-    });
+#[tokio::test]
+async fn nodes_whose_log_cannot_be_written_elect_a_new_leader_and_serve() {
+    let cluster = Cluster::init(3);
+    let start = |node| {
+        let full = File::options().write(true).open("/dev/full").unwrap();
+        Node::start(command(&["start", "--data", &cluster.data(NodeId(node))]).stderr(full))
+    };
+    let mut nodes: Vec<Node> = (1..=3).map(start).collect();
+    let client = cluster.connect().await;
+    send(&client, 1).await;
+    let leader = cluster.leader(&client).await;
+    drop(nodes.remove(usize::try_from(leader.0).unwrap() - 1));
+    send(&client, 1).await;
+    assert!(nodes.iter_mut().all(Node::is_running));
 }
 
 #[test]
@@ -68,24 +61,9 @@ fn a_command_whose_output_cannot_be_written_does_its_work_and_says_so() {
     let home = tempfile::tempdir().unwrap();
     let data = home.path().join("data").to_str().unwrap().to_owned();
     let full = File::options().write(true).open("/dev/full").unwrap();
-    let arguments = [
-        "init",
-        "--data",
-        &data,
-        "--cluster",
-        "new",
-        "--node",
-        "1",
-        "--member",
-        "1=127.0.0.1:7400",
-    ];
-    let output = command(&arguments).stdout(full).output().unwrap();
-    assert_eq!(output.status.code(), Some(1));
-    let complaint = String::from_utf8(output.stderr).unwrap();
-    assert!(
-        complaint.contains("No space left") && complaint.contains("has done its work"),
-        "{complaint}"
-    );
+    let output = command(&init_alone(&data, "127.0.0.1:7400")).stdout(full).output().unwrap();
+    assert_says(&failed(1, &output), "No space left");
+    assert_says(&complaint(&output), "has done its work");
     assert!(command(&["inspect", &data]).output().unwrap().status.success());
 }
 
@@ -151,6 +129,6 @@ fn a_service_that_is_told_to_reload_goes_on() {
     assert!(node.0.wait().unwrap().success());
     let mut log = String::new();
     node.0.stderr.take().unwrap().read_to_string(&mut log).unwrap();
-    assert!(log.contains("SIGHUP changes nothing"), "{log}");
+    assert_says(&log, "SIGHUP changes nothing");
     assert!(log.contains(&format!("listening on {}", cluster.addresses[0])), "{log}");
 }

@@ -35,10 +35,13 @@ use engine::wire::client::{
     Call, Caller, ClientFrame, Greeting, Health, Hello, Refusal, write_client_frame,
 };
 use engine::wire::{TailCheck, decode, take_frame, write_frame};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
-use support::{Cluster, PATIENCE, command, complaint, free_addresses, run, until};
+use support::{
+    Cluster, PATIENCE, assert_says, command, failed, free_addresses, init_alone, run, succeeded,
+    until, wait_for_view,
+};
 
 const QUEUE: &str = "orders";
 
@@ -47,30 +50,54 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
     runtime.block_on(future)
 }
 
-/// Sends in flight, oldest first.
-type Underway = VecDeque<(MessageId, Pending<Sent>)>;
-/// The acknowledged messages and their receipts.
-type Promised = BTreeMap<MessageId, Receipt>;
-
-/// Enqueues `count` messages, which must fit into the client's window.
-async fn enqueue(client: &Client, count: usize) -> Underway {
-    let mut underway = Underway::new();
-    for number in 0..count {
-        let id = client.mint_id();
-        let message = NewMessage::to(QUEUE).id(id).body(number.to_string());
-        underway.push_back((id, client.enqueue(message).await.unwrap()));
-    }
-    underway
+/// Messages that a client sends to [`QUEUE`], and what the cluster has promised of them.
+struct Sends {
+    client: Client,
+    /// Oldest first.
+    underway: VecDeque<(MessageId, Pending<Sent>)>,
+    /// Those that are acknowledged, in the order of sending.
+    promised: Vec<(MessageId, Receipt)>,
 }
 
-/// Waits for the answers to the oldest `count` sends.
-async fn settle(underway: &mut Underway, count: usize, promised: &mut Promised) {
-    for (id, answer) in underway.drain(..count) {
-        assert_eq!(promised.insert(id, answer.await.unwrap().receipt), None);
+impl Sends {
+    /// Enqueues `count` messages, and waits for the answers to the first `settled`.
+    async fn begin(client: &Client, count: usize, settled: usize) -> Self {
+        let mut sends =
+            Self { client: client.clone(), underway: VecDeque::new(), promised: Vec::new() };
+        sends.enqueue(count).await.settle(settled).await;
+        sends
+    }
+
+    /// Enqueues `count` more messages, which must fit into the client's window.
+    async fn enqueue(&mut self, count: usize) -> &mut Self {
+        for number in 0..count {
+            let id = self.client.mint_id();
+            let message = NewMessage::to(QUEUE).id(id).body(number.to_string());
+            self.underway.push_back((id, self.client.enqueue(message).await.unwrap()));
+        }
+        self
+    }
+
+    /// Waits for the answers to the oldest `count` sends.
+    async fn settle(&mut self, count: usize) {
+        for (id, answer) in self.underway.drain(..count) {
+            self.promised.push((id, answer.await.unwrap().receipt));
+        }
+    }
+
+    /// Waits for all answers. Then exactly what was acknowledged comes out, once, in order, with the same receipts.
+    async fn assert_kept(mut self, receiver: &Client) {
+        self.settle(self.underway.len()).await;
+        let received = receive_all(receiver).await;
+        assert_eq!(
+            received, self.promised,
+            "nothing lost, nothing else, every receipt as promised"
+        );
+        assert!(received.is_sorted_by(|a, b| a.1.position < b.1.position), "once and in order");
     }
 }
 
-/// Receives and acknowledges everything; positions must rise.
+/// Receives and acknowledges everything.
 async fn receive_all(client: &Client) -> Vec<(MessageId, Receipt)> {
     let mut received = Vec::new();
     loop {
@@ -89,58 +116,34 @@ async fn receive_all(client: &Client) -> Vec<(MessageId, Receipt)> {
     }
 }
 
-/// Exactly what was acknowledged comes out, once, in order, with the receipts that were given.
-fn assert_kept(promised: &Promised, received: &[(MessageId, Receipt)]) {
-    let as_map: BTreeMap<_, _> = received.iter().copied().collect();
-    assert_eq!(as_map.len(), received.len(), "nothing twice");
-    assert_eq!(&as_map, promised, "nothing lost, nothing else, and every receipt as promised");
-    assert!(received.is_sorted_by_key(|(_, receipt)| receipt.position), "in order");
+#[tokio::test]
+async fn acknowledged_messages_survive_kill_9_of_the_leader_amid_sends() {
+    let (mut cluster, client, leader) = Cluster::with_leader(&[]).await;
+    let mut sends = Sends::begin(&client, 900, 300).await;
+    cluster.kill(leader);
+    sends.settle(300).await;
+    cluster.start_node(leader, &[]);
+    sends.assert_kept(&client).await;
 }
 
-#[test]
-fn acknowledged_messages_survive_kill_9_of_the_leader_amid_sends() {
-    block_on(async {
-        let mut cluster = Cluster::start(3, &[]);
-        let client = cluster.connect().await;
-        let leader = cluster.leader(&client).await;
-        let mut promised = Promised::new();
-        let mut underway = enqueue(&client, 900).await;
-        settle(&mut underway, 300, &mut promised).await;
-        cluster.kill(leader);
-        settle(&mut underway, 300, &mut promised).await;
-        cluster.start_node(leader, &[]);
-        settle(&mut underway, 300, &mut promised).await;
-        assert_kept(&promised, &receive_all(&client).await);
-    });
+#[tokio::test]
+async fn acknowledged_messages_survive_kill_9_of_all_nodes_at_once_amid_sends() {
+    let (mut cluster, client) = Cluster::with_client(3, &[]).await;
+    let sends = Sends::begin(&client, 1_000, 300).await;
+    cluster.kill_all();
+    cluster.start_all(&[]);
+    sends.assert_kept(&client).await;
 }
 
-#[test]
-fn acknowledged_messages_survive_kill_9_of_all_nodes_at_once_amid_sends() {
-    block_on(async {
-        let mut cluster = Cluster::start(3, &[]);
-        let client = cluster.connect().await;
-        let mut promised = Promised::new();
-        let mut underway = enqueue(&client, 1_000).await;
-        settle(&mut underway, 300, &mut promised).await;
-        cluster.kill_all();
-        cluster.start_all(&[]);
-        settle(&mut underway, 700, &mut promised).await;
-        assert_kept(&promised, &receive_all(&client).await);
-    });
-}
-
-#[test]
-fn an_id_sent_again_after_a_restart_of_everything_gets_its_first_receipt() {
-    block_on(async {
-        let mut cluster = Cluster::start(1, &[]);
-        let client = cluster.connect().await;
-        let message = NewMessage::to(QUEUE).id(client.mint_id());
-        let first = client.send(message.clone()).await.unwrap();
-        cluster.kill_all();
-        cluster.start_all(&[]);
-        let again = cluster.connect().await.send(message).await.unwrap();
-        assert_eq!((again.receipt, again.duplicate), (first.receipt, true));
-    });
+#[tokio::test]
+async fn an_id_sent_again_after_a_restart_of_everything_gets_its_first_receipt() {
+    let (mut cluster, client) = Cluster::with_client(1, &[]).await;
+    let message = NewMessage::to(QUEUE).id(client.mint_id());
+    let first = client.send(message.clone()).await.unwrap();
+    cluster.kill_all();
+    cluster.start_all(&[]);
+    let again = cluster.connect().await.send(message).await.unwrap();
+    assert_eq!((again.receipt, again.duplicate), (first.receipt, true));
 }
 
 /// Says hello as a client of `cluster`, and returns the connection and the greeting.
@@ -203,77 +206,57 @@ fn a_member_of_another_cluster_is_refused_and_both_sides_say_so() {
 fn a_node_on_a_taken_port_refuses_to_start_and_says_what_to_do() {
     let cluster = Cluster::init(1);
     let _taken = TcpListener::bind(&cluster.addresses[0]).unwrap();
-    let output = run(&["start", "--data", &cluster.data(NodeId(1))]);
-    assert_eq!(output.status.code(), Some(1));
-    let complaint = complaint(&output);
+    let complaint = failed(1, &run(&["start", "--data", &cluster.data(NodeId(1))]));
     let expected = format!("cannot listen on {}: another process has", cluster.addresses[0]);
-    assert!(complaint.contains(&expected), "{complaint}");
-    assert!(complaint.contains("--listen"), "{complaint}");
+    assert_says(&complaint, &expected);
+    assert_says(&complaint, "--listen");
 }
 
 #[test]
 fn a_second_process_on_a_directory_and_a_second_init_are_refused() {
     let cluster = Cluster::start(1, &[]);
     let data = cluster.data(NodeId(1));
-    let output = run(&["start", "--data", &data]);
-    assert_eq!(output.status.code(), Some(1));
-    assert!(complaint(&output).contains("is in use by process"), "{}", complaint(&output));
+    assert_says(&failed(1, &run(&["start", "--data", &data])), "is in use by process");
     drop(cluster);
 
     let cluster = Cluster::init(1);
-    let data = cluster.data(NodeId(1));
-    let member = format!("--member=1={}", cluster.addresses[0]);
-    let output = run(&["init", "--data", &data, "--cluster", "new", "--node", "1", &member]);
-    assert_eq!(output.status.code(), Some(1));
-    assert!(complaint(&output).contains("choose an empty directory"), "{}", complaint(&output));
+    let output = run(&init_alone(&cluster.data(NodeId(1)), &cluster.addresses[0]));
+    assert_says(&failed(1, &output), "choose an empty directory");
 }
 
 /// Waits until clients are told that `node` is `health`.
 async fn wait_for_health(client: &Client, node: NodeId, health: Health) {
-    let mut view = client.nodes();
-    while !view.nodes.iter().any(|seen| seen.node == node && seen.health == health) {
-        let changed = tokio::time::timeout(PATIENCE, client.nodes_changed(&view)).await;
-        view = changed.unwrap().unwrap();
+    let is_so = |seen: &client::Node| seen.node == node && seen.health == health;
+    wait_for_view(client, |view| view.nodes.iter().any(is_so)).await;
+}
+
+#[tokio::test]
+async fn clients_are_told_that_a_node_is_gone_and_that_it_is_back() {
+    let (mut cluster, client, leader) = Cluster::with_leader(&[]).await;
+    let follower = (1..=3).map(NodeId).find(|node| *node != leader).unwrap();
+    wait_for_health(&client, follower, Health::Reachable).await;
+    cluster.kill(follower);
+    wait_for_health(&client, follower, Health::Unreachable).await;
+    cluster.start_node(follower, &[]);
+    wait_for_health(&client, follower, Health::Reachable).await;
+}
+
+#[tokio::test]
+async fn garbage_on_the_port_disturbs_nobody_and_leaves_a_line() {
+    let (mut cluster, client, leader) = Cluster::with_leader(&[]).await;
+    let address = cluster.addresses[usize::try_from(leader.0).unwrap() - 1].clone();
+    for garbage in [b"GET / HTTP/1.1\r\nHost: example\r\n\r\n".as_slice(), &[0; 64], &[255; 64]] {
+        let mut stranger = TcpStream::connect(&address).unwrap();
+        stranger.set_read_timeout(Some(PATIENCE)).unwrap();
+        stranger.write_all(garbage).unwrap();
+        // Closed, cleanly or by a reset, and without an answer.
+        let answer = stranger.read(&mut [0; 1]);
+        assert!(!matches!(answer, Ok(1)), "{answer:?}");
+        cluster.process(leader).wait_for_line("closed the connection from");
     }
-}
-
-#[test]
-fn clients_are_told_that_a_node_is_gone_and_that_it_is_back() {
-    block_on(async {
-        let mut cluster = Cluster::start(3, &[]);
-        let client = cluster.connect().await;
-        let leader = cluster.leader(&client).await;
-        let follower = (1..=3).map(NodeId).find(|node| *node != leader).unwrap();
-        wait_for_health(&client, follower, Health::Reachable).await;
-        cluster.kill(follower);
-        wait_for_health(&client, follower, Health::Unreachable).await;
-        cluster.start_node(follower, &[]);
-        wait_for_health(&client, follower, Health::Reachable).await;
-    });
-}
-
-#[test]
-fn garbage_on_the_port_disturbs_nobody_and_leaves_a_line() {
-    block_on(async {
-        let mut cluster = Cluster::start(3, &[]);
-        let client = cluster.connect().await;
-        let leader = cluster.leader(&client).await;
-        let address = cluster.addresses[usize::try_from(leader.0).unwrap() - 1].clone();
-        for garbage in [b"GET / HTTP/1.1\r\nHost: example\r\n\r\n".as_slice(), &[0; 64], &[255; 64]]
-        {
-            let mut stranger = TcpStream::connect(&address).unwrap();
-            stranger.set_read_timeout(Some(PATIENCE)).unwrap();
-            stranger.write_all(garbage).unwrap();
-            // Closed, cleanly or by a reset, and without an answer.
-            let answer = stranger.read(&mut [0; 1]);
-            assert!(!matches!(answer, Ok(1)), "{answer:?}");
-            cluster.process(leader).wait_for_line("closed the connection from");
-        }
-        let mut promised = Promised::new();
-        settle(&mut enqueue(&client, 100).await, 100, &mut promised).await;
-        assert_eq!(cluster.leader(&client).await, leader);
-        assert_kept(&promised, &receive_all(&client).await);
-    });
+    let sends = Sends::begin(&client, 100, 100).await;
+    assert_eq!(cluster.leader(&client).await, leader);
+    sends.assert_kept(&client).await;
 }
 
 #[test]
@@ -299,37 +282,25 @@ fn a_node_told_to_stop_exits_with_success_and_one_that_loses_its_parent_too() {
     assert!(status.success());
 }
 
-#[test]
-fn a_body_over_the_configured_limit_is_rejected_with_both_numbers() {
-    block_on(async {
-        let cluster = Cluster::start(1, &["--body-bytes-max", "1KiB"]);
-        let client = cluster.connect().await;
-        let id = client.mint_id();
-        let message = NewMessage::to(QUEUE).id(id);
-        client.send(message.clone().id(client.mint_id()).body(vec![0; 1_024])).await.unwrap();
-        let error = client.send(message.body(vec![0; 1_025])).await.unwrap_err();
-        let expected = Rejected::Invalid(Invalid::Body { id, bytes: 1_025, max: 1_024 });
-        assert_eq!(error, CallError::Rejected(expected));
-    });
+#[tokio::test]
+async fn a_body_over_the_configured_limit_is_rejected_with_both_numbers() {
+    let (_cluster, client) = Cluster::with_client(1, &["--body-bytes-max", "1KiB"]).await;
+    let id = client.mint_id();
+    let message = NewMessage::to(QUEUE).id(id);
+    client.send(message.clone().id(client.mint_id()).body(vec![0; 1_024])).await.unwrap();
+    let error = client.send(message.body(vec![0; 1_025])).await.unwrap_err();
+    let expected = Rejected::Invalid(Invalid::Body { id, bytes: 1_025, max: 1_024 });
+    assert_eq!(error, CallError::Rejected(expected));
 }
 
 #[test]
 fn the_demo_loses_repeats_and_reorders_nothing_and_says_so_in_json() {
-    let output = run(&["demo", "--messages", "3000", "--json"]);
-    assert!(output.status.success(), "{}", complaint(&output));
-    let text = String::from_utf8(output.stdout).unwrap();
+    let text = succeeded(&run(&["demo", "--messages", "3000", "--json"]));
     let summary: serde_json::Value = serde_json::from_str(text.lines().last().unwrap()).unwrap();
-    for (key, expected) in [
-        ("nodes", 3),
-        ("sent", 3_000),
-        ("acked", 3_000),
-        ("received", 3_000),
-        ("lost", 0),
-        ("duplicated", 0),
-        ("out_of_order", 0),
-    ] {
-        assert_eq!(summary[key], expected, "{key} in {summary}");
-    }
+    let counts = |keys: [&str; 3]| keys.map(|key| summary[key].as_u64().unwrap());
+    assert_eq!(summary["nodes"], 3, "{summary}");
+    assert_eq!(counts(["sent", "acked", "received"]), [3_000; 3], "{summary}");
+    assert_eq!(counts(["lost", "duplicated", "out_of_order"]), [0; 3], "{summary}");
     assert!(summary["failover_ms"].as_u64().unwrap() > 0, "{summary}");
     assert!(summary["elapsed_s"].as_f64().unwrap() > 0.0, "{summary}");
 }

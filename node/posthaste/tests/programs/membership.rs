@@ -1,7 +1,10 @@
 //! Nodes that join, leave, are replaced and come back, as operators do it.
 
-use crate::support::{Cluster, PATIENCE, complaint, free_addresses, run};
-use crate::{Promised, assert_kept, block_on, enqueue, receive_all, settle};
+use crate::support::{
+    Cluster, PATIENCE, assert_says, cluster_made, command, failed, free_addresses, member_flags,
+    run, wait_for_view,
+};
+use crate::{Sends, receive_all};
 use bytes::BytesMut;
 use client::{CallError, Changed, Client, MemberRole, NewMessage, ReadFrom, Rejected};
 use engine::api::AskError;
@@ -19,7 +22,7 @@ use std::net::TcpStream;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-async fn change(client: &Client, steps: &[Step]) -> Result<Changed, CallError> {
+pub(crate) async fn change(client: &Client, steps: &[Step]) -> Result<Changed, CallError> {
     let change = Change { steps: steps.to_vec(), ..Change::default() };
     client.change_membership(ChangeRequest::Change(change)).await
 }
@@ -41,138 +44,103 @@ fn voters(changed: &Changed) -> Vec<u64> {
     changed.membership.incoming().iter().map(|node| node.0).collect()
 }
 
-#[test]
-fn a_cluster_grows_from_one_to_three_under_load_and_survives_its_founder() {
-    block_on(async {
-        let mut cluster = Cluster::start(1, &[]);
-        let client = cluster.connect().await;
-        let mut promised = Promised::new();
-        let mut underway = enqueue(&client, 900).await;
-        settle(&mut underway, 100, &mut promised).await;
-        assert_eq!(cluster.join(), NodeId(2));
-        settle(&mut underway, 300, &mut promised).await;
-        assert_eq!(cluster.join(), NodeId(3));
-        let members = client.members().await.unwrap();
-        assert_eq!(members.membership.incoming(), [NodeId(1), NodeId(2), NodeId(3)]);
-        let mut more = enqueue(&client, 100).await;
-        cluster.kill(NodeId(1));
-        settle(&mut underway, 500, &mut promised).await;
-        settle(&mut more, 100, &mut promised).await;
-        cluster.start_node(NodeId(1), &[]);
-        // Joined nodes recover their membership from their own logs.
-        cluster.kill(NodeId(2));
-        cluster.kill(NodeId(3));
-        for node in [2, 3] {
-            cluster.start_node(NodeId(node), &[]);
-        }
-        assert_kept(&promised, &receive_all(&client).await);
-    });
+#[tokio::test]
+async fn a_cluster_grows_from_one_to_three_under_load_and_survives_its_founder() {
+    let (mut cluster, client) = Cluster::with_client(1, &[]).await;
+    let mut sends = Sends::begin(&client, 900, 100).await;
+    assert_eq!(cluster.join(), NodeId(2));
+    sends.settle(300).await;
+    assert_eq!(cluster.join(), NodeId(3));
+    let members = client.members().await.unwrap();
+    assert_eq!(members.membership.incoming(), [NodeId(1), NodeId(2), NodeId(3)]);
+    sends.enqueue(100).await;
+    cluster.kill(NodeId(1));
+    sends.settle(600).await;
+    cluster.start_node(NodeId(1), &[]);
+    // Joined nodes recover their membership from their own logs.
+    cluster.kill(NodeId(2));
+    cluster.kill(NodeId(3));
+    for node in [2, 3] {
+        cluster.start_node(NodeId(node), &[]);
+    }
+    sends.assert_kept(&client).await;
 }
 
-#[test]
-fn a_removed_node_says_so_and_so_does_its_next_start() {
-    block_on(async {
-        let mut cluster = Cluster::start(3, &[]);
-        let client = cluster.connect().await;
-        let leader = cluster.leader(&client).await;
-        let gone = (1..=3).map(NodeId).find(|node| *node != leader).unwrap();
-        let changed = change(&client, &[Step::Remove(gone)]).await.unwrap();
-        assert_eq!(changed.membership.members().len(), 2);
-        let line = format!("node {gone} WAS REMOVED from the cluster");
-        cluster.process(gone).wait_for_line(&line);
-        let mut promised = Promised::new();
-        settle(&mut enqueue(&client, 100).await, 100, &mut promised).await;
+#[tokio::test]
+async fn a_removed_node_says_so_and_so_does_its_next_start() {
+    let (mut cluster, client, leader) = Cluster::with_leader(&[]).await;
+    let gone = (1..=3).map(NodeId).find(|node| *node != leader).unwrap();
+    let changed = change(&client, &[Step::Remove(gone)]).await.unwrap();
+    assert_eq!(changed.membership.members().len(), 2);
+    let line = format!("node {gone} WAS REMOVED from the cluster");
+    cluster.process(gone).wait_for_line(&line);
+    let sends = Sends::begin(&client, 100, 100).await;
 
-        // Removal is idempotent, and the node's number is never reused.
-        change(&client, &[Step::Remove(gone)]).await.unwrap();
-        let error = change(&client, &[Step::Promote(gone)]).await.unwrap_err();
-        assert_eq!(
-            error,
-            CallError::Rejected(Rejected::Change(ChangeError::Removed { node: gone }))
-        );
+    // Removal is idempotent, and the node's number is never reused.
+    change(&client, &[Step::Remove(gone)]).await.unwrap();
+    let error = change(&client, &[Step::Promote(gone)]).await.unwrap_err();
+    assert_eq!(error, CallError::Rejected(Rejected::Change(ChangeError::Removed { node: gone })));
 
-        assert!(cluster.process(gone).terminate().success());
-        cluster.restart_removed(gone);
-        assert_kept(&promised, &receive_all(&client).await);
-    });
+    assert!(cluster.process(gone).terminate().success());
+    cluster.restart_removed(gone);
+    sends.assert_kept(&client).await;
 }
 
-#[test]
-fn a_node_that_was_down_when_it_was_removed_is_told_by_the_others() {
-    block_on(async {
-        let mut cluster = Cluster::start(3, &[]);
-        let client = cluster.connect().await;
-        let leader = cluster.leader(&client).await;
-        let gone = (1..=3).map(NodeId).find(|node| *node != leader).unwrap();
-        cluster.kill(gone);
-        change(&client, &[Step::Remove(gone)]).await.unwrap();
-        cluster.restart_removed(gone);
-        assert_eq!(client.members().await.unwrap().leader, leader, "nobody was disturbed");
-    });
+#[tokio::test]
+async fn a_node_that_was_down_when_it_was_removed_is_told_by_the_others() {
+    let (mut cluster, client, leader) = Cluster::with_leader(&[]).await;
+    let gone = (1..=3).map(NodeId).find(|node| *node != leader).unwrap();
+    cluster.kill(gone);
+    change(&client, &[Step::Remove(gone)]).await.unwrap();
+    cluster.restart_removed(gone);
+    assert_eq!(client.members().await.unwrap().leader, leader, "nobody was disturbed");
 }
 
-#[test]
-fn a_dead_node_is_replaced_in_one_change() {
-    block_on(async {
-        let mut cluster = Cluster::start(3, &[]);
-        let client = cluster.connect().await;
-        let leader = cluster.leader(&client).await;
-        let mut promised = Promised::new();
-        settle(&mut enqueue(&client, 300).await, 300, &mut promised).await;
-        let dead = (1..=3).map(NodeId).find(|node| *node != leader).unwrap();
-        cluster.kill(dead);
-        let new = cluster.begin_to_join(&["--learner"]);
-        cluster.process(new).wait_for_line("caught up: node 4 is a learner");
-        let steps = [Step::Promote(new), Step::Remove(dead)];
-        let changed = change_once_caught_up(&client, &steps).await;
-        let expected: Vec<u64> = (1..=4).filter(|node| *node != dead.0).collect();
-        assert_eq!(voters(&changed), expected);
-        assert_eq!(changed.membership.members().len(), 3);
-        settle(&mut enqueue(&client, 100).await, 100, &mut promised).await;
-        assert_kept(&promised, &receive_all(&client).await);
-    });
+#[tokio::test]
+async fn a_dead_node_is_replaced_in_one_change() {
+    let (mut cluster, client, leader) = Cluster::with_leader(&[]).await;
+    let mut sends = Sends::begin(&client, 300, 300).await;
+    let dead = (1..=3).map(NodeId).find(|node| *node != leader).unwrap();
+    cluster.kill(dead);
+    let new = cluster.begin_to_join(&["--learner"]);
+    cluster.process(new).wait_for_line("caught up: node 4 is a learner");
+    let steps = [Step::Promote(new), Step::Remove(dead)];
+    let changed = change_once_caught_up(&client, &steps).await;
+    let expected: Vec<u64> = (1..=4).filter(|node| *node != dead.0).collect();
+    assert_eq!(voters(&changed), expected);
+    assert_eq!(changed.membership.members().len(), 3);
+    sends.enqueue(100).await.settle(100).await;
+    sends.assert_kept(&client).await;
 }
 
-#[test]
-fn a_leader_that_is_removed_hands_over_and_goes_quiet() {
-    block_on(async {
-        let mut cluster = Cluster::start(3, &[]);
-        let client = cluster.connect().await;
-        let leader = cluster.leader(&client).await;
-        let mut promised = Promised::new();
-        let mut underway = enqueue(&client, 600).await;
-        settle(&mut underway, 200, &mut promised).await;
-        let changed = change(&client, &[Step::Remove(leader)]).await.unwrap();
-        assert!(!voters(&changed).contains(&leader.0));
-        cluster.process(leader).wait_for_line("WAS REMOVED from the cluster");
-        settle(&mut underway, 400, &mut promised).await;
-        assert_ne!(client.members().await.unwrap().leader, leader);
-        assert_kept(&promised, &receive_all(&client).await);
-    });
+#[tokio::test]
+async fn a_leader_that_is_removed_hands_over_and_goes_quiet() {
+    let (mut cluster, client, leader) = Cluster::with_leader(&[]).await;
+    let mut sends = Sends::begin(&client, 600, 200).await;
+    let changed = change(&client, &[Step::Remove(leader)]).await.unwrap();
+    assert!(!voters(&changed).contains(&leader.0));
+    cluster.process(leader).wait_for_line("WAS REMOVED from the cluster");
+    sends.settle(400).await;
+    assert_ne!(client.members().await.unwrap().leader, leader);
+    sends.assert_kept(&client).await;
 }
 
-#[test]
-fn a_wiped_node_cannot_come_back_as_itself_and_is_told_how_it_can() {
-    block_on(async {
-        let mut cluster = Cluster::start(1, &[]);
-        let client = cluster.connect().await;
-        let node = cluster.join();
-        let third = cluster.join();
-        cluster.kill(node);
-        std::fs::remove_dir_all(cluster.data(node)).unwrap();
-        let output = run(&cluster.join_arguments(node));
-        assert_eq!(output.status.code(), Some(1));
-        let complaint = complaint(&output);
-        assert!(complaint.contains("posthaste members remove 2"), "{complaint}");
+#[tokio::test]
+async fn a_wiped_node_cannot_come_back_as_itself_and_is_told_how_it_can() {
+    let (mut cluster, client) = Cluster::with_client(1, &[]).await;
+    let node = cluster.join();
+    let third = cluster.join();
+    cluster.kill(node);
+    std::fs::remove_dir_all(cluster.data(node)).unwrap();
+    assert_says(&failed(1, &run(&cluster.join_arguments(node))), "posthaste members remove 2");
 
-        change(&client, &[Step::Remove(node)]).await.unwrap();
-        // Joins as a new node, with the directory and claim of the failed attempt.
-        let back = NodeId(third.0 + 1);
-        cluster.join_as(node, back);
-        let members = client.members().await.unwrap();
-        let expected = [NodeId(1), third, back];
-        assert_eq!(members.membership.incoming(), expected);
-    });
+    change(&client, &[Step::Remove(node)]).await.unwrap();
+    // Joins as a new node, with the directory and claim of the failed attempt.
+    let back = NodeId(third.0 + 1);
+    cluster.join_as(node, back);
+    let members = client.members().await.unwrap();
+    let expected = [NodeId(1), third, back];
+    assert_eq!(members.membership.incoming(), expected);
 }
 
 /// Wipes a founder's directory and initialises it again, like a script that runs `posthasted init` at every boot. The
@@ -187,150 +155,133 @@ fn refuse_wiped_founder(cluster: &mut Cluster, node: NodeId) {
 fn refuse_founder_made_anew(cluster: &mut Cluster, node: NodeId) {
     cluster.start_node(node, &[]);
     let told = cluster.process(node).wait_for_line("with another data directory");
-    assert!(told.contains(&format!("posthaste members remove {node}")), "{told}");
-    assert!(told.contains("posthasted join"), "{told}");
+    assert_says(&told, &format!("posthaste members remove {node}"));
+    assert_says(&told, "posthasted join");
     assert_eq!(cluster.process(node).wait().code(), Some(1));
 }
 
-#[test]
-fn a_founder_that_was_wiped_and_initialised_again_is_refused_and_can_come_back_as_a_new_node() {
-    block_on(async {
-        let mut cluster = Cluster::start(3, &[]);
-        let client = cluster.connect().await;
-        let mut promised = Promised::new();
-        settle(&mut enqueue(&client, 100).await, 100, &mut promised).await;
-        let first = cluster.leader(&client).await;
-        let [wiped, next] = [1, 2].map(|by| NodeId((first.0 - 1 + by) % 3 + 1));
-        cluster.kill(wiped);
-        refuse_wiped_founder(&mut cluster, wiped);
+#[tokio::test]
+async fn a_founder_that_was_wiped_and_initialised_again_is_refused_and_can_come_back_as_a_new_node()
+{
+    let (mut cluster, client) = Cluster::with_client(3, &[]).await;
+    let sends = Sends::begin(&client, 100, 100).await;
+    let first = cluster.leader(&client).await;
+    let [wiped, next] = [1, 2].map(|by| NodeId((first.0 - 1 + by) % 3 + 1));
+    cluster.kill(wiped);
+    refuse_wiped_founder(&mut cluster, wiped);
 
-        // Again with a leader that has not heard from the node in its term, and members that know it only from before
-        // their restart.
-        client.transfer(Some(next)).await.unwrap();
-        for node in [first, next] {
-            cluster.kill(node);
-            cluster.start_node(node, &[]);
-        }
-        refuse_wiped_founder(&mut cluster, wiped);
+    // Again with a leader that has not heard from the node in its term, and members that know it only from before
+    // their restart.
+    client.transfer(Some(next)).await.unwrap();
+    for node in [first, next] {
+        cluster.kill(node);
+        cluster.start_node(node, &[]);
+    }
+    refuse_wiped_founder(&mut cluster, wiped);
 
-        change(&client, &[Step::Remove(wiped)]).await.unwrap();
-        std::fs::remove_dir_all(cluster.data(wiped)).unwrap();
-        cluster.join_as(wiped, NodeId(4));
-        let members = client.members().await.unwrap();
-        let mut expected = [first, next, NodeId(4)];
-        expected.sort_unstable();
-        assert_eq!(members.membership.incoming(), expected);
-        assert_kept(&promised, &receive_all(&client).await);
-    });
+    change(&client, &[Step::Remove(wiped)]).await.unwrap();
+    std::fs::remove_dir_all(cluster.data(wiped)).unwrap();
+    cluster.join_as(wiped, NodeId(4));
+    let members = client.members().await.unwrap();
+    let mut expected = [first, next, NodeId(4)];
+    expected.sort_unstable();
+    assert_eq!(members.membership.incoming(), expected);
+    sends.assert_kept(&client).await;
 }
 
 /// Re-initialised, the founder would form a cluster of its own and contact nobody. So `posthasted init` refuses; if the
 /// directory exists anyway, the other members tell the node to stop.
-#[test]
-fn a_wiped_founder_that_was_alone_at_first_is_not_made_anew_and_is_told_by_those_who_joined_it() {
-    block_on(async {
-        let mut cluster = Cluster::start(1, &[]);
-        let (second, third) = (cluster.join(), cluster.join());
-        cluster.kill(NodeId(1));
-        let (data, id) = (cluster.data(NodeId(1)), cluster.id.to_string());
-        std::fs::remove_dir_all(&data).unwrap();
-        let member = format!("--member=1={}", cluster.addresses[0]);
-        let output = run(&["init", "--data", &data, "--cluster", &id, "--node", "1", &member]);
-        assert_eq!(output.status.code(), Some(1));
-        assert!(complaint(&output).contains("run `posthasted join`"), "{}", complaint(&output));
-        assert!(!Path::new(&data).exists(), "nothing was made");
+#[tokio::test]
+async fn a_wiped_founder_that_was_alone_at_first_is_not_made_anew_and_is_told_by_those_who_joined_it()
+ {
+    let mut cluster = Cluster::start(1, &[]);
+    let (second, third) = (cluster.join(), cluster.join());
+    cluster.kill(NodeId(1));
+    let (data, id) = (cluster.data(NodeId(1)), cluster.id.to_string());
+    std::fs::remove_dir_all(&data).unwrap();
+    let member = format!("--member=1={}", cluster.addresses[0]);
+    let output = run(&["init", "--data", &data, "--cluster", &id, "--node", "1", &member]);
+    assert_says(&failed(1, &output), "run `posthasted join`");
+    assert!(!Path::new(&data).exists(), "nothing was made");
 
-        forge(Path::new(&data), &id, NodeId(1), cluster.addresses[..1].to_vec());
-        refuse_founder_made_anew(&mut cluster, NodeId(1));
-        let client = cluster.connect().await;
-        let members = client.members().await.unwrap();
-        assert_eq!(members.membership.incoming(), [NodeId(1), second, third]);
-    });
+    forge(Path::new(&data), &id, NodeId(1), cluster.addresses[..1].to_vec());
+    refuse_founder_made_anew(&mut cluster, NodeId(1));
+    let client = cluster.connect().await;
+    let members = client.members().await.unwrap();
+    assert_eq!(members.membership.incoming(), [NodeId(1), second, third]);
 }
 
-#[test]
-fn founders_may_come_one_after_another_long_after_the_cluster_has_begun() {
-    block_on(async {
-        let mut cluster = Cluster::init(3);
-        cluster.start_node(NodeId(1), &[]);
-        cluster.start_node(NodeId(2), &[]);
-        let client = cluster.connect().await;
-        let mut promised = Promised::new();
-        settle(&mut enqueue(&client, 100).await, 100, &mut promised).await;
-        // Initialised only now, as on a machine that comes late.
-        std::fs::remove_dir_all(cluster.data(NodeId(3))).unwrap();
-        cluster.init_node(NodeId(3), &cluster.id.to_string());
-        cluster.start_node(NodeId(3), &[]);
-        let leader = cluster.leader(&client).await;
-        cluster.kill(NodeId(3 - leader.0));
-        settle(&mut enqueue(&client, 100).await, 100, &mut promised).await;
-        assert_kept(&promised, &receive_all(&client).await);
-    });
+#[tokio::test]
+async fn founders_may_come_one_after_another_long_after_the_cluster_has_begun() {
+    let mut cluster = Cluster::init(3);
+    cluster.start_node(NodeId(1), &[]);
+    cluster.start_node(NodeId(2), &[]);
+    let client = cluster.connect().await;
+    let mut sends = Sends::begin(&client, 100, 100).await;
+    // Initialised only now, as on a machine that comes late.
+    std::fs::remove_dir_all(cluster.data(NodeId(3))).unwrap();
+    cluster.init_node(NodeId(3), &cluster.id.to_string());
+    cluster.start_node(NodeId(3), &[]);
+    let leader = cluster.leader(&client).await;
+    cluster.kill(NodeId(3 - leader.0));
+    sends.enqueue(100).await.settle(100).await;
+    sends.assert_kept(&client).await;
 }
 
-#[test]
-fn a_node_that_was_killed_while_it_joined_goes_on_under_the_same_number() {
-    block_on(async {
-        let mut cluster = Cluster::start(1, &[]);
-        let client = cluster.connect().await;
-        let address = free_addresses(1).remove(0);
-        let node = cluster.make_room(address.clone());
-        // The state of a node killed in mid-join: it has a claim and has requested its place.
-        let data = cluster.data(node);
-        std::fs::create_dir(&data).unwrap();
-        let claim = Some(read_or_make_claim(Path::new(&data), &address).unwrap());
-        change(&client, &[Step::Add { address, claim, is_joining: false }]).await.unwrap();
-        cluster.join_again(node, &["--learner"]);
-        cluster.process(node).wait_for_line("caught up: node 2 is a learner");
-        assert_eq!(client.members().await.unwrap().list.len(), 2);
-        let learner = client.reader(ReadFrom::Stale).list().await.unwrap();
-        assert_eq!(learner.value.len(), 0);
-    });
+#[tokio::test]
+async fn a_node_that_was_killed_while_it_joined_goes_on_under_the_same_number() {
+    let (mut cluster, client) = Cluster::with_client(1, &[]).await;
+    let address = free_addresses(1).remove(0);
+    let node = cluster.make_room(address.clone());
+    // The state of a node killed in mid-join: it has a claim and has requested its place.
+    let data = cluster.data(node);
+    std::fs::create_dir(&data).unwrap();
+    let claim = Some(read_or_make_claim(Path::new(&data), &address).unwrap());
+    change(&client, &[Step::Add { address, claim, is_joining: false }]).await.unwrap();
+    cluster.join_again(node, &["--learner"]);
+    cluster.process(node).wait_for_line("caught up: node 2 is a learner");
+    assert_eq!(client.members().await.unwrap().list.len(), 2);
+    let learner = client.reader(ReadFrom::Stale).list().await.unwrap();
+    assert_eq!(learner.value.len(), 0);
 }
 
 /// The node reaches the cluster, but not the reverse: as a voter it would count and never answer.
-#[test]
-fn a_joining_node_that_cannot_be_called_back_is_not_promoted_and_members_say_why() {
-    block_on(async {
-        let mut cluster = Cluster::start(1, &[]);
-        let client = cluster.connect().await;
-        let node = cluster.begin_to_join(&["--listen", &free_addresses(1)[0]]);
-        let why = format!("it has not answered at {}", cluster.addresses[1]);
-        let start = Instant::now();
-        let members = loop {
-            let members = client.members().await.unwrap();
-            let words = members.under_way().expect("it joins");
-            if words.contains(&why) {
-                break members;
-            }
-            assert!(start.elapsed() < PATIENCE, "{words}");
-        };
-        assert_eq!(members.member(node).unwrap().role, MemberRole::Joining);
-        assert_eq!(members.membership.incoming(), [NodeId(1)]);
-        // An operator cannot promote it either.
-        let refused = change(&client, &[Step::Promote(node)]).await.unwrap_err();
-        let is_behind = matches!(
-            refused,
-            CallError::Rejected(Rejected::Change(ChangeError::NotCaughtUp { matched: 0, .. }))
-        );
-        assert!(is_behind, "{refused}");
-        settle(&mut enqueue(&client, 100).await, 100, &mut Promised::new()).await;
-    });
+#[tokio::test]
+async fn a_joining_node_that_cannot_be_called_back_is_not_promoted_and_members_say_why() {
+    let (mut cluster, client) = Cluster::with_client(1, &[]).await;
+    let node = cluster.begin_to_join(&["--listen", &free_addresses(1)[0]]);
+    let why = format!("it has not answered at {}", cluster.addresses[1]);
+    let start = Instant::now();
+    let members = loop {
+        let members = client.members().await.unwrap();
+        let words = members.under_way().expect("it joins");
+        if words.contains(&why) {
+            break members;
+        }
+        assert!(start.elapsed() < PATIENCE, "{words}");
+    };
+    assert_eq!(members.member(node).unwrap().role, MemberRole::Joining);
+    assert_eq!(members.membership.incoming(), [NodeId(1)]);
+    // An operator cannot promote it either.
+    let refused = change(&client, &[Step::Promote(node)]).await.unwrap_err();
+    let is_behind = matches!(
+        refused,
+        CallError::Rejected(Rejected::Change(ChangeError::NotCaughtUp { matched: 0, .. }))
+    );
+    assert!(is_behind, "{refused}");
+    Sends::begin(&client, 100, 100).await;
 }
 
-#[test]
-fn a_reserved_place_is_taken_by_the_first_node_that_comes() {
-    block_on(async {
-        let mut cluster = Cluster::start(1, &[]);
-        let client = cluster.connect().await;
-        let address = free_addresses(1).remove(0);
-        let add = Step::Add { address: address.clone(), claim: None, is_joining: true };
-        let changed = change(&client, &[add]).await.unwrap();
-        assert_eq!(changed.at_address(&address).unwrap().node, NodeId(2));
-        cluster.join_at(address);
-        let members = client.members().await.unwrap();
-        assert_eq!(members.membership.incoming(), [NodeId(1), NodeId(2)]);
-    });
+#[tokio::test]
+async fn a_reserved_place_is_taken_by_the_first_node_that_comes() {
+    let (mut cluster, client) = Cluster::with_client(1, &[]).await;
+    let address = free_addresses(1).remove(0);
+    let add = Step::Add { address: address.clone(), claim: None, is_joining: true };
+    let changed = change(&client, &[add]).await.unwrap();
+    assert_eq!(changed.at_address(&address).unwrap().node, NodeId(2));
+    cluster.join_at(address);
+    let members = client.members().await.unwrap();
+    assert_eq!(members.membership.incoming(), [NodeId(1), NodeId(2)]);
 }
 
 /// Sends and receives until the start of the node's log has been purged.
@@ -346,65 +297,47 @@ async fn outgrow_the_log(client: &Client, node: NodeId) {
     }
 }
 
-#[test]
-fn a_node_that_joins_after_the_log_was_cut_gets_a_snapshot_and_votes_on() {
-    block_on(async {
-        // Flags that expire message ids and purge the log early.
-        let flags = ["--snapshot-log-bytes=1MiB", "--segment-bytes-max=20MiB", "--dedup-window=1s"];
-        let mut cluster = Cluster::start(1, &flags);
-        let client = cluster.connect().await;
-        outgrow_the_log(&client, NodeId(1)).await;
-        let mut promised = Promised::new();
-        settle(&mut enqueue(&client, 300).await, 300, &mut promised).await;
-        for node in [2, 3].map(NodeId) {
-            assert_eq!(cluster.begin_to_join(&flags), node);
-            cluster.process(node).wait_for_line("installed a snapshot");
-            cluster.process(node).wait_for_line(&format!("promoted: node {node} "));
-        }
-        cluster.kill(NodeId(1));
-        // The first client's session may have ended: with this window it lasts for a second.
-        let client = cluster.connect().await;
-        assert_kept(&promised, &receive_all(&client).await);
-    });
+#[tokio::test]
+async fn a_node_that_joins_after_the_log_was_cut_gets_a_snapshot_and_votes_on() {
+    // Flags that expire message ids and purge the log early.
+    let flags = ["--snapshot-log-bytes=1MiB", "--segment-bytes-max=20MiB", "--dedup-window=1s"];
+    let (mut cluster, client) = Cluster::with_client(1, &flags).await;
+    outgrow_the_log(&client, NodeId(1)).await;
+    let sends = Sends::begin(&client, 300, 300).await;
+    for node in [2, 3].map(NodeId) {
+        assert_eq!(cluster.begin_to_join(&flags), node);
+        cluster.process(node).wait_for_line("installed a snapshot");
+        cluster.process(node).wait_for_line(&format!("promoted: node {node} "));
+    }
+    cluster.kill(NodeId(1));
+    // The first client's session may have ended: with this window it lasts for a second.
+    let client = cluster.connect().await;
+    sends.assert_kept(&client).await;
 }
 
-#[test]
-fn a_leader_that_is_told_to_stop_hands_over_without_an_election_timeout() {
-    block_on(async {
-        let timeout = Duration::from_secs(2);
-        let mut cluster = Cluster::start(3, &["--election-timeout", "2s"]);
-        let client = cluster.connect().await;
-        let leader = cluster.leader(&client).await;
-        let mut promised = Promised::new();
-        let mut underway = enqueue(&client, 600).await;
-        settle(&mut underway, 200, &mut promised).await;
-        let before = Instant::now();
-        assert!(cluster.process(leader).terminate().success());
-        let mut view = client.nodes();
-        while view.leader.is_none_or(|now| now == leader) {
-            view = client.nodes_changed(&view).await.unwrap();
-        }
-        let elapsed = before.elapsed();
-        assert!(elapsed < timeout, "{elapsed:?}: no follower would have campaigned by itself yet");
-        settle(&mut underway, 400, &mut promised).await;
-        assert_kept(&promised, &receive_all(&client).await);
-    });
+#[tokio::test]
+async fn a_leader_that_is_told_to_stop_hands_over_without_an_election_timeout() {
+    let timeout = Duration::from_secs(2);
+    let (mut cluster, client, leader) = Cluster::with_leader(&["--election-timeout", "2s"]).await;
+    let sends = Sends::begin(&client, 600, 200).await;
+    let before = Instant::now();
+    assert!(cluster.process(leader).terminate().success());
+    wait_for_view(&client, |view| view.leader.is_some_and(|now| now != leader)).await;
+    let elapsed = before.elapsed();
+    assert!(elapsed < timeout, "{elapsed:?}: no follower would have campaigned by itself yet");
+    sends.assert_kept(&client).await;
 }
 
-#[test]
-fn leadership_goes_where_the_operator_wants_it() {
-    block_on(async {
-        let cluster = Cluster::start(3, &[]);
-        let client = cluster.connect().await;
-        let leader = cluster.leader(&client).await;
-        for to in (1..=3).map(NodeId).filter(|node| *node != leader) {
-            assert_eq!(client.transfer(Some(to)).await.unwrap(), to);
-        }
-        assert!(client.transfer(Some(NodeId(9))).await.is_err());
-        for from in [ReadFrom::Leader, ReadFrom::Anywhere, ReadFrom::Stale] {
-            assert_eq!(client.reader(from).list().await.unwrap().value.len(), 0);
-        }
-    });
+#[tokio::test]
+async fn leadership_goes_where_the_operator_wants_it() {
+    let (_cluster, client, leader) = Cluster::with_leader(&[]).await;
+    for to in (1..=3).map(NodeId).filter(|node| *node != leader) {
+        assert_eq!(client.transfer(Some(to)).await.unwrap(), to);
+    }
+    assert!(client.transfer(Some(NodeId(9))).await.is_err());
+    for from in [ReadFrom::Leader, ReadFrom::Anywhere, ReadFrom::Stale] {
+        assert_eq!(client.reader(from).list().await.unwrap().value.len(), 0);
+    }
 }
 
 #[test]
@@ -413,29 +346,20 @@ fn two_lists_of_members_cannot_make_clusters_of_one_id() {
     let home = tempfile::tempdir().unwrap();
     let init = |node: u64, cluster: &str, members: &[usize]| {
         let data = home.path().join(format!("{node}-{}", members.len()));
-        let mut arguments = vec!["init".to_owned(), "--data".to_owned()];
-        arguments.push(data.to_str().unwrap().to_owned());
-        arguments.extend(["--cluster", cluster, "--node", &node.to_string()].map(str::to_owned));
-        for member in members {
-            arguments.push(format!("--member={}={}", member, addresses[member - 1]));
-        }
-        run(&arguments)
+        let (node, flags) = (node.to_string(), member_flags(&addresses));
+        let mut init = command(&["init", "--cluster", cluster, "--node", &node, "--data"]);
+        init.arg(data).args(members.iter().map(|member| &flags[member - 1])).output().unwrap()
     };
-    let output = init(1, "new", &[1, 2, 3]);
-    let text = String::from_utf8(output.stdout).unwrap();
-    let id = text.lines().next().unwrap().strip_prefix("cluster ").unwrap();
-    let output = init(2, id, &[1, 2]);
-    assert_eq!(output.status.code(), Some(1));
-    let said = complaint(&output);
-    assert!(said.contains(&format!("cluster {id} was not made for the members 1=")), "{said}");
+    let id = &cluster_made(&init(1, "new", &[1, 2, 3])).to_string();
+    let said = failed(1, &init(2, id, &[1, 2]));
+    assert_says(&said, &format!("cluster {id} was not made for the members 1="));
     assert!(init(2, id, &[3, 2, 1]).status.success());
 
     // A directory that was made otherwise is refused at its start.
     let data = home.path().join("forged");
     forge(&data, id, NodeId(2), addresses[..2].to_vec());
     let output = run(&["start", "--data", data.to_str().unwrap()]);
-    assert_eq!(output.status.code(), Some(1));
-    assert!(complaint(&output).contains("was not made for the members"), "{}", complaint(&output));
+    assert_says(&failed(1, &output), "was not made for the members");
 }
 
 /// Creates a founder's directory that `posthasted init` would refuse to create.
@@ -470,20 +394,16 @@ fn ask_node(address: &str, question: &Question) -> Told {
 }
 
 /// A follower hears only from the leader, and would report all other members as absent.
-#[test]
-fn only_the_leader_tells_who_keeps_the_cluster_from_a_level() {
-    block_on(async {
-        let cluster = Cluster::start(3, &[]);
-        let client = cluster.connect().await;
-        let leader = cluster.leader(&client).await;
-        for (node, address) in (1..).map(NodeId).zip(&cluster.addresses) {
-            match ask_node(address, &Question::Agreement) {
-                Told::Agreement(_) => assert_eq!(node, leader),
-                told => {
-                    assert_ne!(node, leader, "{told:?}");
-                    assert!(matches!(told, Told::Refused(AskError::Rejected(_))), "{told:?}");
-                }
+#[tokio::test]
+async fn only_the_leader_tells_who_keeps_the_cluster_from_a_level() {
+    let (cluster, _client, leader) = Cluster::with_leader(&[]).await;
+    for (node, address) in (1..).map(NodeId).zip(&cluster.addresses) {
+        match ask_node(address, &Question::Agreement) {
+            Told::Agreement(_) => assert_eq!(node, leader),
+            told => {
+                assert_ne!(node, leader, "{told:?}");
+                assert!(matches!(told, Told::Refused(AskError::Rejected(_))), "{told:?}");
             }
         }
-    });
+    }
 }

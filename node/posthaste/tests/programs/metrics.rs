@@ -1,10 +1,10 @@
 //! The metrics of a real node, as a scraper gets them.
 
-use crate::block_on;
-use crate::support::{Cluster, PATIENCE, free_addresses};
+use crate::membership::change;
+use crate::support::{Cluster, PATIENCE, assert_says, free_addresses};
 use client::NewMessage;
 use engine::ids::NodeId;
-use engine::raft::{Change, ChangeRequest, Step};
+use engine::raft::Step;
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -39,10 +39,7 @@ impl Page {
     fn scrape(address: &str) -> Self {
         let (head, body) = get(address, "/metrics");
         assert!(head.starts_with("HTTP/1.1 200 OK"), "{head}");
-        assert!(
-            head.contains("content-type: application/openmetrics-text; version=1.0.0"),
-            "{head}"
-        );
+        assert_says(&head, "content-type: application/openmetrics-text; version=1.0.0");
         Self::parse(body.strip_suffix("# EOF\n").expect("a whole page"))
     }
 
@@ -72,31 +69,28 @@ impl Page {
     }
 }
 
-#[test]
-fn what_a_node_counts_can_be_scraped_with_its_meaning() {
-    block_on(async {
-        let address = free_addresses(1).remove(0);
-        let cluster = Cluster::start(1, &["--metrics", &address]);
-        let client = cluster.connect().await;
-        let queue = r#"a "queue""#;
+#[tokio::test]
+async fn what_a_node_counts_can_be_scraped_with_its_meaning() {
+    let address = free_addresses(1).remove(0);
+    let (_cluster, client) = Cluster::with_client(1, &["--metrics", &address]).await;
+    let queue = r#"a "queue""#;
+    client.send(NewMessage::to(queue)).await.unwrap();
+    let before = Page::scrape(&address);
+    for _ in 0..3 {
         client.send(NewMessage::to(queue)).await.unwrap();
-        let before = Page::scrape(&address);
-        for _ in 0..3 {
-            client.send(NewMessage::to(queue)).await.unwrap();
-        }
-        let after = Page::scrape(&address);
-        let risen = |key: &str| after.value(key) - before.value(key);
-        assert_eq!(risen(r#"posthaste_queue_sent_total{queue="a \"queue\""}"#), 3);
-        assert_eq!(risen("posthaste_messages"), 3);
-        // The sends were sequential, so each needed its own flush.
-        assert!(risen("posthaste_flushes_total") >= 3);
-        assert!(after.value("posthaste_elections_total") > 0);
-        assert_eq!(after.value("posthaste_is_leader"), 1);
-        assert_eq!(after.value("posthaste_damaged_total"), 0);
-        assert!(after.value("posthaste_clock_error_microseconds") > 0);
-        // Every metric has a help text.
-        assert!(after.meanings.values().all(|meaning| meaning.len() > 10), "{:?}", after.meanings);
-    });
+    }
+    let after = Page::scrape(&address);
+    let risen = |key: &str| after.value(key) - before.value(key);
+    assert_eq!(risen(r#"posthaste_queue_sent_total{queue="a \"queue\""}"#), 3);
+    assert_eq!(risen("posthaste_messages"), 3);
+    // The sends were sequential, so each needed its own flush.
+    assert!(risen("posthaste_flushes_total") >= 3);
+    assert!(after.value("posthaste_elections_total") > 0);
+    assert_eq!(after.value("posthaste_is_leader"), 1);
+    assert_eq!(after.value("posthaste_damaged_total"), 0);
+    assert!(after.value("posthaste_clock_error_microseconds") > 0);
+    // Every metric has a help text.
+    assert!(after.meanings.values().all(|meaning| meaning.len() > 10), "{:?}", after.meanings);
 }
 
 #[test]
@@ -116,7 +110,7 @@ fn who_asks_for_plain_text_gets_the_older_format_and_describes_every_sample() {
     let address = free_addresses(1).remove(0);
     let _cluster = Cluster::start(1, &["--metrics", &address]);
     let (head, body) = ask(&address, "GET", "/metrics", "Accept: text/plain\r\n");
-    assert!(head.contains("content-type: text/plain; version=0.0.4"), "{head}");
+    assert_says(&head, "content-type: text/plain; version=0.0.4");
     let (mut described, mut samples) = (BTreeMap::new(), 0);
     for line in body.lines() {
         let words: Vec<&str> = line.split(' ').collect();
@@ -151,29 +145,25 @@ fn wait_until_told(address: &str, path: &str, words: &str) -> String {
     }
 }
 
-#[test]
-fn a_node_lives_from_its_start_on_and_is_ready_only_with_a_leader() {
-    block_on(async {
-        let metrics = free_addresses(1).remove(0);
-        let mut cluster = Cluster::init(3);
-        cluster.start_node(NodeId(1), &["--metrics", &metrics]);
-        assert!(get(&metrics, "/healthz").1.starts_with("alive"));
-        let head = wait_until_told(&metrics, "/readyz", "not ready: the node knows no leader");
-        assert!(head.starts_with("HTTP/1.1 503 "), "{head}");
+#[tokio::test]
+async fn a_node_lives_from_its_start_on_and_is_ready_only_with_a_leader() {
+    let metrics = free_addresses(1).remove(0);
+    let mut cluster = Cluster::init(3);
+    cluster.start_node(NodeId(1), &["--metrics", &metrics]);
+    assert!(get(&metrics, "/healthz").1.starts_with("alive"));
+    let head = wait_until_told(&metrics, "/readyz", "not ready: the node knows no leader");
+    assert!(head.starts_with("HTTP/1.1 503 "), "{head}");
 
-        cluster.start_node(NodeId(2), &[]);
-        cluster.start_node(NodeId(3), &[]);
-        let client = cluster.connect().await;
-        cluster.leader(&client).await;
-        client.send(NewMessage::to("orders")).await.unwrap();
-        // The node may learn of the leader later than the client does.
-        let head = wait_until_told(&metrics, "/readyz", "ready");
-        assert!(head.starts_with("HTTP/1.1 200 "), "{head}");
-        let step = Step::Remove(NodeId(1));
-        let change = Change { steps: vec![step], ..Change::default() };
-        client.change_membership(ChangeRequest::Change(change)).await.unwrap();
-        cluster.process(NodeId(1)).wait_for_line("REMOVED from the cluster");
-        wait_until_told(&metrics, "/readyz", "not ready: the node was removed");
-        assert_eq!(get(&metrics, "/healthz").1, "alive\n");
-    });
+    cluster.start_node(NodeId(2), &[]);
+    cluster.start_node(NodeId(3), &[]);
+    let client = cluster.connect().await;
+    cluster.leader(&client).await;
+    client.send(NewMessage::to("orders")).await.unwrap();
+    // The node may learn of the leader later than the client does.
+    let head = wait_until_told(&metrics, "/readyz", "ready");
+    assert!(head.starts_with("HTTP/1.1 200 "), "{head}");
+    change(&client, &[Step::Remove(NodeId(1))]).await.unwrap();
+    cluster.process(NodeId(1)).wait_for_line("REMOVED from the cluster");
+    wait_until_told(&metrics, "/readyz", "not ready: the node was removed");
+    assert_eq!(get(&metrics, "/healthz").1, "alive\n");
 }

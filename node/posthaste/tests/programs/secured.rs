@@ -1,15 +1,16 @@
 //! Secured clusters: which clients and nodes are admitted, and the errors that the others get.
 
 use crate::block_on;
-use crate::support::{Cluster, Process, command, complaint, free_addresses, posthaste, run, until};
+use crate::support::{
+    Cluster, Process, assert_says, command, complaint, failed, free_addresses, init_alone,
+    posthaste, run, succeeded, until,
+};
 use client::{Client, Members, NewMessage, Options, Pass, ReceiveOptions};
 use engine::ids::NodeId;
-use rustix::process::{Pid, Signal, kill_process};
 use std::fs::Permissions;
-use std::io::{BufRead, BufReader};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::{Output, Stdio};
+use std::process::Output;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -40,8 +41,7 @@ pub(crate) fn start_secured(nodes: usize) -> Cluster {
 pub(crate) fn secure_node(cluster: &Cluster, node: u64, flags: &[&str]) {
     let (data, secret) = (cluster.data(NodeId(node)), secret_file(cluster, 1));
     let given: &[&str] = if node == 1 { &[] } else { &["--secret-file", &secret] };
-    let output = run(&[&["secure", "--data", &data], given, flags].concat());
-    assert!(output.status.success(), "{}", complaint(&output));
+    succeeded(&run(&[&["secure", "--data", &data], given, flags].concat()));
 }
 
 pub(crate) async fn connect(cluster: &Cluster) -> Client {
@@ -51,32 +51,28 @@ pub(crate) async fn connect(cluster: &Cluster) -> Client {
 
 /// Runs a `posthaste` that must be refused access, and returns its error text.
 pub(crate) fn refusal(arguments: &[&str]) -> String {
-    let output = posthaste(arguments);
-    assert_eq!(output.status.code(), Some(4), "{}", complaint(&output));
-    complaint(&output)
+    failed(4, &posthaste(arguments))
 }
 
-#[test]
-fn an_open_cluster_is_secured_and_keeps_what_it_has() {
-    block_on(async {
-        let mut cluster = Cluster::start(3, &[]);
-        cluster.connect().await.send(NewMessage::to("q").body("before")).await.unwrap();
-        cluster.kill_all();
-        secure(&cluster);
-        cluster.start_all(&[]);
-        let client = connect(&cluster).await;
-        client.send(NewMessage::to("q").body(vec![7; 1_000_000])).await.unwrap();
+#[tokio::test]
+async fn an_open_cluster_is_secured_and_keeps_what_it_has() {
+    let mut cluster = Cluster::start(3, &[]);
+    cluster.connect().await.send(NewMessage::to("q").body("before")).await.unwrap();
+    cluster.kill_all();
+    secure(&cluster);
+    cluster.start_all(&[]);
+    let client = connect(&cluster).await;
+    client.send(NewMessage::to("q").body(vec![7; 1_000_000])).await.unwrap();
 
-        // A new node gets the log over encrypted connections, with credentials derived from the secret.
-        let secret = secret_file(&cluster, 1);
-        let node = cluster.begin_to_join(&["--secret-file", &secret]);
-        cluster.process(node).wait_for_line("promoted: node 4 ");
+    // A new node gets the log over encrypted connections, with credentials derived from the secret.
+    let secret = secret_file(&cluster, 1);
+    let node = cluster.begin_to_join(&["--secret-file", &secret]);
+    cluster.process(node).wait_for_line("promoted: node 4 ");
 
-        let options = || ReceiveOptions { max: 10, ..ReceiveOptions::default() };
-        let received = client.receive("q", options()).await.unwrap();
-        let lens: Vec<_> = received.iter().map(|it| it.message.body.len()).collect();
-        assert_eq!(lens, [6, 1_000_000]);
-    });
+    let options = || ReceiveOptions { max: 10, ..ReceiveOptions::default() };
+    let received = client.receive("q", options()).await.unwrap();
+    let lens: Vec<_> = received.iter().map(|it| it.message.body.len()).collect();
+    assert_eq!(lens, [6, 1_000_000]);
 }
 
 /// Stops one node after another, gives it the secret, and starts it again, while `client` goes on.
@@ -95,19 +91,16 @@ async fn secure_each(cluster: &mut Cluster, client: &Client, flags: &[&str]) {
     }
 }
 
-#[test]
-fn a_cluster_is_secured_while_it_runs_and_nobody_is_kept_out_before_it_is_time() {
-    block_on(async {
-        let mut cluster = Cluster::start(3, &[]);
-        let stranger = cluster.connect().await;
-        secure_each(&mut cluster, &stranger, &["--gradually"]).await;
-        let known = connect(&cluster).await;
-        secure_each(&mut cluster, &known, &[]).await;
-        assert!(stranger.with_timeout(Duration::from_millis(200)).members().await.is_err());
+#[tokio::test]
+async fn a_cluster_is_secured_while_it_runs_and_nobody_is_kept_out_before_it_is_time() {
+    let (mut cluster, stranger) = Cluster::with_client(3, &[]).await;
+    secure_each(&mut cluster, &stranger, &["--gradually"]).await;
+    let known = connect(&cluster).await;
+    secure_each(&mut cluster, &known, &[]).await;
+    assert!(stranger.with_timeout(Duration::from_millis(200)).members().await.is_err());
 
-        let options = ReceiveOptions { max: 500, ..ReceiveOptions::default() };
-        assert_eq!(known.receive("q", options).await.unwrap().len(), 300);
-    });
+    let options = ReceiveOptions { max: 500, ..ReceiveOptions::default() };
+    assert_eq!(known.receive("q", options).await.unwrap().len(), 300);
 }
 
 #[test]
@@ -115,19 +108,17 @@ fn strangers_are_told_what_they_lack() {
     let mut cluster = start_secured(1);
     let address = cluster.addresses[0].clone();
     let open = Cluster::start(1, &[]);
-    let mut other = Cluster::init(1);
-    secure(&other);
-    other.start_all(&[]);
+    let other = start_secured(1);
 
     let told = refusal(&["--nodes", &address, "list"]);
-    assert!(told.contains("clients need a pass (`--pass FILE` or POSTHASTE_PASS"), "{told}");
+    assert_says(&told, "clients need a pass (`--pass FILE` or POSTHASTE_PASS");
     assert!(!told.contains("name your nodes"), "{told}");
     cluster.process(NodeId(1)).wait_for_line("refused the connection from 127.0.0.1:");
     let pass = pass_file(&cluster);
     let told = refusal(&["--pass", &pass, "--nodes", &open.addresses[0], "list"]);
-    assert!(told.contains("speaks no TLS, and a pass is shown only to nodes that do"), "{told}");
+    assert_says(&told, "speaks no TLS, and a pass is shown only to nodes that do");
     let told = refusal(&["--pass", &pass, "--nodes", &other.addresses[0], "list"]);
-    assert!(told.contains("belongs to another cluster than this pass"), "{told}");
+    assert_says(&told, "belongs to another cluster than this pass");
 
     let text = std::fs::read_to_string(&pass).unwrap();
     let altered = |from: &str, to: &str| {
@@ -135,11 +126,10 @@ fn strangers_are_told_what_they_lack() {
         std::fs::write(file.path(), text.replace(from, to)).unwrap();
         refusal(&["--pass", file.path().to_str().unwrap(), "list"])
     };
-    let told = altered("\"admin\"", "\"shop\"");
-    assert!(told.contains("there is no user `shop` in this cluster"), "{told}");
+    assert_says(&altered("\"admin\"", "\"shop\""), "there is no user `shop` in this cluster");
     let token = text.lines().find(|line| line.starts_with("token")).unwrap();
     let told = altered(token, &format!("token = \"{}\"", "0".repeat(64)));
-    assert!(told.contains("the token in this pass is not that of `admin`"), "{told}");
+    assert_says(&told, "the token in this pass is not that of `admin`");
     assert!(posthaste(&["--pass", &pass, "status"]).status.success());
 }
 
@@ -160,23 +150,19 @@ fn whoever_is_given_a_secret_uses_it_or_says_why_not() {
     let address = free_addresses(1).remove(0);
     let home = tempfile::tempdir().unwrap();
     let [data, open] = ["data", "open"].map(|name| home.path().join(name).display().to_string());
-    let member = format!("1={address}");
-    let init = |data: &str, flags: &[&str]| -> Output {
-        let arguments =
-            ["init", "--data", data, "--cluster", "new", "--node", "1", "--member", &member];
-        run(&[&arguments, flags].concat())
+    let init = |data: &str, flags: &[&str]| {
+        command(&init_alone(data, &address)).args(flags).output().unwrap()
     };
     assert!(init(&data, &["--secure"]).status.success() && init(&open, &[]).status.success());
 
     let secret = format!("{data}/secret");
     let output = run(&["start", "--data", &open, "--secret-file", &secret]);
-    assert!(complaint(&output).contains("one of an open cluster"), "{}", complaint(&output));
+    assert_says(&complaint(&output), "one of an open cluster");
     let mut start = command(&["start", "--data", &data]);
     let output = start.env("POSTHASTE_SECRET", "phs1_12").output().unwrap();
-    assert!(complaint(&output).contains("or not all of it"), "{}", complaint(&output));
+    assert_says(&complaint(&output), "or not all of it");
     std::fs::set_permissions(&secret, Permissions::from_mode(0o644)).unwrap();
-    let output = run(&["start", "--data", &data]);
-    assert!(complaint(&output).contains(&format!("chmod 600 {secret}")), "{}", complaint(&output));
+    assert_says(&complaint(&run(&["start", "--data", &data])), &format!("chmod 600 {secret}"));
 }
 
 #[test]
@@ -186,8 +172,7 @@ fn what_was_secured_stays_so_when_it_is_rescued() {
     secure(&cluster);
     let [old, new] = [1, 2].map(|node| cluster.data(NodeId(node)));
     let confirmed = format!("--confirm-cluster={}", cluster.id);
-    let output = run(&["recover-from-lost-quorum", "--from", &old, "--data", &new, &confirmed]);
-    assert!(output.status.success(), "{}", complaint(&output));
+    succeeded(&run(&["recover-from-lost-quorum", "--from", &old, "--data", &new, &confirmed]));
     let secret = |data: &str| std::fs::read(format!("{data}/secret")).unwrap();
     assert_eq!(secret(&old), secret(&new));
 }
@@ -219,10 +204,9 @@ pub(crate) fn as_user(pass: &str, arguments: &[&str]) -> Output {
 }
 
 /// Runs a `posthaste` that must succeed, and returns its output.
+#[track_caller]
 pub(crate) fn done(pass: &str, arguments: &[&str]) -> String {
-    let output = as_user(pass, arguments);
-    assert!(output.status.success(), "{arguments:?}: {}", complaint(&output));
-    String::from_utf8(output.stdout).unwrap()
+    succeeded(&as_user(pass, arguments))
 }
 
 fn denied(pass: &str, arguments: &[&str]) -> String {
@@ -235,8 +219,7 @@ fn denied(pass: &str, arguments: &[&str]) -> String {
 fn a_user_does_what_it_may_and_nothing_else() {
     let cluster = start_secured(3);
     let admin = pass_file(&cluster);
-    let home = tempfile::tempdir().unwrap();
-    let shop = home.path().join("shop.pass").display().to_string();
+    let shop = cluster.file("shop.pass");
     let rights = ["--send", "orders.*", "--receive", "replies", "--out", &shop];
     done(&admin, &[&["user", "add", "shop"], &rights[..]].concat());
     let mode = std::fs::metadata(&shop).unwrap().permissions().mode();
@@ -245,7 +228,7 @@ fn a_user_does_what_it_may_and_nothing_else() {
     // The pass works on every node at once, even on nodes that have not applied the change yet.
     for address in &cluster.addresses {
         let told = done(&shop, &["--nodes", address, "whoami"]);
-        assert!(told.contains("send to orders.*; receive from replies"), "{told}");
+        assert_says(&told, "send to orders.*; receive from replies");
     }
     done(&shop, &["send", "orders.eu", "one pair of boots"]);
     done(&shop, &["send", "orders.eu", "two", "--from", "shop/till-3"]);
@@ -253,9 +236,9 @@ fn a_user_does_what_it_may_and_nothing_else() {
     assert!(got.contains("\"from\":\"shop\"") && got.contains("\"from\":\"shop/till-3\""), "{got}");
 
     let told = denied(&shop, &["send", "invoices", "x"]);
-    assert!(told.contains("`shop` may not send to `invoices`, only orders.*;"), "{told}");
+    assert_says(&told, "`shop` may not send to `invoices`, only orders.*;");
     let told = denied(&shop, &["send", "orders.eu", "x", "--from", "alice"]);
-    assert!(told.contains("is from `alice`, and `shop` sends it: leave `from` out"), "{told}");
+    assert_says(&told, "is from `alice`, and `shop` sends it: leave `from` out");
     for arguments in [
         &["receive", "orders.eu"][..],
         &["browse", "replies"],
@@ -279,9 +262,7 @@ fn a_user_does_what_it_may_and_nothing_else() {
 fn whoever_is_no_user_any_more_is_sent_away() {
     let mut cluster = start_secured(1);
     let admin = pass_file(&cluster);
-    let home = tempfile::tempdir().unwrap();
-    let [first, second, third] =
-        ["1", "2", "3"].map(|name| home.path().join(name).display().to_string());
+    let [first, second, third] = ["first", "second", "third"].map(|name| cluster.file(name));
     done(&admin, &["user", "add", "shop", "--send", "*", "--out", &first]);
     done(&admin, &["user", "renew", "shop", "--out", &second]);
     done(&first, &["send", "q", "the one before still counts"]);
@@ -292,7 +273,7 @@ fn whoever_is_no_user_any_more_is_sent_away() {
         client.send(NewMessage::to("q")).await.unwrap();
         done(&admin, &["user", "renew", "shop", "--at-once", "--out", &third]);
         let error = client.send(NewMessage::to("q")).await.unwrap_err().to_string();
-        assert!(error.contains("this pass of `shop` was replaced by a newer one"), "{error}");
+        assert_says(&error, "this pass of `shop` was replaced by a newer one");
     });
     done(&third, &["send", "q", "x"]);
     done(&admin, &["user", "remove", "shop"]);
@@ -301,40 +282,37 @@ fn whoever_is_no_user_any_more_is_sent_away() {
         node.wait_for_line(&format!("admin {deed} from 127.0.0.1:"));
     }
     let told = refusal(&["--pass", &third, "send", "q", "x"]);
-    assert!(told.contains("there is no user `shop` in this cluster"), "{told}");
+    assert_says(&told, "there is no user `shop` in this cluster");
     let told = as_user(&admin, &["user", "remove", "shop"]);
     assert_eq!(told.status.code(), Some(5));
     assert!(done(&admin, &["users"]).contains("no users but the administrator"));
 }
 
-#[test]
-fn strangers_are_sent_away_by_all_nodes_at_once_and_by_none_while_one_would_be_lost() {
-    block_on(async {
-        let mut cluster = Cluster::start(3, &[]);
-        let stranger = cluster.connect().await;
-        secure_each(&mut cluster, &stranger, &["--gradually"]).await;
-        let admin = pass_file(&cluster);
-        let told = denied(&admin, &["security", "require"]);
-        assert!(told.contains("serves clients that have no pass, at 127.0.0.1:"), "{told}");
-        let stranger_asks = posthaste(&["--nodes", &cluster.addresses[0], "users"]);
-        assert!(complaint(&stranger_asks).contains("only an administrator sees and changes users"));
-        done(&admin, &["security", "require", "--anyway"]);
-        assert!(stranger.with_timeout(Duration::from_millis(500)).members().await.is_err());
-        // The setting is also stored in the directory, where nodes read it before recovering the log.
-        for node in 1..=3 {
-            let plain = format!("{}/plain", cluster.data(NodeId(node)));
-            assert!(!Path::new(&plain).exists());
-        }
-        done(&admin, &["security", "relax"]);
-        assert!(stranger.members().await.is_ok());
-    });
+#[tokio::test]
+async fn strangers_are_sent_away_by_all_nodes_at_once_and_by_none_while_one_would_be_lost() {
+    let (mut cluster, stranger) = Cluster::with_client(3, &[]).await;
+    secure_each(&mut cluster, &stranger, &["--gradually"]).await;
+    let admin = pass_file(&cluster);
+    let told = denied(&admin, &["security", "require"]);
+    assert_says(&told, "serves clients that have no pass, at 127.0.0.1:");
+    let stranger_asks = posthaste(&["--nodes", &cluster.addresses[0], "users"]);
+    assert!(complaint(&stranger_asks).contains("only an administrator sees and changes users"));
+    done(&admin, &["security", "require", "--anyway"]);
+    assert!(stranger.with_timeout(Duration::from_millis(500)).members().await.is_err());
+    // The setting is also stored in the directory, where nodes read it before recovering the log.
+    for node in 1..=3 {
+        let plain = format!("{}/plain", cluster.data(NodeId(node)));
+        assert!(!Path::new(&plain).exists());
+    }
+    done(&admin, &["security", "relax"]);
+    assert!(stranger.members().await.is_ok());
 }
 
 #[test]
 fn another_secret_takes_the_place_of_a_clusters_and_no_call_is_lost() {
     let mut cluster = start_secured(3);
-    let (admin, home) = (pass_file(&cluster), tempfile::tempdir().unwrap());
-    let shop = home.path().join("shop.pass").display().to_string();
+    let admin = pass_file(&cluster);
+    let shop = cluster.file("shop.pass");
     done(&admin, &["user", "add", "shop", "--send", "*", "--receive", "*", "--out", &shop]);
     let old_pass = Pass::read(Path::new(&shop)).unwrap();
     let secret = secret_file(&cluster, 1);
@@ -360,12 +338,7 @@ fn another_secret_takes_the_place_of_a_clusters_and_no_call_is_lost() {
     });
     for step in ["begin", "switch", "end"] {
         is_last.store(step == "end", Ordering::Relaxed);
-        for node in 1..=3 {
-            let data = cluster.data(NodeId(node));
-            let given: &[&str] = if node == 1 { &[] } else { &["--secret-file", &secret] };
-            let output = run(&[&["secure", "--replace", step, "--data", &data], given].concat());
-            assert!(output.status.success(), "{}", complaint(&output));
-        }
+        (1..=3).for_each(|node| secure_node(&cluster, node, &["--replace", step]));
         for node in 1..=3 {
             cluster.process(NodeId(node)).wait_for_line("the secrets of this node have changed");
         }
@@ -379,44 +352,27 @@ fn another_secret_takes_the_place_of_a_clusters_and_no_call_is_lost() {
         done(&shop, &["receive", "q", "--take", "--max", "4000", "--json"]).lines().count() == sent
     );
     assert!(done(&admin, &["doctor"]).contains("nothing is wrong"));
-    let output = run(&[
-        "secure",
-        "--replace",
-        "begin",
-        "--data",
-        &cluster.data(NodeId(1)),
-        "--secret-file",
-        &secret,
-    ]);
-    assert!(
-        complaint(&output).contains("the secret that the node has already"),
-        "{}",
-        complaint(&output)
-    );
+    let data = cluster.data(NodeId(1));
+    let output = run(&["secure", "--replace", "begin", "--data", &data, "--secret-file", &secret]);
+    assert_says(&complaint(&output), "the secret that the node has already");
 }
 
 #[test]
 fn a_restored_cluster_has_the_users_of_its_backup_and_stays_secured() {
     let cluster = start_secured(1);
-    let (admin, home) = (pass_file(&cluster), tempfile::tempdir().unwrap());
-    let path = |name: &str| home.path().join(name).display().to_string();
-    let (shop, backup) = (path("shop.pass"), path("backup"));
+    let admin = pass_file(&cluster);
+    let (shop, backup) = (cluster.file("shop.pass"), cluster.file("backup"));
     done(&admin, &["user", "add", "shop", "--receive", "*", "--out", &shop]);
     done(&admin, &["send", "q", "boots"]);
     done(&admin, &["backup", &backup]);
     let secret = secret_file(&cluster, 1);
     for (name, given) in [("same", &["--secret-file", &secret][..]), ("new", &[])] {
-        let (data, address) = (path(name), free_addresses(1).remove(0));
-        let restore = ["restore", &backup, "--data", &data, "--address", &address];
-        let output = run(&[&restore[..], given].concat());
-        assert!(output.status.success(), "{}", complaint(&output));
-        let node = Process::start(&["start", "--data", &data], &[]);
-        node.wait_for_line("role=\"leader\"");
-        let stranger = refusal(&["--nodes", &address, "list"]);
-        assert!(stranger.contains("clients need a pass"), "{stranger}");
+        let restored = Cluster::restore(&backup, given);
+        let address = restored.addresses[0].clone();
+        assert_says(&refusal(&["--nodes", &address, "list"]), "clients need a pass");
         let output = as_user(&shop, &["--nodes", &address, "receive", "q"]);
         assert_eq!(output.status.success(), name == "same", "{}", complaint(&output));
-        assert!(done(&format!("{data}/admin.pass"), &["users"]).contains("shop"));
+        assert!(done(&pass_file(&restored), &["users"]).contains("shop"));
     }
 }
 
@@ -434,9 +390,9 @@ fn metrics_of_a_secured_node_are_for_whoever_may_observe_and_its_health_for_all(
     secure(&cluster);
     let address = free_addresses(1).remove(0);
     cluster.start_all(&["--metrics", &address]);
-    let (admin, home) = (pass_file(&cluster), tempfile::tempdir().unwrap());
-    let file = |name: &str| home.path().join(name).display().to_string();
-    let (watcher, shop, authority) = (file("watcher"), file("shop"), file("authority.pem"));
+    let admin = pass_file(&cluster);
+    let (watcher, shop, authority) =
+        (cluster.file("watcher"), cluster.file("shop"), cluster.file("authority.pem"));
     done(&admin, &["user", "add", "watcher", "--observe", "--out", &watcher]);
     done(&admin, &["user", "add", "shop", "--send", "*", "--out", &shop]);
     std::fs::write(&authority, done(&watcher, &["pass", "authority"])).unwrap();
@@ -447,7 +403,7 @@ fn metrics_of_a_secured_node_are_for_whoever_may_observe_and_its_health_for_all(
 
     let page = curl(&["--cacert", &authority, "--header", &as_user(&watcher), &url]);
     assert!(page.ends_with(" 200") && page.contains("posthaste_is_open 0"), "{page}");
-    assert!(page.contains("posthaste_refused_connections_total{reason=\"no_pass\"} 0"), "{page}");
+    assert_says(&page, "posthaste_refused_connections_total{reason=\"no_pass\"} 0");
     for header in [as_user(&shop), "Authorization: Bearer 12".to_owned(), "X: y".to_owned()] {
         let refused = curl(&["--cacert", &authority, "--header", &header, &url]);
         assert!(refused.ends_with(" 401"), "{refused}");
@@ -471,41 +427,33 @@ fn a_crowd_that_says_nothing_keeps_nobody_out() {
 
 #[test]
 fn a_cluster_to_play_with_can_be_secured() {
-    let mut cluster = command(&["cluster", "--secure", "--nodes", "1"]);
-    let mut cluster = cluster.stdout(Stdio::piped()).spawn().unwrap();
-    let mut lines = BufReader::new(cluster.stdout.take().unwrap()).lines().map_while(Result::ok);
-    let pass = lines.find_map(|line| Some(line.split_once("export POSTHASTE_PASS=")?.1.to_owned()));
-    assert!(done(&pass.unwrap(), &["whoami"]).contains("admin"));
-    kill_process(Pid::from_child(&cluster), Signal::TERM).unwrap();
-    assert!(cluster.wait().unwrap().success());
+    let mut cluster = Process::start_toy(&["--secure", "--nodes", "1"]);
+    let line = cluster.wait_for_line("export POSTHASTE_PASS=");
+    assert_says(&done(line.split_once('=').unwrap().1, &["whoami"]), "admin");
+    assert!(cluster.terminate().success());
 }
 
-#[test]
-fn the_doctor_names_what_is_wrong_and_what_mends_it() {
-    block_on(async {
-        let mut cluster = Cluster::start(3, &[]);
-        cluster.leader(&cluster.connect().await).await;
-        let nodes = cluster.addresses.join(",");
-        let doctor = || posthaste(&["--nodes", &nodes, "doctor"]);
-        // Members tell each other of the time within a second.
-        let is_content =
-            async || String::from_utf8_lossy(&doctor().stdout).contains("nothing is wrong");
-        until("nothing is wrong", is_content).await;
-        cluster.kill(NodeId(3));
-        let output = doctor();
-        let told = String::from_utf8_lossy(&output.stdout);
-        assert!(
-            told.contains("node 3 does not answer") && told.contains("posthasted start"),
-            "{told}"
-        );
-    });
+#[tokio::test]
+async fn the_doctor_names_what_is_wrong_and_what_mends_it() {
+    let mut cluster = Cluster::start(3, &[]);
+    cluster.leader(&cluster.connect().await).await;
+    let nodes = cluster.addresses.join(",");
+    let doctor = || posthaste(&["--nodes", &nodes, "doctor"]);
+    // Members tell each other of the time within a second.
+    let is_content =
+        async || String::from_utf8_lossy(&doctor().stdout).contains("nothing is wrong");
+    until("nothing is wrong", is_content).await;
+    cluster.kill(NodeId(3));
+    let output = doctor();
+    let told = String::from_utf8_lossy(&output.stdout);
+    assert!(told.contains("node 3 does not answer") && told.contains("posthasted start"), "{told}");
 }
 
 #[test]
 fn a_start_with_the_old_secret_writes_the_administrators_pass_of_the_new_one() {
     let mut cluster = Cluster::init(1);
     secure(&cluster);
-    let [data, old] = [1, 9].map(|node| cluster.data(NodeId(node)));
+    let (data, old) = (cluster.data(NodeId(1)), cluster.file("old"));
     std::fs::copy(secret_file(&cluster, 1), &old).unwrap();
     let old_token = done(&pass_file(&cluster), &["pass", "token"]);
     for step in ["begin", "switch"] {

@@ -4,7 +4,7 @@ use crate::block_on;
 use crate::secured::{
     as_user, connect, curl, done, pass_file, refusal, secure_node, start_secured,
 };
-use crate::support::{Cluster, Process, complaint, free_addresses, run, until};
+use crate::support::{Cluster, assert_says, free_addresses, objects, until};
 use client::NewMessage;
 use engine::ids::NodeId;
 use serde_json::Value;
@@ -13,8 +13,7 @@ use std::time::Duration;
 /// Whether the sender of each message in `q` is verified, oldest first.
 fn verified(pass: &str) -> Vec<bool> {
     let told = done(pass, &["--json", "browse", "q", "--max", "500"]);
-    let each = told.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
-    each.map(|message| message["verified"].as_bool().unwrap()).collect()
+    objects(&told).iter().map(|message| message["verified"].as_bool().unwrap()).collect()
 }
 
 #[test]
@@ -39,8 +38,7 @@ fn a_sender_is_known_since_strangers_were_sent_away_and_no_longer_than_that() {
 #[test]
 fn a_cluster_that_was_secured_from_the_start_knows_all_senders_and_so_do_its_backups() {
     let cluster = start_secured(3);
-    let (admin, home) = (pass_file(&cluster), tempfile::tempdir().unwrap());
-    let path = |name: &str| home.path().join(name).display().to_string();
+    let admin = pass_file(&cluster);
     block_on(async {
         let client = connect(&cluster).await;
         let is_known = async || client.verified_senders().await.unwrap().since.is_some();
@@ -48,19 +46,14 @@ fn a_cluster_that_was_secured_from_the_start_knows_all_senders_and_so_do_its_bac
     });
     done(&admin, &["send", "q", "one pair of boots"]);
     let received = done(&admin, &["--json", "receive", "q"]);
-    assert!(received.contains("\"verified\":true"), "{received}");
+    assert_says(&received, "\"verified\":true");
     let message: Value = serde_json::from_str(&received).unwrap();
-    let shown = done(&admin, &["get", "q", message["id"].as_str().unwrap()]);
-    assert!(shown.contains("admin, verified"), "{shown}");
+    assert_says(&done(&admin, &["get", "q", message["id"].as_str().unwrap()]), "admin, verified");
 
-    let (backup, data, address) = (path("backup"), path("data"), free_addresses(1).remove(0));
+    let backup = cluster.file("backup");
     done(&admin, &["backup", &backup]);
-    let output = run(&["restore", &backup, "--data", &data, "--address", &address]);
-    assert!(output.status.success(), "{}", complaint(&output));
-    let node = Process::start(&["start", "--data", &data], &[]);
-    node.wait_for_line("role=\"leader\"");
-    let stranger = refusal(&["--nodes", &address, "list"]);
-    assert!(stranger.contains("clients need a pass"), "{stranger}");
+    let restored = Cluster::restore(&backup, &[]);
+    assert_says(&refusal(&["--nodes", &restored.addresses[0], "list"]), "clients need a pass");
 }
 
 #[test]
@@ -73,17 +66,15 @@ fn who_purges_and_configures_is_noted_and_who_has_no_pass_is_counted() {
     done(&admin, &["send", "q", "x"]);
     done(&admin, &["queue", "set", "q", "--max-messages", "5"]);
     done(&admin, &["purge", "q"]);
+    let shop = cluster.file("shop");
     let node = cluster.process(NodeId(1));
     node.wait_for_line("admin configures \"q\" from 127.0.0.1:");
     node.wait_for_line("admin purges \"q\" from 127.0.0.1:");
     // A denied command must not be logged as done.
-    let home = tempfile::tempdir().unwrap();
-    let shop = home.path().join("shop").display().to_string();
     done(&admin, &["user", "add", "shop", "--send", "q", "--out", &shop]);
     assert!(!as_user(&shop, &["purge", "q"]).status.success());
     node.wait_for_line("shop comes in from 127.0.0.1:");
-    let next = node.wait_for_line("shop");
-    assert!(next.contains("denied to the client at 127.0.0.1:"), "{next}");
+    assert_says(&node.wait_for_line("shop"), "denied to the client at 127.0.0.1:");
 
     let authority = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(authority.path(), done(&admin, &["pass", "authority"])).unwrap();

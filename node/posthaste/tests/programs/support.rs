@@ -1,10 +1,10 @@
 //! Real node processes for tests: started, watched through their log, and killed at the end.
 
-use client::{Client, Options};
+use client::{Client, Cluster as View, Options};
 use engine::ids::{ClusterId, NodeId};
 use rustix::process::{Pid, Signal, kill_process};
 use std::ffi::OsStr;
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Read};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
@@ -71,9 +71,73 @@ pub(crate) fn complaint(output: &Output) -> String {
     String::from_utf8(output.stderr.clone()).unwrap()
 }
 
-/// A running node.
+/// The standard output of a process that must have succeeded.
+#[track_caller]
+pub(crate) fn succeeded(output: &Output) -> String {
+    assert!(output.status.success(), "{}", complaint(output));
+    String::from_utf8(output.stdout.clone()).unwrap()
+}
+
+/// The standard error of a process that must have ended with this code.
+#[track_caller]
+pub(crate) fn failed(code: i32, output: &Output) -> String {
+    assert_eq!(output.status.code(), Some(code), "{}", complaint(output));
+    complaint(output)
+}
+
+#[track_caller]
+pub(crate) fn assert_says(text: &str, part: &str) {
+    assert!(text.contains(part), "no {part:?} in: {text}");
+}
+
+/// The JSON object on each line.
+pub(crate) fn objects(lines: &str) -> Vec<serde_json::Value> {
+    lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+}
+
+/// The id of the cluster that a command has made.
+pub(crate) fn cluster_made(output: &Output) -> ClusterId {
+    let text = succeeded(output);
+    let id = text.lines().find_map(|line| line.strip_prefix("cluster ")).unwrap();
+    ClusterId(uuid::Uuid::parse_str(id).unwrap().into_bytes())
+}
+
+/// The arguments that make a new cluster with one founder.
+pub(crate) fn init_alone(data: &str, address: &str) -> Vec<String> {
+    let member = format!("--member=1={address}");
+    ["init", "--data", data, "--cluster", "new", "--node", "1", &member].map(str::to_owned).to_vec()
+}
+
+pub(crate) fn patient() -> Options {
+    Options { timeout: PATIENCE, ..Options::default() }
+}
+
+pub(crate) async fn connect_to(addresses: &[String], cluster: Option<ClusterId>) -> Client {
+    Client::connect(addresses, Options { cluster, ..patient() }).await.unwrap()
+}
+
+/// Waits until the client's view of its cluster meets the condition.
+pub(crate) async fn wait_for_view(client: &Client, is_so: impl Fn(&View) -> bool) -> View {
+    let mut view = client.nodes();
+    while !is_so(&view) {
+        view = tokio::time::timeout(PATIENCE, client.nodes_changed(&view)).await.unwrap().unwrap();
+    }
+    view
+}
+
+/// A child process that is killed at the end of its test.
+pub(crate) struct KillOnDrop(pub(crate) Child);
+
+impl Drop for KillOnDrop {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// A running program, and the lines that it prints.
 pub(crate) struct Process {
-    child: Child,
+    child: KillOnDrop,
     lines: Receiver<String>,
 }
 
@@ -86,15 +150,26 @@ impl Process {
 
     pub(crate) fn spawn(mut command: Command) -> Self {
         let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
-        let log = BufReader::new(child.stderr.take().unwrap());
+        let log = child.stderr.take().unwrap();
+        Self::watch(child, log)
+    }
+
+    /// Starts `posthasted cluster`, which tells how it is on standard output.
+    pub(crate) fn start_toy(flags: &[&str]) -> Self {
+        let mut child = command(&["cluster"]).args(flags).stdout(Stdio::piped()).spawn().unwrap();
+        let told = child.stdout.take().unwrap();
+        Self::watch(child, told)
+    }
+
+    fn watch(child: Child, log: impl Read + Send + 'static) -> Self {
         let (sender, lines) = channel();
         std::thread::spawn(move || {
-            for line in log.lines().map_while(Result::ok) {
+            for line in BufReader::new(log).lines().map_while(Result::ok) {
                 eprintln!("{line}");
                 let _ = sender.send(line);
             }
         });
-        Self { child, lines }
+        Self { child: KillOnDrop(child), lines }
     }
 
     /// Waits for a line of the log that contains `what`.
@@ -112,25 +187,18 @@ impl Process {
     }
 
     pub(crate) fn kill(&mut self) {
-        self.child.kill().unwrap();
-        self.child.wait().unwrap();
+        self.child.0.kill().unwrap();
+        self.child.0.wait().unwrap();
     }
 
     /// Waits for the process to exit.
     pub(crate) fn wait(&mut self) -> ExitStatus {
-        self.child.wait().unwrap()
+        self.child.0.wait().unwrap()
     }
 
     pub(crate) fn terminate(&mut self) -> ExitStatus {
-        kill_process(Pid::from_child(&self.child), Signal::TERM).unwrap();
-        self.child.wait().unwrap()
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        kill_process(Pid::from_child(&self.child.0), Signal::TERM).unwrap();
+        self.child.0.wait().unwrap()
     }
 }
 
@@ -149,8 +217,7 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Initialises nodes on free ports by the command line, and starts none.
     pub(crate) fn init(count: usize) -> Self {
-        let addresses = free_addresses(count);
-        Self::init_at(addresses)
+        Self::init_at(free_addresses(count))
     }
 
     pub(crate) fn init_at(addresses: Vec<String>) -> Self {
@@ -159,37 +226,70 @@ impl Cluster {
 
     /// Initialises nodes of another build.
     pub(crate) fn init_by(server: &Path, addresses: Vec<String>) -> Self {
-        let (server, home) = (server.to_owned(), tempfile::tempdir().unwrap());
-        let founders = addresses.len();
-        let processes = addresses.iter().map(|_| None).collect();
-        let id = ClusterId([0; 16]);
-        let mut cluster = Self { id, addresses, server, founders, processes, home };
-        let mut id = "new".to_owned();
-        for node in 1..=founders as u64 {
-            id = cluster.init_node(NodeId(node), &id);
+        let mut cluster = Self::empty(server, addresses);
+        cluster.id = cluster.init_node(NodeId(1), "new");
+        for node in 2..=cluster.founders as u64 {
+            cluster.init_node(NodeId(node), &cluster.id.to_string());
         }
-        cluster.id = ClusterId(uuid::Uuid::parse_str(&id).unwrap().into_bytes());
+        cluster
+    }
+
+    /// Machines without data directories.
+    fn empty(server: &Path, addresses: Vec<String>) -> Self {
+        let (server, home) = (server.to_owned(), tempfile::tempdir().unwrap());
+        let processes = addresses.iter().map(|_| None).collect();
+        Self {
+            id: ClusterId([0; 16]),
+            founders: addresses.len(),
+            addresses,
+            server,
+            processes,
+            home,
+        }
+    }
+
+    /// Makes a cluster of one node out of a backup, and waits until it leads. Here that node is number 1.
+    pub(crate) fn restore(backup: &str, flags: &[&str]) -> Self {
+        let mut cluster = Self::empty(Path::new(SERVER), free_addresses(1));
+        let data = cluster.data(NodeId(1));
+        let restore = ["restore", backup, "--data", &data, "--address", &cluster.addresses[0]];
+        cluster.id = cluster_made(&run(&[&restore, flags].concat()));
+        cluster.start_all(&[]);
+        cluster.process(NodeId(1)).wait_for_line("role=\"leader\"");
         cluster
     }
 
     /// Initialises a founder by the command line, and returns the cluster's id.
-    pub(crate) fn init_node(&self, node: NodeId, cluster: &str) -> String {
+    pub(crate) fn init_node(&self, node: NodeId, cluster: &str) -> ClusterId {
         let (data, node) = (self.data(node), node.to_string());
-        let mut arguments = ["init", "--data", &data, "--cluster", cluster, "--node", &node]
-            .map(str::to_owned)
-            .to_vec();
-        let founders = self.addresses[..self.founders].iter().enumerate();
-        arguments.extend(founders.map(|(at, address)| format!("--member={}={address}", at + 1)));
-        let output = command_of(&self.server, &arguments).output().unwrap();
-        assert!(output.status.success(), "{}", complaint(&output));
-        let text = String::from_utf8(output.stdout).unwrap();
-        text.lines().next().unwrap().strip_prefix("cluster ").unwrap().to_owned()
+        let mut init = command_of(&self.server, &["init", "--data", &data, "--cluster", cluster]);
+        init.args(["--node", &node]).args(member_flags(&self.addresses[..self.founders]));
+        let output = output_of(init);
+        assert!(
+            succeeded(&output).starts_with("cluster "),
+            "scripts read the id from the first line"
+        );
+        cluster_made(&output)
     }
 
     pub(crate) fn start(count: usize, flags: &[&str]) -> Self {
         let mut cluster = Self::init(count);
         cluster.start_all(flags);
         cluster
+    }
+
+    /// A running cluster, and a client of it.
+    pub(crate) async fn with_client(count: usize, flags: &[&str]) -> (Self, Client) {
+        let cluster = Self::start(count, flags);
+        let client = cluster.connect().await;
+        (cluster, client)
+    }
+
+    /// Three running nodes, a client, and their leader.
+    pub(crate) async fn with_leader(flags: &[&str]) -> (Self, Client, NodeId) {
+        let (cluster, client) = Self::with_client(3, flags).await;
+        let leader = cluster.leader(&client).await;
+        (cluster, client, leader)
     }
 
     pub(crate) fn start_all(&mut self, flags: &[&str]) {
@@ -274,7 +374,7 @@ impl Cluster {
     /// All at once: none is waited for before the last is killed.
     pub(crate) fn kill_all(&mut self) {
         for process in self.processes.iter_mut().flatten() {
-            process.child.kill().unwrap();
+            process.child.0.kill().unwrap();
         }
         self.processes.iter_mut().for_each(|process| *process = None);
     }
@@ -288,24 +388,27 @@ impl Cluster {
     }
 
     pub(crate) fn data(&self, node: NodeId) -> String {
-        let data: PathBuf = self.home.path().join(node.to_string());
-        data.to_str().unwrap().to_owned()
+        self.file(&node.to_string())
+    }
+
+    /// The path of a file that is deleted with the cluster.
+    pub(crate) fn file(&self, name: &str) -> String {
+        self.home.path().join(name).display().to_string()
     }
 
     pub(crate) async fn connect(&self) -> Client {
-        let options = Options { cluster: Some(self.id), timeout: PATIENCE, ..Options::default() };
-        Client::connect(&self.addresses, options).await.unwrap()
+        connect_to(&self.addresses, Some(self.id)).await
     }
 
     /// Waits for a leader, and says which node it is.
     pub(crate) async fn leader(&self, client: &Client) -> NodeId {
-        let mut view = client.nodes();
-        while view.leader.is_none() {
-            view =
-                tokio::time::timeout(PATIENCE, client.nodes_changed(&view)).await.unwrap().unwrap();
-        }
-        view.leader.unwrap()
+        wait_for_view(client, |view| view.leader.is_some()).await.leader.unwrap()
     }
+}
+
+/// The flags that say where members are.
+pub(crate) fn member_flags(addresses: &[String]) -> Vec<String> {
+    (1..).zip(addresses).map(|(node, address)| format!("--member={node}={address}")).collect()
 }
 
 /// Free ports, none of them given out twice: a test may stop its nodes for a while, and another must not take their

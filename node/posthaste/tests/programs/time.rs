@@ -1,7 +1,7 @@
 //! Cluster time, on real nodes with local time servers, some of which are wrong.
 
 use crate::block_on;
-use crate::support::{Cluster, PATIENCE, complaint, posthaste};
+use crate::support::{Cluster, KillOnDrop, PATIENCE, assert_says, patient, posthaste, succeeded};
 use client::{Client, NewMessage, Options, Order, ReceiveOptions};
 use engine::ids::NodeId;
 use engine::queue::ReceiveMode;
@@ -9,7 +9,7 @@ use engine::time::Micros;
 use engine::timekeeping::{Report, TimeStatus};
 use serde_json::Value;
 use std::net::UdpSocket;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -98,8 +98,8 @@ fn liars_are_named_and_stamps_are_as_near_to_true_time_as_they_say() {
     let output = posthaste(&["time", "--nodes", &addresses]);
     let text = String::from_utf8(output.stdout).unwrap();
     assert!(text.starts_with("cluster time 20") && text.contains("by 3 of 3 voters"), "{text}");
-    assert!(text.contains("of its time servers number 2 is WRONG"), "{text}");
-    assert!(text.contains("its time servers are WRONG"), "{text}");
+    assert_says(&text, "of its time servers number 2 is WRONG");
+    assert_says(&text, "its time servers are WRONG");
 }
 
 #[test]
@@ -115,43 +115,41 @@ fn without_time_servers_the_wall_clocks_vote_and_that_is_said() {
     });
     let output = posthaste(&["time", "--nodes", &cluster.addresses.join(",")]);
     let text = String::from_utf8(output.stdout).unwrap();
-    assert!(text.contains("if their wall clocks are as good as assumed"), "{text}");
+    assert_says(&text, "if their wall clocks are as good as assumed");
 }
 
-#[test]
-fn a_message_comes_with_its_stamp_which_has_passed_once_the_send_is_settled() {
-    block_on(async {
-        let mut cluster = Cluster::init(1);
-        cluster.start_all(&[&format!("--time-servers={}", time_server(0))]);
-        let client = cluster.connect().await;
-        until(&client, knows_all).await;
-        let posthaste = |arguments: &[&str]| -> Value {
-            let nodes = ["--nodes", &cluster.addresses[0], "--json"];
-            let output = posthaste(&[&nodes, arguments].concat());
-            assert!(output.status.success(), "{}", complaint(&output));
-            serde_json::from_slice(&output.stdout).unwrap()
-        };
-        let sent = posthaste(&["send", "q", "x"]);
-        let received = posthaste(&["receive", "q"]);
-        for known in ["stored_at", "stored_at_millis", "stored_within_ms"] {
-            assert!(!received[known].is_null() && received[known] == sent[known], "{received}");
-        }
+#[tokio::test]
+async fn a_message_comes_with_its_stamp_which_has_passed_once_the_send_is_settled() {
+    let mut cluster = Cluster::init(1);
+    cluster.start_all(&[&format!("--time-servers={}", time_server(0))]);
+    let client = cluster.connect().await;
+    until(&client, knows_all).await;
+    let posthaste = |arguments: &[&str]| -> Value {
+        let nodes = ["--nodes", &cluster.addresses[0], "--json"];
+        let output = posthaste(&[&nodes, arguments].concat());
+        succeeded(&output);
+        serde_json::from_slice(&output.stdout).unwrap()
+    };
+    let sent = posthaste(&["send", "q", "x"]);
+    let received = posthaste(&["receive", "q"]);
+    for known in ["stored_at", "stored_at_millis", "stored_within_ms"] {
+        assert!(!received[known].is_null() && received[known] == sent[known], "{received}");
+    }
 
-        // The wait is needed: some receipts arrive before their stamp has passed on every correct clock.
-        let mut early = 0;
-        for _ in 0..20 {
-            let receipt = client.send(NewMessage::to("q")).await.unwrap().receipt;
-            let has_passed = async || {
-                let now = client.time().await.unwrap().cluster.unwrap().claim.earliest;
-                now > Micros::from_millis(receipt.stamp.millis())
-            };
-            early += u32::from(!has_passed().await);
-            client.wait_until_past(&receipt).await.unwrap();
-            assert!(has_passed().await);
-        }
-        assert!(early > 0);
-        assert!(!posthaste(&["send", "q", "x", "--settled"])["stored_at"].is_null());
-    });
+    // The wait is needed: some receipts arrive before their stamp has passed on every correct clock.
+    let mut early = 0;
+    for _ in 0..20 {
+        let receipt = client.send(NewMessage::to("q")).await.unwrap().receipt;
+        let has_passed = async || {
+            let now = client.time().await.unwrap().cluster.unwrap().claim.earliest;
+            now > Micros::from_millis(receipt.stamp.millis())
+        };
+        early += u32::from(!has_passed().await);
+        client.wait_until_past(&receipt).await.unwrap();
+        assert!(has_passed().await);
+    }
+    assert!(early > 0);
+    assert!(!posthaste(&["send", "q", "x", "--settled"])["stored_at"].is_null());
 }
 
 #[test]
@@ -161,8 +159,7 @@ fn a_client_whose_clock_is_wrong_and_is_set_stamps_by_the_clusters_time() {
     let clock = ahead_ms.clone();
     let now_millis =
         move || u64::try_from(now().as_millis()).unwrap() + clock.load(Ordering::Relaxed);
-    let options =
-        Options { now_millis: Arc::new(now_millis), timeout: PATIENCE, ..Options::default() };
+    let options = Options { now_millis: Arc::new(now_millis), ..patient() };
     block_on(async {
         let client = Client::connect(&cluster.addresses, options).await.unwrap();
         until(&client, |status| knows_all(status) && status.cluster.is_some()).await;
@@ -188,11 +185,7 @@ fn senders_whose_clocks_differ_fill_a_queue_in_the_order_in_which_they_sent() {
         let connect = async |ahead_ms: i64| {
             let now_millis =
                 move || u64::try_from(now().as_millis()).unwrap().wrapping_add_signed(ahead_ms);
-            let options = Options {
-                now_millis: Arc::new(now_millis),
-                timeout: PATIENCE,
-                ..Options::default()
-            };
+            let options = Options { now_millis: Arc::new(now_millis), ..patient() };
             Client::connect(&cluster.addresses, options).await.unwrap()
         };
         let senders = [connect(75).await, connect(-75).await];
@@ -220,16 +213,6 @@ fn senders_whose_clocks_differ_fill_a_queue_in_the_order_in_which_they_sent() {
     });
 }
 
-/// A process that is killed when the test ends.
-struct Daemon(Child);
-
-impl Drop for Daemon {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 /// chronyd serves this machine's time on its own port, without upstream servers and without adjusting the clock.
 #[test]
 fn a_real_time_server_is_understood() {
@@ -250,7 +233,7 @@ fn a_real_time_server_is_understood() {
         eprintln!("chronyd is not installed here: not tested");
         return;
     };
-    let _daemon = Daemon(daemon);
+    let _daemon = KillOnDrop(daemon);
     wait_for_server(port);
     let cluster = Cluster::start(1, &[&format!("--time-servers=127.0.0.1:{port}")]);
     block_on(async {

@@ -7,7 +7,7 @@ mod traffic;
 
 use crate::block_on;
 use crate::secured::{done, pass_file, secure};
-use crate::support::{Cluster, Process, free_addresses, until};
+use crate::support::{Cluster, Process, assert_says, free_addresses, until};
 use builds::Build;
 use client::Client;
 use engine::agreement::LEVEL_MAX;
@@ -103,10 +103,9 @@ fn what_the_release_has_stored_is_secured_and_its_clients_are_told_that_they_are
     secure(&cluster);
     cluster.server = Build::new().server;
     cluster.start_all(&[]);
-    let received = done(&pass_file(&cluster), &["receive", "q"]);
-    assert!(received.contains("stored by the release"), "{received}");
+    assert_says(&done(&pass_file(&cluster), &["receive", "q"]), "stored by the release");
     let told = ask(&["receive", "q"]);
     let complaint = String::from_utf8_lossy(&told.stderr);
     assert_eq!(told.status.code(), Some(4), "{complaint}");
-    assert!(complaint.contains("this node speaks protocols 3 to "), "{complaint}");
+    assert_says(&complaint, "this node speaks protocols 3 to ");
 }

@@ -1,6 +1,7 @@
 //! How a client handles leader changes, silent leaders and lost answers.
 
 use super::{FakeCluster, Mood};
+use crate::support::{assert_says, wait_for_view};
 use client::{CallError, NewMessage, Options, ReceiveOptions, Rejected, Unknown};
 use engine::limits::Limits;
 use engine::queue::Invalid;
@@ -13,8 +14,7 @@ fn numbered(count: usize) -> Vec<String> {
 
 #[tokio::test]
 async fn one_address_of_a_follower_is_enough_to_send_and_receive() {
-    let cluster = FakeCluster::start().await;
-    let client = cluster.client(1, Options::default()).await;
+    let (_cluster, client) = FakeCluster::with_client(1).await;
     let sent = client.send(NewMessage::to("q").body("hello").header("k", "v")).await.unwrap();
     assert!(!sent.duplicate);
 
@@ -31,8 +31,7 @@ async fn one_address_of_a_follower_is_enough_to_send_and_receive() {
 
 #[tokio::test]
 async fn a_waiting_receive_gets_a_message_that_is_sent_later() {
-    let cluster = FakeCluster::start().await;
-    let client = cluster.client(1, Options::default()).await;
+    let (_cluster, client) = FakeCluster::with_client(1).await;
     let options = ReceiveOptions { wait: Duration::from_secs(30), ..ReceiveOptions::default() };
     let waiter = client.clone();
     let waiting = tokio::spawn(async move { waiter.receive("q", options).await });
@@ -57,9 +56,7 @@ async fn what_a_killed_leader_applied_without_answering_is_stored_once_and_in_or
             cluster.elect(None);
         }
         if number == 310 {
-            let mut world = cluster.world();
-            world.mood = Mood::Serves;
-            world.elect(Some(3));
+            cluster.recover(3);
         }
     }
     for answer in pending {
@@ -70,26 +67,20 @@ async fn what_a_killed_leader_applied_without_answering_is_stored_once_and_in_or
 
 #[tokio::test]
 async fn a_leader_that_stays_silent_is_left_as_soon_as_another_is_known() {
-    let cluster = FakeCluster::start().await;
-    let client = cluster.client(3, Options::default()).await;
+    let (cluster, client) = FakeCluster::with_client(3).await;
     client.send(NewMessage::to("q").body("message 0")).await.unwrap();
     cluster.world().mood = Mood::Ignores;
     let stuck = client.enqueue(NewMessage::to("q").body("message 1")).await.unwrap();
     let read = client.list().await.unwrap();
     assert_eq!(read[0].available, 1);
-    {
-        let mut world = cluster.world();
-        world.mood = Mood::Serves;
-        world.elect(Some(2));
-    }
+    cluster.recover(2);
     stuck.await.unwrap();
     assert_eq!(cluster.world().bodies("q"), numbered(2));
 }
 
 #[tokio::test]
 async fn many_receives_at_once_get_each_message_once() {
-    let cluster = FakeCluster::start().await;
-    let client = cluster.client(11, Options::default()).await;
+    let (_cluster, client) = FakeCluster::with_client(11).await;
     let messages = numbered(60).into_iter().map(|body| NewMessage::to("q").body(body)).collect();
     assert_eq!(client.send_many(messages).await.unwrap().len(), 60);
     let mut receivers = tokio::task::JoinSet::new();
@@ -134,12 +125,8 @@ async fn an_invalid_message_is_rejected_and_its_neighbours_are_stored() {
     for (number, answer) in pending.into_iter().enumerate() {
         match answer.await {
             Ok(_) => assert_ne!(number % 10, 7),
-            Err(CallError::Rejected(Rejected::Invalid(Invalid::Body {
-                bytes: 21,
-                max: 20,
-                ..
-            }))) => {
-                assert_eq!(number % 10, 7);
+            Err(CallError::Rejected(Rejected::Invalid(Invalid::Body { bytes, max, .. }))) => {
+                assert_eq!((number % 10, bytes, max), (7, 21, 20));
             }
             Err(other) => panic!("message {number}: {other}"),
         }
@@ -151,8 +138,7 @@ async fn an_invalid_message_is_rejected_and_its_neighbours_are_stored() {
 
 #[tokio::test]
 async fn a_session_that_expired_while_idle_is_replaced_without_the_caller_noticing() {
-    let cluster = FakeCluster::start().await;
-    let client = cluster.client(6, Options::default()).await;
+    let (cluster, client) = FakeCluster::with_client(6).await;
     client.send(NewMessage::to("q").body("message 0")).await.unwrap();
     cluster.world().sessions = engine::session::Sessions::new(&Limits::default());
     // Use up the first id: unlike a real table, the fresh one would issue it again.
@@ -164,8 +150,7 @@ async fn a_session_that_expired_while_idle_is_replaced_without_the_caller_notici
 
 #[tokio::test]
 async fn a_call_that_reached_no_leader_is_rejected_at_its_deadline() {
-    let cluster = FakeCluster::start().await;
-    let client = cluster.client(7, Options::default()).await;
+    let (cluster, client) = FakeCluster::with_client(7).await;
     cluster.elect(None);
     let hasty = client.with_timeout(Duration::from_millis(30));
     let error = hasty.send(NewMessage::to("q").body("late")).await.unwrap_err();
@@ -177,26 +162,20 @@ async fn a_call_that_reached_no_leader_is_rejected_at_its_deadline() {
 
 #[tokio::test]
 async fn a_call_that_was_given_up_is_not_carried_out_by_the_next_leader() {
-    let cluster = FakeCluster::start().await;
-    let client = cluster.client(8, Options::default()).await;
+    let (cluster, client) = FakeCluster::with_client(8).await;
     client.send(NewMessage::to("q").body("message 0")).await.unwrap();
     cluster.world().mood = Mood::Ignores;
     let hasty = client.with_timeout(Duration::from_millis(30));
     let error = hasty.send(NewMessage::to("q").body("given up")).await.unwrap_err();
     assert!(matches!(error, CallError::Unknown(Unknown::Deadline { .. })), "{error}");
-    {
-        let mut world = cluster.world();
-        world.mood = Mood::Serves;
-        world.elect(Some(3));
-    }
+    cluster.recover(3);
     client.send(NewMessage::to("q").body("message 1")).await.unwrap();
     assert_eq!(cluster.world().bodies("q"), numbered(2));
 }
 
 #[tokio::test]
 async fn closing_a_client_closes_its_session() {
-    let cluster = FakeCluster::start().await;
-    let client = cluster.client(9, Options::default()).await;
+    let (cluster, client) = FakeCluster::with_client(9).await;
     client.send(NewMessage::to("q").body("x")).await.unwrap();
     assert_eq!(cluster.world().sessions.len(), 1);
     client.close(Duration::from_secs(10)).await;
@@ -209,18 +188,11 @@ async fn closing_a_client_closes_its_session() {
 
 #[tokio::test]
 async fn a_node_that_freezes_with_its_connections_open_is_noticed_by_its_silence() {
-    let cluster = FakeCluster::start().await;
-    let client = cluster.client(12, Options::default()).await;
-    let is_connected = |known: &client::Cluster| known.nodes[0].connected;
-    let mut known = client.nodes();
-    while !is_connected(&known) {
-        known = client.nodes_changed(&known).await.unwrap();
-    }
+    let (cluster, client) = FakeCluster::with_client(12).await;
+    wait_for_view(&client, |view| view.nodes[0].connected).await;
     cluster.world().frozen = Some(engine::ids::NodeId(1));
     let stuck = client.enqueue(NewMessage::to("q").body("message 0")).await.unwrap();
-    while is_connected(&known) {
-        known = client.nodes_changed(&known).await.unwrap();
-    }
+    wait_for_view(&client, |view| !view.nodes[0].connected).await;
     cluster.elect(Some(2));
     stuck.await.unwrap();
     assert_eq!(cluster.world().bodies("q"), numbered(1));
@@ -243,16 +215,13 @@ async fn nobody_home_is_an_error_that_names_each_address() {
 
 #[tokio::test]
 async fn a_missing_body_is_not_the_reason_for_what_fails_later() {
-    let cluster = FakeCluster::start().await;
-    let client = cluster.client(9, Options::default()).await;
+    let (cluster, client) = FakeCluster::with_client(9).await;
     let client = client.with_timeout(Duration::from_millis(100));
     cluster.world().mood = Mood::LacksBodies;
-    let error = client.list().await.unwrap_err().to_string();
-    assert!(error.contains("is still getting entry 9"), "{error}");
+    assert_says(&client.list().await.unwrap_err().to_string(), "is still getting entry 9");
     cluster.world().mood = Mood::Serves;
     cluster.elect(None);
-    let error = client.list().await.unwrap_err().to_string();
-    assert!(error.contains("no leader is known"), "{error}");
+    assert_says(&client.list().await.unwrap_err().to_string(), "no leader is known");
 }
 
 #[tokio::test]

@@ -2,6 +2,7 @@
 //! machine.
 
 use super::{FakeCluster, Mood};
+use crate::support::PATIENCE;
 use client::{MachineClient, MachineError, Options};
 use engine::hlc::Hlc;
 use engine::ids::MessageId;
@@ -9,13 +10,13 @@ use engine::queue::{Command, Message, Query, Queues, ReceiveMode, Reply};
 use std::time::Duration;
 use tokio::task::yield_now;
 
-const PATIENCE: Duration = Duration::from_secs(20);
 const IMPATIENCE: Duration = Duration::from_millis(50);
 
-async fn start() -> FakeCluster {
+async fn start() -> (FakeCluster, MachineClient<Queues>) {
     let cluster = FakeCluster::start().await;
     cluster.answer_as_a_machine();
-    cluster
+    let client = connect(&cluster).await;
+    (cluster, client)
 }
 
 async fn connect(cluster: &FakeCluster) -> MachineClient<Queues> {
@@ -54,16 +55,13 @@ async fn until_there_are(cluster: &FakeCluster, count: usize) {
 
 #[tokio::test]
 async fn what_a_killed_leader_applied_without_answering_takes_effect_once_and_keeps_its_answer() {
-    let cluster = start().await;
-    let mut client = connect(&cluster).await;
+    let (cluster, mut client) = start().await;
     client.commands(&[send("1"), send("22"), send("333")]).await.unwrap();
     cluster.world().mood = Mood::AppliesAndHangsUp;
     let change_leader = async {
         until_there_are(&cluster, 2).await;
         cluster.kill(1);
-        let mut world = cluster.world();
-        world.mood = Mood::Serves;
-        world.elect(Some(3));
+        cluster.recover(3);
     };
     let take = take_one();
     let (taken, ()) = tokio::join!(client.command(&take), change_leader);
@@ -78,8 +76,7 @@ async fn what_a_killed_leader_applied_without_answering_takes_effect_once_and_ke
 
 #[tokio::test]
 async fn a_refused_command_keeps_the_whole_call_from_taking_effect_and_the_next_goes_on() {
-    let cluster = start().await;
-    let mut client = connect(&cluster).await;
+    let (_cluster, mut client) = start().await;
     let refused = client.commands(&[&send("1")[..], b"nonsense"]).await.unwrap_err();
     assert!(refused.has_no_effect());
     let MachineError::Refused { command: 1, reply: Reply::Invalid(_) } = refused else {
@@ -90,8 +87,7 @@ async fn a_refused_command_keeps_the_whole_call_from_taking_effect_and_the_next_
 
 #[tokio::test]
 async fn a_call_without_an_answer_is_unknown_and_the_next_is_not_taken_for_it() {
-    let cluster = start().await;
-    let mut client = connect(&cluster).await;
+    let (cluster, mut client) = start().await;
     client.commands(&[send("1"), send("22")]).await.unwrap();
     cluster.world().mood = Mood::AppliesAndHangsUp;
     client.set_timeout(IMPATIENCE);
@@ -104,8 +100,7 @@ async fn a_call_without_an_answer_is_unknown_and_the_next_is_not_taken_for_it() 
 
 #[tokio::test]
 async fn the_answer_to_a_call_that_was_dropped_goes_to_no_other() {
-    let cluster = start().await;
-    let mut client = connect(&cluster).await;
+    let (cluster, mut client) = start().await;
     client.commands(&[send("1"), send("22")]).await.unwrap();
     cluster.world().mood = Mood::AppliesAndHangsUp;
     let take = take_one();
@@ -119,8 +114,7 @@ async fn the_answer_to_a_call_that_was_dropped_goes_to_no_other() {
 
 #[tokio::test]
 async fn without_a_leader_a_call_has_no_effect_and_says_why() {
-    let cluster = start().await;
-    let mut client = connect(&cluster).await;
+    let (cluster, mut client) = start().await;
     cluster.elect(None);
     client.set_timeout(IMPATIENCE);
     let error = client.command(&purge()).await.unwrap_err();

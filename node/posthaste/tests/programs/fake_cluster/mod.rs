@@ -80,6 +80,13 @@ impl FakeCluster {
         Self::with_limits(Limits::default()).await
     }
 
+    /// As [`start`](Self::start), and a client that was given the address of a follower.
+    pub(crate) async fn with_client(seed: u64) -> (Self, Client) {
+        let cluster = Self::start().await;
+        let client = cluster.client(seed, Options::default()).await;
+        (cluster, client)
+    }
+
     pub(crate) async fn with_limits(limits: Limits) -> Self {
         let mut listeners = Vec::new();
         let (leader, term) = (Some(NodeId(1)), Term(1));
@@ -134,6 +141,13 @@ impl FakeCluster {
         self.nodes[node as usize - 1].abort();
     }
 
+    /// Elects a leader that serves, whatever the mood of the last one was.
+    pub(crate) fn recover(&self, leader: u64) {
+        let mut world = self.world();
+        world.mood = Mood::Serves;
+        world.elect(Some(leader));
+    }
+
     /// Tells every client of a new leader, or of none.
     pub(crate) fn elect(&self, leader: Option<u64>) {
         self.world().elect(leader);
@@ -165,11 +179,34 @@ impl World {
         queues.into_iter().find(|queue| queue.name == name).unwrap()
     }
 
-    fn propose(&mut self, node: NodeId, bytes: &Bytes) -> Option<Response<Reply>> {
+    /// The response of `node` to a call; `None` if none is to be sent.
+    fn respond(&mut self, node: NodeId, call: &Call, tail: &Bytes) -> Option<Response<Reply>> {
         let leader = self.view.borrow().leader;
-        if leader != Some(node) {
-            return Some(Response::Rejected(Rejection::NotLeader { leader }));
+        match call {
+            Call::Backup(_) => {
+                Some(Response::Backup { answer: BackupAnswer::Gone, bodies: vec![] })
+            }
+            Call::QueryHere | Call::QueryStale => Some(self.read(call, tail)),
+            _ if leader != Some(node) => Some(Response::Rejected(Rejection::NotLeader { leader })),
+            Call::Query => Some(self.read(call, tail)),
+            Call::Propose => self.propose(tail),
+            _ => self.operate(node, call),
         }
+    }
+
+    fn read(&self, call: &Call, query: &[u8]) -> Response<Reply> {
+        let reply = self.queues.query(query);
+        let (at, bodies) = (LogIndex(1), self.read_bodies(&reply));
+        match call {
+            Call::Query if self.mood == Mood::LacksBodies => {
+                Response::BodyMissing { entry: LogIndex(9), is_lost: false }
+            }
+            Call::QueryStale => Response::Stale { at, log_time: STALE_TIME, reply, bodies },
+            _ => Response::Answer { at, reply, bodies },
+        }
+    }
+
+    fn propose(&mut self, bytes: &Bytes) -> Option<Response<Reply>> {
         let block = Block::parse(bytes).unwrap();
         if block.kind == BlockKind::Commands {
             match self.mood {
@@ -231,10 +268,6 @@ impl World {
 
     /// Handles an operator's request; `None` if no answer is to be sent.
     fn operate(&mut self, node: NodeId, call: &Call) -> Option<Response<Reply>> {
-        let leader = self.view.borrow().leader;
-        if leader != Some(node) {
-            return Some(Response::Rejected(Rejection::NotLeader { leader }));
-        }
         self.operations += 1;
         if self.mood == Mood::Ignores {
             return None;
@@ -347,26 +380,6 @@ async fn serve(node: NodeId, mut stream: TcpStream, world: Arc<Mutex<World>>) ->
                     let pong = ServerFrame::Pong(number);
                     write_frame(&mut outbound, &pong, &[], TailCheck::Frame);
                 }
-                ClientFrame::Call { request, call: Call::Propose } => {
-                    match world.propose(node, &frame.tail) {
-                        Some(response) => write_response(&mut outbound, request, response),
-                        None if world.mood == Mood::AppliesAndHangsUp => return None,
-                        None => {}
-                    }
-                }
-                ClientFrame::Call { request, call: Call::Query } => {
-                    let leader = world.view.borrow().leader;
-                    let response = if leader == Some(node) && world.mood == Mood::LacksBodies {
-                        Response::BodyMissing { entry: LogIndex(9), is_lost: false }
-                    } else if leader == Some(node) {
-                        let reply = world.queues.query(&frame.tail);
-                        let bodies = world.read_bodies(&reply);
-                        Response::Answer { at: LogIndex(1), reply, bodies }
-                    } else {
-                        Response::Rejected(Rejection::NotLeader { leader })
-                    };
-                    write_response(&mut outbound, request, response);
-                }
                 ClientFrame::Call { request, call: Call::Watch { .. } } => {
                     watches.push((request, frame.tail.clone()));
                 }
@@ -375,31 +388,13 @@ async fn serve(node: NodeId, mut stream: TcpStream, world: Arc<Mutex<World>>) ->
                     let frame = ServerFrame::Status { request, status };
                     write_frame(&mut outbound, &frame, &[], TailCheck::Frame);
                 }
-                ClientFrame::Call { request, call: Call::Backup(_) } => {
-                    let (answer, bodies) = (BackupAnswer::Gone, Vec::new());
-                    write_response(&mut outbound, request, Response::Backup { answer, bodies });
+                ClientFrame::Call { request, call } => {
+                    match world.respond(node, &call, &frame.tail) {
+                        Some(response) => write_response(&mut outbound, request, response),
+                        None if world.mood == Mood::AppliesAndHangsUp => return None,
+                        None => {}
+                    }
                 }
-                ClientFrame::Call { request, call: Call::QueryHere } => {
-                    let reply = world.queues.query(&frame.tail);
-                    let bodies = world.read_bodies(&reply);
-                    let response = Response::Answer { at: LogIndex(1), reply, bodies };
-                    write_response(&mut outbound, request, response);
-                }
-                ClientFrame::Call { request, call: Call::QueryStale } => {
-                    let reply = world.queues.query(&frame.tail);
-                    let bodies = world.read_bodies(&reply);
-                    let (at, log_time) = (LogIndex(1), STALE_TIME);
-                    let response = Response::Stale { at, log_time, reply, bodies };
-                    write_response(&mut outbound, request, response);
-                }
-                ClientFrame::Call {
-                    request,
-                    call: call @ (Call::Change(_) | Call::Transfer { .. }),
-                } => match world.operate(node, &call) {
-                    Some(response) => write_response(&mut outbound, request, response),
-                    None if world.mood == Mood::AppliesAndHangsUp => return None,
-                    None => {}
-                },
             }
         }
         watches.retain(|(request, query)| {

@@ -1,8 +1,9 @@
 //! The same command line for the first start and all later ones, as in a unit file or a container.
 
-use crate::block_on;
-use crate::support::{PATIENCE, Process, complaint, free_addresses, posthaste, run};
-use client::{Client, NewMessage, Options, ReceiveOptions};
+use crate::support::{
+    Process, assert_says, complaint, connect_to, failed, free_addresses, posthaste, run, succeeded,
+};
+use client::{Client, NewMessage, ReceiveOptions};
 use node::security::Secret;
 use std::path::Path;
 use tempfile::TempDir;
@@ -52,8 +53,7 @@ impl Machines {
     }
 
     async fn connect(&self) -> Client {
-        let options = Options { timeout: PATIENCE, ..Options::default() };
-        Client::connect(&self.addresses, options).await.unwrap()
+        connect_to(&self.addresses, None).await
     }
 
     fn wipe(&self, node: usize) {
@@ -69,48 +69,43 @@ fn refuse(node: &mut Process) {
     assert_eq!(node.wait().code(), Some(1));
 }
 
-#[test]
-fn one_command_line_makes_the_directories_first_and_starts_the_nodes_ever_after() {
-    block_on(async {
-        let machines = Machines::new();
-        let mut first = machines.start(1);
-        first.wait_for_line("waiting for node 2");
-        assert!(!Path::new(&machines.data(1)).join("identity").exists(), "not without the others");
-        first.kill();
+#[tokio::test]
+async fn one_command_line_makes_the_directories_first_and_starts_the_nodes_ever_after() {
+    let machines = Machines::new();
+    let mut first = machines.start(1);
+    first.wait_for_line("waiting for node 2");
+    assert!(!Path::new(&machines.data(1)).join("identity").exists(), "not without the others");
+    first.kill();
 
-        let nodes = machines.start_all();
-        machines.connect().await.send(NewMessage::to(QUEUE).body("boots")).await.unwrap();
-        drop(nodes);
-        let _nodes = machines.start_all();
-        let received = machines.connect().await.receive(QUEUE, ReceiveOptions::default()).await;
-        assert_eq!(received.unwrap().len(), 1);
-    });
+    let nodes = machines.start_all();
+    machines.connect().await.send(NewMessage::to(QUEUE).body("boots")).await.unwrap();
+    drop(nodes);
+    let _nodes = machines.start_all();
+    let received = machines.connect().await.receive(QUEUE, ReceiveOptions::default()).await;
+    assert_eq!(received.unwrap().len(), 1);
 }
 
-#[test]
-fn a_founder_that_lost_its_directory_is_not_made_anew_and_comes_back_as_a_new_node() {
-    block_on(async {
-        let machines = Machines::new();
-        let mut nodes = machines.start_all();
-        machines.connect().await.send(NewMessage::to(QUEUE).body("boots")).await.unwrap();
-        nodes[0].kill();
-        machines.wipe(1);
-        for _ in 0..2 {
-            refuse(&mut machines.start(1));
-            assert!(!Path::new(&machines.data(1)).join("identity").exists(), "nothing was made");
-        }
+#[tokio::test]
+async fn a_founder_that_lost_its_directory_is_not_made_anew_and_comes_back_as_a_new_node() {
+    let machines = Machines::new();
+    let mut nodes = machines.start_all();
+    machines.connect().await.send(NewMessage::to(QUEUE).body("boots")).await.unwrap();
+    nodes[0].kill();
+    machines.wipe(1);
+    for _ in 0..2 {
+        refuse(&mut machines.start(1));
+        assert!(!Path::new(&machines.data(1)).join("identity").exists(), "nothing was made");
+    }
 
-        let others = machines.addresses[1..].join(",");
-        let removed = posthaste(&["--nodes", &others, "members", "remove", "1"]);
-        assert!(removed.status.success(), "{}", complaint(&removed));
-        let (data, address) = (machines.data(1), &machines.addresses[0]);
-        let join = ["join", "--data", &data, "--address", address, "--cluster-address", &others];
-        let mut joined = Process::start(&join, &[]);
-        joined.wait_for_line("promoted: node 4 ");
-        joined.kill();
-        // The unit file is still the same.
-        machines.start(1).wait_for_line("log recovered node=4 ");
-    });
+    let others = machines.addresses[1..].join(",");
+    succeeded(&posthaste(&["--nodes", &others, "members", "remove", "1"]));
+    let (data, address) = (machines.data(1), &machines.addresses[0]);
+    let join = ["join", "--data", &data, "--address", address, "--cluster-address", &others];
+    let mut joined = Process::start(&join, &[]);
+    joined.wait_for_line("promoted: node 4 ");
+    joined.kill();
+    // The unit file is still the same.
+    machines.start(1).wait_for_line("log recovered node=4 ");
 }
 
 #[test]
@@ -179,23 +174,18 @@ fn a_first_start_that_cannot_be_right_is_refused_with_what_to_do() {
     let machines = Machines::new();
     let refusal = |arguments: &[&str]| {
         let data = machines.data(9);
-        let output = run(&[&["start", "--data", &data], arguments].concat());
-        assert_eq!(output.status.code(), Some(1));
-        complaint(&output)
+        failed(1, &run(&[&["start", "--data", &data], arguments].concat()))
     };
     let list = "1=127.0.0.1:7400,2=127.0.0.1:7401";
-    let told = refusal(&["--cluster", "orders"]);
-    assert!(told.contains("both --cluster NAME and a --member"), "{told}");
+    assert_says(&refusal(&["--cluster", "orders"]), "both --cluster NAME and a --member");
     let told = refusal(&["--cluster", "orders", "--member", list]);
-    assert!(told.contains("say which this is with --node N"), "{told}");
+    assert_says(&told, "say which this is with --node N");
     let told = refusal(&["--cluster", "orders", "--member", "1=127.0.0.1:7400"]);
-    assert!(told.contains("only founder is not made by `start`"), "{told}");
+    assert_says(&told, "only founder is not made by `start`");
     assert!(told.contains("init --data '") && told.contains("n 9' --cluster new"), "{told}");
     assert!(!Path::new(&machines.data(9)).exists(), "nothing was made");
 
     drop(machines.start_all());
     let arguments = machines.arguments(1).into_iter().map(|it| it.replace("orders", "bills"));
-    let output = run(&arguments.collect::<Vec<_>>());
-    let told = complaint(&output);
-    assert!(told.contains("that is not bills"), "{told}");
+    assert_says(&complaint(&run(&arguments.collect::<Vec<_>>())), "that is not bills");
 }

@@ -1,30 +1,16 @@
 //! What the server prints to be read or copied.
 
-use crate::support::{Cluster, command, complaint, free_addresses, run};
+use crate::support::{
+    Cluster, Process, assert_says, complaint, free_addresses, init_alone, run, succeeded,
+};
 use engine::ids::NodeId;
-use rustix::process::{Pid, Signal, kill_process};
-use std::io::{BufRead, BufReader};
-use std::process::{Output, Stdio};
-
-fn text(output: &Output) -> String {
-    assert!(output.status.success(), "{}", complaint(output));
-    String::from_utf8(output.stdout.clone()).unwrap()
-}
 
 /// Runs `posthasted cluster` until it is up, stops it with a signal, and returns its output.
 fn play(arguments: &[&str]) -> Vec<String> {
-    let mut command = command(&["cluster"]);
-    let mut cluster = command.args(arguments).stdout(Stdio::piped()).spawn().unwrap();
-    let lines = BufReader::new(cluster.stdout.take().unwrap()).lines().map_while(Result::ok);
-    let mut told = Vec::new();
-    for line in lines {
-        told.push(line);
-        if told.last().is_some_and(|line| line.starts_with("Ctrl-C stops")) {
-            break;
-        }
-    }
-    kill_process(Pid::from_child(&cluster), Signal::TERM).unwrap();
-    assert!(cluster.wait().unwrap().success());
+    let mut cluster = Process::start_toy(arguments);
+    let lines = std::iter::repeat_with(|| cluster.wait_for_line(""));
+    let told = lines.take_while(|line| !line.starts_with("Ctrl-C stops")).collect();
+    assert!(cluster.terminate().success());
     told
 }
 
@@ -42,38 +28,40 @@ fn a_cluster_to_play_with_takes_the_ports_that_it_is_given_and_prints_what_to_co
     play(&["--nodes", "1", "--port", port, "--data", &data]);
 
     let output = run(&["cluster", "--nodes", "1", "--port", "1", "--data", &data]);
-    assert!(complaint(&output).contains("leave out --port"), "{}", complaint(&output));
+    assert_says(&complaint(&output), "leave out --port");
     let output = run(&["cluster", "--nodes", "3", "--port", "65534"]);
-    assert!(complaint(&output).contains("at most 65533"), "{}", complaint(&output));
+    assert_says(&complaint(&output), "at most 65533");
 }
 
 #[test]
 fn commands_to_copy_are_quoted_for_a_shell() {
     let home = tempfile::tempdir().unwrap();
     let data = home.path().join("it's mine").to_str().unwrap().to_owned();
-    let member = "--member=1=127.0.0.1:7400";
-    let told = text(&run(&["init", "--data", &data, "--cluster", "new", "--node", "1", member]));
+    let told = succeeded(&run(&init_alone(&data, "127.0.0.1:7400")));
     let line = told.lines().find(|line| line.contains("start --data")).unwrap();
     let read = std::process::Command::new("sh")
         .arg("-c")
         .arg(format!("printf '%s\\n' {line}"))
         .output()
         .unwrap();
-    assert_eq!(text(&read), format!("posthasted\nstart\n--data\n{data}\n"));
+    assert_eq!(succeeded(&read), format!("posthasted\nstart\n--data\n{data}\n"));
 }
 
 #[test]
 fn a_directory_is_inspected_by_its_name_alone_or_after_a_flag() {
     let cluster = Cluster::init(1);
     let data = cluster.data(NodeId(1));
-    assert_eq!(text(&run(&["inspect", "--data", &data])), text(&run(&["inspect", &data])));
+    assert_eq!(
+        succeeded(&run(&["inspect", "--data", &data])),
+        succeeded(&run(&["inspect", &data]))
+    );
     assert_eq!(run(&["inspect"]).status.code(), Some(2));
     assert_eq!(run(&["inspect", &data, "--data", &data]).status.code(), Some(2));
 }
 
 #[test]
 fn the_demo_waits_for_a_leader_of_a_later_term() {
-    let told = text(&run(&["demo", "--messages", "500"]));
+    let told = succeeded(&run(&["demo", "--messages", "500"]));
     let words = |part: &str| -> Vec<String> {
         let line = told.lines().find(|line| line.contains(part)).unwrap();
         line.split(|c: char| !c.is_ascii_alphanumeric()).map(str::to_owned).collect()
@@ -89,10 +77,10 @@ fn the_demo_waits_for_a_leader_of_a_later_term() {
 
 #[test]
 fn completions_and_manual_pages_name_the_program_that_is_installed() {
-    assert!(text(&run(&["completions", "bash"])).contains("_posthasted()"));
-    assert!(text(&run(&["man"])).contains("posthasted"));
+    assert!(succeeded(&run(&["completions", "bash"])).contains("_posthasted()"));
+    assert!(succeeded(&run(&["man"])).contains("posthasted"));
     let folder = tempfile::tempdir().unwrap();
-    text(&run(&["man", "--folder", folder.path().to_str().unwrap()]));
+    succeeded(&run(&["man", "--folder", folder.path().to_str().unwrap()]));
     for file in ["posthasted.1", "posthasted-start.1", "posthasted.bash", "_posthasted"] {
         assert!(folder.path().join(file).exists(), "{file}");
     }

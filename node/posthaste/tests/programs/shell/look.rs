@@ -1,21 +1,17 @@
 //! The program's output about clusters, about itself, and on errors.
 
-use super::{run, said, sh};
+use super::{run, sh};
 use crate::fake_cluster::{FakeCluster, Mood};
-use crate::support::{Cluster, free_addresses};
+use crate::support::{Cluster, assert_says, free_addresses, objects};
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
-fn objects(lines: &str) -> Vec<Value> {
-    lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
-}
-
 #[tokio::test]
 async fn where_nothing_listens_that_is_said_at_once_with_what_to_do() {
     let start = Instant::now();
-    let refused = said(sh(&free_addresses(3), "posthaste list").await);
+    let refused = sh(&free_addresses(3), "posthaste list").await;
     assert!(start.elapsed() < Duration::from_secs(4), "{:?}", start.elapsed());
     assert_eq!(refused.code, Some(4));
     for what in ["refused", "--nodes", "POSTHASTE_NODES", "posthasted cluster"] {
@@ -25,8 +21,7 @@ async fn where_nothing_listens_that_is_said_at_once_with_what_to_do() {
 
 #[tokio::test]
 async fn an_empty_variable_is_one_that_is_not_set() {
-    let said = said(sh(&[], "posthaste version").await);
-    assert_eq!(said.code, Some(0), "{}", said.err);
+    sh(&[], "posthaste version").await.expect_code(0);
 }
 
 #[tokio::test]
@@ -38,8 +33,7 @@ async fn a_cluster_that_is_just_starting_is_waited_for_by_whoever_asks() {
     });
     tokio::task::yield_now().await;
     cluster.start_all(&[]);
-    let sent = said(asking.await.unwrap());
-    assert_eq!(sent.code, Some(0), "{}", sent.err);
+    asking.await.unwrap().expect_code(0);
 }
 
 #[tokio::test]
@@ -53,17 +47,15 @@ async fn the_metrics_port_is_told_from_a_node() {
                 stream.write_all(b"HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\n\r\n");
         }
     });
-    let refused = said(sh(&[address], "posthaste list").await);
-    assert_eq!(refused.code, Some(4));
-    assert!(refused.err.contains("this is HTTP, not a node"), "{}", refused.err);
+    let refused = sh(&[address], "posthaste list").await.expect_code(4);
+    assert_says(&refused.err, "this is HTTP, not a node");
 }
 
 #[tokio::test]
 async fn a_node_that_is_down_is_a_row_of_the_status() {
     let cluster = FakeCluster::start().await;
     cluster.kill(3);
-    let shown = run(&cluster, "posthaste status").await;
-    assert_eq!(shown.code, Some(0), "{}", shown.err);
+    let shown = run(&cluster, "posthaste status").await.expect_code(0);
     let lines: Vec<&str> = shown.out.lines().collect();
     assert_eq!(lines.len(), 4, "{}", shown.out);
     assert!(lines.iter().all(|line| line.len() <= 80), "{}", shown.out);
@@ -73,17 +65,15 @@ async fn a_node_that_is_down_is_a_row_of_the_status() {
     let reachable: Vec<&Value> = rows.iter().map(|row| &row["reachable"]).collect();
     assert_eq!(reachable, [&Value::from(true), &true.into(), &false.into()]);
     assert_eq!(rows[2]["state"], "unreachable");
-    let named = run(&cluster, "posthaste status 3").await;
-    assert_eq!(named.code, Some(4));
+    let named = run(&cluster, "posthaste status 3").await.expect_code(4);
     let why = format!("node 3 cannot be reached; {}: cannot connect", cluster.addresses[2]);
-    assert!(named.err.contains(&why), "{}", named.err);
+    assert_says(&named.err, &why);
 }
 
 #[tokio::test]
 async fn all_of_one_node_is_a_list() {
     let cluster = FakeCluster::start().await;
-    let shown = run(&cluster, "posthaste status 2").await;
-    assert_eq!(shown.code, Some(0), "{}", shown.err);
+    let shown = run(&cluster, "posthaste status 2").await.expect_code(0);
     for line in ["node        2", "role        follower", "damaged     5", "torn bytes  104"] {
         assert!(shown.out.lines().any(|shown| shown == line), "{line}: {}", shown.out);
     }
@@ -102,13 +92,9 @@ async fn a_bench_ends_when_the_cluster_does_not_answer() {
 async fn a_bench_says_what_it_leaves() {
     let cluster = FakeCluster::start().await;
     let sent = run(&cluster, "posthaste bench send --messages 10 --queues 2").await;
-    assert!(sent.err.contains("10 messages in queues bench-0 to bench-1"), "{}", sent.err);
+    assert_says(&sent.err, "10 messages in queues bench-0 to bench-1");
     let received = run(&cluster, "posthaste bench receive --messages 10 --queues 2").await;
-    assert!(
-        received.err.contains("stays in the list: queues bench-0 to bench-1"),
-        "{}",
-        received.err
-    );
+    assert_says(&received.err, "stays in the list: queues bench-0 to bench-1");
 }
 
 #[tokio::test]
@@ -131,8 +117,7 @@ async fn limits_come_back_as_they_were_given() {
 #[tokio::test]
 async fn wrong_usage_is_an_object_for_programs() {
     let cluster = FakeCluster::start().await;
-    let wrong = run(&cluster, "posthaste --json send").await;
-    assert_eq!(wrong.code, Some(2));
+    let wrong = run(&cluster, "posthaste --json send").await.expect_code(2);
     let told = &objects(&wrong.err)[0];
     assert_eq!(told["exit_code"], 2);
     assert!(told["error"].as_str().unwrap().contains("<QUEUE>"), "{told}");
@@ -157,8 +142,7 @@ async fn shells_and_manuals_get_their_pages() {
         "posthaste version && posthaste completions bash | bash -n && posthaste man | head -n 1 && posthaste man --folder {}",
         home.path().display()
     );
-    let pages = said(sh(&free_addresses(1), &line).await);
-    assert_eq!(pages.code, Some(0), "{}", pages.err);
+    let pages = sh(&free_addresses(1), &line).await.expect_code(0);
     assert!(pages.out.starts_with("posthaste 0."), "{}", pages.out);
     for page in
         ["posthaste.1", "posthaste-send.1", "posthaste.bash", "_posthaste", "posthaste.fish"]
@@ -171,7 +155,6 @@ async fn shells_and_manuals_get_their_pages() {
 async fn a_backup_goes_through_a_pipe_and_is_whole_behind_it() {
     let cluster = Cluster::start(1, &[]);
     let line = "posthaste send q kept >&2 && posthaste backup - | posthaste backup --verify -";
-    let checked = said(sh(&cluster.addresses, line).await);
-    assert_eq!(checked.code, Some(0), "{}", checked.err);
+    let checked = sh(&cluster.addresses, line).await.expect_code(0);
     assert!(checked.out.contains("whole: cluster") && checked.out.contains("1 messages"));
 }

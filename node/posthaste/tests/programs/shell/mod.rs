@@ -6,10 +6,10 @@ mod send;
 
 use crate::fake_cluster::FakeCluster;
 use std::path::Path;
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Stdio};
 
 /// Runs a line of shell in which `posthaste` is the program and knows these nodes.
-async fn sh(nodes: &[String], line: &str) -> Output {
+async fn sh(nodes: &[String], line: &str) -> Said {
     let program = Path::new(env!("CARGO_BIN_EXE_posthaste"));
     let path = std::env::var("PATH").unwrap();
     let mut command = Command::new("sh");
@@ -18,21 +18,26 @@ async fn sh(nodes: &[String], line: &str) -> Output {
         .env("PATH", format!("{}:{path}", program.parent().unwrap().display()))
         .env("POSTHASTE_NODES", nodes.join(","))
         .stdin(Stdio::null());
-    tokio::task::spawn_blocking(move || command.output()).await.unwrap().unwrap()
+    let output = tokio::task::spawn_blocking(move || command.output()).await.unwrap().unwrap();
+    let text = |bytes| String::from_utf8(bytes).unwrap();
+    Said { code: output.status.code(), out: text(output.stdout), err: text(output.stderr) }
 }
 
 /// The exit code and output of a shell command.
-struct Said {
-    code: Option<i32>,
-    out: String,
-    err: String,
+pub(crate) struct Said {
+    pub(crate) code: Option<i32>,
+    pub(crate) out: String,
+    pub(crate) err: String,
 }
 
-async fn run(cluster: &FakeCluster, line: &str) -> Said {
-    said(sh(&cluster.addresses, line).await)
+impl Said {
+    #[track_caller]
+    pub(crate) fn expect_code(self, code: i32) -> Self {
+        assert_eq!(self.code, Some(code), "{}{}", self.out, self.err);
+        self
+    }
 }
 
-fn said(output: Output) -> Said {
-    let text = |bytes| String::from_utf8(bytes).unwrap();
-    Said { code: output.status.code(), out: text(output.stdout), err: text(output.stderr) }
+pub(crate) async fn run(cluster: &FakeCluster, line: &str) -> Said {
+    sh(&cluster.addresses, line).await
 }

@@ -6,8 +6,7 @@ use crate::fake_cluster::FakeCluster;
 /// A cluster with this many messages in `q`.
 async fn filled(count: u64) -> FakeCluster {
     let cluster = FakeCluster::start().await;
-    let sent = run(&cluster, &format!("seq 1 {count} | posthaste send q -")).await;
-    assert_eq!(sent.code, Some(0), "{}", sent.err);
+    run(&cluster, &format!("seq 1 {count} | posthaste send q -")).await.expect_code(0);
     cluster
 }
 

@@ -2,6 +2,7 @@
 
 use super::run;
 use crate::fake_cluster::{FakeCluster, Mood};
+use crate::support::assert_says;
 
 #[tokio::test]
 async fn what_is_piped_in_is_one_message_without_the_line_end_of_echo() {
@@ -29,22 +30,19 @@ async fn a_file_is_one_message_and_comes_out_as_it_went_in() {
         posthaste receive q --ack --raw | cmp - in && posthaste receive q --take --raw | cmp - in"#,
         home.path().display()
     );
-    let same = run(&cluster, &line).await;
-    assert_eq!(same.code, Some(0), "{}{}", same.out, same.err);
+    run(&cluster, &line).await.expect_code(0);
 
-    let missing = run(&cluster, "posthaste send q --file /no/such/file").await;
-    assert_eq!(missing.code, Some(6));
-    assert!(missing.err.contains("cannot read /no/such/file"), "{}", missing.err);
+    let missing = run(&cluster, "posthaste send q --file /no/such/file").await.expect_code(6);
+    assert_says(&missing.err, "cannot read /no/such/file");
 }
 
 #[tokio::test]
 async fn lines_of_windows_are_lines_and_utf_16_is_refused_by_name() {
     let cluster = FakeCluster::start().await;
-    let sent = run(&cluster, r"printf '\357\273\277one\r\ntwo\r\n' | posthaste send q -").await;
-    assert_eq!(sent.code, Some(0), "{}", sent.err);
-    let refused = run(&cluster, r"printf '\377\376o\000\n\000' | posthaste send q -").await;
-    assert_eq!(refused.code, Some(6), "{}", refused.err);
-    assert!(refused.err.contains("UTF-16"), "{}", refused.err);
+    run(&cluster, r"printf '\357\273\277one\r\ntwo\r\n' | posthaste send q -").await.expect_code(0);
+    let refused =
+        run(&cluster, r"printf '\377\376o\000\n\000' | posthaste send q -").await.expect_code(6);
+    assert_says(&refused.err, "UTF-16");
     assert_eq!(cluster.world().bodies("q"), ["one", "two"]);
 }
 
@@ -52,12 +50,11 @@ async fn lines_of_windows_are_lines_and_utf_16_is_refused_by_name() {
 async fn a_line_that_is_refused_is_named_and_all_others_are_stored_with_their_receipts() {
     let cluster = FakeCluster::start().await;
     let lines = "(echo 1; head -c 2000000 /dev/zero | tr '\\0' x; echo; echo 3; echo 4)";
-    let sent = run(&cluster, &format!("{lines} | posthaste send q -")).await;
-    assert_eq!(sent.code, Some(7), "{}", sent.err);
+    let sent = run(&cluster, &format!("{lines} | posthaste send q -")).await.expect_code(7);
     assert_eq!(cluster.world().bodies("q"), ["1", "3", "4"]);
     assert_eq!(sent.out.lines().count(), 3, "{}", sent.out);
-    assert!(sent.err.contains("line 2: rejected"), "{}", sent.err);
-    assert!(sent.err.contains("3 of 4 lines are stored, all but line 2"), "{}", sent.err);
+    assert_says(&sent.err, "line 2: rejected");
+    assert_says(&sent.err, "3 of 4 lines are stored, all but line 2");
 
     let sent = run(&cluster, &format!("{lines} | posthaste send q - --json")).await;
     let told: Vec<serde_json::Value> =
@@ -82,8 +79,7 @@ async fn all_lines_are_sent_though_nobody_reads_the_receipts() {
 async fn a_send_whose_outcome_is_unknown_can_be_repeated_under_the_id_that_it_tells() {
     let cluster = FakeCluster::start().await;
     cluster.world().mood = Mood::AppliesAndHangsUp;
-    let unknown = run(&cluster, "posthaste send q boots --timeout 500ms").await;
-    assert_eq!(unknown.code, Some(3), "{}", unknown.err);
+    let unknown = run(&cluster, "posthaste send q boots --timeout 500ms").await.expect_code(3);
     let id = unknown.err.split("--id ").nth(1).unwrap().split(',').next().unwrap();
     cluster.world().mood = Mood::Serves;
     let again = run(&cluster, &format!("posthaste send q boots --id {id}")).await;
@@ -91,7 +87,7 @@ async fn a_send_whose_outcome_is_unknown_can_be_repeated_under_the_id_that_it_te
     assert_eq!(cluster.world().bodies("q"), ["boots"]);
 
     cluster.world().mood = Mood::AppliesAndHangsUp;
-    let unknown = run(&cluster, "seq 1 3 | posthaste send lines - --timeout 500ms").await;
-    assert_eq!(unknown.code, Some(3), "{}", unknown.err);
+    let unknown =
+        run(&cluster, "seq 1 3 | posthaste send lines - --timeout 500ms").await.expect_code(3);
     assert!(unknown.err.contains("line 1: ") && unknown.err.contains("--id "), "{}", unknown.err);
 }

@@ -1,7 +1,7 @@
 //! The usual commands between programs of one build and nodes of the other.
 
 use super::builds::Build;
-use crate::support::{Cluster, complaint, free_addresses};
+use crate::support::{Cluster, assert_says, complaint, free_addresses};
 use serde_json::Value;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -59,7 +59,7 @@ fn use_commands(client: &Build, nodes: &Build) {
         // The cluster has agreed on a new level by now, and the release cannot check such a state.
         assert!(client.posthaste != Build::new().posthaste, "{told:?}");
         let words = told.last().unwrap()["error"].as_str().unwrap();
-        return assert!(words.contains("unknown to this build; upgrade"), "{words}");
+        return assert_says(words, "unknown to this build; upgrade");
     }
     for posthaste in [&client.posthaste, &nodes.posthaste] {
         let verified = Shell { posthaste, ..shell.clone() }.run(&format!("backup --verify {file}"));

@@ -4,12 +4,12 @@
 //! shows as a wrong number. Either end is the client library or a `posthaste` of some build.
 
 use crate::block_on;
-use crate::support::{Cluster, PATIENCE};
-use client::{Client, NewMessage, Options, ReceiveOptions};
+use crate::support::{Cluster, KillOnDrop, PATIENCE, connect_to};
+use client::{Client, NewMessage, ReceiveOptions};
 use std::collections::VecDeque;
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, channel};
@@ -133,13 +133,8 @@ impl End {
         }
     }
 
-    async fn connect(&self) -> Client {
-        let options = Options { timeout: GAP_MAX, ..Options::default() };
-        Client::connect(&self.nodes, options).await.unwrap()
-    }
-
     async fn send_by_library(&self, is_over: &AtomicBool) -> Tally {
-        let client = self.connect().await;
+        let client = connect_to(&self.nodes, None).await;
         let (mut tally, mut underway, mut next) = (Tally::begin(), VecDeque::new(), 0);
         loop {
             while underway.len() < WINDOW && !is_over.load(Ordering::Relaxed) {
@@ -156,7 +151,7 @@ impl End {
     }
 
     async fn receive_by_library(&self) -> Tally {
-        let client = self.connect().await;
+        let client = connect_to(&self.nodes, None).await;
         let mut tally = Tally::begin();
         let options = ReceiveOptions { max: 100, wait: GAP_MAX, ..ReceiveOptions::default() };
         loop {
@@ -174,7 +169,7 @@ impl End {
 
     fn send_by_program(&self, program: &Path, is_over: &AtomicBool) -> Tally {
         let mut posthaste = Running::start(program, &["send", &self.queue, "-"], &self.nodes);
-        let mut input = posthaste.child.stdin.take().unwrap();
+        let mut input = posthaste.child.0.stdin.take().unwrap();
         let mut tally = Tally::begin();
         while !is_over.load(Ordering::Relaxed) {
             writeln!(input, "{}", body(tally.messages)).unwrap();
@@ -183,7 +178,7 @@ impl End {
         }
         writeln!(input, "{LAST}").unwrap();
         drop(input);
-        assert!(posthaste.child.wait().unwrap().success());
+        assert!(posthaste.child.0.wait().unwrap().success());
         tally
     }
 
@@ -209,7 +204,7 @@ impl End {
 
 /// A `posthaste` that prints objects.
 struct Running {
-    child: Child,
+    child: KillOnDrop,
     lines: Receiver<String>,
 }
 
@@ -224,18 +219,11 @@ impl Running {
         std::thread::spawn(move || {
             output.lines().map_while(Result::ok).all(|line| sender.send(line).is_ok())
         });
-        Self { child, lines }
+        Self { child: KillOnDrop(child), lines }
     }
 
     fn next(&self) -> serde_json::Value {
         let line = self.lines.recv_timeout(2 * GAP_MAX).expect("`posthaste` prints another line");
         serde_json::from_str(&line).unwrap()
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
