@@ -59,7 +59,7 @@ fn use_commands(client: &Build, nodes: &Build) {
         // The cluster has agreed on a new level by now, and the release cannot check such a state.
         assert!(client.posthaste != Build::new().posthaste, "{told:?}");
         let words = told.last().unwrap()["error"].as_str().unwrap();
-        return assert_says(&words, "unknown to this build; upgrade");
+        return assert_says(words, "unknown to this build; upgrade");
     }
     for posthaste in [&client.posthaste, &nodes.posthaste] {
         let verified = Shell { posthaste, ..shell.clone() }.run(&format!("backup --verify {file}"));
