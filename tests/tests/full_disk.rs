@@ -415,12 +415,15 @@ fn a_lone_node_takes_sends_again_at_twice_its_reserve() {
     let mut with_free = |free_bytes| {
         node.host.disk.free_bytes = Some(free_bytes);
         (0..50).for_each(|_| node.wait(20));
-        node.ask(101, proposal(session, 1, 1, &[send(1)]))
+        let reserve_bytes = node.host.replica.status().room.reserve_bytes;
+        (node.ask(101, proposal(session, 1, 1, &[send(1)])), reserve_bytes)
     };
-    for free_bytes in [10, 1_999] {
-        let answer = with_free(free_bytes);
+    // The shortage brings a snapshot, which adds to the reserve.
+    let (_, reserve_bytes) = with_free(999);
+    for free_bytes in [10, 2 * reserve_bytes - 1] {
+        let (answer, _) = with_free(free_bytes);
         assert!(matches!(answer, Some(Response::Rejected(Rejection::NoSpace(_)))), "{answer:?}");
     }
-    let answer = with_free(2_000);
+    let (answer, _) = with_free(2 * reserve_bytes);
     assert!(matches!(answer, Some(Response::Applied { .. })), "{answer:?}");
 }
