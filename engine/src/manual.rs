@@ -89,6 +89,9 @@
 //! [`raft`](crate::raft) consensus, [`storage`](crate::storage) the disk, and [`queue`](crate::queue) the meaning of
 //! commands. [`limits`](crate::limits) lists every limit.
 //!
+//! To follow a vote, read `raft::election`, `raft::promises` (what waits), `storage::log::writer` (what is written) and
+//! `node::disk` (the system calls).
+//!
 //! [`AppendOutcome::Matched`]: crate::raft::AppendOutcome::Matched
 //! [`BlockBuilder`]: crate::block::BlockBuilder
 //! [`BlockKind::OpenSession`]: crate::block::BlockKind::OpenSession

@@ -135,7 +135,7 @@ pub struct Replica<S: StateMachine> {
     write: Option<JobId>,
     reads: BTreeMap<JobId, Read>,
     /// Queued inputs for the engine, including answers of the store that need no disk access.
-    answers: VecDeque<engine::Input>,
+    engine_inputs: VecDeque<engine::Input>,
     torn_bytes: u64,
     /// What was damaged when the store was opened, and how often damage was found since.
     damaged_at_start: Vec<Damaged>,
@@ -194,7 +194,7 @@ impl<S: StateMachine> Replica<S> {
             last_job: JobId(0),
             write: None,
             reads: BTreeMap::new(),
-            answers: VecDeque::new(),
+            engine_inputs: VecDeque::new(),
             torn_bytes: recovered.torn_bytes,
             damaged_at_start: recovered.damaged,
             damaged_since: 0,
@@ -279,8 +279,8 @@ impl<S: StateMachine> Replica<S> {
             return;
         }
         self.engine.request_of(now, who, asked, &mut self.scratch);
-        self.perform(effects);
-        self.step_answers(now, effects);
+        self.route_effects(effects);
+        self.drain_engine_inputs(now, effects);
     }
 
     /// Users, as of the last applied entry.
@@ -372,19 +372,19 @@ impl<S: StateMachine> Replica<S> {
     }
 
     fn step_engine(&mut self, now: Now, input: engine::Input, effects: &mut Effects<S>) {
-        self.answers.push_back(input);
-        self.step_answers(now, effects);
+        self.engine_inputs.push_back(input);
+        self.drain_engine_inputs(now, effects);
     }
 
-    fn step_answers(&mut self, now: Now, effects: &mut Effects<S>) {
-        while let Some(input) = self.answers.pop_front() {
+    fn drain_engine_inputs(&mut self, now: Now, effects: &mut Effects<S>) {
+        while let Some(input) = self.engine_inputs.pop_front() {
             self.engine.step(now, input, &mut self.scratch);
-            self.perform(effects);
+            self.route_effects(effects);
         }
     }
 
     /// Performs the engine's effects on the store, and passes the others on.
-    fn perform(&mut self, effects: &mut Effects<S>) {
+    fn route_effects(&mut self, effects: &mut Effects<S>) {
         let mut scratch = core::mem::take(&mut self.scratch);
         for effect in scratch.drain(..) {
             match effect {
@@ -396,12 +396,12 @@ impl<S: StateMachine> Replica<S> {
                 }
                 engine::Effect::Settle { live } => {
                     let missing = self.store.settle(&live);
-                    self.answers.push_back(engine::Input::Missing(missing));
+                    self.engine_inputs.push_back(engine::Input::Missing(missing));
                 }
                 engine::Effect::Archive { records } => self.store.archive(records),
                 engine::Effect::Weigh { entries, parts } => {
                     let sparse = self.store.sparse(&entries, parts);
-                    self.answers.push_back(engine::Input::Sparse(sparse));
+                    self.engine_inputs.push_back(engine::Input::Sparse(sparse));
                 }
                 engine::Effect::Fetch(fetch) => self.begin_read(fetch, effects),
                 engine::Effect::Send { to, message } => effects.push(Effect::Send { to, message }),
@@ -467,7 +467,7 @@ impl<S: StateMachine> Replica<S> {
 
     fn fail(&mut self, reason: String, effects: &mut Effects<S>) {
         self.engine.fail(reason, &mut self.scratch);
-        self.perform(effects);
+        self.route_effects(effects);
     }
 
     /// When [`Input::Turn`] must come at the latest, on the monotonic clock.

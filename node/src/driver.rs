@@ -7,7 +7,7 @@
 //!
 //! Next: `opener` for start-up, `place` for the listening address, `clock` for time, `calls` for client requests,
 //! `admission` for authentication, `damage` for reports of disk damage, `stop` for shutdown, `engine::replica` for what
-//! happens in a step.
+//! happens in a step. Peer messages come from `listener` and leave through `peers`; disk jobs go to `disk`.
 
 mod admission;
 mod agreement;

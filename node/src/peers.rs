@@ -224,7 +224,7 @@ impl Peers {
     }
 
     /// Queues a message, or drops it if the node is disconnected, too far behind, or unknown. Starts dialling a known
-    /// node that has no dialer.
+    /// node that has no dialer. Answers too leave on the connection that this node dialled.
     pub(crate) fn send(&mut self, now: Micros, to: NodeId, message: &Message) {
         let group = self.group;
         let Some(peer) = self.peers.get_mut(&to) else { return self.call_back(now, to) };

@@ -4,8 +4,8 @@
 //!
 //! They change only in `enter_term` and `vote_for`, which note the next persist in `hard_state_io`. At the end of the
 //! turn `issue_persist` hands them out as that persist's [`HardState`]. The store writes them into the header of its
-//! next flush and into the vote file (`storage::vote`), and syncs both; then [`Raft::on_persisted`] is called. Until
-//! then these wait:
+//! next flush and into the vote file, and syncs both (`finish_flush` in `storage::log::writer`); then
+//! [`Raft::on_persisted`] is called. Until then these wait:
 //!
 //! - vote requests, votes, refused pre-votes and answers to appends and snapshots, in `send_after_hard_state`;
 //! - a candidate's own vote, and so its leadership (`count_own_vote` in `election`).
@@ -50,7 +50,7 @@ struct Withheld {
     message: Message,
 }
 
-/// The promises besides term and vote.
+/// The messages that wait for a persist, and what members have vouched for.
 #[derive(Clone, Hash, Default, Debug)]
 pub(super) struct Promises {
     /// Sorted by the persist that each waits for.
@@ -117,7 +117,8 @@ impl Raft {
         HardState { term: self.term, voted_for: self.voted_for, commit: self.commit_index }
     }
 
-    /// Sends a message that depends only on durable state.
+    /// Sends at once, in the current term, which may not be durable yet. The body must promise nothing that a crash
+    /// could undo.
     pub(super) fn send_now(&self, to: NodeId, body: Body, out: &mut Vec<Output>) {
         out.push(Output::Send { to, message: Message { term: self.term, body } });
     }

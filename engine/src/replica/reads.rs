@@ -63,7 +63,7 @@ impl<S: StateMachine> Replica<S> {
             }
             None => {
                 let records = Vec::new();
-                self.answers.push_back(engine::Input::Fetched { id: fetch.id, records });
+                self.engine_inputs.push_back(engine::Input::Fetched { id: fetch.id, records });
             }
         }
     }
@@ -77,7 +77,7 @@ impl<S: StateMachine> Replica<S> {
             }
             None => {
                 let bytes = Bytes::new();
-                self.answers.push_back(engine::Input::SnapshotRead { id: read.id, bytes });
+                self.engine_inputs.push_back(engine::Input::SnapshotRead { id: read.id, bytes });
             }
         }
     }
@@ -142,7 +142,7 @@ impl<S: StateMachine> Replica<S> {
             (Read::Entries(fetch, _), None) => self.begin_read(fetch, effects),
             (Read::Snapshot(SnapshotRead { id, .. }), reads) => {
                 let bytes = reads.and_then(|mut reads| reads.pop()).unwrap_or_default();
-                self.answers.push_back(engine::Input::SnapshotRead { id, bytes });
+                self.engine_inputs.push_back(engine::Input::SnapshotRead { id, bytes });
             }
             (Read::Scrub(plan), reads) => {
                 let is_outdated = |record: &Record| self.engine.is_outdated(record);
@@ -155,7 +155,7 @@ impl<S: StateMachine> Replica<S> {
                 self.on_damaged(&damaged, effects);
             }
         }
-        self.step_answers(now, effects);
+        self.drain_engine_inputs(now, effects);
     }
 
     /// Handles a failed read. A record that cannot be read on its own either counts as damaged, and is fetched from
@@ -169,7 +169,7 @@ impl<S: StateMachine> Replica<S> {
             Read::Snapshot(SnapshotRead { id, index, .. }) => {
                 self.report_damage(Scrubbed::Snapshot(index), effects);
                 let bytes = Bytes::new();
-                self.answers.push_back(engine::Input::SnapshotRead { id, bytes });
+                self.engine_inputs.push_back(engine::Input::SnapshotRead { id, bytes });
             }
             Read::Scrub(plan) => {
                 let found = self.store.take_unscrubbed(&plan);
@@ -180,7 +180,7 @@ impl<S: StateMachine> Replica<S> {
                 self.on_damaged(&damaged, effects);
             }
         }
-        self.step_answers(now, effects);
+        self.drain_engine_inputs(now, effects);
     }
 
     /// Passes the entries of a read to the engine, up to the first damaged one.
@@ -202,7 +202,7 @@ impl<S: StateMachine> Replica<S> {
             Some(index) if index == fetch.first => return self.begin_read(fetch, effects),
             Some(_) | None => {}
         }
-        self.answers.push_back(engine::Input::Fetched { id: fetch.id, records });
+        self.engine_inputs.push_back(engine::Input::Fetched { id: fetch.id, records });
     }
 
     /// Reports these records as damaged, so that they are repaired.
@@ -217,11 +217,11 @@ impl<S: StateMachine> Replica<S> {
         let event = match found {
             Scrubbed::Whole => return,
             Scrubbed::Record(index) => {
-                self.answers.push_back(engine::Input::Missing(vec![index]));
+                self.engine_inputs.push_back(engine::Input::Missing(vec![index]));
                 Event::Damaged { index, is_snapshot: false }
             }
             Scrubbed::Snapshot(index) => {
-                self.answers.push_back(engine::Input::SnapshotDamaged(index));
+                self.engine_inputs.push_back(engine::Input::SnapshotDamaged(index));
                 Event::Damaged { index, is_snapshot: true }
             }
             Scrubbed::Index(segment) => {

@@ -81,7 +81,7 @@ pub(super) fn create_log(
     }
     let header = SegmentHeader::new(owner, SEGMENT_FIRST, LogIndex(1), 1).encode();
     perform_all(disk, &DiskOp::write_synced(FileName::Segment(SEGMENT_FIRST), 0, header))?;
-    perform_all(disk, &Vote::default().write(owner))
+    perform_all(disk, &Vote::default().write_ops(owner))
 }
 
 /// Gives a directory its identity, after everything else in it.

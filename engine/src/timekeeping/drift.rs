@@ -1,6 +1,6 @@
 //! The drift of a node's steady clock, measured against its time servers.
 //!
-//! Two claims far enough apart give the rate, to within their errors. Next: `claim` for how a rate is used.
+//! Two claims far enough apart give the rate, to within their errors. Next: `time_claim` for how a rate is used.
 
 use crate::time::Micros;
 use crate::time_claim::{Claim, Rate};

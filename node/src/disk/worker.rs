@@ -1,8 +1,8 @@
 //! The threads that perform a node's jobs on its directory.
 //!
 //! Owns the handling of temporary shortages. On a full disk the job fails and the engine retries. Without a free file
-//! descriptor the thread waits for one. Each shortage is logged once, when it begins. Next: `engine::replica`, which
-//! submits the jobs.
+//! descriptor the thread waits for one. Each shortage is logged once, when it begins. Next: `Directory::try_perform`
+//! for the system calls, and `driver`, which submits the jobs.
 
 use super::Directory;
 use bytes::Bytes;

@@ -61,7 +61,7 @@ impl Draft {
         }
     }
 
-    /// Writes and syncs the flush.
+    /// Adds the flush's write and sync to `ops`.
     #[inline]
     pub(super) fn finish(mut self, owner: &Owner, header: &FlushHeader, ops: &mut Vec<DiskOp>) {
         let place = self.place;

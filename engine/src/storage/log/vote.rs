@@ -2,7 +2,7 @@
 //!
 //! Owns the file. Every flush holds term and vote, but one damaged page can destroy all flushes of a short segment, and
 //! a node that forgets its vote may vote twice. So each change is also written here, after the flush is durable and
-//! before any message reveals it: a power failure can tear only one of the two copies. Never knows why they change.
+//! before any message that depends on it leaves: a power failure can tear only one of the two copies.
 //! Next: `writer`, which writes both; `recovery`, which takes the later copy.
 //!
 //! ```text
@@ -92,8 +92,9 @@ impl Vote {
         }
     }
 
-    /// The operations that write and sync the file. A new file also needs a directory sync.
-    pub(crate) fn write(self, owner: &Owner) -> [DiskOp; 2] {
+    /// The operations that write and sync the file. Recovery creates the file, and syncs the directory for it.
+    #[cold]
+    pub(crate) fn write_ops(self, owner: &Owner) -> [DiskOp; 2] {
         DiskOp::write_synced(FileName::Vote, 0, self.encode(owner).to_vec())
     }
 }

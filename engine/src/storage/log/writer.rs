@@ -77,8 +77,8 @@ impl Writer {
         draft.push(record, is_copy)
     }
 
-    /// Writes and syncs the flush, whose header holds term and vote. If these have changed, then writes and syncs the
-    /// vote file too. Both happen in one job, and Raft withholds its messages until that job is done.
+    /// Adds to `ops` the write and sync of the flush, whose header holds term and vote; then those of the vote file, if
+    /// it is outdated or damaged. The driver performs them as one job; `raft::promises` lists what waits for it.
     #[inline]
     pub(super) fn finish_flush(
         &mut self,
@@ -107,7 +107,7 @@ impl Writer {
         let vote = Vote::of(&end.hard_state);
         if end.vote_written != Some(vote) {
             end.vote_written = Some(vote);
-            ops.extend(vote.write(owner));
+            ops.extend(vote.write_ops(owner));
         }
         end.index.end_flush(&header, segments.tail_bytes());
         segments.grow(header.flush_bytes());

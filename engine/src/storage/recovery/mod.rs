@@ -149,7 +149,7 @@ fn renew_vote(
     found: Option<Vote>,
     vote: Vote,
 ) -> Result<Option<Vote>, StorageError> {
-    let [write, sync] = vote.write(owner);
+    let [write, sync] = vote.write_ops(owner);
     let ops = match found {
         Some(known) if known == vote => vec![sync],
         Some(_) => vec![write, sync],
