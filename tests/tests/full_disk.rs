@@ -394,6 +394,22 @@ fn a_purge_ends_a_shortage() {
     cluster.take_all([100]);
 }
 
+/// Entries leave the log with the second snapshot after them, and no client adds the entry that this snapshot needs.
+#[test]
+fn a_log_of_dead_entries_does_not_keep_a_quiet_node_short() {
+    let (data_bytes_max, snapshot_log_bytes) = (200_000, 1_000_000);
+    let limits = Limits { reserve_bytes: 40_000, data_bytes_max, snapshot_log_bytes, ..small() };
+    let mut node = SoleVoter::new(&limits);
+    (1..=17).for_each(|ordinal| _ = node.command(&commands::send("q", ordinal, 10_000)));
+    node.command(&purge());
+    let mut shortages = Vec::from_iter((0..50).map(|_| {
+        node.wait(limits::SPACE_CHECK_INTERVAL);
+        node.host.replica.status().room.shortage.is_some()
+    }));
+    shortages.dedup();
+    assert_eq!(shortages, [false, true, false]);
+}
+
 /// The replica queries its disk for free space, which the quota caps.
 #[test]
 fn a_quota_makes_a_node_short_as_a_small_disk_does() {

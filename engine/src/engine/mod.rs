@@ -64,6 +64,7 @@ use fitness::Fitness;
 use io::{Effects, Served, not_leader, respond_all};
 use propose::Proposals;
 use read::ReadQueue;
+use reclaim::Reclaim;
 use referenced::Referenced;
 use relocation::Relocation;
 use repair::Repair;
@@ -91,8 +92,7 @@ pub struct Engine<S: StateMachine> {
     /// Whether anything was applied since watchers were last woken.
     has_applied: bool,
     snapshots: Snapshots,
-    /// The earliest time for the next snapshot that a shortage of space asks for.
-    reclaim_at: Micros,
+    reclaim: Reclaim,
     backups: Backups,
     changes: Changes,
     fitness: Fitness,
@@ -178,7 +178,7 @@ impl<S: StateMachine> Engine<S> {
             applied_index: meta.map_or(LogIndex::ZERO, |meta| meta.last.index),
             applied_stamp,
             has_applied: false,
-            reclaim_at: Micros::ZERO,
+            reclaim: Reclaim::default(),
             snapshots: Snapshots::recovered(recovered.snapshot.as_ref()),
             backups: Backups::default(),
             fitness: Fitness::default(),
@@ -302,6 +302,7 @@ impl<S: StateMachine> Engine<S> {
             self.append_agreement(now);
             self.seal_batch(now);
             self.append_tick(now);
+            self.append_reclaim_tick(now);
         }
         self.relocate(now, effects);
         self.raft.on_turn(now.monotonic, &mut self.outputs);

@@ -8,33 +8,60 @@
 
 use super::Engine;
 use crate::ids::LogIndex;
+use crate::record::{EntryKind, RecordBuilder};
 use crate::state_machine::StateMachine;
-use crate::time::Micros;
+use crate::time::{Micros, Now};
 
 /// During a shortage snapshots are this far apart, plus the time that one takes at `SHORTAGE_BYTES_PER_US`.
 const SHORTAGE_PAUSE: Micros = Micros::from_secs(1);
 /// 16 MB a second.
 const SHORTAGE_BYTES_PER_US: u64 = 16;
 
+/// The pace of reclaiming during a shortage.
+#[derive(Debug, Default)]
+pub(super) struct Reclaim {
+    /// The earliest time for the next snapshot.
+    next_at: Micros,
+    /// The last tick that this member appended for the sake of a snapshot.
+    tick: LogIndex,
+}
+
 impl<S: StateMachine> Engine<S> {
     /// Requests a snapshot if that would free enough space. To be called a few times a second; `archived_bytes` gives
     /// the size of an archived entry.
     pub(crate) fn reclaim_space(&mut self, now: Micros, archived_bytes: impl Fn(LogIndex) -> u64) {
         let snapshot_bytes = self.snapshots.newest_bytes();
-        let covered = self.raft.snapshot().map_or(LogIndex::ZERO, |meta| meta.last.index);
         // A snapshot that does not fit would hold up all other writes.
-        let is_possible = self.snapshots.is_idle() && self.space.fits(snapshot_bytes);
-        if !is_possible || self.applied_index <= covered {
+        let is_possible =
+            self.snapshots.is_idle() && self.space.fits(snapshot_bytes) && !self.backups.is_any();
+        if !is_possible || self.applied_index <= self.snapshot_index() {
             return;
         }
         self.note_body_changes();
         // Each byte dies once, so this rule at most doubles the cost of snapshots.
         let is_worth_it =
             self.live.dead_bytes(archived_bytes) >= self.snapshots.interval_bytes(&self.limits);
-        let is_urgent = self.space.shortage.is_some() && self.reclaim_at <= now;
-        if is_worth_it || is_urgent {
+        if is_worth_it || self.is_reclaim_urgent(now) {
             self.snapshots.want(self.applied_index);
-            self.reclaim_at = now + SHORTAGE_PAUSE + Micros(snapshot_bytes / SHORTAGE_BYTES_PER_US);
+            self.reclaim.next_at =
+                now + SHORTAGE_PAUSE + Micros(snapshot_bytes / SHORTAGE_BYTES_PER_US);
         }
+    }
+
+    /// On a leader during a shortage: appends one tick when the log ends with the snapshot. Entries leave the log only
+    /// with the second snapshot after them, and that snapshot needs a new entry.
+    pub(super) fn append_reclaim_tick(&mut self, now: Now) {
+        if self.is_reclaim_urgent(now.monotonic)
+            && self.raft.last_index() == self.snapshot_index()
+            && self.raft.last_index() != self.reclaim.tick
+            && self.raft.transferring_to().is_none()
+        {
+            self.reclaim.tick = self.append(now, RecordBuilder::default(), EntryKind::Tick);
+        }
+    }
+
+    /// A single short node is no reason: the log still grows then, and brings the usual snapshots.
+    fn is_reclaim_urgent(&self, now: Micros) -> bool {
+        self.space.shortage.is_some() && self.reclaim.next_at <= now
     }
 }

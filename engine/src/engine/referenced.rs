@@ -96,7 +96,8 @@ impl Referenced {
         }
     }
 
-    /// The bytes of the archived entries that died since the last purge. Weighs each entry only once.
+    /// The bytes of the archived entries that died since the last purge. Weighs each entry only once: one that
+    /// is still pinned at the next purge waits for a later snapshot without being counted again.
     pub(super) fn dead_bytes(&mut self, weigh: impl Fn(LogIndex) -> u64) -> u64 {
         let rest = self.unweighed.len().saturating_sub(WEIGHED_AT_ONCE_MAX);
         self.dead_bytes += self.unweighed.drain(rest..).map(weigh).sum::<u64>();

@@ -107,7 +107,7 @@ impl Snapshots {
 impl<S: StateMachine> Engine<S> {
     /// Takes a snapshot if one is due, and purges the entries that the last one made obsolete.
     pub(super) fn keep_snapshots(&mut self, effects: &mut Effects<S>) {
-        let newest = self.raft.snapshot().map_or(LogIndex::ZERO, |meta| meta.last.index);
+        let newest = self.snapshot_index();
         let is_new = self.applied_index > newest;
         // Applied entries that are not durable here would be missing from the log after a crash.
         let is_durable = self.applied_index <= self.raft.durable_index();
@@ -130,6 +130,11 @@ impl<S: StateMachine> Engine<S> {
                 self.relocation.begin(2 * self.snapshots.interval_bytes(&self.limits));
             }
         }
+    }
+
+    /// The last entry in the newest snapshot; 0 without one.
+    pub(super) fn snapshot_index(&self) -> LogIndex {
+        self.raft.snapshot().map_or(LogIndex::ZERO, |meta| meta.last.index)
     }
 
     /// Whether the store has yet to be told of a purge.
