@@ -56,7 +56,8 @@ impl Resolver {
             Ok(addresses) => self.learn(addresses),
             Err(error) if self.known.is_empty() => return Poll::Ready(Err(error)),
             Err(error) => {
-                tracing::debug!(name = self.name, %error, "no answer, using the last one")
+                // Released filters name this target.
+                tracing::debug!(target: "client::names", name = self.name, %error, "no answer, using the last one")
             }
         }
         Poll::Ready(Ok(self.known.clone()))

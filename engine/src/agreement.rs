@@ -15,7 +15,8 @@
 //! | 5 | the state records from which entry senders are verified |
 //! | 6 | a queue keeps its waiting room after it has returned to log order |
 //!
-//! Owns the values. Next: `engine::agreement` for when the level is raised, `wire::operator` for the related requests.
+//! Owns the values. Next: `crate::engine::agreement` for when the level is raised, `wire::operator` for the related
+//! requests.
 
 use crate::encoding::{self, WireError};
 use crate::ids::{LogIndex, NodeId};

@@ -87,7 +87,7 @@
 //!
 //! [`replica`](crate::replica) is the entry point. [`engine`](crate::engine) covers the life cycle of a request,
 //! [`raft`](crate::raft) consensus, [`storage`](crate::storage) the disk, and [`queue`](crate::queue) the meaning of
-//! commands. [`limits`](crate::limits) lists every limit.
+//! commands. [`limits`](crate::limits) lists the engine's bounds.
 //!
 //! To follow a vote, read `raft::election`, `raft::promises` (what waits), `storage::log::writer` (what is written) and
 //! `node::disk` (the system calls).

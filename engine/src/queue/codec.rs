@@ -26,6 +26,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::marker::PhantomData;
 
+/// Stands in every command. A new command takes a new tag, not a new version.
 const COMMAND_VERSION: u8 = 1;
 const QUERY_VERSION: u8 = 1;
 

@@ -96,6 +96,8 @@ pub enum Command {
 /// A message that returns after its last allowed delivery (by a nack with any delay, or because its lease expired)
 /// moves to the end of the dead-letter queue. It keeps its id and receipt; for that queue's limits, its deliveries and
 /// age count from the move. Without a dead-letter queue it is dropped.
+///
+/// The fields are final; the [module](super) says how to add a setting.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Encode, Decode)]
 pub struct Retention {
     /// Dropped this long after the message came to the queue, in log time; 1 ms to 100 years.

@@ -46,7 +46,7 @@ pub(super) struct Line {
     pub(super) dead_lettered_total: u64,
     retention: Retention,
     /// Whether the queue has an age, byte or message limit.
-    is_limited: bool,
+    drops_excess: bool,
     /// The number of its dead-letter queue.
     pub(super) dead_letter: Option<u32>,
     /// The number of its waiting room; see `order`.
@@ -95,14 +95,14 @@ impl Line {
     }
 
     /// Whether the queue has an age, byte or message limit.
-    pub(super) fn is_limited(&self) -> bool {
-        self.is_limited
+    pub(super) fn drops_excess(&self) -> bool {
+        self.drops_excess
     }
 
     /// Sets the limits; `dead_letter` is the number of the queue that `retention` names.
-    pub(super) fn limit(&mut self, retention: Retention, dead_letter: Option<u32>) {
+    pub(super) fn set_retention(&mut self, retention: Retention, dead_letter: Option<u32>) {
         let Retention { max_age_millis, max_bytes, max_messages, .. } = retention;
-        self.is_limited = max_age_millis.or(max_bytes).or(max_messages).is_some();
+        self.drops_excess = max_age_millis.or(max_bytes).or(max_messages).is_some();
         self.retention = retention;
         self.dead_letter = dead_letter;
     }

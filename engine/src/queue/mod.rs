@@ -4,6 +4,19 @@
 //! positions. Time is log time. Never reads a clock, never holds a body.
 //! Next: `command` for requests, `reply` for replies, `execute` for what each does, `machine` for the state,
 //! `retention` for the limits of a queue.
+//!
+//! # Adding a command, or a setting of a queue
+//!
+//! Programs build and match [`Command`], [`Query`], [`Reply`], [`Retention`] and [`QueueInfo`], and their encodings are
+//! in logs and old clients. So they get no new field or variant. Instead:
+//!
+//! - Add a level (see [`agreement`](crate::agreement)), and a `#[non_exhaustive]` type that encodes under a new tag.
+//!   Only the private `CommandView` in `codec` gets a variant.
+//! - Below that level, refuse it in `validate` and in `execute` with [`Invalid::Undecodable`], as older builds do.
+//! - Say in `rights` who may use it.
+//! - Put new state into a new version of `snapshot`, written only from that level on, and into the digest in
+//!   `invariants`.
+//! - Teach it to the reference model (`sim::oracle::queues`), and let `sim::workload` draw it.
 
 mod codec;
 mod command;

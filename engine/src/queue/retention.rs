@@ -52,7 +52,7 @@ impl Queues {
         let line = self.find_or_create_line(queue);
         let dead_letter =
             retention.dead_letter.as_deref().map(|name| self.find_or_create_line(name));
-        self.lines[line as usize].limit(retention, dead_letter);
+        self.lines[line as usize].set_retention(retention, dead_letter);
         self.register(line, self.due(line));
         self.attach_room(line);
         Reply::Configured
@@ -85,7 +85,7 @@ impl Queues {
     /// Reschedules a queue after a message became available, which can make a drop due earlier.
     #[inline]
     pub(super) fn schedule_drop(&mut self, line: u32) {
-        if self.lines[line as usize].is_limited() {
+        if self.lines[line as usize].drops_excess() {
             self.schedule_drop_of(line);
         }
     }

@@ -32,8 +32,9 @@
 //!  +-------------+--------------+-------+-------------------+---------+   +------------+-------------+
 //! ```
 //!
-//! Version 5 belongs to level 2, where ids are per queue. It begins with the secret and the entry that define the keys
-//! (see `keys`), and records the original queue of each dead letter sent after that entry. In version 4 a key is an id.
+//! Version 5 is written from level 2 on, where ids are per queue. It begins with the secret and the entry that define
+//! the keys (see `keys`), and records the original queue of each dead letter sent after that entry. In version 4 a key
+//! is an id.
 //!
 //! Numbers without a size are bincode's varints. A queue has the count of messages that have left it, how many of those
 //! were dropped and dead-lettered, and its limits (0 or an empty name for none). Queues are ordered and numbered by
@@ -471,7 +472,7 @@ impl Queues {
         for (line, retention) in dead_letters.into_iter().enumerate() {
             let dead_letter = retention.dead_letter.as_deref().map(|name| self.find_line(name));
             reader.check(dead_letter != Some(None), "a dead-letter queue is not there")?;
-            self.lines[line].limit(retention, dead_letter.flatten());
+            self.lines[line].set_retention(retention, dead_letter.flatten());
         }
         let mut last = Last::default();
         for at in 0..reader.number(u64::from(u32::MAX) - 1, "the number of messages")? {

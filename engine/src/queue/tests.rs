@@ -24,6 +24,7 @@ struct Fed {
 }
 
 impl Fed {
+    /// At level 1. For a later level call `agree`, and again after each `restore`.
     fn new() -> Self {
         let limits = Limits { dedup_window_millis: WINDOW_MILLIS, ..Limits::default() };
         let log_time = Hlc::from_millis(1);

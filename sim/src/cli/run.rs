@@ -157,7 +157,8 @@ impl Totals {
         let Clocks { claims, stamps } = self.coverage.clocks();
         let millis = |errors: &Errors, percent| Some(errors.percentile(percent)? as f64 / 1_000.0);
         Some(format!(
-            "  time known within {:.1} ms, of a hundred times {:.1} ms once; stamps off by {:.1} ms, and {:.1} ms",
+            "  time known within {:.1} ms, of a hundred times {:.1} ms once; stamps off by {:.1} ms, and {:.1} ms \
+             (each: median, 99th percentile)",
             millis(claims, 50)?,
             millis(claims, 99)?,
             millis(stamps, 50)?,
@@ -324,6 +325,7 @@ fn run_one(subject: &Subject, world: World, json: bool) -> Result<Totals, String
         print_line(&format!("{subject}: {}", outcome.verdict));
         if !outcome.verdict.is_ok() {
             print_line(&format!("  replay: {}", world.replay_command(&subject.argument())));
+            print_line(&format!("  make it short: {}", world.shrink_command(&subject.argument())));
         }
     }
     let mut totals = Totals::default();

@@ -62,9 +62,18 @@ fn compare(
         return Ok(());
     }
     let explanation = format!(
-        "node {node} answers {question:?} with {found:?}; what was committed gives {expected:?}"
+        "node {node} answers {question:?} with {found:?}; what was committed gives {expected:?}; {}",
+        first_difference(found, &expected)
     );
     Err(Violation::new(Rule::NothingLost, at_us, explanation))
+}
+
+/// The first field in which two long replies differ.
+fn first_difference(found: &Reply, expected: &Reply) -> String {
+    let (found, expected) = (format!("{found:?}"), format!("{expected:?}"));
+    let mut fields = found.split(", ").zip(expected.split(", "));
+    let (node, model) = fields.find(|(node, model)| node != model).unwrap_or_default();
+    format!("first difference: the node has `{node}`, the reference model `{model}`")
 }
 
 #[cfg(test)]
@@ -89,6 +98,8 @@ mod tests {
         });
         let check =
             |node: &Model| check_all_pages(0, NodeId(1), &model, |it| node.queues.query(it));
-        assert!(check(&model).is_ok() && check(&other).is_err());
+        assert_eq!(check(&model), Ok(()));
+        let violation = check(&other).expect_err("the last message differs").to_string();
+        assert!(violation.contains("the node has `offset: 5007"), "{violation}");
     }
 }

@@ -214,8 +214,12 @@ fn command(command: &Command) -> String {
             format!("lease {max} of {queue} for {millis} ms")
         }
         Command::Acknowledge { queue, held } => format!("acknowledge {} of {queue}", held.len()),
-        Command::Nack { queue, held, .. } => format!("nack {} of {queue}", held.len()),
-        Command::Extend { queue, held, .. } => format!("extend {} of {queue}", held.len()),
+        Command::Nack { queue, held, delay_millis } => {
+            format!("nack {} of {queue} after {delay_millis} ms", held.len())
+        }
+        Command::Extend { queue, held, lease_millis } => {
+            format!("extend {} of {queue} to {lease_millis} ms from now", held.len())
+        }
         Command::Delete { queue, ids } => format!("delete {} of {queue}", ids.len()),
         Command::Purge { queue } => format!("purge {queue}"),
         Command::Configure { queue, .. } => format!("configure {queue}"),

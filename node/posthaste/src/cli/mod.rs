@@ -110,7 +110,7 @@ enum Command {
     Ack(settle::SettleArgs),
     /// Give received messages back, for others to receive
     Nack(settle::NackArgs),
-    /// Hold received messages for longer
+    /// Hold received messages until a given time from now, even if that is sooner
     Extend(settle::ExtendArgs),
     /// Show a message without receiving it
     Get(inspect::GetArgs),
