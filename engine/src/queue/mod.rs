@@ -7,16 +7,20 @@
 //!
 //! # Adding a command, or a setting of a queue
 //!
-//! Programs build and match [`Command`], [`Query`], [`Reply`], [`Retention`] and [`QueueInfo`], and their encodings are
-//! in logs and old clients. So they get no new field or variant. Instead:
+//! Programs build and match [`Command`], [`Query`], [`Reply`], [`Invalid`], [`Retention`] and [`QueueInfo`], and their
+//! encodings are in logs and old clients. So they get no new field or variant. Instead:
 //!
-//! - Add a level (see [`agreement`](crate::agreement)), and a `#[non_exhaustive]` type that encodes under a new tag.
-//!   Only the private `CommandView` in `codec` gets a variant.
-//! - Below that level, refuse it in `validate` and in `execute` with [`Invalid::Undecodable`], as older builds do.
-//! - Say in `rights` who may use it.
-//! - Put new state into a new version of `snapshot`, written only from that level on, and into the digest in
-//!   `invariants`.
-//! - Teach it to the reference model (`sim::oracle::queues`), and let `sim::workload` draw it.
+//! - Add a level (see [`agreement`](crate::agreement)), and a `#[non_exhaustive]` type that encodes and decodes itself
+//!   under a new tag. Only the private `CommandView` in `codec` gets a variant; [`Command::decode`] refuses the tag.
+//! - Below that level, refuse it in `Queues::parse` with [`Invalid::Undecodable`], as older builds do.
+//! - Answer with an existing reply. What no reply can hold is read by a call of `wire::operator`.
+//! - Say in `rights` who may use it, and describe it for the audit in `node::service`.
+//! - Put new state into a new version of `snapshot` and into the digest in `invariants`. Below the level both stay as
+//!   they are.
+//! - If it changes what a receive gets, let watches agree (`watch`, `first_ready`, `take_woken`), and call `wake`
+//!   wherever a message becomes deliverable.
+//! - Teach it to the reference model (`sim::oracle::queues`), and let `sim::workload` draw it. Simulated clusters mix
+//!   only the first and the newest level, so test the step from the previous level separately.
 
 mod codec;
 mod command;
