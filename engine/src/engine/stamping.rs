@@ -27,12 +27,18 @@ pub(super) struct Stamping {
     said: Option<StampBound>,
     /// On a leader: since when a narrower bound has been sufficient, and that bound.
     narrower: Option<(Micros, StampBound)>,
+    /// On a leader: whether it has logged any bound in this term, and whether one from time servers.
+    best_source: (bool, bool),
 }
 
 impl Stamping {
     /// The bound to log, if any, before an entry that needs `needed`.
     fn bound_to_log(&mut self, needed: StampBound, now: Micros) -> Option<StampBound> {
-        let is_new = self.said.is_none_or(|said| said.promises_more_than(&needed));
+        // A new cluster or leader may stamp before it knows the time. The first bound from a better source need not wait.
+        let source = (needed.within_millis.is_some(), needed.is_known);
+        let is_first = source > self.best_source;
+        self.best_source = self.best_source.max(source);
+        let is_new = is_first || self.said.is_none_or(|said| said.promises_more_than(&needed));
         if is_new || Some(needed) == self.said {
             self.narrower = None;
             return is_new.then_some(needed);
@@ -145,6 +151,7 @@ impl<S: StateMachine> Engine<S> {
     /// Leadership is lost: another leader may log other bounds, so the next term must log its own.
     pub(super) fn forget_stamp_bound(&mut self) {
         (self.stamping.said, self.stamping.narrower) = (None, None);
+        self.stamping.best_source = (false, false);
     }
 }
 
@@ -152,6 +159,20 @@ impl<S: StateMachine> Engine<S> {
 mod tests {
     use super::*;
     use crate::timekeeping::Claim;
+
+    #[test]
+    fn the_first_real_bound_of_a_term_is_said_at_once_and_a_flapping_one_is_not() {
+        let unknown = StampBound::default();
+        let near = StampBound { within_millis: Some(8), ..unknown };
+        let known = StampBound { is_known: true, ..near };
+        let mut stamping = Stamping::default();
+        let said = [unknown, near, known, unknown, known].map(|needed| {
+            let word = stamping.bound_to_log(needed, Micros::ZERO);
+            stamping.said = word.or(stamping.said);
+            word
+        });
+        assert_eq!(said, [Some(unknown), Some(near), Some(known), Some(unknown), None]);
+    }
 
     #[test]
     fn a_wider_bound_is_said_at_once_and_a_narrower_one_when_it_would_have_done_for_a_minute() {

@@ -72,7 +72,7 @@ fn liars_are_named_and_stamps_are_as_near_to_true_time_as_they_say() {
     cluster.start_node(NodeId(3), &[&format!("--time-servers={wrong}")]);
     block_on(async {
         let client = cluster.connect().await;
-        // No send before this: one that is stamped without cluster time leaves the bound unknown for a minute.
+        client.send(NewMessage::to("q").body("early")).await.unwrap();
         let status = until(&client, knows_all).await;
         let claims: Vec<bool> = status.members.iter().map(|member| member.is_claim_wrong).collect();
         assert_eq!(claims, [false, false, true], "{status:?}");
