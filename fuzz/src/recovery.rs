@@ -217,6 +217,7 @@ impl Log {
     fn persist(&mut self, reset: Option<Reset>, commit: u64, new: Vec<Record>) {
         self.present.records.extend(new.iter().cloned());
         self.jobs += 1;
+        self.store.fill_ahead(self.jobs % 8 >= 4);
         // A unique vote identifies each persist.
         let voted_for = Some(NodeId(self.jobs));
         self.present.hard_state =

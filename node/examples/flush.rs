@@ -4,21 +4,7 @@
 //! affects all ways alike; compares medians within the run. The cost of preparing a file, such as filling it with
 //! zeros, is reported separately. Needs no privileges.
 //!
-//! On ext4 and a virtual disk whose flush takes tens of microseconds, two shared cores, other work going on;
-//! medians relative to an append with pwrite and fdatasync, two runs of 100 flushes each:
-//!
-//! | way | 4 KiB | 64 KiB | 1 MiB | to prepare 64 MiB |
-//! |---|---|---|---|---|
-//! | append | 1 (55 and 475 us) | 1 (96 and 132 us) | 1 (4.0 and 1.8 ms) | nothing |
-//! | reserved with `posix_fallocate` | 0.76, 0.18 | 0.84, 0.87 | 1.00, 1.20 | 0.2 to 4 ms |
-//! | written with zeros before | 0.55, 0.37 | 0.76, 0.91 | 1.00, 1.08 | 42 to 170 ms |
-//! | `O_DIRECT`, append | 0.91, 0.37 | 0.78, 0.72 | 1.00, 1.04 | nothing |
-//! | `O_DIRECT`, zeros before | 0.44, 0.35 | 0.74, 1.14 | 1.00, 0.98 | 44 to 209 ms |
-//!
-//! A file that need not grow saves a journal commit, 15 to 30 us of a small flush. Zeros would write every
-//! byte twice and take a whole segment's room at once; direct writes would copy every record into an aligned
-//! buffer. Where a commit of the journal costs milliseconds, try `posix_fallocate` first: an unwritten end
-//! reads as zeros, which recovery cuts off like a torn one.
+//! The store fills ahead of small flushes only; docs/decisions.md (41) says why.
 //!
 //! ```text
 //! cargo run --release -p node --example flush -- DIRECTORY [ROUNDS]

@@ -138,7 +138,9 @@ impl<D: Disk, C, T> Reading<'_, D, C, T> {
         };
         let is_scan = len > FLUSH_HEADER_BYTES as u64 && (offset == 0 || number == self.place.0);
         if is_scan {
-            self.place = (number, offset + len);
+            // The last flush is read again, and filler may lie behind it.
+            let reached = if offset == 0 { len } else { self.place.1.max(offset + len) };
+            self.place = (number, reached);
             // If the snapshot is unusable, the whole log is read after all.
             self.first_read = self.first_read.min(number);
         }

@@ -112,6 +112,8 @@ impl<S: StateMachine> Replica<S> {
         let free_bytes = self.room.free_bytes.unwrap_or(u64::MAX);
         let quota_left = self.data_bytes_max.saturating_sub(self.store.disk_bytes());
         let is_refusing = self.room.is_refused();
-        self.engine.set_space(Space { free_bytes: free_bytes.min(quota_left), is_refusing });
+        let free_bytes = free_bytes.min(quota_left);
+        self.store.fill_ahead(free_bytes >= limits::SEGMENT_BYTES_MAX);
+        self.engine.set_space(Space { free_bytes, is_refusing });
     }
 }

@@ -3,7 +3,7 @@
 //! Owns the layouts and their checks, as pure functions over bytes. Never reads a file, and never decides what a failed
 //! check means. Next: `scan`, which does.
 //!
-//! A segment is a header, then flushes one after another:
+//! A segment is a header, then flushes one after another; the last segment may end with `filler`:
 //!
 //! ```text
 //!  0                64                   64 + f1           64 + f1 + f2

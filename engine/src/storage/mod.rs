@@ -28,7 +28,7 @@
 //! | `scrub` | the search for damage while the node runs |
 //! | `directory`, `recovery` | making a directory, and opening it |
 //! | `offline` | inspection and rescue of a stopped node's directory |
-//! | [`mod@format`], [`scan`], `read` | the bytes, and their checks |
+//! | [`mod@format`], `filler`, [`scan`], `read` | the bytes, and their checks |
 //!
 //! Next: `store`.
 
@@ -36,6 +36,7 @@ mod archive;
 mod directory;
 pub mod disk;
 mod error;
+mod filler;
 pub mod format;
 mod identity;
 mod log;

@@ -6,15 +6,16 @@
 //! A flush starts only after the previous one was synced. So a bad flush with a valid one anywhere after it was once
 //! durable and is now damaged: it is a *hole*, and truncating it would forget acknowledged entries. A bad flush with
 //! nothing after it is either torn (never acknowledged) or damaged. A torn write lacks sectors: the file ends early, or
-//! they read as zeros. So a bad flush that has all its sectors is damaged, and a hole. If sectors may be absent, one
-//! log alone cannot distinguish the two cases (Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage",
-//! FAST 2018), and the whole flush is truncated, since a flush is atomic.
+//! they read as zeros or as `filler`. So a bad flush that has all its sectors is damaged, and a hole. If sectors may be
+//! absent, one log alone cannot distinguish the two cases (Alagappan et al., "Protocol-Aware Recovery for
+//! Consensus-Based Storage", FAST 2018), and the whole flush is truncated, since a flush is atomic.
 //!
 //! After a hole the scan resumes at the next valid flush. A header's checksum covers its location, so no header is
 //! mistaken for another. Each header repeats the previous flush's span of entries.
 
 use super::disk::{Disk, DiskOp, FileName};
 use super::error::StorageError;
+use super::filler;
 use super::format::{
     self, FLUSH_ALIGNMENT, FLUSH_HEADER_BYTES, FlushHeader, Owner, Place, RESET_HEADER_BYTES,
     SEGMENT_FIRST, SEGMENT_HEADER_BYTES, SegmentHeader,
@@ -177,7 +178,7 @@ pub struct Scan<'a, D: Disk> {
     /// The offset and sequence at which the next flush is expected.
     start: usize,
     due: u64,
-    /// Bytes from this offset on are torn.
+    /// Bytes from this offset on are torn, or filler.
     end: usize,
     last_flush_offset: u64,
 }
@@ -322,10 +323,32 @@ impl<'a, D: Disk> Scan<'a, D> {
     }
 
     /// The end of the durable bytes, valid once the scan is finished; 0 if the header is torn. Any bytes after it are a
-    /// torn tail.
+    /// torn tail, or filler.
     #[must_use]
     pub fn durable_bytes(&self) -> u64 {
         self.end as u64
+    }
+
+    /// The bytes after the durable ones that are no filler, valid once the scan is finished.
+    pub(super) fn torn_bytes(&mut self) -> Result<u64, StorageError> {
+        let mut torn = 0;
+        for start in (self.end..self.window.len).step_by(FLUSH_ALIGNMENT) {
+            let unit = self.window.at(start, FLUSH_ALIGNMENT)?;
+            torn += if filler::is_unit(unit) { 0 } else { unit.len() as u64 };
+        }
+        Ok(torn)
+    }
+
+    /// Ends the scan at `from` if only filler follows. A segment after which recovery began another may still have
+    /// some, if the power failed before it was cut off.
+    fn end_at_filler(&mut self, from: usize) -> Result<(), StorageError> {
+        for start in (from..self.end).step_by(FLUSH_ALIGNMENT) {
+            if !filler::is_unit(self.window.at(start, FLUSH_ALIGNMENT)?) {
+                return Ok(());
+            }
+        }
+        self.end = self.end.min(from);
+        Ok(())
     }
 
     fn advance(&mut self) -> Result<(), StorageError> {
@@ -334,6 +357,7 @@ impl<'a, D: Disk> Scan<'a, D> {
 
     /// Scans the next flush, if any, and queues it with the gaps around it.
     fn find_next(&mut self) -> Result<(), StorageError> {
+        self.end_at_filler(self.start)?;
         if self.start >= self.end {
             return Ok(());
         }
@@ -361,6 +385,9 @@ impl<'a, D: Disk> Scan<'a, D> {
             Ok(()) => self.find_flush(start as u64, due),
             Err(damage) => self.find_gap(start as u64, damage),
         }
+        if next.is_none() {
+            self.end_at_filler(from)?;
+        }
         let next = next.unwrap_or(self.end);
         if next > from && sequence > due {
             self.find_gap(from as u64, Damage::FlushHeader { sequence });
@@ -369,10 +396,14 @@ impl<'a, D: Disk> Scan<'a, D> {
         Ok(())
     }
 
-    /// Whether the bad flush may be torn: the file ends within it, or it has zeros that may be unwritten sectors.
+    /// Whether the bad flush may be torn: the file ends within it, or zeros or filler may be unwritten sectors.
     fn may_be_torn(&mut self) -> Result<bool, StorageError> {
         let (header, start) = (&self.flush.header, self.flush.offset as usize);
         if self.window.len - start < header.flush_bytes() as usize {
+            return Ok(true);
+        }
+        let flush = self.window.at(start, header.flush_bytes() as usize)?;
+        if flush.chunks(BLANK_BYTES).any(|chunk| chunk == filler::MARK) {
             return Ok(true);
         }
         let (start, len) = (start + FLUSH_HEADER_BYTES, header.records_bytes as usize);

@@ -200,6 +200,13 @@ impl Store {
         Written { io, snapshot: done.snapshot, archived }
     }
 
+    /// Sets whether the open segment is filled ahead of small flushes, which makes their syncs quicker. Off at first.
+    /// The filler takes up to 256 KiB that [`disk_bytes`](Self::disk_bytes) leaves out, so switch it off when space
+    /// runs short.
+    pub fn fill_ahead(&mut self, is_on: bool) {
+        self.log.fill_ahead(is_on);
+    }
+
     /// Requests a flush even if nothing is queued, unless the last flush was already empty. The new flush proves that
     /// the previous one was durable, so recovery will not mistake later damage there for a torn write.
     pub fn seal(&mut self) {

@@ -49,7 +49,12 @@ fn only_the_last_segment_may_end_torn_and_every_other_that_is_cut_short_has_a_ho
 
 /// Whatever the disk holds, it recovers to one of the states between `durable` and `begun`; and what
 /// was recovered once survives a further power failure, and can be written to.
-fn assert_recovers_between(disk: &SimDisk, states: &[State], durable: usize, begun: usize) {
+pub(super) fn assert_recovers_between(
+    disk: &SimDisk,
+    states: &[State],
+    durable: usize,
+    begun: usize,
+) {
     let mut disk = disk.clone();
     let state = recover(&mut disk).expect("a power failure damages nothing that was durable");
     assert!(

@@ -8,6 +8,7 @@
 
 mod agreement;
 mod archive;
+mod filler;
 mod headers;
 mod index;
 mod listing;

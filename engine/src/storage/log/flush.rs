@@ -6,6 +6,7 @@
 use super::entries::Slot;
 use crate::record::Record;
 use crate::storage::disk::{DiskOp, FileName};
+use crate::storage::filler;
 use crate::storage::format::{self, FLUSH_HEADER_BYTES, FlushHeader, Owner, Place};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -61,9 +62,15 @@ impl Draft {
         }
     }
 
-    /// Adds the flush's write and sync to `ops`.
+    /// Adds the flush's write and sync to `ops`. The same write puts `filler_bytes` behind the flush.
     #[inline]
-    pub(super) fn finish(mut self, owner: &Owner, header: &FlushHeader, ops: &mut Vec<DiskOp>) {
+    pub(super) fn finish(
+        mut self,
+        owner: &Owner,
+        header: &FlushHeader,
+        filler_bytes: u64,
+        ops: &mut Vec<DiskOp>,
+    ) {
         let place = self.place;
         let header_bytes = Bytes::copy_from_slice(&header.encode(owner, place));
         // The placeholder owns no memory, and dropping it would cost a call.
@@ -72,6 +79,7 @@ impl Draft {
         if padding > 0 {
             self.parts.push(Bytes::from_static(&ZEROS[..padding as usize]));
         }
+        self.parts.extend(filler::parts(filler_bytes));
         let file = FileName::Segment(place.segment);
         ops.push(DiskOp::Write { file, offset: place.offset, parts: self.parts });
         ops.push(DiskOp::Sync { file });

@@ -183,6 +183,11 @@ impl Log {
         self.wants_flush = is_wanted;
     }
 
+    /// Sets whether small flushes write filler behind them.
+    pub(super) fn fill_ahead(&mut self, is_on: bool) {
+        self.writer.fill_up_to(if is_on { self.segment_bytes_max } else { 0 });
+    }
+
     /// Has the next job rewrite the vote file.
     pub(super) fn rewrite_vote(&mut self) {
         self.writer.distrust_vote_file();

@@ -1,7 +1,7 @@
 //! The end of the log on disk, where entries, term and vote become durable: see [`Writer::finish_flush`].
 //!
-//! Owns what each flush header takes over from the previous one, the index of the open segment, and the vote file.
-//! Never decides what is written or when: `log` does. Next: `flush` for one flush, `vote` for the vote file.
+//! Owns what each flush header takes over from the previous one, the index and filler of the open segment, and the vote
+//! file. Never decides what is written or when: `log` does. Next: `flush` for one flush, `vote` for the vote file.
 
 use super::entries::{Entries, Slot};
 use super::flush::Draft;
@@ -12,6 +12,7 @@ use crate::ids::LogIndex;
 use crate::raft::{HardState, LogPosition, Persist, Reset};
 use crate::record::Record;
 use crate::storage::disk::{DiskOp, FileName};
+use crate::storage::filler;
 use crate::storage::format::{EntrySpan, FlushHeader, Owner, ResetMark, SegmentHeader};
 use crate::storage::snapshots::Snapshots;
 use alloc::vec::Vec;
@@ -43,11 +44,20 @@ pub(super) struct Writer {
     end: LogEnd,
     /// The places of the entries that the flush under way leaves in the log, in order.
     slots: Vec<(LogIndex, Slot)>,
+    /// The length of the open segment's file, with its filler; 0 before this writer's first flush in it.
+    filled_to: u64,
+    /// The offset up to which filler may be written.
+    fill_limit: u64,
 }
 
 impl Writer {
     pub(super) fn at(end: LogEnd) -> Self {
-        Self { end, slots: Vec::new() }
+        Self { end, slots: Vec::new(), filled_to: 0, fill_limit: 0 }
+    }
+
+    /// Allows filler in the first `bytes` of a segment.
+    pub(super) fn fill_up_to(&mut self, bytes: u64) {
+        self.fill_limit = bytes;
     }
 
     /// Adds a persist's hard state and entries to a flush.
@@ -103,7 +113,12 @@ impl Writer {
             vouched: end.vouched.max(end.last),
             ..draft.header()
         };
-        draft.finish(owner, &header, ops);
+        let flush_end = segments.tail_bytes() + header.flush_bytes();
+        let room =
+            if flush_end > self.filled_to { self.fill_limit.saturating_sub(flush_end) } else { 0 };
+        let filler_bytes = filler::bytes_after(header.flush_bytes(), room);
+        self.filled_to = self.filled_to.max(flush_end + filler_bytes);
+        draft.finish(owner, &header, filler_bytes, ops);
         let vote = Vote::of(&end.hard_state);
         if end.vote_written != Some(vote) {
             end.vote_written = Some(vote);
@@ -149,6 +164,11 @@ impl Writer {
         ops: &mut Vec<DiskOp>,
     ) {
         let closed = segments.last();
+        // A closed segment ends with its last flush: its index says so, and builds that know no filler require it.
+        if core::mem::take(&mut self.filled_to) > segments.tail_bytes() {
+            let (file, len) = (FileName::Segment(closed), segments.tail_bytes());
+            ops.extend([DiskOp::Truncate { file, len }, DiskOp::Sync { file }]);
+        }
         let (first, sequence) = (self.end.last.index.next(), self.end.next_sequence);
         let header =
             SegmentHeader { reset, ..SegmentHeader::new(owner, closed + 1, first, sequence) };

@@ -257,7 +257,7 @@ impl Inspection {
             let damaged = damage.map(|(offset, damage)| Damaged { file, offset, damage });
             self.damaged.extend(damaged);
         }
-        findings.torn_bytes = findings.bytes - scan.durable_bytes();
+        findings.torn_bytes = scan.torn_bytes()?;
         matches_index &= indexed.is_none_or(|mut indexed| matches!(indexed.next_flush(), Ok(None)));
         if !matches_index {
             self.note_damaged_index(expected.segment);

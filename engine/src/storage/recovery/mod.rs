@@ -9,7 +9,7 @@
 //!
 //! | a start finds | this means | it does |
 //! |---|---|---|
-//! | whole flushes to the end | a clean log | starts |
+//! | whole flushes to the end, or to filler | a clean log | cuts the filler off, starts |
 //! | a bad flush at the end of the last segment, and no valid one after it | torn: the power failed during a write | cuts the flush off as a whole, starts |
 //! | a last segment without a valid header, not longer than one, and not the first | torn: the power failed while the segment was created | recreates it, starts |
 //! | a bad flush with a valid one after it or in an earlier segment; a bad header of a segment; a segment missing between others | damaged: these bytes were durable | starts without the entries in it, and gets them from other members |

@@ -143,8 +143,7 @@ impl<'a> Replay<'a> {
                 replay.discard_segment(number, side_files.snapshot);
                 continue;
             }
-            let durable_bytes = replay.take_segment(number, scan)?;
-            replay.torn_bytes += len - durable_bytes;
+            replay.torn_bytes += replay.take_segment(number, scan)?;
             if lacks_index {
                 replay.write_index(disk, number)?;
                 // Decide as the next recovery will with this index, so that both get the same result.
@@ -188,7 +187,9 @@ impl<'a> Replay<'a> {
             self.begin_segment(next.segment, next.first_index, next.header_bytes() as u64);
             self.index = IndexDraft::begin(next.first_index, next_sequence);
         } else {
-            cut_and_sync_tail(disk, &self.tail, self.segment_last, self.torn_bytes)?;
+            let file_bytes = self.files.bytes(FileName::Segment(self.tail.segment));
+            let must_cut = self.torn_bytes > 0 || file_bytes > Some(self.tail.bytes);
+            cut_and_sync_tail(disk, &self.tail, self.segment_last, must_cut)?;
         }
         self.damaged.append(&mut self.indices.damaged);
         let Self { log, segments, index, torn_bytes, damaged, .. } = self;
@@ -373,7 +374,7 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    /// Replays a segment from a scan. Returns how many of its bytes belong to the log.
+    /// Replays a segment from a scan. Returns how many of its bytes are torn.
     fn take_segment(
         &mut self,
         number: u64,
@@ -386,7 +387,7 @@ impl<'a> Replay<'a> {
         let is_unwritten = scan.is_torn() || (number == self.segment_last && is_empty_reset);
         if is_unwritten && number > self.segments.first() {
             // The segment has no header, or is a reset without a flush: the log continues in the previous segment.
-            return Ok(0);
+            return Ok(scan.durable_bytes() + scan.torn_bytes()?);
         }
         let header_bytes = header.map_or(0, |header| header.header_bytes() as u64);
         let first_index = match header {
@@ -427,7 +428,7 @@ impl<'a> Replay<'a> {
         let (bytes, last_flush_offset) = (scan.durable_bytes(), scan.last_flush_offset());
         self.segments.grow(bytes - header_bytes);
         (self.tail.bytes, self.tail.last_flush_offset) = (bytes, last_flush_offset);
-        Ok(bytes)
+        scan.torn_bytes()
     }
 
     fn take_header(&mut self, header: &SegmentHeader) {

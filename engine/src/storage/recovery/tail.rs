@@ -40,7 +40,7 @@ pub(super) fn close_damaged_tail(
     Ok(())
 }
 
-/// Cuts the torn tail off and makes what is left durable.
+/// Cuts the torn tail and the filler off, and makes what is left durable.
 ///
 /// The writes of a killed process may be only in the page cache, yet the node is about to rely on them. After a failed
 /// sync the cache may even mark those pages clean, so that another sync does nothing (Rebello et al., ATC 2020). The
@@ -49,7 +49,7 @@ pub(super) fn cut_and_sync_tail(
     disk: &mut impl Disk,
     tail: &Tail,
     segment_last: u64,
-    torn_bytes: u64,
+    must_cut: bool,
 ) -> Result<(), StorageError> {
     if tail.segment < segment_last {
         // The last segment has no header. Its deletion must be durable before the previous segment grows, or the next
@@ -60,7 +60,7 @@ pub(super) fn cut_and_sync_tail(
     let len = usize::try_from(tail.bytes - tail.last_flush_offset).expect("it was read whole");
     let offset = tail.last_flush_offset;
     let last_flush = disk.perform(&DiskOp::Read { file, offset, len })?;
-    if torn_bytes > 0 {
+    if must_cut {
         disk.perform(&DiskOp::Truncate { file, len: tail.bytes })?;
     }
     let [write, sync] = DiskOp::write_synced(file, offset, last_flush);
