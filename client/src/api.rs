@@ -51,7 +51,7 @@ const RESOLVER_PATIENCE: Duration = Duration::from_secs(10);
 /// copy, or copy before the first call that changes state.
 #[derive(Clone, Debug)]
 pub struct Client {
-    ports: Ports,
+    ports: Arc<Ports>,
     entropy: Arc<Entropy>,
     timeout: Duration,
     unfinished: Arc<Unfinished>,
@@ -131,7 +131,7 @@ impl Client {
             }
             return Err(ConnectError { waited: start.elapsed(), attempts });
         }
-        Ok(Self { ports, entropy, timeout, unfinished: Arc::default(), pass })
+        Ok(Self { ports: Arc::new(ports), entropy, timeout, unfinished: Arc::default(), pass })
     }
 
     /// The same client with another deadline for every call made through this handle.
@@ -143,8 +143,8 @@ impl Client {
     /// Drops this handle and waits, at most `timeout`, until the background task has answered every call, closed its
     /// session and ended. The task ends only after all clones are dropped.
     pub async fn close(self, timeout: Duration) {
-        let Ports { commands, asks, mut published } = self.ports;
-        drop((commands, asks));
+        let mut published = self.ports.published.clone();
+        drop(self.ports);
         let ended = async { while published.changed().await.is_ok() {} };
         // A timeout is harmless: the session expires by itself.
         let _in_time = tokio::time::timeout(timeout, ended).await;

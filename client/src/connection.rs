@@ -20,8 +20,9 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// Minimum free buffer space for one read.
-const READ_BYTES: usize = 256 * 1024;
+/// The size of a quiet connection's read buffer. It grows to twice the longest read.
+const READ_BYTES_MIN: usize = 2 * 1024;
+const READ_BYTES_MAX: usize = 256 * 1024;
 /// Reads before other connections and callers get their turn.
 const READS_PER_TURN: usize = 8;
 /// An outbound buffer that grew beyond this is freed once it is empty.
@@ -32,6 +33,8 @@ const KEPT_BYTES_MAX: usize = 4 * 1024 * 1024;
 pub(crate) struct Connection<S = Wire> {
     stream: S,
     inbound: BytesMut,
+    /// The size of the next read buffer.
+    read_bytes: usize,
     outbound: BytesMut,
     is_flushed: bool,
 }
@@ -122,7 +125,8 @@ async fn greet<S: AsyncRead + AsyncWrite + Unpin>(
     }
     match wire::decode("a greeting", &frame.head).map_err(|error| error.to_string())? {
         Greeting::Welcome(welcome) => {
-            Ok((Connection { stream, inbound, outbound, is_flushed: true }, welcome))
+            let read_bytes = READ_BYTES_MIN;
+            Ok((Connection { stream, inbound, read_bytes, outbound, is_flushed: true }, welcome))
         }
         Greeting::Refused(refusal) => Err(refusal.to_string().into()),
     }
@@ -159,12 +163,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             {
                 frames.push(frame);
             }
-            self.inbound.reserve(wire::missing_bytes(&self.inbound).max(READ_BYTES));
+            self.make_room();
             let read = pin!(self.stream.read_buf(&mut self.inbound)).poll(cx);
             match read {
                 Poll::Pending => return Ok(()),
                 Poll::Ready(Ok(0)) => return Err("closed by the node".to_owned()),
-                Poll::Ready(Ok(_)) => {}
+                Poll::Ready(Ok(count)) => {
+                    self.read_bytes = (2 * count).clamp(self.read_bytes, READ_BYTES_MAX)
+                }
                 Poll::Ready(Err(error)) => return Err(format!("cannot read: {error}")),
             }
         }
@@ -175,6 +181,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         }
         cx.waker().wake_by_ref();
         Ok(())
+    }
+
+    /// Takes a new buffer only when this one is nearly used up: frames share its memory, so it cannot be reused while
+    /// one of them is alive.
+    fn make_room(&mut self) {
+        let missing = wire::missing_bytes(&self.inbound);
+        if self.inbound.capacity() - self.inbound.len() < missing.max(self.read_bytes / 4) {
+            self.inbound.reserve(missing.max(self.read_bytes));
+        }
     }
 
     /// Writes and flushes as much as the stream takes.
@@ -205,5 +220,28 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             self.is_flushed = true;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::task::Waker;
+
+    #[test]
+    fn short_answers_share_one_small_buffer() {
+        let end = |stream| {
+            let (inbound, outbound) = Default::default();
+            Connection { stream, inbound, read_bytes: READ_BYTES_MIN, outbound, is_flushed: true }
+        };
+        let (near, far) = tokio::io::duplex(1_000);
+        let (mut near, mut far, mut frames) = (end(near), end(far), Vec::new());
+        let cx = &mut Context::from_waker(Waker::noop());
+        for number in 0..20 {
+            far.write(&ClientFrame::Ping(number), &[]);
+            assert_eq!((far.poll_write(cx), near.poll_frames(cx, &mut frames)), (Ok(()), Ok(())));
+        }
+        let address = |at: usize| frames[at].head.as_ptr().addr();
+        assert!(address(19).abs_diff(address(0)) < READ_BYTES_MIN);
     }
 }

@@ -40,16 +40,19 @@ struct Drawn {
 
 impl Drawn {
     fn now() -> Result<Self, getrandom::Error> {
-        Ok(Self { keys: [getrandom::u64()?, getrandom::u64()?], at: Instant::now() })
+        let mut keys = [[0; 8]; 2];
+        getrandom::fill(keys.as_flattened_mut())?;
+        Ok(Self { keys: keys.map(u64::from_le_bytes), at: Instant::now() })
     }
 
-    /// The keys and their age in nanoseconds. The age distinguishes two copies of a process until the next refresh.
+    /// The keys, and the nanoseconds since the previous refresh, which distinguish two copies of a process until the next.
     fn refreshed(&mut self) -> ([u64; 2], u64) {
-        if self.at.elapsed() >= KEYS_LIFETIME {
+        let age = self.at.elapsed();
+        if age >= KEYS_LIFETIME {
             // Should not fail after succeeding once; if it does, fall back to the old keys and their age.
             *self = Self::now().unwrap_or(*self);
         }
-        (self.keys, u64::try_from(self.at.elapsed().as_nanos()).unwrap_or(u64::MAX))
+        (self.keys, u64::try_from(age.as_nanos()).unwrap_or(u64::MAX))
     }
 }
 

@@ -31,6 +31,9 @@ const ALIAS_PAUSE: Duration = Duration::from_secs(10);
 pub(crate) const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// A connection is pinged after this much silence.
 const QUIET: Duration = Duration::from_millis(250);
+/// The same for a connection that has carried no call, as those to followers. It is half the silence after which a
+/// full node evicts a client.
+const QUIET_UNUSED: Duration = Duration::from_secs(1);
 /// A connection is dead if it stays silent this long after a ping.
 const PING_TIMEOUT: Duration = Duration::from_millis(750);
 
@@ -79,6 +82,8 @@ struct Link {
     /// The negotiated protocol version.
     protocol: u16,
     heard_at: Instant,
+    /// The silence after which it is pinged.
+    quiet: Duration,
     pinged_at: Option<Instant>,
 }
 
@@ -170,6 +175,7 @@ impl Peers {
     pub(crate) fn write(&mut self, link: LinkId, frame: &ClientFrame, tail: &[bytes::Bytes]) {
         let found = self.list.iter_mut().find(|peer| peer.link() == Some(link));
         if let Some(Peer { state: State::Up(link), .. }) = found {
+            link.quiet = QUIET;
             link.connection.write(frame, tail);
         }
     }
@@ -186,6 +192,7 @@ impl Peers {
         if link.protocol < question.protocol() {
             return false;
         }
+        link.quiet = QUIET;
         link.connection.write_question(request, question);
         true
     }
@@ -332,7 +339,8 @@ impl Peers {
         self.links_opened += 1;
         let id = LinkId(self.links_opened);
         let protocol = welcome.protocol;
-        let link = Link { id, connection, protocol, heard_at: now, pinged_at: None };
+        let link =
+            Link { id, connection, protocol, heard_at: now, quiet: QUIET_UNUSED, pinged_at: None };
         self.list[at].state = State::Up(Box::new(link));
         self.events.push_back(PeerEvent::Up { welcome });
     }
@@ -371,7 +379,7 @@ impl Link {
             Some(pinged_at) if now >= pinged_at + PING_TIMEOUT => {
                 Err(format!("silent for {} ms", (now - self.heard_at).as_millis()))
             }
-            None if now >= self.heard_at + QUIET => {
+            None if now >= self.heard_at + self.quiet => {
                 self.pinged_at = Some(now);
                 self.connection.write(&ClientFrame::Ping(self.id.0), &[]);
                 Ok(())
@@ -465,7 +473,7 @@ impl Peer {
             State::Dialling(attempt) => Some(attempt.until),
             State::Up(link) => Some(match link.pinged_at {
                 Some(pinged_at) => pinged_at + PING_TIMEOUT,
-                None => link.heard_at + QUIET,
+                None => link.heard_at + link.quiet,
             }),
         }
     }
@@ -539,5 +547,10 @@ mod tests {
             let _in_time = tokio::time::timeout_at(deadline, something).await;
         }
         assert!(matches!(peers.events[0], PeerEvent::Up { .. }), "{:?}", peers.events);
+
+        // Pings are rare until the connection carries a call.
+        let unused = peers.next_deadline().unwrap();
+        peers.write(LinkId(1), &ClientFrame::Ping(0), &[]);
+        assert_eq!(unused - peers.next_deadline().unwrap(), QUIET_UNUSED - QUIET);
     }
 }

@@ -251,6 +251,11 @@ impl BlockBuilder {
         Self { bytes, count: 0 }
     }
 
+    /// Makes room for so many more bytes of commands, so that the block is not copied as it grows.
+    pub fn reserve(&mut self, bytes: usize) {
+        self.bytes.reserve(bytes);
+    }
+
     /// Appends a command that `write` encodes.
     pub fn push_with(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         assert!(usize::from(self.count) < limits::COMMANDS_PER_BLOCK_MAX);

@@ -20,7 +20,7 @@ use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// A client that is silent for this long is disconnected; live clients ping after 250 ms of silence. The OS never
+/// A client that is silent for this long is disconnected; live clients ping at least once a second. The OS never
 /// detects by itself that a remote machine was switched off.
 const SILENCE_MAX: Micros = Micros::from_secs(30);
 /// At the connection limit, a client without pending calls is evicted after this much silence.

@@ -70,6 +70,8 @@ impl Driver {
         assert!(window.is_all_sent());
         let now = self.now();
         let mut builder = window.start_block();
+        let bytes: usize = self.waiting.iter().take(count_max).map(|call| call.bytes_max).sum();
+        builder.reserve(bytes.min(BLOCK_BYTES_TARGET));
         let mut callers = Vec::with_capacity(count_max.min(self.waiting.len()));
         let mut weight = 0;
         while callers.len() < count_max
