@@ -61,6 +61,7 @@ const CONFIG: Config = bincode::config::standard().with_limit::<{ limits::FRAME_
 pub(crate) fn encode_with(value: &impl Encode, append: impl FnMut(&[u8])) {
     struct Sink<F>(F);
     impl<F: FnMut(&[u8])> bincode::enc::write::Writer for Sink<F> {
+        #[inline]
         fn write(&mut self, bytes: &[u8]) -> Result<(), bincode::error::EncodeError> {
             self.0(bytes);
             Ok(())

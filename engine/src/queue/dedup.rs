@@ -82,7 +82,7 @@ impl Dedup {
     /// Loads a key's bucket into the CPU cache ahead of its lookup.
     #[inline]
     pub(super) fn prefetch(&self, key: HashedKey) {
-        core::hint::black_box(self.table.find(key.hash, |_| false).is_some());
+        self.table.prefetch(key.hash);
     }
 
     /// The table entry for a key. A caller that inserts must either [`remember`](Self::remember) the key or

@@ -36,6 +36,7 @@ impl Excess {
     }
 
     /// The earliest time at which a drop may be due.
+    #[inline]
     pub(super) fn next_deadline(&self) -> Option<Hlc> {
         self.due.first().map(|((at, _), _)| *at)
     }

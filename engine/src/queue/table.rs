@@ -2,7 +2,7 @@
 //!
 //! Owns the split into shards: rehashing millions of values at once stalls the node, while a shard has only a few
 //! thousand. Shards differ in size, the last being twice the first. So they double at different times, and the total
-//! share of free space stays about constant. Never iterates, so nothing depends on table order; hashes are the same on
+//! share of free space stays about constant. Nothing depends on table order; hashes are the same on
 //! every node. Next: `dedup`, `keys` and `leases`, which use it.
 
 use alloc::vec;
@@ -66,7 +66,11 @@ impl<T> Table<T> {
         is_it: impl FnMut(&T) -> bool,
         rehash: impl Fn(&T) -> u64,
     ) -> Entry<'_, T> {
-        self.shards[Self::shard(hash)].entry(hash, is_it, rehash)
+        let shard = &mut self.shards[Self::shard(hash)];
+        if shard.len() == shard.capacity() {
+            load_keys(shard, &rehash);
+        }
+        shard.entry(hash, is_it, rehash)
     }
 
     /// Adds a value that is not yet present; `rehash` computes the hash of any value.
@@ -80,7 +84,23 @@ impl<T> Table<T> {
     }
 }
 
+/// Brings the keys of a shard that is about to grow into the processor's cache. They are scattered over memory: this
+/// loop waits for many at once, where rehashing would wait for one after another.
+#[cold]
+fn load_keys<T>(shard: &HashTable<T>, hash_of: impl Fn(&T) -> u64) {
+    let values: Vec<&T> = shard.iter().collect();
+    core::hint::black_box(values.into_iter().fold(0, |all, value| all ^ hash_of(value)));
+}
+
 impl Table<u32> {
+    /// Brings the place of a hash into the processor's cache: its tag and, if that is taken, the values around it.
+    #[inline]
+    pub(super) fn prefetch(&self, hash: u64) {
+        let shard = &self.shards[Self::shard(hash)];
+        let value = shard.get_bucket(hash as usize & (shard.num_buckets() - 1));
+        core::hint::black_box(*value.unwrap_or(&0));
+    }
+
     /// Fills an empty table with the numbers below `count`. Works shard by shard, so that each is allocated once and
     /// stays in the CPU cache. Returns false on a duplicate.
     pub(super) fn fill(

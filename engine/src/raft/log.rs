@@ -238,9 +238,8 @@ impl Log {
     /// Evicts the oldest durable entries while more than `bytes_max` are cached. An entry evicted before it is applied
     /// is read back when needed.
     pub(super) fn trim_cache(&mut self, bytes_max: usize) {
-        while self.cache_bytes > bytes_max
-            && self.cache.front().is_some_and(|record| record.index() <= self.durable_index)
-        {
+        // The index is counted, not read: the oldest record has long left the processor's cache.
+        while self.cache_bytes > bytes_max && self.cache_first() <= self.durable_index {
             let record = self.cache.pop_front().expect("checked by the loop");
             self.cache_bytes -= record.bytes().len();
         }
