@@ -120,7 +120,7 @@ const SCRUB_AFTER: Micros = Micros::from_millis(10);
 ///    [`on_time_server`](Self::on_time_server).
 /// 3. **What the driver knows**: [`note_steady`](Self::note_steady) at the start of a turn,
 ///    [`note_level`](Self::note_level) at the start and on every connection, [`note_places`](Self::note_places) while
-///    addresses differ.
+///    addresses differ, [`note_disconnected`](Self::note_disconnected) when a connection ends.
 /// 4. **Ending a turn**: `step` with [`Input::Turn`], then [`take_time_effects`](Self::take_time_effects) and
 ///    [`next_deadline`](Self::next_deadline).
 /// 5. **Looking**, at any time and without effect: all methods that take `&self`, such as [`status`](Self::status),
@@ -240,6 +240,12 @@ impl<S: StateMachine> Replica<S> {
     /// rises once all members support it. A driver that never calls this stays at level 1.
     pub fn note_level(&mut self, node: NodeId, level: u16) {
         self.engine.note_level(node, level);
+    }
+
+    /// Reports that a connection from a member has ended, after its last message. A dead leader is then replaced before
+    /// the election timeout. Optional, and safe whether or not the member is alive.
+    pub fn note_disconnected(&mut self, now: Now, node: NodeId) {
+        self.engine.note_disconnected(now, node);
     }
 
     /// What the members agree on, as of the last applied entry.

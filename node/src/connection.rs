@@ -51,6 +51,8 @@ pub(crate) enum Inbound {
     Closed { connection: ConnectionId },
     /// Messages of another node.
     Messages { from: NodeId, messages: Vec<Said>, room: TakenRoom },
+    /// The connection on which a peer sends has ended, after its last messages.
+    PeerClosed { from: NodeId },
     /// An outgoing connection was established, or has ended (`reached` is `None`).
     Dialled { dialer: DialerId, to: NodeId, reached: Option<Reached> },
     /// A peer announced its level in the handshake.

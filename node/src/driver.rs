@@ -72,7 +72,8 @@ const LAST_TURNS: usize = 8;
 
 /// Runs a node until its shutdown signal, or until its disk fails.
 ///
-/// The data directory behind `ports.disk` must have been initialised for `config.identity`.
+/// The data directory behind `ports.disk` must have been initialised for `config.identity`. Spawn the future: one that
+/// is given to `block_on` costs a system call more each time it is woken.
 ///
 /// # Errors
 /// The address cannot be listened on, the data directory cannot be opened, a peer remembers a different directory for
@@ -174,7 +175,10 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     while !driver.is_stopped() {
         let deadline = driver.next_deadline();
         if let Some(deadline) = deadline {
-            timer.as_mut().reset(deadline);
+            // Every message from the leader moves a follower's deadline. One early turn is cheaper than as many resets.
+            if deadline < timer.deadline() || timer.is_elapsed() {
+                timer.as_mut().reset(deadline);
+            }
             // A replica with much to apply needs back-to-back turns. Yield, so that the connection tasks on this thread
             // can still deliver heartbeats.
             if deadline <= Instant::now() {
@@ -489,6 +493,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             Inbound::ServerTime { server, packet } => {
                 self.replica.on_time_server(self.now, server, &packet);
             }
+            Inbound::PeerClosed { from } => self.replica.note_disconnected(self.now, from),
             Inbound::Disowned { by } => self.disowned_by = Some(by),
             Inbound::Speaks { node, level } => self.replica.note_level(node, level),
             Inbound::Dialled { dialer, to, reached } => {

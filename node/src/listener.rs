@@ -33,11 +33,12 @@ use engine::wire::peer::{HEARD, read_said};
 use engine::wire::{self, TailCheck};
 use std::io;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 
 /// Bytes that may be queued for the driver, separately for clients and for peers; then connections stop reading.
 const INBOX_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -222,9 +223,9 @@ impl Shared {
             ended = outbound.write_to(&mut writer, &window) => ended.map_err(ConnectionError::from),
         };
         outbound.close();
-        if peer.is_none() {
-            let _ = self.node.inbox.send(Inbound::Closed { connection }).await;
-        }
+        let closed =
+            peer.map_or(Inbound::Closed { connection }, |from| Inbound::PeerClosed { from });
+        let _ = self.node.inbox.send(closed).await;
         ended.or_else(|error| if is_disconnect(&error) { Ok(()) } else { Err(error) })
     }
 
@@ -283,14 +284,15 @@ impl Shared {
         outbound: &Outbound,
     ) -> Result<(), ConnectionError> {
         let mut frames = Vec::new();
-        let (mut is_owed, mut due) = (false, Instant::now());
+        let (mut is_owed, mut due) = (false, pin!(sleep_until(Instant::now())));
         loop {
             let is_more = tokio::select! {
                 biased;
-                () = tokio::time::sleep_until(due), if is_owed => {
+                () = &mut due, if is_owed => {
                     // Ignore overflow: a peer that does not read its signs of life times out by itself.
                     let _ = outbound.append(|bytes| bytes.put_u8(HEARD));
-                    (is_owed, due) = (false, Instant::now() + HEARD_EVERY);
+                    is_owed = false;
+                    due.as_mut().reset(Instant::now() + HEARD_EVERY);
                     continue;
                 }
                 is_more = reader.next_frames(&mut frames) => is_more?,

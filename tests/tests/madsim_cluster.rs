@@ -96,6 +96,20 @@ fn connections_that_tear_stall_and_fall_silent_lose_and_double_nothing() {
     assert_every_acknowledged_message_came_out_once(&run(&scenario));
 }
 
+#[test]
+fn a_killed_leader_is_replaced_sooner_than_any_election_timeout() {
+    let kills = in_turn(|node| Fault::Kill { node }, |node| Fault::Restart { node });
+    // Slowly, so that all are connected again before the next one dies.
+    let kills = kills.into_iter().map(|(at_ms, fault)| (4 * at_ms, fault)).take(6).collect();
+    let mut scenario = scenario(21, Mix { send: 1, ..NOTHING }, kills);
+    (scenario.faults_ms, scenario.engine.election_timeout_ms) = (12_000, 400);
+    let run = run(&scenario);
+    assert!(run.outcome.counts.leaders >= 2);
+    let late = run.history.operations.iter().filter(|it| it.invoked_us > 1_500_000);
+    let longest = late.map(|it| it.returned_us - it.invoked_us).max().unwrap();
+    assert!(longest < 200_000, "a send took {longest} us");
+}
+
 /// TCP takes a quarter of an hour to detect a half-open connection, and two of them can cost a cluster its majority.
 #[test]
 fn connections_between_nodes_that_fall_half_open_are_made_anew() {

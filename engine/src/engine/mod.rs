@@ -256,6 +256,11 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
+    /// See [`Replica::note_disconnected`](crate::replica::Replica::note_disconnected).
+    pub fn note_disconnected(&mut self, now: Now, node: NodeId) {
+        self.raft.on_disconnected(node, now.monotonic);
+    }
+
     /// Stops the engine permanently: all further input is ignored.
     #[cold]
     pub fn fail(&mut self, reason: String, effects: &mut Vec<Effect<S::Reply>>) {

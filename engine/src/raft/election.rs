@@ -6,7 +6,7 @@
 use super::message::{Body, Message};
 use super::quorum::Tally;
 use super::role::{Candidate, PreCandidate, Role, Votes};
-use super::{Output, Raft};
+use super::{Output, Raft, Settings};
 use crate::ids::{LogIndex, LogPosition, NodeId, Term};
 use crate::time::Micros;
 use alloc::vec::Vec;
@@ -20,6 +20,33 @@ impl Raft {
             self.become_pre_candidate(now, out);
         } else {
             self.become_follower(self.term, None, now, out);
+        }
+    }
+
+    /// The connection from `node` has ended. If that is the leader, its process has probably died, and this follower
+    /// campaigns early unless it hears from it again.
+    ///
+    /// Deviates from §5.2, where only silence starts an election. A false alarm deposes nobody: a live leader has two
+    /// heartbeats' time, and members that still hear it refuse the pre-vote. The voters take turns in the order of their
+    /// numbers, as they all notice at the same moment and would split the vote.
+    #[cold]
+    pub fn on_disconnected(&mut self, node: NodeId, now: Micros) {
+        let Settings { node: me, heartbeat_interval, election_timeout, .. } = self.settings;
+        let before_me = self.membership().voters().filter(|it| *it != node && *it < me).count();
+        let Role::Follower(role) = &mut self.role else { return };
+        let Some(heard_at) = role.leader_heard_at.filter(|_| role.leader == Some(node)) else {
+            return;
+        };
+        let mut first_at = now + heartbeat_interval + heartbeat_interval;
+        if self.settings.lease_drift_ppm.is_some() {
+            // Thesis §6.4.1: the leader may be alive, and reading under this member's promise.
+            first_at = first_at.max(heard_at + election_timeout);
+        } else {
+            role.leader_heard_at = None;
+        }
+        if self.is_fit {
+            let own_at = first_at + Micros(heartbeat_interval.0 * before_me as u64);
+            role.election_at = role.election_at.min(own_at);
         }
     }
 

@@ -277,7 +277,8 @@ impl Setup {
             .map_err(|error| format!("the system gives no entropy for a seed: {error}"))?;
         let input = self.stop_with_parent.then(end_of_input);
         let parent_is_gone = async { Some(input?.await) };
-        let shutdown = Box::pin(async move {
+        // A task of its own, so that the loop does not poll four sources in every turn.
+        let watching = tokio::spawn(async move {
             let reason = tokio::select! {
                 biased;
                 signal = stop => signal,
@@ -285,6 +286,8 @@ impl Setup {
             };
             tracing::info!("stopping: {reason}");
         });
+        let shutdown =
+            Box::pin(async { watching.await.expect("waiting for a signal cannot fail") });
         if let Some(security) = &security {
             // Cannot fail: this is the only writer.
             let _ = self.secured.set(security.clone());
@@ -294,7 +297,8 @@ impl Setup {
         options.security = security;
         let (clock, window, observer) = (SystemClock, None, self.observer);
         let ports = Ports { disk, claims, clock, seed, shutdown, window, observer };
-        crate::run_with(config, ports, options).await?;
+        let ended = tokio::spawn(crate::run_with(config, ports, options)).await;
+        ended.unwrap_or_else(|failed| std::panic::resume_unwind(failed.into_panic()))?;
         tracing::info!("stopped");
         Ok(ExitCode::SUCCESS)
     }

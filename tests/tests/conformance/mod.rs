@@ -9,6 +9,7 @@
 //! leader itself, so that no request has two senders.
 
 mod check_quorum;
+mod disconnection;
 mod election;
 mod flow;
 mod healing;
