@@ -106,6 +106,13 @@ impl Undo {
         }
     }
 
+    /// Takes out of a write what `later`, which is durable, has cut off the file.
+    fn shorten_by(&mut self, later: &Self) {
+        if let (Self::Write { offset, len, .. }, Self::Truncate { len: end, .. }) = (self, later) {
+            *len = end.saturating_sub(*offset).min(*len);
+        }
+    }
+
     /// Whether an earlier operation on the same file makes no difference once this one is durable.
     fn supersedes(&self, earlier: &Self) -> bool {
         match (self, earlier) {
@@ -722,10 +729,13 @@ impl SimDisk {
             self.pending.clear();
             return Ok(());
         }
-        let mut kept = Vec::new();
+        let mut kept: Vec<Entry> = Vec::new();
         for entry in std::mem::take(&mut self.pending) {
             if is_synced(&entry) {
-                kept.retain(|earlier: &Entry| {
+                for earlier in kept.iter_mut().filter(|earlier| earlier.inode == inode) {
+                    earlier.undo.shorten_by(&entry.undo);
+                }
+                kept.retain(|earlier| {
                     earlier.inode != inode || !entry.undo.supersedes(&earlier.undo)
                 });
             } else {

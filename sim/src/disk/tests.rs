@@ -39,6 +39,18 @@ fn set(contents: &[&[u8]]) -> BTreeSet<Option<Vec<u8>>> {
 }
 
 #[test]
+fn a_dropped_write_is_durable_once_its_end_is_cut_off_and_the_rest_is_written_again() {
+    let (mut disk, sync) = (disk_with(b"aa"), DiskOp::Sync { file: FILE });
+    perform(&mut disk, &[write(FILE, 2, b"bbcc")]);
+    disk.fail_after(0, false);
+    disk.perform(&sync).unwrap_err();
+    perform(&mut disk, &[DiskOp::Truncate { file: FILE, len: 4 }, sync.clone()]);
+    assert!(contents_after_every_crash(&disk, FILE).is_superset(&set(&[b"aa", b"aabb"])));
+    perform(&mut disk, &[write(FILE, 2, b"bb"), sync]);
+    assert_eq!(contents_after_every_crash(&disk, FILE), set(&[b"aabb"]));
+}
+
+#[test]
 fn a_power_failure_loses_keeps_or_tears_an_append_at_sectors() {
     let mut disk = disk_with(b"aaaaaa");
     perform(&mut disk, &[write(FILE, 6, b"bbbb")]);
