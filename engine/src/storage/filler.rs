@@ -5,10 +5,10 @@
 //! recovery. Next: `log::writer`, which writes it, and `scan`, which recognises it.
 //!
 //! ```text
-//!  0             32                                 64
-//!  +-------------+----------------------------------+---
-//!  |    zero     | "Posthaste: nothing written yet."| repeated, aligned like flushes
-//!  +-------------+----------------------------------+---
+//!  0             32                                  63   64
+//!  +-------------+-----------------------------------+----+---
+//!  |    zero     | "Posthaste: nothing written yet." | ff | repeated, aligned like flushes
+//!  +-------------+-----------------------------------+----+---
 //! ```
 //!
 //! The text tells filler from flushes that damage has blanked. The zeros make a build that knows no filler take it for
@@ -18,8 +18,8 @@
 use super::format::FLUSH_ALIGNMENT;
 use bytes::Bytes;
 
-/// The second half of each unit.
-pub(super) const MARK: [u8; 32] = *b"Posthaste: nothing written yet.\n";
+/// The second half of each unit. Its last byte is rare at the end of a message: no UTF-8 has it.
+const MARK: [u8; 32] = *b"Posthaste: nothing written yet.\xff";
 /// A larger flush gets no filler: writing its bytes twice would cost more than the sync saves.
 const FLUSH_BYTES_MAX: u64 = 32 * 1024;
 /// Filler is written for this many more flushes of the same size.
@@ -34,6 +34,11 @@ const _: () = assert!(2 * MARK.len() == FLUSH_ALIGNMENT);
 /// Whether `bytes` are exactly one unit of filler.
 pub(super) fn is_unit(bytes: &[u8]) -> bool {
     bytes == UNITS[0].as_flattened()
+}
+
+/// Whether filler may show through a bad flush: in a sector that was not written, or behind a write that stopped.
+pub(super) fn is_left_in(flush: &[u8]) -> bool {
+    flush.last() == MARK.last() || flush.chunks(MARK.len()).any(|chunk| chunk == MARK)
 }
 
 /// Bytes of filler for a flush that grows its file, if there is `room` for so many behind it.

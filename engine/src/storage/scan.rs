@@ -403,7 +403,7 @@ impl<'a, D: Disk> Scan<'a, D> {
             return Ok(true);
         }
         let flush = self.window.at(start, header.flush_bytes() as usize)?;
-        if flush.chunks(BLANK_BYTES).any(|chunk| chunk == filler::MARK) {
+        if filler::is_left_in(flush) {
             return Ok(true);
         }
         let (start, len) = (start + FLUSH_HEADER_BYTES, header.records_bytes as usize);

@@ -45,6 +45,19 @@ fn a_power_failure_at_any_operation_leaves_a_prefix_and_no_damage() {
 }
 
 #[test]
+fn an_overwrite_that_stops_at_any_byte_is_torn() {
+    let mut writer = filling(512, SEGMENT_BYTES);
+    let (file, old) = (writer.tail(), writer.disk.bytes_of(writer.tail()));
+    writer.append_durably(1, 2, &[70]);
+    let new = writer.disk.bytes_of(file);
+    for cut in writer.places[1].1 as usize..writer.store.bytes() as usize {
+        let mut disk = writer.disk.with(file, [&new[..cut], &old[cut..]].concat());
+        let torn = (writer.states[1].clone(), LogPosition::default());
+        assert_eq!(recover_damaged(&mut disk), Ok(torn), "cut at {cut}");
+    }
+}
+
+#[test]
 fn filler_is_not_reported_as_torn_and_a_blanked_flush_is() {
     let mut writer = filling(512, SEGMENT_BYTES);
     writer.append_durably(1, 2, &[40]);

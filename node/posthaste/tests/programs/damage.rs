@@ -23,8 +23,8 @@ const FLAGS: [&str; 2] = ["--segment-bytes-max=19MiB", "--snapshot-log-bytes=4Mi
 const ROUNDS: u64 = 3;
 /// Places damaged in the log per round.
 const WOUNDS: usize = 3;
-/// The tail of the log that is spared: damage there cannot be distinguished from a torn write.
-const UNSEALED_BYTES: u64 = 128 * 1_024;
+/// The tail of the log that is spared, with the filler behind it: damage there cannot be distinguished from a torn write.
+const UNSEALED_BYTES: u64 = (128 + 256) * 1_024;
 const PAGE_BYTES: u64 = 4_096;
 /// Timeout for repair, generous for a busy machine.
 const REPAIR_PATIENCE: Duration = Duration::from_secs(90);
