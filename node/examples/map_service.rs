@@ -133,6 +133,9 @@ pub(crate) async fn story(addresses: &[String]) -> Result<Option<String>, Failur
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Failure> {
+    if cfg!(feature = "sim") {
+        return Err("this example uses real sockets; run it without `--features sim`".into());
+    }
     let boots = story(&[7411, 7412, 7413].map(|port| format!("127.0.0.1:{port}"))).await?;
     assert_eq!(boots.as_deref(), Some("black"));
     Ok(())
