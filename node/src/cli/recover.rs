@@ -11,6 +11,7 @@ use crate::DiskPort;
 use crate::disk::Directory;
 use crate::program::program;
 use crate::security::Secret;
+use engine::backup::State;
 use engine::ids::{ClusterId, LogIndex};
 use engine::storage::{Findings, Identity, Rescue};
 use std::fs;
@@ -53,6 +54,7 @@ impl Recover {
             .map_err(|error| format!("cannot recover from {from}: {error}"))?;
         check_is_empty(&self.data)?;
         self.report(rescue.findings());
+        self.keep_live_entries(&mut rescue);
         let here = rescue.findings().identity.cluster;
         match self.confirm_cluster {
             None => {
@@ -94,6 +96,25 @@ impl Recover {
             say!("  member        {} at {}, {role}", member.node, member.address);
         }
         say!();
+    }
+
+    /// Leaves dead entries out of the copy, and warns of live ones that no other member will repair.
+    fn keep_live_entries(&self, rescue: &mut Rescue<'_, Directory>) {
+        let state = rescue.snapshot().map(|it| State::restore(&it.meta, &it.bytes));
+        // Of an application's own state machine it is not known what is live: everything is copied.
+        let Some(Ok(state)) = state else { return };
+        let missing = rescue.keep_only(&state.live_entries());
+        let Some(first) = missing.first() else { return };
+        say!(
+            "{STRONG}Bodies are missing here{STRONG:#}: {} of the entries that the snapshot refers to, \
+             first entry {first}.\n\
+             Unless their messages were consumed since, the new cluster cannot deliver them. If this \
+             command finds damage,\n\
+             prefer another member's directory:\n\n  {} inspect --verify {}\n",
+            missing.len(),
+            program(),
+            quoted(&self.from)
+        );
     }
 
     /// Prints the risks and the next steps.

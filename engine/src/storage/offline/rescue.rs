@@ -8,7 +8,7 @@ use super::new_cluster::LogWriter;
 use super::read_only::ReadOnly;
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, NodeId, Term};
-use crate::raft::{HardState, LogPosition, Membership, Recovered};
+use crate::raft::{HardState, LogPosition, Membership, Recovered, Snapshot};
 use crate::record::Record;
 use crate::storage::disk::{Disk, DiskError, JobId};
 use crate::storage::error::StorageError;
@@ -136,6 +136,24 @@ impl<'a, D: Disk> Rescue<'a, D> {
         &self.findings
     }
 
+    /// The newest intact snapshot, from which the new node restores its state.
+    #[must_use]
+    pub fn snapshot(&self) -> Option<&Snapshot> {
+        self.recovered.snapshot.as_ref()
+    }
+
+    /// Limits the copy of the archive to `live`, the entries that the [`snapshot`](Self::snapshot) refers to, so that
+    /// damage to any other does not stop it. Returns the live entries that the archive lacks: they are damaged, or were
+    /// released after the snapshot.
+    ///
+    /// # Panics
+    /// If `live` is not in ascending order.
+    pub fn keep_only(&mut self, live: &[LogIndex]) -> Vec<LogIndex> {
+        let mut missing = self.store.settle(live);
+        missing.retain(|index| *index <= self.findings.base);
+        missing
+    }
+
     /// The id of the new cluster's only member: higher than every id that the old cluster is known to have used.
     #[must_use]
     pub fn next_node(&self) -> NodeId {
@@ -189,7 +207,7 @@ impl<'a, D: Disk> Rescue<'a, D> {
         Ok(())
     }
 
-    /// Copies all archived entries. The new node finds out which are live once it has restored the state.
+    /// Copies the archived entries: dead ones too, unless `keep_only` has dropped them.
     fn copy_archive<T: Disk>(
         &mut self,
         copy: &mut LogWriter<'_, T>,

@@ -1,11 +1,13 @@
 //! A majority is lost for good, and a survivor's directory becomes a cluster of one.
 
 use crate::support::{
-    Cluster, Process, assert_says, cluster_made, complaint, connect_to, failed, run, succeeded,
+    Cluster, Process, assert_says, cluster_made, complaint, connect_to, failed, posthaste, run,
+    succeeded,
 };
 use crate::{QUEUE, Sends};
 use client::NewMessage;
 use engine::ids::{ClusterId, NodeId};
+use engine::storage::disk::FileName;
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -53,4 +55,52 @@ async fn everything_acknowledged_is_received_from_a_cluster_of_one_after_a_lost_
     let sent = client.send(NewMessage::to(QUEUE).id(first)).await.unwrap();
     assert_eq!((sent.receipt, sent.duplicate), (receipt, true));
     sends.assert_kept(&client).await;
+}
+
+const WAITING: &str = "a body that waits";
+const CONSUMED: &str = "a body that was consumed";
+
+/// A stopped node whose log has moved past a full segment with the bodies `WAITING` and `CONSUMED`.
+async fn survivor_with_an_archive() -> Cluster {
+    let flags = ["--segment-bytes-max=19MiB", "--snapshot-log-bytes=1MiB"];
+    let (mut cluster, client) = Cluster::with_client(1, &flags).await;
+    client.send(NewMessage::to(QUEUE).body(WAITING)).await.unwrap();
+    client.send(NewMessage::to("consumed").body(CONSUMED)).await.unwrap();
+    client.purge("consumed").await.unwrap();
+    while client.status(NodeId(1)).await.unwrap().segments < 4 {
+        client.send(NewMessage::to("bulk").body(vec![7; 1 << 20])).await.unwrap();
+    }
+    assert!(cluster.process(NodeId(1)).terminate().success());
+    cluster
+}
+
+fn damage(segment: &Path, body: &str) {
+    let mut bytes = std::fs::read(segment).unwrap();
+    let at = bytes.windows(body.len()).position(|it| it == body.as_bytes()).unwrap();
+    bytes[at] ^= 1;
+    std::fs::write(segment, bytes).unwrap();
+}
+
+#[tokio::test]
+async fn a_rescue_passes_over_a_damaged_body_that_is_consumed_and_tells_of_one_that_waits() {
+    let cluster = survivor_with_an_archive().await;
+    let (from, confirmed) = (cluster.data(NodeId(1)), format!("--confirm-cluster={}", cluster.id));
+    let rescue = |new| {
+        let new = cluster.data(NodeId(new));
+        run(&["recover-from-lost-quorum", "--from", &from, "--data", &new, &confirmed])
+    };
+    let segment = Path::new(&from).join(FileName::Segment(1).to_string());
+    damage(&segment, CONSUMED);
+    let rescued = rescue(7);
+    assert!(!succeeded(&rescued).contains("missing"));
+    let _node = Process::start(&["start", "--data", &cluster.data(NodeId(7))], &[]);
+    connect_to(&cluster.addresses, Some(cluster_made(&rescued))).await;
+    let received = posthaste(&["--nodes", &cluster.addresses[0], "receive", QUEUE]);
+    assert_says(&succeeded(&received), WAITING);
+
+    damage(&segment, WAITING);
+    assert_says(&complaint(&rescue(8)), "cannot be read back");
+    // Without its index the segment is scanned, and the damaged entry never enters the archive.
+    std::fs::remove_file(segment.with_extension("idx")).unwrap();
+    assert_says(&succeeded(&rescue(9)), "Bodies are missing here: 1 of the entries");
 }
