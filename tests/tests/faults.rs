@@ -179,7 +179,7 @@ fn recovered(scenario: &Scenario) -> u64 {
 #[test]
 fn a_power_failure_leaves_what_the_tape_says() {
     let fault = Fault::CrashAtWrite { node: 2, operations: 1, for_ms: 300 };
-    let mut scenario = calm(1, vec![(1_000, fault)]);
+    let mut scenario = Scenario { faults_ms: 1_500, ..calm(1, vec![(1_000, fault)]) };
     scenario.disk.torn_writes = true;
     let mut taped = scenario.with_tape(record(&scenario).1);
     let mut drawn = BTreeSet::new();

@@ -1,21 +1,30 @@
 //! The scrub: how soon it finds damage, and how much it reads.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use engine::host::Host;
+use engine::host::{self, Host, Session};
 use engine::limits::{self, Limits};
 use engine::queue::{Command, Queues};
 use engine::replica::Event;
 use engine::storage::disk::{DiskOp, FileName, Job, Lane};
-use engine::time::Micros;
+use engine::time::{Micros, Now};
 use sim::disk::SimDisk;
 use tests::commands::{delete, send};
-use tests::sole_voter::{SoleVoter, small_limits};
+use tests::sole_voter::{SoleVoter, identity, small_limits};
 
 type Node = Host<Queues, SimDisk>;
 
 /// A node that was sent `messages` messages and keeps one in `every`, so that live records are far apart.
 fn node(limits: Limits, messages: u64, every: u64) -> Node {
-    let mut node = SoleVoter::new(&limits);
+    // With the usual heartbeat a day has millions of turns.
+    let identity = identity(1, 1);
+    let mut config = host::config(&identity, &limits);
+    config.election_timeout = Micros::from_secs(5);
+    config.heartbeat_interval = Micros::from_secs(1);
+    let disk = host::formatted(SimDisk::new(), &identity);
+    let host = Host::open(config, Queues::new(&limits), Now::default(), disk).unwrap();
+    let mut node = SoleVoter { host, session: Session::default(), reads: 0 };
+    node.wait(Micros::from_secs(10));
+    node.open_session();
     for ordinal in 0..messages {
         node.command(&send("q", ordinal, 200));
     }
@@ -27,7 +36,6 @@ fn node(limits: Limits, messages: u64, every: u64) -> Node {
     for _ in 0..30 {
         node.command(&Command::Purge { queue: "other".into() });
     }
-    // A day has millions of turns.
     node.host.checks_invariants = false;
     node.host
 }

@@ -61,16 +61,16 @@ impl<T> Index<T> {
         Self { numbers: Mutex::default(), shelf: Shelf::new() }
     }
 
-    /// The number of the value with this key, and whether it is new.
-    fn number(&self, key: u64, value: impl FnOnce() -> T) -> (u32, bool) {
+    /// The number of the value with this key, which is added if it is new.
+    fn number(&self, key: u64, value: impl FnOnce() -> T) -> u32 {
         let mut numbers = self.numbers.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(number) = numbers.get(&key) {
-            return (*number, false);
+            return *number;
         }
         let number = u32::try_from(numbers.len()).expect("fewer than four billion");
         self.shelf.put(number, value());
         numbers.insert(key, number);
-        (number, true)
+        number
     }
 
     /// The number of the value with this key, if it was seen.
@@ -191,26 +191,31 @@ impl Catalog {
 
     pub(super) fn add_member(&self, member: Member) -> u32 {
         let digests = self.form(&member);
-        let alias = self.aliases.as_ref().map(|aliases| (aliases, member.clone()));
+        if let Some(number) = self.members.known(digests.plain()) {
+            self.keep_alias(number, member);
+            return number;
+        }
         let digests_without_disk = self.form_without_disk(&member);
         let summary = Summary::of(&member);
         let entry = || MemberEntry { member, summary, digests, digests_without_disk };
-        let (number, is_new) = self.members.number(digests.plain(), entry);
-        if let Some((aliases, member)) = alias.filter(|_| !is_new) {
-            let text = format!("{member:?}");
-            if text != format!("{:?}", self.member(number).member) {
-                let mut aliases = aliases.lock().unwrap_or_else(PoisonError::into_inner);
-                aliases.insert(xxhash_rust::xxh3::xxh3_64(text.as_bytes()), (number, member));
-            }
+        self.members.number(digests.plain(), entry)
+    }
+
+    /// For an audit, which runs on one thread: keeps a member that has the form of `number` and yet differs from it.
+    fn keep_alias(&self, number: u32, member: Member) {
+        let Some(aliases) = &self.aliases else { return };
+        let text = format!("{member:?}");
+        if text != format!("{:?}", self.member(number).member) {
+            let mut aliases = aliases.lock().unwrap_or_else(PoisonError::into_inner);
+            aliases.insert(xxhash_rust::xxh3::xxh3_64(text.as_bytes()), (number, member));
         }
-        number
     }
 
     fn add_message(&self, from: NodeId, sent: Sent) -> u32 {
         let Sent { to, message } = sent;
         let digests = Frame::at_start(&self.renamings).digest(&(from, to, &message));
         let entry = || MessageEntry { from, to, message, digests };
-        self.messages.number(digests.plain(), entry).0
+        self.messages.number(digests.plain(), entry)
     }
 
     fn input(&self, event: Event) -> Input {
@@ -282,8 +287,10 @@ impl Catalog {
     pub(super) fn audit_members(&self) -> usize {
         let aliases = self.aliases.as_ref().expect("made to keep aliases");
         let aliases = aliases.lock().unwrap_or_else(PoisonError::into_inner);
-        for (known, member) in aliases.values() {
-            self.compare(&self.member(*known).member, member);
+        let mut by_form: Vec<_> = aliases.values().collect();
+        by_form.sort_unstable_by_key(|(known, _)| *known);
+        for alike in by_form.chunk_by(|a, b| a.0 == b.0) {
+            self.compare(&self.member(alike[0].0).member, alike);
         }
         aliases.len()
     }
@@ -351,20 +358,26 @@ impl Catalog {
         (self.member(step.member).digests.under(renaming), sent)
     }
 
-    fn compare(&self, known: &Member, member: &Member) {
-        for input in self.inputs_of(member) {
-            let [a, b] = [known, member].map(|m| guarded(|| m.after(&input, self.setup)));
-            let forms = [&a, &b].map(|outcome| {
-                let outcome = outcome.as_ref().ok()?;
+    fn compare(&self, known: &Member, aliases: &[&(u32, Member)]) {
+        let inputs = self.inputs_of(known);
+        for (_, member) in aliases {
+            assert_eq!(self.inputs_of(member).len(), inputs.len(), "{known:?}\n{member:?}");
+        }
+        for input in inputs {
+            let future = |member: &Member| {
+                let outcome = guarded(|| member.after(&input, self.setup)).ok()?;
                 // In flight, messages have no order.
                 let mut sent: Vec<_> = outcome.sent.iter().map(|s| format!("{s:?}")).collect();
                 sent.sort();
                 Some((self.form(&outcome.member), sent))
-            });
-            assert!(
-                forms[0] == forms[1],
-                "two members of one form differ after {input:?}:\n{known:?}\n{member:?}"
-            );
+            };
+            let expected = future(known);
+            for (_, member) in aliases {
+                assert!(
+                    future(member) == expected,
+                    "two members of one form differ after {input:?}:\n{known:?}\n{member:?}"
+                );
+            }
         }
     }
 
