@@ -13,14 +13,16 @@
 //! - Add a level (see [`agreement`](crate::agreement)), and a `#[non_exhaustive]` type that encodes and decodes itself
 //!   under a new tag. Only the private `CommandView` in `codec` gets a variant; [`Command::decode`] refuses the tag.
 //! - Below that level, refuse it in `Queues::parse` with [`Invalid::Undecodable`], as older builds do.
-//! - Answer with an existing reply. What no reply can hold is read by a call of `wire::operator`.
+//! - Answer with an existing reply. What no reply can hold is read by a call of `wire::operator`, which
+//!   needs an entry in `Question::protocol`. Offer both in `client` and on the command line.
 //! - Say in `rights` who may use it, and describe it for the audit in `node::service`.
 //! - Put new state into a new version of `snapshot` and into the digest in `invariants`. Below the level both stay as
-//!   they are.
+//!   they are. A restored machine has the first level until `agree` is called.
 //! - If it changes what a receive gets, let watches agree (`watch`, `first_ready`, `take_woken`), and call `wake`
 //!   wherever a message becomes deliverable.
 //! - Teach it to the reference model (`sim::oracle::queues`), and let `sim::workload` draw it. Simulated clusters mix
-//!   only the first and the newest level, so test the step from the previous level separately.
+//!   only the first and the newest level, so test the step from the previous level separately. Callers of
+//!   [`Command::decode`] in `sim` and in tests take a refused tag for an error, and have to learn the new one.
 
 mod codec;
 mod command;

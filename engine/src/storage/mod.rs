@@ -22,7 +22,7 @@
 //! | module | owns |
 //! |---|---|
 //! | `store` | the door: composes the next four |
-//! | `log` | the queue of persists, flushes and segments; `log::writer` makes term and vote durable |
+//! | `log` | the queue of persists, flushes and segments; `log::writer` plans the writes and syncs of term and vote, which `node::disk` performs |
 //! | `archive` | live entries before the log, repairs, cleaning |
 //! | `snapshots` | the snapshot files |
 //! | `scrub` | the search for damage while the node runs |
