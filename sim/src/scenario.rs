@@ -382,7 +382,7 @@ impl Scenario {
     /// As [`to_text`](Self::to_text).
     #[must_use]
     pub fn to_short_text(&self) -> String {
-        let table = |it: &Self| it.to_text().parse::<toml::Table>().expect("it is TOML");
+        let table = |it: &Self| toml::Table::try_from(it).expect("as in `to_text`");
         let essentials = ["seed", "nodes", "faults_ms", "healing_ms"];
         let least = essentials.map(|key| format!("{key} = 1\n")).concat();
         let mut usual = table(&Self::parse(&least).expect("nothing else is needed"));

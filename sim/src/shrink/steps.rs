@@ -163,7 +163,7 @@ impl Search<'_> {
         };
         let clients = self.best().workload.clients;
         // Another setting may depend on the removed one.
-        let Ok(mut candidate) = toml::from_str::<Scenario>(&table.to_string()) else { return };
+        let Ok(mut candidate) = table.try_into::<Scenario>() else { return };
         candidate.workload.clients = clients;
         if candidate.check().is_ok() {
             self.tries(candidate);
@@ -247,9 +247,8 @@ const BETTER: [fn(&mut PoorLink); 5] = [
     |link| link.shape = None,
 ];
 
-/// Through text, here and back: each further format of a scenario takes seconds to compile.
 fn table(scenario: &Scenario) -> toml::Table {
-    scenario.to_text().parse().expect("a scenario is a table")
+    toml::Table::try_from(scenario).expect("a scenario is a table")
 }
 
 /// The scenario with its phase of faults cut off at a time.
