@@ -155,7 +155,7 @@ impl Client {
     }
 
     /// Validates and converts a message. In a secured cluster the sender defaults to this client's user.
-    fn message(&self, message: NewMessage) -> Result<Message, CallError> {
+    pub(crate) fn message(&self, message: NewMessage) -> Result<Message, CallError> {
         let mut message = message.into_message(|| self.mint_id()).map_err(invalid)?;
         if let Some(pass) = self.pass.as_ref().filter(|_| message.from.is_empty()) {
             message.from.clone_from(&pass.user);
@@ -275,7 +275,7 @@ impl Client {
         read_received(receives.answer(Asked { queue, what, until, deadline, answer }).await?)
     }
 
-    async fn watch(&self, queue: &str, until: Instant) -> Result<bool, CallError> {
+    pub(crate) async fn watch(&self, queue: &str, until: Instant) -> Result<bool, CallError> {
         let (watches, now) = (&self.unfinished.watches, Instant::now());
         let fits = |asked: &Asked<bool>| asked.queue == queue && asked.until <= Some(until);
         if let Some(asked) = watches.take(now, fits) {
@@ -465,14 +465,33 @@ impl Client {
 
     /// Hands a command to the driver. `bytes_max` bounds the size of its names, messages and handles.
     async fn submit(&self, command: Command, bytes_max: usize) -> Result<Answer, CallError> {
+        let weight = reply_weight(&command);
+        self.submit_payload(Payload::Fresh(command), bytes_max, weight).await
+    }
+
+    /// Submits an operation, and waits for its reply.
+    pub(crate) async fn answer_to(
+        &self,
+        payload: Payload,
+        bytes_max: usize,
+        weight: usize,
+    ) -> Result<Answered, CallError> {
+        self.submit_payload(payload, bytes_max, weight).await?.await.map_err(closed)?
+    }
+
+    async fn submit_payload(
+        &self,
+        payload: Payload,
+        bytes_max: usize,
+        weight: usize,
+    ) -> Result<Answer, CallError> {
         let bytes = BLOCK_HEADER_BYTES + LENGTH_BYTES + COMMAND_FIXED_BYTES + bytes_max;
         if bytes > limits::BLOCK_BYTES_MAX {
             return Err(Rejected::TooLarge { bytes, max: limits::BLOCK_BYTES_MAX }.into());
         }
         let (caller, answer) = Caller::new(self.timeout);
         let bytes_max = LENGTH_BYTES + COMMAND_FIXED_BYTES + bytes_max;
-        let weight = reply_weight(&command);
-        let call = CommandCall { payload: Payload::Fresh(command), bytes_max, weight, caller };
+        let call = CommandCall { payload, bytes_max, weight, caller };
         hand_over(&self.ports.commands, call, self.timeout).await?;
         Ok(answer)
     }
@@ -546,7 +565,7 @@ impl<T> Future for Pending<T> {
     }
 }
 
-fn millis(span: Duration) -> u64 {
+pub(crate) fn millis(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }
 

@@ -121,7 +121,7 @@ impl Client {
         mut write: impl FnMut(&[u8]) -> io::Result<()>,
         mut tell: impl FnMut(BackupProgress),
     ) -> Result<Header, BackupError> {
-        let query = Query::List { after: None, max: 1 };
+        let query = Query::List { after: None, max: 1 }.encode().into();
         let wanted =
             self.ask(|caller| Ask::Query { query, from: ReadFrom::Leader, caller }).await?;
         let name = self.mint_id().0[..8].try_into().expect("eight bytes of sixteen");

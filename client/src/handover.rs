@@ -7,7 +7,7 @@ use bytes::Bytes;
 use engine::api::{AskError, BackupAnswer, BackupRequest};
 use engine::ids::NodeId;
 use engine::limits;
-use engine::queue::{Command, Query, Reply};
+use engine::queue::{Command, Operation, Query, Reply};
 use engine::raft::ChangeRequest;
 use engine::time::Micros;
 use engine::wire::client::NodeStatus;
@@ -80,7 +80,9 @@ const _: () = {
 #[derive(Debug)]
 pub(crate) enum Payload {
     Fresh(Command),
-    /// From the block of an expired session.
+    /// A send with options.
+    Unstamped(Box<Operation>),
+    /// Any other operation, or a command from the block of an expired session.
     Encoded(Bytes),
 }
 
@@ -88,7 +90,7 @@ pub(crate) enum Payload {
 #[derive(Debug)]
 pub(crate) enum Ask {
     /// Answered by a node that `from` selects.
-    Query { query: Query, from: ReadFrom, caller: Caller<Read<Answered>> },
+    Query { query: Bytes, from: ReadFrom, caller: Caller<Read<Answered>> },
     /// Answered by the leader: true once a message is available, false at `until`.
     Watch { query: Query, until: Instant, caller: Caller<bool> },
     /// Answered from local state by `node`, or by the leader if `None`.

@@ -24,7 +24,8 @@
 //! ```
 //!
 //! For throughput use [`Client::enqueue`]: it returns as soon as the message is queued, and thousands may be in flight
-//! at once. Next: `api` for the calls, `session` for the window.
+//! at once. [`Client::queue`] offers delays, groups, deduplication keys and the settings of a queue.
+//! Next: `api` for the calls, `session` for the window.
 
 #[cfg(feature = "sim")]
 extern crate madsim_tokio as tokio;
@@ -50,6 +51,7 @@ mod options;
 mod order;
 mod pass;
 mod peers;
+mod queue;
 mod reader;
 mod resolver;
 mod sending_clock;
@@ -61,6 +63,10 @@ mod users;
 
 pub use api::{Client, Pending};
 pub use backup::{BackupError, BackupProgress};
+pub use engine::queue::{
+    Accepted, Description, GROUP_HEADER, Precondition, QueueSettings, ReceiveMode, Redrive,
+    RedriveState, Refusal, Retention, SendOptions, Settled, Settlement,
+};
 pub use error::{CallError, ConnectError, Rejected, Unknown};
 pub use freshness::{Read, ReadFrom};
 pub use machine::{MachineAnswer, MachineClient, MachineError};
@@ -70,4 +76,5 @@ pub use operate::OperateError;
 pub use options::{Cluster, Node, Options};
 pub use order::Order;
 pub use pass::{Pass, PassError};
+pub use queue::{Queue, QueueError, Received};
 pub use reader::Reader;

@@ -143,6 +143,7 @@ impl Reader {
     }
 
     async fn query(&self, query: Query) -> Result<Read<Answered>, CallError> {
+        let query = query.encode().into();
         self.client.ask(|caller| Ask::Query { query, from: self.from, caller }).await
     }
 }

@@ -397,6 +397,7 @@ fn body_count(reply: &Reply) -> usize {
         Reply::Received { deliveries, .. } => deliveries.len(),
         Reply::Got(found) => usize::from(found.is_some()),
         Reply::Browsed(messages) => messages.len(),
+        Reply::Moved { bodies, .. } => bodies.len(),
         Reply::SentOne(_)
         | Reply::SentMany(_)
         | Reply::Settled(_)
@@ -405,7 +406,6 @@ fn body_count(reply: &Reply) -> usize {
         | Reply::Queues(_)
         | Reply::Available(_)
         | Reply::Configured
-        | Reply::Moved { .. }
         | Reply::Invalid(_) => 0,
     }
 }

@@ -14,6 +14,7 @@
 //! | 4 | the log has users with rights, and sessions belong to them |
 //! | 5 | the state records from which entry senders are verified |
 //! | 6 | a queue keeps its waiting room after it has returned to log order |
+//! | 7 | operations on queues: delays, groups, keys, late settlement, settings, deletion, redrive |
 //!
 //! Owns the values. Next: `crate::engine::agreement` for when the level is raised, `wire::operator` for the related
 //! requests.
@@ -29,7 +30,7 @@ use core::ops::RangeInclusive;
 /// The level that every build speaks, and every cluster begins with.
 pub const LEVEL_MIN: u16 = 1;
 /// The highest level that this build speaks.
-pub const LEVEL_MAX: u16 = 6;
+pub const LEVEL_MAX: u16 = 7;
 
 /// The first level with replicated settings and per-queue ids.
 pub const LEVEL_SETTINGS: u16 = 2;
@@ -42,6 +43,8 @@ pub const LEVEL_SENDERS: u16 = 5;
 /// From this level on, purge, delete, get and list reach the messages in a queue's waiting room even after the queue
 /// has returned to log order; see [`order_by_sent_at`](crate::queue::order_by_sent_at).
 pub const LEVEL_LASTING_ROOMS: u16 = 6;
+/// The first level with [`Operation`](crate::queue::Operation).
+pub const LEVEL_OPERATIONS: u16 = 7;
 
 /// Settings that decide what the replicated state does, and so are the same on every member.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]

@@ -15,6 +15,16 @@ pub const NAME_BYTES_MAX: usize = 255;
 pub const HEADERS_MAX: usize = 32;
 /// Longest header, key and value together, bytes.
 pub const HEADER_BYTES_MAX: usize = 1024;
+/// Most headers on a message that an operation sends.
+pub const OPERATION_HEADERS_MAX: usize = 64;
+/// Most bytes of such a message beside its body: room for a mebibyte of binary values as text.
+pub const OPERATION_HEADERS_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// Longest name of a group, and longest deduplication key, bytes.
+pub const KEY_BYTES_MAX: usize = 512;
+/// Deduplication keys of all queues; beyond it the key that would end first is forgotten.
+pub const KEYS_MAX: usize = 10_000_000;
+/// Most bytes in the names and values of a queue's attributes and tags.
+pub const QUEUE_LABELS_BYTES_MAX: usize = 64 * 1024;
 /// Most messages in one send command.
 pub const MESSAGES_PER_SEND_MAX: usize = 4_096;
 /// Most messages in one receive, browse or acknowledgement command.
@@ -110,6 +120,8 @@ pub const SCRUB_PIECE_BYTES: usize = 256 * 1024;
 pub const LEASE_MILLIS_DEFAULT: u64 = 30_000;
 /// Longest lease, and longest delay of a nack.
 pub const LEASE_MILLIS_MAX: u64 = 12 * 60 * 60 * 1_000;
+/// Longest delay of a send, and longest window of a deduplication key: 14 days.
+pub const DELAY_MILLIS_MAX: u64 = 14 * 24 * 60 * 60 * 1_000;
 /// Longest retention that a queue can have: 100 years.
 pub const RETENTION_MILLIS_MAX: u64 = 100 * 366 * 24 * 60 * 60 * 1_000;
 /// Default window, in log time, within which a message id or a retried command is recognised.

@@ -9,7 +9,7 @@ use engine::api::Response;
 use engine::engine::Status;
 use engine::hlc::Hlc;
 use engine::ids::Position;
-use engine::queue::{Command, Queues, Reply};
+use engine::queue::{Action, Command, Operation, Queues, Reply};
 use engine::replica::{Effect, Input, Replica};
 use engine::state_machine::StateMachine;
 use engine::time::Now;
@@ -80,6 +80,17 @@ impl Service for QueueService {
     }
 
     fn deed(command: &[u8]) -> Option<String> {
+        if let Some(Operation { action, queue, .. }) = Operation::of_queue(command) {
+            let does = match action {
+                Action::Purge => "purges",
+                Action::Create(_) => "creates",
+                Action::Delete => "deletes",
+                Action::StartRedrive { .. } => "redrives",
+                Action::CancelRedrive { .. } => "cancels the redrive of",
+                _ => "configures",
+            };
+            return Some(format!("{does} {queue:?}"));
+        }
         match Command::of_queue(command)? {
             Command::Purge { queue } => Some(format!("purges {queue:?}")),
             Command::Configure { queue, .. } => Some(format!("configures {queue:?}")),

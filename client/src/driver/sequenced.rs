@@ -13,7 +13,7 @@ use engine::api::{Rejection, Response};
 use engine::block::{BlockBuilder, LENGTH_BYTES};
 use engine::ids::SessionId;
 use engine::limits;
-use engine::queue::{Command, Invalid, Reply};
+use engine::queue::{Action, Command, Invalid, Reply};
 use engine::wire::client::{Call, ClientFrame};
 use engine::wire::operator::Question;
 use std::time::Duration;
@@ -85,6 +85,12 @@ impl Driver {
             weight += own;
             match payload {
                 Payload::Encoded(command) => builder.push(&command),
+                Payload::Unstamped(mut operation) => {
+                    if let Action::Send(messages) = &mut operation.action {
+                        messages.iter_mut().for_each(|(m, _)| m.sent_at = self.clock.stamp(now));
+                    }
+                    builder.push_with(|out| operation.encode_into(out));
+                }
                 Payload::Fresh(mut command) => {
                     if let Command::Send { messages } = &mut command {
                         messages.iter_mut().for_each(|m| m.sent_at = self.clock.stamp(now));

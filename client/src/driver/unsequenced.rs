@@ -272,7 +272,7 @@ fn encode(ask: &mut Ask, node: NodeId, request: u64, now: Instant) -> Outgoing {
                 ReadFrom::Anywhere => Call::QueryHere,
                 ReadFrom::Stale => Call::QueryStale,
             };
-            (call, Bytes::from(query.encode()))
+            (call, query.clone())
         }
         Ask::Watch { query, until, .. } => {
             let timeout = micros(until.saturating_duration_since(now));

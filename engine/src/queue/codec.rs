@@ -16,6 +16,7 @@
 //! A query is a version byte and the [`Query`] in bincode.
 
 use super::command::{Command, Held, Message, Query, ReceiveMode, Retention};
+use super::operation::Operation;
 use super::reply::Invalid;
 use crate::encoding;
 use crate::encoding::reader::Reader;
@@ -25,9 +26,10 @@ use crate::limits;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::marker::PhantomData;
+use core::ops::Range;
 
 /// Stands in every command. A new command takes a new tag, not a new version.
-const COMMAND_VERSION: u8 = 1;
+pub(super) const COMMAND_VERSION: u8 = 1;
 const QUERY_VERSION: u8 = 1;
 
 const TAG_SEND: u8 = 1;
@@ -43,10 +45,10 @@ const TAG_CONFIGURE: u8 = 8;
 const MESSAGE_LENGTH_BYTES: usize = 4;
 
 impl Command {
-    /// Whether the bytes encode a send, the only command that adds messages.
+    /// Whether the bytes encode a send, as a command or an [`Operation`]. Nothing else adds messages.
     #[must_use]
     pub fn is_send(bytes: &[u8]) -> bool {
-        bytes.first() == Some(&TAG_SEND)
+        bytes.first() == Some(&TAG_SEND) || Operation::is_send(bytes)
     }
 
     /// Decodes a command that acts on a whole queue (purge or configure); `None` for any other.
@@ -233,7 +235,7 @@ impl<'a> MessageView<'a> {
     }
 
     #[inline]
-    fn read(reader: &mut Reader<'a>) -> Option<Self> {
+    pub(super) fn read(reader: &mut Reader<'a>) -> Option<Self> {
         Some(Self {
             id: MessageId::read(reader)?,
             from: reader.text()?,
@@ -246,12 +248,18 @@ impl<'a> MessageView<'a> {
 
     #[inline]
     fn check(&self, body_bytes_max: u32) -> Result<(), Invalid> {
+        let HeadersView { count, longest_bytes } = self.headers;
+        let headers_fit = count <= limits::HEADERS_MAX && longest_bytes <= limits::HEADER_BYTES_MAX;
+        self.check_with(headers_fit, body_bytes_max)
+    }
+
+    #[inline]
+    pub(super) fn check_with(&self, headers_fit: bool, body_bytes_max: u32) -> Result<(), Invalid> {
         check_queue_name(self.to)?;
         if self.from.len() > limits::NAME_BYTES_MAX {
             return Err(Invalid::SenderName { bytes: self.from.len() as u64 });
         }
-        let HeadersView { count, longest_bytes } = self.headers;
-        if count > limits::HEADERS_MAX || longest_bytes > limits::HEADER_BYTES_MAX {
+        if !headers_fit {
             return Err(Invalid::Headers { id: self.id });
         }
         let (bytes, max) = (self.body.len() as u64, u64::from(body_bytes_max));
@@ -396,7 +404,7 @@ fn read_option<'a, T>(
     }
 }
 
-fn check_retention(queue: &str, retention: &Retention) -> Result<(), Invalid> {
+pub(super) fn check_retention(queue: &str, retention: &Retention) -> Result<(), Invalid> {
     let Retention { max_age_millis, max_bytes, max_messages, .. } = *retention;
     let Retention { max_deliveries, dead_letter, .. } = retention;
     if [max_age_millis, max_bytes, max_messages, max_deliveries.map(u64::from)].contains(&Some(0)) {
@@ -441,6 +449,17 @@ pub(super) struct SentView<'a> {
 }
 
 impl<'a> SentView<'a> {
+    /// The view of `message`, which is encoded in `span` of the command.
+    pub(super) fn new(
+        command: &'a [u8],
+        span: Range<usize>,
+        message: &MessageView<'a>,
+    ) -> Option<Self> {
+        let (offset, len) = (span.start.try_into().ok()?, span.len().try_into().ok()?);
+        let id = command[span].first_chunk()?;
+        Some(Self { id, to: message.to, sent_at: message.sent_at, offset, len })
+    }
+
     #[inline]
     pub(super) fn id(&self) -> MessageId {
         MessageId(*self.id)
@@ -538,14 +557,14 @@ impl<'a, T: Item> Items<'a, T> {
     }
 }
 
-fn check_queue_name(name: &[u8]) -> Result<(), Invalid> {
+pub(super) fn check_queue_name(name: &[u8]) -> Result<(), Invalid> {
     match name.len() {
         1..=limits::NAME_BYTES_MAX => Ok(()),
         bytes => Err(Invalid::QueueName { bytes: bytes as u64 }),
     }
 }
 
-fn check_count(count: u64, max: usize) -> Result<(), Invalid> {
+pub(super) fn check_count(count: u64, max: usize) -> Result<(), Invalid> {
     let max = max as u64;
     if (1..=max).contains(&count) { Ok(()) } else { Err(Invalid::Count { count, max }) }
 }
@@ -556,12 +575,12 @@ fn check_batch(queue: &str, count: u64) -> Result<(), Invalid> {
     check_count(count, limits::MESSAGES_PER_RECEIVE_MAX)
 }
 
-fn check_span(millis: u64) -> Result<(), Invalid> {
+pub(super) fn check_span(millis: u64) -> Result<(), Invalid> {
     let max = limits::LEASE_MILLIS_MAX;
     if millis <= max { Ok(()) } else { Err(Invalid::Span { millis, max }) }
 }
 
-fn check_lease(millis: u64) -> Result<(), Invalid> {
+pub(super) fn check_lease(millis: u64) -> Result<(), Invalid> {
     if millis == 0 {
         return Err(Invalid::Span { millis, max: limits::LEASE_MILLIS_MAX });
     }

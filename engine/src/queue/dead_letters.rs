@@ -12,11 +12,12 @@
 //!
 //! A message moves at most once per delivery, so a cycle of dead-letter queues is harmless.
 
+use super::leases::Hold;
 use super::machine::Queues;
 use super::messages::{Letter, SlotNo};
 use super::order::is_room;
 use crate::hlc::Hlc;
-use crate::ids::{LogIndex, Position};
+use crate::ids::{LeaseToken, LogIndex, Position};
 use crate::limits;
 
 /// An offset past the end of any entry's payload.
@@ -30,6 +31,13 @@ pub(super) fn place_before(index: LogIndex) -> Position {
 }
 
 impl Queues {
+    /// Notes that a hold has ended without an acknowledgement: if it was a lease, it may still be settled.
+    pub(super) fn lapse(&mut self, hold: Hold) {
+        if self.has_operations && hold.token != LeaseToken::ZERO {
+            self.messages.set_lapsed(hold.slot, hold.token);
+        }
+    }
+
     /// Ends a delivery: the message becomes available again, or a dead letter.
     pub(super) fn end_delivery(&mut self, now: Hlc, number: SlotNo) {
         if self.is_spent(number) {
@@ -56,20 +64,36 @@ impl Queues {
         };
         line.dead_lettered_total += 1;
         let is_room = is_room(&line.name);
-        *line.count_mut(wait.state()) -= 1;
-        line.unlink(&mut self.messages, number, &wait);
         // A message from a waiting room was never delivered, and now enters the queue that it was sent to.
         let (deliveries, sent_to) = match is_room {
             true => (0, Some(dead_letter)),
             false => (self.messages.deliveries(number), self.sent_to(number, &wait)),
         };
+        self.revive(dead_letter);
+        self.move_withheld(now, number, dead_letter, deliveries, sent_to);
+    }
+
+    /// Moves a message that is hidden from receives and has no hold to the end of the queue `to`.
+    pub(super) fn move_withheld(
+        &mut self,
+        now: Hlc,
+        number: SlotNo,
+        to: u32,
+        deliveries: u32,
+        sent_to: Option<u32>,
+    ) {
+        self.leave_group(number);
+        self.messages.set_lapsed(number, LeaseToken::ZERO);
+        let wait = self.messages[number].clone();
+        self.lines[wait.queue as usize].unlink(&mut self.messages, number, &wait);
         let letter = Letter::new(self.place_next, deliveries, now, sent_to);
         self.place_next.offset += 1;
         self.unindex_letter(number, &wait);
-        self.messages.become_letter(number, dead_letter, letter);
+        self.messages.become_letter(number, to, letter);
         self.index_letter(number);
-        self.lines[dead_letter as usize].push_letter(&mut self.messages, number);
-        self.wake(dead_letter);
-        self.schedule_drop(dead_letter);
+        self.lines[to as usize].push_letter(&mut self.messages, number);
+        self.update_group(to, number);
+        self.wake(to);
+        self.schedule_drop(to);
     }
 }

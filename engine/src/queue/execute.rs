@@ -6,10 +6,12 @@
 use super::codec::{CommandView, Items, Messages as SentMessages, SentView};
 use super::command::{Held, ReceiveMode};
 use super::dedup::HashedKey;
+use super::groups::Groups;
 use super::keys::Mask;
 use super::leases::Hold;
 use super::machine::Queues;
-use super::messages::{NO_LINE, SlotNo, State};
+use super::messages::{SlotNo, State};
+use super::operation::{OperationView, SendOptions, TAG_OPERATION};
 use super::reply::{Delivered, Invalid, Receipt, Reply, Sent};
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, MessageId, Position};
@@ -17,6 +19,16 @@ use crate::limits;
 use crate::state_machine::CommandContext;
 use alloc::vec::Vec;
 use hashbrown::hash_table::Entry;
+
+/// What a receive has delivered.
+#[derive(Default)]
+pub(super) struct Handed {
+    pub(super) token: LeaseToken,
+    pub(super) until: Hlc,
+    pub(super) deliveries: Vec<Delivered>,
+    /// The positions of relocated bodies, each with its index among the deliveries.
+    pub(super) moved: Vec<(usize, Position)>,
+}
 
 impl Queues {
     /// Parses and validates a command. All bounds except `body_bytes_max` are fixed, and the same on every node.
@@ -26,6 +38,16 @@ impl Queues {
         Ok(command)
     }
 
+    /// Like [`parse`](Self::parse), for an operation.
+    pub(super) fn parse_operation(
+        command: &[u8],
+        body_bytes_max: u32,
+    ) -> Result<OperationView<'_>, Invalid> {
+        let operation = OperationView::parse(command).ok_or(Invalid::Undecodable)?;
+        operation.check(body_bytes_max)?;
+        Ok(operation)
+    }
+
     // Not inlined, so that the reply is built in place. A copy within `apply` would stall until all earlier stores had
     // reached the cache.
     #[inline(never)]
@@ -33,12 +55,16 @@ impl Queues {
         // The absolute bound: nodes may be configured with different lower ones.
         let command = match Self::parse(command, limits::BODY_BYTES_MAX) {
             Ok(command) => command,
+            Err(_) if self.has_operations && command.first() == Some(&TAG_OPERATION) => {
+                let operation = Self::parse_operation(command, limits::BODY_BYTES_MAX);
+                return operation.map_or_else(Reply::Invalid, |it| self.perform(context, it));
+            }
             Err(invalid) => return Reply::Invalid(invalid),
         };
         let now = context.log_time;
         match command {
             CommandView::Send(sent) => self.send(context, &sent),
-            CommandView::Receive { queue, max, mode } => self.receive(now, queue, max, mode),
+            CommandView::Receive { queue, max, mode } => self.receive(queue, max, mode),
             CommandView::Acknowledge { queue, held } => {
                 self.settle(now, queue, held, |queues, hold| {
                     queues.remove_withheld(hold.slot);
@@ -56,7 +82,7 @@ impl Queues {
                 })
             }
             CommandView::Delete { queue, ids } => self.delete(queue, ids),
-            CommandView::Purge { queue } => self.purge(queue),
+            CommandView::Purge { queue } => Reply::Purged(self.purge(queue)),
             CommandView::Configure { queue, retention } => self.configure(queue, retention),
         }
     }
@@ -66,14 +92,19 @@ impl Queues {
         if sent.count == 1
             && let Some(sent) = sent.first()
         {
-            return Reply::SentOne(self.send_one(context, sent));
+            return Reply::SentOne(self.send_one(context, sent, None));
         }
         let mut replies = Vec::with_capacity(sent.count);
-        replies.extend(sent.iter().map(|sent| self.send_one(context, sent)));
+        replies.extend(sent.iter().map(|sent| self.send_one(context, sent, None)));
         Reply::SentMany(replies)
     }
 
-    fn send_one(&mut self, context: CommandContext, sent: SentView<'_>) -> Sent {
+    pub(super) fn send_one(
+        &mut self,
+        context: CommandContext,
+        sent: SentView<'_>,
+        options: Option<&SendOptions>,
+    ) -> Sent {
         if let Some(known) = self.find_repeated(&sent) {
             return Sent { receipt: self.messages.receipt(known), duplicate: true };
         }
@@ -95,36 +126,76 @@ impl Queues {
         let line = line.unwrap_or_else(|| self.line_of_send(sent.to));
         self.message_count += 1;
         let CommandContext { term, index, log_time: stamp, offset: _ } = context;
-        if let Some(room) = self.open_room(line) {
-            self.delay_in_room(stamp, number, room, sent.len, sent.sent_at);
-        } else {
-            self.lines[line as usize].push(&mut self.messages, number, line, sent.len);
-            self.wake(line);
-            self.schedule_drop(line);
-        }
+        self.enqueue(line, number, &sent, options);
         let receipt = Receipt { position: Position { index, offset }, term, stamp };
         Sent { receipt, duplicate: false }
     }
 
-    fn receive(&mut self, now: Hlc, queue: &str, max: u32, mode: ReceiveMode) -> Reply {
-        let line = self.find_line(queue).unwrap_or(NO_LINE);
-        let available = self.lines.get(line as usize).map_or(0, |line| line.available);
-        let count = available.min(u64::from(max));
+    /// Puts a message that was just sent into its queue, or that queue's waiting room.
+    #[inline(always)]
+    fn enqueue(
+        &mut self,
+        line: u32,
+        number: SlotNo,
+        sent: &SentView<'_>,
+        options: Option<&SendOptions>,
+    ) {
+        self.touch(line);
+        if let Some(group) = options.and_then(|options| options.group.as_deref()) {
+            self.name_group(number, group);
+        }
+        if let Some(options) = options.filter(|options| options.delay_millis > 0) {
+            self.lines[line as usize].push(&mut self.messages, number, line, sent.len);
+            self.delay(number, self.now.after_millis(options.delay_millis));
+        } else if let Some(room) = self.open_room(line) {
+            self.delay_in_room(self.now, number, room, sent.len, sent.sent_at);
+        } else {
+            self.lines[line as usize].push(&mut self.messages, number, line, sent.len);
+            self.update_group(line, number);
+            self.wake(line);
+            self.schedule_drop(line);
+        }
+    }
+
+    /// Delays a message that was just appended to a line.
+    pub(super) fn delay(&mut self, number: SlotNo, until: Hlc) {
+        self.withhold(number);
+        self.set_state(number, State::Delayed);
+        let position = self.messages.position(number);
+        self.leases.insert(Hold { position, until, token: LeaseToken::ZERO, slot: number });
+    }
+
+    fn receive(&mut self, queue: &str, max: u32, mode: ReceiveMode) -> Reply {
+        let Handed { token, until, deliveries, moved } = self.hand_out(queue, max, mode, |_, _| ());
+        Reply::Received { token, until, deliveries }.with_moved(&moved)
+    }
+
+    /// Delivers up to `max` messages, and shows each to `before_delivery`.
+    #[inline]
+    pub(super) fn hand_out(
+        &mut self,
+        queue: &str,
+        max: u32,
+        mode: ReceiveMode,
+        mut before_delivery: impl FnMut(&mut Self, SlotNo),
+    ) -> Handed {
+        let Some(line) = self.find_line(queue) else { return Handed::default() };
+        self.touch(line);
+        let count = self.lines[line as usize].ready_count().min(u64::from(max));
         if count == 0 {
-            let (token, until) = (LeaseToken::ZERO, Hlc::ZERO);
-            return Reply::Received { token, until, deliveries: Vec::new() };
+            return Handed::default();
         }
         let (token, until) = match mode {
             ReceiveMode::Take => (LeaseToken::ZERO, Hlc::ZERO),
             ReceiveMode::Lease { millis } => {
                 self.token_last = self.token_last.next();
-                (self.token_last, now.after_millis(millis))
+                (self.token_last, self.now.after_millis(millis))
             }
         };
         let mut deliveries = Vec::with_capacity(count as usize);
         let mut moved = Vec::new();
-        let mut bytes = 0;
-        while let Some(number) = self.lines[line as usize].first_available() {
+        let (mut bytes, mut last) = (0, None);
+        while let Some(number) = self.next_to_deliver(line, &mut last) {
             let wait = &self.messages[number];
             bytes += wait.len as usize;
             let is_full = bytes > limits::DELIVERY_BYTES_TARGET && !deliveries.is_empty();
@@ -135,13 +206,13 @@ impl Queues {
                 let place = self.messages.moved_to(number);
                 moved.extend(place.map(|place| (deliveries.len(), place)));
             }
+            before_delivery(self, number);
             deliveries.push(self.deliver(line, number, mode, token, until));
         }
-        let reply = Reply::Received { token, until, deliveries };
-        if moved.is_empty() { reply } else { reply.with_moved(&moved) }
+        Handed { token, until, deliveries, moved }
     }
 
-    #[inline]
+    #[inline(always)]
     fn deliver(
         &mut self,
         line: u32,
@@ -150,7 +221,6 @@ impl Queues {
         token: LeaseToken,
         until: Hlc,
     ) -> Delivered {
-        // Withhold before counting the attempt: the count decides whether the message is fresh or returned.
         self.lines[line as usize].withhold(&self.messages, number);
         let before = if self.lines[line as usize].has_letters {
             self.messages.deliveries_before(number)
@@ -170,6 +240,7 @@ impl Queues {
                 wait.count_attempt();
                 let attempt = before.saturating_add(wait.attempts());
                 let delivered = Delivered { position, len: wait.len, attempt };
+                self.messages.set_lapsed(number, LeaseToken::ZERO);
                 self.set_state(number, State::Leased);
                 self.leases.insert(Hold { position, until, token, slot: number });
                 delivered
@@ -193,7 +264,8 @@ impl Queues {
         Reply::Settled(each.collect())
     }
 
-    fn nack(&mut self, now: Hlc, hold: Hold, delay_millis: u64) {
+    pub(super) fn nack(&mut self, now: Hlc, hold: Hold, delay_millis: u64) {
+        self.lapse(hold);
         // A delay postpones the next delivery, so it does not apply after the last.
         if delay_millis == 0 || self.is_spent(hold.slot) {
             return self.end_delivery(now, hold.slot);
@@ -209,13 +281,18 @@ impl Queues {
         Reply::Deleted(ids.iter().map(delete).collect())
     }
 
-    fn purge(&mut self, queue: &str) -> Reply {
-        let Some(line) = self.find_line(queue) else { return Reply::Purged(0) };
+    /// Removes all messages of a queue and ends its keys. Returns the number of messages.
+    pub(super) fn purge(&mut self, queue: &str) -> u64 {
+        let Some(line) = self.find_line(queue) else { return 0 };
+        self.lines[line as usize].life.key_scope = 0;
         let room = self.lines[line as usize].room;
-        Reply::Purged(self.empty_line(line) + room.map_or(0, |room| self.empty_line(room)))
+        self.empty_line(line) + room.map_or(0, |room| self.empty_line(room))
     }
 
-    fn empty_line(&mut self, line: u32) -> u64 {
+    pub(super) fn empty_line(&mut self, line: u32) -> u64 {
+        if let Some(groups) = &mut self.lines[line as usize].groups {
+            **groups = Groups::default();
+        }
         let count = self.lines[line as usize].len();
         // Detach the whole list at once: a purged queue often has millions of messages.
         let mut next_detached = self.lines[line as usize].detach_all();

@@ -8,8 +8,10 @@ use super::line::{Line, watch_key};
 use super::machine::Queues;
 use super::messages::{At, State, Wait};
 use super::reply::Receipt;
+use crate::encoding;
 use crate::ids::Position;
 use alloc::vec::Vec;
+use bincode::Encode;
 use xxhash_rust::xxh3::Xxh3;
 
 const HASHED_AT_ONCE_BYTES: usize = 1_024;
@@ -20,21 +22,23 @@ impl Queues {
     /// # Panics
     /// With the name of the invariant that does not hold.
     pub fn check_invariants(&self) {
-        assert!(self.lines.len() == self.lines_by_name.len(), "each_queue_has_one_name");
         let (mut in_queues, mut held, mut past_window) = (0, 0, 0);
         for (number, line) in (0..).zip(&self.lines) {
-            assert!(self.lines_by_name.get(&line.name) == Some(&number), "each_queue_has_one_name");
             past_window += line.check_invariants(&self.messages, number);
             in_queues += line.len();
             held += line.leased + line.delayed;
             self.check_holds(number);
+            let derived = line.life.is_grouped().then(|| self.derive_groups(number));
+            let derived = derived.map(|groups| groups.expect("ready_groups_have_turns"));
+            assert!(line.groups.as_deref() == derived.as_ref(), "groups_have_their_messages");
         }
         assert!(in_queues == self.message_count, "counts_agree");
         // Each leased or delayed message has its own hold, so equal counts rule out stray holds.
         assert!(held == self.leases.len() as u64, "held_is_leased_or_delayed");
         self.check_remembered(past_window);
         self.check_excess();
-        self.check_keys();
+        self.check_catalog(self.check_keys());
+        self.messages.check_lapsed();
     }
 
     /// Checks that each leased or delayed message has a matching hold.
@@ -85,6 +89,10 @@ impl Queues {
         if let Some(PerQueue { secret, since }) = self.keys.per_queue() {
             hashed.take([secret, since.0]);
         }
+        if self.has_operations {
+            hashed.take(self.counters_of_operations());
+            self.send_keys.records().for_each(|record| hashed.take_encoded(record));
+        }
         hashed.take([self.lines_by_name.len() as u64]);
         for (name, line) in &self.lines_by_name {
             let line = &self.lines[*line as usize];
@@ -96,6 +104,9 @@ impl Queues {
             let max = [max_age_millis, max_bytes, max_messages, max_deliveries.map(u64::from)];
             hashed.take(max.map(Option::unwrap_or_default));
             hashed.take([dead_letter.as_ref().map_or(0, |name| watch_key(name))]);
+            if self.has_operations {
+                hashed.take_encoded(&line.life);
+            }
             for slot_number in line.after(&self.messages, None) {
                 self.digest_message(slot_number, &mut hashed);
             }
@@ -134,6 +145,9 @@ impl Queues {
         if let Some(Position { index, offset }) = self.messages.moved_to(slot_number) {
             hashed.take([index.0, offset.into()]);
         }
+        if let Some(extras) = self.messages.extras_at(At::Now, slot_number) {
+            hashed.take_encoded(extras);
+        }
         if matches!(wait.state(), State::Leased | State::Delayed) {
             let hold = self.leases.find(position).expect("the message has a hold");
             hashed.take([hold.token.0, hold.until.0]);
@@ -154,6 +168,11 @@ impl Hashed {
             self.bytes.clear();
         }
         self.bytes.extend_from_slice(numbers.map(u64::to_le_bytes).as_flattened());
+    }
+
+    fn take_encoded(&mut self, value: &impl Encode) {
+        self.take([]);
+        encoding::encode_into(value, &mut self.bytes);
     }
 
     fn finish(mut self) -> u64 {

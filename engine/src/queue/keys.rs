@@ -21,6 +21,8 @@ use super::messages::{At, Messages, SlotNo, Wait};
 use super::table::Table;
 use crate::agreement::{Agreement, LEVEL_SETTINGS};
 use crate::ids::{LogIndex, MessageId};
+use alloc::vec;
+use alloc::vec::Vec;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 /// The first level at which ids are per queue.
@@ -107,6 +109,11 @@ impl Keys {
         self.per_queue
     }
 
+    /// The members' secret; 0 at level 1.
+    pub(super) fn secret(&self) -> u64 {
+        self.per_queue.map_or(0, |per_queue| per_queue.secret)
+    }
+
     pub(super) fn mask(&self, queue: &str) -> Mask {
         self.per_queue.map_or(Mask::NONE, |per_queue| per_queue.mask(queue))
     }
@@ -149,7 +156,7 @@ impl Queues {
 
     #[cold]
     fn find_repeated_among_plain(&self, sent: &SentView<'_>) -> Option<SlotNo> {
-        let line = self.find_line(core::str::from_utf8(sent.to).expect("parsing checked UTF-8"));
+        let line = self.find_queue(core::str::from_utf8(sent.to).expect("parsing checked UTF-8"));
         let own = line.and_then(|line| self.find_sent_to(line, sent.id()));
         let is_repeated = |number: &SlotNo| {
             let wait = self.messages.wait_at(At::Now, *number);
@@ -224,9 +231,8 @@ impl Queues {
 
     /// Indexes a dead letter under its new queue.
     pub(super) fn index_letter(&mut self, number: SlotNo) {
-        if self.messages.letter_sent_to(number).is_none() {
-            return;
-        }
+        let Some(sent_to) = self.messages.letter_sent_to(number) else { return };
+        self.lines[sent_to as usize].references += 1;
         let Self { messages, lines, keys, .. } = self;
         let hash_of =
             |number: &SlotNo| letter_key(messages, lines, *number, messages[*number].queue).hash();
@@ -236,10 +242,13 @@ impl Queues {
     /// Removes a dead letter from the index as it leaves the queue named in `wait`.
     #[inline]
     pub(super) fn unindex_letter(&mut self, number: SlotNo, wait: &Wait) {
-        if wait.is_letter() && self.messages.letter_sent_to(number).is_some() {
+        if wait.is_letter()
+            && let Some(sent_to) = self.messages.letter_sent_to(number)
+        {
             let hash = letter_key(&self.messages, &self.lines, number, wait.queue).hash();
             let found = self.keys.letters.find_entry(hash, |other| *other == number);
             found.expect("each dead letter is in the table").remove();
+            self.release_line(sent_to);
         }
     }
 
@@ -251,8 +260,10 @@ impl Queues {
         }
     }
 
-    /// Checks the masks, the count of plain keys and the index of dead letters.
-    pub(super) fn check_keys(&self) {
+    /// Checks the masks, the count of plain keys and the index of dead letters. Returns how many of those were sent to
+    /// each line.
+    pub(super) fn check_keys(&self) -> Vec<u64> {
+        let mut references = vec![0; self.lines.len()];
         let masks = self.lines.iter().all(|line| line.mask == self.keys.mask(&line.name));
         assert!(masks, "ids_count_in_each_queue");
         let (mut plain, mut letters) = (0, 0);
@@ -264,7 +275,8 @@ impl Queues {
             plain += u64::from(is_plain(number) && !wait.is_remembered());
             let is_known = self.sent_to(number, wait).is_some();
             assert!(is_known != is_plain(number), "ids_are_plain_or_of_a_queue");
-            if is_known && wait.is_letter() {
+            if let Some(sent_to) = self.sent_to(number, wait).filter(|_| wait.is_letter()) {
+                references[sent_to as usize] += 1;
                 letters += 1;
                 let hash = letter_key(&self.messages, &self.lines, number, line).hash();
                 let is_found = self.keys.letters.find(hash, |other| *other == number).is_some();
@@ -275,5 +287,6 @@ impl Queues {
         let counted = if self.keys.per_queue.is_some() { plain } else { 0 };
         assert!(counted == self.keys.plain, "plain_ids_are_counted");
         assert!(letters == self.keys.letters.len(), "letters_are_found_by_their_ids");
+        references
     }
 }

@@ -1,17 +1,20 @@
 //! One queue: its messages in arrival order.
 //!
-//! Owns the order. All messages of a queue, whatever their states, form one list linked through their slots. *Fresh*
-//! messages, which were never delivered, are the tail of the list, and a cursor marks the first. A returned message
-//! keeps its old place before the cursor, so it is older than any fresh message. Never looks at time.
+//! Owns the order. All messages of a queue, whatever their states, form one list linked through their slots. A cursor
+//! moves along the list as messages are delivered, and skips those that are not available. A message that becomes
+//! available before the cursor keeps its place, and is noted as *returned*. Never looks at time.
 //! Next: `leases` for when messages return, `dead_letters` for messages from another queue.
 
 use super::command::Retention;
+use super::groups::Groups;
 use super::keys::Mask;
+use super::life::Life;
 use super::messages::{Messages, NO_SLOT, SlotNo, State, Wait};
 use super::retention::Due;
 use crate::ids::Position;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// One in this many messages is a milestone, from which a browse may start.
@@ -20,16 +23,16 @@ const MILESTONE_EVERY: u64 = 256;
 /// A queue.
 #[derive(Default, Debug)]
 pub(super) struct Line {
-    pub(super) name: Box<str>,
+    pub(super) name: Arc<str>,
     /// The key on which watchers of this queue wait.
     pub(super) key: u64,
     /// Turns the ids of its messages into dedup keys.
     pub(super) mask: Mask,
     first: SlotNo,
     last: SlotNo,
-    /// The oldest message that nobody has received yet.
+    /// The cursor: the oldest available message that is not among the returned.
     fresh: SlotNo,
-    /// Available messages that were received before, by their places.
+    /// Available messages before the cursor, by their places.
     returned: BTreeMap<Position, SlotNo>,
     /// A sparse index into the list, so that a browse need not walk from the front. When a milestone is removed, its
     /// successor replaces it.
@@ -57,6 +60,11 @@ pub(super) struct Line {
     pub(super) due: Option<Due>,
     /// Messages that became available since watchers were last woken.
     pub(super) woken: u64,
+    /// Its groups, if it is grouped.
+    pub(super) groups: Option<Box<Groups>>,
+    /// The queues and dead letters that hold its number; see `catalog`.
+    pub(super) references: u64,
+    pub(super) life: Life,
 }
 
 /// The key of a queue's watchers.
@@ -65,9 +73,23 @@ pub(super) fn watch_key(name: &str) -> u64 {
 }
 
 impl Line {
-    pub(super) fn new(name: &str, mask: Mask) -> Self {
-        let (name, key) = (name.into(), watch_key(name));
-        Self { name, key, mask, first: NO_SLOT, last: NO_SLOT, fresh: NO_SLOT, ..Self::default() }
+    /// A line whose queue does not exist, or not yet.
+    pub(super) fn tombstone(name: Arc<str>, mask: Mask) -> Self {
+        let (key, life, [first, last, fresh]) = (watch_key(&name), Life::deleted(), [NO_SLOT; 3]);
+        Self { name, key, mask, first, last, fresh, life, ..Self::default() }
+    }
+
+    /// False for a tombstone that is not needed, or has anything of a queue.
+    pub(super) fn fits_its_life(&self) -> bool {
+        !self.life.is_deleted
+            || self.references > 0 && self.sent_total == 0 && self.retention == Retention::default()
+    }
+
+    /// How many receives of one message each would get one now.
+    #[inline]
+    pub(super) fn ready_count(&self) -> u64 {
+        let count = self.groups.as_ref().map_or(self.available, |groups| groups.ready_count());
+        if self.life.is_paused() { 0 } else { count }
     }
 
     /// The counter of messages in `state`, which must not be `Gone`.
@@ -170,19 +192,14 @@ impl Line {
     /// queue in their order, beginning with a `sent_total` that does not count them, so that the
     /// milestones are where they would be had the messages before them been sent and gone.
     ///
-    /// Returns false if the message's state is impossible at this place.
+    /// Returns false if the message's state does not fit its deliveries.
     pub(super) fn push_restored(&mut self, messages: &mut Messages, number: SlotNo) -> bool {
         let slot = &messages[number];
         let state = slot.state();
-        let is_possible = match (slot.is_fresh(), state) {
-            (true, State::Available) => true,
-            (false, State::Available | State::Leased | State::Delayed) => self.fresh == NO_SLOT,
-            (true, State::Leased | State::Delayed) | (_, State::Gone) => false,
-        };
-        if !is_possible {
+        if state == State::Gone || state == State::Leased && slot.is_fresh() {
             return false;
         }
-        if slot.is_fresh() {
+        if slot.is_fresh() && state == State::Available {
             self.count_fresh(number, slot.len);
         } else {
             if state == State::Available {
@@ -243,20 +260,33 @@ impl Line {
         assert!(slot.state() == State::Available);
         if number == self.fresh {
             self.fresh = slot.next;
-        } else if !slot.is_fresh() {
+            while self.fresh != NO_SLOT && messages[self.fresh].state() != State::Available {
+                self.fresh = messages[self.fresh].next;
+            }
+        } else {
             self.returned.remove(&messages.place(number));
         }
     }
 
-    /// Makes a previously delivered message available again.
+    /// Shows a withheld message to receives again.
     pub(super) fn put_back(&mut self, messages: &Messages, number: SlotNo) {
-        self.returned.insert(messages.place(number), number);
+        let place = messages.place(number);
+        if self.fresh == NO_SLOT || place < messages.place(self.fresh) {
+            self.returned.insert(place, number);
+        }
     }
 
     /// Unlinks a message that has left this queue; `wait` is its last record here.
     // For the reason given at `Queues::remove_withheld`.
     #[inline(always)]
     pub(super) fn unlink(&mut self, messages: &mut Messages, number: SlotNo, wait: &Wait) {
+        match wait.state() {
+            State::Available => {
+                self.available -= 1;
+                self.bytes -= u64::from(wait.len);
+            }
+            state => *self.count_mut(state) -= 1,
+        }
         if wait.is_milestone() {
             self.move_milestone(messages, number, wait);
         }
@@ -334,14 +364,13 @@ impl Line {
                 State::Delayed => counts[2] += 1,
                 State::Gone => panic!("gone_message_in_no_queue"),
             }
-            if slot.is_fresh() && fresh == NO_SLOT {
+            if number == self.fresh && slot.state() == State::Available {
                 fresh = number;
             }
-            assert!(slot.is_fresh() == (fresh != NO_SLOT), "fresh_messages_are_the_end");
-            assert!(!slot.is_fresh() || slot.state() == State::Available, "fresh_is_available");
-            let is_returned = !slot.is_fresh() && slot.state() == State::Available;
+            assert!(!slot.is_fresh() || slot.state() != State::Leased, "a_lease_is_a_delivery");
+            let is_returned = fresh == NO_SLOT && slot.state() == State::Available;
             let in_returned = returned.next_if_eq(&(place, number)).is_some();
-            assert!(is_returned == in_returned, "returned_is_available_and_not_fresh");
+            assert!(is_returned == in_returned, "returned_is_available_before_the_cursor");
             let in_milestones = milestones.next_if_eq(&place).is_some();
             assert!(slot.is_milestone() == in_milestones, "milestones_are_in_the_list");
             since_milestone = if in_milestones { 0 } else { since_milestone + 1 };
@@ -350,8 +379,8 @@ impl Line {
             (before, arrived) = (number, Some((place, arrival)));
         }
         assert!(before == self.last, "list_links_agree");
-        assert!(fresh == self.fresh, "cursor_at_the_first_fresh_message");
-        assert!(returned.next().is_none(), "returned_is_available_and_not_fresh");
+        assert!(fresh == self.fresh, "cursor_at_an_available_message");
+        assert!(returned.next().is_none(), "returned_is_available_before_the_cursor");
         assert!(counts == [self.available, self.leased, self.delayed], "counts_agree");
         assert!(bytes == self.bytes, "counts_agree");
         assert!(milestones.next().is_none(), "milestones_are_in_the_list");

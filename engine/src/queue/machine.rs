@@ -6,6 +6,7 @@
 //! Next: `execute` for commands, `query` for reads, `line` for order, `leases` for holds, `dead_letters` for the
 //! delivery limit, `dedup` and `keys` for ids, `messages` for metadata, `snapshot` for serialisation.
 
+use super::catalog::Catalog;
 use super::codec::{CommandView, SentView};
 use super::command::{Command, Query};
 use super::dead_letters::place_before;
@@ -14,13 +15,14 @@ use super::keys::{Keys, PerQueue};
 use super::leases::Leases;
 use super::line::{Line, watch_key};
 use super::messages::{Messages, SlotNo, State, Wait};
-use super::order::is_room;
+use super::operation::{ActionView, Inquiry, OperationView, TAG_OPERATION};
 use super::reply::Reply;
 use super::retention::Excess;
 use super::rights::{check_command, check_query};
+use super::send_keys::SendKeys;
 use super::snapshot::SnapshotWriter;
 use crate::access::{Denied, User};
-use crate::agreement::{Agreement, LEVEL_MIN};
+use crate::agreement::{Agreement, LEVEL_MIN, LEVEL_OPERATIONS};
 use crate::encoding;
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, LogIndex, Position};
@@ -30,9 +32,9 @@ use crate::state_machine::{
 };
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Range;
-use hashbrown::HashTable;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The maximum number of leases and delays that expire per step of log time. If a million are due at once, their
@@ -50,26 +52,27 @@ pub struct Queues {
     pub(super) dedup: Dedup,
     pub(super) keys: Keys,
     pub(super) leases: Leases,
-    /// In the order of creation; a queue is never removed.
     pub(super) lines: Vec<Line>,
-    /// Line numbers by the hash of the name.
-    lines_by_key: HashTable<u32>,
-    /// Caches the line of the latest send; lookups try it first.
-    line_last: u32,
-    pub(super) lines_by_name: BTreeMap<Box<str>, u32>,
+    pub(super) lines_by_name: BTreeMap<Arc<str>, u32>,
+    pub(super) catalog: Catalog,
+    pub(super) send_keys: SendKeys,
+    /// The last turn that a group got; see `groups`.
+    pub(super) turn_last: u64,
+    /// The stamp of the entry that is being applied.
+    pub(super) now: Hlc,
     pub(super) excess: Excess,
     pub(super) token_last: LeaseToken,
     pub(super) message_count: u64,
     /// The place of the next dead letter. Set before any step that can produce one.
     pub(super) place_next: Position,
     /// Lines whose watchers are due to be woken.
-    woken: Vec<u32>,
+    pub(super) woken: Vec<u32>,
     /// The snapshot that is being written in pieces.
     pub(super) snapshot: Option<Box<SnapshotWriter>>,
     /// The level that the members have agreed on.
     pub(super) level: u16,
-    /// Waiting rooms among the lines.
-    rooms: u64,
+    /// Whether the members have agreed on operations. Unlike `level`, a snapshot restores it.
+    pub(super) has_operations: bool,
     /// Only for validation: it may differ between nodes.
     pub(super) body_bytes_max: u32,
 }
@@ -90,8 +93,10 @@ impl Queues {
             keys: Keys::new(per_queue),
             leases: Leases::new(),
             lines: Vec::new(),
-            lines_by_key: HashTable::new(),
-            line_last: 0,
+            catalog: Catalog::default(),
+            send_keys: SendKeys::new(),
+            turn_last: 0,
+            now: Hlc::ZERO,
             lines_by_name: BTreeMap::new(),
             excess: Excess::new(),
             token_last: LeaseToken::ZERO,
@@ -100,7 +105,7 @@ impl Queues {
             woken: Vec::new(),
             snapshot: None,
             level: LEVEL_MIN,
-            rooms: 0,
+            has_operations: false,
             body_bytes_max,
         }
     }
@@ -111,51 +116,14 @@ impl Queues {
         self.message_count
     }
 
-    /// Queues that exist.
-    #[must_use]
-    pub fn queue_count(&self) -> u64 {
-        self.lines.len() as u64 - self.rooms
-    }
-
-    #[inline]
-    pub(super) fn find_line(&self, name: &str) -> Option<u32> {
-        // Receives and acknowledgements usually name the queue of the latest send.
-        let last = self.lines.get(self.line_last as usize);
-        if last.is_some_and(|line| *line.name == *name) {
-            return Some(self.line_last);
-        }
-        let is_it = |line: &u32| *self.lines[*line as usize].name == *name;
-        self.lines_by_key.find(watch_key(name), is_it).copied()
-    }
-
-    /// Finds or creates the target line of a send; `name` is UTF-8.
-    #[inline]
-    pub(super) fn line_of_send(&mut self, name: &[u8]) -> u32 {
-        // Sends come in runs to one queue.
-        let last = self.lines.get(self.line_last as usize);
-        if last.is_none_or(|line| line.name.as_bytes() != name) {
-            let name = core::str::from_utf8(name).expect("parsing checked UTF-8");
-            self.line_last = self.find_or_create_line(name);
-        }
-        self.line_last
-    }
-
-    pub(super) fn find_or_create_line(&mut self, name: &str) -> u32 {
-        if let Some(line) = self.find_line(name) {
-            return line;
-        }
-        let number = u32::try_from(self.lines.len()).expect("fewer than 2^32 queues");
-        let line = Line::new(name, self.keys.mask(name));
-        let lines = &self.lines;
-        self.lines_by_key.insert_unique(line.key, number, |line| lines[*line as usize].key);
-        self.lines_by_name.insert(name.into(), number);
-        self.rooms += u64::from(is_room(name));
-        self.lines.push(line);
-        number
-    }
-
     /// Removes a message that is in a queue, whatever its state.
     pub(super) fn remove_message(&mut self, number: SlotNo) {
+        self.withhold(number);
+        self.remove_withheld(number);
+    }
+
+    /// Hides an available message from receives, or ends the hold of any other. The caller changes its state next.
+    pub(super) fn withhold(&mut self, number: SlotNo) {
         match self.messages[number].state() {
             State::Available => {
                 let line = self.messages[number].queue as usize;
@@ -164,7 +132,6 @@ impl Queues {
             State::Leased | State::Delayed => self.end_hold(number),
             State::Gone => unreachable!("the message is in a queue"),
         }
-        self.remove_withheld(number);
     }
 
     /// Ends the lease or delay of a message.
@@ -177,15 +144,9 @@ impl Queues {
     // Inlined, like `on_gone` and `unlink`: three calls per message make taking 256 messages a sixth slower.
     #[inline(always)]
     pub(super) fn remove_withheld(&mut self, number: SlotNo) -> (Wait, Position) {
+        self.leave_group(number);
         let (wait, position) = self.messages.on_gone(number);
         let line = &mut self.lines[wait.queue as usize];
-        match wait.state() {
-            State::Available => {
-                line.available -= 1;
-                line.bytes -= u64::from(wait.len);
-            }
-            state => *line.count_mut(state) -= 1,
-        }
         line.unlink(&mut self.messages, number, &wait);
         self.end(number, &wait);
         (wait, position)
@@ -236,6 +197,8 @@ impl Queues {
             line.bytes += u64::from(slot.len);
         }
         slot.set_state(state);
+        let line = slot.queue;
+        self.update_group(line, number);
     }
 
     /// Returns a message whose hold has ended to its old place.
@@ -261,6 +224,12 @@ impl StateMachine for Queues {
     type Reply = Reply;
 
     fn validate(&self, command: &[u8]) -> Result<(), Reply> {
+        if command.first() == Some(&TAG_OPERATION) {
+            // The log decides whether the level allows it: a new leader may not have applied the agreement yet.
+            return Self::parse_operation(command, self.body_bytes_max)
+                .map(drop)
+                .map_err(Reply::Invalid);
+        }
         Self::parse(command, self.body_bytes_max).map(drop).map_err(Reply::Invalid)
     }
 
@@ -269,8 +238,10 @@ impl StateMachine for Queues {
     }
 
     fn apply(&mut self, context: CommandContext, command: &[u8]) -> Reply {
+        self.now = context.log_time;
         let reply = self.execute(context, command);
         self.drop_excess(context.log_time);
+        self.free_tombstones();
         reply
     }
 
@@ -283,13 +254,21 @@ impl StateMachine for Queues {
     }
 
     fn advance(&mut self, index: LogIndex, log_time: Hlc) {
+        self.now = log_time;
         self.place_next = place_before(index);
         for _ in 0..EXPIRIES_PER_ADVANCE_MAX {
             let Some(hold) = self.leases.take_due(log_time) else { break };
+            self.lapse(hold);
             self.end_delivery(log_time, hold.slot);
+        }
+        if self.catalog.next_deadline().is_some_and(|at| at <= log_time) {
+            self.continue_redrive();
+            self.end_unused();
         }
         self.excess.renew_budget();
         self.drop_excess(log_time);
+        self.free_tombstones();
+        self.send_keys.forget_ended(log_time);
         let budget = self.dedup.forget_budget(log_time, self.gone());
         if budget > 0 {
             self.forget_due(log_time, budget);
@@ -300,23 +279,27 @@ impl StateMachine for Queues {
         self.dedup.limit(&agreement.settings);
         self.raise_level(index, agreement);
         self.level = agreement.level;
+        self.has_operations |= agreement.level >= LEVEL_OPERATIONS;
         self.attach_rooms();
     }
 
-    /// The next expiry of a lease or delay, or the next drop. In the past if more was due than one entry handles: the
+    /// The next expiry of a hold or a queue, drop, or move. In the past if more was due than one entry handles: the
     /// next entry continues. Forgetting ids needs no entry of its own.
     fn next_deadline(&self) -> Option<Hlc> {
         let (hold, excess) = (self.leases.next_deadline(), self.excess.next_deadline());
-        [hold, excess].into_iter().flatten().min()
+        [hold, excess, self.catalog.next_deadline()].into_iter().flatten().min()
     }
 
     fn query(&self, query: &[u8]) -> Reply {
+        if let Some(inquiry) = Inquiry::decode(query).filter(|_| self.has_operations) {
+            return self.inquire(inquiry).wrapped();
+        }
         match Query::decode(query) {
             Err(invalid) => Reply::Invalid(invalid),
             Ok(Query::Get { queue, id }) => self.get(&queue, id),
             Ok(Query::Browse { queue, after, max }) => self.browse(&queue, after, max),
             Ok(Query::List { after, max }) => self.list(after.as_deref(), max),
-            Ok(Query::Available { queue }) => Reply::Available(self.available(&queue) > 0),
+            Ok(Query::Available { queue }) => Reply::Available(self.ready_line(&queue).is_some()),
         }
     }
 
@@ -330,7 +313,7 @@ impl StateMachine for Queues {
 
     fn watch(&self, query: &[u8]) -> Watched {
         match Query::decode(query) {
-            Ok(Query::Available { queue }) if self.available(&queue) > 0 => Watched::Ready,
+            Ok(Query::Available { queue }) if self.ready_line(&queue).is_some() => Watched::Ready,
             Ok(Query::Available { queue }) => Watched::Wait(watch_key(&queue)),
             Ok(Query::Get { .. } | Query::Browse { .. } | Query::List { .. }) | Err(_) => {
                 Watched::Invalid
@@ -341,7 +324,7 @@ impl StateMachine for Queues {
     /// Hashes position and delivery count, so that a message that was delivered and returned counts as new.
     fn first_ready(&self, query: &[u8]) -> Option<u64> {
         let Ok(Query::Available { queue }) = Query::decode(query) else { return None };
-        let number = self.lines[self.find_line(&queue)? as usize].first_available()?;
+        let number = self.next_to_deliver(self.ready_line(&queue)?, &mut None)?;
         let Position { index, offset } = self.messages.receipt(number).position;
         let deliveries = self.messages.deliveries(number);
         let numbers = [index.0, u64::from(offset), u64::from(deliveries)];
@@ -360,7 +343,7 @@ impl StateMachine for Queues {
     fn take_woken(&mut self, keys: &mut Vec<u64>) {
         for line in self.woken.drain(..) {
             let line = &mut self.lines[line as usize];
-            let woken = core::mem::take(&mut line.woken).min(line.available);
+            let woken = core::mem::take(&mut line.woken).min(line.ready_count());
             let count = woken.min(limits::WAITING_REQUESTS_MAX as u64) as usize;
             keys.extend(core::iter::repeat_n(line.key, count));
         }
@@ -410,10 +393,13 @@ impl StateMachine for Queues {
     }
 
     fn bodies_of(command: &[u8], bodies: &mut Vec<Range<usize>>) {
+        let range = |sent: SentView<'_>| sent.offset as usize..(sent.offset + sent.len) as usize;
         if let Ok(CommandView::Send(sent)) = CommandView::parse(command, limits::BODY_BYTES_MAX) {
-            let range =
-                |sent: SentView<'_>| sent.offset as usize..(sent.offset + sent.len) as usize;
             bodies.extend(sent.iter().map(range));
+        } else if let Some(ActionView::Send(all)) =
+            OperationView::parse(command).map(|it| it.action)
+        {
+            bodies.extend(all.iter().map(|sending| range(sending.sent)));
         }
     }
 

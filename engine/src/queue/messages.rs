@@ -16,6 +16,8 @@
 //!
 //! A relocated body costs 8 more bytes, allocated for its whole chunk of 1,024 messages.
 
+mod extras;
+
 use super::entries::Entry;
 use super::keys::Key;
 use super::reply::Receipt;
@@ -23,11 +25,13 @@ use super::slab::{Column, NONE, Numbers, chunk_of};
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Position, Term, term_in_runs};
 use crate::state_machine::{BodyChanges, CommandContext};
+use alloc::collections::BTreeMap;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::ops::{Index, IndexMut};
 
 pub(super) use super::slab::At;
+pub(super) use extras::Extras;
 
 /// The number of a message; [`NO_SLOT`] is none.
 pub(super) type SlotNo = u32;
@@ -45,7 +49,7 @@ pub(super) enum State {
     Available,
     /// A receiver has it.
     Leased,
-    /// Postponed by a nack, or in a waiting room.
+    /// Postponed by its send or a nack, or in a waiting room.
     Delayed,
 }
 
@@ -208,7 +212,7 @@ impl Wait {
         self.packed = self.packed & !(u32::MAX << ATTEMPTS_SHIFT) | attempts << ATTEMPTS_SHIFT;
     }
 
-    /// Whether this queue has never delivered the message. Fresh messages form the tail of the queue.
+    /// Whether this queue has never delivered the message.
     pub(super) fn is_fresh(&self) -> bool {
         self.attempts() == 0
     }
@@ -241,6 +245,9 @@ pub(super) struct Messages {
     entries: Column<Entry>,
     /// The positions of relocated bodies.
     moved: Column<Moved>,
+    extras: Column<Extras>,
+    /// The messages that may be settled late.
+    lapsed: BTreeMap<Position, SlotNo>,
     /// The entry that brought the latest message or body, while it is in use.
     latest: Option<(LogIndex, Latest)>,
     /// The run that the next lone message may join.
@@ -311,6 +318,7 @@ impl Messages {
     fn release_waits(&mut self, chunk: usize) {
         self.waits.release(chunk);
         self.moved.release(chunk);
+        self.extras.release(chunk);
     }
 
     /// Reassigns a message to `queue` as a dead letter. The caller links it there.
@@ -439,6 +447,9 @@ impl Messages {
     // For the reason given at `Queues::remove_withheld`.
     #[inline(always)]
     pub(super) fn on_gone(&mut self, number: SlotNo) -> (Wait, Position) {
+        if self.extras.find(number).is_some() {
+            self.clear_extras(number);
+        }
         let wait = &mut self.waits[number];
         let before = wait.clone();
         wait.set_state(State::Gone);
@@ -672,6 +683,7 @@ impl Messages {
         self.letters.freeze();
         self.entries.freeze();
         self.moved.freeze();
+        self.extras.freeze();
     }
 
     /// Frees up to `budget` chunks of the frozen state. Returns whether all are freed.
@@ -679,8 +691,8 @@ impl Messages {
         self.is_frozen = false;
         let (known, waits) = (self.known.thaw(budget), self.waits.thaw(budget));
         let (entries, letters) = (self.entries.thaw(budget), self.letters.thaw(budget));
-        let moved = self.moved.thaw(budget);
-        known && waits && entries && letters && moved
+        let (moved, extras) = (self.moved.thaw(budget), self.extras.thaw(budget));
+        known && waits && entries && letters && moved && extras
     }
 
     /// A message that is in a queue, now or when the messages were frozen.

@@ -9,13 +9,11 @@
 //! Next: `dead_letters` for the move.
 
 use super::command::{Command, Retention};
-use super::leases::Hold;
 use super::machine::Queues;
-use super::messages::{SlotNo, State};
+use super::messages::SlotNo;
 use super::reply::QueueInfo;
 use crate::agreement::{LEVEL_LASTING_ROOMS, LEVEL_TIME};
 use crate::hlc::Hlc;
-use crate::ids::LeaseToken;
 use crate::limits;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -38,7 +36,7 @@ pub fn order_by_sent_at(queue: &str, window_millis: Option<u64>) -> Command {
         dead_letter: Some(queue.into()),
         ..Retention::default()
     };
-    Command::Configure { queue: [ROOM, queue].concat(), retention }
+    Command::Configure { queue: room_of(queue), retention }
 }
 
 /// The `after` value that makes a list of queues start with the waiting rooms.
@@ -51,6 +49,11 @@ pub fn before_waiting_rooms() -> String {
 #[must_use]
 pub fn ordered_queue(room: &QueueInfo) -> Option<(&str, u64)> {
     Some((room.name.strip_prefix(ROOM)?, room.retention.max_age_millis?))
+}
+
+/// The name of a queue's waiting room.
+pub(super) fn room_of(queue: &str) -> String {
+    [ROOM, queue].concat()
 }
 
 pub(super) fn is_room(name: &str) -> bool {
@@ -117,13 +120,10 @@ impl Queues {
         let line = &mut self.lines[room as usize];
         let window = line.retention().max_age_millis.unwrap_or(0);
         line.push(&mut self.messages, number, room, len);
-        line.withhold(&self.messages, number);
         self.messages[number].count_attempt();
-        self.set_state(number, State::Delayed);
         let earliest = Hlc::from_millis(now.millis().saturating_sub(window));
         let until = sent_at.clamp(earliest, now).after_millis(window);
-        let position = self.messages.position(number);
-        self.leases.insert(Hold { position, until, token: LeaseToken::ZERO, slot: number });
+        self.delay(number, until);
     }
 }
 

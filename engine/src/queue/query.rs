@@ -1,8 +1,11 @@
 //! Reads of the queues, which change nothing. Next: `keys` for how a message is found by its id.
 
 use super::codec::MessageView;
+use super::command::Retention;
+use super::line::Line;
 use super::machine::Queues;
 use super::messages::{At, SlotNo};
+use super::operation::{Description, Inquiry, Outcome, QueueSettings, Refusal};
 use super::order::{before_waiting_rooms, is_room};
 use super::reply::{Browsed, QueueInfo, Reply};
 use crate::hlc::Hlc;
@@ -12,7 +15,95 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::ops::Bound;
 
+/// A queue at a glance, without an allocation; see [`Queues::summaries`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+#[allow(missing_docs, reason = "the same as in `QueueInfo` and `QueueSettings`, field by field")]
+pub struct Summary<'a> {
+    pub name: &'a str,
+    pub available: u64,
+    pub leased: u64,
+    pub delayed: u64,
+    pub sent_total: u64,
+    pub bytes: u64,
+    pub dropped_total: u64,
+    pub dead_lettered_total: u64,
+    pub retention: &'a Retention,
+    pub grouped: bool,
+    pub paused: bool,
+    /// When the oldest available message came to the queue.
+    pub oldest: Option<Hlc>,
+}
+
+impl Summary<'_> {
+    fn info(&self) -> QueueInfo {
+        QueueInfo {
+            name: self.name.into(),
+            available: self.available,
+            leased: self.leased,
+            delayed: self.delayed,
+            sent_total: self.sent_total,
+            bytes: self.bytes,
+            dropped_total: self.dropped_total,
+            dead_lettered_total: self.dead_lettered_total,
+            retention: self.retention.clone(),
+        }
+    }
+}
+
 impl Queues {
+    /// The queues whose names are greater than `after`, in the order of their names.
+    pub fn summaries(&self, after: Option<&str>) -> impl Iterator<Item = Summary<'_>> {
+        let lines = self.lines_after(after).filter(|line| !is_room(&line.name));
+        lines.map(|line| self.summary(line))
+    }
+
+    fn lines_after(&self, after: Option<&str>) -> impl Iterator<Item = &Line> {
+        let after = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let names = self.lines_by_name.range::<str, _>((after, Bound::Unbounded));
+        names.map(|(_, line)| &self.lines[*line as usize]).filter(|line| !line.life.is_deleted)
+    }
+
+    fn summary<'a>(&self, line: &'a Line) -> Summary<'a> {
+        let waiting = line.room.map_or(0, |room| self.lines[room as usize].delayed);
+        Summary {
+            name: &line.name,
+            available: line.available,
+            leased: line.leased,
+            delayed: line.delayed + waiting,
+            sent_total: line.sent_total,
+            bytes: line.bytes,
+            dropped_total: line.dropped_total,
+            dead_lettered_total: line.dead_lettered_total,
+            retention: line.retention(),
+            grouped: line.life.is_grouped(),
+            paused: line.life.is_paused(),
+            oldest: line.first_available().map(|number| self.messages.arrival(number)),
+        }
+    }
+
+    pub(super) fn inquire(&self, Inquiry::Describe { queue }: Inquiry) -> Outcome {
+        let Some(line) = self.find_queue(&queue).filter(|_| !is_room(&queue)) else {
+            return Outcome::Refused(Refusal::NoQueue);
+        };
+        let line = &self.lines[line as usize];
+        let settings = line.life.settings.as_deref().cloned().unwrap_or_default();
+        Outcome::Described(Box::new(Description {
+            info: self.summary(line).info(),
+            settings: QueueSettings { retention: line.retention().clone(), ..settings },
+            revision: line.life.revision,
+            created: line.life.created,
+            modified: line.life.modified,
+            is_ready: line.ready_count() > 0,
+            redrives: line.life.redrives.clone(),
+        }))
+    }
+
+    /// The line of a queue from which a receive would get a message now.
+    pub(super) fn ready_line(&self, queue: &str) -> Option<u32> {
+        self.find_line(queue).filter(|line| self.lines[*line as usize].ready_count() > 0)
+    }
+
     /// The number of available messages in a queue; 0 if there is no such queue.
     #[must_use]
     pub fn available(&self, queue: &str) -> u64 {
@@ -66,25 +157,8 @@ impl Queues {
     pub(super) fn list(&self, after: Option<&str>, max: u32) -> Reply {
         // Waiting rooms are listed only if `after` is at or past the start of their names.
         let shows_rooms = after.is_some_and(|after| *after >= *before_waiting_rooms());
-        let after = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let names = self.lines_by_name.range::<str, _>((after, Bound::Unbounded));
-        let names = names.filter(|(name, _)| shows_rooms || !is_room(name));
-        let info = |line: &u32| {
-            let line = &self.lines[*line as usize];
-            let waiting = line.room.map_or(0, |room| self.lines[room as usize].delayed);
-            QueueInfo {
-                name: (*line.name).into(),
-                available: line.available,
-                leased: line.leased,
-                delayed: line.delayed + waiting,
-                sent_total: line.sent_total,
-                bytes: line.bytes,
-                dropped_total: line.dropped_total,
-                dead_lettered_total: line.dead_lettered_total,
-                retention: line.retention().clone(),
-            }
-        };
-        Reply::Queues(names.take(max as usize).map(|(_, line)| info(line)).collect())
+        let lines = self.lines_after(after).filter(|line| shows_rooms || !is_room(&line.name));
+        Reply::Queues(lines.take(max as usize).map(|line| self.summary(line).info()).collect())
     }
 
     /// The queued message that `body` encodes, if its body is currently stored at `position`.

@@ -1,6 +1,7 @@
 //! The replies to commands and queries.
 
 use super::command::Retention;
+use super::operation::Outcome;
 use crate::encoding;
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, MessageId, Position, Term};
@@ -66,8 +67,8 @@ pub enum Reply {
     Invalid(Invalid),
     /// To configure: the queue has these limits now.
     Configured,
-    /// Wraps a reply that refers to relocated bodies, and gives the positions of all its bodies. Internal to nodes: a
-    /// client gets the inner reply.
+    /// Wraps a reply that refers to relocated bodies, and gives the positions of all its bodies. A client gets the
+    /// inner reply. Also carries an [`Outcome`], and then reaches the client as it is.
     Moved {
         /// In the order in which the answer names their messages.
         bodies: Vec<BodyRef>,
@@ -110,14 +111,19 @@ impl Reply {
         let mut bodies = Vec::new();
         self.bodies(&mut bodies);
         moved.iter().for_each(|(at, position)| bodies[*at].position = *position);
-        Self::Moved { bodies, reply: encoding::encode(&self) }
+        match self {
+            Self::Moved { reply, .. } => Self::Moved { bodies, reply },
+            inner => Self::Moved { bodies, reply: encoding::encode(&inner) },
+        }
     }
 
     /// Unwraps [`Reply::Moved`] into the reply for the client.
     pub(super) fn forget_moved(&mut self) {
-        if let Self::Moved { reply, .. } = self
-            && let Ok(inner) = encoding::decode("an answer", reply)
-        {
+        let Self::Moved { bodies, reply } = self else { return };
+        if Outcome::is_in(reply) {
+            // A client needs only to count the bodies.
+            bodies.iter_mut().for_each(|body| body.position = Position::default());
+        } else if let Ok(inner) = encoding::decode("an answer", reply) {
             *self = inner;
         }
     }
@@ -155,15 +161,15 @@ pub struct Browsed {
 pub struct QueueInfo {
     /// The queue's name, 1 to 255 bytes.
     pub name: String,
-    /// Messages that a receive would get now.
+    /// Messages that are neither leased nor delayed.
     pub available: u64,
     /// Messages under a lease.
     pub leased: u64,
-    /// Messages delayed by a nack or in the queue's waiting room.
+    /// Messages delayed by their send or a nack, or in the queue's waiting room.
     pub delayed: u64,
     /// All messages ever enqueued, including dead letters.
     pub sent_total: u64,
-    /// Bytes of the messages that a receive would get now.
+    /// Bytes of the available messages.
     pub bytes: u64,
     /// All messages ever dropped because of the queue's limits.
     pub dropped_total: u64,

@@ -53,10 +53,22 @@ impl Queues {
         let line = self.find_or_create_line(queue);
         let dead_letter =
             retention.dead_letter.as_deref().map(|name| self.find_or_create_line(name));
-        self.lines[line as usize].set_retention(retention, dead_letter);
-        self.register(line, self.due(line));
+        self.set_limits(line, retention, dead_letter);
+        self.revise(line);
         self.attach_room(line);
         Reply::Configured
+    }
+
+    /// Sets a queue's limits; `dead_letter` is the line that `retention` names.
+    pub(super) fn set_limits(&mut self, line: u32, retention: Retention, dead_letter: Option<u32>) {
+        if let Some(dead_letter) = dead_letter {
+            self.lines[dead_letter as usize].references += 1;
+        }
+        if let Some(before) = self.lines[line as usize].dead_letter {
+            self.release_line(before);
+        }
+        self.lines[line as usize].set_retention(retention, dead_letter);
+        self.register(line, self.due(line));
     }
 
     /// When the oldest available message of a queue is due.

@@ -3,8 +3,9 @@
 //! Only leaders check them, before a command enters the log. Messages are parsed with [`MessageView`], so the check
 //! sees the same sender as receivers do. Next: `crate::access` for users.
 
-use super::codec::{CommandView, MessageView, Messages};
+use super::codec::{CommandView, MessageView};
 use super::command::Query;
+use super::operation::{Action, ActionView, Inquiry, OperationView};
 use super::order::strip_room;
 use crate::access::{Denied, Right, User};
 use crate::limits;
@@ -15,9 +16,16 @@ const PLACEHOLDERS: &str = "-";
 
 /// Checks that a user may issue a command. An undecodable command passes here; validation rejects it.
 pub(super) fn check_command(user: &User, command: &[u8]) -> Result<(), Denied> {
+    if let Some(operation) = OperationView::parse(command) {
+        return check_operation(user, &operation);
+    }
     let Ok(view) = CommandView::parse(command, limits::BODY_BYTES_MAX) else { return Ok(()) };
     match view {
-        CommandView::Send(messages) => check_send(user, command, &messages),
+        CommandView::Send(messages) => {
+            let encoded =
+                messages.iter().map(|it| &command[it.offset as usize..][..it.len as usize]);
+            check_send(user, encoded.map_while(|encoded| MessageView::parse(encoded).ok()))
+        }
         CommandView::Receive { queue, .. }
         | CommandView::Acknowledge { queue, .. }
         | CommandView::Nack { queue, .. }
@@ -27,18 +35,43 @@ pub(super) fn check_command(user: &User, command: &[u8]) -> Result<(), Denied> {
             user.check(Right::Manage, strip_room(queue))
         }
         CommandView::Configure { queue, retention } => {
-            user.check(Right::Manage, strip_room(queue))?;
-            let dead_letter = retention.dead_letter.as_deref();
-            dead_letter.map_or(Ok(()), |queue| user.check(Right::Manage, strip_room(queue)))
+            check_manage(user, queue, retention.dead_letter.as_deref())
         }
     }
 }
 
-fn check_send(user: &User, command: &[u8], messages: &Messages<'_>) -> Result<(), Denied> {
+fn check_operation(user: &User, operation: &OperationView<'_>) -> Result<(), Denied> {
+    let queue = operation.queue;
+    let action = match &operation.action {
+        // Validation refuses a message that names another queue than its operation.
+        ActionView::Send(all) => return check_send(user, all.iter().map(|it| it.message)),
+        ActionView::Other(action) => action,
+    };
+    match action {
+        Action::Send(_) => unreachable!("a send is parsed as a view"),
+        Action::Receive { .. } | Action::Settle(_) => user.check(Right::Receive, queue),
+        Action::Purge | Action::Delete | Action::CancelRedrive { .. } => {
+            check_manage(user, queue, None)
+        }
+        Action::Create(settings) | Action::Update(settings) => {
+            check_manage(user, queue, settings.retention.dead_letter.as_deref())
+        }
+        Action::StartRedrive { to, .. } => check_manage(user, queue, to.as_deref()),
+    }
+}
+
+/// Checks that a user may manage a queue, and the queue that its messages are to move to.
+fn check_manage(user: &User, queue: &str, destination: Option<&str>) -> Result<(), Denied> {
+    user.check(Right::Manage, strip_room(queue))?;
+    destination.map_or(Ok(()), |queue| user.check(Right::Manage, strip_room(queue)))
+}
+
+fn check_send<'a>(
+    user: &User,
+    messages: impl Iterator<Item = MessageView<'a>>,
+) -> Result<(), Denied> {
     let mut checked = None;
-    for sent in messages.iter() {
-        let encoded = &command[sent.offset as usize..][..sent.len as usize];
-        let Ok(message) = MessageView::parse(encoded) else { return Ok(()) };
+    for message in messages {
         let addresses = (message.from, message.to);
         // Sends come in runs to one queue.
         if checked != Some(addresses) {
@@ -58,6 +91,12 @@ fn check_send(user: &User, command: &[u8], messages: &Messages<'_>) -> Result<()
 
 /// Whether a user may ask a query.
 pub(super) fn check_query(user: &User, query: &[u8]) -> Result<(), Denied> {
+    if let Some(Inquiry::Describe { queue }) = Inquiry::decode(query) {
+        let rights = [Right::Send, Right::Receive, Right::Manage];
+        let has_any = rights.into_iter().any(|right| user.check(right, &queue).is_ok());
+        let may = has_any || user.check_observe().is_ok();
+        return if may { Ok(()) } else { user.check(Right::Browse, &queue) };
+    }
     match Query::decode(query) {
         Ok(Query::Get { queue, .. } | Query::Browse { queue, .. }) => {
             user.check(Right::Browse, strip_room(&queue))

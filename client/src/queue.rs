@@ -1,0 +1,340 @@
+//! One queue: its life and settings, and sends, receives and settlements with options.
+//!
+//! Every call is one [`Operation`] or [`Inquiry`], and needs a cluster whose nodes all know them. Next: `api`.
+
+use crate::api::{Client, millis};
+use crate::error::{CallError, Rejected, invalid, unexpected};
+use crate::freshness::ReadFrom;
+use crate::handover::{Answered, Ask, BODIES_WEIGHT, Payload};
+use crate::message::{Delivery, Handle, NewMessage, check_queue, decode, encoded_bytes_max};
+use bytes::Bytes;
+use engine::hlc::Hlc;
+use engine::limits;
+use engine::queue::{
+    Accepted, Action, Description, GROUP_HEADER, Handout, Held, Inquiry, Invalid, Message,
+    Operation, Outcome, Precondition, QueueSettings, ReceiveMode, Redrive, Refusal, Reply,
+    SendOptions, Settled, Settlement,
+};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Maximum bytes of a message's options in an operation, without its group and key.
+const OPTIONS_FIXED_BYTES: usize = 4 * 9 + 2;
+/// The weight of one message's outcome, which has an id beside the receipt.
+const ACCEPTED_WEIGHT: usize = 2;
+/// The weight of an outcome that may name a queue.
+const NAMING_WEIGHT: usize = 10;
+
+/// Why a call on a [`Queue`] failed.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum QueueError {
+    /// The call was rejected, or its outcome is unknown.
+    #[error(transparent)]
+    Call(CallError),
+    /// The state of the queue does not allow the call. Nothing has changed.
+    #[error("queue `{queue}`: {refusal}")]
+    Refused {
+        /// The queue's name.
+        queue: String,
+        /// The reason.
+        refusal: Refusal,
+    },
+    /// A value is too long or empty. Nothing has changed.
+    #[error("{what}: {found}; it must be 1 to {max}")]
+    Bounds {
+        /// What was counted.
+        what: &'static str,
+        /// The count.
+        found: usize,
+        /// The greatest count allowed.
+        max: usize,
+    },
+    /// The members have not agreed on the level that this call needs. Nothing has changed.
+    #[error(
+        "the cluster can do this once all its members have run a release that can, at the same time; upgrade or \
+         start the members that `posthaste doctor` names"
+    )]
+    TooOld,
+}
+
+impl From<CallError> for QueueError {
+    fn from(error: CallError) -> Self {
+        match error {
+            CallError::Rejected(Rejected::Invalid(Invalid::Undecodable)) => Self::TooOld,
+            error => Self::Call(error),
+        }
+    }
+}
+
+/// A delivery with its times.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Received {
+    /// The message and its handle.
+    pub delivery: Delivery,
+    /// When the message was stored, in cluster time.
+    pub stamp: Hlc,
+    /// When [`Queue::receive`] first delivered it.
+    pub first_delivered: Hlc,
+}
+
+/// A cheap handle on one queue, which need not exist. Every call fails with a [`QueueError`].
+///
+/// ```no_run
+/// # async fn example(client: client::Client) -> Result<(), client::QueueError> {
+/// use client::{NewMessage, QueueSettings, SendOptions};
+///
+/// let orders = client.queue("orders");
+/// let mut settings = QueueSettings::default();
+/// settings.grouped = true;
+/// orders.create(settings).await?;
+/// let options = SendOptions::default().in_group("customer 7").delayed(10_000);
+/// orders.send(NewMessage::default().body("one pair of boots"), options).await?;
+/// orders.update(|settings| settings.paused = true).await?;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug)]
+pub struct Queue {
+    client: Client,
+    name: String,
+    precondition: Precondition,
+}
+
+impl Client {
+    /// A handle on the queue of this name.
+    #[must_use]
+    pub fn queue(&self, name: impl Into<String>) -> Queue {
+        Queue { client: self.clone(), name: name.into(), precondition: Precondition::None }
+    }
+}
+
+impl Queue {
+    /// The queue's name.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// The same queue, with a precondition for every call that changes it.
+    #[must_use]
+    pub fn provided(self, precondition: Precondition) -> Self {
+        Self { precondition, ..self }
+    }
+
+    /// Creates the queue; refused if it exists.
+    pub async fn create(&self, settings: QueueSettings) -> Result<(), QueueError> {
+        check_labels(&settings)?;
+        self.perform(Action::Create(Box::new(settings))).await.map(drop)
+    }
+
+    /// Reads the queue's counters and settings, linearizably; refused if it does not exist.
+    pub async fn describe(&self) -> Result<Description, QueueError> {
+        check_queue(&self.name).map_err(invalid)?;
+        let query = Inquiry::Describe { queue: self.name.clone() }.encode().into();
+        let read = self.client.ask(|caller| Ask::Query { query, from: ReadFrom::Leader, caller });
+        match self.outcome(read.await?.value)? {
+            (Outcome::Described(description), _) => Ok(*description),
+            (other, _) => Err(unexpected(&other).into()),
+        }
+    }
+
+    /// Replaces all settings; refused if the queue does not exist.
+    pub async fn set(&self, settings: QueueSettings) -> Result<(), QueueError> {
+        check_labels(&settings)?;
+        self.perform(Action::Update(Box::new(settings))).await.map(drop)
+    }
+
+    /// Changes some settings and returns all. If another client changes them meanwhile, `change` is called again.
+    pub async fn update(
+        &self,
+        mut change: impl FnMut(&mut QueueSettings),
+    ) -> Result<QueueSettings, QueueError> {
+        let deadline = Instant::now() + self.client.timeout();
+        loop {
+            let Description { mut settings, revision, .. } = self.describe().await?;
+            if matches!(self.precondition, Precondition::Revision(own) if own != revision) {
+                return Err(self.refused(Refusal::Changed));
+            }
+            change(&mut settings);
+            let unchanged = self.clone().provided(Precondition::Revision(revision));
+            match unchanged.set(settings.clone()).await {
+                Err(QueueError::Refused { refusal: Refusal::Changed, .. })
+                    if Instant::now() < deadline => {}
+                done => return done.map(|()| settings),
+            }
+        }
+    }
+
+    /// Deletes the queue, and returns the number of messages that it had; refused if it does not exist.
+    pub async fn delete(&self) -> Result<u64, QueueError> {
+        self.remove(Action::Delete).await
+    }
+
+    /// Removes all messages, and returns their number.
+    pub async fn purge(&self) -> Result<u64, QueueError> {
+        self.remove(Action::Purge).await
+    }
+
+    /// Sends one message; see [`send_many`](Self::send_many).
+    pub async fn send(
+        &self,
+        message: NewMessage,
+        options: SendOptions,
+    ) -> Result<Accepted, QueueError> {
+        Ok(self.send_many(vec![(message, options)]).await?[0])
+    }
+
+    /// Sends messages to this queue, whatever their `to` says, all or none. Each may have 64 headers of 2 MiB together.
+    /// A group is added to them as [`GROUP_HEADER`].
+    pub async fn send_many(
+        &self,
+        messages: Vec<(NewMessage, SendOptions)>,
+    ) -> Result<Vec<Accepted>, QueueError> {
+        let count = messages.len();
+        let each = messages
+            .into_iter()
+            .map(|(message, options)| Ok((self.message(message, &options)?, options)));
+        match self.perform(Action::Send(each.collect::<Result<_, QueueError>>()?)).await? {
+            (Outcome::Sent(accepted), _) if accepted.len() == count => Ok(accepted),
+            (other, _) => Err(unexpected(&other).into()),
+        }
+    }
+
+    /// Waits at most `wait` for a message that a receive would get, and returns whether one came. Writes nothing to the
+    /// log. Each message wakes one waiter, and another receiver may be quicker.
+    pub async fn wait(&self, wait: Duration) -> Result<bool, QueueError> {
+        let wait = Duration::from_millis(millis(wait).min(limits::RETENTION_MILLIS_MAX));
+        Ok(self.client.watch(&self.name, Instant::now() + wait).await?)
+    }
+
+    /// Receives up to `max` messages, without waiting. If the future is dropped, leased messages return when their lease
+    /// ends, and taken ones are lost.
+    pub async fn receive(&self, max: u32, mode: ReceiveMode) -> Result<Vec<Received>, QueueError> {
+        let (outcome, bodies) = self.perform(Action::Receive { max, mode }).await?;
+        let Outcome::Received { token, until, handouts } = outcome else {
+            return Err(unexpected(&outcome).into());
+        };
+        let received = |(Handout { delivered, stamp, first_delivered }, body): (_, Bytes)| {
+            let delivery = Delivery {
+                handle: Handle(Held { position: delivered.position, token }),
+                message: decode(&body)?,
+                attempt: delivered.attempt,
+                leased_until: until,
+            };
+            Ok(Received { delivery, stamp, first_delivered })
+        };
+        handouts.into_iter().zip(bodies).map(received).collect()
+    }
+
+    /// Settles deliveries of any receive. Unless the queue is grouped, a handle counts after its lease too, as long as
+    /// nobody else got the message.
+    pub async fn settle(
+        &self,
+        deliveries: &[(Handle, Settlement)],
+    ) -> Result<Vec<Settled>, QueueError> {
+        let held = deliveries.iter().map(|(handle, settlement)| (handle.0, *settlement));
+        match self.perform(Action::Settle(held.collect())).await? {
+            (Outcome::Settled(settled), _) if settled.len() == deliveries.len() => Ok(settled),
+            (other, _) => Err(unexpected(&other).into()),
+        }
+    }
+
+    /// Starts to move the available messages to the queue `to`, or each back to the queue that it was sent to.
+    /// [`describe`](Self::describe) shows the progress.
+    pub async fn redrive(
+        &self,
+        to: Option<&str>,
+        per_second: Option<u32>,
+    ) -> Result<Redrive, QueueError> {
+        self.steer_redrive(Action::StartRedrive { to: to.map(Into::into), per_second }).await
+    }
+
+    /// Stops the running redrive with this id. Moved messages stay where they are.
+    pub async fn cancel_redrive(&self, id: u64) -> Result<Redrive, QueueError> {
+        self.steer_redrive(Action::CancelRedrive { id }).await
+    }
+
+    async fn steer_redrive(&self, action: Action) -> Result<Redrive, QueueError> {
+        match self.perform(action).await? {
+            (Outcome::Redrive(redrive), _) => Ok(redrive),
+            (other, _) => Err(unexpected(&other).into()),
+        }
+    }
+
+    async fn remove(&self, action: Action) -> Result<u64, QueueError> {
+        match self.perform(action).await? {
+            (Outcome::Removed(count), _) => Ok(count),
+            (other, _) => Err(unexpected(&other).into()),
+        }
+    }
+
+    /// Validates a message and addresses it to this queue.
+    fn message(&self, mut new: NewMessage, options: &SendOptions) -> Result<Message, QueueError> {
+        let mut headers = std::mem::take(&mut new.headers);
+        if let Some(group) = &options.group {
+            check("bytes of a group's name", group.len(), limits::KEY_BYTES_MAX)?;
+            headers.retain(|(name, _)| name != GROUP_HEADER);
+            headers.push((GROUP_HEADER.to_owned(), group.clone()));
+        }
+        if let Some((key, _)) = &options.key {
+            check("bytes of a deduplication key", key.len(), limits::KEY_BYTES_MAX)?;
+        }
+        check("headers of a message", headers.len().max(1), limits::OPERATION_HEADERS_MAX)?;
+        new.to.clone_from(&self.name);
+        let message = Message { headers, ..self.client.message(new)? };
+        let bytes = encoded_bytes_max(&message) - message.body.len();
+        check("bytes of a message's headers", bytes, limits::OPERATION_HEADERS_BYTES_MAX)?;
+        Ok(message)
+    }
+
+    async fn perform(&self, action: Action) -> Result<(Outcome, Vec<Bytes>), QueueError> {
+        check_queue(&self.name).map_err(invalid)?;
+        let weight = match &action {
+            Action::Send(messages) => ACCEPTED_WEIGHT * messages.len(),
+            Action::Receive { .. } => BODIES_WEIGHT,
+            Action::Settle(held) => held.len(),
+            _ => NAMING_WEIGHT,
+        };
+        let operation = Operation::new(&self.name, action).provided(self.precondition);
+        let (bytes_max, payload) = if let Action::Send(messages) = &operation.action {
+            let bytes_max = self.name.len() + messages.iter().map(sent_bytes_max).sum::<usize>();
+            (bytes_max, Payload::Unstamped(Box::new(operation)))
+        } else {
+            let mut bytes = Vec::new();
+            operation.encode_into(&mut bytes);
+            (bytes.len(), Payload::Encoded(bytes.into()))
+        };
+        self.outcome(self.client.answer_to(payload, bytes_max, weight).await?)
+    }
+
+    fn outcome(&self, (reply, bodies): Answered) -> Result<(Outcome, Vec<Bytes>), QueueError> {
+        match (Outcome::of(&reply), reply) {
+            (Some(Outcome::Refused(refusal)), _) => Err(self.refused(refusal)),
+            (Some(outcome), _) => Ok((outcome, bodies)),
+            (None, Reply::Invalid(why)) => Err(invalid(why).into()),
+            (None, other) => Err(unexpected(&other).into()),
+        }
+    }
+
+    fn refused(&self, refusal: Refusal) -> QueueError {
+        QueueError::Refused { queue: self.name.clone(), refusal }
+    }
+}
+
+fn sent_bytes_max((message, options): &(Message, SendOptions)) -> usize {
+    let group = options.group.as_ref().map_or(0, String::len);
+    let key = options.key.as_ref().map_or(0, |(key, _)| key.len());
+    encoded_bytes_max(message) + OPTIONS_FIXED_BYTES + group + key
+}
+
+fn check_labels(settings: &QueueSettings) -> Result<(), QueueError> {
+    let pairs = settings.attributes.iter().chain(&settings.tags);
+    let bytes: usize = pairs.map(|(name, value)| name.len() + value.len()).sum();
+    check("bytes of a queue's attributes and tags", bytes.max(1), limits::QUEUE_LABELS_BYTES_MAX)
+}
+
+fn check(what: &'static str, found: usize, max: usize) -> Result<(), QueueError> {
+    if (1..=max).contains(&found) { Ok(()) } else { Err(QueueError::Bounds { what, found, max }) }
+}

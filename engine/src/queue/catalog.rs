@@ -1,0 +1,307 @@
+//! The queues by name: how they are found, created, changed and deleted.
+//!
+//! Owns the numbers of lines, which are reused. A deleted queue stays as an empty *tombstone* while another queue sends
+//! its dead letters there, or a dead letter that was sent to it waits elsewhere: both hold its number. Clients never see
+//! a tombstone. Next: `line` for a queue's messages, `redrive` for the other timer of a queue.
+
+use super::command::Retention;
+use super::life::Life;
+use super::line::{Line, watch_key};
+use super::machine::Queues;
+use super::messages::NO_LINE;
+use super::operation::{Outcome, QueueSettings, Refusal};
+use super::order::{is_room, room_of};
+use crate::hlc::Hlc;
+use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use hashbrown::HashTable;
+
+/// The most unused queues that one entry looks at.
+const ENDINGS_PER_ENTRY_MAX: usize = 256;
+
+/// When a queue is due, a serial number that orders equal times on every node alike, and the queue's line.
+pub(super) type Timer = (Hlc, u64, u32);
+
+/// What is known of the lines beside themselves. Only `serial_last` is replicated state; the rest is derived.
+#[derive(Default, Debug)]
+pub(super) struct Catalog {
+    /// Line numbers by the hash of the name.
+    by_key: HashTable<u32>,
+    /// Caches the line of the latest send; lookups try it first. Never a tombstone.
+    last: u32,
+    /// Numbers of lines that are not in use.
+    free: BTreeSet<u32>,
+    /// Tombstones that may have lost their last reference in this step.
+    unreferenced: Vec<u32>,
+    /// Queues, without waiting rooms and tombstones.
+    count: u64,
+    /// The last revision or id of a redrive.
+    pub(super) serial_last: u64,
+    endings: BTreeSet<Timer>,
+    pub(super) redrives: BTreeSet<Timer>,
+}
+
+impl Catalog {
+    pub(super) fn next_serial(&mut self) -> u64 {
+        self.serial_last += 1;
+        self.serial_last
+    }
+
+    /// When the next unused queue ends, or the next redrive goes on.
+    #[inline]
+    pub(super) fn next_deadline(&self) -> Option<Hlc> {
+        self.endings.first().into_iter().chain(self.redrives.first()).map(|timer| timer.0).min()
+    }
+}
+
+/// The timers of a line, for its ending and for its redrive.
+fn timers(life: &Life, line: u32) -> [Option<Timer>; 2] {
+    let redrive = life.redrive_at.zip(life.redrives.first());
+    [life.ends_at.map(|at| (at, life.revision, line)), redrive.map(|(at, it)| (at, it.id, line))]
+}
+
+impl Queues {
+    /// Queues that exist.
+    #[must_use]
+    pub fn queue_count(&self) -> u64 {
+        self.catalog.count
+    }
+
+    /// The line of this name, which may be a tombstone.
+    #[inline]
+    pub(super) fn find_line(&self, name: &str) -> Option<u32> {
+        // Receives and acknowledgements usually name the queue of the latest send.
+        let last = self.lines.get(self.catalog.last as usize);
+        if last.is_some_and(|line| *line.name == *name) {
+            return Some(self.catalog.last);
+        }
+        let is_it = |line: &u32| *self.lines[*line as usize].name == *name;
+        self.catalog.by_key.find(watch_key(name), is_it).copied()
+    }
+
+    /// The line of a queue that exists.
+    pub(super) fn find_queue(&self, name: &str) -> Option<u32> {
+        self.find_line(name).filter(|line| !self.lines[*line as usize].life.is_deleted)
+    }
+
+    /// Finds or creates the target line of a send; `name` is UTF-8.
+    #[inline]
+    pub(super) fn line_of_send(&mut self, name: &[u8]) -> u32 {
+        // Sends come in runs to one queue.
+        let last = self.lines.get(self.catalog.last as usize);
+        if last.is_none_or(|line| line.name.as_bytes() != name) {
+            let name = core::str::from_utf8(name).expect("parsing checked UTF-8");
+            self.catalog.last = self.find_or_create_line(name);
+        }
+        self.catalog.last
+    }
+
+    pub(super) fn find_or_create_line(&mut self, name: &str) -> u32 {
+        let number = self.find_line(name).unwrap_or_else(|| self.add_tombstone(name));
+        self.revive(number);
+        number
+    }
+
+    fn add_tombstone(&mut self, name: &str) -> u32 {
+        let line = Line::tombstone(name.into(), self.keys.mask(name));
+        let end = u32::try_from(self.lines.len()).expect("fewer than 2^32 queues");
+        let number = self.catalog.free.pop_first().unwrap_or(end);
+        let lines = &self.lines;
+        self.catalog.by_key.insert_unique(line.key, number, |line| lines[*line as usize].key);
+        self.lines_by_name.insert(line.name.clone(), number);
+        match self.lines.get_mut(number as usize) {
+            Some(free) => *free = line,
+            None => self.lines.push(line),
+        }
+        number
+    }
+
+    /// Turns a tombstone into a new queue; leaves a queue as it is.
+    pub(super) fn revive(&mut self, line: u32) {
+        if self.lines[line as usize].life.is_deleted {
+            let created = if self.has_operations { self.now } else { Hlc::ZERO };
+            self.change_life(line, |life| {
+                *life = Life { created, modified: created, ..Life::default() };
+            });
+        }
+    }
+
+    /// Changes a queue's life, and all that is derived from it.
+    pub(super) fn change_life(&mut self, number: u32, change: impl FnOnce(&mut Life)) {
+        let (Line { name, life, groups, .. }, catalog) =
+            (&mut self.lines[number as usize], &mut self.catalog);
+        let counts = |life: &Life| u64::from(!life.is_deleted && !is_room(name));
+        let before = timers(life, number);
+        catalog.count -= counts(life);
+        change(life);
+        catalog.count += counts(life);
+        let sets = [&mut catalog.endings, &mut catalog.redrives];
+        for ((set, before), after) in sets.into_iter().zip(before).zip(timers(life, number)) {
+            if let Some(before) = before {
+                set.remove(&before);
+            }
+            set.extend(after);
+        }
+        if life.is_deleted {
+            catalog.last = NO_LINE;
+        }
+        if life.is_grouped() != groups.is_some() {
+            *groups = life.is_grouped().then(Box::default);
+        }
+    }
+
+    /// Replaces a queue's settings.
+    pub(super) fn update(
+        &mut self,
+        number: u32,
+        mut settings: QueueSettings,
+    ) -> Result<Outcome, Refusal> {
+        let line = &self.lines[number as usize];
+        if settings.grouped != line.life.is_grouped() && !self.is_empty(number) {
+            return Err(Refusal::NotEmpty);
+        }
+        let (was_paused, available) = (line.life.is_paused(), line.available);
+        let retention = core::mem::take(&mut settings.retention);
+        // A deleted dead-letter queue does not come back because some other setting changes.
+        let dead_letter = match retention.dead_letter == line.retention().dead_letter {
+            true => line.dead_letter,
+            false => retention.dead_letter.as_deref().map(|name| self.find_or_create_line(name)),
+        };
+        self.set_limits(number, retention, dead_letter);
+        self.change_life(number, |life| life.settings = Some(Arc::new(settings)));
+        self.revise(number);
+        if was_paused && available > 0 {
+            self.wake(number);
+            self.lines[number as usize].woken = available;
+        }
+        Ok(Outcome::Done)
+    }
+
+    /// Notes that a queue's settings have changed.
+    pub(super) fn revise(&mut self, line: u32) {
+        if self.has_operations {
+            let (revision, now) = (self.catalog.next_serial(), self.now);
+            self.change_life(line, |life| (life.revision, life.modified) = (revision, now));
+            self.postpone_ending(line);
+        }
+    }
+
+    /// Notes that a queue is in use.
+    #[inline]
+    pub(super) fn touch(&mut self, line: u32) {
+        if self.lines[line as usize].life.ends_at.is_some() {
+            self.postpone_ending(line);
+        }
+    }
+
+    #[cold]
+    fn postpone_ending(&mut self, line: u32) {
+        let life = &self.lines[line as usize].life;
+        let ends_at = life.unused_millis_max().map(|millis| self.now.after_millis(millis));
+        if ends_at != life.ends_at {
+            self.change_life(line, |life| life.ends_at = ends_at);
+        }
+    }
+
+    /// Deletes the queues that have been unused for their time and are empty.
+    pub(super) fn end_unused(&mut self) {
+        for _ in 0..ENDINGS_PER_ENTRY_MAX {
+            let due = self.catalog.endings.first().filter(|timer| timer.0 <= self.now);
+            let Some(&(_, _, line)) = due else { break };
+            if self.is_empty(line) {
+                self.delete_queue(line);
+            } else {
+                self.postpone_ending(line);
+            }
+        }
+    }
+
+    /// Whether neither a queue nor its waiting room has a message.
+    fn is_empty(&self, line: u32) -> bool {
+        let line = &self.lines[line as usize];
+        line.len() == 0 && line.room.is_none_or(|room| self.lines[room as usize].len() == 0)
+    }
+
+    /// Turns a queue and its waiting room into tombstones. Returns the number of messages that they had.
+    pub(super) fn delete_queue(&mut self, number: u32) -> u64 {
+        let room = self.find_queue(&room_of(&self.lines[number as usize].name));
+        let count = self.empty_line(number) + room.map_or(0, |room| self.delete_queue(room));
+        self.set_limits(number, Retention::default(), None);
+        self.change_life(number, |life| *life = Life::deleted());
+        let line = &mut self.lines[number as usize];
+        if line.woken > 0 {
+            self.woken.retain(|woken| *woken != number);
+        }
+        let references = line.references;
+        *line = Line::tombstone(line.name.clone(), line.mask);
+        line.references = references;
+        self.catalog.unreferenced.push(number);
+        count
+    }
+
+    /// Gives up a reference to a line.
+    pub(super) fn release_line(&mut self, number: u32) {
+        let line = &mut self.lines[number as usize];
+        line.references -= 1;
+        if line.references == 0 && line.life.is_deleted {
+            self.catalog.unreferenced.push(number);
+        }
+    }
+
+    /// Frees the tombstones that nothing refers to. Called after each step: within one, a dead letter that moves on gives
+    /// its reference up and takes it again.
+    #[inline]
+    pub(super) fn free_tombstones(&mut self) {
+        if !self.catalog.unreferenced.is_empty() {
+            self.free_unreferenced();
+        }
+    }
+
+    #[cold]
+    fn free_unreferenced(&mut self) {
+        let Self { lines, lines_by_name, catalog, keys, .. } = self;
+        for number in catalog.unreferenced.drain(..) {
+            let line = &mut lines[number as usize];
+            if line.references == 0 && line.life.is_deleted && catalog.free.insert(number) {
+                lines_by_name.remove(&line.name);
+                let found = catalog.by_key.find_entry(line.key, |other| *other == number);
+                found.expect("every line is in the table").remove();
+                *line = Line::tombstone(Arc::default(), keys.mask(""));
+            }
+        }
+        while catalog.free.last().is_some_and(|last| *last as usize + 1 == lines.len()) {
+            catalog.free.pop_last();
+            lines.pop();
+        }
+        if lines.len() < lines.capacity() / 4 {
+            lines.shrink_to_fit();
+            catalog.by_key.shrink_to_fit(|line| lines[*line as usize].key);
+        }
+    }
+
+    /// Checks the names, timers and references of all lines. `references` counts the dead letters sent to each.
+    pub(super) fn check_catalog(&self, mut references: Vec<u64>) {
+        let Catalog { free, count, endings, redrives, .. } = &self.catalog;
+        let named = self.lines_by_name.len();
+        assert!(self.lines.len() == named + free.len(), "each_queue_has_one_name");
+        let targets = self.lines.iter().filter_map(|line| line.dead_letter);
+        targets.for_each(|line| references[line as usize] += 1);
+        let (mut queues, mut timed) = (0, 0);
+        for (name, number) in &self.lines_by_name {
+            let line = &self.lines[*number as usize];
+            assert!(self.find_line(name) == Some(*number), "each_queue_has_one_name");
+            assert!(line.references == references[*number as usize], "references_are_counted");
+            assert!(line.fits_its_life(), "tombstones_are_empty_and_needed");
+            queues += u64::from(!line.life.is_deleted && !is_room(name));
+            for (set, timer) in [endings, redrives].into_iter().zip(timers(&line.life, *number)) {
+                assert!(timer.is_none_or(|timer| set.contains(&timer)), "timers_are_set");
+                timed += usize::from(timer.is_some());
+            }
+        }
+        assert!(free.iter().all(|line| references[*line as usize] == 0), "references_are_counted");
+        assert!(timed == endings.len() + redrives.len(), "timers_are_set");
+        assert!(queues == *count, "counts_agree");
+    }
+}

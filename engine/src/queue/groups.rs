@@ -1,0 +1,129 @@
+//! Grouped queues: in order within a group, in parallel across groups.
+//!
+//! Owns the members of each group and the line of ready groups; [`QueueSettings::grouped`](super::QueueSettings) has the
+//! rule. A receive costs what it delivers, however much waits. Both maps are derived: a message's group, and the turn
+//! of a group's first message, are among its extras. Next: `messages::extras`.
+//!
+//! A group is a keyed hash of its name. If two names collide, their messages are delivered in one order, which keeps
+//! the order of each. A message in a grouped queue costs about 90 more bytes.
+
+use super::machine::Queues;
+use super::messages::{SlotNo, State};
+use crate::ids::Position;
+use alloc::collections::BTreeMap;
+use core::ops::Bound;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+/// A message's group and place.
+pub(super) type Member = (u64, Position);
+
+/// The groups of one queue.
+#[derive(PartialEq, Default, Debug)]
+pub(super) struct Groups {
+    members: BTreeMap<Member, SlotNo>,
+    /// The first message of each ready group, by its turn.
+    ready: BTreeMap<u64, SlotNo>,
+}
+
+impl Groups {
+    pub(super) fn ready_count(&self) -> u64 {
+        self.ready.len() as u64
+    }
+
+    /// The next message of the same group.
+    fn after(&self, member: Member) -> Option<SlotNo> {
+        let mut later = self.members.range((Bound::Excluded(member), Bound::Unbounded));
+        later.next().filter(|((group, _), _)| *group == member.0).map(|(_, number)| *number)
+    }
+
+    fn first(&self, group: u64) -> Option<SlotNo> {
+        self.after((group, Position::default()))
+    }
+}
+
+impl Queues {
+    /// Names the group of a message that was just sent, before it joins.
+    pub(super) fn name_group(&mut self, number: SlotNo, name: &str) {
+        let group = xxh3_64_with_seed(name.as_bytes(), self.keys.secret());
+        self.messages.change_extras(number, |extras| extras.group = group);
+    }
+
+    fn member(&self, number: SlotNo) -> Member {
+        (self.messages.extras(number).group, self.messages.place(number))
+    }
+
+    /// The next message that a receive gets. `last` begins as `None`, and tracks the group that the receive is taking.
+    #[inline]
+    pub(super) fn next_to_deliver(&self, line: u32, last: &mut Option<Member>) -> Option<SlotNo> {
+        let line = &self.lines[line as usize];
+        match &line.groups {
+            None => line.first_available(),
+            Some(groups) => self.next_of_groups(groups, last),
+        }
+    }
+
+    #[inline(never)]
+    fn next_of_groups(&self, groups: &Groups, last: &mut Option<Member>) -> Option<SlotNo> {
+        let next = last.and_then(|last| groups.after(last));
+        let next = next.filter(|next| self.messages[*next].state() == State::Available);
+        let next = next.or_else(|| groups.ready.values().next().copied())?;
+        *last = Some(self.member(next));
+        Some(next)
+    }
+
+    /// Notes that a message has entered `line`, or changed its state there.
+    #[inline]
+    pub(super) fn update_group(&mut self, line: u32, number: SlotNo) {
+        if self.lines[line as usize].groups.is_some() {
+            self.regroup(line, number, true);
+        }
+    }
+
+    /// Notes that a message is about to leave its queue.
+    #[inline]
+    pub(super) fn leave_group(&mut self, number: SlotNo) {
+        let line = self.messages[number].queue;
+        if self.lines[line as usize].groups.is_some() {
+            self.regroup(line, number, false);
+        }
+    }
+
+    /// Takes a message's turn away, and gives one to the first of its group if that is available and has none.
+    #[inline(never)]
+    fn regroup(&mut self, line: u32, number: SlotNo, stays: bool) {
+        let member = self.member(number);
+        let Self { messages, lines, turn_last, .. } = self;
+        let groups = lines[line as usize].groups.as_mut().expect("the queue is grouped");
+        match stays {
+            true => groups.members.insert(member, number),
+            false => groups.members.remove(&member),
+        };
+        if groups.ready.remove(&messages.extras(number).turn).is_some() {
+            messages.change_extras(number, |extras| extras.turn = 0);
+        }
+        if let Some(first) = groups.first(member.0)
+            && messages[first].state() == State::Available
+            && messages.extras(first).turn == 0
+        {
+            *turn_last += 1;
+            messages.change_extras(first, |extras| extras.turn = *turn_last);
+            groups.ready.insert(*turn_last, first);
+            self.wake(line);
+        }
+    }
+
+    /// Derives the groups of a grouped queue from its messages; `None` unless exactly the ready groups have turns.
+    pub(super) fn derive_groups(&self, line: u32) -> Option<Groups> {
+        let mut groups = Groups::default();
+        for number in self.lines[line as usize].after(&self.messages, None) {
+            let (member, turn) = (self.member(number), self.messages.extras(number).turn);
+            let is_available = self.messages[number].state() == State::Available;
+            let is_ready = is_available && groups.first(member.0).is_none();
+            if is_ready != (turn != 0) || is_ready && groups.ready.insert(turn, number).is_some() {
+                return None;
+            }
+            groups.members.insert(member, number);
+        }
+        Some(groups)
+    }
+}

@@ -1,0 +1,61 @@
+//! What a queue is apart from its messages and limits. Next: `catalog`, which alone changes its timers and settings.
+
+use super::command::Retention;
+use super::operation::{QueueSettings, Redrive, RedriveState};
+use crate::hlc::Hlc;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use bincode::{Decode, Encode};
+
+/// A queue's stamps, settings and timers. Part of the snapshot format, and cheap to copy when a snapshot begins.
+#[derive(Clone, PartialEq, Default, Debug, Encode, Decode)]
+pub(super) struct Life {
+    /// Whether the line is a tombstone.
+    pub(super) is_deleted: bool,
+    pub(super) created: Hlc,
+    pub(super) modified: Hlc,
+    pub(super) revision: u64,
+    /// Without the limits, which the line has.
+    pub(super) settings: Option<Arc<QueueSettings>>,
+    /// See `send_keys`; 0 before the first key.
+    pub(super) key_scope: u64,
+    /// When the queue is deleted if it stays unused.
+    pub(super) ends_at: Option<Hlc>,
+    /// The newest first.
+    pub(super) redrives: Vec<Redrive>,
+    /// When the running redrive goes on.
+    pub(super) redrive_at: Option<Hlc>,
+}
+
+impl Life {
+    pub(super) fn deleted() -> Self {
+        Self { is_deleted: true, ..Self::default() }
+    }
+
+    pub(super) fn is_grouped(&self) -> bool {
+        self.settings.as_ref().is_some_and(|settings| settings.grouped)
+    }
+
+    pub(super) fn is_paused(&self) -> bool {
+        self.settings.as_ref().is_some_and(|settings| settings.paused)
+    }
+
+    pub(super) fn unused_millis_max(&self) -> Option<u64> {
+        self.settings.as_ref()?.unused_millis_max
+    }
+
+    pub(super) fn running_redrive(&self) -> Option<&Redrive> {
+        self.redrives.first().filter(|redrive| redrive.state == RedriveState::Running)
+    }
+
+    /// Whether the fields fit together, as those read from a snapshot may not.
+    pub(super) fn is_possible(&self, queue: &str) -> bool {
+        let is_valid = |it: &Arc<QueueSettings>| {
+            it.retention == Retention::default() && it.check(queue).is_ok()
+        };
+        self.settings.iter().all(is_valid)
+            && self.ends_at.is_some() == self.unused_millis_max().is_some()
+            && self.redrive_at.is_some() == self.running_redrive().is_some()
+            && (!self.is_deleted || *self == Self::deleted())
+    }
+}

@@ -1,0 +1,234 @@
+//! The bytes of operations, inquiries and outcomes, and the bounds of their values.
+//!
+//! ```text
+//!  operation   | tag 9 | version 1 | the operation in bincode, its action first |
+//!  inquiry     | version 2 | the inquiry in bincode |
+//!  outcome     Reply::Moved with the reply | 255 | the outcome in bincode |
+//! ```
+//!
+//! No encoded [`Reply`] begins with 255. The messages of a send are read in place. Decoding is total.
+
+use super::{Action, Inquiry, Operation, Outcome, Precondition, QueueSettings};
+use super::{SendOptions, Settlement};
+use crate::encoding::{self, reader::Reader};
+use crate::limits;
+use crate::queue::codec::{
+    COMMAND_VERSION, MessageView, SentView, check_count, check_lease, check_queue_name,
+    check_retention, check_span,
+};
+use crate::queue::{Invalid, ReceiveMode, Reply};
+use crate::state_machine::{BodyRef, read_value};
+use alloc::string::String;
+use alloc::vec;
+use alloc::vec::Vec;
+
+pub(in crate::queue) const TAG_OPERATION: u8 = 9;
+const OPERATION: [u8; 2] = [TAG_OPERATION, COMMAND_VERSION];
+/// How an operation with [`Action::Send`] begins.
+const SEND: [u8; 3] = [TAG_OPERATION, COMMAND_VERSION, 0];
+const INQUIRY: u8 = 2;
+const OUTCOME: u8 = 255;
+
+impl Operation {
+    /// Appends the encoding of this operation: what goes into a block.
+    pub fn encode_into(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&OPERATION);
+        encoding::encode_into(self, out);
+    }
+
+    /// Decodes an operation, whether or not its values are within their bounds.
+    ///
+    /// # Errors
+    /// [`Invalid::Undecodable`], also for a [`Command`](crate::queue::Command).
+    pub fn decode(bytes: &[u8]) -> Result<Self, Invalid> {
+        let rest = bytes.strip_prefix(&OPERATION).ok_or(Invalid::Undecodable)?;
+        encoding::decode("an operation", rest).map_err(|_| Invalid::Undecodable)
+    }
+
+    /// Decodes an operation that acts on a whole queue; `None` for a send, a receive, a settlement or other bytes.
+    #[must_use]
+    pub fn of_queue(bytes: &[u8]) -> Option<Self> {
+        let operation = (!Self::is_send(bytes)).then(|| Self::decode(bytes).ok())??;
+        let is_of_messages = matches!(
+            operation.action,
+            Action::Send(_) | Action::Receive { .. } | Action::Settle(_)
+        );
+        (!is_of_messages).then_some(operation)
+    }
+
+    pub(in crate::queue) fn is_send(bytes: &[u8]) -> bool {
+        bytes.starts_with(&SEND)
+    }
+}
+
+impl Inquiry {
+    /// The encoding of this inquiry: what goes into a request, in the place of a query.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        encoding::encode(&(INQUIRY, self))
+    }
+
+    /// Decodes an inquiry; `None` for any other bytes.
+    #[must_use]
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        encoding::decode("an inquiry", bytes.strip_prefix(&[INQUIRY])?).ok()
+    }
+}
+
+impl Outcome {
+    /// The outcome that a reply carries, if any.
+    #[must_use]
+    pub fn of(reply: &Reply) -> Option<Self> {
+        let Reply::Moved { reply, .. } = reply else { return None };
+        encoding::decode("an outcome", reply.strip_prefix(&[OUTCOME])?).ok()
+    }
+
+    /// The reply that carries this outcome, as a client gets it.
+    #[must_use]
+    pub fn to_reply(&self) -> Reply {
+        let mut reply = self.wrapped();
+        reply.forget_moved();
+        reply
+    }
+
+    /// The reply that carries this outcome and says where its bodies were sent.
+    pub(in crate::queue) fn wrapped(&self) -> Reply {
+        let mut bodies = Vec::new();
+        if let Self::Received { handouts, .. } = self {
+            let delivered = handouts.iter().map(|handout| handout.delivered);
+            bodies.extend(delivered.map(|it| BodyRef { position: it.position, len: it.len }));
+        }
+        let mut reply = vec![OUTCOME];
+        encoding::encode_into(self, &mut reply);
+        Reply::Moved { bodies, reply }
+    }
+
+    /// Whether these bytes of a [`Reply::Moved`] are an outcome, and not another reply.
+    pub(in crate::queue) fn is_in(wrapped: &[u8]) -> bool {
+        wrapped.first() == Some(&OUTCOME)
+    }
+}
+
+/// An operation whose messages stay where they are.
+#[derive(Debug)]
+pub(in crate::queue) struct OperationView<'a> {
+    pub(in crate::queue) action: ActionView<'a>,
+    pub(in crate::queue) queue: &'a str,
+    pub(super) precondition: Precondition,
+}
+
+#[derive(Debug)]
+pub(in crate::queue) enum ActionView<'a> {
+    Send(Vec<Sending<'a>>),
+    /// Never a send.
+    Other(Action),
+}
+
+/// One message of a send.
+#[derive(Debug)]
+pub(in crate::queue) struct Sending<'a> {
+    pub(in crate::queue) sent: SentView<'a>,
+    pub(in crate::queue) message: MessageView<'a>,
+    pub(super) options: SendOptions,
+}
+
+impl<'a> OperationView<'a> {
+    /// Parses all of `bytes`; [`check`](Self::check) validates the values.
+    pub(in crate::queue) fn parse(bytes: &'a [u8]) -> Option<Self> {
+        let mut reader = Reader(bytes.strip_prefix(&OPERATION)?);
+        let action = if let Some(rest) = bytes.strip_prefix(&SEND) {
+            reader = Reader(rest);
+            // Each message takes some bytes, so the input length bounds this loop, whatever the count.
+            let each = (0..reader.number()?).map(|_| Sending::read(bytes, &mut reader));
+            ActionView::Send(each.collect::<Option<_>>()?)
+        } else {
+            let action = read_value(&mut reader.0, "an action").ok();
+            ActionView::Other(action.filter(|action| !matches!(action, Action::Send(_)))?)
+        };
+        let (queue, precondition) = encoding::decode("an operation", reader.0).ok()?;
+        Some(Self { action, queue, precondition })
+    }
+
+    /// Whether every name, count, span and size is within its bounds.
+    pub(in crate::queue) fn check(&self, body_bytes_max: u32) -> Result<(), Invalid> {
+        check_queue_name(self.queue.as_bytes())?;
+        match &self.action {
+            ActionView::Send(all) => {
+                check_count(all.len() as u64, limits::MESSAGES_PER_SEND_MAX)?;
+                all.iter().try_for_each(|sending| sending.check(self.queue, body_bytes_max))
+            }
+            ActionView::Other(action) => check_action(self.queue, action),
+        }
+    }
+}
+
+impl<'a> Sending<'a> {
+    fn read(command: &'a [u8], reader: &mut Reader<'a>) -> Option<Self> {
+        let start = command.len() - reader.0.len();
+        let message = MessageView::read(reader)?;
+        let sent = SentView::new(command, start..command.len() - reader.0.len(), &message)?;
+        Some(Self { sent, message, options: read_value(&mut reader.0, "options").ok()? })
+    }
+
+    fn check(&self, queue: &str, body_bytes_max: u32) -> Result<(), Invalid> {
+        let Self { sent, message, options } = self;
+        if message.to != queue.as_bytes() {
+            return Err(Invalid::Undecodable);
+        }
+        message.check_with(true, body_bytes_max)?;
+        check_at_most(message.headers.count, limits::OPERATION_HEADERS_MAX)?;
+        check_at_most(sent.len as usize - message.body.len(), limits::OPERATION_HEADERS_BYTES_MAX)?;
+        check_millis(options.delay_millis, 0, limits::DELAY_MILLIS_MAX)?;
+        let check_text = |text: &String| check_count(text.len() as u64, limits::KEY_BYTES_MAX);
+        options.group.iter().try_for_each(check_text)?;
+        options.key.iter().try_for_each(|(key, window_millis)| {
+            check_text(key)?;
+            check_millis(*window_millis, 1, limits::DELAY_MILLIS_MAX)
+        })
+    }
+}
+
+fn check_action(queue: &str, action: &Action) -> Result<(), Invalid> {
+    let check_messages = |count| check_count(count, limits::MESSAGES_PER_RECEIVE_MAX);
+    match action {
+        Action::Receive { max, mode } => {
+            check_messages(u64::from(*max))?;
+            match mode {
+                ReceiveMode::Take => Ok(()),
+                ReceiveMode::Lease { millis } => check_lease(*millis),
+            }
+        }
+        Action::Settle(all) => {
+            check_messages(all.len() as u64)?;
+            all.iter().try_for_each(|(_, settlement)| match *settlement {
+                Settlement::Acknowledge => Ok(()),
+                Settlement::Release { delay_millis } => check_span(delay_millis),
+                Settlement::Extend { lease_millis } => check_lease(lease_millis),
+            })
+        }
+        Action::Create(settings) | Action::Update(settings) => settings.check(queue),
+        Action::StartRedrive { to, per_second } => {
+            to.iter().try_for_each(|to| check_queue_name(to.as_bytes()))?;
+            per_second.iter().try_for_each(|count| check_messages(u64::from(*count)))
+        }
+        Action::Send(_) | Action::Purge | Action::Delete | Action::CancelRedrive { .. } => Ok(()),
+    }
+}
+
+impl QueueSettings {
+    pub(in crate::queue) fn check(&self, queue: &str) -> Result<(), Invalid> {
+        check_retention(queue, &self.retention)?;
+        check_millis(self.unused_millis_max.unwrap_or(1), 1, limits::RETENTION_MILLIS_MAX)?;
+        let pairs = self.attributes.iter().chain(&self.tags);
+        let bytes = pairs.map(|(name, value)| name.len() + value.len()).sum();
+        check_at_most(bytes, limits::QUEUE_LABELS_BYTES_MAX)
+    }
+}
+
+fn check_at_most(count: usize, max: usize) -> Result<(), Invalid> {
+    check_count(count.max(1) as u64, max)
+}
+
+fn check_millis(millis: u64, min: u64, max: u64) -> Result<(), Invalid> {
+    if (min..=max).contains(&millis) { Ok(()) } else { Err(Invalid::Span { millis, max }) }
+}

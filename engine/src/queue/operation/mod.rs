@@ -1,0 +1,196 @@
+//! Operations: the commands that [`LEVEL_OPERATIONS`](crate::agreement::LEVEL_OPERATIONS) added, each on one queue.
+//!
+//! Unlike [`Command`](super::Command) and [`Reply`](super::Reply), these types can grow. Owns what a client asks for.
+//! Next: `outcome` for what it gets, `codec` for the bytes, `perform` for what each operation does.
+
+mod codec;
+mod outcome;
+mod perform;
+
+pub(super) use codec::{ActionView, OperationView, TAG_OPERATION};
+pub use outcome::{
+    Accepted, Description, Handout, Outcome, Redrive, RedriveState, Refusal, Settled,
+};
+
+use super::command::{Held, Message, ReceiveMode, Retention};
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+use bincode::{Decode, Encode};
+
+/// The header in which clients repeat [`SendOptions::group`] for receivers. The queues never read it.
+pub const GROUP_HEADER: &str = "posthaste:group";
+
+/// An action on one queue. Goes through the log, and is answered with an [`Outcome`].
+///
+/// Below its level an operation has no effect and gets [`Invalid::Undecodable`](super::Invalid::Undecodable), from new
+/// and old builds alike.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[non_exhaustive]
+pub struct Operation {
+    /// What to do.
+    pub action: Action,
+    /// The queue's name, 1 to 255 bytes.
+    pub queue: String,
+    /// Checked in the log, before anything else about the queue.
+    pub precondition: Precondition,
+}
+
+impl Operation {
+    /// An operation without a precondition.
+    #[must_use]
+    pub fn new(queue: impl Into<String>, action: Action) -> Self {
+        Self { action, queue: queue.into(), precondition: Precondition::None }
+    }
+
+    /// Sets the precondition.
+    #[must_use]
+    pub fn provided(self, precondition: Precondition) -> Self {
+        Self { precondition, ..self }
+    }
+}
+
+/// What must hold for an operation to take effect.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Encode, Decode)]
+#[non_exhaustive]
+pub enum Precondition {
+    /// Nothing. A send creates its queue; to a receive, a settlement or a purge an unknown queue is empty.
+    #[default]
+    None,
+    /// The queue exists.
+    Exists,
+    /// The queue exists and has this [`Description::revision`]. So a caller can act on cached settings.
+    Revision(u64),
+}
+
+/// What an [`Operation`] does.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[non_exhaustive]
+pub enum Action {
+    /// Appends 1 to 4,096 messages, all or none. Each must name the operation's queue, and may have 64 headers of 2 MiB
+    /// together. Gives [`Outcome::Sent`].
+    Send(Vec<(Message, SendOptions)>),
+    /// Like [`Command::Receive`](super::Command::Receive), and notes the time of each message's first delivery. Gives
+    /// [`Outcome::Received`].
+    Receive {
+        /// At most this many, 1 to 4,096.
+        max: u32,
+        /// Whether the messages are taken or leased.
+        mode: ReceiveMode,
+    },
+    /// Settles 1 to 4,096 deliveries, in order. A lease that has expired or was released still counts, until its message
+    /// is delivered again or leaves the queue; in a grouped queue it does not. Gives [`Outcome::Settled`].
+    Settle(Vec<(Held, Settlement)>),
+    /// Removes all messages and ends all deduplication keys. Gives [`Outcome::Removed`].
+    Purge,
+    /// Creates the queue, and its dead-letter queue if that does not exist. Gives [`Outcome::Done`].
+    Create(Box<QueueSettings>),
+    /// Replaces the settings of an existing queue. A newly named dead-letter queue is created if it does not exist.
+    /// Gives [`Outcome::Done`].
+    Update(Box<QueueSettings>),
+    /// Deletes an existing queue with its messages, settings, counters, keys and waiting room. Message ids stay known
+    /// for the dedup window. A dead letter for the queue creates it anew, as a send does. Gives [`Outcome::Removed`].
+    Delete,
+    /// Starts to move as many messages as are available now out of an existing queue; see [`Redrive`]. Gives
+    /// [`Outcome::Redrive`].
+    StartRedrive {
+        /// Another existing queue. `None` moves each dead letter to the queue that it was sent to.
+        to: Option<String>,
+        /// At most this many messages a second, 1 to 4,096.
+        per_second: Option<u32>,
+    },
+    /// Stops a running redrive. Gives [`Outcome::Redrive`].
+    CancelRedrive {
+        /// Its [`Redrive::id`].
+        id: u64,
+    },
+}
+
+/// How one message is sent.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Encode, Decode)]
+#[non_exhaustive]
+pub struct SendOptions {
+    /// The message becomes available after this long, at most 14 days. Its place and age count from the send, and it
+    /// skips the waiting room of a queue that is ordered by send time.
+    pub delay_millis: u64,
+    /// The message's group, 1 to 512 bytes; only for a [grouped](QueueSettings::grouped) queue.
+    pub group: Option<String>,
+    /// A deduplication key of 1 to 512 bytes, and its window of 1 ms to 14 days. The window begins when a message with
+    /// the key is stored. Within it, a send with the same key stores nothing and gets that message's id and receipt.
+    /// Unlike an id, a key ends even while its message waits.
+    pub key: Option<(String, u64)>,
+}
+
+impl SendOptions {
+    /// Sets [`delay_millis`](Self::delay_millis).
+    #[must_use]
+    pub fn delayed(self, delay_millis: u64) -> Self {
+        Self { delay_millis, ..self }
+    }
+
+    /// Sets [`group`](Self::group).
+    #[must_use]
+    pub fn in_group(self, group: impl Into<String>) -> Self {
+        Self { group: Some(group.into()), ..self }
+    }
+
+    /// Sets [`key`](Self::key).
+    #[must_use]
+    pub fn keyed(self, key: impl Into<String>, window_millis: u64) -> Self {
+        Self { key: Some((key.into(), window_millis)), ..self }
+    }
+}
+
+/// What a receiver does with a delivery.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
+#[non_exhaustive]
+pub enum Settlement {
+    /// Removes the message.
+    Acknowledge,
+    /// Gives the message back, as [`Command::Nack`](super::Command::Nack) does.
+    Release {
+        /// At most 12 h; 0 is at once.
+        delay_millis: u64,
+    },
+    /// Holds the message under the same token.
+    Extend {
+        /// From now, 1 ms to 12 h.
+        lease_millis: u64,
+    },
+}
+
+/// All that can be set for a queue.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Encode, Decode)]
+#[non_exhaustive]
+pub struct QueueSettings {
+    /// The limits, which [`Command::Configure`](super::Command::Configure) sets too.
+    pub retention: Retention,
+    /// Whether messages are delivered by groups: in order within a group, in parallel across groups. Messages without
+    /// a group form one. Can change only while the queue is empty.
+    ///
+    /// A group is *ready* while its first message is available. Whenever a message becomes the available first of its
+    /// group, the group goes to the end of the ready ones. A receive takes the first ready group's messages up to one
+    /// that is leased or delayed, then those of the next group.
+    pub grouped: bool,
+    /// Whether receives get nothing. Sends, settlements, limits and redrives go on.
+    pub paused: bool,
+    /// The queue is deleted this long (1 ms to 100 years) after its last stored send, receive or change of settings. If
+    /// it has messages then, the time starts again.
+    pub unused_millis_max: Option<u64>,
+    /// Kept for gateways, such as the one for SQS, and never interpreted. At most 64 KiB together with the tags.
+    pub attributes: BTreeMap<String, String>,
+    /// Kept for people, and never interpreted.
+    pub tags: BTreeMap<String, String>,
+}
+
+/// A read that is answered with an [`Outcome`]. Does not go through the log.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[non_exhaustive]
+pub enum Inquiry {
+    /// Gives [`Outcome::Described`], or [`Refusal::NoQueue`]. For users with any right to the queue, and for observers.
+    Describe {
+        /// The queue's name.
+        queue: String,
+    },
+}

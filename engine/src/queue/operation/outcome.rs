@@ -1,0 +1,172 @@
+//! The answers to operations and inquiries.
+
+use super::QueueSettings;
+use crate::hlc::Hlc;
+use crate::ids::{LeaseToken, MessageId};
+use crate::queue::reply::{Delivered, QueueInfo, Sent};
+use alloc::boxed::Box;
+use alloc::string::String;
+use alloc::vec::Vec;
+use bincode::{Decode, Encode};
+
+/// The answer to an [`Operation`](super::Operation) or an [`Inquiry`](super::Inquiry).
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[non_exhaustive]
+pub enum Outcome {
+    /// The operation had no effect.
+    Refused(Refusal),
+    /// The queue has the settings now.
+    Done,
+    /// One for each message, in order.
+    Sent(Vec<Accepted>),
+    /// The bodies follow in the same order.
+    Received {
+        /// Fences the leases; 0 after a take, and without messages.
+        token: LeaseToken,
+        /// When the leases end, in log time.
+        until: Hlc,
+        /// The messages.
+        handouts: Vec<Handout>,
+    },
+    /// One for each delivery, in order.
+    Settled(Vec<Settled>),
+    /// The number of messages that were removed.
+    Removed(u64),
+    /// The redrive that was started or cancelled.
+    Redrive(Redrive),
+    /// The queue as it is now.
+    Described(Box<Description>),
+}
+
+/// Why the state of a queue does not allow an operation.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode, thiserror::Error)]
+#[non_exhaustive]
+pub enum Refusal {
+    /// The queue does not exist.
+    #[error("it does not exist; check the name, or create it")]
+    NoQueue,
+    /// The queue has another revision than the precondition names.
+    #[error("its settings have changed since they were read; read them again")]
+    Changed,
+    /// The queue to create exists.
+    #[error("it exists already; change its settings, or delete it first")]
+    Exists,
+    /// A message has a group, and the queue is not grouped.
+    #[error("it does not deliver by groups; create it as a grouped queue, or send without a group")]
+    NotGrouped,
+    /// Grouping was to change while the queue has messages.
+    #[error("it has messages, so its grouping cannot change; empty it first")]
+    NotEmpty,
+    /// A redrive's destination does not exist, or is its source.
+    #[error("the destination is not another existing queue; name one")]
+    NoDestination,
+    /// A redrive of this queue is running.
+    #[error("its messages are being moved already; wait for that, or cancel it")]
+    RedriveRunning,
+    /// The redrive to cancel is not running.
+    #[error("no such redrive is running")]
+    NoRedrive,
+    /// The name is that of a waiting room.
+    #[error("the name is reserved; choose one that does not begin with a NUL character")]
+    Reserved,
+}
+
+/// The outcome for one message of a send.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
+pub struct Accepted {
+    /// The id of the stored message: an earlier one's if the key was known.
+    pub id: MessageId,
+    /// Its receipt, and whether id or key were known.
+    pub sent: Sent,
+}
+
+/// A message handed to a receiver, with its times.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
+pub struct Handout {
+    /// Its position, length and number of deliveries.
+    pub delivered: Delivered,
+    /// The stamp of its receipt.
+    pub stamp: Hlc,
+    /// When an [`Action::Receive`](super::Action::Receive) first delivered it, since it was sent or redriven.
+    pub first_delivered: Hlc,
+}
+
+/// The outcome for one delivery of a settlement.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
+pub enum Settled {
+    /// The settlement took effect.
+    Done,
+    /// The message is leased, delayed or back from a lease, and this lease no longer counts.
+    Expired,
+    /// The message has left the queue since.
+    Gone,
+}
+
+/// A queue's counters and settings.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[non_exhaustive]
+pub struct Description {
+    /// The name and the counters.
+    pub info: QueueInfo,
+    /// The settings.
+    pub settings: QueueSettings,
+    /// Changes with the settings, to the next number of one counter for all queues and redrives; 0 before.
+    pub revision: u64,
+    /// When the queue was created; zero if that was before operations existed.
+    pub created: Hlc,
+    /// When its settings last changed, or else when it was created.
+    pub modified: Hlc,
+    /// Whether a receive would get a message now.
+    pub is_ready: bool,
+    /// The last ten redrives, the newest first.
+    pub redrives: Vec<Redrive>,
+}
+
+impl Description {
+    /// A queue with these counters and limits, and nothing else set.
+    #[must_use]
+    pub fn new(info: QueueInfo) -> Self {
+        Self {
+            settings: QueueSettings { retention: info.retention.clone(), ..Default::default() },
+            revision: 0,
+            created: Hlc::ZERO,
+            modified: Hlc::ZERO,
+            is_ready: info.available > 0,
+            redrives: Vec::new(),
+            info,
+        }
+    }
+}
+
+/// The move of a queue's available messages, oldest first, to the end of other queues. It runs in the log, so it
+/// survives any node. A moved message keeps its id, receipt and group; its deliveries and age count from zero.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+pub struct Redrive {
+    /// Unique in the cluster.
+    pub id: u64,
+    /// The destination; `None` for the queue that each message was sent to.
+    pub to: Option<String>,
+    /// The most messages to move in a second.
+    pub per_second: Option<u32>,
+    /// When it began.
+    pub started: Hlc,
+    /// The messages that were available then.
+    pub total: u64,
+    /// The messages moved so far.
+    pub moved: u64,
+    /// Whether and how it has ended.
+    pub state: RedriveState,
+}
+
+/// Whether and how a [`Redrive`] has ended.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
+pub enum RedriveState {
+    /// Messages are being moved.
+    Running,
+    /// All were moved, or none is available any more.
+    Completed,
+    /// It was cancelled.
+    Cancelled,
+    /// The next message has no destination: that queue was deleted, or the message was not sent to another queue.
+    Failed,
+}
