@@ -5,11 +5,15 @@
 
 #[cfg(not(feature = "sim"))]
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Reserved for open files, a connection to and from each peer, metrics, the log and the runtime.
 const KEPT_BACK: usize = 128;
 /// Connections that have not sent their hello yet; a further one evicts the oldest.
 const HANDSHAKES_MAX: usize = 256;
+
+/// Promised to other listeners of this process.
+static SET_ASIDE: AtomicUsize = AtomicUsize::new(0);
 
 /// How many connections may be open.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -43,10 +47,20 @@ pub(crate) fn raise_limit() {
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
 }
 
+/// Takes up to `wanted` descriptors, and at most a third of the free ones, out of what [`share`] divides.
+#[cfg(not(feature = "sim"))]
+pub(crate) fn set_aside(wanted: usize) -> usize {
+    let (limit, in_use) = limit_and_use();
+    let granted = (limit.saturating_sub(in_use + KEPT_BACK) / 3).clamp(1, wanted);
+    SET_ASIDE.fetch_add(granted, Ordering::Relaxed);
+    granted
+}
+
 /// Divides the free descriptors; clients get at most `clients_max`.
 pub(crate) fn share(clients_max: usize) -> Shares {
     let (limit, in_use) = limit_and_use();
-    let shares = divide(limit.saturating_sub(in_use), clients_max);
+    let free = limit.saturating_sub(in_use + SET_ASIDE.load(Ordering::Relaxed));
+    let shares = divide(free, clients_max);
     if shares.clients < clients_max {
         tracing::warn!(
             "this process may have {limit} open files, so it serves {} clients at a time and not \

@@ -296,6 +296,12 @@ impl Security {
         is_among(&self.keys().tokens, token)
     }
 
+    /// The administrator's token of the active secret.
+    #[cfg(not(feature = "sim"))]
+    pub(crate) fn administrator_token(&self) -> Zeroizing<[u8; 32]> {
+        self.keys().secrets[0].derive(ADMINISTRATOR_TOKEN)
+    }
+
     /// Encrypts a connection that this node has made to another one.
     pub(crate) async fn connect(
         &self,
@@ -367,7 +373,7 @@ impl Secret {
 }
 
 /// The hash of a token, as stored in the log.
-fn hash(token: &[u8; 32]) -> TokenHash {
+pub(crate) fn hash(token: &[u8; 32]) -> TokenHash {
     TokenHash(digest(&SHA256, token).as_ref().try_into().expect("SHA-256 has 32 bytes"))
 }
 

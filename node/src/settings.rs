@@ -5,12 +5,14 @@
 //! values, and `config` for the result.
 
 mod gathered;
+mod http;
 pub mod quantities;
 mod ranges;
 mod security;
 mod time;
 
 pub use gathered::Gathered;
+pub use http::HttpSettings;
 pub use quantities::{Drift, Size, Span};
 pub use security::SecuritySettings;
 pub use time::TimeSettings;

@@ -74,6 +74,8 @@ pub(super) struct Member {
     pub(super) node: NodeId,
     pub(super) address: String,
     pub(super) data: PathBuf,
+    /// The address of its HTTP listener.
+    pub(super) http: Option<String>,
     process: Option<Child>,
 }
 
@@ -104,6 +106,7 @@ impl Nodes {
             node: *node,
             address: address.clone(),
             data: data_of(home.path(), *node),
+            http: None,
             process: None,
         });
         Ok(Self { members: members.collect(), cluster: identity.cluster, home })
@@ -114,6 +117,21 @@ impl Nodes {
         let known = self.members.first().map(|first| Secret::of(&first.data)).transpose()?;
         let secret = known.flatten().map_or_else(Secret::mint, Ok)?;
         Ok(self.members.iter().try_for_each(|member| secret.keep(&member.data))?)
+    }
+
+    /// Gives every node an HTTP listener, from `first_port` on or on free ports.
+    pub(super) fn listen_for_http(&mut self, first_port: Option<u16>) -> Result<(), Failure> {
+        // The nodes do not run yet, so their own ports would look free.
+        let _held: Vec<_> = self.addresses().iter().map(TcpListener::bind).collect();
+        let count = self.members.len() as u64;
+        let ports = match first_port {
+            Some(first) => ports_from(first, count, "--sqs port")?,
+            None => free_ports(count)?,
+        };
+        for (member, port) in self.members.iter_mut().zip(ports) {
+            member.http = Some(format!("127.0.0.1:{port}"));
+        }
+        Ok(())
     }
 
     pub(super) fn start_all(&mut self) -> Result<(), Failure> {
@@ -205,6 +223,7 @@ impl Member {
             .arg("start")
             .arg("--data")
             .arg(&self.data)
+            .args(self.http.iter().flat_map(|address| ["--http", address]))
             .arg("--stop-with-parent")
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
@@ -274,7 +293,7 @@ fn check_port(identity: &Identity, first_port: Option<u16>) -> Result<(), Failur
 
 fn initialise(home: &Path, count: u64, first_port: Option<u16>) -> Result<Identity, Failure> {
     let ports = match first_port {
-        Some(first) => ports_from(first, count)?,
+        Some(first) => ports_from(first, count, "--port")?,
         None => free_ports(count)?,
     };
     let addresses = ports.iter().map(|port| format!("127.0.0.1:{port}"));
@@ -295,16 +314,16 @@ const PORTS: std::ops::Range<u16> = 20_000..32_000;
 /// Ports tried before giving up.
 const PORT_ATTEMPTS_MAX: usize = 1_000;
 
-/// `count` consecutive ports from `first`, if all are free.
-fn ports_from(first: u16, count: u64) -> Result<Vec<u16>, Failure> {
+/// `count` consecutive ports from `first`, if all are free. `flag` is where `first` came from.
+fn ports_from(first: u16, count: u64, flag: &str) -> Result<Vec<u16>, Failure> {
     let ports: Vec<u16> = (first..=u16::MAX).zip(0..count).map(|(port, _)| port).collect();
     if (ports.len() as u64) < count {
         let highest = u64::from(u16::MAX) + 1 - count;
-        return Err(format!("{count} nodes need a --port of at most {highest}").into());
+        return Err(format!("{count} nodes need a {flag} of at most {highest}").into());
     }
     for port in &ports {
         TcpListener::bind(("127.0.0.1", *port)).map_err(|error| {
-            format!("cannot use port {port} of 127.0.0.1: {error}; give another --port")
+            format!("cannot use port {port} of 127.0.0.1: {error}; give another {flag}")
         })?;
     }
     Ok(ports)

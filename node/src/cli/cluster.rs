@@ -32,6 +32,11 @@ pub(super) struct Cluster {
     /// Require a pass, and print the path of the administrator's.
     #[arg(long)]
     secure: bool,
+    /// Serve SQS and HTTP from port 9324 on, or from PORT on, and print the settings for AWS clients [default: free
+    /// ports].
+    #[arg(long, visible_alias = "http", value_name = "PORT", num_args = 0..=1)]
+    #[arg(default_missing_value = "9324", value_parser = clap::value_parser!(u16).range(1..))]
+    sqs: Option<u16>,
 }
 
 impl Cluster {
@@ -40,6 +45,7 @@ impl Cluster {
         if self.secure {
             nodes.secure()?;
         }
+        nodes.listen_for_http(self.sqs)?;
         runtime()?.block_on(async {
             let mut stop = std::pin::pin!(stop_signal()?);
             nodes.start_all()?;
@@ -48,7 +54,7 @@ impl Cluster {
                 _ = &mut stop => return Ok(ExitCode::SUCCESS),
                 found = nodes.wait_for_leader() => found?,
             };
-            introduce(&nodes, leader.0, time_of(&client).await);
+            introduce(&nodes, leader.0, time_of(&client).await, self.sqs.is_some());
             drop(client);
             tokio::select! {
                 biased;
@@ -77,7 +83,7 @@ async fn time_of(client: &Client) -> Option<String> {
     tokio::time::timeout(TIME_PATIENCE, known).await.ok()
 }
 
-fn introduce(nodes: &Nodes, leader: u64, time: Option<String>) {
+fn introduce(nodes: &Nodes, leader: u64, time: Option<String>, is_for_sqs: bool) {
     say!("{STRONG}Cluster {} is up.{STRONG:#}\n", nodes.cluster);
     for member in &nodes.members {
         let role = if member.node.0 == leader { "leads  " } else { "follows" };
@@ -106,11 +112,31 @@ fn introduce(nodes: &Nodes, leader: u64, time: Option<String>) {
         say!("  kill -9 {process}    # the leader; another takes over");
     }
     say!("\nAfter the first line {flag} can be left out.");
+    introduce_http(nodes, is_for_sqs, flag == "--pass");
     let what = match nodes.home {
         Home::Temporary(_) => "and removes the data",
         Home::Given(_) => "and keeps the data",
     };
     say!("Ctrl-C stops the cluster {what}.");
+}
+
+fn introduce_http(nodes: &Nodes, is_for_sqs: bool, is_secured: bool) {
+    let Some(address) = &nodes.members[0].http else { return };
+    let url = format!("{}://{address}", if is_secured { "https" } else { "http" });
+    if is_for_sqs {
+        say!("\nFor AWS clients:\n");
+        say!(
+            "  export AWS_ENDPOINT_URL_SQS={url} AWS_REGION=us-east-1 AWS_DEFAULT_REGION=us-east-1"
+        );
+        if is_secured {
+            say!("  posthaste pass authority > authority.pem");
+            say!("  export AWS_CA_BUNDLE=$PWD/authority.pem $(posthaste pass aws)");
+        } else {
+            say!("  export AWS_ACCESS_KEY_ID=any AWS_SECRET_ACCESS_KEY=any");
+        }
+        say!("  aws sqs create-queue --queue-name orders");
+    }
+    say!("\nConsole: {STRONG}{url}/{STRONG:#}\n");
 }
 
 /// Reports every node that exits; completes when none is left.
@@ -120,7 +146,8 @@ async fn watch(nodes: &mut Nodes) {
             anstream::eprintln!("\n{words}");
             for member in nodes.members.iter().filter(|member| member.process_id().is_none()) {
                 let (program, data) = (program(), quoted(&member.data));
-                anstream::eprintln!("Start it again: {program} start --data {data}");
+                let http: String = member.http.iter().flat_map(|it| [" --http ", it]).collect();
+                anstream::eprintln!("Start it again: {program} start --data {data}{http}");
             }
         }
         if nodes.members.iter().all(|member| member.process_id().is_none()) {

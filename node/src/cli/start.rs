@@ -7,13 +7,15 @@ use super::log::start_log;
 use super::secure::{self, GivenSecret, secure, watch};
 use super::shell::{quoted, variable};
 use super::signals::stop_signal;
-use super::{Failure, data, metrics, runtime};
+use super::{Failure, data, http, metrics, observers, runtime};
 use crate::claims::Claims;
 use crate::clock::SystemClock;
 use crate::disk::FileDisk;
 use crate::program::program;
 use crate::security::{OwnFiles, Secret, Security};
-use crate::settings::{Gathered, SecuritySettings, Settings, SettingsError, TimeSettings};
+use crate::settings::{
+    Gathered, HttpSettings, SecuritySettings, Settings, SettingsError, TimeSettings,
+};
 use crate::{NodeConfig, Observer, Ports};
 use engine::storage::Identity;
 use std::env;
@@ -57,6 +59,8 @@ pub(super) struct RunArgs {
     #[command(flatten)]
     settings: Settings,
     #[command(flatten)]
+    http: HttpSettings,
+    #[command(flatten)]
     time: TimeSettings,
     #[command(flatten)]
     security: SecuritySettings,
@@ -71,6 +75,7 @@ pub(super) struct RunArgs {
 pub(super) struct Setup {
     pub(super) data: PathBuf,
     settings: Settings,
+    http: HttpSettings,
     time: TimeSettings,
     security: SecuritySettings,
     pub(super) secret: GivenSecret,
@@ -108,6 +113,7 @@ impl RunArgs {
     /// Merges flags, environment and settings file.
     fn gather(&self) -> Gathered {
         let flags = Gathered::from_flags(self.settings.clone())
+            .with_http_flags(self.http.clone())
             .with_time_flags(self.time.clone())
             .with_security_flags(self.security.clone());
         let mut all = flags.or(Gathered::from_environment(env::vars_os()));
@@ -156,7 +162,7 @@ impl RunArgs {
         if !errors.is_empty() {
             return Err(combine_errors(errors));
         }
-        let Gathered { settings, time, security, .. } = gathered;
+        let Gathered { settings, http, time, security, .. } = gathered;
         start_log(settings.log.unwrap_or_default());
         misspelt().for_each(|line| tracing::warn!("{line}"));
         let data = settings.data.clone().ok_or_else(|| {
@@ -169,6 +175,7 @@ impl RunArgs {
         Ok(Setup {
             data,
             settings,
+            http,
             time,
             security,
             secret: self.secret,
@@ -234,6 +241,7 @@ impl Setup {
                 if !self.security.insecure.unwrap_or_default() {
                     let listen = self.settings.listen.as_deref().unwrap_or(&identity.address);
                     warn_if_open(listen, &self.data);
+                    self.http.sqs.iter().for_each(|listen| warn_if_open(listen, &self.data));
                 }
                 return Ok(None);
             }
@@ -293,9 +301,13 @@ impl Setup {
             let _ = self.secured.set(security.clone());
         }
         self.offer_metrics()?;
+        let mut observers = Vec::from_iter(self.observer);
+        if let Some(address) = &self.http.sqs {
+            observers.extend(http::offer(address, config.identity.clone(), security.clone())?);
+        }
         let mut options = self.time.options();
         options.security = security;
-        let (clock, window, observer) = (SystemClock, None, self.observer);
+        let (clock, window, observer) = (SystemClock, None, observers::combine(observers));
         let ports = Ports { disk, claims, clock, seed, shutdown, window, observer };
         let ended = tokio::spawn(crate::run_with(config, ports, options)).await;
         ended.unwrap_or_else(|failed| std::panic::resume_unwind(failed.into_panic()))?;

@@ -23,6 +23,8 @@ pub(super) const ADMINISTRATOR_TOKEN: &str = "token of admin";
 
 /// Everything derived from a node's secrets.
 pub(super) struct Keys {
+    /// The active secret comes first.
+    pub(super) secrets: Vec<Secret>,
     /// The fingerprint of the active secret.
     pub(super) fingerprint: String,
     /// The certificate of its authority, in PEM.
@@ -133,6 +135,7 @@ impl Keys {
             config.with_single_cert(chain.clone(), key.clone_key()).map(finished).map_err(broken)
         });
         Ok(Self {
+            secrets: secrets.to_vec(),
             fingerprint: issued[0].fingerprint.clone(),
             authority: first.to_pem(),
             tokens: secrets.iter().map(|it| hash(&it.derive(ADMINISTRATOR_TOKEN))).collect(),

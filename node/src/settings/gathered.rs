@@ -3,7 +3,7 @@
 //! Owns the reading of the settings file and the environment. Remembers the source of each value, for error messages.
 //! Never stops at the first error, so that a file can be fixed in one pass.
 
-use super::{SecuritySettings, Settings, SettingsError, TimeSettings};
+use super::{HttpSettings, SecuritySettings, Settings, SettingsError, TimeSettings};
 use crate::config::NodeConfig;
 use engine::ids::{ClusterId, GroupId, NodeId};
 use engine::storage::Identity;
@@ -24,6 +24,8 @@ pub struct Gathered {
     pub time: TimeSettings,
     /// The security settings.
     pub security: SecuritySettings,
+    /// The settings of the HTTP listener.
+    pub http: HttpSettings,
     /// Parse errors, in source order.
     pub errors: Vec<SettingsError>,
     /// The source of each key: a flag, a variable, or a file and line.
@@ -59,10 +61,18 @@ impl Gathered {
         self
     }
 
+    /// Adds the command line's settings of the HTTP listener.
+    #[must_use]
+    pub fn with_http_flags(mut self, http: HttpSettings) -> Self {
+        self.note_flags(http.sqs.iter().map(|_| "sqs"));
+        self.http = http;
+        self
+    }
+
     /// The names of all settings, as written in a file.
     pub fn keys() -> impl Iterator<Item = &'static str> {
         let others = TimeSettings::KEYS.into_iter().chain(SecuritySettings::KEYS);
-        Settings::keys().iter().copied().chain(others)
+        Settings::keys().iter().copied().chain(others).chain(HttpSettings::KEYS)
     }
 
     /// Reads a TOML file; `file` is its name for errors.
@@ -155,6 +165,7 @@ impl Gathered {
         self.settings = self.settings.or(lower.settings);
         self.time = self.time.or(lower.time);
         self.security = self.security.or(lower.security);
+        self.http = self.http.or(lower.http);
         self.errors.extend(lower.errors);
         for (key, place) in lower.places {
             self.places.entry(key).or_insert(place);
@@ -168,6 +179,8 @@ impl Gathered {
         let mut config = some_config();
         let mut out_of_range = super::ranges::apply(&self.settings, &mut config);
         out_of_range.extend(self.time.check());
+        let spelling = if self.places.contains_key("sqs") { "sqs" } else { "http" };
+        out_of_range.extend(self.http.check(spelling));
         let read = self.errors.iter().map(ToString::to_string);
         let told = out_of_range.iter().map(|error| match error {
             SettingsError::OutOfRange { key, .. } => match self.places.get(key) {
@@ -188,6 +201,8 @@ impl Gathered {
             table.try_into().map(|set| self.time = std::mem::take(&mut self.time).or(set))
         } else if SecuritySettings::KEYS.contains(&key) {
             table.try_into().map(|set| self.security = std::mem::take(&mut self.security).or(set))
+        } else if HttpSettings::KEYS.contains(&key) {
+            table.try_into().map(|set| self.http = std::mem::take(&mut self.http).or(set))
         } else {
             table.try_into().map(|set| self.settings = std::mem::take(&mut self.settings).or(set))
         };
@@ -335,6 +350,17 @@ mod tests {
             "POSTHASTE_ELECTION_TIMEOUT: election_timeout is 1h, but it must be from 10ms to 1m",
         ];
         assert_eq!(all.check(), expected);
+    }
+
+    #[test]
+    fn the_http_listener_has_two_spellings() {
+        for key in HttpSettings::KEYS {
+            let variable = (Gathered::variable(key).into(), "a:1".into());
+            assert_eq!(Gathered::from_environment([variable]).http.sqs.unwrap(), "a:1");
+            let rule = "but it must be HOST:PORT, like 0.0.0.0:9324";
+            let told = format!("node.toml, line 1: {key} is `9324`, {rule}");
+            assert_eq!(wrong(&format!("{key} = '9324'")), [told]);
+        }
     }
 
     #[test]

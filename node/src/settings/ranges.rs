@@ -33,10 +33,7 @@ impl Ranges {
         }
         for (key, address) in [("listen", &settings.listen), ("metrics", &settings.metrics)] {
             let Some(address) = address else { continue };
-            let is_address = address
-                .rsplit_once(':')
-                .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
-            self.check(is_address, key, || {
+            self.check(is_address(address), key, || {
                 (format!("`{address}`"), "it must be HOST:PORT, like 0.0.0.0:7400".to_owned())
             });
         }
@@ -206,4 +203,10 @@ impl Ranges {
         });
         *field = count;
     }
+}
+
+/// Whether the text has the form HOST:PORT.
+pub(super) fn is_address(text: &str) -> bool {
+    text.rsplit_once(':')
+        .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok())
 }

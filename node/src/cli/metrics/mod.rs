@@ -274,7 +274,7 @@ impl Node {
 }
 
 /// The bearer token of a request.
-fn token_in(headers: &HeaderMap) -> Option<[u8; 32]> {
+pub(super) fn token_in(headers: &HeaderMap) -> Option<[u8; 32]> {
     let (scheme, digits) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     let mut token = [0; 32];
     hex::decode_to_slice(digits.trim(), &mut token).ok()?;

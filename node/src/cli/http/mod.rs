@@ -1,0 +1,58 @@
+//! The HTTP listener: SQS and plain HTTP on one port.
+//!
+//! Runs on its own thread and reaches the cluster as a client, so any node answers and a request outlasts a fail-over.
+//! Keeps no state that a restart would miss. Simulated nodes have none of this. Next: `connection` for sockets and
+//! bounds, `routes` for who answers, `gateway` for who asks.
+
+mod budget;
+mod caller;
+mod connection;
+mod exchange;
+mod gateway;
+mod guard;
+mod poll;
+mod routes;
+mod view;
+
+use super::Failure;
+use crate::security::Security;
+use crate::{Observer, descriptors};
+use engine::storage::Identity;
+use gateway::Gateway;
+use guard::Guard;
+use routes::Routes;
+use tokio::net::TcpListener;
+use tokio::task::LocalSet;
+
+/// A quarter of the listener's file descriptors is for its connections to the cluster.
+const DESCRIPTORS_MAX: usize = 16_384;
+
+/// Serves HTTP until the process ends. The returned observers must be attached to the node.
+pub(super) fn offer(
+    address: &str,
+    identity: Identity,
+    security: Option<Security>,
+) -> Result<Vec<Box<dyn Observer>>, Failure> {
+    let refused =
+        |error| format!("cannot serve HTTP at {address}: {error}; give a free address with --sqs");
+    let runtime = super::runtime()?;
+    let listener = std::net::TcpListener::bind(address).map_err(refused)?;
+    listener.set_nonblocking(true).map_err(refused)?;
+    let listener = {
+        let _context = runtime.enter();
+        TcpListener::from_std(listener).map_err(refused)?
+    };
+    tracing::info!("serving SQS and HTTP at {}", listener.local_addr().map_err(refused)?);
+    let descriptors = descriptors::set_aside(DESCRIPTORS_MAX);
+    let guard = Guard::new(&[address, &identity.address]);
+    let (node, publisher) = view::open();
+    let serve = move || {
+        LocalSet::new().block_on(&runtime, async {
+            let gateway = Gateway::start(identity, security, node, descriptors / 4);
+            let routes = Routes::new(gateway, guard);
+            connection::accept_all(listener, routes, descriptors - descriptors / 4).await;
+        });
+    };
+    std::thread::Builder::new().name("http".to_owned()).spawn(serve).map_err(refused)?;
+    Ok(vec![publisher])
+}

@@ -1,0 +1,33 @@
+//! Decides who answers a request.
+
+use super::exchange::{Rejection, Request, Response};
+use super::gateway::Gateway;
+use super::guard::Guard;
+use hyper::StatusCode;
+use std::rc::Rc;
+
+/// The state of all routes.
+pub(super) struct Routes {
+    pub(super) gateway: Rc<Gateway>,
+    guard: Guard,
+}
+
+impl Routes {
+    pub(super) fn new(gateway: Rc<Gateway>, guard: Guard) -> Self {
+        Self { gateway, guard }
+    }
+
+    /// Answers a request, or says why its body was not `read`.
+    pub(super) async fn answer(&self, request: &Request, read: Result<(), Rejection>) -> Response {
+        match read.and_then(|()| self.guard.check(request, false)) {
+            Ok(()) => self.route(request).await,
+            Err(rejection) => rejection.into_response(),
+        }
+    }
+
+    /// Answers a request that is not for SQS.
+    async fn route(&self, request: &Request) -> Response {
+        let reason = format!("there is nothing at {}", request.uri().path());
+        Rejection::new(StatusCode::NOT_FOUND, reason).into_response()
+    }
+}
