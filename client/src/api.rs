@@ -469,17 +469,7 @@ impl Client {
         self.submit_payload(Payload::Fresh(command), bytes_max, weight).await
     }
 
-    /// Submits an operation, and waits for its reply.
-    pub(crate) async fn answer_to(
-        &self,
-        payload: Payload,
-        bytes_max: usize,
-        weight: usize,
-    ) -> Result<Answered, CallError> {
-        self.submit_payload(payload, bytes_max, weight).await?.await.map_err(closed)?
-    }
-
-    async fn submit_payload(
+    pub(crate) async fn submit_payload(
         &self,
         payload: Payload,
         bytes_max: usize,
@@ -531,7 +521,7 @@ fn reply_weight(command: &Command) -> usize {
     }
 }
 
-type Answer = oneshot::Receiver<Result<Answered, CallError>>;
+pub(crate) type Answer = oneshot::Receiver<Result<Answered, CallError>>;
 
 async fn hand_over<T>(port: &mpsc::Sender<T>, call: T, timeout: Duration) -> Result<(), CallError> {
     let call = match port.try_send(call) {

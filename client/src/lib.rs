@@ -64,7 +64,7 @@ mod users;
 pub use api::{Client, Pending};
 pub use backup::{BackupError, BackupProgress};
 pub use engine::queue::{
-    Accepted, Description, GROUP_HEADER, Precondition, QueueSettings, ReceiveMode, Redrive,
+    Accepted, Description, GROUP_HEADER, Lease, Precondition, QueueSettings, ReceiveMode, Redrive,
     RedriveState, Refusal, Retention, SendOptions, Settled, Settlement,
 };
 pub use error::{CallError, ConnectError, Rejected, Unknown};

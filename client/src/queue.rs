@@ -2,16 +2,17 @@
 //!
 //! Every call is one [`Operation`] or [`Inquiry`], and needs a cluster whose nodes all know them. Next: `api`.
 
-use crate::api::{Client, millis};
-use crate::error::{CallError, Rejected, invalid, unexpected};
+use crate::api::{Answer, Client, millis};
+use crate::error::{CallError, Rejected, closed, invalid, unexpected};
 use crate::freshness::ReadFrom;
 use crate::handover::{Answered, Ask, BODIES_WEIGHT, Payload};
 use crate::message::{Delivery, Handle, NewMessage, check_queue, decode, encoded_bytes_max};
 use bytes::Bytes;
 use engine::hlc::Hlc;
+use engine::ids::Position;
 use engine::limits;
 use engine::queue::{
-    Accepted, Action, Description, GROUP_HEADER, Handout, Held, Inquiry, Invalid, Message,
+    Accepted, Action, Description, GROUP_HEADER, Handout, Held, Inquiry, Invalid, Lease, Message,
     Operation, Outcome, Precondition, QueueSettings, ReceiveMode, Redrive, Refusal, Reply,
     SendOptions, Settled, Settlement,
 };
@@ -131,12 +132,19 @@ impl Queue {
 
     /// Reads the queue's counters and settings, linearizably; refused if it does not exist.
     pub async fn describe(&self) -> Result<Description, QueueError> {
-        check_queue(&self.name).map_err(invalid)?;
-        let query = Inquiry::Describe { queue: self.name.clone() }.encode().into();
-        let read = self.client.ask(|caller| Ask::Query { query, from: ReadFrom::Leader, caller });
-        match self.outcome(read.await?.value)? {
-            (Outcome::Described(description), _) => Ok(*description),
-            (other, _) => Err(unexpected(&other).into()),
+        match self.inquire(Inquiry::Describe { queue: self.name.clone() }).await? {
+            Outcome::Described(description) => Ok(*description),
+            other => Err(unexpected(&other).into()),
+        }
+    }
+
+    /// The leases on the messages with these positions, at most 4,096. A lease's token and position form a [`Handle`].
+    pub async fn leases(&self, positions: &[Position]) -> Result<Vec<Option<Lease>>, QueueError> {
+        check("positions", positions.len().max(1), limits::MESSAGES_PER_RECEIVE_MAX)?;
+        let (queue, positions) = (self.name.clone(), positions.to_vec());
+        match self.inquire(Inquiry::Leases { queue, positions }).await? {
+            Outcome::Leases(leases) => Ok(leases),
+            other => Err(unexpected(&other).into()),
         }
     }
 
@@ -192,14 +200,26 @@ impl Queue {
         &self,
         messages: Vec<(NewMessage, SendOptions)>,
     ) -> Result<Vec<Accepted>, QueueError> {
+        self.enqueue(messages).await?.await
+    }
+
+    /// Like [`send_many`](Self::send_many), but returns once the send is queued after this client's earlier calls. Await
+    /// the returned future for the result; dropping it does not cancel the send.
+    pub async fn enqueue(
+        &self,
+        messages: Vec<(NewMessage, SendOptions)>,
+    ) -> Result<impl Future<Output = Result<Vec<Accepted>, QueueError>>, QueueError> {
         let count = messages.len();
         let each = messages
             .into_iter()
             .map(|(message, options)| Ok((self.message(message, &options)?, options)));
-        match self.perform(Action::Send(each.collect::<Result<_, QueueError>>()?)).await? {
-            (Outcome::Sent(accepted), _) if accepted.len() == count => Ok(accepted),
-            (other, _) => Err(unexpected(&other).into()),
-        }
+        let answer = self.submit(Action::Send(each.collect::<Result<_, QueueError>>()?)).await?;
+        Ok(async move {
+            match self.outcome(answer.await.map_err(closed)??)? {
+                (Outcome::Sent(accepted), _) if accepted.len() == count => Ok(accepted),
+                (other, _) => Err(unexpected(&other).into()),
+            }
+        })
     }
 
     /// Waits at most `wait` for a message that a receive would get, and returns whether one came. Writes nothing to the
@@ -289,7 +309,18 @@ impl Queue {
         Ok(message)
     }
 
+    async fn inquire(&self, inquiry: Inquiry) -> Result<Outcome, QueueError> {
+        check_queue(&self.name).map_err(invalid)?;
+        let query = inquiry.encode().into();
+        let read = self.client.ask(|caller| Ask::Query { query, from: ReadFrom::Leader, caller });
+        Ok(self.outcome(read.await?.value)?.0)
+    }
+
     async fn perform(&self, action: Action) -> Result<(Outcome, Vec<Bytes>), QueueError> {
+        self.outcome(self.submit(action).await?.await.map_err(closed)??)
+    }
+
+    async fn submit(&self, action: Action) -> Result<Answer, QueueError> {
         check_queue(&self.name).map_err(invalid)?;
         let weight = match &action {
             Action::Send(messages) => ACCEPTED_WEIGHT * messages.len(),
@@ -306,7 +337,7 @@ impl Queue {
             operation.encode_into(&mut bytes);
             (bytes.len(), Payload::Encoded(bytes.into()))
         };
-        self.outcome(self.client.answer_to(payload, bytes_max, weight).await?)
+        Ok(self.client.submit_payload(payload, bytes_max, weight).await?)
     }
 
     fn outcome(&self, (reply, bodies): Answered) -> Result<(Outcome, Vec<Bytes>), QueueError> {

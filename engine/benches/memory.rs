@@ -9,7 +9,9 @@ mod queues;
 use engine::hlc::Hlc;
 use engine::host::{Feeder, encode};
 use engine::limits::Limits;
-use engine::queue::{Command, Queues, ReceiveMode, Reply};
+use engine::queue::{
+    Action, Command, Operation, QueueSettings, Queues, ReceiveMode, Reply, SendOptions,
+};
 use engine::state_machine::{BodyChanges, CommandContext, StateMachine};
 use queues::{message, receive};
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
@@ -22,6 +24,7 @@ static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 /// The store's memory per archived entry, as checked by the tests of `storage::archive`.
 const STORE_BYTES_PER_ENTRY: f64 = 9.0;
 const BYTES_PER_MESSAGE_MAX: f64 = 64.0;
+const HOUR_MILLIS: u64 = 60 * 60 * 1_000;
 /// Entries per millisecond of log time.
 const ENTRIES_PER_MILLI: u64 = 8;
 /// The size of a snapshot slice, as in the engine.
@@ -52,6 +55,12 @@ impl Load {
         reply
     }
 
+    fn perform(&mut self, queue: &str, action: Action) {
+        let mut bytes = Vec::new();
+        Operation::new(queue, action).encode_into(&mut bytes);
+        self.apply(&bytes);
+    }
+
     fn send(&mut self, count: usize) {
         let messages = (self.sent..self.sent + count).map(message).collect();
         self.sent += count;
@@ -72,7 +81,36 @@ fn main() {
     for each in [1, 16, 256] {
         measure_memory(messages, each);
     }
+    measure_options(messages, "a delay", |options, _| options.delayed(HOUR_MILLIS));
+    measure_options(messages, "a group", |options, at| options.in_group((at % 100).to_string()));
+    measure_options(messages, "a key", |options, at| options.keyed(at.to_string(), HOUR_MILLIS));
+    measure_queues(messages / 10);
     measure_snapshot(messages);
+}
+
+fn measure_options(messages: usize, what: &str, with: fn(SendOptions, usize) -> SendOptions) {
+    let (mut load, queue) = (Load::new(), message(0).to);
+    let mut settings = QueueSettings::default();
+    settings.grouped = with(SendOptions::default(), 0).group.is_some();
+    load.perform(&queue, Action::Create(settings.into()));
+    let before = allocated();
+    for at in 0..messages {
+        load.perform(&queue, Action::Send(vec![(message(at), with(SendOptions::default(), at))]));
+    }
+    assert_eq!(load.feeder.machine.message_count(), messages as u64);
+    println!("with {what}: {} bytes a message that waits", (allocated() - before) / messages);
+}
+
+/// Asserts that deleted queues give their memory back.
+fn measure_queues(count: usize) {
+    let mut load = Load::new();
+    let before = allocated();
+    let [created, deleted] = [Action::Create(Box::default()), Action::Delete].map(|action| {
+        (0..count).for_each(|at| load.perform(&format!("queue-{at}"), action.clone()));
+        allocated().saturating_sub(before)
+    });
+    println!("{count} queues: {} bytes each; {deleted} bytes in all once deleted", created / count);
+    assert!(deleted < created / 100);
 }
 
 fn measure_memory(messages: usize, each: usize) {

@@ -4,26 +4,66 @@
 //! snapshot, and handles further commands without a panic.
 
 use arbitrary::{Arbitrary, Unstructured};
+use engine::agreement::Agreement;
 use engine::hlc::Hlc;
 use engine::ids::{LogIndex, Sequence, Term};
 use engine::limits::Limits;
-use engine::queue::{Command, Queues, ReceiveMode, Reply, Retention};
+use engine::queue::{
+    Action, Command, Operation, Queues, ReceiveMode, Reply, Retention, SendOptions,
+};
 use engine::session::{Sessions, Verdict};
 use engine::state_machine::{CommandContext, RestoreError, StateMachine};
 
 #[derive(Arbitrary, Debug)]
 enum Case {
-    Queues { snapshot: Vec<u8>, steps: Vec<Step> },
-    Sessions { snapshot: Vec<u8> },
+    Queues {
+        snapshot: Vec<u8>,
+        steps: Vec<Step>,
+    },
+    Sessions {
+        snapshot: Vec<u8>,
+    },
+    /// Steps build the state, which random bytes seldom give; the rest follow its restore.
+    Built {
+        before: Vec<Step>,
+        after: Vec<Step>,
+    },
 }
 
 /// An operation on the restored queues.
 #[derive(Arbitrary, Debug)]
 enum Step {
-    Receive { queue: String, lease_millis: Option<u16> },
-    Limit { queue: String, max_deliveries: u8, dead_letter: String },
-    Purge { queue: String },
-    Wait { millis: u32 },
+    Receive {
+        queue: String,
+        lease_millis: Option<u16>,
+    },
+    Limit {
+        queue: String,
+        max_deliveries: u8,
+        dead_letter: String,
+    },
+    Purge {
+        queue: String,
+    },
+    Wait {
+        millis: u32,
+    },
+    /// An operation's action, in any bytes.
+    Operation {
+        queue: bool,
+        action: Vec<u8>,
+    },
+    Send {
+        queue: bool,
+        id: u8,
+        delay_millis: u8,
+        group: Option<bool>,
+        key: Option<(bool, u8)>,
+    },
+}
+
+fn name(which: bool) -> String {
+    if which { "a" } else { "b" }.into()
 }
 
 /// One run over the fuzzer's bytes.
@@ -32,7 +72,31 @@ pub fn run(bytes: &[u8]) {
     match case {
         Case::Queues { snapshot, steps } => queues(&snapshot, &steps),
         Case::Sessions { snapshot } => sessions(&snapshot),
+        Case::Built { before, after } => queues(&built(&before), &after),
     }
+}
+
+/// The snapshot after these steps at the newest level.
+fn built(steps: &[Step]) -> Vec<u8> {
+    let (limits, mut snapshot) = (Limits::default(), Vec::new());
+    let mut queues = Queues::new(&limits);
+    let mut context =
+        CommandContext { term: Term(1), index: LogIndex(1), log_time: Hlc(1), offset: 0 };
+    queues.agree(context.index, &Agreement::newest(&limits));
+    for step in steps {
+        advance(&mut context, step);
+        perform(&mut queues, context, step);
+        queues.check_invariants();
+    }
+    queues.snapshot(&mut snapshot);
+    assert_eq!(restored(&snapshot).expect("we wrote it").digest(), queues.digest());
+    snapshot
+}
+
+fn advance(context: &mut CommandContext, step: &Step) {
+    context.index = context.index.next();
+    let millis = if let Step::Wait { millis } = step { *millis } else { 1 };
+    context.log_time = context.log_time.after_millis(u64::from(millis));
 }
 
 fn restored(snapshot: &[u8]) -> Result<Queues, RestoreError> {
@@ -54,9 +118,7 @@ fn queues(snapshot: &[u8], steps: &[Step]) {
     let log_time = Hlc(u64::MAX / 2);
     let mut context = CommandContext { term: Term(1 << 63), index, log_time, offset: 0 };
     for step in steps {
-        context.index = context.index.next();
-        let millis = if let Step::Wait { millis } = step { *millis } else { 1 };
-        context.log_time = context.log_time.after_millis(u64::from(millis));
+        advance(&mut context, step);
         let replies = [&mut queues, &mut twin].map(|queues| perform(queues, context, step));
         assert_eq!(replies[0], replies[1], "two machines in one state answer differently");
         queues.check_invariants();
@@ -66,6 +128,7 @@ fn queues(snapshot: &[u8], steps: &[Step]) {
 
 fn perform(queues: &mut Queues, context: CommandContext, step: &Step) -> Option<Reply> {
     queues.advance(context.index, context.log_time);
+    let mut bytes = Vec::new();
     let command = match step {
         Step::Receive { queue, lease_millis } => {
             let take = ReceiveMode::Take;
@@ -81,8 +144,22 @@ fn perform(queues: &mut Queues, context: CommandContext, step: &Step) -> Option<
         }
         Step::Purge { queue } => Command::Purge { queue: queue.clone() },
         Step::Wait { .. } => return None,
+        Step::Operation { queue, action } => {
+            Operation::new(name(*queue), Action::Purge).encode_into(&mut bytes);
+            // The action follows tag and version.
+            bytes.splice(2..3, action.iter().copied());
+            return Some(queues.apply(context, &bytes));
+        }
+        Step::Send { queue, id, delay_millis, group, key } => {
+            let mut options = SendOptions::default().delayed((*delay_millis).into());
+            options.group = group.map(name);
+            options.key = key.map(|(key, millis)| (name(key), millis.into()));
+            let message = engine::host::message(&name(*queue), (*id).into(), Vec::new());
+            Operation::new(name(*queue), Action::Send(vec![(message, options)]))
+                .encode_into(&mut bytes);
+            return Some(queues.apply(context, &bytes));
+        }
     };
-    let mut bytes = Vec::new();
     command.encode_into(&mut bytes);
     Some(queues.apply(context, &bytes))
 }

@@ -1,6 +1,6 @@
 //! The queue machine alone, fed one command for each entry. Its invariants are checked after each.
 
-use engine::agreement::Agreement;
+use engine::agreement::{Agreement, LEVEL_MAX};
 use engine::hlc::Hlc;
 use engine::host::{self, Feeder};
 use engine::ids::Position;
@@ -47,10 +47,17 @@ impl CheckedQueues {
         self.feeder.machine.check_invariants();
     }
 
-    /// Applies the agreement that scopes message ids per queue.
+    /// Applies the agreement on the newest level.
     pub fn agree(&mut self) {
+        self.agree_on(LEVEL_MAX);
+    }
+
+    /// Applies the agreement on a level.
+    pub fn agree_on(&mut self, level: u16) {
         self.wait(1);
-        self.feeder.machine.agree(self.feeder.context.index, &Agreement::newest(&self.limits));
+        let mut agreement = Agreement::newest(&self.limits);
+        agreement.level = level;
+        self.feeder.machine.agree(self.feeder.context.index, &agreement);
         self.feeder.machine.check_invariants();
     }
 

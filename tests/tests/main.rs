@@ -19,6 +19,7 @@ mod lockstep;
 mod madsim_cluster;
 mod model_check;
 mod moves;
+mod operations;
 mod queue_model;
 mod raft;
 mod recovery;

@@ -240,7 +240,7 @@ fn the_snapshot_of_queues_is_pinned() {
 fn the_snapshot_of_queues_with_ids_of_their_own_is_pinned() {
     let mut queues = empty();
     queues.send_all("q", 1..2);
-    queues.agree();
+    queues.agree_on(engine::agreement::LEVEL_LASTING_ROOMS);
     queues.send_all("r", 1..2);
     let len = message("q", 1).encode().len() as u8;
     let id = [&[1][..], &[0; 15]].concat();
@@ -408,7 +408,7 @@ fn every_contradiction_between_messages_is_named() {
 #[test]
 fn a_snapshot_of_a_newer_build_is_refused_as_such() {
     let mut bytes = one_of_each().snapshot();
-    bytes[0] = 6;
+    bytes[0] = 7;
     let error = Queues::new(&limits()).restore(&bytes).unwrap_err();
     assert_eq!(error, RestoreError::Version { version: bytes[0] });
     assert!(error.to_string().ends_with("upgrade this node"), "{error}");

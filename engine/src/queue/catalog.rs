@@ -4,13 +4,14 @@
 //! its dead letters there, or a dead letter that was sent to it waits elsewhere: both hold its number. Clients never see
 //! a tombstone. Next: `line` for a queue's messages, `redrive` for the other timer of a queue.
 
-use super::command::Retention;
 use super::life::Life;
 use super::line::{Line, watch_key};
 use super::machine::Queues;
 use super::messages::NO_LINE;
-use super::operation::{Outcome, QueueSettings, Refusal};
 use super::order::{is_room, room_of};
+use super::protocol::command::Retention;
+use super::protocol::operation::QueueSettings;
+use super::protocol::outcome::{Outcome, Refusal};
 use crate::hlc::Hlc;
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -20,6 +21,8 @@ use hashbrown::HashTable;
 
 /// The most unused queues that one entry looks at.
 const ENDINGS_PER_ENTRY_MAX: usize = 256;
+/// An unused queue with messages costs an entry at most this often.
+const LOOK_AGAIN_MILLIS_MIN: u64 = 1_000;
 
 /// When a queue is due, a serial number that orders equal times on every node alike, and the queue's line.
 pub(super) type Timer = (Hlc, u64, u32);
@@ -213,7 +216,9 @@ impl Queues {
             if self.is_empty(line) {
                 self.delete_queue(line);
             } else {
-                self.postpone_ending(line);
+                let millis = self.lines[line as usize].life.unused_millis_max().unwrap_or(0);
+                let ends_at = self.now.after_millis(millis.max(LOOK_AGAIN_MILLIS_MIN));
+                self.change_life(line, |life| life.ends_at = Some(ends_at));
             }
         }
     }

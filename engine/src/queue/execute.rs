@@ -3,16 +3,17 @@
 //! Reads no time but the stamps of log entries, and no limit that may differ between nodes.
 //! Next: `machine` for the moves of a message between its states, `retention` for `configure`.
 
-use super::codec::{CommandView, Items, Messages as SentMessages, SentView};
-use super::command::{Held, ReceiveMode};
 use super::dedup::HashedKey;
 use super::groups::Groups;
 use super::keys::Mask;
 use super::leases::Hold;
 use super::machine::Queues;
 use super::messages::{SlotNo, State};
-use super::operation::{OperationView, SendOptions, TAG_OPERATION};
-use super::reply::{Delivered, Invalid, Receipt, Reply, Sent};
+use super::protocol::codec::{CommandView, Items, Messages as SentMessages, SentView};
+use super::protocol::command::{Held, ReceiveMode};
+use super::protocol::operation::SendOptions;
+use super::protocol::operation_codec::{OperationView, TAG_OPERATION};
+use super::protocol::reply::{Delivered, Invalid, Receipt, Reply, Sent};
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, MessageId, Position};
 use crate::limits;

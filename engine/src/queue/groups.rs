@@ -2,7 +2,7 @@
 //!
 //! Owns the members of each group and the line of ready groups; [`QueueSettings::grouped`](super::QueueSettings) has the
 //! rule. A receive costs what it delivers, however much waits. Both maps are derived: a message's group, and the turn
-//! of a group's first message, are among its extras. Next: `messages::extras`.
+//! of a group's first message, are among its extras. Next: `extras`.
 //!
 //! A group is a keyed hash of its name. If two names collide, their messages are delivered in one order, which keeps
 //! the order of each. A message in a grouped queue costs about 90 more bytes.

@@ -2,12 +2,12 @@
 //!
 //! Owns no state; walks that of `machine`. Slow on purpose: tests and simulations call it.
 
-use super::command::Retention;
 use super::keys::{Key, PerQueue};
 use super::line::{Line, watch_key};
 use super::machine::Queues;
 use super::messages::{At, State, Wait};
-use super::reply::Receipt;
+use super::protocol::command::Retention;
+use super::protocol::reply::Receipt;
 use crate::encoding;
 use crate::ids::Position;
 use alloc::vec::Vec;
@@ -28,6 +28,8 @@ impl Queues {
             in_queues += line.len();
             held += line.leased + line.delayed;
             self.check_holds(number);
+            let is_placed = self.has_operations || line.ends_with_the_fresh(&self.messages);
+            assert!(is_placed, "fresh_messages_are_the_end");
             let derived = line.life.is_grouped().then(|| self.derive_groups(number));
             let derived = derived.map(|groups| groups.expect("ready_groups_have_turns"));
             assert!(line.groups.as_deref() == derived.as_ref(), "groups_have_their_messages");

@@ -13,11 +13,11 @@
 //! queue. If several messages there share an id, a lookup returns the one with the lowest place.
 //! Next: `dedup` finds keys, `dead_letters` for how a message moves to another queue.
 
-use super::codec::SentView;
 use super::dedup::HashedKey;
 use super::line::Line;
 use super::machine::Queues;
 use super::messages::{At, Messages, SlotNo, Wait};
+use super::protocol::codec::SentView;
 use super::table::Table;
 use crate::agreement::{Agreement, LEVEL_SETTINGS};
 use crate::ids::{LogIndex, MessageId};
@@ -148,7 +148,7 @@ impl Queues {
         self.lines.iter_mut().for_each(|line| line.mask = per_queue.mask(&line.name));
     }
 
-    /// The message that a send duplicates. Searches only while plain keys remain from level 1.
+    /// The message with a plain key that a send duplicates, unless the queue knows the id under its own key.
     #[inline]
     pub(super) fn find_repeated(&self, sent: &SentView<'_>) -> Option<SlotNo> {
         if self.keys.plain == 0 { None } else { self.find_repeated_among_plain(sent) }
@@ -156,13 +156,17 @@ impl Queues {
 
     #[cold]
     fn find_repeated_among_plain(&self, sent: &SentView<'_>) -> Option<SlotNo> {
-        let line = self.find_queue(core::str::from_utf8(sent.to).expect("parsing checked UTF-8"));
-        let own = line.and_then(|line| self.find_sent_to(line, sent.id()));
+        let queue = core::str::from_utf8(sent.to).expect("parsing checked UTF-8");
+        let own = HashedKey::new(self.keys.mask(queue).key(sent.id()));
+        if self.dedup.find(&self.messages, own).is_some() {
+            return None;
+        }
+        let line = self.find_queue(queue);
         let is_repeated = |number: &SlotNo| {
             let wait = self.messages.wait_at(At::Now, *number);
             wait.is_none_or(|wait| wait.is_letter() || Some(wait.queue) == line)
         };
-        own.or_else(|| self.find_plain(sent.id()).filter(is_repeated))
+        self.find_plain(sent.id()).filter(is_repeated)
     }
 
     /// The message with this id that was sent to a queue, wherever it is now.

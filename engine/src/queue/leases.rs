@@ -6,9 +6,9 @@
 //!
 //! Memory: 40 bytes in the table and 24 in the order, and their slack, for each message held.
 
-use super::command::Held;
 use super::deadlines::Deadlines;
 use super::messages::SlotNo;
+use super::protocol::command::Held;
 use super::table::{Table, fold};
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, Position};

@@ -1,7 +1,8 @@
 //! What a queue is apart from its messages and limits. Next: `catalog`, which alone changes its timers and settings.
 
-use super::command::Retention;
-use super::operation::{QueueSettings, Redrive, RedriveState};
+use super::protocol::command::Retention;
+use super::protocol::operation::QueueSettings;
+use super::protocol::outcome::{Redrive, RedriveState};
 use crate::hlc::Hlc;
 use alloc::sync::Arc;
 use alloc::vec::Vec;

@@ -5,11 +5,11 @@
 //! available before the cursor keeps its place, and is noted as *returned*. Never looks at time.
 //! Next: `leases` for when messages return, `dead_letters` for messages from another queue.
 
-use super::command::Retention;
 use super::groups::Groups;
 use super::keys::Mask;
 use super::life::Life;
 use super::messages::{Messages, NO_SLOT, SlotNo, State, Wait};
+use super::protocol::command::Retention;
 use super::retention::Due;
 use crate::ids::Position;
 use alloc::boxed::Box;
@@ -333,6 +333,13 @@ impl Line {
             (next != NO_SLOT).then_some(next)
         });
         walk.skip_while(move |number| Some(messages.place(*number)) <= after)
+    }
+
+    /// Whether the messages that were never delivered are available and last, as they are without delays and groups.
+    pub(super) fn ends_with_the_fresh(&self, messages: &Messages) -> bool {
+        let waits = self.after(messages, None).map(|number| &messages[number]);
+        let mut end = waits.skip_while(|wait| !wait.is_fresh());
+        end.all(|wait| wait.is_fresh() && wait.state() == State::Available)
     }
 
     /// Checks this queue's part of the invariants and returns how many of its messages are past their window.

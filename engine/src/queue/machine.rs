@@ -7,16 +7,17 @@
 //! delivery limit, `dedup` and `keys` for ids, `messages` for metadata, `snapshot` for serialisation.
 
 use super::catalog::Catalog;
-use super::codec::{CommandView, SentView};
-use super::command::{Command, Query};
 use super::dead_letters::place_before;
 use super::dedup::Dedup;
 use super::keys::{Keys, PerQueue};
 use super::leases::Leases;
 use super::line::{Line, watch_key};
 use super::messages::{Messages, SlotNo, State, Wait};
-use super::operation::{ActionView, Inquiry, OperationView, TAG_OPERATION};
-use super::reply::Reply;
+use super::protocol::codec::{CommandView, SentView};
+use super::protocol::command::{Command, Query};
+use super::protocol::operation::Inquiry;
+use super::protocol::operation_codec::{ActionView, OperationView, TAG_OPERATION};
+use super::protocol::reply::Reply;
 use super::retention::Excess;
 use super::rights::{check_command, check_query};
 use super::send_keys::SendKeys;

@@ -16,11 +16,10 @@
 //!
 //! A relocated body costs 8 more bytes, allocated for its whole chunk of 1,024 messages.
 
-mod extras;
-
 use super::entries::Entry;
+use super::extras::Extras;
 use super::keys::Key;
-use super::reply::Receipt;
+use super::protocol::reply::Receipt;
 use super::slab::{Column, NONE, Numbers, chunk_of};
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Position, Term, term_in_runs};
@@ -31,7 +30,6 @@ use alloc::vec::Vec;
 use core::ops::{Index, IndexMut};
 
 pub(super) use super::slab::At;
-pub(super) use extras::Extras;
 
 /// The number of a message; [`NO_SLOT`] is none.
 pub(super) type SlotNo = u32;
@@ -245,9 +243,9 @@ pub(super) struct Messages {
     entries: Column<Entry>,
     /// The positions of relocated bodies.
     moved: Column<Moved>,
-    extras: Column<Extras>,
+    pub(super) extras: Column<Extras>,
     /// The messages that may be settled late.
-    lapsed: BTreeMap<Position, SlotNo>,
+    pub(super) lapsed: BTreeMap<Position, SlotNo>,
     /// The entry that brought the latest message or body, while it is in use.
     latest: Option<(LogIndex, Latest)>,
     /// The run that the next lone message may join.

@@ -2,8 +2,8 @@
 //!
 //! Owns metadata only: a message's bytes stay in the log entry that brought them, and a queue holds
 //! positions. Time is log time. Never reads a clock, never holds a body.
-//! Next: `command` for requests, `reply` for replies, `execute` for what each does, `machine` for the state,
-//! `retention` for the limits of a queue, `operation` for the newer commands.
+//! Next: `protocol` for requests and replies, `execute` and `perform` for what each does, `machine` for the state,
+//! `catalog` for the life of a queue, `retention` for its limits.
 //!
 //! # Adding a command, or a setting of a queue
 //!
@@ -23,13 +23,12 @@
 //!   only the first and the newest level, so test the step from the previous level separately.
 
 mod catalog;
-mod codec;
-mod command;
 mod dead_letters;
 mod deadlines;
 mod dedup;
 mod entries;
 mod execute;
+mod extras;
 mod groups;
 mod id_expiry;
 mod invariants;
@@ -39,11 +38,12 @@ mod life;
 mod line;
 mod machine;
 mod messages;
-mod operation;
 mod order;
+mod perform;
+mod protocol;
 mod query;
 mod redrive;
-mod reply;
+mod restore;
 mod retention;
 mod rights;
 mod send_keys;
@@ -53,17 +53,19 @@ mod table;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub use codec::{HeadersView, MessageView};
-pub use command::{Command, Held, Message, Query, ReceiveMode, Retention};
 pub use machine::Queues;
-pub use operation::{
-    Accepted, Action, Description, GROUP_HEADER, Handout, Inquiry, Operation, Outcome,
-    Precondition, QueueSettings, Redrive, RedriveState, Refusal, SendOptions, Settled, Settlement,
-};
 pub use order::{
     ORDER_WINDOW_MILLIS_MAX, ORDERED_NAME_BYTES_MAX, before_waiting_rooms, order_by_sent_at,
     ordered_queue,
 };
+pub use protocol::codec::{HeadersView, MessageView};
+pub use protocol::command::{Command, Held, Message, Query, ReceiveMode, Retention};
+pub use protocol::operation::{
+    Action, GROUP_HEADER, Inquiry, Operation, Precondition, QueueSettings, SendOptions, Settlement,
+};
+pub use protocol::outcome::{
+    Accepted, Description, Handout, Lease, Outcome, Redrive, RedriveState, Refusal, Settled,
+};
+pub use protocol::reply::{Browsed, Delivered, Invalid, QueueInfo, Receipt, Reply, Sent};
 pub use query::Summary;
-pub use reply::{Browsed, Delivered, Invalid, QueueInfo, Receipt, Reply, Sent};
 pub use retention::DROPS_PER_ENTRY_MAX;

@@ -8,10 +8,10 @@
 //! It becomes available at `k + window`, so it waits no longer than the window, whatever the sender's clock says.
 //! Next: `dead_letters` for the move.
 
-use super::command::{Command, Retention};
 use super::machine::Queues;
 use super::messages::SlotNo;
-use super::reply::QueueInfo;
+use super::protocol::command::{Command, Retention};
+use super::protocol::reply::QueueInfo;
 use crate::agreement::{LEVEL_LASTING_ROOMS, LEVEL_TIME};
 use crate::hlc::Hlc;
 use crate::limits;

@@ -1,13 +1,14 @@
 //! Reads of the queues, which change nothing. Next: `keys` for how a message is found by its id.
 
-use super::codec::MessageView;
-use super::command::Retention;
 use super::line::Line;
 use super::machine::Queues;
-use super::messages::{At, SlotNo};
-use super::operation::{Description, Inquiry, Outcome, QueueSettings, Refusal};
+use super::messages::{At, SlotNo, State};
 use super::order::{before_waiting_rooms, is_room};
-use super::reply::{Browsed, QueueInfo, Reply};
+use super::protocol::codec::MessageView;
+use super::protocol::command::Retention;
+use super::protocol::operation::{Inquiry, QueueSettings};
+use super::protocol::outcome::{Description, Lease, Outcome, Refusal};
+use super::protocol::reply::{Browsed, QueueInfo, Reply};
 use crate::hlc::Hlc;
 use crate::ids::{MessageId, Position};
 use crate::limits;
@@ -82,8 +83,26 @@ impl Queues {
         }
     }
 
-    pub(super) fn inquire(&self, Inquiry::Describe { queue }: Inquiry) -> Outcome {
-        let Some(line) = self.find_queue(&queue).filter(|_| !is_room(&queue)) else {
+    pub(super) fn inquire(&self, inquiry: Inquiry) -> Outcome {
+        match inquiry {
+            Inquiry::Describe { queue } => self.describe(&queue),
+            Inquiry::Leases { queue, positions } => {
+                let line = self.find_line(&queue);
+                let asked = positions.into_iter().take(limits::MESSAGES_PER_RECEIVE_MAX);
+                Outcome::Leases(asked.map(|position| self.lease(line?, position)).collect())
+            }
+        }
+    }
+
+    fn lease(&self, line: u32, position: Position) -> Option<Lease> {
+        let hold = self.leases.find(position)?;
+        let wait = &self.messages[hold.slot];
+        let is_leased = wait.queue == line && wait.state() == State::Leased;
+        is_leased.then_some(Lease { token: hold.token, until: hold.until })
+    }
+
+    fn describe(&self, queue: &str) -> Outcome {
+        let Some(line) = self.find_queue(queue).filter(|_| !is_room(queue)) else {
             return Outcome::Refused(Refusal::NoQueue);
         };
         let line = &self.lines[line as usize];

@@ -5,8 +5,8 @@
 
 use super::machine::Queues;
 use super::messages::SlotNo;
-use super::operation::{Redrive, RedriveState, Refusal};
 use super::order::is_room;
+use super::protocol::outcome::{Redrive, RedriveState, Refusal};
 use crate::hlc::Hlc;
 use crate::limits;
 use alloc::string::String;

@@ -9,9 +9,9 @@
 //! One ordered set holds the limited queues, each under a lower bound of its due time. Receives do not update the set:
 //! a stale bound is corrected when it is reached.
 
-use super::command::Retention;
 use super::machine::Queues;
-use super::reply::Reply;
+use super::protocol::command::Retention;
+use super::protocol::reply::Reply;
 use crate::hlc::Hlc;
 use crate::ids::Position;
 use alloc::collections::BTreeSet;

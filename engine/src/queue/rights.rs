@@ -3,10 +3,11 @@
 //! Only leaders check them, before a command enters the log. Messages are parsed with [`MessageView`], so the check
 //! sees the same sender as receivers do. Next: `crate::access` for users.
 
-use super::codec::{CommandView, MessageView};
-use super::command::Query;
-use super::operation::{Action, ActionView, Inquiry, OperationView};
 use super::order::strip_room;
+use super::protocol::codec::{CommandView, MessageView};
+use super::protocol::command::Query;
+use super::protocol::operation::{Action, Inquiry};
+use super::protocol::operation_codec::{ActionView, OperationView};
 use crate::access::{Denied, Right, User};
 use crate::limits;
 use alloc::format;
@@ -89,13 +90,22 @@ fn check_send<'a>(
     Ok(())
 }
 
+fn check_inquiry(user: &User, inquiry: &Inquiry) -> Result<(), Denied> {
+    let (queue, needed, enough) = match inquiry {
+        Inquiry::Describe { .. } if user.check_observe().is_ok() => return Ok(()),
+        Inquiry::Describe { queue } => {
+            (queue, Right::Browse, &[Right::Send, Right::Receive, Right::Manage][..])
+        }
+        Inquiry::Leases { queue, .. } => (queue, Right::Receive, &[Right::Manage][..]),
+    };
+    let has_other = enough.iter().any(|right| user.check(*right, queue).is_ok());
+    if has_other { Ok(()) } else { user.check(needed, queue) }
+}
+
 /// Whether a user may ask a query.
 pub(super) fn check_query(user: &User, query: &[u8]) -> Result<(), Denied> {
-    if let Some(Inquiry::Describe { queue }) = Inquiry::decode(query) {
-        let rights = [Right::Send, Right::Receive, Right::Manage];
-        let has_any = rights.into_iter().any(|right| user.check(right, &queue).is_ok());
-        let may = has_any || user.check_observe().is_ok();
-        return if may { Ok(()) } else { user.check(Right::Browse, &queue) };
+    if let Some(inquiry) = Inquiry::decode(query) {
+        return check_inquiry(user, &inquiry);
     }
     match Query::decode(query) {
         Ok(Query::Get { queue, .. } | Query::Browse { queue, .. }) => {
@@ -110,7 +120,10 @@ pub(super) fn check_query(user: &User, query: &[u8]) -> Result<(), Denied> {
 #[cfg(test)]
 #[allow(clippy::unwrap_used, reason = "a test may fail")]
 mod tests {
-    use super::super::{Command, Message, ReceiveMode, Retention, order_by_sent_at};
+    use super::super::{
+        Command, Message, Operation, QueueSettings, Queues, ReceiveMode, Retention,
+        order_by_sent_at,
+    };
     use super::*;
     use crate::access::Rights;
     use crate::ids::{MessageId, UserId};
@@ -128,8 +141,10 @@ mod tests {
         Command::Send { messages }
     }
 
-    /// Whether a user with only `right`, on the queues `a*`, may issue the command.
-    fn may(right: Right, command: &Command) -> bool {
+    const RIGHTS: [Right; 4] = [Right::Send, Right::Receive, Right::Browse, Right::Manage];
+
+    /// A user with only `right`, on the queues `a*`.
+    fn user_with(right: Right) -> User {
         let mut rights = Rights::default();
         match right {
             Right::Send => rights.send = vec!["a*".into()],
@@ -137,8 +152,11 @@ mod tests {
             Right::Browse => rights.browse = vec!["a*".into()],
             Right::Manage => rights.manage = vec!["a*".into()],
         }
-        let user = User { id: UserId(1), name: "shop".into(), tokens: Vec::new(), rights };
-        check_command(&user, &encoded(command)).is_ok()
+        User { id: UserId(1), name: "shop".into(), tokens: Vec::new(), rights }
+    }
+
+    fn may(right: Right, command: &Command) -> bool {
+        check_command(&user_with(right), &encoded(command)).is_ok()
     }
 
     #[test]
@@ -150,7 +168,6 @@ mod tests {
         let delete = |name| Command::Delete { queue: queue(name), ids: Vec::new() };
         let purge = |name| Command::Purge { queue: queue(name) };
         let to = |name| send(vec![message("shop", name)]);
-        let rights = [Right::Send, Right::Receive, Right::Browse, Right::Manage];
         let commands: [(Right, [Command; 2]); 5] = [
             (Right::Send, ["a1", "b1"].map(to)),
             (Right::Receive, ["a1", "b1"].map(receive)),
@@ -159,11 +176,53 @@ mod tests {
             (Right::Manage, ["a1", "b1"].map(purge)),
         ];
         for (needed, [own, others]) in commands {
-            for right in rights {
+            for right in RIGHTS {
                 assert_eq!(may(right, &own), right == needed, "{right:?}: {own:?}");
                 assert!(!may(right, &others), "{right:?}: {others:?}");
             }
         }
+    }
+
+    #[test]
+    fn each_operation_and_inquiry_needs_a_right_to_every_queue_that_it_names() {
+        let send = |from, to| Action::Send(vec![(message(from, to), Default::default())]);
+        let redrive = |to: &str| Action::StartRedrive { to: Some(to.into()), per_second: None };
+        let mut to_other = QueueSettings::default();
+        to_other.retention.dead_letter = Some("b".into());
+        for (right, queue) in RIGHTS.into_iter().flat_map(|right| [(right, "a"), (right, "b")]) {
+            let actions = [
+                (Some(Right::Send), send("shop", queue)),
+                (Some(Right::Receive), Action::Receive { max: 1, mode: ReceiveMode::Take }),
+                (Some(Right::Receive), Action::Settle(Vec::new())),
+                (Some(Right::Manage), Action::Purge),
+                (Some(Right::Manage), Action::Delete),
+                (Some(Right::Manage), Action::Create(Default::default())),
+                (Some(Right::Manage), redrive("a2")),
+                (Some(Right::Manage), Action::CancelRedrive { id: 1 }),
+                (None, send("alice", queue)),
+                (None, redrive("b")),
+                (None, Action::Update(to_other.clone().into())),
+            ];
+            let (user, is_own) = (user_with(right), queue == "a");
+            for (needed, action) in actions {
+                let mut bytes = Vec::new();
+                Operation::new(queue, action).encode_into(&mut bytes);
+                let may = check_command(&user, &bytes).is_ok();
+                assert_eq!(may, is_own && needed == Some(right), "{right:?}: {bytes:?}");
+            }
+            let may = |inquiry: Inquiry| check_query(&user, &inquiry.encode()).is_ok();
+            assert_eq!(may(Inquiry::Describe { queue: queue.into() }), is_own);
+            let leases = Inquiry::Leases { queue: queue.into(), positions: Vec::new() };
+            assert_eq!(may(leases), is_own && matches!(right, Right::Receive | Right::Manage));
+        }
+    }
+
+    #[test]
+    fn no_send_reaches_another_queue_than_the_one_that_was_checked() {
+        let (send, mut bytes) =
+            (Action::Send(vec![(message("shop", "a"), Default::default())]), Vec::new());
+        Operation::new("b", send).encode_into(&mut bytes);
+        assert!(Queues::parse_operation(&bytes, u32::MAX).is_err());
     }
 
     #[test]

@@ -2,11 +2,11 @@
 //!
 //! Owns the keys, apart from their messages: a key ends on time whether its message waits or is long gone. A key is kept
 //! as a 128-bit hash under the *scope* of its queue. A purge or deletion drops the scope, which ends all its keys at
-//! once; their records leave when their windows end. A key costs about 230 bytes.
+//! once; their records leave when their windows end. A key costs about 250 bytes.
 //! Next: `dedup` for message ids.
 
 use super::machine::Queues;
-use super::reply::Receipt;
+use super::protocol::reply::Receipt;
 use super::table::Table;
 use crate::hlc::Hlc;
 use crate::ids::{MessageId, Position};

@@ -48,53 +48,51 @@
 //! entry. A hold's end, a dead letter's stamp and place index, and a moved body's index are deltas from the message's
 //! own stamp and index. The flags show which fields are omitted, as unchanged or absent.
 
-mod restore;
-
-use super::command::Retention;
 use super::id_expiry::Cursor;
 use super::keys::PerQueue;
 use super::life::Life;
 use super::line::Line;
 use super::machine::Queues;
 use super::messages::{At, NO_SLOT, SlotNo, State, Wait};
-use super::reply::Receipt;
+use super::protocol::command::Retention;
+use super::protocol::reply::Receipt;
 use super::send_keys::End;
 use crate::encoding;
 use crate::hlc::Hlc;
-use crate::ids::{LeaseToken, LogIndex, Position};
+use crate::ids::{LeaseToken, Position};
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BinaryHeap};
+use alloc::collections::BinaryHeap;
 use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
 /// The format while ids are global.
-const VERSION: u8 = 4;
+pub(super) const VERSION: u8 = 4;
 /// The format once ids are per queue.
-const VERSION_PER_QUEUE: u8 = 5;
+pub(super) const VERSION_PER_QUEUE: u8 = 5;
 /// The format with the state of operations.
-const VERSION_OPERATIONS: u8 = 6;
+pub(super) const VERSION_OPERATIONS: u8 = 6;
 /// Greater numbers take more than a byte.
 const VARINT_BYTE_MAX: u8 = 250;
 
 /// The lowest two bits of the flags are the state, as [`State::bits`] has it.
-const STATE_MASK: u8 = 0b11;
+pub(super) const STATE_MASK: u8 = 0b11;
 /// The id is within the dedup window.
-const REMEMBERED: u8 = 1 << 2;
+pub(super) const REMEMBERED: u8 = 1 << 2;
 /// The entry differs from the previous message's; the offset is then absolute.
-const ENTRY: u8 = 1 << 3;
+pub(super) const ENTRY: u8 = 1 << 3;
 /// The queue differs from the previous message's.
-const QUEUE: u8 = 1 << 4;
+pub(super) const QUEUE: u8 = 1 << 4;
 /// The length differs from the previous message's.
-const LEN: u8 = 1 << 5;
+pub(super) const LEN: u8 = 1 << 5;
 /// The attempts field is present: the message was delivered before, is a dead letter, or has a moved body or extras.
-const ATTEMPTS: u8 = 1 << 6;
+pub(super) const ATTEMPTS: u8 = 1 << 6;
 /// Deadline or token differ from those of the previous held message.
-const HOLD: u8 = 1 << 7;
+pub(super) const HOLD: u8 = 1 << 7;
 
 /// The bits below the count in the attempts field.
-fn attempts_shift(has_operations: bool) -> u32 {
+pub(super) fn attempts_shift(has_operations: bool) -> u32 {
     2 + u32::from(has_operations)
 }
 
@@ -105,13 +103,6 @@ struct Last {
     queue: u32,
     len: u32,
     hold: (Hlc, LeaseToken),
-    is_remembered: bool,
-    /// Dead letters read so far, with queue and place. They are linked after all other messages.
-    letters: Vec<(u32, Position, SlotNo)>,
-    /// The end offset of the previous queued message in its entry. Only the reader uses this field and the next.
-    end: u32,
-    /// The numbers of entries that bodies were moved to.
-    moved_to: BTreeMap<LogIndex, u32>,
 }
 
 #[inline]

@@ -1,6 +1,6 @@
 //! How a command can fail: the message, the remedy, and the exit code that scripts rely on.
 
-use client::{CallError, ConnectError, OperateError, Rejected};
+use client::{CallError, ConnectError, OperateError, QueueError, Refusal, Rejected};
 use engine::ids::MessageId;
 use engine::wire::access::Denial;
 use serde_json::{Value, json};
@@ -32,6 +32,8 @@ pub(super) enum Failure {
         what: String,
         exit_code: u8,
     },
+    /// The work has begun and is not known to be complete.
+    InPart(String),
     /// A backup failed, or did not pass verification.
     Backup(String),
     Io(io::Error),
@@ -58,6 +60,18 @@ impl From<OperateError> for Failure {
     }
 }
 
+impl From<QueueError> for Failure {
+    fn from(error: QueueError) -> Self {
+        match error {
+            QueueError::Call(error) => Self::Call(error),
+            QueueError::Refused { refusal: Refusal::NoQueue | Refusal::NoRedrive, .. } => {
+                Self::Nothing(error.to_string())
+            }
+            error => Self::Refused(error.to_string()),
+        }
+    }
+}
+
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
         Self::Io(error)
@@ -77,6 +91,7 @@ impl Failure {
             Self::Refused(_) => 1,
             Self::Nothing(_) => 5,
             Self::Usage(_) => 2,
+            Self::InPart(_) => IN_PART,
             Self::Lines { exit_code, .. } => *exit_code,
             Self::Input(_) | Self::Backup(_) | Self::Io(_) => UNREADABLE,
         }
@@ -93,6 +108,7 @@ impl Failure {
             Self::Refused(what)
             | Self::Nothing(what)
             | Self::Usage(what)
+            | Self::InPart(what)
             | Self::Input(what)
             | Self::Backup(what) => what.clone(),
             Self::Lines { what, .. } => what.clone(),
@@ -120,7 +136,7 @@ impl Failure {
             | Self::Nothing(_)
             | Self::Usage(_)
             | Self::Input(_)
-            | Self::Lines { .. }
+| Self::InPart(_) | Self::Lines { .. }
             | Self::Backup(_)
             | Self::Io(_) => None,
         }

@@ -14,6 +14,7 @@ mod metadata;
 mod outlet;
 mod output;
 mod pages;
+mod queue;
 mod queues;
 mod receive;
 mod send;
@@ -61,7 +62,7 @@ Exit codes:
   4  no node, or no leader, answered in time; nothing happened
   5  nothing found: an empty queue, an unknown id, a lease that is no longer held
   6  input could not be read or output could not be written; a backup is incomplete or damaged
-  7  done in part: standard error names the lines that are not stored";
+  7  done in part: standard error names the lines that are not stored, or how far a redrive came";
 
 /// Sends to, receives from and looks into a Posthaste cluster.
 #[derive(Parser, Debug)]
@@ -120,9 +121,9 @@ enum Command {
     List(inspect::ListArgs),
     /// List the queues with their limits and what they dropped
     Queues,
-    /// Configure a queue's limits and delivery order
+    /// Create, show, configure, pause or delete a queue, or move its dead letters back
     #[command(subcommand)]
-    Queue(queues::QueueCommand),
+    Queue(queue::QueueCommand),
     /// Delete messages by id
     Delete(inspect::DeleteArgs),
     /// Delete all messages of a queue
@@ -255,7 +256,7 @@ async fn ask(client: &Client, shared: &Shared, command: Command, printer: Printe
         Command::Browse(args) => inspect::browse(client, args, printer).await,
         Command::List(args) => inspect::list(client, args, printer).await,
         Command::Queues => queues::queues(client, printer).await,
-        Command::Queue(command) => queues::queue(client, command, printer).await,
+        Command::Queue(command) => queue::run(client, command, printer).await,
         Command::Delete(args) => inspect::delete(client, args, printer).await,
         Command::Purge(args) => inspect::purge(client, args, printer).await,
         Command::Nodes(args) => inspect::nodes(client, args, printer).await,

@@ -2,9 +2,9 @@
 
 use super::inspect::counts_json;
 use super::output::Printer;
-use super::values::{escape, parse_duration, parse_size};
+use super::values::{escape, millis, parse_duration, parse_size};
 use super::{Failure, Outcome};
-use clap::{Args, Subcommand};
+use clap::Args;
 use client::{Client, Order};
 use engine::queue::{QueueInfo, Retention};
 use engine::time::Micros;
@@ -12,22 +12,22 @@ use node::settings::{Size, Span};
 use serde_json::{Value, json};
 use std::time::Duration;
 
-#[derive(Subcommand, Debug)]
-pub(super) enum QueueCommand {
-    /// Replace a queue's limits; a limit that is omitted is removed
-    ///
-    /// The limits on age, bytes and messages apply to available messages: the excess is dropped, oldest first. A held
-    /// message is neither counted nor dropped until it comes back.
-    ///
-    /// A message that was delivered --max-deliveries times under a lease and comes back goes to the end of
-    /// the queue that --dead-letter names; without one it is dropped.
-    Set(SetArgs),
-}
-
 #[derive(Args, Debug)]
 pub(super) struct SetArgs {
     /// Queue to configure; created if it does not exist
     queue: String,
+    #[command(flatten)]
+    limits: LimitArgs,
+    /// Deliver messages in log order, or in the order of sending
+    #[arg(long, value_enum, default_value = "log", value_name = "ORDER")]
+    order: OrderName,
+    /// With --order sent-at: wait this long for messages that were sent earlier, 1ms to 1m
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "200ms")]
+    window: Duration,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct LimitArgs {
     /// Drop messages this long after they came to the queue, like 30s, 5m or 48h
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     max_age: Option<Duration>,
@@ -43,12 +43,14 @@ pub(super) struct SetArgs {
     /// Queue for messages that come back after their last delivery; created if it does not exist
     #[arg(long, value_name = "QUEUE", requires = "max_deliveries")]
     dead_letter: Option<String>,
-    /// Deliver messages in log order, or in the order of sending
-    #[arg(long, value_enum, default_value = "log", value_name = "ORDER")]
-    order: OrderName,
-    /// With --order sent-at: wait this long for messages that were sent earlier, 1ms to 1m
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "200ms")]
-    window: Duration,
+}
+
+impl From<LimitArgs> for Retention {
+    fn from(limits: LimitArgs) -> Self {
+        let LimitArgs { max_age, max_bytes, max_messages, max_deliveries, dead_letter } = limits;
+        let max_age_millis = max_age.map(millis);
+        Self { max_age_millis, max_bytes, max_messages, max_deliveries, dead_letter }
+    }
 }
 
 /// The values of `--order`.
@@ -58,13 +60,9 @@ enum OrderName {
     SentAt,
 }
 
-pub(super) async fn queue(client: &Client, command: QueueCommand, printer: Printer) -> Outcome {
-    let QueueCommand::Set(args) = command;
-    let max_age_millis = args.max_age.map(|age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
-    let (by_sent_at, window) = (args.order == OrderName::SentAt, args.window);
-    let SetArgs { queue, max_bytes, max_messages, max_deliveries, dead_letter, .. } = args;
-    let retention =
-        Retention { max_age_millis, max_bytes, max_messages, max_deliveries, dead_letter };
+pub(super) async fn set(client: &Client, args: SetArgs, printer: Printer) -> Outcome {
+    let SetArgs { queue, limits, order, window } = args;
+    let (by_sent_at, retention) = (order == OrderName::SentAt, Retention::from(limits));
     client.configure(&queue, retention.clone()).await?;
     // Set the order only if needed: older clusters refuse `set_order`.
     if by_sent_at {
@@ -88,12 +86,15 @@ pub(super) async fn queues(client: &Client, printer: Printer) -> Outcome {
         return Err(Failure::Nothing(what.to_owned()));
     }
     let ordered = client.ordered_queues().await?;
-    let titles = ["queue", "available", "leased", "delayed", "bytes", "dropped", "dead", "keeps"];
     let row = |queue: &QueueInfo| row(queue, ordered.get(&queue.name).copied());
-    Ok(printer.table(&titles, queues.iter().map(row))?)
+    Ok(printer.table(&TITLES, queues.iter().map(row))?)
 }
 
-fn row(queue: &QueueInfo, window: Option<Duration>) -> (Value, Vec<String>) {
+pub(super) const TITLES: [&str; 8] =
+    ["queue", "available", "leased", "delayed", "bytes", "dropped", "dead", "keeps"];
+
+/// A queue for programs, and its cells under [`TITLES`].
+pub(super) fn row(queue: &QueueInfo, window: Option<Duration>) -> (Value, Vec<String>) {
     let mut value = counts_json(queue);
     value["bytes"] = json!(queue.bytes);
     value["dropped_total"] = json!(queue.dropped_total);

@@ -11,7 +11,7 @@ use super::settle::all_held;
 use super::values::parse_duration;
 use super::{Failure, Outcome};
 use clap::Args;
-use client::{Client, Delivery, Handle, ReceiveOptions};
+use client::{Client, Delivery, Description, Handle, ReceiveOptions};
 use engine::limits;
 use engine::queue::ReceiveMode;
 use node::cli::quoted;
@@ -108,9 +108,20 @@ pub(super) async fn receive(client: &Client, args: ReceiveArgs, printer: Printer
         }
     }
     if received == 0 {
-        return Err(Failure::Nothing(format!("no message is available in `{}`", args.queue)));
+        let why = why_withheld(client, &args.queue).await.unwrap_or_default();
+        return Err(Failure::Nothing(format!("no message is available in `{}`{why}", args.queue)));
     }
     Ok(())
+}
+
+/// Why a queue that lists messages as available delivers none.
+async fn why_withheld(client: &Client, queue: &str) -> Option<String> {
+    let Description { info, settings, is_ready, .. } = client.queue(queue).describe().await.ok()?;
+    if settings.paused {
+        return Some(": it is paused; `posthaste queue resume` ends that".to_owned());
+    }
+    let count = info.available;
+    (count > 0 && !is_ready).then(|| format!(": {count} wait behind held messages of their groups"))
 }
 
 /// Passes messages from the queue to the reader of standard output.

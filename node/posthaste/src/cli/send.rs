@@ -7,11 +7,14 @@ use super::failure::{IN_PART, UNREADABLE};
 use super::input::{Lines, read_whole, without_line_end};
 use super::output::{Printer, time};
 use super::time::{annotate_bound, stamp_bounds};
-use super::values::{parse_header, parse_id};
+use super::values::{millis, parse_duration, parse_header, parse_id};
 use super::{Failure, Outcome};
 use clap::Args;
-use client::{CallError, Client, NewMessage, OperateError, Pending, Rejected};
+use client::{
+    Accepted, CallError, Client, NewMessage, OperateError, Queue, QueueError, Rejected, SendOptions,
+};
 use engine::ids::MessageId;
+use engine::limits::{HEADER_BYTES_MAX, HEADERS_MAX};
 use engine::queue::Sent;
 use engine::timekeeping::StampBounds;
 use serde_json::json;
@@ -19,6 +22,8 @@ use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
+use std::time::Duration;
 use tokio::sync::mpsc;
 
 /// Lines that are read ahead of what is sent.
@@ -28,9 +33,8 @@ const PENDING_MAX: usize = 1_024;
 
 /// Help on features that users of other systems may expect.
 const NOT_THERE: &str = "\
-A message cannot be delayed, given a time to live or a priority of its own, or sent to several queues at once. A whole \
-queue can have a maximum age (`posthaste queue set QUEUE --max-age 48h`), and a receiver can delay a message (`posthaste \
-nack --delay 5m`).";
+A message cannot be given a time to live or a priority of its own, or sent to several queues at once. A whole queue can \
+have a maximum age (`posthaste queue set QUEUE --max-age 48h`).";
 
 #[derive(Args, Debug)]
 #[command(after_help = NOT_THERE)]
@@ -55,6 +59,18 @@ pub(super) struct SendArgs {
     /// Wait until the message's stamp is in the past on every correct clock
     #[arg(long)]
     settled: bool,
+    /// Deliver the message only after this long, like 30s or 10m; at most 14d
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    delay: Option<Duration>,
+    /// Group within which messages are delivered in order; see `queue create --grouped`
+    #[arg(long)]
+    group: Option<String>,
+    /// Deduplication key: further sends with this key have no effect until --key-window has passed
+    #[arg(long)]
+    key: Option<String>,
+    /// How long the key counts, whether or not its message still waits; at most 14d
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "5m", requires = "key")]
+    key_window: Duration,
 }
 
 /// The input to send.
@@ -78,6 +94,10 @@ impl SendArgs {
                 let usage = "--id names one message, and `-` sends many; leave one of them out";
                 Err(Failure::Usage(usage.to_owned()))
             }
+            (None, Some("-")) if self.key.is_some() => {
+                let usage = "--key names one message, and `-` sends many; leave one of them out";
+                Err(Failure::Usage(usage.to_owned()))
+            }
             (None, Some("-")) if self.settled => {
                 let usage =
                     "--settled waits for one message, and `-` sends many; leave one of them out";
@@ -97,6 +117,45 @@ impl SendArgs {
         let message = NewMessage::to(&self.queue).from(&self.from).body(body);
         NewMessage { headers: self.headers.clone(), ..message }
     }
+
+    /// The options, if the message needs an operation; older clusters have none.
+    fn options(&self) -> Option<SendOptions> {
+        let mut options = SendOptions::default().delayed(self.delay.map_or(0, millis));
+        options.group.clone_from(&self.group);
+        options.key = self.key.clone().map(|key| (key, millis(self.key_window)));
+        let is_wide =
+            |(name, value): &(String, String)| name.len() + value.len() > HEADER_BYTES_MAX;
+        let needs_room = self.headers.len() > HEADERS_MAX || self.headers.iter().any(is_wide);
+        (needs_room || options != SendOptions::default()).then_some(options)
+    }
+
+    /// Queues a message for sending, after all earlier ones.
+    async fn enqueue<'a>(
+        &self,
+        client: &Client,
+        queue: &'a Queue,
+        id: MessageId,
+        body: Vec<u8>,
+    ) -> Result<Pending<'a>, QueueError> {
+        let message = self.message(body).id(id);
+        if let Some(options) = self.options() {
+            let pending = queue.enqueue(vec![(message, options)]).await?;
+            return Ok(Box::pin(async { Ok(pending.await?[0]) }));
+        }
+        let pending = client.enqueue(message).await?;
+        Ok(Box::pin(async move { Ok(Accepted { id, sent: pending.await? }) }))
+    }
+}
+
+/// The outcome for one message.
+type Answer = Result<Accepted, QueueError>;
+type Pending<'a> = Pin<Box<dyn Future<Output = Answer> + 'a>>;
+
+fn failure(error: QueueError, id: MessageId) -> Failure {
+    match error {
+        QueueError::Call(error) => Failure::Send(error, id),
+        other => other.into(),
+    }
 }
 
 pub(super) async fn send(client: &Client, args: SendArgs, load: Load, printer: Printer) -> Outcome {
@@ -105,20 +164,18 @@ pub(super) async fn send(client: &Client, args: SendArgs, load: Load, printer: P
         Load::Lines => return send_lines(client, args, printer).await,
     };
     let id = args.id.unwrap_or_else(|| client.mint_id());
-    match client.send(args.message(body).id(id)).await {
-        Ok(sent) => {
-            if args.settled {
-                let passed = client.wait_until_past(&sent.receipt).await;
-                passed.map_err(|error| match error {
-                    OperateError::Call(error) => Failure::Send(error, id),
-                    other => other.into(),
-                })?;
-            }
-            let bounds = stamp_bounds(client).await;
-            Ok(print(printer, id, None, &sent, bounds.as_ref())?)
-        }
-        Err(error) => Err(Failure::Send(error, id)),
+    let queue = client.queue(&args.queue);
+    let answer = async { args.enqueue(client, &queue, id, body).await?.await };
+    let Accepted { id, sent } = answer.await.map_err(|error| failure(error, id))?;
+    if args.settled {
+        let passed = client.wait_until_past(&sent.receipt).await;
+        passed.map_err(|error| match error {
+            OperateError::Call(error) => Failure::Send(error, id),
+            other => other.into(),
+        })?;
     }
+    let bounds = stamp_bounds(client).await;
+    Ok(print(printer, id, None, &sent, bounds.as_ref())?)
 }
 
 /// Prints a receipt, with its input line number if any.
@@ -151,10 +208,11 @@ fn print(
 }
 
 async fn send_lines(client: &Client, args: SendArgs, printer: Printer) -> Outcome {
+    let queue = client.queue(&args.queue);
     let mut lines = read_lines();
     let mut tally = Tally { printer, ..Tally::default() };
     let progress = printer.progress(None);
-    let mut pending: VecDeque<Underway> = VecDeque::new();
+    let mut pending: VecDeque<Underway<'_>> = VecDeque::new();
     let mut number = 0;
     while !tally.is_over || !pending.is_empty() {
         tokio::select! {
@@ -169,7 +227,7 @@ async fn send_lines(client: &Client, args: SendArgs, printer: Printer) -> Outcom
                 Some(Ok(body)) => {
                     number += 1;
                     let id = client.mint_id();
-                    match client.enqueue(args.message(body).id(id)).await {
+                    match args.enqueue(client, &queue, id, body).await {
                         Ok(answer) => pending.push_back((number, id, answer)),
                         Err(error) => tally.count(number, id, Err(error)),
                     }
@@ -182,10 +240,10 @@ async fn send_lines(client: &Client, args: SendArgs, printer: Printer) -> Outcom
 }
 
 /// A line's number, its message id, and its pending result.
-type Underway = (u64, MessageId, Pending<Sent>);
+type Underway<'a> = (u64, MessageId, Pending<'a>);
 
 /// Awaits the oldest result. Cancel-safe: the entry is removed only once it is answered.
-async fn front(pending: &mut VecDeque<Underway>) -> (u64, MessageId, Result<Sent, CallError>) {
+async fn front(pending: &mut VecDeque<Underway<'_>>) -> (u64, MessageId, Answer) {
     let Some((number, id, answer)) = pending.front_mut() else {
         return std::future::pending().await;
     };
@@ -215,9 +273,9 @@ struct Tally {
 }
 
 impl Tally {
-    fn count(&mut self, line: u64, id: MessageId, answer: Result<Sent, CallError>) {
+    fn count(&mut self, line: u64, id: MessageId, answer: Answer) {
         let error = match answer {
-            Ok(sent) => {
+            Ok(Accepted { sent, .. }) => {
                 self.stored += 1;
                 if self.output_error.is_none() {
                     self.output_error = print(self.printer, id, Some(line), &sent, None).err();
@@ -227,14 +285,16 @@ impl Tally {
             Err(error) => error,
         };
         // An invalid or oversized line fails alone; any other error would hit later lines too.
-        let is_its_own =
-            matches!(error, CallError::Rejected(Rejected::Invalid(_) | Rejected::TooLarge { .. }));
+        let is_its_own = matches!(
+            error,
+            QueueError::Call(CallError::Rejected(Rejected::Invalid(_) | Rejected::TooLarge { .. }))
+        );
         self.is_over |= !is_its_own;
         self.is_cut |= !is_its_own;
         self.missing.push(line);
         let reason = error.to_string();
-        let is_unknown = matches!(error, CallError::Unknown(_));
-        let failure = Failure::Send(error, id);
+        let is_unknown = matches!(error, QueueError::Call(CallError::Unknown(_)));
+        let failure = failure(error, id);
         let mut value = failure.to_json();
         value["line"] = json!(line);
         let is_same = self.last_reason.as_ref() == Some(&reason);
@@ -322,8 +382,8 @@ mod tests {
     fn one_unknown_line_makes_the_outcome_unknown() {
         let unreached = Rejected::Deadline { timeout: Default::default(), trouble: String::new() };
         let mut tally = Tally::default();
-        tally.count(2, MessageId::default(), Err(unreached.into()));
-        tally.count(1, MessageId::default(), Err(client::Unknown::Closed.into()));
+        tally.count(2, MessageId::default(), Err(QueueError::Call(unreached.into())));
+        tally.count(1, MessageId::default(), Err(QueueError::Call(client::Unknown::Closed.into())));
         assert_eq!(tally.finish(2).map_err(|failure| failure.exit_code()), Err(3));
     }
 }

@@ -1,10 +1,10 @@
 //! Commands on received messages: `ack`, `nack`, `extend`.
 
 use super::output::Printer;
-use super::values::parse_duration;
+use super::values::{millis, parse_duration};
 use super::{Failure, Outcome};
 use clap::Args;
-use client::{Client, Handle};
+use client::{Client, Handle, Settled, Settlement};
 use serde_json::json;
 use std::time::Duration;
 
@@ -15,6 +15,9 @@ pub(super) struct SettleArgs {
     /// Handles as receive printed them, like 42.0.7
     #[arg(required = true, value_name = "HANDLE")]
     handles: Vec<Handle>,
+    /// Also after the lease has ended, as long as nobody else got the message; not in a grouped queue
+    #[arg(long)]
+    late: bool,
 }
 
 #[derive(Args, Debug)]
@@ -36,20 +39,39 @@ pub(super) struct ExtendArgs {
 }
 
 pub(super) async fn ack(client: &Client, args: SettleArgs, printer: Printer) -> Outcome {
-    let held = client.ack(&args.queue, &args.handles).await?;
+    let held = match args.late {
+        true => args.settle_late(client, Settlement::Acknowledge).await?,
+        false => client.ack(&args.queue, &args.handles).await?,
+    };
     settled(printer, "acknowledged", &args.handles, &held)
 }
 
 pub(super) async fn nack(client: &Client, args: NackArgs, printer: Printer) -> Outcome {
     let NackArgs { settle, delay } = args;
-    let held = client.nack(&settle.queue, &settle.handles, delay).await?;
+    let release = Settlement::Release { delay_millis: millis(delay) };
+    let held = match settle.late {
+        true => settle.settle_late(client, release).await?,
+        false => client.nack(&settle.queue, &settle.handles, delay).await?,
+    };
     settled(printer, "given back", &settle.handles, &held)
 }
 
 pub(super) async fn extend(client: &Client, args: ExtendArgs, printer: Printer) -> Outcome {
     let ExtendArgs { settle, lease } = args;
-    let held = client.extend(&settle.queue, &settle.handles, lease).await?;
+    let extend = Settlement::Extend { lease_millis: millis(lease) };
+    let held = match settle.late {
+        true => settle.settle_late(client, extend).await?,
+        false => client.extend(&settle.queue, &settle.handles, lease).await?,
+    };
     settled(printer, "extended", &settle.handles, &held)
+}
+
+impl SettleArgs {
+    async fn settle_late(&self, client: &Client, how: Settlement) -> Result<Vec<bool>, Failure> {
+        let all: Vec<_> = self.handles.iter().map(|handle| (*handle, how)).collect();
+        let settled = client.queue(&self.queue).settle(&all).await?;
+        Ok(settled.iter().map(|settled| *settled == Settled::Done).collect())
+    }
 }
 
 fn settled(printer: Printer, done: &str, handles: &[Handle], held: &[bool]) -> Outcome {

@@ -9,6 +9,11 @@ pub(super) fn parse_duration(text: &str) -> Result<Duration, String> {
     text.parse::<Span>().map(Duration::from)
 }
 
+/// A span in the unit of the queues.
+pub(super) fn millis(span: Duration) -> u64 {
+    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
+}
+
 /// Reads a number of bytes, as `posthasted` does.
 pub(super) fn parse_size(text: &str) -> Result<u64, String> {
     text.parse::<Size>().map(|size| size.0)

@@ -1,6 +1,7 @@
 //! `posthaste` as people use it in a shell: pipes, files, and what it says.
 
 mod look;
+mod queue;
 mod receive;
 mod send;
 

@@ -97,7 +97,7 @@ pub enum Command {
 /// moves to the end of the dead-letter queue. It keeps its id and receipt; for that queue's limits, its deliveries and
 /// age count from the move. Without a dead-letter queue it is dropped.
 ///
-/// The fields are final; the [module](super) says how to add a setting.
+/// The fields are final; the [module](crate::queue) says how to add a setting.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Encode, Decode)]
 pub struct Retention {
     /// Dropped this long after the message came to the queue, in log time; 1 ms to 100 years.

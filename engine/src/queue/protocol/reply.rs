@@ -1,7 +1,7 @@
 //! The replies to commands and queries.
 
 use super::command::Retention;
-use super::operation::Outcome;
+use super::outcome::Outcome;
 use crate::encoding;
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, MessageId, Position, Term};
@@ -41,7 +41,7 @@ pub enum Reply {
     SentMany(Vec<Sent>),
     /// To a receive: the bodies follow in the same order.
     Received {
-        /// Fences the leases of these deliveries; 0 for [`ReceiveMode::Take`](super::ReceiveMode::Take).
+        /// Fences the leases of these deliveries; 0 for [`ReceiveMode::Take`](crate::queue::ReceiveMode::Take).
         token: LeaseToken,
         /// When the leases end, in log time.
         until: Hlc,
@@ -80,7 +80,7 @@ pub enum Reply {
 impl Reply {
     /// Appends the bodies that go with this reply, in order.
     #[inline]
-    pub(super) fn bodies(&self, bodies: &mut Vec<BodyRef>) {
+    pub(in crate::queue) fn bodies(&self, bodies: &mut Vec<BodyRef>) {
         let delivered = |it: &Delivered| BodyRef { position: it.position, len: it.len };
         let browsed =
             |message: &Browsed| BodyRef { position: message.receipt.position, len: message.len };
@@ -103,7 +103,7 @@ impl Reply {
 
     /// Attaches the positions of relocated bodies, each given with its index among this reply's bodies.
     #[inline]
-    pub(super) fn with_moved(self, moved: &[(usize, Position)]) -> Self {
+    pub(in crate::queue) fn with_moved(self, moved: &[(usize, Position)]) -> Self {
         if moved.is_empty() { self } else { self.wrapped(moved) }
     }
 
@@ -118,7 +118,7 @@ impl Reply {
     }
 
     /// Unwraps [`Reply::Moved`] into the reply for the client.
-    pub(super) fn forget_moved(&mut self) {
+    pub(in crate::queue) fn forget_moved(&mut self) {
         let Self::Moved { bodies, reply } = self else { return };
         if Outcome::is_in(reply) {
             // A client needs only to count the bodies.
@@ -129,7 +129,7 @@ impl Reply {
     }
 }
 
-/// A message handed to a receiver. Its bytes (an encoded [`Message`](super::Message)) lie in the log
+/// A message handed to a receiver. Its bytes (an encoded [`Message`](crate::queue::Message)) lie in the log
 /// at `position` and are `len` long.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Delivered {

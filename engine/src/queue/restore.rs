@@ -1,23 +1,25 @@
 //! Restores the queues from a snapshot. Total: any bytes give an error, or a state that satisfies the invariants.
 
-use super::{
-    ATTEMPTS, ENTRY, HOLD, LEN, Last, QUEUE, REMEMBERED, STATE_MASK, VERSION, VERSION_OPERATIONS,
+use super::entries::ENTRY_BYTES_MAX;
+use super::extras::Extras;
+use super::keys::{Key, PerQueue};
+use super::leases::Hold;
+use super::life::Life;
+use super::machine::Queues;
+use super::messages::{ATTEMPTS_MAX, Letter, NO_SLOT, SlotNo, State, Wait};
+use super::order::is_room;
+use super::protocol::command::Retention;
+use super::protocol::reply::Receipt;
+use super::snapshot::{
+    ATTEMPTS, ENTRY, HOLD, LEN, QUEUE, REMEMBERED, STATE_MASK, VERSION, VERSION_OPERATIONS,
     VERSION_PER_QUEUE, attempts_shift,
 };
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, LogIndex, Position, Term};
 use crate::limits;
-use crate::queue::command::Retention;
-use crate::queue::entries::ENTRY_BYTES_MAX;
-use crate::queue::keys::{Key, PerQueue};
-use crate::queue::leases::Hold;
-use crate::queue::life::Life;
-use crate::queue::machine::Queues;
-use crate::queue::messages::{ATTEMPTS_MAX, Extras, Letter, NO_SLOT, SlotNo, State, Wait};
-use crate::queue::order::is_room;
-use crate::queue::reply::Receipt;
 use crate::state_machine::{BodyChanges, CommandContext, RestoreError, SnapshotReader};
 use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 /// No counter reaches this in a cluster's lifetime. A greater value means a damaged snapshot, so restored counters
@@ -31,9 +33,25 @@ const NOT_PLACED: &str = "a message's state fits neither its attempts nor its pl
 /// Messages restored between calls of the progress callback: a millisecond or two.
 const MESSAGES_PER_PROGRESS_CALL: u64 = 4_096;
 
+/// The state carried from one message to the next: the base for deltas and omitted fields.
+#[derive(Default)]
+struct Last {
+    receipt: Receipt,
+    queue: u32,
+    len: u32,
+    hold: (Hlc, LeaseToken),
+    is_remembered: bool,
+    /// Dead letters read so far, with queue and place. They are linked after all other messages.
+    letters: Vec<(u32, Position, SlotNo)>,
+    /// The end offset of the previous queued message in its entry.
+    end: u32,
+    /// The numbers of entries that bodies were moved to.
+    moved_to: BTreeMap<LogIndex, u32>,
+}
+
 impl Queues {
     /// Restores the state from a snapshot, calling `on_progress` with the number of bytes read.
-    pub(in crate::queue) fn read_snapshot(
+    pub(super) fn read_snapshot(
         &mut self,
         bytes: &[u8],
         on_progress: &mut dyn FnMut(usize),
@@ -114,6 +132,9 @@ impl Queues {
     fn finish_line(&mut self, reader: &SnapshotReader<'_>, line: u32) -> Result<(), RestoreError> {
         reader
             .check(self.lines[line as usize].fits_its_life(), "a deleted queue is still there")?;
+        let is_placed =
+            self.has_operations || self.lines[line as usize].ends_with_the_fresh(&self.messages);
+        reader.check(is_placed, NOT_PLACED)?;
         if self.lines[line as usize].groups.is_some() {
             let groups = self.derive_groups(line);
             let groups = groups

@@ -1,15 +1,15 @@
 //! The answers to operations and inquiries.
 
-use super::QueueSettings;
+use super::operation::QueueSettings;
+use super::reply::{Delivered, QueueInfo, Sent};
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, MessageId};
-use crate::queue::reply::{Delivered, QueueInfo, Sent};
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 
-/// The answer to an [`Operation`](super::Operation) or an [`Inquiry`](super::Inquiry).
+/// The answer to an [`Operation`](crate::queue::Operation) or an [`Inquiry`](crate::queue::Inquiry).
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub enum Outcome {
@@ -36,6 +36,17 @@ pub enum Outcome {
     Redrive(Redrive),
     /// The queue as it is now.
     Described(Box<Description>),
+    /// For each position, the lease on that message of the queue, if there is one.
+    Leases(Vec<Option<Lease>>),
+}
+
+/// The current lease on a message.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
+pub struct Lease {
+    /// The token of the receive that got the message.
+    pub token: LeaseToken,
+    /// When the lease ends, in log time.
+    pub until: Hlc,
 }
 
 /// Why the state of a queue does not allow an operation.
@@ -87,7 +98,7 @@ pub struct Handout {
     pub delivered: Delivered,
     /// The stamp of its receipt.
     pub stamp: Hlc,
-    /// When an [`Action::Receive`](super::Action::Receive) first delivered it, since it was sent or redriven.
+    /// When an [`Action::Receive`](crate::queue::Action::Receive) first delivered it, since it was sent or redriven.
     pub first_delivered: Hlc,
 }
 
@@ -98,7 +109,7 @@ pub enum Settled {
     Done,
     /// The message is leased, delayed or back from a lease, and this lease no longer counts.
     Expired,
-    /// The message has left the queue since.
+    /// The message has left the queue since, or its lease ended before operations existed.
     Gone,
 }
 
@@ -167,6 +178,7 @@ pub enum RedriveState {
     Completed,
     /// It was cancelled.
     Cancelled,
-    /// The next message has no destination: that queue was deleted, or the message was not sent to another queue.
+    /// The next message has no destination: that queue was deleted, or the message was not sent to another queue,
+    /// or was sent at level 1, which does not record where.
     Failed,
 }

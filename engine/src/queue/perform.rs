@@ -1,21 +1,22 @@
 //! What each operation does. Next: `catalog`, `redrive` and `send_keys`, which own the state that is new with them.
 
-use super::codec::{ActionView, OperationView, Sending};
-use super::{Accepted, Action, Handout, Outcome, Precondition, Refusal, Settled, Settlement};
+use super::leases::Hold;
+use super::machine::Queues;
+use super::messages::State;
+use super::order::is_room;
+use super::protocol::command::{Held, ReceiveMode};
+use super::protocol::operation::{Action, Precondition, Settlement};
+use super::protocol::operation_codec::{ActionView, OperationView, Sending};
+use super::protocol::outcome::{Accepted, Handout, Outcome, Refusal, Settled};
+use super::protocol::reply::{Reply, Sent};
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, Position};
-use crate::queue::command::{Held, ReceiveMode};
-use crate::queue::leases::Hold;
-use crate::queue::machine::Queues;
-use crate::queue::messages::State;
-use crate::queue::order::is_room;
-use crate::queue::reply::{Reply, Sent};
 use crate::state_machine::CommandContext;
 use alloc::vec::Vec;
 
 impl Queues {
     /// Applies an operation whose values are within their bounds.
-    pub(in crate::queue) fn perform(
+    pub(super) fn perform(
         &mut self,
         context: CommandContext,
         operation: OperationView<'_>,

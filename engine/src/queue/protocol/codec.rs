@@ -29,7 +29,7 @@ use core::marker::PhantomData;
 use core::ops::Range;
 
 /// Stands in every command. A new command takes a new tag, not a new version.
-pub(super) const COMMAND_VERSION: u8 = 1;
+pub(in crate::queue) const COMMAND_VERSION: u8 = 1;
 const QUERY_VERSION: u8 = 1;
 
 const TAG_SEND: u8 = 1;
@@ -60,7 +60,7 @@ impl Command {
 
     /// If the bytes encode a send: the id and queue name of its first message.
     #[inline]
-    pub(super) fn first_sent(bytes: &[u8]) -> Option<(MessageId, &[u8])> {
+    pub(in crate::queue) fn first_sent(bytes: &[u8]) -> Option<(MessageId, &[u8])> {
         let ([TAG_SEND, _], message) = bytes.split_first_chunk()? else { return None };
         let (_, message) = message.split_first_chunk::<MESSAGE_LENGTH_BYTES>()?;
         let mut reader = Reader(message);
@@ -235,7 +235,7 @@ impl<'a> MessageView<'a> {
     }
 
     #[inline]
-    pub(super) fn read(reader: &mut Reader<'a>) -> Option<Self> {
+    pub(in crate::queue) fn read(reader: &mut Reader<'a>) -> Option<Self> {
         Some(Self {
             id: MessageId::read(reader)?,
             from: reader.text()?,
@@ -254,7 +254,11 @@ impl<'a> MessageView<'a> {
     }
 
     #[inline]
-    pub(super) fn check_with(&self, headers_fit: bool, body_bytes_max: u32) -> Result<(), Invalid> {
+    pub(in crate::queue) fn check_with(
+        &self,
+        headers_fit: bool,
+        body_bytes_max: u32,
+    ) -> Result<(), Invalid> {
         check_queue_name(self.to)?;
         if self.from.len() > limits::NAME_BYTES_MAX {
             return Err(Invalid::SenderName { bytes: self.from.len() as u64 });
@@ -295,7 +299,7 @@ impl HeadersView {
 
 /// A borrowed view of an encoded [`Command`].
 #[derive(Debug)]
-pub(super) enum CommandView<'a> {
+pub(in crate::queue) enum CommandView<'a> {
     Send(Messages<'a>),
     Receive { queue: &'a str, max: u32, mode: ReceiveMode },
     Acknowledge { queue: &'a str, held: Items<'a, Held> },
@@ -309,7 +313,7 @@ pub(super) enum CommandView<'a> {
 impl<'a> CommandView<'a> {
     /// Parses all of `bytes`; [`check`](Self::check) validates the values.
     #[inline]
-    pub(super) fn parse(bytes: &'a [u8], body_bytes_max: u32) -> Result<Self, Invalid> {
+    pub(in crate::queue) fn parse(bytes: &'a [u8], body_bytes_max: u32) -> Result<Self, Invalid> {
         let mut reader = Reader(bytes);
         let command = Self::read(bytes, body_bytes_max, &mut reader);
         command.filter(|_| reader.is_empty()).ok_or(Invalid::Undecodable)
@@ -352,7 +356,7 @@ impl<'a> CommandView<'a> {
     }
 
     /// Whether every name, count, span and size is within its bounds.
-    pub(super) fn check(&self) -> Result<(), Invalid> {
+    pub(in crate::queue) fn check(&self) -> Result<(), Invalid> {
         match *self {
             Self::Send(ref messages) => {
                 check_count(messages.count as u64, limits::MESSAGES_PER_SEND_MAX)?;
@@ -404,7 +408,7 @@ fn read_option<'a, T>(
     }
 }
 
-pub(super) fn check_retention(queue: &str, retention: &Retention) -> Result<(), Invalid> {
+pub(in crate::queue) fn check_retention(queue: &str, retention: &Retention) -> Result<(), Invalid> {
     let Retention { max_age_millis, max_bytes, max_messages, .. } = *retention;
     let Retention { max_deliveries, dead_letter, .. } = retention;
     if [max_age_millis, max_bytes, max_messages, max_deliveries.map(u64::from)].contains(&Some(0)) {
@@ -425,8 +429,8 @@ pub(super) fn check_retention(queue: &str, retention: &Retention) -> Result<(), 
 
 /// The messages of a send, known to be readable.
 #[derive(Debug)]
-pub(super) struct Messages<'a> {
-    pub(super) count: usize,
+pub(in crate::queue) struct Messages<'a> {
+    pub(in crate::queue) count: usize,
     command: &'a [u8],
     /// The error for the first message that exceeds a bound.
     fault: Option<Invalid>,
@@ -436,21 +440,21 @@ pub(super) struct Messages<'a> {
 
 /// The fields of a sent message that the machine needs.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct SentView<'a> {
+pub(in crate::queue) struct SentView<'a> {
     /// Borrowed: a byte array is copied piecewise at every move, which costs more than parsing the rest.
     id: &'a [u8; 16],
     /// The queue's name; UTF-8.
-    pub(super) to: &'a [u8],
-    pub(super) sent_at: Hlc,
+    pub(in crate::queue) to: &'a [u8],
+    pub(in crate::queue) sent_at: Hlc,
     /// Bytes from the start of the command to the start of the encoded message.
-    pub(super) offset: u32,
+    pub(in crate::queue) offset: u32,
     /// Bytes of the encoded message.
-    pub(super) len: u32,
+    pub(in crate::queue) len: u32,
 }
 
 impl<'a> SentView<'a> {
     /// The view of `message`, which is encoded in `span` of the command.
-    pub(super) fn new(
+    pub(in crate::queue) fn new(
         command: &'a [u8],
         span: Range<usize>,
         message: &MessageView<'a>,
@@ -461,7 +465,7 @@ impl<'a> SentView<'a> {
     }
 
     #[inline]
-    pub(super) fn id(&self) -> MessageId {
+    pub(in crate::queue) fn id(&self) -> MessageId {
         MessageId(*self.id)
     }
 
@@ -500,11 +504,11 @@ impl<'a> Messages<'a> {
     }
 
     #[inline]
-    pub(super) fn first(&self) -> Option<SentView<'a>> {
+    pub(in crate::queue) fn first(&self) -> Option<SentView<'a>> {
         self.first
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = SentView<'a>> + use<'a> {
+    pub(in crate::queue) fn iter(&self) -> impl Iterator<Item = SentView<'a>> + use<'a> {
         let len = self.command.len();
         let first = self.first.map_or(len, |first| first.offset as usize - MESSAGE_LENGTH_BYTES);
         let mut reader = Reader(&self.command[first..]);
@@ -513,7 +517,7 @@ impl<'a> Messages<'a> {
 }
 
 /// An element of the list at the end of a command.
-pub(super) trait Item: Sized {
+pub(in crate::queue) trait Item: Sized {
     fn read(reader: &mut Reader<'_>) -> Option<Self>;
 }
 
@@ -534,8 +538,8 @@ impl Item for Held {
 
 /// The list at the end of a command, known to be readable.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Items<'a, T> {
-    pub(super) count: usize,
+pub(in crate::queue) struct Items<'a, T> {
+    pub(in crate::queue) count: usize,
     items: Reader<'a>,
     of: PhantomData<T>,
 }
@@ -551,20 +555,20 @@ impl<'a, T: Item> Items<'a, T> {
         Some(Self { count: usize::try_from(claimed).ok()?, items, of: PhantomData })
     }
 
-    pub(super) fn iter(self) -> impl ExactSizeIterator<Item = T> {
+    pub(in crate::queue) fn iter(self) -> impl ExactSizeIterator<Item = T> {
         let mut items = self.items;
         (0..self.count).map(move |_| T::read(&mut items).expect("the list was parsed"))
     }
 }
 
-pub(super) fn check_queue_name(name: &[u8]) -> Result<(), Invalid> {
+pub(in crate::queue) fn check_queue_name(name: &[u8]) -> Result<(), Invalid> {
     match name.len() {
         1..=limits::NAME_BYTES_MAX => Ok(()),
         bytes => Err(Invalid::QueueName { bytes: bytes as u64 }),
     }
 }
 
-pub(super) fn check_count(count: u64, max: usize) -> Result<(), Invalid> {
+pub(in crate::queue) fn check_count(count: u64, max: usize) -> Result<(), Invalid> {
     let max = max as u64;
     if (1..=max).contains(&count) { Ok(()) } else { Err(Invalid::Count { count, max }) }
 }
@@ -575,12 +579,12 @@ fn check_batch(queue: &str, count: u64) -> Result<(), Invalid> {
     check_count(count, limits::MESSAGES_PER_RECEIVE_MAX)
 }
 
-pub(super) fn check_span(millis: u64) -> Result<(), Invalid> {
+pub(in crate::queue) fn check_span(millis: u64) -> Result<(), Invalid> {
     let max = limits::LEASE_MILLIS_MAX;
     if millis <= max { Ok(()) } else { Err(Invalid::Span { millis, max }) }
 }
 
-pub(super) fn check_lease(millis: u64) -> Result<(), Invalid> {
+pub(in crate::queue) fn check_lease(millis: u64) -> Result<(), Invalid> {
     if millis == 0 {
         return Err(Invalid::Span { millis, max: limits::LEASE_MILLIS_MAX });
     }

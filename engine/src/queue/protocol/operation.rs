@@ -1,18 +1,12 @@
 //! Operations: the commands that [`LEVEL_OPERATIONS`](crate::agreement::LEVEL_OPERATIONS) added, each on one queue.
 //!
-//! Unlike [`Command`](super::Command) and [`Reply`](super::Reply), these types can grow. Owns what a client asks for.
-//! Next: `outcome` for what it gets, `codec` for the bytes, `perform` for what each operation does.
-
-mod codec;
-mod outcome;
-mod perform;
-
-pub(super) use codec::{ActionView, OperationView, TAG_OPERATION};
-pub use outcome::{
-    Accepted, Description, Handout, Outcome, Redrive, RedriveState, Refusal, Settled,
-};
+//! Unlike [`Command`](crate::queue::Command) and [`Reply`](crate::queue::Reply), these types can grow. Owns what a client asks for.
+//! Next: `outcome` for what it gets, `operation_codec` for the bytes, `perform` for what each operation does.
 
 use super::command::{Held, Message, ReceiveMode, Retention};
+#[cfg(doc)]
+use super::outcome::{Description, Outcome, Redrive, Refusal};
+use crate::ids::Position;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -24,7 +18,7 @@ pub const GROUP_HEADER: &str = "posthaste:group";
 
 /// An action on one queue. Goes through the log, and is answered with an [`Outcome`].
 ///
-/// Below its level an operation has no effect and gets [`Invalid::Undecodable`](super::Invalid::Undecodable), from new
+/// Below its level an operation has no effect and gets [`Invalid::Undecodable`](crate::queue::Invalid::Undecodable), from new
 /// and old builds alike.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]
@@ -71,7 +65,7 @@ pub enum Action {
     /// Appends 1 to 4,096 messages, all or none. Each must name the operation's queue, and may have 64 headers of 2 MiB
     /// together. Gives [`Outcome::Sent`].
     Send(Vec<(Message, SendOptions)>),
-    /// Like [`Command::Receive`](super::Command::Receive), and notes the time of each message's first delivery. Gives
+    /// Like [`Command::Receive`](crate::queue::Command::Receive), and notes the time of each message's first delivery. Gives
     /// [`Outcome::Received`].
     Receive {
         /// At most this many, 1 to 4,096.
@@ -148,7 +142,7 @@ impl SendOptions {
 pub enum Settlement {
     /// Removes the message.
     Acknowledge,
-    /// Gives the message back, as [`Command::Nack`](super::Command::Nack) does.
+    /// Gives the message back, as [`Command::Nack`](crate::queue::Command::Nack) does.
     Release {
         /// At most 12 h; 0 is at once.
         delay_millis: u64,
@@ -164,7 +158,7 @@ pub enum Settlement {
 #[derive(Clone, PartialEq, Eq, Default, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub struct QueueSettings {
-    /// The limits, which [`Command::Configure`](super::Command::Configure) sets too.
+    /// The limits, which [`Command::Configure`](crate::queue::Command::Configure) sets too.
     pub retention: Retention,
     /// Whether messages are delivered by groups: in order within a group, in parallel across groups. Messages without
     /// a group form one. Can change only while the queue is empty.
@@ -176,7 +170,8 @@ pub struct QueueSettings {
     /// Whether receives get nothing. Sends, settlements, limits and redrives go on.
     pub paused: bool,
     /// The queue is deleted this long (1 ms to 100 years) after its last stored send, receive or change of settings. If
-    /// it has messages then, the time starts again.
+    /// it has messages then, the time starts again, and lasts at least a second. A watch is no use; a client that waits
+    /// in a receive repeats it every 30 s.
     pub unused_millis_max: Option<u64>,
     /// Kept for gateways, such as the one for SQS, and never interpreted. At most 64 KiB together with the tags.
     pub attributes: BTreeMap<String, String>,
@@ -192,5 +187,12 @@ pub enum Inquiry {
     Describe {
         /// The queue's name.
         queue: String,
+    },
+    /// Gives [`Outcome::Leases`]. For users who may receive from the queue or manage it.
+    Leases {
+        /// The queue's name.
+        queue: String,
+        /// The positions of messages, as in their receipts; only the first 4,096 count.
+        positions: Vec<Position>,
     },
 }

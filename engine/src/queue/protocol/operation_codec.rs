@@ -8,15 +8,18 @@
 //!
 //! No encoded [`Reply`] begins with 255. The messages of a send are read in place. Decoding is total.
 
-use super::{Action, Inquiry, Operation, Outcome, Precondition, QueueSettings};
-use super::{SendOptions, Settlement};
-use crate::encoding::{self, reader::Reader};
-use crate::limits;
-use crate::queue::codec::{
+use super::codec::{
     COMMAND_VERSION, MessageView, SentView, check_count, check_lease, check_queue_name,
     check_retention, check_span,
 };
-use crate::queue::{Invalid, ReceiveMode, Reply};
+use super::command::ReceiveMode;
+use super::operation::{
+    Action, Inquiry, Operation, Precondition, QueueSettings, SendOptions, Settlement,
+};
+use super::outcome::Outcome;
+use super::reply::{Invalid, Reply};
+use crate::encoding::{self, reader::Reader};
+use crate::limits;
 use crate::state_machine::{BodyRef, read_value};
 use alloc::string::String;
 use alloc::vec;
@@ -114,7 +117,7 @@ impl Outcome {
 pub(in crate::queue) struct OperationView<'a> {
     pub(in crate::queue) action: ActionView<'a>,
     pub(in crate::queue) queue: &'a str,
-    pub(super) precondition: Precondition,
+    pub(in crate::queue) precondition: Precondition,
 }
 
 #[derive(Debug)]
@@ -129,7 +132,7 @@ pub(in crate::queue) enum ActionView<'a> {
 pub(in crate::queue) struct Sending<'a> {
     pub(in crate::queue) sent: SentView<'a>,
     pub(in crate::queue) message: MessageView<'a>,
-    pub(super) options: SendOptions,
+    pub(in crate::queue) options: SendOptions,
 }
 
 impl<'a> OperationView<'a> {

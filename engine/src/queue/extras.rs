@@ -2,38 +2,34 @@
 //!
 //! Extras take 32 bytes, allocated for a whole chunk of messages once one of them has any.
 
-use super::{At, Messages, SlotNo, State};
+use super::messages::{At, Messages, SlotNo, State};
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, Position};
 use bincode::{Decode, Encode};
 
 /// The extras of a queued message; zero means none. Part of the snapshot format.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Encode, Decode)]
-pub(in crate::queue) struct Extras {
-    pub(in crate::queue) group: u64,
+pub(super) struct Extras {
+    pub(super) group: u64,
     /// For the first message of a ready group: its place among the ready groups.
-    pub(in crate::queue) turn: u64,
-    pub(in crate::queue) first_delivered: Hlc,
+    pub(super) turn: u64,
+    pub(super) first_delivered: Hlc,
     /// The token of its last lease, once that has ended. Changed only by [`Messages::set_lapsed`].
-    pub(in crate::queue) lapsed: LeaseToken,
+    pub(super) lapsed: LeaseToken,
 }
 
 impl Messages {
-    pub(in crate::queue) fn extras(&self, number: SlotNo) -> Extras {
+    pub(super) fn extras(&self, number: SlotNo) -> Extras {
         self.extras.find(number).copied().unwrap_or_default()
     }
 
     /// The extras of a message that has any, now or when the messages were frozen.
     #[inline]
-    pub(in crate::queue) fn extras_at(&self, at: At, number: SlotNo) -> Option<&Extras> {
+    pub(super) fn extras_at(&self, at: At, number: SlotNo) -> Option<&Extras> {
         self.extras.at(at, number).filter(|extras| **extras != Extras::default())
     }
 
-    pub(in crate::queue) fn change_extras(
-        &mut self,
-        number: SlotNo,
-        change: impl FnOnce(&mut Extras),
-    ) {
+    pub(super) fn change_extras(&mut self, number: SlotNo, change: impl FnOnce(&mut Extras)) {
         let mut extras = self.extras(number);
         change(&mut extras);
         if extras != self.extras(number) {
@@ -43,7 +39,7 @@ impl Messages {
 
     /// Sets the token under which a message may be settled late; zero for none.
     #[inline]
-    pub(in crate::queue) fn set_lapsed(&mut self, number: SlotNo, token: LeaseToken) {
+    pub(super) fn set_lapsed(&mut self, number: SlotNo, token: LeaseToken) {
         if token != self.extras.find(number).map_or(LeaseToken::ZERO, |extras| extras.lapsed) {
             self.change_lapsed(number, token);
         }
@@ -58,7 +54,7 @@ impl Messages {
     }
 
     /// The message at this position, if its last lease has ended and may be settled late.
-    pub(in crate::queue) fn find_lapsed(&self, position: Position) -> Option<SlotNo> {
+    pub(super) fn find_lapsed(&self, position: Position) -> Option<SlotNo> {
         self.lapsed.get(&position).copied()
     }
 
@@ -68,7 +64,7 @@ impl Messages {
         self.change_extras(number, |extras| *extras = Extras::default());
     }
 
-    pub(in crate::queue) fn check_lapsed(&self) {
+    pub(super) fn check_lapsed(&self) {
         for (position, number) in &self.lapsed {
             let is_back = matches!(self.state(*number), State::Available | State::Delayed);
             assert!(is_back && self.position(*number) == *position, "lapsed_is_back_in_its_queue");

@@ -1,0 +1,249 @@
+//! `posthaste queue`: the life of one queue. Next: `queues` for its limits.
+
+use super::output::{Printer, time};
+use super::queues::{self, LimitArgs, SetArgs};
+use super::values::{escape, millis, parse_duration, parse_header};
+use super::{Failure, Outcome};
+use clap::{Args, Subcommand};
+use client::{
+    Client, Description, Queue, QueueError, QueueSettings, Redrive, RedriveState, Refusal,
+};
+use engine::hlc::Hlc;
+use node::settings::Span;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+/// Pause between two looks at a running redrive.
+const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(100);
+
+#[derive(Subcommand, Debug)]
+pub(super) enum QueueCommand {
+    /// Create a queue; succeeds if it exists with the same settings
+    Create(CreateArgs),
+    /// Show a queue's counters, settings and last redrive
+    Show(Named),
+    /// Replace a queue's limits; a limit that is omitted is removed
+    ///
+    /// The limits on age, bytes and messages apply to available messages: the excess is dropped, oldest first. A held
+    /// message is neither counted nor dropped until it comes back.
+    ///
+    /// A message that was delivered --max-deliveries times under a lease and comes back goes to the end of
+    /// the queue that --dead-letter names; without one it is dropped.
+    Set(SetArgs),
+    /// Add, change or remove tags
+    Tag(TagArgs),
+    /// Stop deliveries; sends and acknowledgements go on
+    Pause(Named),
+    /// Go on with deliveries after a pause
+    Resume(Named),
+    /// Move the available messages of a dead-letter queue back to the queues that they were sent to
+    ///
+    /// The cluster does the work, and goes on if this command is interrupted. Deliveries and age of a moved message count
+    /// from zero.
+    Redrive(RedriveArgs),
+    /// Delete a queue with its messages and settings
+    Delete(Named),
+}
+
+#[derive(Args, Debug)]
+pub(super) struct Named {
+    /// Name of the queue
+    queue: String,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct CreateArgs {
+    /// Name of the queue
+    queue: String,
+    #[command(flatten)]
+    limits: LimitArgs,
+    /// Deliver in order within each `send --group`, and in parallel across groups
+    #[arg(long)]
+    grouped: bool,
+    /// Delete the queue once it is empty and has had no send or receive for this long
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    max_unused: Option<Duration>,
+    /// Tag as key=value; may be given several times
+    #[arg(long = "tag", value_name = "KEY=VALUE", value_parser = parse_tag)]
+    tags: Vec<(String, String)>,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct TagArgs {
+    /// Name of the queue
+    queue: String,
+    /// Tags to set
+    #[arg(value_name = "KEY=VALUE", value_parser = parse_tag, required_unless_present = "remove")]
+    tags: Vec<(String, String)>,
+    /// Tag to remove; may be given several times
+    #[arg(long, value_name = "KEY")]
+    remove: Vec<String>,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct RedriveArgs {
+    /// Queue to move messages from
+    queue: String,
+    /// Move all messages to this existing queue instead
+    #[arg(long, value_name = "QUEUE")]
+    to: Option<String>,
+    /// Move at most this many messages a second
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=4_096))]
+    per_second: Option<u32>,
+    /// Stop the running redrive
+    #[arg(long, conflicts_with_all = ["to", "per_second"])]
+    cancel: bool,
+}
+
+fn parse_tag(text: &str) -> Result<(String, String), String> {
+    parse_header(text).map_err(|_| format!("`{text}` is not a tag; write it like key=value"))
+}
+
+pub(super) async fn run(client: &Client, command: QueueCommand, printer: Printer) -> Outcome {
+    match command {
+        QueueCommand::Create(args) => create(client, args, printer).await,
+        QueueCommand::Show(Named { queue }) => show(client, &queue, printer).await,
+        QueueCommand::Set(args) => queues::set(client, args, printer).await,
+        QueueCommand::Tag(args) => tag(client, args, printer).await,
+        QueueCommand::Pause(Named { queue }) => pause(client, &queue, true, printer).await,
+        QueueCommand::Resume(Named { queue }) => pause(client, &queue, false, printer).await,
+        QueueCommand::Redrive(args) => redrive(client, args, printer).await,
+        QueueCommand::Delete(Named { queue }) => {
+            let count = client.queue(&queue).delete().await?;
+            let text = format!("deleted; messages removed: {count}");
+            report(printer, &queue, json!({"deleted": true, "removed": count}), &text)
+        }
+    }
+}
+
+/// Prints one fact about a queue.
+fn report(printer: Printer, queue: &str, mut value: Value, text: &str) -> Outcome {
+    value["queue"] = json!(queue);
+    Ok(printer.line(&value, &escape(format!("{queue} {text}").as_bytes()))?)
+}
+
+async fn create(client: &Client, args: CreateArgs, printer: Printer) -> Outcome {
+    let mut settings = QueueSettings::default();
+    settings.retention = args.limits.into();
+    settings.grouped = args.grouped;
+    settings.unused_millis_max = args.max_unused.map(millis);
+    settings.tags.extend(args.tags);
+    let queue = client.queue(&args.queue);
+    let is_new = match queue.create(settings.clone()).await {
+        Err(QueueError::Refused { refusal: Refusal::Exists, .. }) => false,
+        other => other.map(|()| true)?,
+    };
+    if !is_new {
+        let existing = queue.describe().await?.settings;
+        // A script that creates its queues at every start must not fail during a pause.
+        settings.paused = existing.paused;
+        if existing != settings {
+            let what = format!("queue `{}` exists with other settings", args.queue);
+            return Err(Failure::Refused(format!("{what}; `posthaste queue show` has them")));
+        }
+    }
+    let text = if is_new { "created" } else { "exists already" };
+    report(printer, &args.queue, json!({"created": is_new}), text)
+}
+
+async fn tag(client: &Client, args: TagArgs, printer: Printer) -> Outcome {
+    let change = |settings: &mut QueueSettings| {
+        settings.tags.retain(|key, _| !args.remove.contains(key));
+        settings.tags.extend(args.tags.iter().cloned());
+    };
+    let tags = json!(client.queue(&args.queue).update(change).await?.tags);
+    report(printer, &args.queue, json!({"tags": tags}), &format!("has the tags {tags}"))
+}
+
+async fn pause(client: &Client, queue: &str, paused: bool, printer: Printer) -> Outcome {
+    client.queue(queue).update(|settings| settings.paused = paused).await?;
+    report(printer, queue, json!({"paused": paused}), if paused { "paused" } else { "resumed" })
+}
+
+async fn show(client: &Client, queue: &str, printer: Printer) -> Outcome {
+    let Description { info, settings, created, modified, redrives, .. } =
+        client.queue(queue).describe().await?;
+    let (mut value, cells) = match client.ordered_queues().await {
+        Ok(ordered) => queues::row(&info, ordered.get(queue).copied()),
+        // Only observers may see the order.
+        Err(error) if error.denied().is_some() => {
+            let (mut value, cells) = queues::row(&info, None);
+            value["order"] = Value::Null;
+            (value, cells)
+        }
+        Err(error) => return Err(error.into()),
+    };
+    let mut rows: Vec<_> = queues::TITLES.into_iter().zip(cells).collect();
+    let known = |stamp| json!((stamp != Hlc::ZERO).then(|| time(stamp)));
+    let facts = [
+        ("grouped", json!(settings.grouped)),
+        ("paused", json!(settings.paused)),
+        ("created", known(created)),
+        ("modified", known(modified)),
+        ("tags", json!(settings.tags)),
+        ("attributes", json!(settings.attributes)),
+    ];
+    for (name, fact) in facts {
+        if !fact.is_null() && fact != json!({}) {
+            rows.push((name, fact.as_str().map_or_else(|| fact.to_string(), str::to_owned)));
+        }
+        value[name] = fact;
+    }
+    value["max_unused_ms"] = json!(settings.unused_millis_max);
+    let unused = settings.unused_millis_max.map(|it| Span::from(Duration::from_millis(it)));
+    rows.extend(unused.map(|span| ("ends", format!("when empty and unused for {span}"))));
+    value["redrives"] = redrives.iter().map(|redrive| redrive_facts(redrive).0).collect();
+    rows.extend(redrives.first().map(|redrive| ("redrive", redrive_facts(redrive).1)));
+    let lines = rows.iter().map(|(name, text)| format!("{name:<12}{}", escape(text.as_bytes())));
+    Ok(printer.line(&value, &lines.collect::<Vec<_>>().join("\n"))?)
+}
+
+async fn redrive(client: &Client, args: RedriveArgs, printer: Printer) -> Outcome {
+    let queue = client.queue(&args.queue);
+    let ended = if args.cancel {
+        let last = queue.describe().await?.redrives.first().map_or(0, |redrive| redrive.id);
+        queue.cancel_redrive(last).await?
+    } else {
+        follow(&queue, queue.redrive(args.to.as_deref(), args.per_second).await?, printer).await?
+    };
+    let (value, text) = redrive_facts(&ended);
+    let remedy = match ended.state {
+        RedriveState::Failed => "the next message has no queue to go to; name one with --to",
+        RedriveState::Cancelled if !args.cancel => "another client stopped it",
+        _ => return report(printer, &args.queue, value, &format!("redrive {text}")),
+    };
+    let what = format!("redrive {text}: {remedy}");
+    Err(if ended.moved == 0 { Failure::Refused(what) } else { Failure::InPart(what) })
+}
+
+/// Shows the progress of a redrive until it has ended.
+async fn follow(queue: &Queue, mut redrive: Redrive, printer: Printer) -> Result<Redrive, Failure> {
+    let progress = printer.progress(Some(redrive.total));
+    let lost = |why: String| {
+        Failure::InPart(format!("the redrive has begun, and its progress cannot be read: {why}"))
+    };
+    while redrive.state == RedriveState::Running {
+        tokio::time::sleep(LOOK_AGAIN_AFTER).await;
+        let all = queue.describe().await.map_err(|error| lost(error.to_string()))?.redrives;
+        let own = all.into_iter().find(|other| other.id == redrive.id);
+        redrive = own.ok_or_else(|| lost("the queue no longer lists it".to_owned()))?;
+        progress.set_position(redrive.moved);
+    }
+    progress.finish_and_clear();
+    Ok(redrive)
+}
+
+/// A redrive for programs and for people.
+fn redrive_facts(redrive: &Redrive) -> (Value, String) {
+    let Redrive { id, to, started, total, moved, .. } = redrive;
+    let state = match redrive.state {
+        RedriveState::Running => "running",
+        RedriveState::Completed => "completed",
+        RedriveState::Cancelled => "cancelled",
+        RedriveState::Failed => "failed",
+    };
+    let value = json!({
+        "id": id, "state": state, "to": to, "started": time(*started), "total": total, "moved": moved,
+    });
+    (value, format!("{state}, {moved} of {total} messages moved"))
+}
