@@ -239,6 +239,7 @@ fn an_unused_queue_with_messages_asks_for_at_most_an_entry_a_second() {
 fn an_id_of_a_deleted_queue_keeps_its_own_receipt_beside_one_of_level_1() {
     let mut it = Subject { queues: CheckedQueues::new(Limits::default()), sent: Vec::new() };
     it.queues.send("old", 0);
+    it.queues.agree();
     let own = it.send(plain()).sent.receipt;
     it.act("old", Action::Purge);
     it.act("q", Action::Delete);
