@@ -134,7 +134,14 @@ impl Reader {
         Ok(all)
     }
 
-    async fn list_page(&self, after: Option<String>) -> Result<Read<Vec<QueueInfo>>, CallError> {
+    /// The next 1,024 queues whose names sort after `after`, or all that are left.
+    ///
+    /// # Errors
+    /// As [`get`](Self::get).
+    pub async fn list_page(
+        &self,
+        after: Option<String>,
+    ) -> Result<Read<Vec<QueueInfo>>, CallError> {
         let page = self.query(Query::List { after, max: LIST_PAGE }).await?;
         page.map(|(reply, _)| match reply {
             Reply::Queues(page) => Ok(page),

@@ -10,6 +10,7 @@ mod connection;
 mod exchange;
 mod gateway;
 mod guard;
+mod plain;
 mod poll;
 mod routes;
 mod view;

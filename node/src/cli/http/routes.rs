@@ -3,7 +3,7 @@
 use super::exchange::{Rejection, Request, Response};
 use super::gateway::Gateway;
 use super::guard::Guard;
-use hyper::StatusCode;
+use super::plain;
 use std::rc::Rc;
 
 /// The state of all routes.
@@ -27,7 +27,6 @@ impl Routes {
 
     /// Answers a request that is not for SQS.
     async fn route(&self, request: &Request) -> Response {
-        let reason = format!("there is nothing at {}", request.uri().path());
-        Rejection::new(StatusCode::NOT_FOUND, reason).into_response()
+        plain::answer(&self.gateway, request).await.unwrap_or_else(Rejection::into_response)
     }
 }

@@ -1,0 +1,152 @@
+// Plain HTTP, as a program without an SDK uses it.
+
+import assert from "node:assert/strict";
+import { randomUUID } from "node:crypto";
+import { after, test } from "node:test";
+import { Cluster, eventually } from "./cluster.js";
+import { document, unused } from "./contract.js";
+
+const cluster = await Cluster.start();
+after(() => cluster.stop());
+
+const call = cluster.call.bind(cluster);
+const bodies = (messages) => messages.map((it) => it.body);
+
+test("the node serves its OpenAPI document", async () => {
+  assert.deepEqual(await (await fetch(`${cluster.url}/openapi.json`)).json(), document);
+});
+
+test("a message is stored once under its id, and comes back with its headers until it is acknowledged", async () => {
+  const id = randomUUID();
+  const headers = { "content-type": "application/x-www-form-urlencoded" };
+  const send = () => call(`POST /queues/orders/messages?id=${id}&from=shop&header=a=b=c&header=a=%C3%BC`, "Action=a+b", { headers });
+  const receipt = await send();
+  assert.deepEqual(await send(), { ...receipt, duplicate: true });
+  const [got, ...more] = await cluster.receive("orders");
+  assert.deepEqual([got.id, got.from, got.body, got.headers, more], [id, "shop", "Action=a+b", [["a", "b=c"], ["a", "ü"]], []]);
+  assert.deepEqual(await call(`POST /queues/orders/ack?handle=${got.handle}`), { results: ["done"] });
+  assert.deepEqual((await call("POST /queues/orders/ack", { handles: [got.handle] }, { status: 409 })).results, ["gone"]);
+});
+
+test("any bytes and any queue name survive", async () => {
+  for (const [segment, name] of [["a%2Fb%20+%3F%C3%BC", "a/b +?ü"], ["=..", ".."], ["%3D..", "=.."]]) {
+    await call(`POST /queues/${segment}/messages`, Buffer.from([255, 0]));
+    await call(`POST /queues/${segment}/batch`, { messages: [{ body_base64: "/wA=" }] });
+    const got = await cluster.receive(segment, "take&max=9");
+    assert.deepEqual(got.map((it) => [it.queue, it.body_base64, it.handle]), Array(2).fill([name, "/wA=", undefined]));
+  }
+});
+
+test("a long poll gets a message when its delay ends, and nothing from an empty queue", async () => {
+  const { stored_at_millis } = await call("POST /queues/later/messages?delay=300ms", "late");
+  const [got] = await cluster.receive("later", "wait=50s&lease=1h");
+  assert(got.leased_until_millis - 3_600_000 >= stored_at_millis + 300);
+  assert.deepEqual(await cluster.receive("later", "wait=50ms"), []);
+});
+
+test("a group has one holder at a time, and a key stores once", async () => {
+  await cluster.create("grouped", { grouped: true });
+  const first = await call("POST /queues/grouped/messages?group=a&key=k&key_window=1h", "a1");
+  const messages = [{ body: "again", group: "a", key: "k" }, { body: "a2", group: "a" }, { body: "b1", group: "b" }];
+  assert.deepEqual((await call("POST /queues/grouped/batch", { messages })).receipts[0], { ...first, duplicate: true });
+  assert.deepEqual(bodies(await cluster.receive("grouped", "lease=1h")), ["a1"]);
+  assert.deepEqual(bodies(await cluster.receive("grouped")), ["b1"]);
+});
+
+test("browsing shows leases and delays page by page, and takes nothing", async () => {
+  await cluster.send("seen", "one", "two", "grüße");
+  const [one, two] = await cluster.receive("seen", "max=2");
+  await call(`POST /queues/seen/extend?handle=${one.handle}&lease=2h`);
+  await call(`POST /queues/seen/nack?handle=${two.handle}&delay=1h`);
+  const { messages, next } = await call("GET /queues/seen/messages?max=2");
+  assert.deepEqual(messages.map((it) => [it.state, it.handle]), [["leased", one.handle], ["delayed", undefined]]);
+  assert(messages[0].until_millis > one.leased_until_millis + 3_600_000);
+  const last = await call(`GET /queues/seen/messages?after=${next}&body_max=3`);
+  assert.deepEqual([bodies(last.messages), last.messages[0].body_bytes, last.next], [["gr"], 7, null]);
+  assert.deepEqual(await call(`GET /queues/seen/messages/${two.id}`), messages[1]);
+  await call(`DELETE /queues/seen/messages/${two.id}`);
+  for (const method of ["GET", "DELETE"]) await call(`${method} /queues/seen/messages/${two.id}`, "", { status: 404 });
+  assert.deepEqual(bodies(await cluster.receive("seen")), ["grüße"]);
+});
+
+test("a queue is created, changed in part, purged and deleted", async () => {
+  const limits = { max_age_ms: 9e6, max_bytes: 8e6, max_messages: 7, max_deliveries: 6, max_unused_ms: 5e6 };
+  const settings = { ...limits, dead_letter: "life.dead", grouped: false, paused: false, tags: { team: "a" } };
+  assert.deepEqual(await cluster.create("life", settings), settings);
+  await call("PUT /queues/life", "", { status: 409 });
+  const changes = { paused: true, max_bytes: null };
+  assert.deepEqual(await call("PATCH /queues/life", changes), { ...settings, ...changes });
+  await cluster.send("life", "a", "b");
+  assert.deepEqual(await cluster.receive("life"), []);
+  const { queues: [listed], next } = await call("GET /queues?after=lif&max=1");
+  assert.deepEqual([listed.queue, listed.available, next], ["life", 2, "life"]);
+  assert.deepEqual(await call("POST /queues/life/purge"), { removed: 2 });
+  assert.deepEqual(await call("DELETE /queues/life"), { removed: 0 });
+  await call("GET /queues/life", "", { status: 404 });
+});
+
+test("a redrive can be stopped, and another takes the rest back", async () => {
+  await cluster.bury("jobs", ...Array(100).fill("job"));
+  await cluster.create("elsewhere");
+  const { id } = await call("POST /queues/jobs.dead/redrives?to=elsewhere&per_second=1");
+  const { state, moved } = await call(`DELETE /queues/jobs.dead/redrives/${id}`);
+  assert.deepEqual([state, (await call("GET /queues/elsewhere")).available], ["cancelled", moved]);
+  await call("POST /queues/jobs.dead/redrives");
+  await eventually(async () => assert.equal((await call("GET /queues/jobs")).available, 100 - moved));
+});
+
+test("a mistake is named, and changes nothing", async () => {
+  for (const [line, body, status, words] of [
+    ["POST /queues/no/messages?dealy=1s", "", 400, /`dealy`.* delay/],
+    ["POST /queues/no/messages?delay=5", "", 400, /^delay: /],
+    ["POST /queues/no/messages?id=7", "", 400, /UUID/],
+    ["POST /queues/no/messages?key=%FF", "", 400, /UTF-8/],
+    ["POST /queues/no/messages?header=a", "", 400, /NAME=VALUE/],
+    ["POST /queues/no/messages?group=a", "", 409, /grouped/],
+    ["POST /queues/no/messages", "x".repeat(2 << 20), 413, /bytes/],
+    ["POST /queues/%FF/messages", "", 400, /UTF-8/],
+    ["POST /queues/no/batch", { messages: [{}, { text: "a" }] }, 400, /`text`/],
+    ["POST /queues/no/batch", { messages: Array(4097).fill({}) }, 400, /4096/],
+    ["POST /queues/no/receive?max=0", "", 400, /1 to 4096/],
+    ["POST /queues/no/receive?wait=2m", "", 400, /60s/],
+    ["POST /queues/no/receive?lease=1d", "", 400, /12h/],
+    ["POST /queues/no/receive", { max: 2 }, 400, /query string/],
+    ["POST /queues/no/ack", "", 400, /handle=/],
+    ["PUT /queues/no", { pause: true }, 400, /`pause`.*paused/],
+    ["PATCH /queues/no", { paused: 1 }, 400, /^paused: /],
+    ["GET /queues/no/purge", "", 405, /only POST/],
+    ["GET /queue", "", 404, /openapi/],
+    ["POST /queues/no/purge", "", 404, /does not exist/],
+  ]) {
+    assert.match((await call(line, body, { status })).error, words);
+  }
+});
+
+test("a secured cluster gives each token its user's rights", async (t) => {
+  const secured = await Cluster.start("--secure");
+  t.after(() => secured.stop());
+  const { token } = await secured.addUser("shop", "--send", "orders", "--browse", "orders");
+  await secured.call("POST /queues/orders/messages", "a", { token: null, status: 401 });
+  await secured.call("POST /queues/orders/messages", "a", { token });
+  for (const line of ["POST /queues/other/messages", "POST /queues/orders/receive", "POST /queues/orders/purge"]) {
+    await secured.call(line, "", { token, status: 403 });
+  }
+  await secured.receive("orders");
+  const { messages: [seen] } = await secured.call("GET /queues/orders/messages", "", { token });
+  assert.deepEqual([seen.from, seen.state, seen.handle], ["shop", "unavailable", undefined]);
+});
+
+test("requests outlast the leader, and stale reads the quorum", async () => {
+  const [leader, second, { url }] = await cluster.byRole();
+  const polled = call("POST /queues/last/receive?wait=50s", "", { url });
+  process.kill(leader.pid, "SIGKILL");
+  await call("POST /queues/last/messages", "still here", { url });
+  assert.deepEqual(bodies((await polled).messages), ["still here"]);
+  process.kill(second.pid, "SIGKILL");
+  assert.deepEqual(bodies((await call("GET /queues/last/messages?stale", "", { url })).messages), ["still here"]);
+  assert((await call("GET /queues?stale", "", { url })).queues.some((it) => it.queue === "last"));
+});
+
+test("these tests have used every operation and parameter of the document", () => {
+  assert.deepEqual([...unused], []);
+});
