@@ -6,7 +6,10 @@
 //! Next: `lockstep::queues::peers`, which observes;
 //!  [`corpus`](crate::corpus), which keeps scenarios with high coverage.
 
+mod outcomes;
+
 use crate::clocks::Clocks;
+use crate::history::History;
 use core::fmt;
 use engine::engine::RoleName;
 use engine::raft::{AppendOutcome, Body, Message, Raft};
@@ -238,11 +241,12 @@ impl fmt::Display for State {
     }
 }
 
-/// A set of reached states, and the clock accuracy of the same runs.
+/// A set of reached states, and the outcomes of operations and the clock accuracy of the same runs.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Coverage {
     /// One bit per state; empty until a state is added.
     words: Vec<u64>,
+    outcomes: u64,
     clocks: Clocks,
 }
 
@@ -263,6 +267,16 @@ impl Coverage {
         self.words[at / 64] |= 1 << (at % 64);
     }
 
+    /// Adds the outcomes of operations that clients saw.
+    pub(crate) fn add_outcomes(&mut self, history: &History) {
+        self.outcomes |= outcomes::seen(history);
+    }
+
+    /// Each kind of outcome of an operation, and whether a client saw it.
+    pub fn outcomes(&self) -> impl Iterator<Item = (&'static str, bool)> {
+        outcomes::names().enumerate().map(|(at, name)| (name, self.outcomes >> at & 1 == 1))
+    }
+
     /// The clock accuracy of the runs.
     #[must_use]
     pub fn clocks(&self) -> &Clocks {
@@ -279,6 +293,7 @@ impl Coverage {
     /// Adds all states of another set.
     pub fn merge(&mut self, other: &Self) {
         self.clocks.merge(&other.clocks);
+        self.outcomes |= other.outcomes;
         self.words.resize(self.words.len().max(other.words.len()), 0);
         for (word, others) in self.words.iter_mut().zip(&other.words) {
             *word |= others;
@@ -311,7 +326,7 @@ impl Coverage {
         State::all().filter(|state| state.is_impossible().is_none()).count()
     }
 
-    /// A list of all states, one a line: reached, missed, or impossible and why.
+    /// A list of all states, one a line: reached, missed, or impossible and why. Then the outcomes of operations.
     #[must_use]
     pub fn report(&self) -> String {
         let mut report = format!("{} of {} states reached\n", self.len(), Self::possible());
@@ -323,6 +338,9 @@ impl Coverage {
                 (false, Some(reason)) => format!("impossible {state} {reason}\n"),
             };
             report.push_str(&line);
+        }
+        for (name, is_seen) in self.outcomes() {
+            report.push_str(&format!("{:<10} {name}\n", if is_seen { "seen" } else { "unseen" }));
         }
         report
     }

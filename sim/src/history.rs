@@ -17,7 +17,7 @@ use engine::wire;
 /// What a client asked for.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Action {
-    /// To change the queues, in a session.
+    /// To change the queues, in a session. Here and in reads, see [`envelope`](crate::envelope) for operations.
     Command(Command),
     /// To read linearizably.
     Query(Query),

@@ -18,7 +18,7 @@
 //! | parts | [`streams`] of random numbers, the [`disk`], its [`damage`] and the [`damage_budget`] |
 //! | scenario | [`scenario`] and its [`line_parser`]; requests of clients ([`workload`]) and the operator ([`admin`]) |
 //! | worlds | [`lockstep`], `madsim`, `processes` |
-//! | rules | [`history`], [`oracle`], [`outcome`] |
+//! | rules | [`history`] with its [`envelope`]s, [`oracle`], [`outcome`] |
 //! | many runs | [`sweep`], [`watchdog`], [`coverage`], [`clocks`], [`corpus`], and the command line, [`cli`] |
 //! | explaining a failure | [`trace`], [`report`], [`shrink`], [`determinism`] |
 //! | tools to skip | the model [`check`], planted bugs ([`mutants`]), [`bench`](mod@bench) |
@@ -34,6 +34,7 @@ pub mod damage;
 pub mod damage_budget;
 pub mod determinism;
 pub mod disk;
+pub mod envelope;
 mod fixed_hash;
 pub mod history;
 pub mod lockstep;

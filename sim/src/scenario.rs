@@ -9,6 +9,7 @@
 mod draw;
 mod fault;
 mod levels;
+mod mix;
 mod mutate;
 mod network;
 mod plan;
@@ -17,6 +18,7 @@ mod streams;
 pub mod tape;
 
 pub use fault::{Blow, Fault, Moment, TimedFault, follow_time_server};
+pub use mix::Mix;
 pub use network::{Network, PoorLink, Shape};
 pub use point::{Point, Points};
 pub use streams::Streams;
@@ -181,68 +183,6 @@ pub struct Workload {
     pub read_stale_ppm: u32,
     /// Relative frequencies of the operations.
     pub mix: Mix,
-}
-
-/// Weights of the kinds of operations.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-#[allow(missing_docs, reason = "the fields are the operations, named as in `engine::queue`")]
-pub struct Mix {
-    pub send: u32,
-    pub lease: u32,
-    pub take: u32,
-    pub acknowledge: u32,
-    pub nack: u32,
-    pub extend: u32,
-    pub delete: u32,
-    pub purge: u32,
-    pub get: u32,
-    pub browse: u32,
-    pub list: u32,
-    pub watch: u32,
-    pub configure: u32,
-}
-
-impl Default for Mix {
-    fn default() -> Self {
-        Self {
-            send: 40,
-            lease: 15,
-            take: 8,
-            acknowledge: 14,
-            nack: 4,
-            extend: 3,
-            delete: 2,
-            purge: 0,
-            get: 4,
-            browse: 4,
-            list: 2,
-            watch: 4,
-            configure: 0,
-        }
-    }
-}
-
-impl Mix {
-    /// The weights in the order of the fields.
-    #[must_use]
-    pub const fn weights(&self) -> [u32; 13] {
-        [
-            self.send,
-            self.lease,
-            self.take,
-            self.acknowledge,
-            self.nack,
-            self.extend,
-            self.delete,
-            self.purge,
-            self.get,
-            self.browse,
-            self.list,
-            self.watch,
-            self.configure,
-        ]
-    }
 }
 
 impl Default for Workload {
@@ -410,6 +350,8 @@ impl Scenario {
         within("workload.block_commands_max", commands, 1..=4_096, "1 to 4096")?;
         let (bytes, limit) = (workload.body_bytes_max, u64::from(self.engine.body_bytes_max));
         within("workload.body_bytes_max", bytes, 0..=limit, "at most engine.body_bytes_max")?;
+        let percent = workload.mix.operations_percent().into();
+        within("workload.mix.operations_percent", percent, 0..=100, "0 to 100")?;
         within("network.loss_ppm", network.loss_ppm.into(), 0..=999_999, "0 to 999999")?;
         let (min, max) = (network.latency_us_min, network.latency_us_max);
         within("network.latency_us_max", max, min.., "at least network.latency_us_min")?;

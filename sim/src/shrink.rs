@@ -14,6 +14,7 @@
 pub mod apart;
 mod lines;
 mod steps;
+mod tasks;
 mod text;
 mod thin;
 

@@ -4,6 +4,7 @@
 //! run. Next: [`step`] for what readers get, `lockstep::world` for what is hashed.
 
 pub mod format;
+mod operations;
 pub mod step;
 
 #[doc(hidden)]

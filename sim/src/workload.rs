@@ -4,16 +4,20 @@
 //! knows nothing of sessions, nodes or retries. A body is derived from its message's id, so any receiver can verify it.
 //! Next: [`Ask`] for the operations, [`Workload`] for the parameters, `lockstep::queues::client` for a caller.
 
+mod tasks;
+
 pub use crate::scenario::tape::ask::{Ask, Id, Letter, Limit, Receive, mint, queue_name};
 
+use crate::envelope;
 use crate::scenario::Workload;
 use crate::scenario::tape::Place;
 use crate::scenario::tape::ask::FIRST_ROOM;
+use crate::scenario::tape::task::Task;
 use crate::streams::Stream;
 use engine::hlc::Hlc;
-use engine::ids::{MessageId, Position};
+use engine::ids::{LeaseToken, MessageId, Position};
 use engine::queue::{Command, Held, Message, Query, Reply, order_by_sent_at};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 /// What a client wants next.
 #[derive(Clone, PartialEq, Debug)]
@@ -53,6 +57,7 @@ pub struct Generator {
     minted: u64,
     sent: VecDeque<(u64, Id)>,
     held: VecDeque<(String, Held)>,
+    known: BTreeMap<String, tasks::Known>,
     /// Whether this seed orders queues by `sent_at`.
     orders: bool,
     sent_at: Hlc,
@@ -105,7 +110,9 @@ impl Generator {
             minted: 0,
             sent: VecDeque::new(),
             held: VecDeque::new(),
-            orders: workload.mix.configure > 0 && Stream::new(seed, "ordered queues").one_in(3),
+            known: BTreeMap::new(),
+            orders: workload.mix.configure_weight() > 0
+                && Stream::new(seed, "ordered queues").one_in(3),
             sent_at: Hlc::ZERO,
         }
     }
@@ -212,6 +219,9 @@ impl Generator {
     /// Converts an operation to a request; `None` for session operations, and for settlements if no lease is held.
     #[must_use]
     pub fn intent(&self, ask: &Ask) -> Option<Intent> {
+        if let Some(task) = Task::of(ask) {
+            return self.task_intent(&task);
+        }
         let command = match *ask {
             Ask::Send(ref letters) => {
                 let messages = letters.iter().map(|letter| self.message(letter)).collect();
@@ -273,24 +283,36 @@ impl Generator {
 
     /// Updates the held leases from a reply.
     pub fn learn(&mut self, command: &Command, reply: &Reply) {
+        if let Some(operation) = envelope::open(command) {
+            return self.learn_outcome(operation, reply);
+        }
         match (command, reply) {
             (Command::Receive { queue, .. }, Reply::Received { token, deliveries, .. }) => {
-                for delivered in deliveries.iter().filter(|_| token.0 > 0) {
-                    let held = Held { position: delivered.position, token: *token };
-                    self.held.push_back((queue.clone(), held));
-                }
-                while self.held.len() > HELD_MAX {
-                    self.held.pop_front();
-                }
+                deliveries
+                    .iter()
+                    .for_each(|delivered| self.hold(queue, delivered.position, *token));
             }
-            // Sometimes keep a lease, so that it is settled a second time, which must fail.
             (Command::Acknowledge { held, .. } | Command::Nack { held, .. }, Reply::Settled(_)) => {
-                let leases = [self.client, held.first().map_or(0, |held| held.token.0)];
-                if !Stream::decision(self.seed, "kept in mind", leases).one_in(8) {
-                    self.held.retain(|(_, known)| !held.contains(known));
-                }
+                self.let_go(held);
             }
             _ => {}
+        }
+    }
+
+    fn hold(&mut self, queue: &str, position: Position, token: LeaseToken) {
+        if token != LeaseToken::ZERO {
+            self.held.push_back((queue.to_owned(), Held { position, token }));
+        }
+        if self.held.len() > HELD_MAX {
+            self.held.pop_front();
+        }
+    }
+
+    /// Forgets leases, but not always, so that some are settled a second time.
+    fn let_go(&mut self, held: &[Held]) {
+        let leases = [self.client, held.first().map_or(0, |held| held.token.0)];
+        if !Stream::decision(self.seed, "kept in mind", leases).one_in(8) {
+            self.held.retain(|(_, known)| !held.contains(known));
         }
     }
 
@@ -308,6 +330,10 @@ impl Generator {
 
     fn letter(&mut self) -> Letter {
         let queue = self.queue();
+        self.letter_to(queue)
+    }
+
+    fn letter_to(&mut self, queue: u64) -> Letter {
         let bytes = self.stream.skewed(0, self.workload.body_bytes_max);
         let id = if self.stream.chance(self.workload.duplicate_id_ppm) {
             // An id of our own, or of another client, who may or may not have used it yet.
@@ -412,7 +438,7 @@ mod tests {
         let command = Command::Receive { queue: "q0".into(), max: 9, mode: ReceiveMode::Take };
         let deliveries =
             vec![engine::queue::Delivered { position: Position::default(), len: 1, attempt: 1 }];
-        let (token, until) = (engine::ids::LeaseToken(1), Hlc::ZERO);
+        let (token, until) = (LeaseToken(1), Hlc::ZERO);
         generator.learn(&command, &Reply::Received { token, until, deliveries });
         let drawn: Vec<Intent> = (0..2_000).map(|_| generator.draw_intent()).collect();
         let has = |is_it: fn(&Intent) -> bool| drawn.iter().any(is_it);

@@ -4,6 +4,7 @@
 //! `sim::scenario` for the file format.
 
 use sim::cli::World;
+use sim::coverage::Coverage;
 use sim::lockstep::{Run, run_traced};
 use sim::outcome::{Outcome, Verdict};
 use sim::scenario::{Fault, Mix, Scenario, TimedFault};
@@ -34,6 +35,24 @@ pub fn calm(seed: u64, faults: Vec<(u64, Fault)>) -> Scenario {
     let text = format!("seed = {seed}\nnodes = 3\nfaults_ms = 4000\nhealing_ms = 26000\n");
     let faults = faults.into_iter().map(|(at_ms, fault)| TimedFault { at_ms, fault }).collect();
     Scenario { faults, ..Scenario::parse(&text).expect("a scenario") }
+}
+
+/// Busy clients that mostly make operations, with frequent snapshots and a power failure of all nodes.
+#[must_use]
+pub fn with_operations(seed: u64) -> Scenario {
+    let restarts = (1..=3).map(|node| (2_100, Fault::Restart { node }));
+    let mut scenario = calm(seed, [(2_000, Fault::CrashAll)].into_iter().chain(restarts).collect());
+    scenario.engine.snapshot_log_bytes = 8_000;
+    scenario.workload.pause_us = 9_000;
+    scenario.workload.mix.set_operations_percent(90);
+    scenario
+}
+
+/// The outcomes of operations that no client of these runs saw.
+pub fn unseen(runs: impl Iterator<Item = Outcome>) -> Vec<&'static str> {
+    let mut coverage = Coverage::default();
+    runs.for_each(|run| coverage.merge(&run.coverage));
+    coverage.outcomes().filter(|(_, is_seen)| !is_seen).map(|(name, _)| name).collect()
 }
 
 /// Runs a scenario in the lockstep world, as [`run_well`] does.

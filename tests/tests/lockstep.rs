@@ -13,13 +13,19 @@ use sim::shrink::{self, Progress, Search, Target};
 use sim::sweep::run_guarded;
 use sim::trace::Trace;
 use std::time::{Duration, Instant};
-use tests::scenarios::{NOTHING, calm, run_lockstep, run_regressions};
+use tests::scenarios::{NOTHING, calm, run_lockstep, run_regressions, unseen, with_operations};
 
 #[test]
 fn drawn_clusters_keep_every_rule_and_recover() {
     for seed in 0..25 {
         run_lockstep(&Scenario::from_seed(seed));
     }
+}
+
+#[test]
+fn operations_keep_every_rule_and_have_every_outcome() {
+    let runs = (0..4).map(|seed| run_lockstep(&with_operations(seed)).outcome);
+    assert_eq!(unseen(runs), [""; 0]);
 }
 
 /// Large sends of which few messages stay live, and many snapshots.
@@ -29,6 +35,7 @@ fn what_little_is_left_of_old_entries_is_moved_while_everything_breaks() {
         let mut scenario = Scenario::from_seed(seed);
         scenario.engine.snapshot_log_bytes = 2_000;
         scenario.workload.send_messages_max = 40;
+        scenario.workload.mix.set_operations_percent(0);
         let run = run_lockstep(&scenario);
         let entries = run.log.entries().iter();
         entries.filter(|entry| entry.kind == EntryKind::Relocation).count()

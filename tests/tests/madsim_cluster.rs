@@ -16,7 +16,7 @@ use sim::trace::Trace;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use tests::scenarios::{NOTHING, calm, run_regressions, run_well};
+use tests::scenarios::{NOTHING, calm, run_regressions, run_well, unseen, with_operations};
 
 /// Three nodes under a busy workload of `mix`; faults are (milliseconds, what).
 fn scenario(seed: u64, mix: Mix, faults: Vec<(u64, Fault)>) -> Scenario {
@@ -345,6 +345,13 @@ fn disks_that_lie_about_syncs_are_found_out() {
     scenario.disk.torn_writes = false;
     let outcome = run_scenario(&scenario);
     assert_eq!(outcome.verdict.word(), "safety", "{}", outcome.verdict);
+}
+
+#[test]
+fn operations_through_the_library_have_every_outcome_and_replay_to_the_bit() {
+    let runs: Vec<_> = (0..3).map(|seed| run(&with_operations(seed)).outcome).collect();
+    assert_eq!(run_scenario(&with_operations(0)), runs[0]);
+    assert_eq!(unseen(runs.into_iter()), [""; 0]);
 }
 
 #[test]

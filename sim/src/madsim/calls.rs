@@ -10,7 +10,7 @@ use engine::queue::{Command, Reply};
 /// How a call ended. Message lengths in replies are 0.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum End {
-    /// A command was answered with this.
+    /// A command, or a read that does not reveal its entry, was answered with this.
     Answered(Reply),
     /// A read was answered, in this life of the node's process; `None` if it restarted during the call.
     Read { read: Read<Reply>, life: Option<u64> },

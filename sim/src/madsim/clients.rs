@@ -5,15 +5,17 @@
 use super::calls::{Call, End};
 use super::hosts::Subnet;
 use super::world::{Shared, kind, options_with_clock};
+use crate::envelope;
 use crate::history::Action;
 use crate::oracle::Rule;
 use crate::real_nodes::clients::{Caller, Clients};
 use crate::real_nodes::library::{self, Request};
+use crate::real_nodes::operations;
 use crate::trace::{Party, What, format};
 use crate::workload::is_intact;
 use client::{CallError, Client, Options};
 use engine::access::ADMINISTRATOR;
-use engine::queue::{Command, Message, Reply};
+use engine::queue::{Message, Reply};
 use madsim::runtime::{Handle, NodeHandle};
 use madsim_tokio::time::Instant;
 use std::sync::Arc;
@@ -63,10 +65,12 @@ impl Caller for Recorded {
     async fn call(&self, client: &Client, request: Request) -> Option<Reply> {
         let Request { mut action, from, wait } = request;
         // In a secured cluster a message's `from` must name the authenticated user.
-        if let Action::Command(Command::Send { messages }) = &mut action
+        if let Action::Command(command) = &mut action
             && self.shared.lock().secret.is_some()
         {
-            messages.iter_mut().for_each(|it| it.from = format!("{ADMINISTRATOR}/{}", it.from));
+            envelope::change_messages(command, |it| {
+                it.from = format!("{ADMINISTRATOR}/{}", it.from)
+            });
         }
         let number = self.begin(&action, !wait.is_zero());
         let check = |message: &Message| self.check_intact(message);
@@ -74,13 +78,16 @@ impl Caller for Recorded {
             Action::Command(command) => {
                 library::command(client, command, wait, check).await.map(End::Answered)
             }
-            Action::Query(query) | Action::StaleQuery(query) => {
-                let since_us = self.shared.lock().now_us();
-                library::query(&client.reader(from), query, check).await.map(|read| {
-                    let life = self.shared.lock().machine(read.node.0).life_since(since_us);
-                    End::Read { read, life }
-                })
-            }
+            Action::Query(query) | Action::StaleQuery(query) => match envelope::described(&query) {
+                Some(queue) => operations::describe(client, queue).await.map(End::Answered),
+                None => {
+                    let since_us = self.shared.lock().now_us();
+                    library::query(&client.reader(from), query, check).await.map(|read| {
+                        let life = self.shared.lock().machine(read.node.0).life_since(since_us);
+                        End::Read { read, life }
+                    })
+                }
+            },
         };
         let end = result.unwrap_or_else(|error| match error {
             CallError::Rejected(rejected) => End::NoEffect(rejected.to_string()),

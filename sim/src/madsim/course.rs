@@ -111,8 +111,10 @@ fn judge(world: &World, result: Result<(), Violation>) -> Run {
     let history = explain(&world.calls, log, &world.applied_us, model);
     let has_converged = result.is_ok();
     let checks = || verify(world, history.as_ref().map_err(Violation::clone)?, has_converged);
-    let outcome = world.outcome(conclude(result, checks));
-    Run { outcome, history: history.unwrap_or_default(), log: log.clone() }
+    let mut outcome = world.outcome(conclude(result, checks));
+    let history = history.unwrap_or_default();
+    outcome.coverage.add_outcomes(&history);
+    Run { outcome, history, log: log.clone() }
 }
 
 fn verify(world: &World, history: &History, has_converged: bool) -> Result<(), Violation> {

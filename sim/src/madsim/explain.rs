@@ -14,6 +14,7 @@
 
 use super::calls::{Call, Effect, End, without_lengths};
 use super::matching::Matched;
+use crate::envelope;
 use crate::history::{Action, CommittedLog, History, Operation, Outcome, StaleRead};
 use crate::oracle::model::Model;
 use crate::oracle::{Rule, Violation};
@@ -25,8 +26,8 @@ use std::collections::BTreeMap;
 /// The result of replaying the log.
 struct Explanation {
     effects: Vec<Effect>,
-    /// The full reply of each correctly answered read, by call number.
-    reads: BTreeMap<usize, Reply>,
+    /// The entry and the full reply of each correctly answered read, by call number.
+    reads: BTreeMap<usize, (LogIndex, Reply)>,
 }
 
 /// The history of calls. `model` is empty and has the limits of the engines.
@@ -61,9 +62,12 @@ fn unexplained(number: usize, call: &Call) -> Violation {
             (Rule::Linearizability, "this was not true there, or not new enough")
         }
     };
+    let operation = if let Action::Command(it) = action { envelope::open(it) } else { None };
+    let action = operation.map_or_else(|| format!("{action:?}"), |it| format!("{it:?}"));
+    let end = if let End::Answered(it) = end { envelope::readable(it) } else { format!("{end:?}") };
     let what = format!(
-        "call {number} of client {client}, from {invoked_us} to {returned_us} us, {action:?}, was \
-         answered {end:?}, and {why}"
+        "call {number} of client {client}, from {invoked_us} to {returned_us} us, {action}, was \
+         answered {end}, and {why}"
     );
     Violation::new(rule, *returned_us, what)
 }
@@ -93,7 +97,7 @@ fn replay(
     Ok(explanation)
 }
 
-/// Answered reads, by the index at which they were answered.
+/// Answered reads, by the index at which they were answered. A description is listed under each that is possible.
 struct Reads<'a>(BTreeMap<LogIndex, Vec<(usize, &'a Query, &'a Reply)>>);
 
 impl<'a> Reads<'a> {
@@ -101,7 +105,7 @@ impl<'a> Reads<'a> {
     fn new(calls: &'a [Call], applied_us: &[u64]) -> Self {
         let mut reads: BTreeMap<LogIndex, Vec<_>> = BTreeMap::new();
         for (number, call) in calls.iter().enumerate() {
-            let End::Read { read, .. } = &call.end else { continue };
+            let Some(reply) = call.end.reply() else { continue };
             // A linearizable read must see every entry applied anywhere before the call. No read can see an entry that
             // was first applied after it returned.
             let applied_by = |us: u64| applied_us.partition_point(|at_us| *at_us <= us) as u64;
@@ -112,19 +116,28 @@ impl<'a> Reads<'a> {
                 Action::StaleQuery(query) => (query, 0),
                 Action::Command(_) => continue,
             };
-            if (first..=applied_by(call.returned_us)).contains(&read.at.0) {
-                reads.entry(read.at).or_default().push((number, query, &read.value));
+            let mut possible = first..=applied_by(call.returned_us);
+            if let End::Read { read, .. } = &call.end {
+                possible = read.at.0.max(first)..=read.at.0.min(*possible.end());
+            }
+            for at in possible {
+                reads.entry(LogIndex(at)).or_default().push((number, query, reply));
             }
         }
         Self(reads)
     }
 
     /// Compares the reads answered at `index` with the model's answers.
-    fn check(&self, index: LogIndex, model: &Model, correct: &mut BTreeMap<usize, Reply>) {
+    fn check(
+        &self,
+        index: LogIndex,
+        model: &Model,
+        correct: &mut BTreeMap<usize, (LogIndex, Reply)>,
+    ) {
         for (number, query, reply) in self.0.get(&index).into_iter().flatten() {
             let expected = model.queues.query(query);
             if without_lengths(&expected) == **reply {
-                correct.insert(*number, expected);
+                correct.entry(*number).or_insert((index, expected));
             }
         }
     }
@@ -158,12 +171,12 @@ fn write_history(calls: &[Call], explanation: &Explanation, matched: &Matched) -
             operation.command = Some(effect.name);
             operation.action = Action::Command(effect.command.clone());
             operation.outcome = replied(call, effect.index, &effect.reply);
-        } else if let (End::Read { read, life }, Some(reply)) =
-            (&call.end, explanation.reads.get(&number))
-        {
-            operation.outcome = replied(call, read.at, reply);
+        } else if let Some((at, reply)) = explanation.reads.get(&number) {
+            operation.outcome = replied(call, *at, reply);
             // Monotonicity cannot be checked if the answer may be from either of two lives.
-            if let (Some(log_time), Some(life)) = (read.log_time, *life) {
+            if let End::Read { read, life } = &call.end
+                && let (Some(log_time), Some(life)) = (read.log_time, *life)
+            {
                 let by = (read.node, life);
                 let operation = history.operations.len();
                 history.stale_reads.push(StaleRead { operation, by, log_time });

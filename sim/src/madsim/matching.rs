@@ -6,6 +6,7 @@
 //! Next: `explain`.
 
 use super::calls::{Call, Effect, without_lengths};
+use crate::envelope;
 use crate::history::Action;
 use crate::real_nodes::library::{self, is_placeholder};
 use engine::hlc::Hlc;
@@ -174,12 +175,8 @@ impl<'a> Matched<'a> {
 /// A command as its caller gave it, before the client stamped its messages.
 fn content(command: &Command) -> Vec<u8> {
     let mut command = command.clone();
-    if let Command::Send { messages } = &mut command {
-        messages.iter_mut().for_each(|message| message.sent_at = Hlc::ZERO);
-    }
-    let mut bytes = Vec::new();
-    command.encode_into(&mut bytes);
-    bytes
+    envelope::change_messages(&mut command, |message| message.sent_at = Hlc::ZERO);
+    envelope::encode(&command)
 }
 
 /// A reply as the client library exposes it.

@@ -5,6 +5,7 @@
 
 use super::model::Name;
 use super::{Rule, Violation};
+use crate::envelope;
 use crate::fixed_hash::FixedHash;
 use crate::history::{Action, History, OperationId};
 use engine::ids::{LogIndex, Sequence, SessionId};
@@ -62,7 +63,7 @@ impl Asked {
     ) -> Result<(OperationId, &'h Command), Violation> {
         let (session, sequence) = name;
         let decode = || {
-            Command::decode(bytes).map_err(|invalid| {
+            envelope::decode(bytes).map_err(|invalid| {
                 let explanation = format!("entry {index} holds a bad command: {invalid}");
                 Violation::new(Rule::Integrity, 0, explanation)
             })
@@ -94,6 +95,9 @@ impl Asked {
 
     /// Whether `bytes` are the encoding of a command.
     fn is_encoding(&mut self, command: &Command, bytes: &[u8]) -> bool {
+        if let Some(operation) = envelope::contents(command) {
+            return operation == bytes;
+        }
         if let Command::Send { messages } = command {
             let mut rest = bytes.strip_prefix(&*self.empty_send);
             return messages.iter().all(|message| {

@@ -12,6 +12,10 @@
 //! | exactly once | `exactly_once` | history |
 //! | order within a queue | `queue_order` | history |
 //! | fencing of leases | `lease_fencing` | history |
+//! | order within a group, reported as `queue-order` | `group_order` | history, through `seen` |
+//! | nothing before its delay or from a paused queue, as `queue-order` | `withheld` | history, through `seen` |
+//! | one holder at a time, as `lease-fencing` | `one_holder` | history, through `seen` |
+//! | nothing lost by a key and once for a key, as `nothing-lost` and `exactly-once` | `send_keys` | history, through `seen` |
 //! | stamps rise with the log | `stamps` | history, applied entries |
 //! | log time keeps its pace | `log_time` | what leaders append |
 //! | true time and stamps are within their bounds | `true_time` | clocks, what leaders append |
@@ -36,6 +40,7 @@ pub mod digests;
 pub mod durable;
 pub mod exactly_once;
 pub mod excuses;
+mod group_order;
 pub mod leaders;
 pub mod lease_fencing;
 pub mod levels;
@@ -43,6 +48,7 @@ pub mod log_time;
 pub mod memberships;
 pub mod model;
 pub mod nothing_lost;
+mod one_holder;
 pub mod precedence;
 pub mod progress;
 pub mod queue_order;
@@ -52,15 +58,19 @@ pub mod read_leases;
 pub mod replay;
 mod returns;
 pub mod search;
+mod seen;
+mod send_keys;
 pub mod snapshots;
 pub mod stale_reads;
 pub mod stamps;
 pub mod true_time;
 pub mod wake_ups;
+mod withheld;
 
 use crate::history::{CommittedLog, History, Operation, OperationId};
 use core::fmt;
 use model::Model;
+use seen::Seen;
 use serde::{Deserialize, Serialize};
 
 /// The rules, by name.
@@ -70,7 +80,7 @@ pub enum Rule {
     Linearizability,
     /// No id is accepted twice within its window, no command takes effect twice.
     ExactlyOnce,
-    /// First deliveries from a queue come in the order of the log.
+    /// First deliveries from a queue come in the order of the log, and not during a delay or a pause.
     QueueOrder,
     /// A token has no effect once its message is leased again.
     LeaseFencing,
@@ -218,8 +228,14 @@ pub fn check_told(history: &History, dedup_window_millis: u64) -> Result<(), Vio
 /// # Errors
 /// The first rule that does not hold.
 pub fn check_promises(history: &History, dedup_window_millis: u64) -> Result<(), Violation> {
+    let seen = Seen::of(history);
+    let history = seen.as_ref().map_or(history, |seen| &seen.plain);
     exactly_once::check(history, dedup_window_millis)?;
-    queue_order::check(history)?;
+    queue_order::check_with(history, seen.as_ref())?;
     lease_fencing::check(history)?;
-    stamps::check(history)
+    stamps::check(history)?;
+    let Some(seen) = &seen else { return Ok(()) };
+    one_holder::check(seen)?;
+    send_keys::check(seen)?;
+    withheld::check(seen)
 }

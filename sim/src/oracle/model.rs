@@ -5,6 +5,7 @@
 //! commands, `replay` feeds in the log.
 
 use super::queues::QueueModel;
+use crate::envelope;
 use crate::history::CommittedEntry;
 use core::ops::Range;
 use engine::agreement::{Agreement, ReplicatedSettings};
@@ -63,7 +64,7 @@ pub struct Effect {
     pub session: SessionId,
     /// The command's number in that session.
     pub sequence: Sequence,
-    /// The decoded command.
+    /// The decoded command, or the [`envelope`] of an operation.
     pub command: Command,
     /// The expected reply.
     pub reply: Reply,
@@ -189,7 +190,7 @@ impl Model {
     ) -> Result<BlockReply, engine::queue::Invalid> {
         self.walk_block(context, block, |queues, effective| {
             let (session, sequence) = effective.name;
-            let command = Command::decode(effective.bytes)?;
+            let command = envelope::decode(effective.bytes)?;
             let reply = queues.apply(effective.context, &command);
             effects.push(Effect { session, sequence, command, reply: reply.clone() });
             Ok(reply)

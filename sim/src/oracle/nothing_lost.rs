@@ -3,6 +3,7 @@
 
 use super::model::Model;
 use super::{Rule, Violation};
+use crate::envelope;
 use engine::ids::NodeId;
 use engine::queue::{Query, Reply};
 
@@ -28,7 +29,7 @@ pub fn check(
         .try_for_each(|it| compare(at_us, node, model, &it, &query(&it)))
 }
 
-/// Like [`check`], and follows each queue to its end, for a world whose nodes can still be asked.
+/// Like [`check`], and describes each queue and follows it to its end, for a world whose nodes can still be asked.
 pub(crate) fn check_all_pages(
     at_us: u64,
     node: NodeId,
@@ -37,6 +38,8 @@ pub(crate) fn check_all_pages(
 ) -> Result<(), Violation> {
     check(at_us, node, model, &query)?;
     for queue in model.queues.queue_names() {
+        let describe = envelope::describe(queue);
+        compare(at_us, node, model, &describe, &query(&describe))?;
         let page = |after| Query::Browse { queue: queue.to_owned(), after, max: PAGE_MAX };
         let mut found = query(&page(None));
         while let Reply::Browsed(messages) = &found
@@ -61,16 +64,16 @@ fn compare(
     if expected == *found {
         return Ok(());
     }
+    let (found, expected) = (envelope::readable(found), envelope::readable(&expected));
     let explanation = format!(
-        "node {node} answers {question:?} with {found:?}; what was committed gives {expected:?}; {}",
-        first_difference(found, &expected)
+        "node {node} answers {question:?} with {found}; what was committed gives {expected}; {}",
+        first_difference(&found, &expected)
     );
     Err(Violation::new(Rule::NothingLost, at_us, explanation))
 }
 
 /// The first field in which two long replies differ.
-fn first_difference(found: &Reply, expected: &Reply) -> String {
-    let (found, expected) = (format!("{found:?}"), format!("{expected:?}"));
+fn first_difference(found: &str, expected: &str) -> String {
     let mut fields = found.split(", ").zip(expected.split(", "));
     let (node, model) = fields.find(|(node, model)| node != model).unwrap_or_default();
     format!("first difference: the node has `{node}`, the reference model `{model}`")

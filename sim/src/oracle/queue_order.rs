@@ -3,14 +3,16 @@
 //! A message's first delivery (attempt 1) must not come after the first delivery of a later message of the same queue:
 //! it was available all the time. Within one reply positions rise, except for dead letters, which join the end of a
 //! queue with their old position. Positions say nothing about a queue that is ordered by `sent_at`: the reference model
-//! checks each delivery from such a queue.
+//! checks each delivery from such a queue. Once a queue may have groups, delayed sends or redriven messages,
+//! `group_order` takes over.
 
 use super::queues::ROOM;
 use super::returns::Returns;
-use super::{Rule, Violation};
+use super::seen::Seen;
+use super::{Rule, Violation, group_order};
 use crate::history::{Action, History, Operation, OperationId};
 use engine::ids::{LogIndex, Position};
-use engine::queue::{Command, Delivered, Reply};
+use engine::queue::{self, Command, Delivered, Reply};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Checks all deliveries.
@@ -18,13 +20,41 @@ use std::collections::{BTreeMap, BTreeSet};
 /// # Errors
 /// [`Rule::QueueOrder`] with both messages.
 pub fn check(history: &History) -> Result<(), Violation> {
+    let seen = Seen::of(history);
+    check_with(seen.as_ref().map_or(history, |seen| &seen.plain), seen.as_ref())
+}
+
+/// Checks a history of commands. `seen` has the operations that some of them stand for.
+pub(super) fn check_with(history: &History, seen: Option<&Seen>) -> Result<(), Violation> {
     let mut queues: BTreeMap<&str, FirstDeliveries> = BTreeMap::new();
-    let dead_letters: BTreeSet<&str> = history.operations.iter().filter_map(dead_letter).collect();
+    let updates = seen
+        .iter()
+        .flat_map(|seen| &seen.changes)
+        .filter_map(|(_, it)| Some((&*it.queue, settings(it)?.retention.dead_letter.as_deref()?)));
+    let (origins, dead_letters): (Vec<&str>, BTreeSet<&str>) =
+        history.operations.iter().filter_map(dead_letter).chain(updates).unzip();
     let by_sent_at: BTreeSet<&str> = history.operations.iter().filter_map(ordered).collect();
+    let mut exempt_us = BTreeMap::new();
+    if let Some(seen) = seen {
+        exempt_us = group_order::redriven_us(seen, origins);
+        group_order::check(seen, &by_sent_at, &exempt_us)?;
+        let sends = seen
+            .sendings
+            .iter()
+            .filter(|it| it.options.delay_millis > 0)
+            .map(|it| (it.span, &it.queue));
+        let grouped =
+            seen.changes.iter().filter(|(_, it)| settings(it).is_some_and(|it| it.grouped));
+        for (span, queue) in sends.chain(grouped.map(|(span, it)| (*span, &it.queue))) {
+            let since_us = exempt_us.entry(queue).or_insert(u64::MAX);
+            *since_us = span.invoked_us.min(*since_us);
+        }
+    }
     for (id, operation) in history.operations.iter().enumerate() {
         let Action::Command(Command::Receive { queue, .. }) = &operation.action else { continue };
         let Some((index, Reply::Received { deliveries, .. })) = operation.reply() else { continue };
-        if by_sent_at.contains(&**queue) {
+        let is_exempt = exempt_us.get(&**queue).is_some_and(|us| *us <= operation.returned_us);
+        if is_exempt || by_sent_at.contains(&**queue) {
             continue;
         }
         let violation =
@@ -53,10 +83,19 @@ fn ordered(operation: &Operation) -> Option<&str> {
     queue.strip_prefix(ROOM)
 }
 
-/// The dead-letter queue that an operation configures, if any.
-fn dead_letter(operation: &Operation) -> Option<&str> {
+fn settings(operation: &queue::Operation) -> Option<&queue::QueueSettings> {
+    let (queue::Action::Create(it) | queue::Action::Update(it)) = &operation.action else {
+        return None;
+    };
+    Some(it)
+}
+
+/// The queue that an operation configures and its dead-letter queue, if it has one.
+fn dead_letter(operation: &Operation) -> Option<(&str, &str)> {
     match &operation.action {
-        Action::Command(Command::Configure { retention, .. }) => retention.dead_letter.as_deref(),
+        Action::Command(Command::Configure { queue, retention }) => {
+            Some((queue, retention.dead_letter.as_ref()?))
+        }
         Action::Command(_) | Action::Query(_) | Action::StaleQuery(_) => None,
     }
 }

@@ -10,6 +10,7 @@ use super::asked::Asked;
 use super::model::{BlockReply, CommandReply, Effective, Model, ReplyNumber};
 use super::queues::QueueModel;
 use super::{Rule, Violation};
+use crate::envelope::readable;
 use crate::history::{
     Action, Answer, CommittedEntry, CommittedLog, History, Operation, OperationId, Outcome,
 };
@@ -156,8 +157,11 @@ impl State {
             return Ok(());
         }
         let explanation = format!(
-            "client {} read {query:?} after entry {} and got {reply:?}; the log gives {expected:?}",
-            operation.client, self.last
+            "client {} read {query:?} after entry {} and got {}; the log gives {}",
+            operation.client,
+            self.last,
+            readable(reply),
+            readable(&expected)
         );
         Err(violation(at_us, explanation).about(history, [operation]))
     }
@@ -356,11 +360,15 @@ impl Replay {
         if given.iter().any(|given| self.is_given(given, &entry.payload, answer)) {
             return Ok(());
         }
+        let result = |result: &Result<Reply, _>| match result {
+            Ok(reply) => format!("Ok({})", readable(reply)),
+            Err(_) => format!("{result:?}"),
+        };
         let explanation = format!(
             "a block of {} commands was answered from entry {index} with results that the log does \
-             not give: {:?}",
+             not give: [{}]",
             answer.results.len(),
-            answer.results
+            answer.results.iter().map(result).collect::<Vec<_>>().join(", ")
         );
         Err(violation(answer.at_us, explanation).about(history, self.answered(history, answer)))
     }
@@ -427,9 +435,10 @@ impl Replay {
                         operation.returned_us,
                         format!(
                             "command {sequence} of session {session} took effect at entry {} and \
-                             was answered from entry {index} with {reply:?}; the log gives {:?}",
+                             was answered from entry {index} with {}; the log gives {}",
                             effect.index,
-                            self.state.model.reply(effect.reply)
+                            readable(reply),
+                            readable(self.state.model.reply(effect.reply))
                         ),
                     )
                     .about(history, [operation]));

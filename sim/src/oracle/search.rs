@@ -5,6 +5,7 @@
 //! in the number of concurrent operations, so it refuses long histories. Covers sends, takes, browses,
 //! deletes and purges; leases end by log time, which a history does not show.
 
+use crate::envelope;
 use crate::history::{Action, History, Outcome};
 use engine::ids::MessageId;
 use engine::queue::{Command, Query, ReceiveMode, Reply};
@@ -157,6 +158,8 @@ pub fn events(history: &History) -> Option<Vec<Event>> {
 
 fn question(action: &Action) -> Option<Question> {
     match action {
+        Action::Command(command) if envelope::contents(command).is_some() => None,
+        Action::Query(query) if envelope::described(query).is_some() => None,
         Action::Command(Command::Send { messages }) => Some(Question::Send(
             messages.iter().map(|message| (message.to.clone(), message.id)).collect(),
         )),

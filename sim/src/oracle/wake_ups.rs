@@ -7,16 +7,28 @@
 //! watch within a few periods of `WAKE_UP_TERM`: hung clients do not block others for long.
 
 use super::{Rule, Violation};
+use crate::envelope;
 use engine::api::{Response, Token};
 use engine::ids::{LogIndex, NodeId};
 use engine::limits::WAKE_UP_TERM;
-use engine::queue::{Query, Queues};
+use engine::queue::{Outcome, Query, Queues};
 use engine::replica::Replica;
 use engine::state_machine::StateMachine;
 use std::collections::BTreeMap;
 
 /// The engine's wake-up period, plus a quarter for clock drift and late turns.
 const TERM_US: u64 = WAKE_UP_TERM.0 * 5 / 4;
+
+/// The available messages of a queue that each must wake a watch: none if it is paused, and one if a group is ready.
+fn deliverable(machine: &Queues, queue: &str) -> u64 {
+    let available = machine.available(queue);
+    let describe = || machine.query(&envelope::encode_query(&envelope::describe(queue)));
+    match (available > 0).then(describe).as_ref().and_then(Outcome::of) {
+        Some(Outcome::Described(it)) if it.settings.paused => 0,
+        Some(Outcome::Described(it)) if it.settings.grouped => it.is_ready.into(),
+        _ => available,
+    }
+}
 
 /// A watch that is not answered.
 #[derive(Clone, Debug)]
@@ -121,7 +133,7 @@ impl WakeUps {
     ) -> Result<(), Violation> {
         let machine = replica.machine();
         for watch in self.watches.values_mut().filter(|watch| has_applied || !watch.is_settled) {
-            watch.available = machine.available(&watch.queue);
+            watch.available = deliverable(machine, &watch.queue);
             watch.is_settled = true;
         }
         if self.watches.is_empty() || at_us < self.checked_us + TERM_US / 4 {

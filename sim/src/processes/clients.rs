@@ -2,12 +2,15 @@
 //!
 //! Next: `real_nodes::clients` for the workload; `tap`, which records the history and checks message bodies.
 
+use crate::envelope;
 use crate::history::Action;
 use crate::real_nodes::clients::{Actor, Caller};
 use crate::real_nodes::library::{self, Request};
 use crate::real_nodes::lock;
+use crate::real_nodes::operations;
 use crate::scenario::Scenario;
 use crate::scenario::tape::Operation;
+use crate::scenario::tape::task::{Task, Verb};
 use crate::workload::Ask;
 use client::{Client, Options};
 use engine::ids::ClusterId;
@@ -39,6 +42,9 @@ impl Caller for Proxied {
         match action {
             Action::Command(command) => library::command(client, command, wait, |_| ()).await.ok(),
             Action::Query(query) | Action::StaleQuery(query) => {
+                if let Some(queue) = envelope::described(&query) {
+                    return operations::describe(client, queue).await.ok();
+                }
                 Some(library::query(&client.reader(from), query, |_| ()).await.ok()?.value)
             }
         }
@@ -64,13 +70,14 @@ async fn play(actor: Arc<Actor<Proxied>>, operations: Vec<Operation>, began: Ins
     let (mut connection, mut calls) = (None, JoinSet::new());
     for Operation { at_us, ask, place, .. } in operations {
         sleep_until(began + Duration::from_micros(at_us)).await;
-        match ask {
-            Ask::Leave | Ask::Resume => connection = None,
-            // Wait for pending receives: a client can settle only leases that it knows of.
-            Ask::Acknowledge { .. } | Ask::Nack { .. } | Ask::Extend { .. } => {
-                while calls.join_next().await.is_some() {}
-            }
-            _ => {}
+        if matches!(ask, Ask::Leave | Ask::Resume) {
+            connection = None;
+        }
+        // Wait for pending receives: a client can settle only leases that it knows of.
+        if matches!(ask, Ask::Acknowledge { .. } | Ask::Nack { .. } | Ask::Extend { .. })
+            || matches!(Task::of(&ask), Some(Task { verb: Verb::Settle(_), .. }))
+        {
+            while calls.join_next().await.is_some() {}
         }
         let Some(intent) = lock(&actor.generator).intent(&ask) else { continue };
         while connection.is_none() {

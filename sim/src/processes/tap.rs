@@ -5,6 +5,7 @@
 //! Blocks carry their session and sequence, and answers their index, so nothing is guessed. Never changes a byte. Next:
 //! `judge`, which checks the history.
 
+use crate::envelope;
 use crate::history::{Action, Answer, History, OpenedSession, OperationId, Outcome, StaleRead};
 use crate::oracle::{Rule, Violation};
 use crate::real_nodes::library::is_placeholder;
@@ -14,7 +15,7 @@ use bytes::{Bytes, BytesMut};
 use engine::api::CommandError;
 use engine::block::{Block, BlockKind};
 use engine::ids::{LogIndex, NodeId, Sequence, SessionId};
-use engine::queue::{Command, Message, Query, Queues, Reply};
+use engine::queue::{Command, Message, Queues, Reply};
 use engine::state_machine::StateMachine;
 use engine::wire::client::{
     Answer as WireAnswer, Call, ClientFrame, ServerFrame, read_client_frame, read_server_frame,
@@ -79,7 +80,7 @@ impl Recorder {
         let acknowledged = self.acknowledged.entry(block.session).or_default();
         *acknowledged = block.acked_below.max(*acknowledged);
         for (sequence, (_, command)) in (block.first_sequence.0..).zip(block.commands()) {
-            let command = Command::decode(command).map_err(|error| {
+            let command = envelope::decode(command).map_err(|error| {
                 self.integrity(format!("client {client} sends what is no command: {error:?}"))
             })?;
             self.note(client, block.session, Sequence(sequence), command)?;
@@ -122,7 +123,7 @@ impl Recorder {
 
     /// Records a read sent to a node.
     fn ask(&mut self, client: u64, query: &[u8], is_stale: bool) -> Result<Purpose, Violation> {
-        let query = Query::decode(query).map_err(|error| {
+        let query = envelope::decode_query(query).map_err(|error| {
             self.integrity(format!("client {client} sends what is no query: {error}"))
         })?;
         let action = if is_stale { Action::StaleQuery(query) } else { Action::Query(query) };

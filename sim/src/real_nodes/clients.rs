@@ -4,10 +4,11 @@
 //! the repair, checks that the cluster serves it, and drains all queues. Records nothing.
 //! Next: each world's `clients` for its [`Caller`].
 
-use super::library::Request;
+use super::library::{self, Request};
 use super::pause::pause_us;
 use super::verdict::LIST;
 use super::{lock, runtime};
+use crate::envelope;
 use crate::history::Action;
 use crate::oracle::progress::ClientState;
 use crate::scenario::tape::Place;
@@ -16,7 +17,7 @@ use crate::streams::Stream;
 use crate::workload::{Ask, Generator, Intent, body_of, mint};
 use client::{Client, Options};
 use engine::hlc::Hlc;
-use engine::queue::{Command, Message, ReceiveMode, Reply};
+use engine::queue::{self, Command, Message, Operation, Outcome, ReceiveMode, Reply};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -86,7 +87,8 @@ impl<C: Caller> Actor<C> {
             let Some(client) = connection.clone() else { return };
             if self.unanswered.load(Relaxed) < 2 * self.workload.window {
                 let mut generator = lock(&self.generator);
-                let intent = generator.draw_intent();
+                let ask = generator.draw_any();
+                let intent = generator.intent(&ask).expect("only held leases are settled");
                 let is_read = matches!(intent, Intent::Query(_));
                 let place = if is_read { generator.draw_place(machines) } else { Place::Leader };
                 let actor = Arc::clone(&self);
@@ -116,14 +118,16 @@ impl<C: Caller> Actor<C> {
         self.unanswered.fetch_add(1, Relaxed);
         let reply = self.caller.call(client, request).await;
         self.unanswered.fetch_sub(1, Relaxed);
-        if let (Action::Command(command), Some(reply)) = (&action, &reply) {
-            lock(&self.generator).learn(command, reply);
+        match (&action, &reply) {
+            (Action::Command(command), Some(reply)) => lock(&self.generator).learn(command, reply),
+            (_, Some(reply)) => lock(&self.generator).learn_description(reply),
+            (_, None) => {}
         }
         reply
     }
 
     /// Takes messages from all queues until none has any.
-    async fn drain(&self, client: &Client) {
+    async fn drain(&self, client: &Client, has_operations: bool) {
         loop {
             let listed = self.ask(client, Intent::Query(LIST), Place::Leader).await;
             let Some(Reply::Queues(mut queues)) = listed else { continue };
@@ -136,10 +140,26 @@ impl<C: Caller> Actor<C> {
             }
             for queue in queues {
                 let (max, mode) = (PROBE_RECEIVE_MAX, ReceiveMode::Take);
-                let take = Command::Receive { queue: queue.name, max, mode };
+                let take = Command::Receive { queue: queue.name.clone(), max, mode };
                 // Whatever the result, the next round finds any remaining messages.
-                self.ask(client, Intent::Command(take), Place::Leader).await;
+                let taken = self.ask(client, Intent::Command(take), Place::Leader).await;
+                if has_operations && taken == Some(library::received(&[])) {
+                    self.unblock(client, &queue.name).await;
+                }
             }
+        }
+    }
+
+    /// For a queue that withholds its messages: ends its pause, or waits a while for the holders of its groups.
+    async fn unblock(&self, client: &Client, name: &str) {
+        let reply = self.ask(client, Intent::Query(envelope::describe(name)), Place::Leader).await;
+        match reply.as_ref().and_then(Outcome::of) {
+            Some(Outcome::Described(mut it)) if it.settings.paused => {
+                it.settings.paused = false;
+                let update = Operation::new(name, queue::Action::Update(Box::new(it.settings)));
+                self.ask(client, Intent::Command(envelope::wrap(&update)), Place::Leader).await;
+            }
+            _ => pause_us(5 * PROBE_PAUSE_US).await,
         }
     }
 }
@@ -149,6 +169,8 @@ pub(crate) struct Clients<C> {
     pub(crate) actors: Vec<Arc<Actor<C>>>,
     /// Its number follows those of the actors.
     probe: Arc<Actor<C>>,
+    /// Whether the actors may pause queues or make groups.
+    has_operations: bool,
     may_drain: AtomicBool,
     is_drained: AtomicBool,
 }
@@ -171,7 +193,14 @@ impl<C: Caller> Clients<C> {
         workload.pause_us = workload.pause_us.max(PAUSE_US_MIN * workload.clients);
         let actors = (0..count).map(|number| actor(number, workload.clone())).collect();
         let probe = actor(count, Workload { request_timeout_ms: 1_000, ..Workload::default() });
-        Arc::new(Self { actors, probe, may_drain: false.into(), is_drained: false.into() })
+        let has_operations = workload.mix.operations_percent() > 0 || scenario.tape.is_some();
+        Arc::new(Self {
+            actors,
+            probe,
+            has_operations,
+            may_drain: false.into(),
+            is_drained: false.into(),
+        })
     }
 
     /// Stops the actors from making new calls.
@@ -192,7 +221,7 @@ impl<C: Caller> Clients<C> {
         while !self.may_drain.load(Relaxed) {
             pause_us(PROBE_PAUSE_US).await;
         }
-        self.probe.drain(&client).await;
+        self.probe.drain(&client, self.has_operations).await;
         self.is_drained.store(true, Relaxed);
     }
 

@@ -2,6 +2,8 @@
 //!
 //! Message lengths in these replies are 0, because the library does not expose them. Next: `clients`, the caller.
 
+use super::operations;
+use crate::envelope;
 use crate::history::Action;
 use crate::scenario::tape::Place;
 use crate::workload::Intent;
@@ -21,7 +23,7 @@ pub(crate) struct Request {
 }
 
 impl Request {
-    /// The node in `place` is ignored, because the library chooses it.
+    /// The node in `place` is ignored, because the library chooses it. It describes queues only linearizably.
     pub(crate) fn new(intent: Intent, place: Place) -> Self {
         let from = match place {
             Place::Leader | Place::From(_) => ReadFrom::Leader,
@@ -30,7 +32,11 @@ impl Request {
         };
         let (action, wait_ms) = match intent {
             Intent::Command(command) => (Action::Command(command), 0),
-            Intent::Query(query) if from == ReadFrom::Stale => (Action::StaleQuery(query), 0),
+            Intent::Query(query)
+                if from == ReadFrom::Stale && envelope::described(&query).is_none() =>
+            {
+                (Action::StaleQuery(query), 0)
+            }
             Intent::Query(query) => (Action::Query(query), 0),
             Intent::Watch { timeout_ms, then, .. } => (Action::Command(then), timeout_ms),
         };
@@ -51,6 +57,11 @@ pub(crate) async fn command(
     wait: Duration,
     inspect: impl Fn(&Message),
 ) -> Result<Reply, CallError> {
+    if let Some(operation) = envelope::open(&command) {
+        let (reply, messages) = Box::pin(operations::perform(client, operation, wait)).await?;
+        messages.iter().for_each(inspect);
+        return Ok(reply);
+    }
     let handles = |held: Vec<Held>| held.into_iter().map(Handle).collect::<Vec<Handle>>();
     match command {
         Command::Send { mut messages } if messages.len() == 1 => {

@@ -17,6 +17,7 @@ pub(crate) mod clients;
 pub(crate) mod course;
 pub(crate) mod cuts;
 pub(crate) mod library;
+pub(crate) mod operations;
 pub(crate) mod pause;
 pub(crate) mod verdict;
 

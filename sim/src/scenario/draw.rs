@@ -53,6 +53,8 @@ impl Scenario {
         scenario = scenario.with_upgrades().with_quick_restarts();
         scenario.draw_crowd(&mut Stream::new(seed, "crowd"));
         scenario.draw_body_limit(&mut Stream::new(seed, "body limit"));
+        let percent = Stream::new(seed, "operations").pick(&[0, 0, 0, 0, 0, 30, 60, 90]);
+        scenario.workload.mix.set_operations_percent(percent);
         scenario.make_room();
         scenario
     }

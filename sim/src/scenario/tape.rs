@@ -16,6 +16,18 @@
 //! | `n2 bit 1 strikes segment~1 byte 1200 bit 3` | where the first fault that flips a bit on node 2 strikes: in the newest segment but one |
 //! | `n2 crash 3 after 2 leaves kept first=312 lost` | what the third power failure of node 2 leaves of unsynced writes: the first, 312 bytes of the second, and no more |
 //!
+//! A client's request is an [`Ask`](crate::workload::Ask). One that begins with `on q0` is an operation on that queue,
+//! optionally `if-exists`, or `if-unchanged` since the client's last `describe`. Parts in brackets may be left out:
+//!
+//! | after `on q0` | what it says |
+//! |---|---|
+//! | `send m0.3 [9 bytes] [wide] [after 5 ms] [group a] [key k for 50 ms] [and m0.4]` | `wide` adds many and long headers |
+//! | `receive 3 [for 200 ms] [within 50 ms]` | a take or a lease, and how long to watch first |
+//! | `settle acknowledge [and release after 0 ms] [and extend by 9 ms]` | one for each lease, the newest first |
+//! | `create [grouped] [paused] [unused 300 ms] [limit 2 deliveries then q1]` | likewise `update` |
+//! | `redrive [to q1] [rate 5]`, `cancel` | the rate is in messages a second |
+//! | `purge`, `delete`, `describe` | |
+//!
 //! A damage line numbers the node's faults of that kind from 1, including those that were not carried out. If the byte
 //! does not exist, nothing is damaged. In a power failure's line, `after` is the number of completed operations of the
 //! running disk job (`after 2+0` for two jobs). `leaves` has a word for each unsynced operation: `kept`, `lost`,
@@ -29,6 +41,7 @@ mod crash;
 mod damage;
 mod message;
 mod operation;
+pub(crate) mod task;
 
 pub use crash::Crash;
 pub use damage::Damage;

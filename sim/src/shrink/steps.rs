@@ -1,8 +1,9 @@
 //! Ways to make a scenario simpler, each tried on the best one so far.
 
 use super::lines::{lines, only};
-use super::{Search, events, thin};
+use super::{Search, events, tasks, thin};
 use crate::outcome::Verdict;
+use crate::scenario::tape::task::Task;
 use crate::scenario::tape::{Operation, Place, Tape};
 use crate::scenario::{Admin, EngineSettings, Fault, PoorLink, Scenario};
 use crate::workload::{Ask, Letter, Receive};
@@ -227,7 +228,8 @@ const TIGHTER: [fn(&mut EngineSettings); 3] = [
 ];
 
 /// Simplifications for scenarios without a tape.
-const CALMER: [fn(&mut Scenario); 9] = [
+const CALMER: [fn(&mut Scenario); 10] = [
+    |it| it.workload.mix.set_operations_percent(0),
     |it| it.admin = Admin::default(),
     |it| it.network.loss_ppm = 0,
     |it| it.network.duplicate_ppm = 0,
@@ -317,7 +319,9 @@ fn simpler(operation: &Operation) -> Vec<Operation> {
     if operation.place != Place::Leader {
         simpler.push(Operation { place: Place::Leader, ..operation.clone() });
     }
+    let task = Task::of(&operation.ask);
     let asks = match &operation.ask {
+        _ if task.is_some() => task.iter().flat_map(tasks::simpler).map(|it| it.to_ask()).collect(),
         Ask::Send(letters) => {
             let first = |letter: &Letter| Letter { bytes: 0, queue: 0, ..*letter };
             let calm: Vec<Letter> = letters.iter().map(first).collect();

@@ -2,7 +2,9 @@
 //!
 //! Owns only the wording. Never shows message bodies. Next: [`step`](super::step) for the steps that carry these texts.
 
+use super::operations;
 use super::step::{Sign, Topic, What};
+use crate::envelope;
 use crate::history::{Action, Outcome};
 use crate::scenario::Fault;
 use engine::api::{Rejection, Response, Shortage};
@@ -185,7 +187,7 @@ pub fn block(bytes: &[u8]) -> String {
 }
 
 /// Formats a simulated client's message id as `client/ordinal`.
-fn id(id: MessageId) -> String {
+pub(super) fn id(id: MessageId) -> String {
     let (client, ordinal) = id.0.split_at(8);
     let number = |half: &[u8]| half.iter().fold(0_u64, |sum, byte| sum << 8 | u64::from(*byte));
     format!("{}/{}", number(client), number(ordinal))
@@ -202,6 +204,9 @@ pub fn action(action: &Action) -> String {
 }
 
 fn command(command: &Command) -> String {
+    if let Some(operation) = envelope::open(command) {
+        return operations::operation(&operation);
+    }
     match command {
         Command::Send { messages } => match &messages[..] {
             [one] => format!("send {} to {}", id(one.id), one.to),
@@ -229,6 +234,9 @@ fn command(command: &Command) -> String {
 /// Describes a read.
 #[must_use]
 pub fn query(query: &Query) -> String {
+    if let Some(queue) = envelope::described(query) {
+        return format!("on {queue} describe");
+    }
     match query {
         Query::Get { queue, id } => format!("get {} of {queue}", self::id(*id)),
         Query::Browse { queue, max, .. } => format!("browse {max} of {queue}"),
@@ -250,6 +258,9 @@ pub fn outcome(outcome: &Outcome) -> String {
 /// A reply in a few words.
 #[must_use]
 pub fn reply(reply: &Reply) -> String {
+    if let Some(outcome) = engine::queue::Outcome::of(reply) {
+        return operations::outcome(&outcome);
+    }
     let sent = |sent: &Sent| {
         let again = if sent.duplicate { ", was there" } else { "" };
         format!("at {}{again}", sent.receipt.position)

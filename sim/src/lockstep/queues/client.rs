@@ -6,11 +6,13 @@
 //! Next: `workload` for its operations, `actors` for its driver.
 
 use super::session::{Finished, Session};
+use crate::envelope;
 use crate::history::{Action, Answer, History, OpenedSession, OperationId, Outcome, StaleRead};
 use crate::lockstep::clock::EPOCH_US;
 use crate::lockstep::node::Call;
 use crate::oracle::{Rule, Violation};
 use crate::scenario::Scenario;
+use crate::scenario::tape::task::{Task, Verb};
 use crate::scenario::tape::{Operation, Place, Recorder};
 use crate::streams::Stream;
 use crate::workload::{Ask, Generator, Intent, is_intact, next_page};
@@ -210,13 +212,10 @@ impl Client {
             return operation;
         }
         self.next_operation_us = Some(now_us + 1 + self.generator.draw_pause_us());
-        let ask = self.generator.draw_churn().unwrap_or_else(|| self.generator.draw());
-        let place = match ask {
-            Ask::Get { .. } | Ask::Browse { .. } | Ask::List => {
-                self.generator.draw_place(self.machines)
-            }
-            _ => Place::Leader,
-        };
+        let ask = self.generator.draw_churn().unwrap_or_else(|| self.generator.draw_any());
+        let is_read = matches!(ask, Ask::Get { .. } | Ask::Browse { .. } | Ask::List)
+            || Task::of(&ask).is_some_and(|task| task.verb == Verb::Describe);
+        let place = if is_read { self.generator.draw_place(self.machines) } else { Place::Leader };
         Operation { at_us: now_us, client: self.id, ask, place }
     }
 
@@ -277,7 +276,7 @@ impl Client {
     }
 
     fn ask(&mut self, query: Query, place: Place, around: &mut Surroundings<'_>) {
-        let bytes = Bytes::from(query.encode());
+        let bytes = Bytes::from(envelope::encode_query(&query));
         let (call, action) = match place {
             Place::Stale(_) => (Call::QueryStale(bytes), Action::StaleQuery(query)),
             Place::Here(_) => (Call::QueryHere(bytes), Action::Query(query)),
@@ -406,13 +405,13 @@ impl Client {
             (Response::SessionClosed, Purpose::Close) => {}
             (Response::Answer { at, reply, bodies }, Purpose::Query { operation }) => {
                 let messages = decode(around.now_us, &reply, &mut bodies.into_iter())?;
-                self.request_next_page(&reply, Place::Here(request.to));
+                self.on_read(&reply, Place::Here(request.to));
                 let outcome = Outcome::Replied { index: at, reply, messages };
                 around.history.conclude(operation, around.now_us, outcome);
             }
             (Response::Stale { at, log_time, reply, bodies }, Purpose::Query { operation }) => {
                 let messages = decode(around.now_us, &reply, &mut bodies.into_iter())?;
-                self.request_next_page(&reply, Place::Stale(request.to));
+                self.on_read(&reply, Place::Stale(request.to));
                 let outcome = Outcome::Replied { index: at, reply, messages };
                 around.history.conclude(operation, around.now_us, outcome);
                 let by = (NodeId(request.to), life);
@@ -452,8 +451,9 @@ impl Client {
         Ok(())
     }
 
-    /// Requests the next page of a list from the node that returned this one.
-    fn request_next_page(&mut self, reply: &Reply, place: Place) {
+    /// Learns from a description, or requests the next page of a list from the node that returned this one.
+    fn on_read(&mut self, reply: &Reply, place: Place) {
+        self.generator.learn_description(reply);
         if self.is_generating {
             self.script.extend(next_page(reply).map(|intent| (intent, place)));
         }
@@ -514,7 +514,7 @@ impl Client {
             return;
         }
         let commands = lost.iter().rev().map(|operation| history.command(*operation));
-        for command in commands.filter(|command| matches!(command, Command::Send { .. })) {
+        for command in commands.filter(|command| envelope::is_send(command)) {
             self.script.push_front((Intent::Command(command.clone()), Place::Leader));
         }
     }

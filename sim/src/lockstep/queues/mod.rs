@@ -145,7 +145,9 @@ pub(super) fn run(scenario: &Scenario, trace: Trace, recorder: &Recorder) -> Run
         excused: world.nodes.iter().filter(|node| node.is_excused()).count() as u64,
         ..Counts::default()
     };
-    let outcome = world.outcome(result, counts, coverage.clone().with_clocks(&true_time.clocks));
+    let mut coverage = coverage.clone().with_clocks(&true_time.clocks);
+    coverage.add_outcomes(history);
+    let outcome = world.outcome(result, counts, coverage);
     Run { outcome, history: world.own.history, log: world.committed.log().clone() }
 }
 

@@ -3,6 +3,7 @@
 //! Owns the sequences. A command never changes its sequence; unanswered commands may be resent, oldest first. Next:
 //! `client` decides when.
 
+use crate::envelope;
 use crate::history::{Action, History, OperationId, Outcome};
 use crate::oracle::{Rule, Violation};
 use bytes::Bytes;
@@ -89,7 +90,7 @@ impl Session {
         let mut block = BlockBuilder::commands(self.id, first, self.first);
         for pending in self.pending.iter().skip(self.sent).take(commands_max) {
             let command = history.command(pending.operation);
-            block.push_with(|out| command.encode_into(out));
+            block.push_with(|out| envelope::encode_into(command, out));
         }
         if block.is_empty() {
             return None;

@@ -5,6 +5,7 @@
 
 use super::QueueTest;
 use super::peers::Payload;
+use crate::envelope;
 use crate::history::{OperationId, Outcome};
 use crate::lockstep::network::Arrivals;
 use crate::lockstep::node::{Call, Node};
@@ -160,7 +161,7 @@ fn asked(call: &Call) -> String {
 }
 
 fn read(query: &[u8]) -> String {
-    let query = engine::queue::Query::decode(query);
+    let query = envelope::decode_query(query);
     query.map_or_else(|_| "a bad query".to_owned(), |query| format::query(&query))
 }
 

@@ -2,6 +2,7 @@
 
 use super::QueueTest;
 use super::actors::ADMIN;
+use crate::envelope;
 use crate::history::Outcome;
 use crate::lockstep::clock::utc_us;
 use crate::lockstep::node::{Node, slot};
@@ -304,7 +305,7 @@ impl World<'_, QueueTest> {
             let machine = replica.machine();
             machine.check_invariants();
             nothing_lost::check_all_pages(self.now_us, node, model, |query| {
-                let mut reply = machine.query(&query.encode());
+                let mut reply = machine.query(&envelope::encode_query(query));
                 Queues::tell(&mut reply);
                 reply
             })?;

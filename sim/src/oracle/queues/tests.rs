@@ -1,11 +1,13 @@
 //! The model and the real queues give the same replies.
 
+use super::commands::encoded_len;
+use super::queue::BEFORE_ROOMS;
 use super::*;
 use crate::fixtures::{id, message};
 use crate::streams::Stream;
 use engine::ids::Term;
 use engine::limits::Limits;
-use engine::queue::{Queues, order_by_sent_at};
+use engine::queue::{Held, Message, Query, Queues, ReceiveMode, order_by_sent_at};
 use engine::state_machine::StateMachine;
 use engine::wire;
 

@@ -4,6 +4,7 @@
 //! holds by then. So a shortened script is still valid. Next: [`Generator`](crate::workload::Generator) draws
 //! operations and converts them to requests.
 
+use super::task::Task;
 use crate::line_parser::Words;
 use core::fmt;
 use core::str::FromStr;
@@ -16,7 +17,8 @@ pub(crate) const FIRST_ROOM: u64 = 1 << 63;
 /// An operation of a client. Queues are numbered: `q0`, `q1`, ...
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Ask {
-    /// `send q0 m1.7 120 bytes and q1 m1.8`: messages, with their ids.
+    /// `send q0 m1.7 120 bytes and q1 m1.8`: messages, with their ids. Letters to queue `u64::MAX` hold the text of a
+    /// line that begins with `on`; see [`tape`](crate::scenario::tape).
     Send(Vec<Letter>),
     /// `lease q0 3 for 200 ms` or `take q0 3`.
     Receive(Receive),
@@ -105,7 +107,7 @@ impl Id {
         mint(self.client, self.ordinal)
     }
 
-    fn read(words: &mut Words<'_>) -> Result<Self, String> {
+    pub(super) fn read(words: &mut Words<'_>) -> Result<Self, String> {
         let word = words.word("a message's id")?;
         let parts = word.strip_prefix('m').and_then(|parts| parts.split_once('.'));
         let id = parts.and_then(|(client, ordinal)| {
@@ -192,7 +194,7 @@ impl Limit {
         }
     }
 
-    fn read(words: &mut Words<'_>) -> Result<Self, String> {
+    pub(super) fn read(words: &mut Words<'_>) -> Result<Self, String> {
         let max: u64 = words.number("")?;
         Ok(match words.word("what there is a limit of")? {
             "deliveries" => {
@@ -251,6 +253,9 @@ impl fmt::Display for Limit {
 
 impl fmt::Display for Ask {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(task) = Task::of(self) {
+            return write!(f, "on {task}");
+        }
         match self {
             Self::Send(letters) => {
                 let letters: Vec<String> = letters.iter().map(ToString::to_string).collect();
@@ -288,7 +293,7 @@ impl Letter {
     }
 }
 
-fn millis(words: &mut Words<'_>, preposition: &str) -> Result<u64, String> {
+pub(super) fn millis(words: &mut Words<'_>, preposition: &str) -> Result<u64, String> {
     let millis = words.number_after(preposition)?;
     words.expect("ms")?;
     Ok(millis)
@@ -334,6 +339,7 @@ impl Ask {
                 max: words.number("")?,
                 is_further: word == "browse-on",
             },
+            "on" => Task::read(words)?.to_ask(),
             "list" => Self::List,
             "watch" => {
                 let timeout_ms = words.number("")?;
@@ -394,6 +400,11 @@ mod tests {
             "watch 200 ms then lease q0 3 for 5 ms",
             "leave",
             "resume",
+            "on q0 send m0.3 9 bytes wide after 5 ms group a key k for 50 ms and m0.4",
+            "on q1 if-exists receive 3 for 200 ms within 50 ms",
+            "on q1 settle acknowledge and release after 0 ms and extend by 9 ms",
+            "on q0 if-unchanged update grouped paused unused 300 ms limit 2 deliveries then q1",
+            "on q0 redrive to q1 rate 5",
         ] {
             assert_eq!(line.parse::<Ask>().map(|ask| ask.to_string()), Ok(line.to_owned()));
         }
@@ -401,7 +412,16 @@ mod tests {
 
     #[test]
     fn what_is_no_operation_is_refused_with_its_line() {
-        for line in ["", "sing", "send q0", "send m1.7 q0", "take q0", "lease q0 3", "list all"] {
+        for line in [
+            "",
+            "sing",
+            "send q0",
+            "send m1.7 q0",
+            "take q0",
+            "lease q0 3",
+            "list all",
+            "on q0 sing",
+        ] {
             let error = line.parse::<Ask>().expect_err(line);
             assert!(error.starts_with(&format!("{line:?}: ")), "{error}");
         }

@@ -6,17 +6,20 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
-use engine::agreement::Agreement;
+mod operations;
+
+use engine::agreement::{Agreement, LEVEL_MAX};
 use engine::hlc::Hlc;
 use engine::host::encode;
 use engine::ids::{LeaseToken, LogIndex, MessageId, Position, Term};
 use engine::limits::Limits;
 use engine::queue::{
-    Browsed, Command, Held, Message, MessageView, Query, QueueInfo, Queues, Receipt, ReceiveMode,
-    Reply, Retention,
+    Action, Browsed, Command, Held, Message, MessageView, Outcome, Query, QueueInfo, Queues,
+    Receipt, ReceiveMode, Reply, Retention, before_waiting_rooms,
 };
 use engine::state_machine::{BodyChanges, BodyRef, CommandContext, StateMachine, Watched};
 use proptest::prelude::*;
+use sim::envelope;
 use sim::oracle::queues::QueueModel;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -64,13 +67,19 @@ impl Model {
     fn apply(&mut self, context: CommandContext, command: &Command) -> Reply {
         self.is_configured |= matches!(command, Command::Configure { .. });
         let reply = self.queues.apply(context, command);
-        let Command::Send { messages } = command else { return reply };
-        let each = match &reply {
-            Reply::SentOne(sent) => std::slice::from_ref(sent),
-            Reply::SentMany(each) => each,
-            other => panic!("{other:?}"),
+        let action = envelope::open(command).map(|operation| operation.action);
+        self.is_configured |= matches!(action, Some(Action::Create(_) | Action::Update(_)));
+        let each: Vec<_> = match (command, &reply, &action, Outcome::of(&reply)) {
+            (Command::Send { messages }, Reply::SentOne(sent), ..) => vec![(&messages[0], *sent)],
+            (Command::Send { messages }, Reply::SentMany(each), ..) => {
+                messages.iter().zip(each.clone()).collect()
+            }
+            (.., Some(Action::Send(all)), Some(Outcome::Sent(each))) => {
+                all.iter().zip(each).map(|((message, _), it)| (message, it.sent)).collect()
+            }
+            _ => Vec::new(),
         };
-        for (message, sent) in messages.iter().zip(each).filter(|(_, sent)| !sent.duplicate) {
+        for (message, sent) in each.into_iter().filter(|(_, sent)| !sent.duplicate) {
             let Receipt { position, stamp, .. } = sent.receipt;
             let body = Body { id: message.id, sent: stamp, position, encoded: message.encode() };
             self.bodies.insert(position, body);
@@ -85,8 +94,8 @@ impl Model {
         }
     }
 
-    fn list(&self) -> Vec<QueueInfo> {
-        match self.queues.query(&Query::List { after: None, max: 10 }) {
+    fn list(&self, after: Option<String>) -> Vec<QueueInfo> {
+        match self.queues.query(&Query::List { after, max: 10 }) {
             Reply::Queues(infos) => infos,
             other => panic!("{other:?}"),
         }
@@ -94,7 +103,8 @@ impl Model {
 
     /// The positions of the messages in all queues.
     fn queued(&self) -> BTreeSet<Position> {
-        QUEUES.iter().flat_map(|queue| self.browse(queue)).map(|it| it.receipt.position).collect()
+        let queued = self.queues.queue_names().flat_map(|queue| self.browse(queue));
+        queued.map(|it| it.receipt.position).collect()
     }
 
     fn live_entries(&self) -> BTreeSet<LogIndex> {
@@ -107,10 +117,9 @@ impl Model {
         Queues::bodies(&reply, &mut bodies);
         Queues::tell(&mut reply);
         let named: Vec<Position> = match &reply {
-            Reply::Received { deliveries, .. } => deliveries.iter().map(|it| it.position).collect(),
             Reply::Got(found) => found.iter().map(|it| it.receipt.position).collect(),
             Reply::Browsed(found) => found.iter().map(|it| it.receipt.position).collect(),
-            _ => Vec::new(),
+            _ => operations::leases(&reply).iter().map(|held| held.position).collect(),
         };
         let expected = named.iter().map(|position| {
             let body = &self.bodies[position];
@@ -125,7 +134,7 @@ impl Model {
         self.stamps[&if place.offset >= 1 << 31 { place.index.next() } else { place.index }]
     }
 
-    /// When the first lease or delay ends, or an available message becomes too old.
+    /// When the first lease or delay ends, an available message becomes too old, or a queue's timer is due.
     fn next_deadline(&self) -> Option<Hlc> {
         let of_queue = |info: QueueInfo| {
             let too_old =
@@ -133,7 +142,8 @@ impl Model {
             let messages = self.browse(&info.name).into_iter();
             messages.filter_map(|it| it.unavailable_until.or_else(|| too_old(it.place))).min()
         };
-        self.list().into_iter().filter_map(of_queue).min()
+        let all = self.list(Some(before_waiting_rooms())).into_iter();
+        all.filter_map(of_queue).chain(self.queues.next_timer()).min()
     }
 }
 
@@ -173,7 +183,11 @@ enum Step {
     /// The members agree on the dedup window; the first agreement also scopes ids per queue.
     Agree {
         window_millis: u64,
+        /// Ignored if a higher one was agreed before.
+        level: u16,
     },
+    /// An operation, or a change of a waiting room, drawn from this seed.
+    Operate(u64),
     /// Relocates these messages' bodies to a new entry. If the flag is set, the source is the original position, so a
     /// body that has already moved stays where it is.
     Relocate(Vec<(u8, bool)>),
@@ -196,6 +210,10 @@ fn number() -> impl Strategy<Value = u8> {
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
+    prop::collection::vec(step(), 1..80)
+}
+
+fn step() -> impl Strategy<Value = Step> {
     let queue = 0..QUEUES.len();
     let message = (number(), queue.clone(), 0usize..40);
     let settle = prop_oneof![
@@ -206,7 +224,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     ];
     let limits = [1u64..60, 1u64..400, 1u64..8].map(prop::option::of);
     let settled = (queue.clone(), prop::collection::vec(any::<u8>(), 1..6), any::<u8>(), settle);
-    let step = prop_oneof![
+    prop_oneof![
         6 => prop::collection::vec(message, 1..6).prop_map(Step::Send),
         6 => (queue.clone(), 1u32..8, prop::option::weighted(0.8, 1u64..60))
             .prop_map(|(queue, max, lease_millis)| Step::Receive { queue, max, lease_millis }),
@@ -220,10 +238,9 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
             .prop_map(|(queue, limits, deliveries)| Step::Configure { queue, limits, deliveries }),
         4 => (1u64..40).prop_map(|millis| Step::Wait { millis }),
         3 => Just(Step::Restore),
-        1 => (20u64..100).prop_map(|window_millis| Step::Agree { window_millis }),
+        1 => (20u64..100).prop_map(|window_millis| Step::Agree { window_millis, level: LEVEL_MAX }),
         3 => prop::collection::vec((number(), any::<bool>()), 1..30).prop_map(Step::Relocate),
-    ];
-    prop::collection::vec(step, 1..80)
+    ]
 }
 
 struct Run {
@@ -236,6 +253,7 @@ struct Run {
     /// The last entry has no commands.
     is_of_another_kind: bool,
     received: Vec<Held>,
+    agreement: Option<Agreement>,
 }
 
 impl Run {
@@ -250,6 +268,7 @@ impl Run {
             context,
             is_of_another_kind: false,
             received: Vec::new(),
+            agreement: None,
         }
     }
 
@@ -317,6 +336,7 @@ impl Run {
                 };
                 Command::Configure { queue: name(queue), retention }
             }
+            Step::Operate(seed) => operations::draw(self, *seed),
             Step::Wait { .. } | Step::Restore | Step::Agree { .. } | Step::Relocate(_) => {
                 return None;
             }
@@ -327,7 +347,7 @@ impl Run {
         match step {
             Step::Wait { millis } => self.next_entry(*millis),
             Step::Restore => self.restore(),
-            Step::Agree { window_millis } => self.agree(*window_millis),
+            Step::Agree { window_millis, level } => self.agree(*window_millis, *level),
             Step::Relocate(bodies) => self.relocate(bodies),
             _ if new_entry || self.is_of_another_kind || self.context.index == LogIndex(0) => {
                 self.next_entry(0);
@@ -335,18 +355,16 @@ impl Run {
             _ => {}
         }
         let Some(command) = self.command(step) else { return };
-        let bytes = encode(&command);
-        assert_eq!(Command::decode(&bytes), Ok(command.clone()));
+        let bytes = envelope::encode(&command);
+        assert_eq!(envelope::decode(&bytes), Ok(command.clone()));
         assert_eq!(self.machine.validate(&bytes), Ok(()));
         let expected = self.model.apply(self.context, &command);
         let reply = self.machine.apply(self.context, &bytes);
         assert_eq!(self.twin.apply(self.context, &bytes), reply);
         let reply = self.model.client_reply(reply);
         assert_eq!(reply, expected, "{command:?}");
-        if let Reply::Received { token, deliveries, .. } = &reply {
-            let leased = deliveries.iter().filter(|_| *token != LeaseToken::ZERO);
-            self.received.extend(leased.map(|d| Held { position: d.position, token: *token }));
-        }
+        let leases = operations::leases(&reply).into_iter();
+        self.received.extend(leases.filter(|held| held.token != LeaseToken::ZERO));
         self.context.offset += 4 + bytes.len() as u32;
     }
 
@@ -379,12 +397,14 @@ impl Run {
         }
     }
 
-    fn agree(&mut self, window_millis: u64) {
+    fn agree(&mut self, window_millis: u64, level: u16) {
         self.next_entry(0);
         self.is_of_another_kind = true;
         let index = self.context.index;
         let limits = Limits { dedup_window_millis: window_millis, ..limits() };
-        let agreement = Agreement::newest(&limits);
+        let mut agreement = Agreement::newest(&limits);
+        agreement.level = level.max(self.agreement.map_or(0, |before| before.level));
+        self.agreement = Some(agreement);
         self.machine.agree(index, &agreement);
         self.twin.agree(index, &agreement);
         self.model.queues.agree(&agreement);
@@ -394,7 +414,7 @@ impl Run {
     fn perform_unmodelled(&mut self, step: &Step) {
         self.next_entry(if let Step::Wait { millis } = step { *millis } else { 0 });
         let Some(command) = self.command(step) else { return };
-        let bytes = encode(&command);
+        let bytes = envelope::encode(&command);
         self.machine.apply(self.context, &bytes);
     }
 
@@ -403,6 +423,7 @@ impl Run {
         std::mem::swap(&mut self.machine, &mut self.twin);
         self.live.swap(0, 1);
         self.machine.restore(&snapshot(&self.twin)).unwrap();
+        self.agreement.iter().for_each(|it| self.machine.agree(self.context.index, it));
         self.live[0] = live_entries(&self.machine);
     }
 
@@ -426,15 +447,13 @@ impl Run {
         self.machine.check_invariants();
         assert_eq!(self.machine.digest(), self.twin.digest());
         assert_eq!(snapshot(&self.machine), snapshot(&self.twin));
-        let check = |query: Query| {
-            let reply = self.model.client_reply(self.machine.query(&query.encode()));
-            assert_eq!(reply, self.model.queues.query(&query), "{query:?}");
-        };
-        let infos = self.model.list();
+        let check = |query| self.check(query);
+        let infos = self.model.list(None);
         assert_eq!(self.machine.queue_count(), infos.len() as u64);
         let in_queues = |info: &QueueInfo| info.available + info.leased + info.delayed;
         assert_eq!(self.machine.message_count(), infos.iter().map(in_queues).sum::<u64>());
         check(Query::List { after: None, max: 10 });
+        check(Query::List { after: Some(before_waiting_rooms()), max: 10 });
         check(Query::List { after: Some("a".into()), max: 1 });
         // The deadline may be early: the expiry of a message that was taken from the front is not cancelled.
         match (self.machine.next_deadline(), self.model.next_deadline()) {
@@ -451,12 +470,24 @@ impl Run {
             for seen in self.model.browse(name) {
                 check(Query::Browse { queue: name.into(), after: Some(seen.place), max: 2 });
             }
-            let is_available = infos.iter().any(|info| info.name == name && info.available > 0);
+            let is_available = self.model.queues.ready_count(name) > 0;
             let watch = Query::Available { queue: name.into() };
             assert_eq!(self.machine.watch(&watch.encode()) == Watched::Ready, is_available);
             check(watch);
-            (0..60).for_each(|number| check(Query::Get { queue: name.into(), id: id(number) }));
+            check(envelope::describe(name));
         }
+    }
+
+    fn compare_lookups(&self) {
+        for name in QUEUES {
+            (0..60)
+                .for_each(|number| self.check(Query::Get { queue: name.into(), id: id(number) }));
+        }
+    }
+
+    fn check(&self, query: Query) {
+        let reply = self.model.client_reply(self.machine.query(&envelope::encode_query(&query)));
+        assert_eq!(reply, self.model.queues.query(&query), "{query:?}");
     }
 }
 
@@ -518,6 +549,56 @@ fn damaged_bytes() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![random, tagged, damaged]
 }
 
+fn check_pieces(before: &[Step], during: &[Step], pieces: Vec<usize>, restored: bool) {
+    let mut run = Run::new();
+    before.iter().for_each(|step| run.perform(step, true));
+    if restored {
+        run.restore();
+    }
+    let expected = snapshot(&run.machine);
+    let mut written = Vec::new();
+    run.machine.begin_snapshot();
+    let mut is_whole = false;
+    // The first piece may be small, but comes before anything changes.
+    for (step, bytes_max) in during.iter().zip(pieces) {
+        is_whole = is_whole || run.machine.snapshot_piece(bytes_max, &mut written);
+        let is_restored = matches!(step, Step::Restore);
+        if !is_restored {
+            run.perform(step, true);
+        }
+        run.machine.check_invariants();
+        assert_eq!(run.machine.digest(), run.twin.digest());
+    }
+    while !is_whole {
+        is_whole = run.machine.snapshot_piece(100, &mut written);
+    }
+    assert_eq!(&written, &expected);
+    assert_eq!(snapshot(&run.machine), snapshot(&run.twin));
+}
+
+fn check_damage(before: &[Step], after: &[Step], at: prop::sample::Index, value: u8, cut: bool) {
+    let mut run = Run::new();
+    before.iter().for_each(|step| run.perform(step, true));
+    let mut bytes = snapshot(&run.machine);
+    let at = at.index(bytes.len());
+    bytes[at] = value;
+    bytes.truncate(if cut { at } else { bytes.len() });
+    if run.machine.restore(&bytes).is_err() {
+        return;
+    }
+    run.machine.check_invariants();
+    let mut again = Queues::new(&limits());
+    again.restore(&snapshot(&run.machine)).unwrap();
+    assert_eq!(again.digest(), run.machine.digest());
+    // Later than any index and stamp that the damaged snapshot may contain.
+    run.context.index = LogIndex(1 << 62);
+    run.context.log_time = Hlc(u64::MAX / 2);
+    for step in after {
+        run.perform_unmodelled(step);
+        run.machine.check_invariants();
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
@@ -530,6 +611,7 @@ proptest! {
         for (step, new_entry) in steps.iter().zip(new_entries) {
             run.perform(step, new_entry);
             run.compare();
+            run.compare_lookups();
             // Sometimes the changes of several steps, even within one entry, accumulate first.
             if new_entry {
                 run.follow_body_changes();
@@ -544,30 +626,7 @@ proptest! {
         pieces in prop::collection::vec(0usize..200, 80),
         restored: bool,
     ) {
-        let mut run = Run::new();
-        before.iter().for_each(|step| run.perform(step, true));
-        if restored {
-            run.restore();
-        }
-        let expected = snapshot(&run.machine);
-        let mut written = Vec::new();
-        run.machine.begin_snapshot();
-        let mut is_whole = false;
-        // The first piece may be small, but comes before anything changes.
-        for (step, bytes_max) in during.iter().zip(pieces) {
-            is_whole = is_whole || run.machine.snapshot_piece(bytes_max, &mut written);
-            let is_restored = matches!(step, Step::Restore);
-            if !is_restored {
-                run.perform(step, true);
-            }
-            run.machine.check_invariants();
-            prop_assert_eq!(run.machine.digest(), run.twin.digest());
-        }
-        while !is_whole {
-            is_whole = run.machine.snapshot_piece(100, &mut written);
-        }
-        prop_assert_eq!(&written, &expected);
-        prop_assert_eq!(snapshot(&run.machine), snapshot(&run.twin));
+        check_pieces(&before, &during, pieces, restored);
     }
 
     #[test]
@@ -578,26 +637,7 @@ proptest! {
         value: u8,
         cut: bool,
     ) {
-        let mut run = Run::new();
-        before.iter().for_each(|step| run.perform(step, true));
-        let mut bytes = snapshot(&run.machine);
-        let at = at.index(bytes.len());
-        bytes[at] = value;
-        bytes.truncate(if cut { at } else { bytes.len() });
-        if run.machine.restore(&bytes).is_err() {
-            return Ok(());
-        }
-        run.machine.check_invariants();
-        let mut again = Queues::new(&limits());
-        again.restore(&snapshot(&run.machine)).unwrap();
-        prop_assert_eq!(again.digest(), run.machine.digest());
-        // Later than any index and stamp that the damaged snapshot may contain.
-        run.context.index = LogIndex(1 << 62);
-        run.context.log_time = Hlc(u64::MAX / 2);
-        for step in &after {
-            run.perform_unmodelled(step);
-            run.machine.check_invariants();
-        }
+        check_damage(&before, &after, at, value, cut);
     }
 
     #[test]

@@ -1,0 +1,73 @@
+//! Which outcomes of operations the clients of a run have seen.
+
+use crate::history::History;
+use engine::queue::{Invalid, Outcome, RedriveState, Refusal, Reply, Settled};
+
+/// An outcome's name, and how to recognise it.
+type Case = (&'static str, fn(&Outcome) -> bool);
+
+const CASES: [Case; 23] = [
+    ("settings stored", |it| *it == Outcome::Done),
+    ("message stored", |it| has_sent(it, false)),
+    ("message known", |it| has_sent(it, true)),
+    ("first delivery", |it| has_delivered(it, 1)),
+    ("second delivery", |it| has_delivered(it, 2)),
+    ("settlement done", |it| has_settled(it, Settled::Done)),
+    ("settlement expired", |it| has_settled(it, Settled::Expired)),
+    ("settlement of what is gone", |it| has_settled(it, Settled::Gone)),
+    ("messages removed", |it| matches!(it, Outcome::Removed(1..))),
+    ("messages wait for their group", |it| withholds(it, false)),
+    ("messages wait in a paused queue", |it| withholds(it, true)),
+    ("redrive running", |it| has_redrive(it, RedriveState::Running)),
+    ("redrive completed", |it| has_redrive(it, RedriveState::Completed)),
+    ("redrive cancelled", |it| has_redrive(it, RedriveState::Cancelled)),
+    ("redrive failed", |it| has_redrive(it, RedriveState::Failed)),
+    ("refused: no queue", |it| *it == Outcome::Refused(Refusal::NoQueue)),
+    ("refused: changed", |it| *it == Outcome::Refused(Refusal::Changed)),
+    ("refused: exists", |it| *it == Outcome::Refused(Refusal::Exists)),
+    ("refused: not grouped", |it| *it == Outcome::Refused(Refusal::NotGrouped)),
+    ("refused: not empty", |it| *it == Outcome::Refused(Refusal::NotEmpty)),
+    ("refused: no destination", |it| *it == Outcome::Refused(Refusal::NoDestination)),
+    ("refused: redrive running", |it| *it == Outcome::Refused(Refusal::RedriveRunning)),
+    ("refused: no redrive", |it| *it == Outcome::Refused(Refusal::NoRedrive)),
+];
+
+/// The names of the bits of [`seen`], from the lowest.
+pub(super) fn names() -> impl Iterator<Item = &'static str> {
+    CASES.iter().map(|(name, _)| *name).chain(["refused: level too low"])
+}
+
+/// One bit for each outcome in a history.
+pub(super) fn seen(history: &History) -> u64 {
+    let mut bits = 0;
+    for (_, reply) in history.operations.iter().filter_map(|operation| operation.reply()) {
+        bits |= u64::from(matches!(reply, Reply::Invalid(Invalid::Undecodable))) << CASES.len();
+        let Some(outcome) = Outcome::of(reply) else { continue };
+        for (at, (_, is_it)) in CASES.iter().enumerate() {
+            bits |= u64::from(is_it(&outcome)) << at;
+        }
+    }
+    bits
+}
+
+fn has_sent(outcome: &Outcome, duplicate: bool) -> bool {
+    matches!(outcome, Outcome::Sent(all) if all.iter().any(|it| it.sent.duplicate == duplicate))
+}
+
+fn has_delivered(outcome: &Outcome, attempt: u32) -> bool {
+    let Outcome::Received { handouts, .. } = outcome else { return false };
+    handouts.iter().any(|handout| handout.delivered.attempt == attempt)
+}
+
+fn has_settled(outcome: &Outcome, settled: Settled) -> bool {
+    matches!(outcome, Outcome::Settled(all) if all.contains(&settled))
+}
+
+fn withholds(outcome: &Outcome, paused: bool) -> bool {
+    let Outcome::Described(it) = outcome else { return false };
+    it.info.available > 0 && !it.is_ready && it.settings.paused == paused
+}
+
+fn has_redrive(outcome: &Outcome, state: RedriveState) -> bool {
+    matches!(outcome, Outcome::Described(it) if it.redrives.iter().any(|it| it.state == state))
+}

@@ -1,0 +1,75 @@
+//! Order within a group: first deliveries follow the order of sending, and wait for the holder of an earlier message.
+//!
+//! Messages without group and delay keep their order too, so this rule takes over from `queue_order` where a queue has
+//! groups or delays. It judges messages whose send was answered, until a redrive may have brought old ones back.
+
+use super::seen::{Delivery, Seen, Span, broken};
+use super::{Rule, Violation};
+use engine::queue::Action;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Checks all queues but those that are ordered `by_sent_at`. `redriven_us` has the result of [`redriven_us`].
+pub(super) fn check(
+    seen: &Seen,
+    by_sent_at: &BTreeSet<&str>,
+    redriven_us: &BTreeMap<&str, u64>,
+) -> Result<(), Violation> {
+    let mut groups = BTreeMap::<_, BTreeMap<_, _>>::new();
+    for (ordinal, delivery) in seen.deliveries.iter().enumerate().filter(|it| it.1.attempt == 1) {
+        let (queue, position) = (&*delivery.queue, delivery.held.position);
+        if let Some(sending) = seen.stored(position)
+            && (sending.options.group.is_some() || sending.options.delay_millis == 0)
+            && !by_sent_at.contains(queue)
+            && redriven_us.get(queue).is_none_or(|us| delivery.span.replied_us < *us)
+        {
+            groups.entry((queue, &sending.options.group)).or_default().insert(position, ordinal);
+        }
+    }
+    for ((queue, group), firsts) in groups {
+        // Among the later messages: the next one, and the one whose delivery was answered first.
+        let mut later: Option<[usize; 2]> = None;
+        for (&position, &ordinal) in firsts.iter().rev() {
+            for other in later.into_iter().flatten() {
+                let Some(span) = overtaken(seen, ordinal, other, group.is_some()) else { continue };
+                let Delivery { held, span: other, .. } = seen.deliveries[other];
+                let explanation = format!(
+                    "order within a group: {queue} delivered {} of group {group:?} while {position} waited or was held",
+                    held.position
+                );
+                return broken(Rule::QueueOrder, [other, span], explanation);
+            }
+            let replied_us = |ordinal: &usize| seen.deliveries[*ordinal].span.replied_us;
+            let first = later.map_or(ordinal, |[_, first]| first);
+            later = Some([ordinal, core::cmp::min_by_key(first, ordinal, replied_us)]);
+        }
+    }
+    Ok(())
+}
+
+/// The request that shows that the delivery `late` did not wait for `early`, which is of an earlier message.
+fn overtaken(seen: &Seen, early: usize, late: usize, is_grouped: bool) -> Option<Span> {
+    let (Delivery { span, held, .. }, other) =
+        (&seen.deliveries[early], seen.deliveries[late].span);
+    if span.id == other.id {
+        return (late < early).then_some(*span);
+    }
+    let settled = seen.settlements(*held).iter().filter(|_| is_grouped).map(|(span, _)| *span);
+    settled.chain([*span]).find(|span| span.is_answered() && other.precedes(*span))
+}
+
+/// From when on a redrive may have moved messages into each queue. Only `origins` have dead-letter queues.
+pub(super) fn redriven_us<'a>(seen: &'a Seen, mut origins: Vec<&'a str>) -> BTreeMap<&'a str, u64> {
+    let redrives = seen.changes.iter().filter_map(|(span, it)| match &it.action {
+        Action::StartRedrive { to, .. } => Some((span.invoked_us, &*it.queue, to.as_deref())),
+        _ => None,
+    });
+    origins.extend(redrives.clone().filter_map(|(_, from, to)| to.and(Some(from))));
+    let mut since_us = BTreeMap::new();
+    for (at_us, from, to) in redrives {
+        let targets = if to.is_some() { to.as_slice() } else { &origins };
+        for to in targets.iter().filter(|to| **to != from) {
+            since_us.entry(*to).or_insert(at_us);
+        }
+    }
+    since_us
+}

@@ -1,0 +1,53 @@
+//! One holder at a time: a message is leased again only after its lease has ended, and then the old one counts no more.
+//!
+//! Tokens order the leases of a message. A settlement that took effect, however late, precedes the next lease.
+
+use super::seen::{Delivery, Seen, Span, broken};
+use super::{Rule, Violation};
+use engine::hlc::Hlc;
+use engine::ids::{LeaseToken, Position};
+use engine::queue::{Held, Settlement};
+use std::collections::BTreeMap;
+
+pub(super) fn check(seen: &Seen) -> Result<(), Violation> {
+    let mut leases: BTreeMap<Position, Vec<&Delivery>> = BTreeMap::new();
+    for lease in seen.deliveries.iter().filter(|it| it.held.token != LeaseToken::ZERO) {
+        leases.entry(lease.held.position).or_default().push(lease);
+    }
+    for (position, all) in &leases {
+        for old in all {
+            let (Held { token, .. }, settlements) = (old.held, seen.settlements(old.held));
+            let end = earliest_end(old, settlements);
+            for new in all.iter().filter(|new| new.held.token > token) {
+                let is_fenced = |(span, how): &&(Span, Settlement)| {
+                    span.is_answered()
+                        && (new.span.precedes(*span) || *how == Settlement::Acknowledge)
+                };
+                let (spans, what) = match (settlements.iter().find(is_fenced), new.at) {
+                    (Some((span, how)), _) => ([new.span, *span], format!("counted for {how:?}")),
+                    (None, Some(at)) if at < end => {
+                        ([old.span, new.span], format!("held it until {end}, after {at}"))
+                    }
+                    _ => continue,
+                };
+                let explanation = format!(
+                    "one holder at a time: the message at {position} was leased with token {}, and token {token} {what}",
+                    new.held.token
+                );
+                return broken(Rule::LeaseFencing, spans, explanation);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// A lower bound on when a lease ended for good. Its last settlement decides that, and any of them may be the last.
+fn earliest_end(lease: &Delivery, settlements: &[(Span, Settlement)]) -> Hlc {
+    let ends = settlements.iter().map(|(span, how)| match how {
+        Settlement::Extend { lease_millis } => span.floor.after_millis(*lease_millis),
+        Settlement::Acknowledge => Hlc(u64::MAX),
+        _ => span.floor,
+    });
+    let is_settled = settlements.iter().any(|(span, _)| span.is_answered());
+    ends.fold(if is_settled { Hlc(u64::MAX) } else { lease.until }, Hlc::min)
+}

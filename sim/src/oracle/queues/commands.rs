@@ -1,0 +1,268 @@
+//! What each command does to the reference model. Next: `operations`, which shares sends, receives and purges.
+
+use super::queue::{Holder, QueueNumber, Waiting};
+use super::{KnownId, QueueModel};
+use engine::hlc::Hlc;
+use engine::ids::{LeaseToken, MessageId, Position};
+use engine::limits::DELIVERY_BYTES_TARGET;
+use engine::queue::{
+    Command, Delivered, Handout, Held, Message, Receipt, ReceiveMode, Reply, SendOptions, Sent,
+};
+use engine::state_machine::CommandContext;
+
+/// Bytes of a send command before its first message, and before each message.
+const SEND_HEADER_BYTES: u32 = 2;
+const MESSAGE_LENGTH_BYTES: u32 = 4;
+
+/// The size of a varint.
+pub(super) fn number(number: u64) -> usize {
+    match number {
+        0..=250 => 1,
+        251..=0xffff => 3,
+        0x1_0000..=0xffff_ffff => 5,
+        _ => 9,
+    }
+}
+
+/// The size of a string or list of `len` bytes.
+pub(super) fn text(len: usize) -> usize {
+    number(len as u64) + len
+}
+
+/// The size of an encoded message: the id, then varints and length-prefixed strings and lists.
+pub(super) fn encoded_len(message: &Message) -> u32 {
+    let Message { id, from, to, sent_at, headers, body } = message;
+    let headers_len: usize =
+        headers.iter().map(|(name, value)| text(name.len()) + text(value.len())).sum();
+    let len = id.0.len()
+        + text(from.len())
+        + text(to.len())
+        + number(sent_at.0)
+        + number(headers.len() as u64)
+        + headers_len
+        + text(body.len());
+    u32::try_from(len).expect("messages are short")
+}
+
+impl QueueModel {
+    pub(super) fn apply_one(&mut self, context: CommandContext, command: &Command) -> Reply {
+        let now = context.log_time;
+        match command {
+            Command::Send { messages } => self.send(context, messages),
+            Command::Receive { queue, max, mode } => {
+                let (token, until, handouts) = self.receive(queue, *max, *mode, false);
+                let deliveries = handouts.iter().map(|handout| handout.delivered).collect();
+                Reply::Received { token, until, deliveries }
+            }
+            Command::Acknowledge { queue, held } => {
+                self.settle(now, queue, held, |model, queue, held| {
+                    model.remove(queue, held.position);
+                })
+            }
+            Command::Nack { queue, held, delay_millis } => {
+                self.settle(now, queue, held, |model, queue, held| {
+                    model.release(queue, held.position, *delay_millis);
+                })
+            }
+            Command::Extend { queue, held, lease_millis } => {
+                let until = now.after_millis(*lease_millis);
+                self.settle(now, queue, held, |model, queue, held| {
+                    let holder = Holder::Receiver { token: held.token, until };
+                    model.set_holder(queue, held.position, holder);
+                })
+            }
+            Command::Delete { queue, ids } => {
+                let queue = self.numbers.get(queue).copied();
+                let mut delete = |id| match queue.and_then(|queue| self.find(queue, id)) {
+                    Some(known) => {
+                        self.remove(known.queue, known.receipt.position);
+                        true
+                    }
+                    None => false,
+                };
+                Reply::Deleted(ids.iter().map(&mut delete).collect())
+            }
+            Command::Purge { queue } => Reply::Purged(self.purge(queue)),
+            Command::Configure { queue, retention } => {
+                if let Some(dead_letter) = &retention.dead_letter {
+                    self.find_or_create(dead_letter);
+                }
+                let queue = self.find_or_create(queue);
+                self.queues[queue].settings.retention = retention.clone();
+                self.revise(queue);
+                Reply::Configured
+            }
+        }
+    }
+
+    fn send(&mut self, context: CommandContext, messages: &[Message]) -> Reply {
+        let mut offset = context.offset + SEND_HEADER_BYTES;
+        let mut send = |message| {
+            offset += MESSAGE_LENGTH_BYTES;
+            let len = encoded_len(message);
+            let position = Position { index: context.index, offset };
+            let receipt = Receipt { position, term: context.term, stamp: context.log_time };
+            offset += len;
+            self.send_one(message, receipt, len, &SendOptions::default())
+        };
+        match messages {
+            [message] => Reply::SentOne(send(message)),
+            _ => Reply::SentMany(messages.iter().map(send).collect()),
+        }
+    }
+
+    pub(super) fn send_one(
+        &mut self,
+        message: &Message,
+        receipt: Receipt,
+        len: u32,
+        options: &SendOptions,
+    ) -> Sent {
+        let own = self.number_of(&message.to).and_then(|to| self.ids.get(&(message.id, Some(to))));
+        if let Some(&KnownId { receipt, .. }) = own {
+            self.find_or_create(&message.to);
+            return Sent { receipt, duplicate: true };
+        }
+        if let Some(known) = self.repeated_globally(message) {
+            return Sent { receipt: known.receipt, duplicate: true };
+        }
+        let queue = self.find_or_create(&message.to);
+        let name = (message.id, self.are_ids_per_queue.then_some(queue));
+        let has_window =
+            |room: &QueueNumber| self.queues[*room].settings.retention.max_age_millis.is_some();
+        let room = self.rooms.get(&queue).copied().filter(has_window);
+        let room = room.filter(|_| options.delay_millis == 0);
+        self.queues[queue].touch(self.now);
+        let known =
+            KnownId { receipt, queue: room.unwrap_or(queue), is_waiting: true, is_in_window: true };
+        self.ids.insert(name, known);
+        self.window.push_back((receipt.stamp, name));
+        let waiting = Waiting {
+            name,
+            receipt,
+            len,
+            attempts: 0,
+            attempts_before: 0,
+            arrival: receipt.stamp,
+            holder: Holder::Nobody,
+            group: options.group.clone(),
+            first_delivered: None,
+            lapsed: None,
+        };
+        let at = room.unwrap_or(queue);
+        self.queues[at].sent_total += 1;
+        self.queues[at].insert(receipt.position, waiting);
+        if room.is_some() {
+            self.hold_in_room(at, &receipt, message.sent_at);
+        } else if options.delay_millis > 0 {
+            let until = self.now.after_millis(options.delay_millis);
+            self.set_holder(at, receipt.position, Holder::Delay { until });
+        }
+        Sent { receipt, duplicate: false }
+    }
+
+    /// Delays a message for the ordering window, in which messages that were sent earlier may still arrive.
+    fn hold_in_room(&mut self, room: QueueNumber, receipt: &Receipt, sent_at: Hlc) {
+        let window =
+            self.queues[room].settings.retention.max_age_millis.expect("rooms have a window");
+        let earliest = Hlc::from_millis(receipt.stamp.millis().saturating_sub(window));
+        let until = sent_at.max(earliest).min(receipt.stamp).after_millis(window);
+        self.message_mut(room, receipt.position).attempts = 1;
+        self.set_holder(room, receipt.position, Holder::Delay { until });
+    }
+
+    /// The message that had this id while ids were global. Once they are per queue, `message` is new if the first was
+    /// clearly sent to another queue, where it still waits.
+    fn repeated_globally(&self, message: &Message) -> Option<&KnownId> {
+        let known = self.ids.get(&(message.id, None))?;
+        let is_elsewhere = known.is_waiting
+            && Some(&known.queue) != self.numbers.get(&message.to)
+            && !self.letters.contains_key(&known.receipt.position);
+        (!self.are_ids_per_queue || !is_elsewhere).then_some(known)
+    }
+
+    /// The first message with this id in a queue, wherever it was sent to.
+    pub(super) fn find(&self, queue: QueueNumber, id: &MessageId) -> Option<KnownId> {
+        let sent_to = (0..self.queues.len()).map(Some).chain([None]);
+        let known = sent_to.filter_map(|sent_to| self.ids.get(&(*id, sent_to)));
+        let room = self.rooms.get(&queue);
+        let here = known.filter(|known| {
+            known.is_waiting && (known.queue == queue || Some(&known.queue) == room)
+        });
+        here.min_by_key(|known| self.place(known.receipt.position)).copied()
+    }
+
+    /// Returns the token, the end of the leases and the messages. Only an operation `notes_time` of a first delivery.
+    pub(super) fn receive(
+        &mut self,
+        name: &str,
+        max: u32,
+        mode: ReceiveMode,
+        notes_time: bool,
+    ) -> (LeaseToken, Hlc, Vec<Handout>) {
+        let Some(queue) = self.numbers.get(name).copied() else { return Default::default() };
+        self.queues[queue].touch(self.now);
+        let (mut handouts, mut bytes) = (Vec::new(), 0);
+        for message in self.queues[queue].deliverable().take(max as usize) {
+            let Waiting { receipt: Receipt { position, stamp, .. }, len, attempts, .. } = *message;
+            bytes += len as usize;
+            if bytes > DELIVERY_BYTES_TARGET && !handouts.is_empty() {
+                break;
+            }
+            let delivered = Delivered { position, len, attempt: attempts + 1 };
+            let first_delivered = message.first_delivered.unwrap_or(self.now);
+            handouts.push(Handout { delivered, stamp, first_delivered });
+        }
+        let (ReceiveMode::Lease { millis }, false) = (mode, handouts.is_empty()) else {
+            handouts.iter().for_each(|handout| self.remove(queue, handout.delivered.position));
+            return (LeaseToken::ZERO, Hlc::ZERO, handouts);
+        };
+        self.token_last = self.token_last.next();
+        let (token, until) = (self.token_last, self.now.after_millis(millis));
+        for Handout { delivered, first_delivered, .. } in &handouts {
+            let message = self.message_mut(queue, delivered.position);
+            message.attempts = delivered.attempt;
+            if notes_time {
+                message.first_delivered = Some(*first_delivered);
+            }
+            self.set_holder(queue, delivered.position, Holder::Receiver { token, until });
+        }
+        (token, until, handouts)
+    }
+
+    /// Empties a queue and its waiting room, and ends its keys. Returns the number of messages.
+    pub(super) fn purge(&mut self, name: &str) -> u64 {
+        let Some(queue) = self.numbers.get(name).copied() else { return 0 };
+        self.queues[queue].keys.clear();
+        let mut count = 0;
+        for queue in self.rooms.get(&queue).copied().into_iter().chain([queue]) {
+            while let Some(first) = self.queues[queue].messages.values().next() {
+                self.remove(queue, first.receipt.position);
+                count += 1;
+            }
+        }
+        count
+    }
+
+    fn settle(
+        &mut self,
+        now: Hlc,
+        queue: &str,
+        held: &[Held],
+        mut then: impl FnMut(&mut Self, QueueNumber, &Held),
+    ) -> Reply {
+        let queue = self.numbers.get(queue).copied();
+        let settle = |held: &Held| {
+            let Some(queue) = queue else { return false };
+            let is_held = match self.message(queue, held.position).map(|message| message.holder) {
+                Some(Holder::Receiver { token, until }) => token == held.token && until > now,
+                Some(Holder::Nobody | Holder::Delay { .. }) | None => false,
+            };
+            if is_held {
+                then(self, queue, held);
+            }
+            is_held
+        };
+        Reply::Settled(held.iter().map(settle).collect())
+    }
+}

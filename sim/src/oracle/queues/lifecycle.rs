@@ -1,0 +1,161 @@
+//! Whole queues in the reference model: their settings, their deletion and their redrives.
+
+use super::QueueModel;
+use super::queue::{Queue, QueueNumber, ROOM};
+use engine::hlc::Hlc;
+use engine::queue::{Outcome, QueueSettings, Redrive, RedriveState, Refusal, Retention};
+
+/// The redrives that a description shows.
+const REDRIVES_MAX: usize = 10;
+/// The messages that a redrive without a rate moves in one entry.
+const MOVES_PER_ENTRY_MAX: u32 = 4_096;
+/// An unused queue that has messages is looked at again after at least this long.
+const RECHECK_MILLIS_MIN: u64 = 1_000;
+
+impl QueueModel {
+    /// When the next redrive goes on, or the next queue has been unused for too long.
+    #[must_use]
+    pub fn next_timer(&self) -> Option<Hlc> {
+        self.queues.iter().flat_map(|queue| [queue.redrive_at, queue.ends_at]).flatten().min()
+    }
+
+    pub(super) fn update(
+        &mut self,
+        queue: QueueNumber,
+        settings: &QueueSettings,
+    ) -> Result<Outcome, Refusal> {
+        let before = &self.queues[queue].settings;
+        if settings.grouped != before.grouped && !self.is_empty(queue) {
+            return Err(Refusal::NotEmpty);
+        }
+        if let Some(dead_letter) = &settings.retention.dead_letter
+            && Some(dead_letter) != before.retention.dead_letter.as_ref()
+        {
+            self.find_or_create(dead_letter);
+        }
+        self.queues[queue].settings = settings.clone();
+        self.timed.insert(queue);
+        self.revise(queue);
+        Ok(Outcome::Done)
+    }
+
+    /// Notes that a queue's settings have changed.
+    pub(super) fn revise(&mut self, number: QueueNumber) {
+        self.limited.retain(|limited| *limited != number);
+        if self.queues[number].settings.retention != Retention::default() {
+            self.limited.push(number);
+        }
+        self.find_rooms();
+        if self.has_operations() {
+            self.serial_last += 1;
+            let queue = &mut self.queues[number];
+            (queue.revision, queue.modified) = (self.serial_last, self.now);
+            queue.touch(self.now);
+        }
+    }
+
+    fn is_empty(&self, queue: QueueNumber) -> bool {
+        let mut both = self.rooms.get(&queue).into_iter().chain([&queue]);
+        both.all(|queue| self.queues[*queue].messages.is_empty())
+    }
+
+    /// Deletes a queue and its waiting room. Returns the number of their messages.
+    pub(super) fn delete(&mut self, queue: QueueNumber) -> u64 {
+        let (name, mut count) = (self.queues[queue].name.clone(), 0);
+        for name in [format!("{ROOM}{name}"), name] {
+            count += self.purge(&name);
+            if let Some(number) = self.numbers.remove(&name) {
+                self.queues[number] = Queue::named(&name);
+            }
+        }
+        self.find_rooms();
+        count
+    }
+
+    pub(super) fn end_unused(&mut self) {
+        for queue in self.timed.clone() {
+            if self.queues[queue].ends_at.is_some_and(|at| at <= self.now) {
+                let it = &mut self.queues[queue];
+                it.touch(self.now);
+                it.ends_at = it.ends_at.max(Some(self.now.after_millis(RECHECK_MILLIS_MIN)));
+                if self.is_empty(queue) {
+                    self.delete(queue);
+                }
+            }
+        }
+    }
+
+    pub(super) fn start_redrive(
+        &mut self,
+        from: QueueNumber,
+        to: Option<String>,
+        per_second: Option<u32>,
+    ) -> Result<Outcome, Refusal> {
+        if self.queues[from].redrive_at.is_some() {
+            return Err(Refusal::RedriveRunning);
+        }
+        if to.as_ref().is_some_and(|to| self.destination(from, to).is_none()) {
+            return Err(Refusal::NoDestination);
+        }
+        self.serial_last += 1;
+        self.timed.insert(from);
+        let (queue, id, started) = (&mut self.queues[from], self.serial_last, self.now);
+        let (total, state) = (queue.counts.available, RedriveState::Running);
+        queue.redrives.insert(0, Redrive { id, to, per_second, started, total, moved: 0, state });
+        queue.redrives.truncate(REDRIVES_MAX);
+        queue.redrive_at = Some(started);
+        Ok(Outcome::Redrive(queue.redrives[0].clone()))
+    }
+
+    pub(super) fn cancel_redrive(
+        &mut self,
+        from: QueueNumber,
+        id: u64,
+    ) -> Result<Outcome, Refusal> {
+        let queue = &self.queues[from];
+        if queue.redrive_at.is_none() || queue.redrives[0].id != id {
+            return Err(Refusal::NoRedrive);
+        }
+        self.end_redrive(from, RedriveState::Cancelled);
+        Ok(Outcome::Redrive(self.queues[from].redrives[0].clone()))
+    }
+
+    fn end_redrive(&mut self, from: QueueNumber, state: RedriveState) {
+        let queue = &mut self.queues[from];
+        (queue.redrives[0].state, queue.redrive_at) = (state, None);
+    }
+
+    /// The queue `to`, if it exists and is another than `from`.
+    fn destination(&self, from: QueueNumber, to: &str) -> Option<QueueNumber> {
+        self.numbers.get(to).copied().filter(|to| *to != from && !self.queues[*to].is_room)
+    }
+
+    /// Continues the redrive that has been due longest.
+    pub(super) fn continue_redrive(&mut self) {
+        let due = self.timed.iter().filter_map(|from| {
+            let queue = &self.queues[*from];
+            Some((queue.redrive_at.filter(|at| *at <= self.now)?, queue.redrives[0].id, *from))
+        });
+        let Some((.., from)) = due.min() else { return };
+        let Redrive { to, per_second, total, moved, .. } = self.queues[from].redrives[0].clone();
+        let left = (total - moved).min(self.queues[from].counts.available);
+        let count = left.min(per_second.unwrap_or(MOVES_PER_ENTRY_MAX).into());
+        for _ in 0..count {
+            let oldest = self.queues[from].available().next().expect("they were counted");
+            let ((_, sent_to), position) = (oldest.name, oldest.receipt.position);
+            let to = to.as_ref().or(sent_to.map(|queue| &self.queues[queue].name));
+            let Some(to) = to.and_then(|to| self.destination(from, to)) else {
+                return self.end_redrive(from, RedriveState::Failed);
+            };
+            let message = self.message_mut(from, position);
+            (message.attempts, message.first_delivered) = (0, None);
+            self.move_to_end(from, position, to);
+            self.queues[from].redrives[0].moved += 1;
+        }
+        let pause_millis = if per_second.is_some() { 1_000 } else { 0 };
+        self.queues[from].redrive_at = Some(self.now.after_millis(pause_millis));
+        if count == left {
+            self.end_redrive(from, RedriveState::Completed);
+        }
+    }
+}

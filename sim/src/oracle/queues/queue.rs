@@ -1,0 +1,183 @@
+//! One queue of the reference model: its messages in order, who holds them, and which a receive gets.
+
+use engine::hlc::Hlc;
+use engine::ids::{LeaseToken, MessageId, Position};
+use engine::queue::{QueueSettings, Receipt, Redrive, Retention};
+use std::collections::BTreeMap;
+
+/// Name prefix of an ordered queue's waiting room. A listing shows waiting rooms only if it starts at or after
+/// `BEFORE_ROOMS`.
+pub(crate) const ROOM: &str = "\0sent at\0";
+pub(super) const BEFORE_ROOMS: &str = "\0sent at";
+
+/// Who has a message.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Holder {
+    Nobody,
+    Receiver { token: LeaseToken, until: Hlc },
+    Delay { until: Hlc },
+}
+
+impl Holder {
+    pub(super) fn until(self) -> Option<Hlc> {
+        match self {
+            Self::Nobody => None,
+            Self::Receiver { until, .. } | Self::Delay { until } => Some(until),
+        }
+    }
+}
+
+/// A message's dedup key: its id and, if ids are per queue, the queue that it was sent to.
+pub(super) type Name = (MessageId, Option<QueueNumber>);
+
+#[derive(Clone, Debug)]
+pub(super) struct Waiting {
+    pub(super) name: Name,
+    pub(super) receipt: Receipt,
+    pub(super) len: u32,
+    pub(super) attempts: u32,
+    /// How many of `attempts` were made in earlier queues.
+    pub(super) attempts_before: u32,
+    /// When it came to this queue.
+    pub(super) arrival: Hlc,
+    pub(super) holder: Holder,
+    pub(super) group: Option<String>,
+    pub(super) first_delivered: Option<Hlc>,
+    /// The token of its last lease in this queue, if that ended while the cluster had operations.
+    pub(super) lapsed: Option<LeaseToken>,
+}
+
+/// An index into the model's queues.
+pub(super) type QueueNumber = usize;
+
+/// A queue's message counts by holder.
+#[derive(Clone, Copy, Default, Debug)]
+pub(super) struct Counts {
+    pub(super) available: u64,
+    /// Total size of the available messages.
+    pub(super) bytes: u64,
+    pub(super) leased: u64,
+    pub(super) delayed: u64,
+}
+
+#[derive(Clone, Default, Debug)]
+pub(super) struct Queue {
+    pub(super) name: String,
+    /// By place: a message's position or, for a dead letter, the place assigned when it was moved.
+    pub(super) messages: BTreeMap<Position, Waiting>,
+    pub(super) counts: Counts,
+    pub(super) sent_total: u64,
+    pub(super) dropped_total: u64,
+    pub(super) dead_lettered_total: u64,
+    pub(super) settings: QueueSettings,
+    pub(super) revision: u64,
+    pub(super) created: Hlc,
+    pub(super) modified: Hlc,
+    /// When it has been unused for too long.
+    pub(super) ends_at: Option<Hlc>,
+    /// The ready groups in their order, each with the place of its first message.
+    pub(super) ready: Vec<(Option<String>, Position)>,
+    /// Each deduplication key's end, and the message that it stands for.
+    pub(super) keys: BTreeMap<String, (Hlc, MessageId, Receipt)>,
+    /// The newest first.
+    pub(super) redrives: Vec<Redrive>,
+    /// When the running redrive moves its next messages.
+    pub(super) redrive_at: Option<Hlc>,
+    /// Whether this is another queue's waiting room.
+    pub(super) is_room: bool,
+}
+
+impl Queue {
+    pub(super) fn named(name: &str) -> Self {
+        Self { name: name.to_owned(), is_room: name.starts_with(ROOM), ..Self::default() }
+    }
+
+    pub(super) fn available(&self) -> impl Iterator<Item = &Waiting> {
+        self.messages.values().filter(|message| message.holder == Holder::Nobody)
+    }
+
+    /// The messages that a receive without limits would get, in order.
+    pub(super) fn deliverable(&self) -> Box<dyn Iterator<Item = &Waiting> + '_> {
+        match self.settings {
+            QueueSettings { paused: true, .. } => Box::new(core::iter::empty()),
+            QueueSettings { grouped: false, .. } => Box::new(self.available()),
+            _ => Box::new(self.ready.iter().flat_map(|(group, _)| {
+                let members = self.messages.values().filter(move |it| it.group == *group);
+                members.take_while(|message| message.holder == Holder::Nobody)
+            })),
+        }
+    }
+
+    /// After a change in `group`: it goes to the end of the ready groups if another message is its available first.
+    fn regroup(&mut self, group: Option<String>) {
+        if !self.settings.grouped {
+            return;
+        }
+        let first = self.messages.iter().find(|(_, message)| message.group == group);
+        let first = first.filter(|(_, it)| it.holder == Holder::Nobody).map(|(place, _)| *place);
+        if !self.ready.iter().any(|(_, place)| Some(*place) == first) {
+            self.ready.retain(|(other, _)| *other != group);
+            self.ready.extend(first.map(|place| (group, place)));
+        }
+    }
+
+    /// Notes a use.
+    pub(super) fn touch(&mut self, now: Hlc) {
+        self.ends_at = self.settings.unused_millis_max.map(|millis| now.after_millis(millis));
+    }
+
+    /// Updates the counts for a message that `holder` gains (1) or loses (-1).
+    fn count(&mut self, holder: Holder, len: u32, change: i64) {
+        let Counts { available, bytes, leased, delayed } = &mut self.counts;
+        let count = match holder {
+            Holder::Nobody => {
+                *bytes = bytes.wrapping_add_signed(change * i64::from(len));
+                available
+            }
+            Holder::Receiver { .. } => leased,
+            Holder::Delay { .. } => delayed,
+        };
+        *count = count.wrapping_add_signed(change);
+    }
+
+    pub(super) fn insert(&mut self, place: Position, message: Waiting) {
+        self.count(message.holder, message.len, 1);
+        let group = message.group.clone();
+        self.messages.insert(place, message);
+        self.regroup(group);
+    }
+
+    pub(super) fn remove(&mut self, place: Position) -> Waiting {
+        let message = self.messages.remove(&place).expect("the caller found the message");
+        self.count(message.holder, message.len, -1);
+        self.regroup(message.group.clone());
+        message
+    }
+
+    /// Returns the previous holder.
+    pub(super) fn set_holder(&mut self, place: Position, holder: Holder) -> Holder {
+        let message = self.messages.get_mut(&place).expect("the caller found the message");
+        let (before, len) = (core::mem::replace(&mut message.holder, holder), message.len);
+        let group = message.group.clone();
+        self.count(before, len, -1);
+        self.count(holder, len, 1);
+        self.regroup(group);
+        before
+    }
+
+    /// If a limit requires dropping the oldest available message: since when, and its place.
+    pub(super) fn excess(&self, now: Hlc) -> Option<(Hlc, Position)> {
+        let mut available =
+            self.messages.iter().filter(|(_, message)| message.holder == Holder::Nobody);
+        let (place, first) = available.next()?;
+        let Retention { max_age_millis, max_bytes, max_messages, .. } = self.settings.retention;
+        let Counts { available, bytes, .. } = self.counts;
+        let is_over_limit = max_bytes.is_some_and(|max| bytes > max)
+            || max_messages.is_some_and(|max| available > max);
+        if is_over_limit {
+            return Some((Hlc::ZERO, *place));
+        }
+        let since = first.arrival.after_millis(max_age_millis?);
+        (since <= now).then_some((since, *place))
+    }
+}

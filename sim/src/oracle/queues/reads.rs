@@ -1,0 +1,114 @@
+//! What each read of the reference model returns.
+
+use super::QueueModel;
+use super::queue::{BEFORE_ROOMS, Counts, Queue, QueueNumber, ROOM, Waiting};
+use crate::envelope;
+use engine::ids::Position;
+use engine::limits::DELIVERY_BYTES_TARGET;
+use engine::queue::{Browsed, Description, Invalid, Outcome, Query, QueueInfo, Refusal, Reply};
+
+impl QueueModel {
+    /// The expected reply to a read, or to the inquiry in an [`envelope`].
+    #[must_use]
+    pub fn query(&self, query: &Query) -> Reply {
+        if let Some(queue) = envelope::described(query) {
+            return self.describe(queue);
+        }
+        match query {
+            Query::Get { queue, id } => {
+                let queue = self.numbers.get(queue);
+                let found = queue.and_then(|queue| self.find(*queue, id)).map(|known| {
+                    let place = self.place(known.receipt.position);
+                    let queue = &self.queues[known.queue];
+                    browsed(queue, place, &queue.messages[&place])
+                });
+                Reply::Got(found.map(Box::new))
+            }
+            Query::Browse { queue, after, max } => {
+                let mut found = Vec::new();
+                let mut bytes = 0;
+                let Some(queue) = self.queue(queue) else { return Reply::Browsed(found) };
+                for (place, message) in &queue.messages {
+                    if Some(*place) <= *after {
+                        continue;
+                    }
+                    bytes += message.len as usize;
+                    let is_full = bytes > DELIVERY_BYTES_TARGET && !found.is_empty();
+                    if is_full || found.len() == *max as usize {
+                        break;
+                    }
+                    found.push(browsed(queue, *place, message));
+                }
+                Reply::Browsed(found)
+            }
+            Query::List { after, max } => {
+                let shows_rooms = after.as_deref().is_some_and(|after| after >= BEFORE_ROOMS);
+                let later = self.numbers.iter().filter(|(name, _)| Some(*name) > after.as_ref());
+                let later = later.filter(|(name, _)| shows_rooms || !name.starts_with(ROOM));
+                Reply::Queues(later.take(*max as usize).map(|(_, it)| self.info(*it)).collect())
+            }
+            Query::Available { queue } => Reply::Available(self.ready_count(queue) > 0),
+        }
+    }
+
+    fn queue(&self, name: &str) -> Option<&Queue> {
+        Some(&self.queues[*self.numbers.get(name)?])
+    }
+
+    fn describe(&self, name: &str) -> Reply {
+        if !self.has_operations() {
+            return Reply::Invalid(Invalid::Undecodable);
+        }
+        let Some(&number) = self.numbers.get(name).filter(|_| !name.starts_with(ROOM)) else {
+            return Outcome::Refused(Refusal::NoQueue).to_reply();
+        };
+        let (queue, mut it) = (&self.queues[number], Description::new(self.info(number)));
+        (it.settings, it.redrives) = (queue.settings.clone(), queue.redrives.clone());
+        (it.revision, it.created, it.modified) = (queue.revision, queue.created, queue.modified);
+        it.is_ready = self.ready_count(name) > 0;
+        Outcome::Described(Box::new(it)).to_reply()
+    }
+
+    fn info(&self, number: QueueNumber) -> QueueInfo {
+        let queue = &self.queues[number];
+        let Counts { available, bytes, leased, delayed } = queue.counts;
+        let in_room = self.rooms.get(&number).map_or(0, |room| self.queues[*room].counts.delayed);
+        QueueInfo {
+            name: queue.name.clone(),
+            available,
+            leased,
+            delayed: delayed + in_room,
+            sent_total: queue.sent_total,
+            bytes,
+            dropped_total: queue.dropped_total,
+            dead_lettered_total: queue.dead_lettered_total,
+            retention: queue.settings.retention.clone(),
+        }
+    }
+
+    /// How many receivers could lease one message each from this queue now.
+    #[must_use]
+    pub fn ready_count(&self, name: &str) -> u64 {
+        match self.queue(name).filter(|queue| !queue.settings.paused) {
+            Some(queue) if queue.settings.grouped => queue.ready.len() as u64,
+            Some(queue) => queue.counts.available,
+            None => 0,
+        }
+    }
+
+    /// Names of the queues, in order.
+    pub fn queue_names(&self) -> impl Iterator<Item = &str> {
+        self.numbers.keys().map(String::as_str)
+    }
+}
+
+fn browsed(queue: &Queue, place: Position, message: &Waiting) -> Browsed {
+    Browsed {
+        receipt: message.receipt,
+        len: message.len,
+        // The stay in a waiting room is no delivery.
+        attempts: if queue.is_room { 0 } else { message.attempts },
+        unavailable_until: message.holder.until(),
+        place,
+    }
+}

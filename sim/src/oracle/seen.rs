@@ -1,0 +1,266 @@
+//! What clients saw of sends, deliveries and settlements, alike for commands and operations.
+//!
+//! Owns no rule, and reads only a history. A request without a reply may take effect at any later time; one that was
+//! refused is left out. Next: `group_order`, `one_holder`, `send_keys` and `withheld`, the rules on these facts.
+
+use super::returns::Returns;
+use super::{Rule, Violation};
+use crate::envelope;
+use crate::history::{self, History, OperationId};
+use engine::hlc::Hlc;
+use engine::ids::{LeaseToken, MessageId, Position};
+use engine::queue::{
+    Accepted, Action, Command, Delivered, Held, Message, Operation, Outcome, ReceiveMode, Reply,
+    SendOptions, Settled, Settlement,
+};
+use std::collections::BTreeMap;
+
+/// When a request may have taken effect.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Span {
+    pub(super) id: OperationId,
+    pub(super) invoked_us: u64,
+    /// `u64::MAX` without a reply.
+    pub(super) replied_us: u64,
+    /// The latest log time that a reply had shown when it was invoked. It takes effect later.
+    pub(super) floor: Hlc,
+}
+
+impl Span {
+    pub(super) fn precedes(self, other: Self) -> bool {
+        self.replied_us < other.invoked_us
+    }
+
+    pub(super) fn is_answered(self) -> bool {
+        self.replied_us != u64::MAX
+    }
+}
+
+/// One message of a send.
+pub(super) struct Sending {
+    pub(super) span: Span,
+    pub(super) queue: String,
+    pub(super) id: MessageId,
+    pub(super) options: SendOptions,
+    pub(super) accepted: Option<Accepted>,
+}
+
+/// One message of an answered receive.
+pub(super) struct Delivery {
+    pub(super) span: Span,
+    pub(super) queue: String,
+    pub(super) held: Held,
+    pub(super) attempt: u32,
+    /// The log time of this delivery if it is a lease; for a take, that of this or an earlier delivery if known.
+    pub(super) at: Option<Hlc>,
+    pub(super) until: Hlc,
+}
+
+/// The facts of a history with operations, each list in the order of invocation.
+#[derive(Default)]
+pub(super) struct Seen {
+    /// The history without bodies, and with the nearest command in place of an operation, for the rules on commands.
+    pub(super) plain: History,
+    pub(super) sendings: Vec<Sending>,
+    /// Where in `sendings` each message is that is known to be stored.
+    stored: BTreeMap<Position, usize>,
+    pub(super) deliveries: Vec<Delivery>,
+    settlements: BTreeMap<(Position, LeaseToken), Vec<(Span, Settlement)>>,
+    /// Operations on whole queues, and purges by command.
+    pub(super) changes: Vec<(Span, Operation)>,
+}
+
+impl Seen {
+    /// `None` if the history has no operation.
+    pub(super) fn of(history: &History) -> Option<Self> {
+        history.operations.iter().find_map(|it| envelope::contents(command(it)?))?;
+        let (mut seen, mut returns, mut floor) = (Self::default(), Returns::default(), Hlc::ZERO);
+        for (id, request) in history.operations.iter().enumerate() {
+            floor = returns.before(request).fold(floor, Hlc::max);
+            let reply = request.reply().map(|(_, reply)| reply);
+            let replied_us = reply.map_or(u64::MAX, |_| request.returned_us);
+            let span = Span { id, invoked_us: request.invoked_us, replied_us, floor };
+            let (mut plain, delivered) = (request.clone(), seen.deliveries.len());
+            match command(request).and_then(envelope::open) {
+                None => seen.note_command(span, request),
+                Some(operation) => {
+                    if let Some((command, told)) = seen.note_operation(span, operation, reply)
+                        && let history::Outcome::Replied { reply, .. } = &mut plain.outcome
+                    {
+                        (plain.action, *reply) = (history::Action::Command(command), told);
+                    }
+                }
+            }
+            let stamps = plain.sent().iter().map(|sent| Some(sent.receipt.stamp));
+            let shown = stamps.chain(seen.deliveries[delivered..].iter().map(|it| it.at)).max();
+            returns.expect(request, shown.flatten().unwrap_or(Hlc::ZERO));
+            if let history::Action::Command(Command::Send { messages }) = &mut plain.action {
+                messages.iter_mut().for_each(|message| message.body = Vec::new());
+            }
+            seen.plain.operations.push(plain);
+        }
+        Some(seen)
+    }
+
+    /// The send that stored a message, if it was answered.
+    pub(super) fn stored(&self, position: Position) -> Option<&Sending> {
+        Some(&self.sendings[*self.stored.get(&position)?])
+    }
+
+    /// The settlements of a lease that took effect, or may have.
+    pub(super) fn settlements(&self, held: Held) -> &[(Span, Settlement)] {
+        self.settlements.get(&(held.position, held.token)).map_or(&[], Vec::as_slice)
+    }
+
+    /// The changes of a queue that `is_wanted` selects.
+    pub(super) fn changes_of(&self, queue: &str, is_wanted: fn(&Action) -> bool) -> Vec<Span> {
+        let own = self.changes.iter().filter(|(_, it)| is_wanted(&it.action) && it.queue == queue);
+        own.map(|(span, _)| *span).collect()
+    }
+
+    fn note_command(&mut self, span: Span, request: &history::Operation) {
+        let reply = request.reply().map(|(_, reply)| reply);
+        let (held, how) = match (command(request), reply) {
+            (Some(Command::Send { messages }), _) => {
+                for (message, &sent) in messages.iter().zip(request.sent()) {
+                    let accepted = Accepted { id: message.id, sent };
+                    self.note_send(span, message, SendOptions::default(), Some(accepted));
+                }
+                return;
+            }
+            (Some(Command::Receive { queue, mode, .. }), Some(reply)) => {
+                return self.note_receive(span, queue, *mode, reply, &[]);
+            }
+            (Some(Command::Purge { queue }), _) => {
+                return self.changes.push((span, Operation::new(queue, Action::Purge)));
+            }
+            (Some(Command::Acknowledge { held, .. }), _) => (held, Settlement::Acknowledge),
+            (Some(&Command::Nack { ref held, delay_millis, .. }), _) => {
+                (held, Settlement::Release { delay_millis })
+            }
+            (Some(&Command::Extend { ref held, lease_millis, .. }), _) => {
+                (held, Settlement::Extend { lease_millis })
+            }
+            _ => return,
+        };
+        for (at, held) in held.iter().enumerate() {
+            if !matches!(reply, Some(Reply::Settled(done)) if done.get(at) != Some(&true)) {
+                self.note_settlement(span, *held, how);
+            }
+        }
+    }
+
+    /// Returns the nearest command with its reply, if there is one.
+    fn note_operation(
+        &mut self,
+        span: Span,
+        operation: Operation,
+        reply: Option<&Reply>,
+    ) -> Option<(Command, Reply)> {
+        let Operation { action, queue, .. } = operation;
+        match (action, reply.map(Outcome::of)) {
+            (_, Some(None | Some(Outcome::Refused(_)))) => {}
+            (Action::Send(all), Some(Some(Outcome::Sent(each)))) => {
+                let mut messages = Vec::new();
+                for ((message, options), accepted) in all.into_iter().zip(&each) {
+                    self.note_send(span, &message, options, Some(*accepted));
+                    messages.push(Message { id: accepted.id, ..message });
+                }
+                let reply = Reply::SentMany(each.iter().map(|it| it.sent).collect());
+                return Some((Command::Send { messages }, reply));
+            }
+            (
+                Action::Receive { max, mode },
+                Some(Some(Outcome::Received { token, until, handouts })),
+            ) => {
+                let (deliveries, firsts): (_, Vec<Hlc>) =
+                    handouts.iter().map(|it| (it.delivered, it.first_delivered)).unzip();
+                let reply = Reply::Received { token, until, deliveries };
+                self.note_receive(span, &queue, mode, &reply, &firsts);
+                return Some((Command::Receive { queue, max, mode }, reply));
+            }
+            (Action::Settle(all), Some(Some(Outcome::Settled(each)))) => {
+                let mut held = Vec::new();
+                for (&(lease, how), _) in all.iter().zip(each).filter(|it| it.1 == Settled::Done) {
+                    self.note_settlement(span, lease, how);
+                    held.extend((how == Settlement::Acknowledge).then_some(lease));
+                }
+                let reply = Reply::Settled(vec![true; held.len()]);
+                return Some((Command::Acknowledge { queue, held }, reply));
+            }
+            (Action::Send(all), _) => all
+                .into_iter()
+                .for_each(|(message, options)| self.note_send(span, &message, options, None)),
+            (Action::Receive { .. }, _) => {}
+            (Action::Settle(all), _) => {
+                all.into_iter().for_each(|(held, how)| self.note_settlement(span, held, how))
+            }
+            (action, _) => self.changes.push((span, Operation::new(queue, action))),
+        }
+        None
+    }
+
+    fn note_send(
+        &mut self,
+        span: Span,
+        message: &Message,
+        options: SendOptions,
+        accepted: Option<Accepted>,
+    ) {
+        if let Some(Accepted { sent, .. }) = accepted.filter(|it| !it.sent.duplicate) {
+            self.stored.insert(sent.receipt.position, self.sendings.len());
+        }
+        let (queue, id) = (message.to.clone(), message.id);
+        self.sendings.push(Sending { span, queue, id, options, accepted });
+    }
+
+    fn note_receive(
+        &mut self,
+        span: Span,
+        queue: &str,
+        mode: ReceiveMode,
+        reply: &Reply,
+        first_delivered: &[Hlc],
+    ) {
+        let Reply::Received { token, until, ref deliveries } = *reply else { return };
+        for (ordinal, &Delivered { position, attempt, .. }) in deliveries.iter().enumerate() {
+            let at = match mode {
+                ReceiveMode::Lease { millis } => {
+                    until.0.checked_sub(Hlc::from_millis(millis).0).map(Hlc)
+                }
+                ReceiveMode::Take => first_delivered.get(ordinal).copied(),
+            };
+            let (queue, held) = (queue.to_owned(), Held { position, token });
+            self.deliveries.push(Delivery { span, queue, held, attempt, at, until });
+        }
+    }
+
+    fn note_settlement(&mut self, span: Span, held: Held, how: Settlement) {
+        self.settlements.entry((held.position, held.token)).or_default().push((span, how));
+    }
+}
+
+fn command(request: &history::Operation) -> Option<&Command> {
+    let history::Action::Command(command) = &request.action else { return None };
+    Some(command)
+}
+
+/// Whether the queue may be deleted after this action, at once or when it is unused.
+pub(super) fn may_delete(action: &Action) -> bool {
+    match action {
+        Action::Create(settings) | Action::Update(settings) => settings.unused_millis_max.is_some(),
+        action => *action == Action::Delete,
+    }
+}
+
+/// The violation that the reply to `last` shows, together with `first`.
+pub(super) fn broken(
+    rule: Rule,
+    [first, last]: [Span; 2],
+    explanation: String,
+) -> Result<(), Violation> {
+    Err(Violation { rule, explanation, at_us: last.replied_us, about: vec![first.id, last.id] })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,94 @@
+//! Each rule on operations rejects a history in which the queues did something else than a client asked for.
+
+use crate::fixtures::replied;
+use crate::history::{Action, History};
+use crate::oracle::check_promises;
+use crate::oracle::queues::QueueModel;
+use crate::scenario::Workload;
+use crate::workload::{Generator, Intent};
+use engine::agreement::Agreement;
+use engine::hlc::Hlc;
+use engine::ids::{LogIndex, Sequence, SessionId, Term};
+use engine::limits::Limits;
+use engine::state_machine::CommandContext;
+
+/// Runs tasks on one queue, 10 ms apart. For `asked => done`, faulty queues do `done`; otherwise they do what is asked.
+fn judge(script: &str, is_faulty: bool) -> Result<(), String> {
+    let (mut history, mut model) = (History::default(), QueueModel::new(1_000));
+    let mut generator = Generator::new(1, 0, &Workload::default());
+    model.agree(&Agreement::newest(&Limits::default()));
+    for (step, line) in (1..).zip(script.split("; ")) {
+        let [asked, done] =
+            <[&str; 2]>::from(line.split_once(" => ").unwrap_or((line, line))).map(|task| {
+                match generator.intent(&format!("on q0 {task}").parse().expect(task)) {
+                    Some(Intent::Command(command)) => command,
+                    other => panic!("{task}: {other:?}"),
+                }
+            });
+        let (index, log_time) = (LogIndex(step), Hlc::from_millis(10 * step));
+        model.advance(index, log_time);
+        let context = CommandContext { term: Term(1), index, log_time, offset: 0 };
+        let reply = model.apply(context, if is_faulty { &done } else { &asked });
+        generator.learn(&asked, &reply);
+        let name = Some((SessionId(1), Sequence(step)));
+        let id = history.invoke(0, 10 * step, name, Action::Command(asked));
+        history.conclude(id, 10 * step + 1, replied(step, reply));
+    }
+    check_promises(&history, 1_000).map_err(|violation| violation.explanation)
+}
+
+#[track_caller]
+fn breaks(rule: &str, script: &str) {
+    assert_eq!(judge(script, false), Ok(()));
+    let explanation = judge(script, true).expect_err(script);
+    assert!(explanation.contains(rule), "{explanation}");
+}
+
+#[test]
+fn a_message_that_overtakes_one_of_its_group_is_noticed() {
+    let second = "send m0.2 group a => send m0.2 group b";
+    breaks(
+        "order within a group",
+        &format!("create grouped; send m0.1 after 25 ms group a; {second}; receive 1; receive 1"),
+    );
+    breaks(
+        "order within a group",
+        &format!(
+            "create grouped; send m0.1 group a; {second}; receive 1 for 99 ms; receive 1; settle acknowledge"
+        ),
+    );
+}
+
+#[test]
+fn a_second_holder_after_a_late_extension_is_noticed() {
+    breaks(
+        "one holder at a time",
+        "send m0.1; receive 1 for 1 ms; settle extend by 99 ms => settle extend by 1 ms; receive 1 for 5 ms",
+    );
+}
+
+#[test]
+fn a_delivery_after_a_late_acknowledgement_is_noticed() {
+    breaks(
+        "had removed it",
+        "send m0.1; receive 1 for 1 ms; settle acknowledge => settle extend by 1 ms; receive 1 for 5 ms",
+    );
+}
+
+#[test]
+fn a_key_that_lasts_too_long_or_too_briefly_is_noticed() {
+    let (long, brief, again) =
+        ("send m0.1 key k for 99 ms", "send m0.1 key k for 5 ms", "send m0.2 key k for 5 ms");
+    breaks("nothing lost by a key", &format!("{brief} => {long}; send m0.9; {again}"));
+    breaks("nothing lost by a key", &format!("{long}; purge => update; {again}"));
+    breaks("once for a key", &format!("{long} => {brief}; {again}"));
+}
+
+#[test]
+fn a_delivery_during_a_delay_or_a_pause_is_noticed() {
+    breaks("nothing before its delay", "send m0.1 after 11 ms => send m0.1; receive 1; receive 1");
+    breaks(
+        "nothing from a paused queue",
+        "create paused => create; send m0.1; receive 1; update; receive 1",
+    );
+}

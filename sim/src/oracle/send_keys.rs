@@ -1,0 +1,73 @@
+//! Nothing is lost by a key: it stands for another message only within that message's window, and not after a purge or
+//! deletion. Within the window it stores no second message.
+
+use super::seen::{Seen, Sending, Span, broken, may_delete};
+use super::{Rule, Violation};
+use engine::queue::{Accepted, Action, Sent};
+use std::collections::BTreeMap;
+
+/// The sends with one key to one queue, each with its window in milliseconds.
+type Sends<'a> = [(&'a Sending, u64)];
+
+pub(super) fn check(seen: &Seen) -> Result<(), Violation> {
+    let mut by_key = BTreeMap::<_, Vec<_>>::new();
+    for sending in &seen.sendings {
+        if let Some((key, millis)) = &sending.options.key {
+            by_key.entry((&sending.queue, key)).or_default().push((sending, *millis));
+        }
+    }
+    by_key.iter().try_for_each(|((queue, key), sends)| {
+        let purges = seen.changes_of(queue, |it| matches!(it, Action::Purge | Action::Delete));
+        let timers = seen.changes_of(queue, |it| may_delete(it) && *it != Action::Delete);
+        check_swallowed(key, sends, &purges)?;
+        check_stored(key, sends, &purges, &timers)
+    })
+}
+
+fn check_swallowed(key: &str, sends: &Sends<'_>, purges: &[Span]) -> Result<(), Violation> {
+    for (Sending { span, queue, id: own, accepted, .. }, _) in sends {
+        let Some(Accepted { id, sent }) = accepted.filter(|it| it.id != *own) else { continue };
+        let stamp = sent.receipt.stamp;
+        let is_open = sends.iter().any(|(first, millis)| {
+            first.id == id
+                && first.accepted.is_none_or(|it| it.sent == Sent { duplicate: false, ..sent })
+                && span.floor < stamp.after_millis(*millis)
+        });
+        let purge = purges.iter().find(|purge| stamp <= purge.floor && purge.precedes(*span));
+        if !is_open || purge.is_some() {
+            let explanation = format!(
+                "nothing lost by a key: {queue} took {own} for {id} of {stamp}, which did not have key {key:?} after {}",
+                span.floor
+            );
+            return broken(Rule::NothingLost, [*purge.unwrap_or(span), *span], explanation);
+        }
+    }
+    Ok(())
+}
+
+/// After one of `timers` the queue may end at any time, and its keys with it.
+fn check_stored(
+    key: &str,
+    sends: &Sends<'_>,
+    purges: &[Span],
+    timers: &[Span],
+) -> Result<(), Violation> {
+    let mut stored = BTreeMap::new();
+    for (Sending { span, accepted, .. }, millis) in sends {
+        if let Some(Accepted { sent: Sent { receipt, duplicate: false }, .. }) = accepted {
+            stored.insert(receipt.position, (*span, receipt.stamp, *millis));
+        }
+    }
+    for (&(first, stamp, millis), &(second, again, _)) in
+        stored.values().zip(stored.values().skip(1))
+    {
+        let mut ends = purges.iter().filter(|purge| !purge.precedes(first)).chain(timers);
+        if again < stamp.after_millis(millis) && ends.all(|end| second.precedes(*end)) {
+            let explanation = format!(
+                "once for a key: {key:?} stored a message at {stamp} for {millis} ms, and another at {again}"
+            );
+            return broken(Rule::ExactlyOnce, [first, second], explanation);
+        }
+    }
+    Ok(())
+}

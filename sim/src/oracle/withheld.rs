@@ -1,0 +1,42 @@
+//! Nothing is delivered before its delay has ended, or from a paused queue.
+
+use super::seen::{Delivery, Seen, Sending, Span, broken, may_delete};
+use super::{Rule, Violation};
+use engine::queue::Action;
+
+pub(super) fn check(seen: &Seen) -> Result<(), Violation> {
+    for Delivery { span, held, at, .. } in &seen.deliveries {
+        if let Some(Sending { span: send, options, accepted: Some(it), .. }) =
+            seen.stored(held.position)
+            && let due = it.sent.receipt.stamp.after_millis(options.delay_millis)
+            && let Some(at) = at.filter(|at| *at < due)
+        {
+            let explanation = format!(
+                "nothing before its delay: {} is due at {due}, and came at {at}",
+                held.position
+            );
+            return broken(Rule::QueueOrder, [*send, *span], explanation);
+        }
+    }
+    let mut pauses = seen.changes.iter().filter(|(_, it)| paused_by(&it.action) == Some(true));
+    pauses.try_for_each(|(pause, it)| check_pause(seen, *pause, &it.queue))
+}
+
+/// Whether an action that replaces the settings leaves its queue paused.
+fn paused_by(action: &Action) -> Option<bool> {
+    let (Action::Create(settings) | Action::Update(settings)) = action else { return None };
+    Some(settings.paused)
+}
+
+fn check_pause(seen: &Seen, pause: Span, queue: &str) -> Result<(), Violation> {
+    let ends = seen.changes_of(queue, |it| paused_by(it) == Some(false) || may_delete(it));
+    let end_us = ends.iter().find(|end| !end.precedes(pause)).map_or(u64::MAX, |it| it.invoked_us);
+    let is_within = |it: &&Delivery| {
+        pause.precedes(it.span) && it.span.replied_us < end_us && it.queue == queue
+    };
+    let Some(Delivery { span, held, .. }) = seen.deliveries.iter().find(is_within) else {
+        return Ok(());
+    };
+    let explanation = format!("nothing from a paused queue: {queue} delivered {}", held.position);
+    broken(Rule::QueueOrder, [pause, *span], explanation)
+}

@@ -1,0 +1,124 @@
+//! How often clients make each kind of request. Next: [`Generator`](crate::workload::Generator), which draws them.
+
+use serde::{Deserialize, Serialize};
+
+/// The bits of [`Mix::configure`] that are its weight. Programs build a `Mix`, which therefore gets no new field.
+const WEIGHT_BITS: u32 = 24;
+const WEIGHT_MAX: u32 = (1 << WEIGHT_BITS) - 1;
+
+/// Weights of the kinds of operations.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(from = "MixFile", into = "MixFile")]
+#[allow(missing_docs, reason = "the fields are the operations, named as in `engine::queue`")]
+pub struct Mix {
+    pub send: u32,
+    pub lease: u32,
+    pub take: u32,
+    pub acknowledge: u32,
+    pub nack: u32,
+    pub extend: u32,
+    pub delete: u32,
+    pub purge: u32,
+    pub get: u32,
+    pub browse: u32,
+    pub list: u32,
+    pub watch: u32,
+    /// The highest byte is not part of the weight: it holds [`operations_percent`](Self::operations_percent).
+    pub configure: u32,
+}
+
+impl Default for Mix {
+    fn default() -> Self {
+        Self {
+            send: 40,
+            lease: 15,
+            take: 8,
+            acknowledge: 14,
+            nack: 4,
+            extend: 3,
+            delete: 2,
+            purge: 0,
+            get: 4,
+            browse: 4,
+            list: 2,
+            watch: 4,
+            configure: 0,
+        }
+    }
+}
+
+impl Mix {
+    /// The share of requests that are [operations](engine::queue::Operation) or descriptions, 0 to 100; the weights
+    /// divide the rest. A scenario file has it under this name, beside the weights.
+    #[must_use]
+    pub const fn operations_percent(&self) -> u8 {
+        (self.configure >> WEIGHT_BITS) as u8
+    }
+
+    /// Sets [`operations_percent`](Self::operations_percent).
+    pub fn set_operations_percent(&mut self, percent: u8) {
+        self.configure = self.configure_weight() | u32::from(percent) << WEIGHT_BITS;
+    }
+
+    pub(crate) const fn configure_weight(&self) -> u32 {
+        self.configure & WEIGHT_MAX
+    }
+
+    /// The weights in the order of the fields.
+    #[must_use]
+    pub const fn weights(&self) -> [u32; 13] {
+        [
+            self.send,
+            self.lease,
+            self.take,
+            self.acknowledge,
+            self.nack,
+            self.extend,
+            self.delete,
+            self.purge,
+            self.get,
+            self.browse,
+            self.list,
+            self.watch,
+            self.configure_weight(),
+        ]
+    }
+}
+
+/// Defines [`MixFile`], with these weights beside `configure`.
+macro_rules! mix_file {
+    ($($weight:ident)*) => {
+        /// A mix as a scenario file has it.
+        #[derive(Serialize, Deserialize)]
+        #[serde(deny_unknown_fields, default)]
+        struct MixFile {
+            $($weight: u32,)*
+            configure: u32,
+            #[serde(skip_serializing_if = "Option::is_none")]
+            operations_percent: Option<u8>,
+        }
+
+        impl From<Mix> for MixFile {
+            fn from(mix: Mix) -> Self {
+                let operations_percent = Some(mix.operations_percent()).filter(|it| *it > 0);
+                Self { $($weight: mix.$weight,)* configure: mix.configure_weight(), operations_percent }
+            }
+        }
+
+        impl From<MixFile> for Mix {
+            fn from(file: MixFile) -> Self {
+                let mut mix = Self { $($weight: file.$weight,)* configure: file.configure.min(WEIGHT_MAX) };
+                mix.set_operations_percent(file.operations_percent.unwrap_or(0));
+                mix
+            }
+        }
+    };
+}
+
+mix_file!(send lease take acknowledge nack extend delete purge get browse list watch);
+
+impl Default for MixFile {
+    fn default() -> Self {
+        Mix::default().into()
+    }
+}

@@ -1,0 +1,246 @@
+//! Lines of a tape for operations and descriptions of a queue; [`tape`](super) lists them.
+//!
+//! Like an [`Ask`], a task is independent of the run. Programs match `Ask`, which therefore gets no new variant: a task
+//! travels in one as its text. Next: `workload::tasks` draws tasks and converts them to requests.
+
+use super::ask::{Ask, Id, Letter, Limit, millis};
+use crate::line_parser::Words;
+use core::fmt;
+use engine::queue::{SendOptions, Settlement};
+
+/// The queue of letters that each hold eight bytes of a task's text.
+const TEXT: u64 = u64::MAX;
+
+/// What a client does with one queue.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Task {
+    pub(crate) queue: u64,
+    pub(crate) guard: Guard,
+    pub(crate) verb: Verb,
+}
+
+/// A task's precondition.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Guard {
+    None,
+    Exists,
+    /// The queue has the revision that the client saw last.
+    Unchanged,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Verb {
+    Send(Vec<Parcel>),
+    Receive {
+        max: u32,
+        lease_ms: Option<u64>,
+        watch_ms: Option<u64>,
+    },
+    /// For the client's leases of the queue, the newest first.
+    Settle(Vec<Settlement>),
+    Purge,
+    Create(Settings),
+    Update(Settings),
+    Delete,
+    Redrive {
+        to: Option<u64>,
+        per_second: Option<u32>,
+    },
+    /// The redrive that the client saw last.
+    Cancel,
+    Describe,
+}
+
+/// A message with options.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Parcel {
+    pub(crate) id: Id,
+    pub(crate) bytes: u64,
+    /// Whether it has more and longer headers than a command allows.
+    pub(crate) is_wide: bool,
+    pub(crate) options: SendOptions,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) struct Settings {
+    pub(crate) grouped: bool,
+    pub(crate) paused: bool,
+    pub(crate) unused_ms: Option<u64>,
+    pub(crate) limit: Option<Limit>,
+}
+
+impl Task {
+    pub(crate) fn to_ask(&self) -> Ask {
+        let letter = |chunk: &[u8]| {
+            let mut text = [b' '; 8];
+            text[..chunk.len()].copy_from_slice(chunk);
+            Letter {
+                queue: TEXT,
+                id: Id { client: 0, ordinal: 0 },
+                bytes: u64::from_le_bytes(text),
+            }
+        };
+        Ask::Send(self.to_string().as_bytes().chunks(8).map(letter).collect())
+    }
+
+    /// The task that `ask` carries, if any.
+    pub(crate) fn of(ask: &Ask) -> Option<Self> {
+        let Ask::Send(letters) = ask else { return None };
+        letters.first().filter(|first| first.queue == TEXT)?;
+        let text = letters.iter().flat_map(|letter| letter.bytes.to_le_bytes()).collect();
+        Self::read(&mut Words::of(&String::from_utf8(text).ok()?)).ok()
+    }
+
+    /// Parses what follows `on`.
+    pub(super) fn read(words: &mut Words<'_>) -> Result<Self, String> {
+        let queue = words.number("q")?;
+        let guard =
+            GUARDS.iter().find(|(word, _)| words.takes(word)).map_or(Guard::None, |it| it.1);
+        let verb = match words.word("what is done")? {
+            "send" => Verb::Send(list(words, Parcel::read)?),
+            "receive" => Verb::Receive {
+                max: words.number("")?,
+                lease_ms: maybe_millis(words, "for")?,
+                watch_ms: maybe_millis(words, "within")?,
+            },
+            "settle" => Verb::Settle(list(words, read_settlement)?),
+            "purge" => Verb::Purge,
+            "create" => Verb::Create(Settings::read(words)?),
+            "update" => Verb::Update(Settings::read(words)?),
+            "delete" => Verb::Delete,
+            "redrive" => Verb::Redrive {
+                to: words.takes("to").then(|| words.number("q")).transpose()?,
+                per_second: words.takes("rate").then(|| words.number("")).transpose()?,
+            },
+            "cancel" => Verb::Cancel,
+            "describe" => Verb::Describe,
+            word => return Err(words.wrong(&format!("no client knows how to {word:?} a queue"))),
+        };
+        Ok(Self { queue, guard, verb })
+    }
+}
+
+const GUARDS: [(&str, Guard); 2] =
+    [("if-exists", Guard::Exists), ("if-unchanged", Guard::Unchanged)];
+
+fn list<T>(
+    words: &mut Words<'_>,
+    read: fn(&mut Words<'_>) -> Result<T, String>,
+) -> Result<Vec<T>, String> {
+    let mut all = vec![read(words)?];
+    while words.takes("and") {
+        all.push(read(words)?);
+    }
+    Ok(all)
+}
+
+fn maybe_millis(words: &mut Words<'_>, word: &str) -> Result<Option<u64>, String> {
+    words.clone().takes(word).then(|| millis(words, word)).transpose()
+}
+
+fn read_settlement(words: &mut Words<'_>) -> Result<Settlement, String> {
+    Ok(match words.word("a settlement")? {
+        "acknowledge" => Settlement::Acknowledge,
+        "release" => Settlement::Release { delay_millis: millis(words, "after")? },
+        "extend" => Settlement::Extend { lease_millis: millis(words, "by")? },
+        word => return Err(words.wrong(&format!("{word:?} is not acknowledge, release or extend"))),
+    })
+}
+
+fn settlement_text(settlement: &Settlement) -> String {
+    match settlement {
+        Settlement::Acknowledge => "acknowledge".to_owned(),
+        Settlement::Release { delay_millis } => format!("release after {delay_millis} ms"),
+        Settlement::Extend { lease_millis } => format!("extend by {lease_millis} ms"),
+        other => unreachable!("no task has {other:?}"),
+    }
+}
+
+impl Parcel {
+    fn read(words: &mut Words<'_>) -> Result<Self, String> {
+        let (id, bytes) = (Id::read(words)?, words.maybe_number());
+        if bytes.is_some() {
+            words.expect("bytes")?;
+        }
+        let is_wide = words.takes("wide");
+        let mut options =
+            SendOptions::default().delayed(maybe_millis(words, "after")?.unwrap_or(0));
+        if words.takes("group") {
+            options = options.in_group(words.word("a group")?);
+        }
+        if words.takes("key") {
+            options = options.keyed(words.word("a key")?, millis(words, "for")?);
+        }
+        Ok(Self { id, bytes: bytes.unwrap_or(0), is_wide, options })
+    }
+
+    fn text(&self) -> String {
+        let Self { id, bytes, is_wide, options } = self;
+        let size = part(*bytes > 0, format_args!(" {bytes} bytes"));
+        format!("{id}{size}{}{}", part(*is_wide, format_args!(" wide")), options_text(options))
+    }
+}
+
+/// The options that are set, each after a space.
+pub(crate) fn options_text(SendOptions { delay_millis, group, key, .. }: &SendOptions) -> String {
+    let mut text = part(*delay_millis > 0, format_args!(" after {delay_millis} ms"));
+    text.extend(group.as_ref().map(|group| format!(" group {group}")));
+    text.extend(key.as_ref().map(|(key, millis)| format!(" key {key} for {millis} ms")));
+    text
+}
+
+fn part(is_there: bool, text: fmt::Arguments<'_>) -> String {
+    if is_there { text.to_string() } else { String::new() }
+}
+
+impl Settings {
+    fn read(words: &mut Words<'_>) -> Result<Self, String> {
+        Ok(Self {
+            grouped: words.takes("grouped"),
+            paused: words.takes("paused"),
+            unused_ms: maybe_millis(words, "unused")?,
+            limit: words.takes("limit").then(|| Limit::read(words)).transpose()?,
+        })
+    }
+}
+
+impl fmt::Display for Settings {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if self.grouped { " grouped" } else { "" })?;
+        f.write_str(if self.paused { " paused" } else { "" })?;
+        self.unused_ms.map_or(Ok(()), |ms| write!(f, " unused {ms} ms"))?;
+        self.limit.map_or(Ok(()), |limit| write!(f, " limit {limit}"))
+    }
+}
+
+impl fmt::Display for Task {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "q{} ", self.queue)?;
+        if let Some((word, _)) = GUARDS.iter().find(|(_, guard)| *guard == self.guard) {
+            write!(f, "{word} ")?;
+        }
+        let joined = |all: Vec<String>| all.join(" and ");
+        match &self.verb {
+            Verb::Send(all) => write!(f, "send {}", joined(all.iter().map(Parcel::text).collect())),
+            Verb::Receive { max, lease_ms, watch_ms } => {
+                write!(f, "receive {max}")?;
+                lease_ms.map_or(Ok(()), |ms| write!(f, " for {ms} ms"))?;
+                watch_ms.map_or(Ok(()), |ms| write!(f, " within {ms} ms"))
+            }
+            Verb::Settle(all) => {
+                write!(f, "settle {}", joined(all.iter().map(settlement_text).collect()))
+            }
+            Verb::Purge => f.write_str("purge"),
+            Verb::Create(settings) => write!(f, "create{settings}"),
+            Verb::Update(settings) => write!(f, "update{settings}"),
+            Verb::Delete => f.write_str("delete"),
+            Verb::Redrive { to, per_second } => {
+                f.write_str("redrive")?;
+                to.map_or(Ok(()), |to| write!(f, " to q{to}"))?;
+                per_second.map_or(Ok(()), |rate| write!(f, " rate {rate}"))
+            }
+            Verb::Cancel => f.write_str("cancel"),
+            Verb::Describe => f.write_str("describe"),
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! Simpler forms of an operation on a tape. Next: `steps`, which tries them.
+
+use crate::scenario::tape::task::{Guard, Parcel, Settings, Task, Verb};
+
+const PLAINER_PARCELS: [fn(&mut Parcel); 4] = [
+    |it| (it.bytes, it.is_wide) = (0, false),
+    |it| it.options.delay_millis = 0,
+    |it| it.options.group = None,
+    |it| it.options.key = None,
+];
+
+const PLAINER_SETTINGS: [fn(&mut Settings); 4] = [
+    |it| it.grouped = false,
+    |it| it.paused = false,
+    |it| it.unused_ms = None,
+    |it| it.limit = None,
+];
+
+/// Tasks that each lack something of this one.
+pub(super) fn simpler(task: &Task) -> Vec<Task> {
+    let mut found = Vec::new();
+    let mut add = |change: &dyn Fn(&mut Task)| {
+        let mut other = task.clone();
+        change(&mut other);
+        found.extend((other != *task).then_some(other));
+    };
+    add(&|it| it.guard = Guard::None);
+    let items = match &task.verb {
+        Verb::Send(all) => all.len(),
+        Verb::Settle(all) => all.len(),
+        _ => 1,
+    };
+    for at in 0..items {
+        add(&|it| match &mut it.verb {
+            Verb::Send(all) if items > 1 => drop(all.remove(at)),
+            Verb::Settle(all) if items > 1 => drop(all.remove(at)),
+            Verb::Receive { max, .. } => *max = 1,
+            _ => {}
+        });
+    }
+    add(&|it| match &mut it.verb {
+        Verb::Receive { watch_ms, .. } => *watch_ms = None,
+        Verb::Redrive { per_second, .. } => *per_second = None,
+        _ => {}
+    });
+    for (parcel, settings) in PLAINER_PARCELS.into_iter().zip(PLAINER_SETTINGS) {
+        add(&|it| match &mut it.verb {
+            Verb::Send(all) => all.iter_mut().for_each(parcel),
+            Verb::Create(own) | Verb::Update(own) => settings(own),
+            _ => {}
+        });
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_task_loses_all_but_the_word_that_matters() {
+        for (line, word, least) in [
+            (
+                "on q1 if-exists send m0.1 and m0.2 9 bytes after 5 ms group a",
+                "group",
+                "q1 send m0.2 group a",
+            ),
+            ("on q1 update grouped paused limit 5 ms", "paused", "q1 update paused"),
+            ("on q1 receive 5 for 9 ms within 7 ms", "for", "q1 receive 1 for 9 ms"),
+        ] {
+            let task = Task::of(&line.parse().expect(line));
+            let next = |it: &Task| simpler(it).into_iter().find(|it| it.to_string().contains(word));
+            assert_eq!(core::iter::successors(task, next).last().expect(line).to_string(), least);
+        }
+    }
+}

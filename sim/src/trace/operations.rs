@@ -1,0 +1,65 @@
+//! Formats operations and their outcomes briefly enough for a trace line. Next: `format` for all else.
+
+use super::format::{id, reply};
+use crate::scenario::tape::task::options_text;
+use engine::queue::{Action, Operation, Outcome, Precondition, QueueSettings, ReceiveMode, Reply};
+
+pub(super) fn operation(Operation { action, queue, precondition, .. }: &Operation) -> String {
+    let what = match action {
+        Action::Send(all) => match &all[..] {
+            [(message, options)] => format!("send {}{}", id(message.id), options_text(options)),
+            many => format!("send {} messages", many.len()),
+        },
+        Action::Receive { max, mode: ReceiveMode::Take } => format!("receive {max}"),
+        Action::Receive { max, mode: ReceiveMode::Lease { millis } } => {
+            format!("receive {max} for {millis} ms")
+        }
+        Action::Settle(all) => match &all[..] {
+            [(held, how)] => format!("settle {} by token {}: {how:?}", held.position, held.token),
+            many => format!("settle {}", many.len()),
+        },
+        Action::Create(it) => format!("create{}", settings(it)),
+        Action::Update(it) => format!("update{}", settings(it)),
+        Action::StartRedrive { to, .. } => {
+            format!("redrive to {}", to.as_deref().unwrap_or("the origins"))
+        }
+        Action::CancelRedrive { id } => format!("cancel redrive {id}"),
+        other => format!("{other:?}").to_lowercase(),
+    };
+    match precondition {
+        Precondition::None => format!("on {queue} {what}"),
+        Precondition::Revision(revision) => format!("on {queue} {what}, if at revision {revision}"),
+        _ => format!("on {queue} {what}, if it exists"),
+    }
+}
+
+fn settings(settings: &QueueSettings) -> String {
+    let flags = [(settings.grouped, " grouped"), (settings.paused, " paused")];
+    let mut text: String = flags.iter().filter(|flag| flag.0).map(|flag| flag.1).collect();
+    text.extend(settings.unused_millis_max.map(|millis| format!(" unused {millis} ms")));
+    text.extend(settings.retention.dead_letter.as_ref().map(|to| format!(" dead letters to {to}")));
+    text
+}
+
+pub(super) fn outcome(outcome: &Outcome) -> String {
+    match *outcome {
+        Outcome::Refused(refusal) => format!("refused: {refusal:?}"),
+        Outcome::Sent(ref all) => reply(&Reply::SentMany(all.iter().map(|it| it.sent).collect())),
+        Outcome::Received { token, until, ref handouts } => {
+            let deliveries = handouts.iter().map(|handout| handout.delivered).collect();
+            reply(&Reply::Received { token, until, deliveries })
+        }
+        Outcome::Settled(ref all) => format!("settled {all:?}"),
+        Outcome::Removed(count) => format!("removed {count}"),
+        Outcome::Redrive(ref it) => {
+            format!("redrive {} of {} messages, {:?}", it.id, it.total, it.state)
+        }
+        Outcome::Described(ref it) => format!(
+            "{} available, revision {}{}",
+            it.info.available,
+            it.revision,
+            settings(&it.settings)
+        ),
+        _ => "done".to_owned(),
+    }
+}

@@ -1,0 +1,218 @@
+//! Draws operations and descriptions, and converts them to requests.
+//!
+//! They go to few queues, so that they meet: up to two that commands use too, and two more after those of the workload.
+//! A seed decides which of them are usually grouped, which have few receivers, and whether there are redrives, which
+//! exempt queues from the rules on order. Next: `scenario::tape::task` for their text.
+
+use super::{Ask, Generator, Intent, Letter, Limit, queue_name};
+use crate::envelope;
+use crate::scenario::tape::task::{Guard, Parcel, Settings, Task, Verb};
+use crate::streams::Stream;
+use engine::queue::{
+    Action, GROUP_HEADER, Held, Message, Operation, Outcome, Precondition, QueueSettings,
+    ReceiveMode, Reply, SendOptions, Settlement,
+};
+use std::collections::btree_map::Entry;
+
+/// What a client last saw of a queue.
+#[derive(Clone, Copy, Default, Debug)]
+pub(super) struct Known {
+    revision: u64,
+    redrive: u64,
+}
+
+impl Generator {
+    /// Like [`draw`](Self::draw), with the mix's share of operations. Their requests are [`envelope`]s.
+    pub fn draw_any(&mut self) -> Ask {
+        let percent = u64::from(self.workload.mix.operations_percent());
+        if percent == 0 || self.stream.between(1, 100) > percent {
+            return self.draw();
+        }
+        let queue = self.task_queue();
+        let guard =
+            [Guard::None, Guard::Exists, Guard::Unchanged][self.stream.weighted(&[16, 3, 1])];
+        Task { queue, guard, verb: self.verb(queue) }.to_ask()
+    }
+
+    fn task_queue(&mut self) -> u64 {
+        let queues = self.workload.queues;
+        self.stream.pick(&[0, 1 % queues, queues, queues, queues + 1])
+    }
+
+    fn is_usually_grouped(&self, queue: u64) -> bool {
+        Stream::decision(self.seed, "grouped", [queue]).one_in(2)
+    }
+
+    fn verb(&mut self, queue: u64) -> Verb {
+        // Short runs need settings early.
+        if let Entry::Vacant(unknown) = self.known.entry(queue_name(queue)) {
+            unknown.insert(Known::default());
+            if self.stream.one_in(2) {
+                return Verb::Create(self.settings(queue));
+            }
+        }
+        let redrives = u32::from(Stream::new(self.seed, "redrives").one_in(2));
+        let receives = Stream::decision(self.seed, "backlog", [queue]).pick(&[12, 40]);
+        match self.stream.weighted(&[22, 20, 1, 5, 6, 2, 5 * redrives, 3 * redrives, 7, receives]) {
+            1 if !self.leases_of(&queue_name(queue)).is_empty() => {
+                Verb::Settle((0..self.count().min(8)).map(|_| self.settlement()).collect())
+            }
+            0 | 1 => {
+                let count = self.stream.skewed(1, self.workload.send_messages_max.max(1));
+                Verb::Send((0..count).map(|_| self.parcel(queue)).collect())
+            }
+            2 => Verb::Purge,
+            3 => Verb::Create(self.settings(queue)),
+            4 => Verb::Update(self.settings(queue)),
+            5 => Verb::Delete,
+            6 => Verb::Redrive {
+                to: self.stream.one_in(2).then(|| self.task_queue()),
+                per_second: self.stream.pick(&[None, Some(1), Some(1), Some(3)]),
+            },
+            7 => Verb::Cancel,
+            8 => Verb::Describe,
+            _ => {
+                let is_take = self.stream.one_in(5);
+                let receive = self.receive(queue, is_take);
+                let watch_ms = self.stream.between(1, self.workload.request_timeout_ms);
+                let watch_ms = self.stream.one_in(4).then_some(watch_ms);
+                Verb::Receive { max: receive.max, lease_ms: receive.lease_ms, watch_ms }
+            }
+        }
+    }
+
+    fn parcel(&mut self, queue: u64) -> Parcel {
+        let Letter { id, bytes, .. } = self.letter_to(queue);
+        let mut options = SendOptions::default();
+        if self.stream.one_in(5) {
+            options = options.delayed(self.stream.skewed(1, 2_000));
+        }
+        if self.is_usually_grouped(queue) && !self.stream.one_in(20) {
+            options = options.in_group(self.stream.pick(&["a", "a", "b", "c"]));
+        }
+        if self.stream.one_in(3) {
+            let key = self.stream.pick(&["k", "l", "m"]);
+            options = options.keyed(key, self.stream.pick(&[1, 50, 500, 5_000]));
+        }
+        Parcel { id, bytes, is_wide: self.stream.one_in(40), options }
+    }
+
+    fn settlement(&mut self) -> Settlement {
+        match self.stream.between(0, 5) {
+            0 => Settlement::Extend { lease_millis: self.stream.skewed(1, 2_000) },
+            1 => Settlement::Release { delay_millis: self.stream.skewed(0, 1_000) },
+            2 => Settlement::Release { delay_millis: 0 },
+            _ => Settlement::Acknowledge,
+        }
+    }
+
+    fn settings(&mut self, queue: u64) -> Settings {
+        let dead_letter = Some(self.task_queue()).filter(|other| *other != queue);
+        let limits = [
+            None,
+            Some(Limit::Deliveries(self.stream.pick(&[1, 1, 2, 3]), dead_letter)),
+            Some(Limit::Messages(self.stream.skewed(1, 50))),
+            Some(Limit::Millis(self.stream.skewed(1, 10_000))),
+        ];
+        Settings {
+            grouped: self.is_usually_grouped(queue) != self.stream.one_in(12),
+            paused: self.stream.one_in(6),
+            unused_ms: self.stream.one_in(6).then(|| self.stream.pick(&[300, 1_000, 3_000])),
+            limit: limits[self.stream.weighted(&[5, 5, 1, 1])],
+        }
+    }
+
+    /// The newest first.
+    fn leases_of(&self, queue: &str) -> Vec<Held> {
+        self.held.iter().rev().filter(|(other, _)| other == queue).map(|(_, held)| *held).collect()
+    }
+
+    /// The request for a task; `None` for a settlement if no lease is held.
+    pub(super) fn task_intent(&self, task: &Task) -> Option<Intent> {
+        let queue = queue_name(task.queue);
+        let known = self.known.get(&queue).copied().unwrap_or_default();
+        let action = match task.verb {
+            Verb::Send(ref all) => {
+                Action::Send(all.iter().map(|it| self.sending(task.queue, it)).collect())
+            }
+            Verb::Receive { max, lease_ms, .. } => {
+                let mode =
+                    lease_ms.map_or(ReceiveMode::Take, |millis| ReceiveMode::Lease { millis });
+                Action::Receive { max, mode }
+            }
+            Verb::Settle(ref all) => {
+                let held = Some(self.leases_of(&queue)).filter(|held| !held.is_empty())?;
+                Action::Settle(held.into_iter().zip(all.iter().copied()).collect())
+            }
+            Verb::Purge => Action::Purge,
+            Verb::Create(settings) => Action::Create(self.queue_settings(settings)),
+            Verb::Update(settings) => Action::Update(self.queue_settings(settings)),
+            Verb::Delete => Action::Delete,
+            Verb::Redrive { to, per_second } => {
+                Action::StartRedrive { to: to.map(queue_name), per_second }
+            }
+            Verb::Cancel => Action::CancelRedrive { id: known.redrive },
+            Verb::Describe => return Some(Intent::Query(envelope::describe(&queue))),
+        };
+        let then = envelope::wrap(&Operation::new(&queue, action).provided(match task.guard {
+            Guard::None => Precondition::None,
+            Guard::Exists => Precondition::Exists,
+            Guard::Unchanged => Precondition::Revision(known.revision),
+        }));
+        Some(match task.verb {
+            Verb::Receive { watch_ms: Some(timeout_ms), .. } => {
+                Intent::Watch { queue, timeout_ms, then }
+            }
+            _ => Intent::Command(then),
+        })
+    }
+
+    fn sending(&self, queue: u64, parcel: &Parcel) -> (Message, SendOptions) {
+        let Parcel { id, bytes, is_wide, options } = parcel.clone();
+        let mut message = self.message(&Letter { queue, id, bytes });
+        if is_wide {
+            message.headers.resize(40, ("h".to_owned(), String::new()));
+            message.headers[0].1 = "w".repeat(1_100);
+        }
+        // As the client library does.
+        message.headers.extend(options.group.clone().map(|group| (GROUP_HEADER.to_owned(), group)));
+        (message, options)
+    }
+
+    fn queue_settings(
+        &self,
+        Settings { grouped, paused, unused_ms, limit }: Settings,
+    ) -> Box<QueueSettings> {
+        let mut it = QueueSettings::default();
+        (it.grouped, it.paused, it.unused_millis_max) = (grouped, paused, unused_ms);
+        it.retention = limit.map(Limit::retention).unwrap_or_default();
+        it.tags.insert("by".to_owned(), self.client.to_string());
+        Box::new(it)
+    }
+
+    pub(super) fn learn_outcome(
+        &mut self,
+        Operation { action, queue, .. }: Operation,
+        reply: &Reply,
+    ) {
+        match (action, Outcome::of(reply)) {
+            (_, Some(Outcome::Received { token, handouts, .. })) => {
+                handouts.iter().for_each(|it| self.hold(&queue, it.delivered.position, token));
+            }
+            (Action::Settle(all), Some(Outcome::Settled(_))) => {
+                let ended = all.iter().filter(|(_, how)| !matches!(how, Settlement::Extend { .. }));
+                self.let_go(&ended.map(|(held, _)| *held).collect::<Vec<Held>>());
+            }
+            (_, Some(Outcome::Redrive(it))) => self.known.entry(queue).or_default().redrive = it.id,
+            _ => {}
+        }
+    }
+
+    /// Notes revision and redrive of a queue, if `reply` describes one.
+    pub(crate) fn learn_description(&mut self, reply: &Reply) {
+        if let Some(Outcome::Described(it)) = Outcome::of(reply) {
+            let redrive = it.redrives.first().map_or(0, |redrive| redrive.id);
+            self.known.insert(it.info.name, Known { revision: it.revision, redrive });
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! Histories that mix operations with commands on the same queues, and that begin at level 1, 6 or 7.
+//!
+//! `PROPTEST_CASES=100000 cargo test --release --test suites queue_model::operations` runs many more.
+
+use super::{QUEUES, Run, Step, WINDOW_MILLIS, check_damage, check_pieces, limits, message, step};
+use engine::agreement::{LEVEL_LASTING_ROOMS, LEVEL_OPERATIONS};
+use engine::hlc::Hlc;
+use engine::ids::{LeaseToken, Position};
+use engine::queue::{
+    Action, Command, Held, Message, Operation, Outcome, Precondition, Query, QueueSettings, Queues,
+    ReceiveMode, Reply, SendOptions, Settlement, order_by_sent_at,
+};
+use engine::state_machine::{StateMachine, Watched};
+use proptest::collection::vec;
+use proptest::prelude::*;
+use sim::envelope;
+use sim::streams::Stream;
+use std::sync::LazyLock;
+
+/// The deliveries in the reply to a receive of either kind.
+pub(super) fn leases(reply: &Reply) -> Vec<Held> {
+    let (token, deliveries) = match (reply.clone(), Outcome::of(reply)) {
+        (Reply::Received { token, deliveries, .. }, _) => (token, deliveries),
+        (_, Some(Outcome::Received { token, handouts, .. })) => {
+            (token, handouts.iter().map(|handout| handout.delivered).collect())
+        }
+        _ => return Vec::new(),
+    };
+    deliveries.iter().map(|delivered| Held { position: delivered.position, token }).collect()
+}
+
+/// Draws a request that mostly fits the state of its queue.
+pub(super) fn draw(run: &Run, seed: u64) -> Command {
+    let stream = &mut Stream::new(seed, "operation");
+    let queue = stream.weighted(&[3, 2, 1]);
+    let name = QUEUES[queue];
+    let described = Outcome::of(&run.model.queues.query(&envelope::describe(name)));
+    let (settings, revision, redrive) = match described {
+        Some(Outcome::Described(it)) => (it.settings, it.revision, it.redrives.first().cloned()),
+        _ if stream.one_in(2) => {
+            let settings = changed(stream, name, QueueSettings::default());
+            return envelope::wrap(&Operation::new(name, Action::Create(settings)));
+        }
+        _ => Default::default(),
+    };
+    let count = 0..stream.between(1, 4);
+    let action = match stream.weighted(&[24, 24, 20, 1, 1, 9, 3, 6, 2, 2]) {
+        0 => Action::Send(count.map(|_| sending(stream, run, queue, settings.grouped)).collect()),
+        1 => {
+            let lease = ReceiveMode::Lease { millis: stream.skewed(1, 60) };
+            let mode = if stream.one_in(6) { ReceiveMode::Take } else { lease };
+            Action::Receive { max: count.end as u32, mode }
+        }
+        2 => Action::Settle(count.map(|_| settlement(stream, &run.received)).collect()),
+        3 => Action::Purge,
+        4 => Action::Create(changed(stream, name, settings)),
+        5 => Action::Update(changed(stream, name, settings)),
+        6 => Action::Delete,
+        7 => Action::StartRedrive {
+            to: stream.one_in(2).then(|| stream.pick(&QUEUES).to_owned()),
+            per_second: stream.pick(&[None, None, Some(1), Some(3)]),
+        },
+        8 => Action::CancelRedrive { id: redrive.map_or(0, |it| it.id - stream.between(0, 1)) },
+        _ => return order_by_sent_at(name, stream.pick(&[None, Some(5), Some(30)])),
+    };
+    let revision = Precondition::Revision(revision + stream.pick(&[0, 0, 1]));
+    let precondition =
+        [Precondition::None, Precondition::Exists, revision][stream.weighted(&[8, 1, 1])];
+    let name =
+        if stream.one_in(50) && !matches!(action, Action::Send(_)) { "\0sent at\0a" } else { name };
+    envelope::wrap(&Operation::new(name, action).provided(precondition))
+}
+
+fn sending(
+    stream: &mut Stream,
+    run: &Run,
+    queue: usize,
+    is_grouped: bool,
+) -> (Message, SendOptions) {
+    let number = if stream.one_in(4) { stream.below(8) } else { stream.below(256) };
+    let mut message = message(number as u8, queue, stream.below(40));
+    message.sent_at = Hlc::from_millis(run.context.log_time.millis() - stream.between(0, 20));
+    if stream.one_in(20) {
+        message.headers.push(("wide".into(), "w".repeat(2_000)));
+    }
+    let mut options = SendOptions::default();
+    if stream.one_in(4) {
+        options = options.delayed(stream.skewed(1, 300));
+    }
+    if stream.chance(if is_grouped { 850_000 } else { 10_000 }) {
+        options = options.in_group(stream.pick(&["x", "y", "z"]));
+    }
+    if stream.one_in(3) {
+        options = options.keyed(stream.pick(&["k", "l", "m"]), stream.skewed(1, 2_000));
+    }
+    (message, options)
+}
+
+fn settlement(stream: &mut Stream, received: &[Held]) -> (Held, Settlement) {
+    let never = Held { position: Position::default(), token: LeaseToken(1) };
+    let mut held = *received.iter().rev().nth(stream.skewed(0, 15) as usize).unwrap_or(&never);
+    if stream.one_in(10) {
+        held.token = LeaseToken(stream.pick(&[0, held.token.0 - 1, held.token.0 + 1]));
+    }
+    let release = Settlement::Release { delay_millis: stream.pick(&[0, 0, 3, 40]) };
+    let extend = Settlement::Extend { lease_millis: stream.skewed(1, 60) };
+    (held, stream.pick(&[Settlement::Acknowledge, release, release, extend]))
+}
+
+fn changed(stream: &mut Stream, queue: &str, mut settings: QueueSettings) -> Box<QueueSettings> {
+    settings.grouped ^= stream.one_in(3);
+    settings.paused = stream.one_in(6);
+    settings.unused_millis_max = stream.one_in(4).then(|| stream.pick(&[1, 20, 60, 1_000, 1_500]));
+    settings.tags.insert("owner".into(), stream.below(3).to_string());
+    settings.attributes.insert(stream.below(3).to_string(), "set".into());
+    let retention = &mut settings.retention;
+    [retention.max_age_millis, retention.max_bytes, retention.max_messages] =
+        [100, 600, 10].map(|max| stream.one_in(8).then(|| stream.between(1, max)));
+    if stream.one_in(2) {
+        retention.max_deliveries = Some(stream.pick(&[1, 1, 2, 3]));
+        retention.dead_letter = Some(stream.pick(&QUEUES).to_owned()).filter(|it| it != queue);
+    }
+    Box::new(settings)
+}
+
+fn mixed(len_max: usize) -> impl Strategy<Value = Vec<Step>> {
+    let step = prop_oneof![
+        28 => any::<u64>().no_shrink().prop_map(Step::Operate),
+        12 => step(),
+        4 => (1u64..20).prop_map(|millis| Step::Wait { millis }),
+        1 => Just(Step::Wait { millis: 990 }),
+    ];
+    vec(step, 0..len_max)
+}
+
+/// Steps at level 1 and at level 6, or none, and then many at the level of operations.
+fn rising() -> impl Strategy<Value = Vec<Step>> {
+    let early = || prop::option::of(mixed(50));
+    (early(), early(), mixed(150)).prop_map(|(first, sixth, rest)| {
+        let agree = |level| vec![Step::Agree { window_millis: WINDOW_MILLIS, level }];
+        let sixth = sixth.map(|steps| [agree(LEVEL_LASTING_ROOMS), steps].concat());
+        [first.unwrap_or_default(), sixth.unwrap_or_default(), agree(LEVEL_OPERATIONS), rest]
+            .concat()
+    })
+}
+
+/// What a watcher of each queue waits on.
+static WATCHES: LazyLock<[Watched; 3]> = LazyLock::new(|| {
+    QUEUES
+        .map(|name| Queues::new(&limits()).watch(&Query::Available { queue: name.into() }.encode()))
+});
+
+/// Performs a step, and checks that it wakes a watcher for each further receiver that a queue can serve.
+fn perform_watched(run: &mut Run, step: &Step, new_entry: bool) {
+    let before = QUEUES.map(|name| run.model.queues.ready_count(name));
+    run.perform(step, new_entry);
+    let mut woken = Vec::new();
+    run.machine.take_woken(&mut woken);
+    for ((name, before), watch) in QUEUES.into_iter().zip(before).zip(&*WATCHES) {
+        let gained = run.model.queues.ready_count(name).saturating_sub(before);
+        if gained > 0 {
+            let count = woken.iter().filter(|key| Watched::Wait(**key) == *watch).count();
+            assert!(count as u64 >= gained, "{name}: {count} woken for {gained} by {step:?}");
+        }
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    #[test]
+    fn queues_answer_and_wake_like_the_model(steps in rising(), new_entries: u64) {
+        let mut run = Run::new();
+        for (step, at) in steps.iter().zip(0..) {
+            let new_entry = new_entries.rotate_left(at) & 1 == 1;
+            perform_watched(&mut run, step, new_entry);
+            run.compare();
+            if at % 16 == 15 {
+                run.compare_lookups();
+            }
+            if new_entry {
+                run.follow_body_changes();
+            }
+        }
+    }
+
+    #[test]
+    fn a_snapshot_in_pieces_is_that_of_when_it_began(
+        steps in rising(),
+        at in any::<prop::sample::Index>(),
+        pieces in vec(0usize..60, 80),
+        restored: bool,
+    ) {
+        let (before, during) = steps.split_at(at.index(steps.len()));
+        check_pieces(before, during, pieces, restored);
+    }
+
+    #[test]
+    fn a_damaged_snapshot_is_refused_or_a_sound_state(
+        before in rising(),
+        after in mixed(60),
+        at in any::<prop::sample::Index>(),
+        value in prop_oneof![0u8..4, any::<u8>()],
+    ) {
+        check_damage(&before, &after, at, value, false);
+    }
+}
