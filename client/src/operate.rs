@@ -10,11 +10,11 @@ use crate::message::Delivery;
 use engine::agreement::{AgreementStatus, SettingsChange};
 use engine::api::{Ask, AskError};
 use engine::hlc::Hlc;
-use engine::ids::NodeId;
+use engine::ids::{LeaseToken, NodeId};
 use engine::queue::Receipt;
 use engine::time::Micros;
 use engine::timekeeping::TimeStatus;
-use engine::wire::operator::{Question, Told};
+use engine::wire::operator::{Holder, Question, Told};
 use std::fmt::Debug;
 use std::time::Duration;
 use thiserror::Error;
@@ -75,6 +75,32 @@ impl Client {
         let positions = deliveries.iter().map(|delivery| delivery.handle.0.position).collect();
         match self.told(Question::Stamps(positions), None).await? {
             Told::Stamps(stamps) if stamps.len() == deliveries.len() => Ok(stamps),
+            other => Err(OperateError::unexpected(&other)),
+        }
+    }
+
+    /// Who received these leases, at most 4,096, in the same order. `None` where the leader does not know: an earlier
+    /// leader answered the receive, or too many have come since. Needs the right to observe.
+    ///
+    /// # Errors
+    /// See [`CallError`]. Also, the leader's release may be too old.
+    pub async fn holders(
+        &self,
+        tokens: &[LeaseToken],
+    ) -> Result<Vec<Option<Holder>>, OperateError> {
+        match self.told(Question::Holders(tokens.to_vec()), None).await? {
+            Told::Holders(holders) if holders.len() == tokens.len() => Ok(holders),
+            other => Err(OperateError::unexpected(&other)),
+        }
+    }
+
+    /// The URL at which a node serves SQS, plain HTTP and the console, if it does.
+    ///
+    /// # Errors
+    /// See [`CallError`]. Also, the node's release may be too old.
+    pub async fn http_url(&self, node: NodeId) -> Result<Option<String>, OperateError> {
+        match self.told(Question::Http, Some(node)).await? {
+            Told::Http(url) => Ok(url),
             other => Err(OperateError::unexpected(&other)),
         }
     }

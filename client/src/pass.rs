@@ -210,14 +210,19 @@ impl Pass {
         &self.authority
     }
 
+    /// Starts TLS with any listener of a node of this pass's cluster.
+    #[doc(hidden)]
+    pub async fn encrypt(&self, stream: TcpStream) -> io::Result<Wire> {
+        Wire::connect(self.config.clone(), self.name.clone(), stream).await
+    }
+
     pub(crate) fn credentials(&self) -> Credentials {
         Credentials { user: self.user.clone(), token: *self.token }
     }
 
     /// Encrypts a connection to a node of this pass's cluster.
     pub(crate) async fn secure(&self, address: &str, stream: TcpStream) -> Result<Wire, Trouble> {
-        let wire = Wire::connect(self.config.clone(), self.name.clone(), stream).await;
-        wire.map_err(|error| match tls::Trouble::of(&error) {
+        self.encrypt(stream).await.map_err(|error| match tls::Trouble::of(&error) {
             tls::Trouble::NoTls => Trouble::nobody_there(format!(
                 "{address} speaks no TLS, and a pass is shown only to nodes that do; check the address, or leave the \
                  pass out if that cluster is open"

@@ -94,7 +94,9 @@ impl Rights {
         }
     }
 
-    fn allow(&self, right: Right, queue: &str) -> bool {
+    /// Whether these rights include `right` on `queue`.
+    #[must_use]
+    pub fn allow(&self, right: Right, queue: &str) -> bool {
         self.administer || self.patterns(right).iter().any(|pattern| matches(pattern, queue))
     }
 }

@@ -170,15 +170,18 @@ impl Clients {
         self.connections.get(&connection).map_or(Who::Anybody, |client| client.standing.who())
     }
 
+    /// Who waits for the answer to `token`, and at which address.
+    pub(crate) fn caller(&self, token: Token) -> Option<(Who, SocketAddr)> {
+        let (generation, slot) = split(token);
+        let call = self.calls.get(slot).filter(|place| place.generation == generation)?.call?;
+        self.connections.get(&call.connection).map(|client| (client.standing.who(), client.address))
+    }
+
     /// Logs a denied request.
     pub(crate) fn note_denied(&mut self, now: Micros, token: Token, denied: &Denied) {
-        let (generation, slot) = split(token);
-        let call = self.calls.get(slot).filter(|place| place.generation == generation);
-        let call = call.and_then(|place| place.call);
-        let client = call.and_then(|call| self.connections.get(&call.connection));
-        let Some(client) = client else { return };
+        let Some((_, address)) = self.caller(token) else { return };
         if let Some(suppressed) = self.log_limit.admit(now) {
-            tracing::warn!(target: "audit", suppressed, "denied to the client at {}: {denied}", client.address);
+            tracing::warn!(target: "audit", suppressed, "denied to the client at {address}: {denied}");
         }
     }
 

@@ -15,6 +15,7 @@ mod audit;
 mod calls;
 mod clock;
 mod damage;
+mod holders;
 mod opener;
 mod place;
 mod stop;
@@ -56,6 +57,7 @@ use engine::storage::disk::JobDone;
 use engine::time::{Micros, Now};
 use engine::wire::client::{ClusterView, Greeting, ServerFrame, Welcome};
 use engine::wire::peer::Said;
+use holders::Holders;
 use opener::{Cancellation, open_unless_stopped};
 use std::pin::pin;
 use std::sync::Arc;
@@ -161,6 +163,7 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     let Some(driver) = open_unless_stopped(&mut shutdown, open).await else { return Ok(()) };
     let mut driver = driver?;
     driver.logged_agreement = LoggedAgreement::new(own_settings);
+    driver.http_url = options.http_url;
     driver.ask_for_time(&options.time_servers);
     if let Ok(local) = listener.local_addr() {
         place::tell(driver.node, local, &driver.replica.status().membership);
@@ -247,6 +250,8 @@ struct Driver<D, C, S: Service> {
     admission: Admission,
     time_servers: TimeServers,
     is_wall_wrong: bool,
+    holders: Holders,
+    http_url: Option<String>,
 }
 
 impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
@@ -319,6 +324,8 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             admission: Admission::default(),
             time_servers: TimeServers::default(),
             is_wall_wrong: false,
+            holders: Holders::default(),
+            http_url: None,
         })
     }
 
@@ -401,6 +408,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                 security.counts().denied();
             }
         }
+        self.note_holder(token, &response);
         self.clients.respond(token, |out, request| S::write_response(out, request, response));
     }
 
@@ -530,6 +538,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         self.replica.note_places(misplaced);
         self.watch_wall_clock();
         let view = self.peers.view(self.now.monotonic, &self.replica.status());
+        self.service.on_view(&view);
         if view != self.view {
             self.view = view;
             self.clients.broadcast(&ServerFrame::View(self.view.clone()));

@@ -16,10 +16,18 @@ pub struct RunOptions {
     pub clock_error: Option<Micros>,
     /// The keys of a secured cluster; `None`: the node is open to everybody.
     pub security: Option<Security>,
+    /// The URL of an HTTP listener beside the node, which clients may ask for.
+    pub http_url: Option<String>,
 }
 
 impl Default for RunOptions {
     fn default() -> Self {
-        Self { level_max: LEVEL_MAX, time_servers: Vec::new(), clock_error: None, security: None }
+        Self {
+            level_max: LEVEL_MAX,
+            time_servers: Vec::new(),
+            clock_error: None,
+            security: None,
+            http_url: None,
+        }
     }
 }

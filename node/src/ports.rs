@@ -9,6 +9,7 @@ use engine::queue::{Queues, Reply};
 use engine::replica::{Effect, Input, Replica};
 use engine::storage::disk::{Disk, Job, JobDone};
 use engine::time::{Micros, Now};
+use engine::wire::client::ClusterView;
 use std::fmt;
 use std::future::Future;
 use std::net::SocketAddr;
@@ -73,6 +74,11 @@ pub trait Observer: Send + 'static {
     /// Called before the driver performs an effect.
     fn on_effect(&mut self, now: Now, effect: &Effect<Reply>) {
         let _ = (now, effect);
+    }
+
+    /// The driver has checked who leads and whom it reaches: at every change, and once an election timeout.
+    fn on_view(&mut self, view: &ClusterView) {
+        let _ = view;
     }
 
     /// A turn of the driver is over and its effects are performed; the replica may be inspected.

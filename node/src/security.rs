@@ -27,6 +27,7 @@ use keys::{ADMINISTRATOR_TOKEN, Keys};
 pub use own::{Own, OwnError, OwnFiles};
 use rate_limit::RateLimit;
 use ring::digest::{SHA256, digest};
+use rustls::SignatureScheme;
 use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::{Acceptor, ParsedCertificate};
@@ -246,7 +247,9 @@ impl Security {
         }
         let begun = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
         let (keys, hello) = (self.keys(), begun.client_hello());
-        let config = keys.for_caller(hello.server_name());
+        let is_browser = !hello.signature_schemes().contains(&SignatureScheme::ED25519);
+        let config = if is_browser { keys.for_browsers(&self.0.identity) } else { None };
+        let config = config.unwrap_or_else(|| keys.for_caller(hello.server_name()));
         let is_client = !Arc::ptr_eq(config, &keys.for_nodes);
         self.0.rate_limits[usize::from(is_client)].wait().await?;
         let stream = begun.into_stream(config.clone()).await?;

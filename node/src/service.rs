@@ -9,11 +9,12 @@ use engine::api::Response;
 use engine::engine::Status;
 use engine::hlc::Hlc;
 use engine::ids::Position;
-use engine::queue::{Action, Command, Operation, Queues, Reply};
+use engine::queue::{Action, Command, Held, Operation, Queues, Reply};
 use engine::replica::{Effect, Input, Replica};
 use engine::state_machine::StateMachine;
 use engine::time::Now;
 use engine::wire;
+use engine::wire::client::ClusterView;
 use std::marker::PhantomData;
 
 /// The reply type of a service's state machine.
@@ -43,6 +44,11 @@ pub(crate) trait Service: Send + 'static {
         None
     }
 
+    /// The last message that a reply hands out under a lease.
+    fn last_lease(_reply: &ReplyOf<Self>) -> Option<Held> {
+        None
+    }
+
     /// Describes a command for the audit log, as in *purges `orders`*; `None` if it is not audited.
     fn deed(_command: &[u8]) -> Option<String> {
         None
@@ -56,6 +62,9 @@ pub(crate) trait Service: Send + 'static {
 
     /// See [`Observer::on_effect`].
     fn on_effect(&mut self, _now: Now, _effect: &Effect<ReplyOf<Self>>) {}
+
+    /// See [`Observer::on_view`].
+    fn on_view(&mut self, _view: &ClusterView) {}
 
     /// See [`Observer::on_turn`].
     fn on_turn(&mut self, _now: Now, _replica: &Replica<Self::Machine>) {}
@@ -77,6 +86,10 @@ impl Service for QueueService {
 
     fn stamp_of_held(machine: &Queues, position: Position) -> Option<Hlc> {
         machine.stamp_of_held(position)
+    }
+
+    fn last_lease(reply: &Reply) -> Option<Held> {
+        reply.last_lease()
     }
 
     fn deed(command: &[u8]) -> Option<String> {
@@ -113,6 +126,12 @@ impl Service for QueueService {
     fn on_effect(&mut self, now: Now, effect: &Effect<Reply>) {
         if let Some(observer) = &mut self.0 {
             observer.on_effect(now, effect);
+        }
+    }
+
+    fn on_view(&mut self, view: &ClusterView) {
+        if let Some(observer) = &mut self.0 {
+            observer.on_view(view);
         }
     }
 

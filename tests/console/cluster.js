@@ -38,8 +38,8 @@ export class Cluster {
   /** Runs `posthasted cluster`, and follows what it prints. */
   static async start(...flags) {
     const it = new Cluster();
-    const stdio = ["ignore", "pipe", "pipe"];
-    it.process = spawn(`${PROGRAMS}/posthasted`, ["cluster", "--data", `${it.home}/data`, ...flags], { env, stdio });
+    const options = { env, stdio: ["ignore", "pipe", "pipe"] };
+    it.process = spawn(`${PROGRAMS}/posthasted`, ["cluster", "--data", `${it.home}/data`, ...flags], options);
     process.on("exit", () => it.process.kill());
     const complaint = text(it.process.stderr);
     for await (const line of createInterface(it.process.stdout)) {

@@ -95,6 +95,17 @@ test("a redrive can be stopped, and another takes the rest back", async () => {
   await eventually(async () => assert.equal((await call("GET /queues/jobs")).available, 100 - moved));
 });
 
+test("the console's state is searched, sorted and paged, with rates and dead letters", async () => {
+  await cluster.bury("state", "a");
+  await cluster.send("state", "b", "c");
+  await eventually(async () => {
+    const { queues, selected } = await call("GET /console/state?search=TAT&sort=available&reverse&offset=1&max=1&queue=state");
+    assert.deepEqual([queues.matching, queues.rows], [2, [selected]]);
+    assert.deepEqual([selected.available, selected.dead_letters], [2, 1]);
+    assert(Math.max(...selected.curve_in) > 0 && Math.max(...selected.curve_out) > 0);
+  });
+});
+
 test("a mistake is named, and changes nothing", async () => {
   for (const [line, body, status, words] of [
     ["POST /queues/no/messages?dealy=1s", "", 400, /`dealy`.* delay/],

@@ -11,7 +11,7 @@ use crate::access::{User, VerifiedSenders};
 use crate::agreement::AgreementStatus;
 use crate::api::{Ask, AskError};
 use crate::hlc::Hlc;
-use crate::ids::Position;
+use crate::ids::{LeaseToken, Position};
 use crate::timekeeping::{ClusterTime, TimeStatus};
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -27,6 +27,8 @@ pub const PROTOCOL_TIME: u16 = 3;
 pub const PROTOCOL_ACCESS: u16 = 4;
 /// The first protocol with requests about verified senders.
 pub const PROTOCOL_SENDERS: u16 = 5;
+/// The first protocol with the requests of the console.
+pub const PROTOCOL_CONSOLE: u16 = 7;
 
 const QUESTION: u8 = 2;
 const ANSWER: u8 = 4;
@@ -56,6 +58,10 @@ pub enum Question {
     Senders,
     /// The stamps of these leased messages. For the leader. Since protocol [`PROTOCOL_SENDERS`].
     Stamps(Vec<Position>),
+    /// Who received these leases. For the leader. Since protocol [`PROTOCOL_CONSOLE`], like the next.
+    Holders(Vec<LeaseToken>),
+    /// Where the node serves HTTP.
+    Http,
 }
 
 impl Question {
@@ -69,6 +75,7 @@ impl Question {
             | Self::Security
             | Self::Authority => PROTOCOL_ACCESS,
             Self::Agreement | Self::Ask(_) => PROTOCOL,
+            Self::Holders(_) | Self::Http => PROTOCOL_CONSOLE,
             Self::Now | Self::Time => PROTOCOL_TIME,
             Self::Senders | Self::Stamps(_) => PROTOCOL_SENDERS,
         }
@@ -99,6 +106,19 @@ pub enum Told {
     Senders(VerifiedSenders),
     /// The stamp of each requested message; `None` if the message is no longer held.
     Stamps(Vec<Option<Hlc>>),
+    /// The holder of each lease; `None` if this node did not answer its receive, or has forgotten it.
+    Holders(Vec<Option<Holder>>),
+    /// The URL of the node's HTTP listener, if it has one.
+    Http(Option<String>),
+}
+
+/// The client that a receive was answered to.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+pub struct Holder {
+    /// `None` without a pass, and for a user who was removed since.
+    pub user: Option<String>,
+    /// The other end of its connection. For SQS and HTTP that is the node that relayed the receive.
+    pub address: String,
 }
 
 /// Appends a question with the client's number for it.

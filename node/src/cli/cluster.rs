@@ -105,14 +105,15 @@ fn introduce(nodes: &Nodes, leader: u64, time: Option<String>, is_for_sqs: bool)
     say!("  posthaste {flag} {value} receive orders");
     say!("  posthaste {flag} {value} nodes");
     say!("  posthaste {flag} {value} time");
-    let leader = nodes.members.iter().find(|member| member.node.0 == leader);
-    if let Some(process) = leader.and_then(|member| member.process_id())
+    say!("  posthaste {flag} {value} top");
+    let leading = nodes.members.iter().find(|member| member.node.0 == leader);
+    if let Some(process) = leading.and_then(|member| member.process_id())
         && nodes.members.len() >= 3
     {
         say!("  kill -9 {process}    # the leader; another takes over");
     }
     say!("\nAfter the first line {flag} can be left out.");
-    introduce_http(nodes, is_for_sqs, flag == "--pass");
+    introduce_http(nodes, leader, is_for_sqs, flag == "--pass");
     let what = match nodes.home {
         Home::Temporary(_) => "and removes the data",
         Home::Given(_) => "and keeps the data",
@@ -120,7 +121,7 @@ fn introduce(nodes: &Nodes, leader: u64, time: Option<String>, is_for_sqs: bool)
     say!("Ctrl-C stops the cluster {what}.");
 }
 
-fn introduce_http(nodes: &Nodes, is_for_sqs: bool, is_secured: bool) {
+fn introduce_http(nodes: &Nodes, leader: u64, is_for_sqs: bool, is_secured: bool) {
     let Some(address) = &nodes.members[0].http else { return };
     let url = format!("{}://{address}", if is_secured { "https" } else { "http" });
     if is_for_sqs {
@@ -136,6 +137,9 @@ fn introduce_http(nodes: &Nodes, is_for_sqs: bool, is_secured: bool) {
         }
         say!("  aws sqs create-queue --queue-name orders");
     }
+    // A follower's page stays up while the leader is killed.
+    let follower = nodes.members.iter().find(|member| member.node.0 != leader);
+    let url = url.replace(address, follower.and_then(|it| it.http.as_ref()).unwrap_or(address));
     say!("\nConsole: {STRONG}{url}/{STRONG:#}\n");
 }
 

@@ -12,6 +12,8 @@ mod cluster;
 mod cluster_time;
 mod data;
 mod demo;
+#[doc(hidden)]
+pub mod doctor;
 mod founding;
 mod http;
 mod init;
@@ -40,6 +42,8 @@ use std::process::ExitCode;
 
 pub use addresses::{check_reach, parse_address};
 pub use cluster_time::{describe_span, describe_time};
+#[doc(hidden)]
+pub use http::console::state as console;
 pub use pages::write_pages;
 pub use shell::quoted;
 

@@ -5,6 +5,7 @@ use engine::engine::Status;
 use engine::queue::{Queues, Reply};
 use engine::replica::{Effect, Input, Replica};
 use engine::time::Now;
+use engine::wire::client::ClusterView;
 
 struct All(Vec<Box<dyn Observer>>);
 
@@ -20,6 +21,10 @@ impl Observer for All {
 
     fn on_effect(&mut self, now: Now, effect: &Effect<Reply>) {
         self.0.iter_mut().for_each(|observer| observer.on_effect(now, effect));
+    }
+
+    fn on_view(&mut self, view: &ClusterView) {
+        self.0.iter_mut().for_each(|observer| observer.on_view(view));
     }
 
     fn on_turn(&mut self, now: Now, replica: &Replica<Queues>) {

@@ -306,6 +306,8 @@ impl Setup {
             observers.extend(http::offer(address, config.identity.clone(), security.clone())?);
         }
         let mut options = self.time.options();
+        let url = |listen| http::url(listen, &config.identity.address, security.is_some());
+        options.http_url = self.http.sqs.as_deref().map(url);
         options.security = security;
         let (clock, window, observer) = (SystemClock, None, observers::combine(observers));
         let ports = Ports { disk, claims, clock, seed, shutdown, window, observer };

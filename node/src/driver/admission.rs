@@ -188,7 +188,9 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         }
         let checked = match question {
             Question::Users | Question::Ask(_) => self.replica.check(who, User::check_administer),
-            Question::Security => self.replica.check(who, User::check_observe),
+            Question::Security | Question::Holders(_) => {
+                self.replica.check(who, User::check_observe)
+            }
             _ => Ok(()),
         };
         checked.map_err(|denied| AskError::Denied(denied.reason))

@@ -71,7 +71,11 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             }
             Question::Now => Told::Now(self.replica.cluster_time(self.now)),
             Question::Senders => Told::Senders(self.replica.verified_senders()),
-            Question::Time | Question::Users | Question::Me | Question::Stamps(_)
+            Question::Time
+            | Question::Users
+            | Question::Me
+            | Question::Stamps(_)
+            | Question::Holders(_)
                 if !self.replica.raft().is_leader() =>
             {
                 let leader = self.replica.raft().leader();
@@ -84,6 +88,11 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                 let stamps = positions.map(|position| S::stamp_of_held(machine, *position));
                 Told::Stamps(stamps.collect())
             }
+            Question::Holders(tokens) => {
+                let tokens = tokens.iter().take(limits::MESSAGES_PER_RECEIVE_MAX);
+                Told::Holders(tokens.map(|token| self.holder(*token)).collect())
+            }
+            Question::Http => Told::Http(self.http_url.clone()),
             Question::Users => {
                 Told::Users(self.replica.access().users().map(User::without_tokens).collect())
             }

@@ -5,7 +5,7 @@
 use super::secret::Secret;
 use rcgen::{
     BasicConstraints, Certificate, CertificateParams, DistinguishedName, DnType, Error, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose, PKCS_ED25519, PublicKeyData,
+    Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PKCS_ED25519, PublicKeyData,
 };
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use zeroize::Zeroizing;
@@ -54,6 +54,14 @@ impl Authority {
         params.distinguished_name = called("Posthaste");
         params.signed_by(key, &self.issuer)
     }
+}
+
+/// A certificate of no authority, with a fresh P-256 key.
+pub(super) fn self_signed(names: Vec<String>) -> Result<(Certificate, KeyPair), Error> {
+    let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
+    let mut params = CertificateParams::new(names)?;
+    params.distinguished_name = called("Posthaste console");
+    Ok((params.self_signed(&key)?, key))
 }
 
 fn derived_key(secret: &Secret, label: &str) -> Result<KeyPair, Error> {

@@ -4,7 +4,7 @@
 //! secrets in a different order accept each other. Next: `authority` for certificates, `client::tls` for the
 //! algorithms.
 
-use super::authority::{Authority, fresh_key};
+use super::authority::{Authority, fresh_key, self_signed};
 use super::own::Own;
 use super::secret::{Secret, SecretError};
 use super::{broken, hash, name_of};
@@ -12,11 +12,12 @@ use crate::address_book::host_of;
 use client::tls::{self, fingerprint};
 use engine::access::TokenHash;
 use engine::storage::Identity;
+use ring::digest::{SHA256, digest};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::{ClientConfig, RootCertStore, ServerConfig, version};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// The label that derives the administrator's token from the secret.
 pub(super) const ADMINISTRATOR_TOKEN: &str = "token of admin";
@@ -39,6 +40,8 @@ pub(super) struct Keys {
     for_others: Option<Arc<ServerConfig>>,
     /// When that certificate expires, in seconds since 1970.
     pub(super) ends_at: Option<u64>,
+    /// Made when the first browser comes.
+    for_browsers: OnceLock<Option<Arc<ServerConfig>>>,
     /// Accepts only the cluster's authorities, not operator-supplied ones.
     own_verifier: Arc<dyn ClientCertVerifier>,
 }
@@ -143,6 +146,7 @@ impl Keys {
             for_clients: for_clients.collect::<Result<_, SecretError>>()?,
             calling: tls::finished(calling.with_client_auth_cert(chain, key).map_err(broken)?),
             for_others: for_others.transpose()?,
+            for_browsers: OnceLock::new(),
             ends_at: own.ends_at,
             own_verifier: verifier,
         })
@@ -158,6 +162,28 @@ impl Keys {
             Some(asked) => &of_client(asked).unwrap_or(&self.for_clients[0]).1,
             None => self.for_others.as_ref().unwrap_or(&self.for_clients[0].1),
         }
+    }
+
+    /// For callers that cannot verify Ed25519, and so nothing that the authority has signed. Without an operator's
+    /// certificate they get a self-signed one, which their user can compare with the log.
+    pub(super) fn for_browsers(&self, identity: &Identity) -> Option<&Arc<ServerConfig>> {
+        let make = || {
+            let host = host_of(&identity.address).trim_matches(['[', ']']);
+            let (certificate, key) =
+                self_signed(vec!["localhost".to_owned(), host.to_owned()]).ok()?;
+            let fingerprint = hex::encode(digest(&SHA256, certificate.der()));
+            tracing::info!(
+                "browsers get a self-signed certificate with the SHA-256 fingerprint {fingerprint}; give one that they \
+                 trust with tls_certificate and tls_key"
+            );
+            let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();
+            serving()
+                .with_no_client_auth()
+                .with_single_cert(vec![certificate.into()], key)
+                .ok()
+                .map(finished)
+        };
+        self.for_others.as_ref().or_else(|| self.for_browsers.get_or_init(make).as_ref())
     }
 
     /// Whether the cluster's authority issued this certificate, rather than an operator-supplied one.

@@ -12,13 +12,14 @@ use super::codec::{
     COMMAND_VERSION, MessageView, SentView, check_count, check_lease, check_queue_name,
     check_retention, check_span,
 };
-use super::command::ReceiveMode;
+use super::command::{Held, ReceiveMode};
 use super::operation::{
     Action, Inquiry, Operation, Precondition, QueueSettings, SendOptions, Settlement,
 };
 use super::outcome::Outcome;
 use super::reply::{Invalid, Reply};
 use crate::encoding::{self, reader::Reader};
+use crate::ids::LeaseToken;
 use crate::limits;
 use crate::state_machine::{BodyRef, read_value};
 use alloc::string::String;
@@ -109,6 +110,25 @@ impl Outcome {
     /// Whether these bytes of a [`Reply::Moved`] are an outcome, and not another reply.
     pub(in crate::queue) fn is_in(wrapped: &[u8]) -> bool {
         wrapped.first() == Some(&OUTCOME)
+    }
+}
+
+impl Reply {
+    /// The last delivery, if this answers a receive that leased messages. Decodes no other outcome.
+    #[must_use]
+    pub fn last_lease(&self) -> Option<Held> {
+        /// How [`Outcome::Received`] begins.
+        const RECEIVED: [u8; 2] = [OUTCOME, 3];
+        let held = if let Self::Received { token, deliveries, .. } = self {
+            Held { position: deliveries.last()?.position, token: *token }
+        } else if matches!(self, Self::Moved { reply, .. } if reply.starts_with(&RECEIVED))
+            && let Outcome::Received { token, handouts, .. } = Outcome::of(self)?
+        {
+            Held { position: handouts.last()?.delivered.position, token }
+        } else {
+            return None;
+        };
+        (held.token != LeaseToken::ZERO).then_some(held)
     }
 }
 

@@ -22,6 +22,7 @@ mod settings;
 mod settle;
 mod status;
 mod time;
+mod top;
 mod users;
 mod values;
 
@@ -46,6 +47,7 @@ const CONNECT_PAUSE: Duration = Duration::from_millis(100);
 const MORE: &str = "\
 What to look at:
   doctor    the cluster: what is wrong with it, and how to fix it
+  top       the cluster, live: its nodes, and its queues with their rates
   list      queues: how many messages wait, are leased, are delayed
   queues    queues: their limits, their bytes, and what went over a limit
   nodes     nodes: which one leads, and which ones this client reaches
@@ -132,6 +134,8 @@ enum Command {
     Nodes(inspect::NodesArgs),
     /// Show what is wrong with the cluster, and how to fix it
     Doctor,
+    /// Watch nodes and queues live; needs a node that was started with --http
+    Top,
     /// Show the status that each node reports
     Status(status::StatusArgs),
     /// Show the members with their roles and progress, or change the membership
@@ -264,6 +268,7 @@ async fn ask(client: &Client, shared: &Shared, command: Command, printer: Printe
         Command::Members(args) => members::members(client, args, shared.timeout, printer).await,
         Command::Settings(args) => settings::settings(client, args, printer).await,
         Command::Doctor => doctor::doctor(client, printer).await,
+        Command::Top => top::top(client, shared.read_pass()?, printer).await,
         Command::Time => time::time(client, printer).await,
         Command::Transfer(args) => members::transfer(client, args, printer).await,
         Command::Backup(args) => backup::backup(client, &args, printer).await,
@@ -375,6 +380,7 @@ mod tests {
             "settings set dedup_window=1h sessions_max=5",
             "time",
             "doctor",
+            "top",
             "pass update",
             "queue set chat --order sent-at --window 300ms",
             "transfer",

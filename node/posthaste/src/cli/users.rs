@@ -277,7 +277,7 @@ pub(super) async fn security(client: &Client, args: SecurityArgs, printer: Print
 
 type Seen = Result<SecurityStatus, OperateError>;
 
-pub(super) async fn security_statuses(client: &Client) -> Vec<(NodeId, Seen)> {
+async fn security_statuses(client: &Client) -> Vec<(NodeId, Seen)> {
     let mut nodes = Vec::new();
     for node in client.nodes().nodes {
         nodes.push((node.node, client.security(node.node).await));

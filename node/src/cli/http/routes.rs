@@ -1,5 +1,6 @@
 //! Decides who answers a request.
 
+use super::console::Console;
 use super::exchange::{Rejection, Request, Response};
 use super::gateway::Gateway;
 use super::guard::Guard;
@@ -10,11 +11,12 @@ use std::rc::Rc;
 pub(super) struct Routes {
     pub(super) gateway: Rc<Gateway>,
     guard: Guard,
+    console: Rc<Console>,
 }
 
 impl Routes {
-    pub(super) fn new(gateway: Rc<Gateway>, guard: Guard) -> Self {
-        Self { gateway, guard }
+    pub(super) fn new(console: Rc<Console>, gateway: Rc<Gateway>, guard: Guard) -> Self {
+        Self { gateway, guard, console }
     }
 
     /// Answers a request, or says why its body was not `read`.
@@ -27,6 +29,10 @@ impl Routes {
 
     /// Answers a request that is not for SQS.
     async fn route(&self, request: &Request) -> Response {
-        plain::answer(&self.gateway, request).await.unwrap_or_else(Rejection::into_response)
+        let answer = match self.console.answer(request).await {
+            Some(answer) => answer,
+            None => plain::answer(&self.gateway, request).await,
+        };
+        answer.unwrap_or_else(Rejection::into_response)
     }
 }

@@ -64,11 +64,20 @@ async fn describe(
     }
     let positions = Vec::from_iter(found.iter().map(|it| it.receipt.position));
     let leases = call.queue.leases(&positions).await?;
+    let mut holders = Vec::new().into_iter();
+    if user.is_none_or(|user| user.check_observe().is_ok()) {
+        let tokens = Vec::from_iter(leases.iter().flatten().map(|lease| lease.token));
+        // The messages are worth showing without their holders.
+        holders = call.caller.client.holders(&tokens).await.unwrap_or_default().into_iter();
+    }
     for ((value, position), lease) in values.iter_mut().zip(positions).zip(leases) {
         if let Some(lease) = lease {
             value["state"] = "leased".into();
             value["until_millis"] = lease.until.millis().into();
             value["handle"] = Handle(Held { position, token: lease.token }).to_string().into();
+            if let Some(holder) = holders.next().flatten() {
+                value["holder"] = json!({"user": holder.user, "address": holder.address});
+            }
         } else if value["state"] == "unavailable" {
             value["state"] = "delayed".into();
         }

@@ -102,6 +102,7 @@ fn no_route(path: &str, methods: &str) -> Response {
 #[allow(clippy::unwrap_used, reason = "a test may fail")]
 mod tests {
     use super::*;
+    use crate::cli::http::console;
     use serde_json::Value;
     use std::collections::BTreeSet;
 
@@ -119,6 +120,7 @@ mod tests {
             }
         }
         let routes = ROUTES.iter().map(|(method, path, names, _)| (*method, *path, *names));
+        let routes = routes.chain([("GET", console::state::PATH, console::PARAMETERS)]);
         let served = routes.map(|(method, path, names)| format!("{method} {path} {names:?}"));
         assert_eq!(described, served.collect());
     }

@@ -1,0 +1,70 @@
+//! The screen: the sentence, the nodes, the queues, and the keys.
+
+use super::view::View;
+use super::words::{age, safe, time};
+use super::{nodes, queues};
+use node::cli::console::DatedFinding;
+use node::cli::doctor::Urgency;
+use ratatui::Frame;
+use ratatui::layout::Constraint::{Fill, Length};
+use ratatui::layout::Layout;
+use ratatui::style::{Color, Stylize};
+use ratatui::text::Line;
+use ratatui::widgets::{Paragraph, Wrap};
+
+pub(super) fn draw(frame: &mut Frame<'_>, view: &mut View) {
+    let (area, lines) = (frame.area(), health(view));
+    // Lines break at words, a little before the edge.
+    let width = usize::from(area.width.saturating_sub(8).max(1));
+    let height: usize = lines.iter().map(|line| line.width().div_ceil(width)).sum();
+    let heights = [
+        Length((height as u16).min(area.height / 4)),
+        Length(nodes::height(&view.state, area)),
+        Fill(1),
+        Length(1),
+    ];
+    let [top, middle, rest, bottom] = Layout::vertical(heights).spacing(1).areas(area);
+    frame.render_widget(Paragraph::new(lines).wrap(Wrap { trim: false }), top);
+    nodes::draw(frame, &view.state, middle);
+    match view.wanted.queue {
+        Some(_) => queues::draw_one(frame, view, rest),
+        None => queues::draw_all(frame, view, rest),
+    }
+    frame.render_widget(keys(view), bottom);
+}
+
+fn health(View { state, trouble, .. }: &View) -> Vec<Line<'static>> {
+    if let Some(trouble) = trouble {
+        let old = format!("This is what node {} knew at {}.", state.node, time(state.now_millis));
+        return vec![safe(trouble).red().bold().into(), old.into()];
+    }
+    let finding = |it: &DatedFinding| {
+        let color = match it.urgency {
+            Urgency::Now => Color::Red,
+            Urgency::Soon => Color::Yellow,
+            Urgency::Later => Color::Reset,
+        };
+        let least = if it.is_since_exact { "" } else { "at least " };
+        let rest =
+            format!(", for {least}{}: {}", age(state.now_millis, it.since_millis), it.remedy);
+        Line::from(vec![safe(&it.finding).fg(color).bold(), safe(&rest).into()])
+    };
+    let is_well = state.findings.iter().all(|it| it.urgency == Urgency::Later);
+    let well = is_well.then(|| safe(&state.sentence).green().bold().into());
+    well.into_iter().chain(state.findings.iter().map(finding)).collect()
+}
+
+fn keys(View { wanted, state, is_searching, .. }: &View) -> Line<'static> {
+    let (search, page) = (safe(&wanted.search), &state.queues);
+    let keys = match wanted.queue {
+        _ if *is_searching => "Enter done  Esc clear",
+        Some(_) => "↑↓ scroll  Esc back  q quit",
+        None => "/ search  s sort  r reverse  Enter messages  q quit",
+    };
+    let place = if *is_searching || !search.is_empty() {
+        format!("/{search}  {} of {}  ", page.matching, page.total)
+    } else {
+        format!("node {} at {}  ", state.node, time(state.now_millis))
+    };
+    Line::from(vec![place.into(), keys.dim()])
+}

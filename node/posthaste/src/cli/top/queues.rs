@@ -1,0 +1,120 @@
+//! The table of queues, and the first messages of one.
+
+use super::view::View;
+use super::words::{age, count, curve, peak, rate, safe, time};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use node::cli::console::{Figures, SORTS};
+use ratatui::Frame;
+use ratatui::layout::Constraint::{Fill, Length};
+use ratatui::layout::{Layout, Rect};
+use ratatui::style::Stylize;
+use ratatui::text::Line;
+use ratatui::widgets::{Paragraph, Row, Table, Wrap};
+use serde_json::Value;
+
+const TITLES: [&str; SORTS.len()] =
+    ["QUEUE", "WAITING", "HELD", "DELAYED", "OLDEST", "DEAD", "IN/s", "OUT/s"];
+
+pub(super) fn draw_all(frame: &mut Frame<'_>, view: &mut View, area: Rect) {
+    view.fit(area.height.saturating_sub(2).into());
+    let page = &view.state.queues;
+    let all = page.sampled_millis.map_or("counting".to_owned(), |_| format!("all {}", page.total));
+    let mut rows = vec![row(all, &page.sum, view, area).bold()];
+    for (at, queue) in page.rows.iter().enumerate() {
+        let is_selected = view.row() == Some(at);
+        let row = row(
+            format!("{}{}", if is_selected { '>' } else { ' ' }, name(queue)),
+            queue,
+            view,
+            area,
+        );
+        rows.push(if is_selected { row.cyan().bold() } else { row });
+    }
+    frame.render_widget(table(rows, view, area), area);
+}
+
+pub(super) fn draw_one(frame: &mut Frame<'_>, view: &mut View, area: Rect) {
+    let [top, rest] = Layout::vertical([Length(2), Fill(1)]).areas(area);
+    let rows = view.state.selected.iter().map(|queue| row(name(queue), queue, view, area).bold());
+    frame.render_widget(table(rows.collect(), view, area), top);
+    let mut lines = match &view.messages {
+        None => Vec::new(),
+        Some(Err(why)) => vec![safe(why).red().into()],
+        Some(Ok(page)) => {
+            let end = if page["next"].is_null() {
+                "no more messages"
+            } else {
+                "`posthaste browse` shows the rest"
+            };
+            items(&page["messages"]).iter().flat_map(message).chain([end.dim().into()]).collect()
+        }
+    };
+    view.scroll = view.scroll.min(lines.len().saturating_sub(1));
+    frame.render_widget(
+        Paragraph::new(lines.split_off(view.scroll)).wrap(Wrap { trim: false }),
+        rest,
+    );
+}
+
+fn name(queue: &Figures) -> String {
+    format!("{}{}", if queue.paused { "(paused) " } else { "" }, safe(&queue.queue))
+}
+
+fn curve_width(area: Rect) -> u16 {
+    (area.width.saturating_sub(70) / 4).clamp(3, 30)
+}
+
+fn aligned(cells: impl Iterator<Item = String>) -> Row<'static> {
+    let lines = cells.map(Line::from).enumerate();
+    Row::new(lines.map(|(at, line)| if at == 0 { line } else { line.right_aligned() }))
+}
+
+fn table(rows: Vec<Row<'static>>, View { wanted, .. }: &View, area: Rect) -> Table<'static> {
+    let mut titles = TITLES.map(str::to_owned);
+    titles[wanted.sort].push(if (wanted.sort == 0) == wanted.reverse { '↓' } else { '↑' });
+    let flow = curve_width(area) + 6;
+    let widths = [Fill(1)].into_iter().chain([8, 5, 8, 7, 5, flow, flow].map(Length));
+    Table::new(rows, widths).header(aligned(titles.into_iter()).reversed())
+}
+
+fn row(name: String, it: &Figures, view: &View, area: Rect) -> Row<'static> {
+    let (top, width) = (peak(&it.curve_in).max(peak(&it.curve_out)), curve_width(area).into());
+    let cells = [
+        name,
+        count(it.available),
+        count(it.leased),
+        count(it.delayed),
+        it.oldest_millis.map_or("-".to_owned(), |oldest| age(view.state.now_millis, oldest)),
+        count(it.dead_letters),
+        format!("{}{:>6}", curve(&it.curve_in, top, width), rate(it.rate_in)),
+        format!("{}{:>6}", curve(&it.curve_out, top, width), rate(it.rate_out)),
+    ];
+    aligned(cells.into_iter())
+}
+
+fn items(list: &Value) -> &[Value] {
+    list.as_array().map_or(&[], Vec::as_slice)
+}
+
+fn message(it: &Value) -> Vec<Line<'static>> {
+    let text = |value: &Value| safe(value.as_str().unwrap_or_default());
+    let mut state = text(&it["state"]);
+    if let Some(holder) = it.get("holder") {
+        let user = safe(holder["user"].as_str().unwrap_or("the client"));
+        state += &format!(" by {user} at {}", text(&holder["address"]));
+    }
+    state.extend(it["until_millis"].as_u64().map(|until| format!(" until {}", time(until))));
+    let facts =
+        format!("  {}, {} bytes, attempts {}", text(&it["id"]), it["body_bytes"], it["attempts"]);
+    let mut lines = vec![Line::from(vec![state.cyan(), facts.dim()])];
+    for header in items(&it["headers"]) {
+        lines.push(format!("  {}: {}", text(&header[0]), text(&header[1])).dim().into());
+    }
+    let body = match it["body_base64"].as_str().and_then(|body| STANDARD.decode(body).ok()) {
+        Some(bytes) => Vec::from_iter(bytes.iter().map(|byte| format!("{byte:02x}"))).join(" "),
+        None => text(&it["body"]),
+    };
+    lines.push(format!("  {body}").into());
+    lines
+}

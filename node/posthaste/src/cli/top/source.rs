@@ -1,0 +1,148 @@
+//! Reads the console's addresses, from whichever node answers.
+
+use crate::cli::inspect::wait_for_connections;
+use client::tls::Wire;
+use client::{Client, Pass};
+use hyper::body::Body;
+use hyper::client::conn::http1::{SendRequest, handshake};
+use hyper::header::{AUTHORIZATION, HOST};
+use hyper::{Request, Uri};
+use hyper_util::rt::TokioIo;
+use node::cli::console::{PATH, SORTS, State};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::Value;
+use std::pin::Pin;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+const PATIENCE: Duration = Duration::from_secs(5);
+const ANSWER_BYTES_MAX: usize = 64 << 20;
+const MESSAGES_SHOWN: usize = 20;
+const BODY_BYTES_SHOWN: usize = 1_024;
+
+type Trouble = Box<dyn std::error::Error>;
+
+/// What to read.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub(super) struct Wanted {
+    pub(super) search: String,
+    /// An index into [`SORTS`].
+    pub(super) sort: usize,
+    pub(super) reverse: bool,
+    pub(super) offset: usize,
+    /// The rows that fit the screen, once it is drawn.
+    pub(super) max: Option<usize>,
+    pub(super) queue: Option<String>,
+}
+
+/// The state, and the first messages of the wanted queue.
+pub(super) type Reading = (State, Option<Result<Value, String>>);
+
+pub(super) struct Source {
+    client: Client,
+    pass: Option<Pass>,
+    link: Option<Link>,
+    /// The node that answered last, which is tried first: each node has a history of its own.
+    node: u64,
+}
+
+impl Source {
+    pub(super) fn new(client: &Client, pass: Option<Pass>) -> Self {
+        Self { client: client.with_timeout(PATIENCE), pass, link: None, node: 0 }
+    }
+
+    pub(super) async fn read(&mut self, wanted: &Wanted) -> Result<Reading, String> {
+        if let Some(link) = self.link.take()
+            && let Ok(reading) = self.read_from(link, wanted).await
+        {
+            return Ok(reading);
+        }
+        let (mut nodes, mut troubles) =
+            (wait_for_connections(&self.client).await.nodes, String::new());
+        nodes.sort_by_key(|it| it.node.0 != self.node);
+        for node in nodes.iter().filter(|it| it.connected).map(|it| it.node) {
+            let read = async {
+                let url =
+                    self.client.http_url(node).await?.ok_or("start it with --http HOST:PORT")?;
+                let link = timeout(PATIENCE, Link::open(&url, self.pass.as_ref())).await?;
+                self.read_from(link.map_err(|why| format!("{url}: {why}"))?, wanted).await
+            };
+            match read.await {
+                Ok(reading) => return Ok(reading),
+                Err(why) => troubles += &format!("; node {node}: {why}"),
+            }
+        }
+        Err(format!("no node serves the console{troubles}"))
+    }
+
+    async fn read_from(&mut self, mut link: Link, wanted: &Wanted) -> Result<Reading, Trouble> {
+        let escaped = |text| utf8_percent_encode(text, NON_ALPHANUMERIC);
+        let Wanted { search, sort, reverse, offset, max, queue } = wanted;
+        let (search, sort, max) = (escaped(search), SORTS[*sort], max.unwrap_or(25));
+        let name = escaped(queue.as_deref().unwrap_or_default());
+        let target = format!(
+            "{PATH}?search={search}&sort={sort}&reverse={reverse}&offset={offset}&max={max}&queue={name}"
+        );
+        let state: State = serde_json::from_value(timeout(PATIENCE, link.get(&target)).await??)?;
+        // A node that listens on its own machine's loopback names an address that may be another's here.
+        if self.client.nodes().cluster.is_some_and(|own| own.to_string() != state.cluster) {
+            return Err(format!("{} belongs to another cluster", link.address).into());
+        }
+        let mut messages = None;
+        if queue.is_some() {
+            let stale = state.leader.is_none();
+            let target = format!(
+                "/queues/{name}/messages?max={MESSAGES_SHOWN}&body_max={BODY_BYTES_SHOWN}&stale={stale}"
+            );
+            messages =
+                Some(timeout(PATIENCE, link.get(&target)).await?.map_err(|why| why.to_string()));
+        }
+        (self.link, self.node) = (Some(link), state.node);
+        Ok((state, messages))
+    }
+}
+
+/// A connection to one node's HTTP listener.
+struct Link {
+    sender: SendRequest<String>,
+    address: String,
+    pass: Option<Pass>,
+}
+
+impl Link {
+    async fn open(url: &str, pass: Option<&Pass>) -> Result<Self, Trouble> {
+        let address = url.parse::<Uri>()?.authority().ok_or("it has no host")?.to_string();
+        let stream = TcpStream::connect(&address).await?;
+        let wire = match pass {
+            Some(pass) => pass.encrypt(stream).await?,
+            None => Wire::Plain(stream),
+        };
+        let (sender, connection) = handshake(TokioIo::new(wire)).await?;
+        tokio::spawn(connection);
+        Ok(Self { sender, address, pass: pass.cloned() })
+    }
+
+    async fn get(&mut self, target: &str) -> Result<Value, Trouble> {
+        let mut request = Request::get(target).header(HOST, &self.address);
+        if let Some(pass) = &self.pass {
+            request = request.header(AUTHORIZATION, format!("Bearer {}", *pass.token()));
+        }
+        self.sender.ready().await?;
+        let (head, mut body) =
+            self.sender.send_request(request.body(String::new())?).await?.into_parts();
+        let mut bytes = Vec::new();
+        while let Some(frame) = std::future::poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await
+        {
+            bytes.extend_from_slice(&frame?.into_data().unwrap_or_default());
+            if bytes.len() > ANSWER_BYTES_MAX {
+                return Err(format!("the answer has more than {ANSWER_BYTES_MAX} bytes").into());
+            }
+        }
+        let answer: Value = serde_json::from_slice(&bytes)?;
+        if !head.status.is_success() {
+            return Err(answer["error"].as_str().unwrap_or(head.status.as_str()).into());
+        }
+        Ok(answer)
+    }
+}

@@ -1,0 +1,83 @@
+//! What is on the screen, and how keys change it.
+
+use super::source::{Reading, Wanted};
+use node::cli::console::{SORTS, State};
+use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
+use serde_json::Value;
+use std::ops::ControlFlow;
+
+#[derive(Default)]
+pub(super) struct View {
+    pub(super) wanted: Wanted,
+    pub(super) state: State,
+    pub(super) messages: Option<Result<Value, String>>,
+    /// Why the state is old.
+    pub(super) trouble: Option<String>,
+    /// The selected row, among all that match.
+    pub(super) cursor: usize,
+    /// The first shown line of the messages.
+    pub(super) scroll: usize,
+    pub(super) is_searching: bool,
+}
+
+impl View {
+    pub(super) fn show(&mut self, read: Result<Reading, String>) {
+        self.trouble = read.map(|reading| (self.state, self.messages) = reading).err();
+    }
+
+    /// Asks for the page of `rows` rows that has the cursor.
+    pub(super) fn fit(&mut self, rows: usize) {
+        let rows = rows.clamp(1, 500);
+        self.cursor = self.cursor.min(self.state.queues.matching.saturating_sub(1));
+        (self.wanted.offset, self.wanted.max) = (self.cursor / rows * rows, Some(rows));
+    }
+
+    /// The cursor's place on the page that was read last.
+    pub(super) fn row(&self) -> Option<usize> {
+        let page = &self.state.queues;
+        self.cursor.checked_sub(page.offset).filter(|row| *row < page.rows.len())
+    }
+
+    pub(super) fn on_key(&mut self, key: KeyEvent) -> ControlFlow<()> {
+        let page = self.wanted.max.unwrap_or(1).cast_signed();
+        match key.code {
+            KeyCode::Char('c') if key.modifiers == KeyModifiers::CONTROL => {
+                return ControlFlow::Break(());
+            }
+            KeyCode::Char(letter) if self.is_searching => self.relist().search.push(letter),
+            KeyCode::Backspace if self.is_searching => _ = self.relist().search.pop(),
+            KeyCode::Enter if self.is_searching => self.is_searching = false,
+            KeyCode::Char('q') => return ControlFlow::Break(()),
+            KeyCode::Char('/') => (self.is_searching, self.wanted.queue) = (true, None),
+            KeyCode::Char('s') => self.relist().sort = (self.wanted.sort + 1) % SORTS.len(),
+            KeyCode::Char('r') => self.relist().reverse ^= true,
+            KeyCode::Up | KeyCode::Char('k') => self.step(-1),
+            KeyCode::Down | KeyCode::Char('j') => self.step(1),
+            KeyCode::PageUp => self.step(-page),
+            KeyCode::PageDown => self.step(page),
+            KeyCode::Home => self.step(isize::MIN),
+            KeyCode::End => self.step(isize::MAX),
+            KeyCode::Enter | KeyCode::Esc if self.wanted.queue.is_some() => {
+                self.wanted.queue = None
+            }
+            KeyCode::Enter => {
+                self.state.selected = self.row().map(|row| self.state.queues.rows[row].clone());
+                self.wanted.queue = self.state.selected.as_ref().map(|it| it.queue.clone());
+                (self.messages, self.scroll) = (None, 0);
+            }
+            KeyCode::Esc => (self.relist().search, self.is_searching) = (String::new(), false),
+            _ => {}
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn relist(&mut self) -> &mut Wanted {
+        self.cursor = 0;
+        &mut self.wanted
+    }
+
+    fn step(&mut self, rows: isize) {
+        let at = if self.wanted.queue.is_some() { &mut self.scroll } else { &mut self.cursor };
+        *at = at.saturating_add_signed(rows);
+    }
+}

@@ -1,0 +1,40 @@
+// Small elements that several sections use.
+
+import { h } from "./dom.js";
+import * as format from "./format.js";
+
+export const tag = (kind, text) => h("span", { class: `tag ${kind}` }, text);
+
+export const fact = (name, value, kind) => h("div", { class: kind }, h("dt", {}, name), h("dd", {}, value));
+
+/** A sentence of the node, whose backticks mark commands and names. */
+export const prose = (text) =>
+  format.visible(text).split("`").map((part, index) => (index % 2 ? h("code", {}, part) : part));
+
+/** A button that keeps the focus while it has nothing to do. */
+export const button = (label, onclick, isEnabled = true) =>
+  h("button", { type: "button", "aria-disabled": !isEnabled, onclick: isEnabled ? onclick : null }, label);
+
+/** The rate `in` or `out` with its curve. Both curves of a queue have the same scale. */
+export function flow(figures, way) {
+  const values = figures[`curve_${way}`];
+  const top = Math.max(...figures.curve_in, ...figures.curve_out);
+  const points = values.map((value, index) => `${index},${(20 - (19 * value) / top).toFixed(1)}`).join(" ");
+  const last = values.length - 1;
+  const curve = top > 0 &&
+    h("svg", { class: `curve ${way}`, viewBox: `0 0 ${last} 20`, preserveAspectRatio: "none", role: "img" },
+      h("title", {}, `Up to ${format.rate(Math.max(...values))} a second in the last five minutes`),
+      h("polygon", { points: `0,20 ${points} ${last},20` }),
+      h("polyline", { points }));
+  return h("span", { class: "rate" }, h("span", {}, format.rate(figures[`rate_${way}`])), curve);
+}
+
+/** The figures of one queue, or of all. */
+export const figures = (it) =>
+  h("dl", { class: "figures" },
+    fact("Waiting", format.short(it.available)),
+    fact("Held", format.short(it.leased)),
+    fact("Delayed", format.short(it.delayed)),
+    fact("Dead letters", format.short(it.dead_letters), it.dead_letters > 0 && "warn"),
+    fact("In per second", flow(it, "in"), "flow"),
+    fact("Out per second", flow(it, "out"), "flow"));

@@ -1,0 +1,56 @@
+// The table of queues. The node searches, sorts and pages it.
+
+import { $, h, render } from "./dom.js";
+import * as format from "./format.js";
+import { button, figures, flow, prose, tag } from "./parts.js";
+import { go, linkTo, route } from "./route.js";
+
+export const PAGE = 25;
+const COLUMNS = {
+  name: "Queue", available: "Waiting", leased: "Held", delayed: "Delayed",
+  oldest: "Oldest", dead_letters: "Dead", in: "In/s", out: "Out/s",
+};
+
+export function showQueues({ queues, now_millis }) {
+  const { rows, offset, matching, total, sampled_millis } = queues;
+  if (sampled_millis === null) return render($("list"), h("p", { class: "empty" }, "Counting…"));
+  const range = `${format.number(offset + 1)}–${format.number(offset + rows.length)} of ${format.number(matching)}`;
+  const none = total > 0
+    ? `None of ${format.count(total, "queue")} has this in its name.`
+    : prose("No queues yet. `posthaste send orders 'one pair of boots'` creates one.");
+  render($("list"), figures(queues.sum), rows.length === 0 ? h("p", { class: "empty" }, none) : [
+    h("table", { "aria-label": "Queues" },
+      h("thead", {}, h("tr", {}, Object.entries(COLUMNS).map(heading))),
+      h("tbody", {}, rows.map((it) => row(it, now_millis)))),
+    h("div", { class: "bar pager" },
+      h("small", { class: "quiet" }, range, `, counted at ${format.time(sampled_millis)}`),
+      matching > PAGE && [
+        button("Previous", () => go({ offset: Math.max(0, offset - PAGE) }), offset > 0),
+        button("Next", () => go({ offset: offset + PAGE }), offset + PAGE < matching),
+      ]),
+  ]);
+}
+
+function heading([column, title]) {
+  const { sort = "name", reverse } = route();
+  const direction = (column === "name") === !reverse ? "ascending" : "descending";
+  return h("th", { scope: "col", class: column, "aria-sort": sort === column && direction },
+    button(title, () => go({ sort: column, reverse: sort === column && !reverse, offset: 0 })));
+}
+
+function row(it, now) {
+  const cell = (value, text = format.short(value)) => h("td", { class: !value && "quiet" }, text);
+  const dead = it.dead_letters > 0 &&
+    h("a", { class: "warn", href: linkTo({ queue: it.dead_letter }) }, format.short(it.dead_letters));
+  return h("tr", { key: it.queue },
+    h("th", { scope: "row" },
+      h("a", { href: linkTo({ queue: it.queue }), "aria-current": it.queue === route().queue }, format.visible(it.queue)),
+      it.paused && [" ", tag("warn", "paused")],
+      it.grouped && [" ", tag("", "grouped")]),
+    cell(it.available),
+    cell(it.leased),
+    cell(it.delayed),
+    cell(it.oldest_millis, it.oldest_millis ? format.age(now - it.oldest_millis) : "–"),
+    cell(it.dead_letters, dead || (it.dead_letter === null ? "–" : "0")),
+    ["in", "out"].map((way) => cell(it[`rate_${way}`], flow(it, way))));
+}

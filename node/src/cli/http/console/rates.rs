@@ -1,0 +1,217 @@
+//! Rates in and out, from the difference between one census and the next.
+//!
+//! Keeps 16 bytes a queue, and a curve only for the busiest. Nothing is counted per message: what came in and is no
+//! longer there has gone out.
+
+use super::census::Census;
+use std::cell::LazyCell;
+use std::collections::BTreeMap;
+use xxhash_rust::xxh3::xxh3_64;
+
+const STEP_MILLIS: u64 = 5_000;
+const STEPS: usize = 60;
+/// A megabyte of curves. Further queues have a rate and no curve.
+const CURVES_MAX: usize = 2_048;
+
+/// A queue at the last census.
+struct Mark {
+    name_hash: u64,
+    sent: u32,
+    messages: u32,
+}
+
+/// The messages that came in and went out in each step. The last step is not over yet.
+#[derive(Clone)]
+pub(super) struct Curve([[f32; STEPS]; 2]);
+
+impl Default for Curve {
+    fn default() -> Self {
+        Self([[0.0; STEPS]; 2])
+    }
+}
+
+impl Curve {
+    fn shift(&mut self, steps: usize) {
+        for counts in &mut self.0 {
+            counts.copy_within(steps.., 0);
+            counts[STEPS - steps..].fill(0.0);
+        }
+    }
+
+    fn spread(&mut self, rates: [f32; 2], seconds: &[f32; STEPS]) {
+        for (counts, rate) in self.0.iter_mut().zip(rates) {
+            counts.iter_mut().zip(seconds).for_each(|(count, seconds)| *count += rate * seconds);
+        }
+    }
+
+    pub(super) fn add(&mut self, other: &Self) {
+        let pairs = self.0.as_flattened_mut().iter_mut().zip(other.0.as_flattened());
+        pairs.for_each(|(count, other)| *count += other);
+    }
+
+    fn total(&self) -> f32 {
+        self.0.as_flattened().iter().sum()
+    }
+
+    /// The rates over the last whole step and the current one, which alone would jump about.
+    fn latest(&self, at_millis: u64) -> [f32; 2] {
+        let seconds = seconds(STEP_MILLIS + at_millis % STEP_MILLIS);
+        self.0.each_ref().map(|counts| (counts[STEPS - 2] + counts[STEPS - 1]) / seconds)
+    }
+}
+
+fn seconds(millis: u64) -> f32 {
+    millis as f32 / 1_000.0
+}
+
+#[derive(Default)]
+pub(super) struct Rates {
+    /// The time of the last census, on a monotonic clock.
+    at_millis: Option<u64>,
+    marks: Vec<Mark>,
+    pub(super) curves: BTreeMap<String, Curve>,
+    pub(super) of_all: Curve,
+}
+
+impl Rates {
+    /// Takes in a census, and fills in its rates.
+    pub(super) fn note(&mut self, census: &mut Census, at_millis: u64) {
+        let marks = census.rows.iter().map(|row| Mark {
+            name_hash: xxh3_64(census.name(row).as_bytes()),
+            sent: row.sent,
+            messages: row.messages(),
+        });
+        let before = std::mem::replace(&mut self.marks, marks.collect());
+        let Some(from_millis) = self.at_millis.replace(at_millis) else { return };
+        let mut moved = differences(&before, &self.marks);
+        let (elapsed, mut sum) = (seconds((at_millis - from_millis).max(1)), [0.0; 2]);
+        for (at, counts) in &moved {
+            let rates = counts.map(|count| count as f32 / elapsed);
+            (census.rows[*at].rates, sum) = (rates, [sum[0] + rates[0], sum[1] + rates[1]]);
+        }
+        let covered = self.advance(from_millis, at_millis);
+        self.of_all.spread(sum, &covered);
+        if moved.len() > CURVES_MAX {
+            moved.select_nth_unstable_by_key(CURVES_MAX, |(_, [came, went])| !came.max(went));
+        }
+        for (at, _) in moved.iter().take(CURVES_MAX) {
+            self.curves.entry(census.name(&census.rows[*at]).to_owned()).or_default();
+        }
+        self.curves.retain(|name, curve| {
+            let Some(at) = census.find(name) else { return false };
+            curve.spread(census.rows[at].rates, &covered);
+            census.rows[at].rates = curve.latest(at_millis);
+            curve.0.as_flattened().iter().any(|count| *count > 0.0)
+        });
+        self.keep_busiest();
+    }
+
+    /// Moves all curves on, and returns how many seconds of each step lie between the two times.
+    fn advance(&mut self, from_millis: u64, to_millis: u64) -> [f32; STEPS] {
+        let (first, last) = (from_millis / STEP_MILLIS, to_millis / STEP_MILLIS);
+        for curve in self.curves.values_mut().chain([&mut self.of_all]) {
+            curve.shift(STEPS.min((last - first) as usize));
+        }
+        let mut covered = [0.0; STEPS];
+        for (covered, step) in covered.iter_mut().rev().zip((first..=last).rev()) {
+            let start = step * STEP_MILLIS;
+            *covered = seconds(to_millis.min(start + STEP_MILLIS) - from_millis.max(start));
+        }
+        covered
+    }
+
+    fn keep_busiest(&mut self) {
+        if self.curves.len() > CURVES_MAX {
+            let mut totals = Vec::from_iter(self.curves.values().map(Curve::total).zip(0..));
+            totals.select_nth_unstable_by(CURVES_MAX, |a, b| b.0.total_cmp(&a.0));
+            let mut stays = vec![false; totals.len()];
+            totals[..CURVES_MAX].iter().for_each(|(_, at)| stays[*at] = true);
+            let mut stays = stays.into_iter();
+            self.curves.retain(|_, _| stays.next() == Some(true));
+        }
+    }
+
+    /// A curve as rates in and out, oldest first.
+    pub(super) fn points(&self, curve: &Curve) -> [Vec<f32>; 2] {
+        let latest = curve.latest(self.at_millis.unwrap_or_default());
+        [0, 1].map(|way| {
+            let whole = curve.0[way][..STEPS - 1].iter().map(|it| it / seconds(STEP_MILLIS));
+            whole.chain([latest[way]]).map(|rate| (rate * 100.0).round() / 100.0).collect()
+        })
+    }
+}
+
+/// The rows in which something has moved, with the messages that came and went.
+fn differences(before: &[Mark], now: &[Mark]) -> Vec<(usize, [u32; 2])> {
+    // Both lists have the same order, so the index is needed only where queues were created or deleted.
+    let index = LazyCell::new(|| {
+        let mut index = Vec::from_iter(before.iter().map(|it| it.name_hash).zip(0_usize..));
+        index.sort_unstable_by_key(|(hash, _)| *hash);
+        index
+    });
+    let (mut moved, mut next) = (Vec::new(), 0);
+    for (at, mark) in now.iter().enumerate() {
+        let found = if before.get(next).is_some_and(|it| it.name_hash == mark.name_hash) {
+            Some(next)
+        } else {
+            index.binary_search_by_key(&mark.name_hash, |it| it.0).ok().map(|at| index[at].1)
+        };
+        next = found.map_or(next, |found| found + 1);
+        let (sent, had) = found.map_or((0, 0), |at| (before[at].sent, before[at].messages));
+        // A total that has fallen belongs to a new queue of the same name.
+        let came = u32::try_from(mark.sent.wrapping_sub(sent).cast_signed()).unwrap_or(mark.sent);
+        let went = came.saturating_add(had).saturating_sub(mark.messages);
+        if came > 0 || went > 0 {
+            moved.push((at, [came, went]));
+        }
+    }
+    moved
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each queue is its name, its total and its messages. Returns their rates.
+    fn note(rates: &mut Rates, second: u64, queues: &[(&str, u32, u32)]) -> Vec<[f32; 2]> {
+        let mut census = Census::default();
+        for (name, sent, available) in queues {
+            let row = census.push(name, "");
+            (row.sent, row.available) = (*sent, *available);
+        }
+        rates.note(&mut census, second * 1_000);
+        census.rows.iter().map(|row| row.rates).collect()
+    }
+
+    #[test]
+    fn rates_hold_through_creation_deletion_and_a_total_that_wraps() {
+        let rates = &mut Rates::default();
+        note(
+            rates,
+            0,
+            &[("again", 900, 0), ("gone", 5, 5), ("idle", 7, 7), ("wraps", u32::MAX, 10)],
+        );
+        let now = [("again", 10, 10), ("born", 20, 0), ("idle", 7, 7), ("wraps", 49, 30)];
+        assert_eq!(note(rates, 10, &now), [[1.0, 0.0], [2.0, 2.0], [0.0, 0.0], [5.0, 3.0]]);
+        assert_eq!(rates.points(&rates.of_all)[0][STEPS - 4..], [0.0, 8.0, 8.0, 8.0]);
+        assert_eq!(Vec::from_iter(rates.curves.keys()), ["again", "born", "wraps"]);
+        note(rates, 400, &now);
+        assert!(rates.curves.is_empty());
+    }
+
+    #[test]
+    fn only_the_busiest_queues_have_curves_and_all_have_rates() {
+        let rates = &mut Rates::default();
+        let names = Vec::from_iter((0..5_000).map(|at| format!("{at:04}")));
+        let mut queues = Vec::from_iter(names.iter().zip(1..).map(|(it, at)| (&**it, 5 * at, 0)));
+        note(rates, 0, &[]);
+        assert_eq!(note(rates, 5, &queues)[0], [1.0, 1.0]);
+        queues[0].1 = 1_000_000;
+        note(rates, 10, &queues);
+        assert_eq!(rates.curves.len(), CURVES_MAX);
+        assert_eq!(
+            ["0000", "0001", "4999"].map(|it| rates.curves.contains_key(it)),
+            [true, false, true]
+        );
+    }
+}

@@ -1,0 +1,101 @@
+//! Who received each lease, for people who look for a stuck receiver.
+//!
+//! The replicated state knows a lease's token and end. Only the leader that answered the receive knows to whom, and only
+//! in memory: one entry a receive, however many messages it had.
+
+use super::Driver;
+use crate::ports::{ClockPort, DiskPort};
+use crate::service::{ReplyOf, Service};
+use engine::access::Who;
+use engine::api::{Response, Token};
+use engine::ids::{LeaseToken, Position};
+use engine::queue::Held;
+use engine::wire::operator::Holder;
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+
+/// The length of each list; both together take 2 MiB at most.
+const RECEIVES_MAX: usize = 16_384;
+
+impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
+    pub(super) fn note_holder(&mut self, token: Token, response: &Response<ReplyOf<S>>) {
+        let Response::Applied { results, bodies, .. } = response else { return };
+        if bodies.is_empty() {
+            return;
+        }
+        let Some((who, address)) = self.clients.caller(token) else { return };
+        let is_held = |position| S::stamp_of_held(self.replica.machine(), position).is_some();
+        for last in results.iter().flatten().filter_map(S::last_lease) {
+            self.holders.note(Receive { last, who, address }, is_held);
+        }
+    }
+
+    pub(super) fn holder(&self, token: LeaseToken) -> Option<Holder> {
+        let Receive { who, address, .. } = self.holders.find(token)?;
+        Some(Holder {
+            user: self.replica.user(*who).map(|it| it.name),
+            address: address.to_string(),
+        })
+    }
+}
+
+struct Receive {
+    /// Its last message, which a stuck receiver is the least likely to have settled.
+    last: Held,
+    who: Who,
+    address: SocketAddr,
+}
+
+/// Both lists are ordered by token.
+#[derive(Default)]
+pub(super) struct Holders {
+    recent: VecDeque<Receive>,
+    /// Receives that were still held when they left `recent`, so that quick receivers do not displace a stuck one.
+    lasting: VecDeque<Receive>,
+}
+
+impl Holders {
+    fn note(&mut self, receive: Receive, is_held: impl FnOnce(Position) -> bool) {
+        let Some(old) = insert(&mut self.recent, receive) else { return };
+        if is_held(old.last.position) {
+            insert(&mut self.lasting, old);
+        }
+    }
+
+    fn find(&self, token: LeaseToken) -> Option<&Receive> {
+        let mut lists = [&self.recent, &self.lasting].into_iter();
+        lists.find_map(|list| list.get(list.binary_search_by_key(&token, |it| it.last.token).ok()?))
+    }
+}
+
+/// Returns the receive that had to make room.
+fn insert(list: &mut VecDeque<Receive>, receive: Receive) -> Option<Receive> {
+    let oldest = if list.len() == RECEIVES_MAX { list.pop_front() } else { None };
+    let is_earlier = |other: &Receive| other.last.token <= receive.last.token;
+    if list.back().is_none_or(is_earlier) {
+        list.push_back(receive);
+    } else {
+        // Its bodies came from the disk, or it is a retry.
+        list.insert(list.partition_point(is_earlier), receive);
+    }
+    oldest
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use engine::ids::LogIndex;
+
+    #[test]
+    fn a_stuck_receiver_is_remembered_among_any_number_of_quick_ones() {
+        let mut holders = Holders::default();
+        for token in (0..100_000).map(|token| token ^ 1) {
+            let position = Position { index: LogIndex(token), offset: 0 };
+            let (last, address) =
+                (Held { position, token: LeaseToken(token) }, ([127, 0, 0, 1], 1).into());
+            holders.note(Receive { last, who: Who::Anybody, address }, |it| it.index.0 == 7);
+        }
+        let known = [7, 8, 99_998, 99_999].map(|token| holders.find(LeaseToken(token)).is_some());
+        assert_eq!((known, holders.recent.len()), ([true, false, true, true], RECEIVES_MAX));
+    }
+}

@@ -1,0 +1,204 @@
+// The console in Chromium.
+
+import axe from "axe-core";
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer } from "node:http";
+import { after, test } from "node:test";
+import { launch } from "./browser.js";
+import { Cluster, PATIENCE, eventually } from "./cluster.js";
+
+const [cluster, browser] = await Promise.all([Cluster.start(), launch()]);
+after(() => Promise.all([cluster.stop(), browser.close()]));
+
+/** A page that fails its test by an exception, a violation of its policy, or a request to anywhere else. */
+async function open(t, url, options) {
+  const page = await browser.newPage({ viewport: { width: 1920, height: 1080 }, ...options });
+  const faults = [];
+  page.setDefaultTimeout(PATIENCE);
+  page.on("pageerror", (error) => faults.push(error.stack));
+  page.on("console", (line) => /Content Security|Trusted/.test(line.text()) && faults.push(line.text()));
+  page.on("request", (it) => it.url().startsWith(new URL(url).origin) || faults.push(it.url()));
+  t.after(() => page.close().then(() => assert.deepEqual(faults, [])));
+  await page.goto(url);
+  return page;
+}
+
+const texts = (page, selector) => page.locator(selector).allTextContents();
+const says = (page, selector, words) => eventually(async () => assert.match(await page.innerText(selector), words));
+const lists = (page, selector, all) => eventually(async () => assert.deepEqual(await texts(page, selector), all));
+const press = (scope, name) => scope.getByRole("button", { name, exact: true }).click();
+const describe = (queue) => cluster.call(`GET /queues/${queue}`);
+
+/** Receives until the page names the holder: a busy machine may change the leader, which alone knows it. */
+const holds = (page, cluster, queue, receive, words) => eventually(async () => {
+  const { messages: [{ handle }] } = await cluster.call(`GET /queues/${queue}/messages`);
+  if (handle) await cluster.call(`POST /queues/${queue}/nack?handle=${handle}`);
+  await receive();
+  await page.getByText(words).waitFor({ timeout: PATIENCE / 4 });
+});
+
+async function confirm(page, button, question, verb, fields = {}) {
+  await press(page, button);
+  await says(page, "dialog[open] h2", question);
+  for (const [name, value] of Object.entries(fields)) await page.fill(`[name=${name}]`, value);
+  await press(page.locator("dialog"), verb);
+  await page.locator("dialog").waitFor({ state: "hidden" });
+}
+
+test("markup and script in a body, a header, a sender and a queue's name stay text", async (t) => {
+  const markup = `"'></pre><img src=x onerror=window.ran=1><script>window.ran=1</script>&amp;`;
+  const messages = [
+    { body: markup, from: markup, headers: [[markup, markup]] },
+    { body: '{"n":12345678901234567890,"a":["<b>,",{}]}' },
+    { body_base64: "/wBB" },
+  ];
+  await cluster.bury(encodeURIComponent(markup), "dead");
+  await cluster.call(`POST /queues/${encodeURIComponent(markup)}/batch`, { messages });
+  const page = await open(t, cluster.url);
+  await page.getByRole("link", { name: markup, exact: true }).click();
+  const json = '{\n  "n": 12345678901234567890,\n  "a": [\n    "<b>,",\n    {}\n  ]\n}';
+  await lists(page, "pre", [markup, json, `0000  ${"ff 00 41".padEnd(47)}  ..A`]);
+  await press(page, "Purge");
+  for (const place of ["#queue-name", ".headers dt", ".headers dd", ".message small", "#findings", "#question"]) {
+    await eventually(async () => assert((await texts(page, place)).some((it) => it.includes(markup)), place));
+  }
+  assert.deepEqual(await texts(page, ":is(main, dialog) :is(img, script, b)"), []);
+  assert.equal(await page.evaluate(() => window.ran), undefined);
+  assert.match((await fetch(cluster.url)).headers.get("content-security-policy"), /^default-src 'none'; script-src 'self';/);
+});
+
+test("redrive, give back, pause, limits and purge do what their confirmations say", async (t) => {
+  await cluster.bury("jobs", "a", "b", "c");
+  const page = await open(t, `${cluster.url}/#queue=jobs.dead`);
+  await confirm(page, "Redrive", /Move 3 messages out of “jobs.dead”/, "Move");
+  await says(page, "#settings", /Redrive completed: 3 of 3/);
+  await page.getByRole("link", { name: "jobs", exact: true }).click();
+  await lists(page, "pre", ["a", "b", "c"]);
+
+  await confirm(page, "Limits", /with 3 messages/, "Change", { max_messages: "2", max_age_ms: "1.5 h", max_deliveries: "5" });
+  await lists(page, "pre", ["b", "c"]);
+  assert.equal((await describe("jobs")).max_age_ms, 5_400_000);
+
+  const receive = () => cluster.posthaste("receive", "jobs", "--lease", "1h");
+  await holds(page, cluster, "jobs", receive, /by the client at 127.0.0.1:\d+ until /);
+  await confirm(page, "Give back", /Give 1 message back/, "Give back");
+  await confirm(page, "Pause", /with 2 messages/, "Pause");
+  assert.deepEqual(await cluster.receive("jobs"), []);
+  await confirm(page, "Resume", /with 2 messages/, "Resume");
+
+  await confirm(page, "Purge", /Purge 2 messages from “jobs”/, "Cancel");
+  assert.equal((await cluster.receive("jobs")).length, 2);
+  await confirm(page, "Purge", /Purge 2 messages from “jobs”/, "Purge");
+  await says(page, "#done", /Purged 2 messages/);
+  assert.deepEqual((await cluster.call("GET /queues/jobs/messages")).messages, []);
+});
+
+test("queues are searched, sorted and paged, and focus and selection survive a refresh", async (t) => {
+  const names = Array.from({ length: 27 }, (_, at) => `Many-${at + 10}`);
+  await Promise.all(names.map((name, at) => cluster.send(name, ...Array(at + 1).fill("text"))));
+  const page = await open(t, cluster.url);
+  await says(page, "#list", /Many/);
+  await page.keyboard.type("/mANY");
+  await lists(page, "tbody th", names.slice(0, 25));
+  await press(page, "Waiting");
+  await press(page, "Next");
+  await lists(page, "tbody th", ["Many-11", "Many-10"]);
+  await press(page, "Previous");
+  await page.getByRole("link", { name: "Many-20" }).press("Enter");
+  await press(page, "Newer");
+  await lists(page, "pre", ["text"]);
+  await page.locator("pre").selectText();
+  await cluster.send("Many-20", "more");
+  await lists(page, "pre", ["text", "more"]);
+  assert.equal(await page.evaluate(() => String(getSelection())), "text");
+  await page.keyboard.press("Escape");
+  await lists(page, ":focus", ["Many-20"]);
+  await cluster.send("Many-20", ...Array(99).fill("more"));
+  await lists(page, "tbody tr:first-child :focus", ["Many-20"]);
+  assert.equal(await page.locator("tbody tr:first-child .curve").count(), 2);
+});
+
+test("narrow and dark, or wide and light, nothing overflows or breaks a rule of accessibility", async (t) => {
+  const name = "long".repeat(50);
+  await cluster.bury(name, name);
+  for (const [width, colorScheme, queue] of [[360, "dark", ""], [360, "dark", `${name}.dead`], [1920, "light", `${name}.dead`]]) {
+    const page = await open(t, `${cluster.url}/#search=long&queue=${queue}`, { viewport: { width, height: 800 }, colorScheme });
+    await says(page, queue ? "pre" : "tbody", /longlong/);
+    assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), width);
+    const { violations } = await page.evaluate(`${axe.source}; axe.run()`);
+    assert.deepEqual(violations.map((it) => `${it.id}: ${it.nodes[0].html}`), []);
+  }
+});
+
+test("neither a link nor another site's form changes anything", async (t) => {
+  await cluster.send("kept", "a");
+  const purge = `${cluster.url}/queues/kept/purge`;
+  const html = `<!doctype html><a href="${purge}">link</a><form method="post" action="${purge}"><button>form</button></form>`;
+  const site = createServer((_, response) => response.end(html)).listen(0, "127.0.0.1");
+  const [page] = await Promise.all([browser.newPage(), once(site, "listening")]);
+  t.after(() => page.close().then(() => site.close()));
+  for (const [control, refusal] of [["a", /only POST/], ["button", /other sites/]]) {
+    await page.goto(`http://127.0.0.1:${site.address().port}`);
+    await page.click(control);
+    await says(page, "body", refusal);
+  }
+  assert.equal((await describe("kept")).available, 1);
+});
+
+test("a secured cluster asks for a pass, and shows what its holder may see", async (t) => {
+  const secured = await Cluster.start("--secure");
+  t.after(() => secured.stop());
+  const shop = await secured.addUser("shop", "--browse", "orders", "--receive", "orders");
+  const night = await secured.addUser("night", "--observe");
+  await Promise.all([secured.send("orders", "boots"), secured.send("wages", "secret")]);
+  const page = await open(t, `${secured.url}/#queue=orders`, { ignoreHTTPSErrors: true });
+  const signIn = (token) => page.fill("#token", token).then(() => press(page, "Sign in"));
+  const signOut = () => Promise.all([page.waitForEvent("load"), press(page, "Sign out")]);
+  await signIn("0".repeat(64));
+  await says(page, "#refusal", /does not know this token/);
+
+  await signIn(secured.token);
+  await holds(page, secured, "orders", () => secured.call("POST /queues/orders/receive?lease=1h", "", shop), /by shop at/);
+  await lists(page, "#settings button", ["Pause", "Limits", "Redrive", "Purge"]);
+  await signOut();
+
+  await signIn(night.token);
+  await lists(page, "tbody th", ["orders", "wages"]);
+  await says(page, "#messages", /may not browse/);
+  await signOut();
+
+  await page.setInputFiles("#pass-file", shop.pass);
+  await says(page, ".message", /held\s+until.*boots/s);
+  await lists(page, "tbody th, #settings button, .facts", ["orders"]);
+  const { selected, queues } = await secured.call("GET /console/state?queue=wages", "", shop);
+  assert.deepEqual([selected, queues.total, queues.sum.available], [null, 1, 0]);
+  await secured.posthaste("user", "remove", "shop");
+  await says(page, "#refusal", /does not know this token/);
+  await lists(page, "pre", []);
+});
+
+test("the page tells of a hand-over, a killed leader, the next one, a lost quorum, and its own node's end", async (t) => {
+  await cluster.send("last", "still here");
+  await eventually(() => cluster.posthaste("transfer"));
+  const pages = await Promise.all(cluster.nodes.map(({ url }) => open(t, `${url}/#queue=last`)));
+  for (const it of pages) await says(it, "#sentence", /^All is well: node \d leads/);
+  const [leader, second, own] = await cluster.byRole();
+  const [page, orphan] = [own, leader].map(({ node }) => pages[node - 1]);
+  await says(page, "#cluster", /leads since \d.*handed over to node/s);
+  await says(page, ".facts", /Lag\s+\d+\s+Disk.*free.*Clock.*±.*Build\s+\d/s);
+
+  process.kill(leader.pid, "SIGKILL");
+  const sentence = `^Node ${leader.node} does not answer .* since \\d.*posthasted start.* Node [^${leader.node}] leads.$`;
+  await says(page, "#sentence", new RegExp(sentence));
+  await says(page, ".events", new RegExp(`Node [^${leader.node}] is elected`));
+  await says(orphan, "#sentence", /which serves this page, does not answer/);
+  assert.equal(await orphan.getByRole("link", { name: `Open node ${own.node}` }).getAttribute("href"), page.url());
+
+  process.kill(second.pid, "SIGKILL");
+  await says(page, "#sentence", /^Nobody leads.*start more nodes/i);
+  await page.reload();
+  await lists(page, "pre, #settings button", ["still here"]);
+  await lists(page, ".tag.unreachable", ["unreachable", "unreachable"]);
+  await cluster.call("GET /console/state", "", own);
+});
