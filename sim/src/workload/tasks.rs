@@ -117,7 +117,7 @@ impl Generator {
         Settings {
             grouped: self.is_usually_grouped(queue) != self.stream.one_in(12),
             paused: self.stream.one_in(6),
-            unused_ms: self.stream.one_in(6).then(|| self.stream.pick(&[300, 1_000, 3_000])),
+            unused_ms: self.stream.one_in(6).then(|| self.stream.pick(&[5, 50, 1_000])),
             limit: limits[self.stream.weighted(&[5, 5, 1, 1])],
         }
     }
