@@ -9,6 +9,7 @@ mod tasks;
 pub use crate::scenario::tape::ask::{Ask, Id, Letter, Limit, Receive, mint, queue_name};
 
 use crate::envelope;
+use crate::fixed_hash::FixedHash;
 use crate::scenario::Workload;
 use crate::scenario::tape::Place;
 use crate::scenario::tape::ask::FIRST_ROOM;
@@ -17,7 +18,7 @@ use crate::streams::Stream;
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, MessageId, Position};
 use engine::queue::{Command, Held, Message, Query, Reply, order_by_sent_at};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{HashMap, VecDeque};
 
 /// What a client wants next.
 #[derive(Clone, PartialEq, Debug)]
@@ -57,7 +58,7 @@ pub struct Generator {
     minted: u64,
     sent: VecDeque<(u64, Id)>,
     held: VecDeque<(String, Held)>,
-    known: BTreeMap<String, tasks::Known>,
+    known: HashMap<String, tasks::Known, FixedHash>,
     /// Whether this seed orders queues by `sent_at`.
     orders: bool,
     sent_at: Hlc,
@@ -110,7 +111,7 @@ impl Generator {
             minted: 0,
             sent: VecDeque::new(),
             held: VecDeque::new(),
-            known: BTreeMap::new(),
+            known: HashMap::default(),
             orders: workload.mix.configure_weight() > 0
                 && Stream::new(seed, "ordered queues").one_in(3),
             sent_at: Hlc::ZERO,

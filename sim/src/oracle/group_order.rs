@@ -3,7 +3,7 @@
 //! Messages without group and delay keep their order too, so this rule takes over from `queue_order` where a queue has
 //! groups or delays. It judges messages whose send was answered, until a redrive may have brought old ones back.
 
-use super::seen::{Delivery, Seen, Span, broken};
+use super::seen::{Delivery, Seen, Span, broken, list_of};
 use super::{Rule, Violation};
 use engine::queue::Action;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,7 +14,7 @@ pub(super) fn check(
     by_sent_at: &BTreeSet<&str>,
     redriven_us: &BTreeMap<&str, u64>,
 ) -> Result<(), Violation> {
-    let mut groups = BTreeMap::<_, BTreeMap<_, _>>::new();
+    let mut groups = Vec::<(_, BTreeMap<_, _>)>::new();
     for (ordinal, delivery) in seen.deliveries.iter().enumerate().filter(|it| it.1.attempt == 1) {
         let (queue, position) = (&*delivery.queue, delivery.held.position);
         if let Some(sending) = seen.stored(position)
@@ -22,7 +22,7 @@ pub(super) fn check(
             && !by_sent_at.contains(queue)
             && redriven_us.get(queue).is_none_or(|us| delivery.span.replied_us < *us)
         {
-            groups.entry((queue, &sending.options.group)).or_default().insert(position, ordinal);
+            list_of(&mut groups, (queue, &sending.options.group)).insert(position, ordinal);
         }
     }
     for ((queue, group), firsts) in groups {

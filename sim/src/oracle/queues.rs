@@ -45,7 +45,7 @@ pub struct QueueModel {
     /// The queues that exist.
     numbers: BTreeMap<String, QueueNumber>,
     /// The queues that may have a redrive, or end when unused.
-    timed: BTreeSet<QueueNumber>,
+    timed: Vec<QueueNumber>,
     /// The last revision, or id of a redrive.
     serial_last: u64,
     /// The log time of the latest entry.
@@ -80,7 +80,7 @@ impl QueueModel {
         Self {
             queues: Vec::new(),
             numbers: BTreeMap::new(),
-            timed: BTreeSet::new(),
+            timed: Vec::new(),
             serial_last: 0,
             now: Hlc::ZERO,
             limited: Vec::new(),

@@ -6,6 +6,7 @@
 use super::returns::Returns;
 use super::{Rule, Violation};
 use crate::envelope;
+use crate::fixed_hash::FixedHash;
 use crate::history::{self, History, OperationId};
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, MessageId, Position};
@@ -13,7 +14,7 @@ use engine::queue::{
     Accepted, Action, Command, Delivered, Held, Message, Operation, Outcome, ReceiveMode, Reply,
     SendOptions, Settled, Settlement,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 /// When a request may have taken effect.
 #[derive(Clone, Copy, Debug)]
@@ -65,7 +66,7 @@ pub(super) struct Seen {
     /// Where in `sendings` each message is that is known to be stored.
     stored: BTreeMap<Position, usize>,
     pub(super) deliveries: Vec<Delivery>,
-    settlements: BTreeMap<(Position, LeaseToken), Vec<(Span, Settlement)>>,
+    settlements: HashMap<(Position, LeaseToken), Vec<(Span, Settlement)>, FixedHash>,
     /// Operations on whole queues, and purges by command.
     pub(super) changes: Vec<(Span, Operation)>,
 }
@@ -238,6 +239,15 @@ impl Seen {
     fn note_settlement(&mut self, span: Span, held: Held, how: Settlement) {
         self.settlements.entry((held.position, held.token)).or_default().push((span, how));
     }
+}
+
+/// The list under `key`, among few keys.
+pub(super) fn list_of<K: PartialEq, L: Default>(lists: &mut Vec<(K, L)>, key: K) -> &mut L {
+    let at = lists.iter().position(|(other, _)| *other == key).unwrap_or(lists.len());
+    if at == lists.len() {
+        lists.push((key, L::default()));
+    }
+    &mut lists[at].1
 }
 
 fn command(request: &history::Operation) -> Option<&Command> {

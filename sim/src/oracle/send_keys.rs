@@ -1,19 +1,18 @@
 //! Nothing is lost by a key: it stands for another message only within that message's window, and not after a purge or
 //! deletion. Within the window it stores no second message.
 
-use super::seen::{Seen, Sending, Span, broken, may_delete};
+use super::seen::{Seen, Sending, Span, broken, list_of, may_delete};
 use super::{Rule, Violation};
-use engine::queue::{Accepted, Action, Sent};
-use std::collections::BTreeMap;
+use engine::queue::{Accepted, Action, Receipt, Sent};
 
 /// The sends with one key to one queue, each with its window in milliseconds.
 type Sends<'a> = [(&'a Sending, u64)];
 
 pub(super) fn check(seen: &Seen) -> Result<(), Violation> {
-    let mut by_key = BTreeMap::<_, Vec<_>>::new();
+    let mut by_key = Vec::<(_, Vec<_>)>::new();
     for sending in &seen.sendings {
         if let Some((key, millis)) = &sending.options.key {
-            by_key.entry((&sending.queue, key)).or_default().push((sending, *millis));
+            list_of(&mut by_key, (&sending.queue, key)).push((sending, *millis));
         }
     }
     by_key.iter().try_for_each(|((queue, key), sends)| {
@@ -52,15 +51,15 @@ fn check_stored(
     purges: &[Span],
     timers: &[Span],
 ) -> Result<(), Violation> {
-    let mut stored = BTreeMap::new();
+    let mut stored: Vec<(Span, Receipt, u64)> = Vec::new();
     for (Sending { span, accepted, .. }, millis) in sends {
         if let Some(Accepted { sent: Sent { receipt, duplicate: false }, .. }) = accepted {
-            stored.insert(receipt.position, (*span, receipt.stamp, *millis));
+            let at = stored.partition_point(|(_, other, _)| other < receipt);
+            stored.insert(at, (*span, *receipt, *millis));
         }
     }
-    for (&(first, stamp, millis), &(second, again, _)) in
-        stored.values().zip(stored.values().skip(1))
-    {
+    for (&(first, one, millis), &(second, other, _)) in stored.iter().zip(stored.iter().skip(1)) {
+        let (stamp, again) = (one.stamp, other.stamp);
         let mut ends = purges.iter().filter(|purge| !purge.precedes(first)).chain(timers);
         if again < stamp.after_millis(millis) && ends.all(|end| second.precedes(*end)) {
             let explanation = format!(

@@ -12,7 +12,7 @@ use engine::queue::{
     Action, GROUP_HEADER, Held, Message, Operation, Outcome, Precondition, QueueSettings,
     ReceiveMode, Reply, SendOptions, Settlement,
 };
-use std::collections::btree_map::Entry;
+use std::collections::hash_map::Entry;
 
 /// What a client last saw of a queue.
 #[derive(Clone, Copy, Default, Debug)]

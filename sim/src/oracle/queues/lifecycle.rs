@@ -34,7 +34,7 @@ impl QueueModel {
             self.find_or_create(dead_letter);
         }
         self.queues[queue].settings = settings.clone();
-        self.timed.insert(queue);
+        self.note_timed(queue);
         self.revise(queue);
         Ok(Outcome::Done)
     }
@@ -51,6 +51,12 @@ impl QueueModel {
             let queue = &mut self.queues[number];
             (queue.revision, queue.modified) = (self.serial_last, self.now);
             queue.touch(self.now);
+        }
+    }
+
+    fn note_timed(&mut self, queue: QueueNumber) {
+        if !self.timed.contains(&queue) {
+            self.timed.push(queue);
         }
     }
 
@@ -98,7 +104,7 @@ impl QueueModel {
             return Err(Refusal::NoDestination);
         }
         self.serial_last += 1;
-        self.timed.insert(from);
+        self.note_timed(from);
         let (queue, id, started) = (&mut self.queues[from], self.serial_last, self.now);
         let (total, state) = (queue.counts.available, RedriveState::Running);
         queue.redrives.insert(0, Redrive { id, to, per_second, started, total, moved: 0, state });

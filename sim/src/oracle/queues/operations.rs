@@ -87,9 +87,10 @@ impl QueueModel {
             let (position, len) = (Position { index: context.index, offset }, encoded_len(message));
             offset += len + options_len(options);
             let queue = self.find_or_create(&message.to);
+            let keys = &mut self.queues[queue].keys;
+            keys.retain(|(_, until, ..)| self.now < *until);
             if let Some((key, _)) = &options.key
-                && let Some(&(until, id, receipt)) = self.queues[queue].keys.get(key)
-                && self.now < until
+                && let Some(&(.., id, receipt)) = keys.iter().find(|(known, ..)| known == key)
             {
                 return Accepted { id, sent: Sent { receipt, duplicate: true } };
             }
@@ -97,7 +98,7 @@ impl QueueModel {
             let sent = self.send_one(message, receipt, len, options);
             if let (Some((key, millis)), false) = (options.key.clone(), sent.duplicate) {
                 let until = self.now.after_millis(millis);
-                self.queues[queue].keys.insert(key, (until, message.id, receipt));
+                self.queues[queue].keys.push((key, until, message.id, receipt));
             }
             Accepted { id: message.id, sent }
         };

@@ -77,8 +77,8 @@ pub(super) struct Queue {
     pub(super) ends_at: Option<Hlc>,
     /// The ready groups in their order, each with the place of its first message.
     pub(super) ready: Vec<(Option<String>, Position)>,
-    /// Each deduplication key's end, and the message that it stands for.
-    pub(super) keys: BTreeMap<String, (Hlc, MessageId, Receipt)>,
+    /// Each deduplication key, its end, and the message that it stands for.
+    pub(super) keys: Vec<(String, Hlc, MessageId, Receipt)>,
     /// The newest first.
     pub(super) redrives: Vec<Redrive>,
     /// When the running redrive moves its next messages.
