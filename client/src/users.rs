@@ -7,10 +7,10 @@ use crate::api::Client;
 use crate::members::Changed;
 use crate::operate::OperateError;
 use crate::pass::Pass;
-use engine::access::{AccessChange, Rights, TokenHash, User, VerifiedSenders};
+use engine::access::{ADMINISTRATOR, AccessChange, Rights, TokenHash, User, VerifiedSenders};
 use engine::api::{Ask, AskError};
 use engine::ids::NodeId;
-use engine::wire::access::SecurityStatus;
+use engine::wire::access::{ACCESS_KEY_PREFIX, SecurityStatus};
 use engine::wire::operator::{Question, Told};
 use ring::digest::{SHA256, digest};
 use zeroize::Zeroizing;
@@ -133,6 +133,23 @@ impl Client {
             }
             other => Err(OperateError::unexpected(&other)),
         }
+    }
+
+    /// The access key id and the secret access key with which AWS clients act as this client's user. They end with the
+    /// pass's token, and when the cluster's secret is replaced.
+    ///
+    /// # Errors
+    /// See [`CallError`](crate::CallError); also [`OperateError::Refused`] without a pass that has a token.
+    pub async fn aws_keys(&self) -> Result<(String, Zeroizing<String>), OperateError> {
+        let secret = match self.pass() {
+            Some(pass) if pass.user == ADMINISTRATOR => pass.token(),
+            Some(_) | None => match self.told(Question::SecretKey, None).await? {
+                Told::SecretKey(key) => Zeroizing::new(hex::encode(key.0)),
+                other => return Err(OperateError::unexpected(&other)),
+            },
+        };
+        let user = self.pass().map_or("", |pass| &pass.user);
+        Ok((format!("{ACCESS_KEY_PREFIX}{user}"), secret))
     }
 
     fn addresses(&self) -> Vec<String> {

@@ -7,7 +7,7 @@ use crate::connection::ConnectionId;
 use crate::log_limit::LogLimit;
 use crate::outbound::Outbound;
 use bytes::BytesMut;
-use engine::access::{Denied, Who};
+use engine::access::{Denied, TokenHash, Who};
 use engine::api::{AskError, Token};
 use engine::ids::UserId;
 use engine::time::Micros;
@@ -59,6 +59,8 @@ pub(crate) enum Standing {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Proof {
     Token([u8; 32]),
+    /// The secret key derived from this token.
+    SecretKey(TokenHash),
     /// A certificate for a name with this checksum.
     Certificate(u64),
 }
@@ -175,6 +177,12 @@ impl Clients {
         let (generation, slot) = split(token);
         let call = self.calls.get(slot).filter(|place| place.generation == generation)?.call?;
         self.connections.get(&call.connection).map(|client| (client.standing.who(), client.address))
+    }
+
+    /// The token that a user's client has shown.
+    pub(crate) fn token_shown(&self, connection: ConnectionId) -> Option<[u8; 32]> {
+        let standing = self.connections.get(&connection)?.standing;
+        if let Standing::User(_, Proof::Token(token)) = standing { Some(token) } else { None }
     }
 
     /// Logs a denied request.

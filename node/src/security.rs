@@ -5,6 +5,7 @@
 //! configuration and the decision who is admitted. Next: `secret` for the file, `keys` for what is derived from it, and
 //! `engine::wire::access` for denials.
 
+mod access_keys;
 mod authority;
 mod counts;
 mod keys;

@@ -14,6 +14,19 @@ use core::fmt;
 /// The first protocol in which clients can present a pass. Older clients are told to upgrade.
 const PROTOCOL_OF_PASSES: u16 = 3;
 
+/// A user's access key id for AWS clients is this and the user's name.
+pub const ACCESS_KEY_PREFIX: &str = "posthaste-";
+
+/// A user's secret access key for AWS clients.
+#[derive(Clone, PartialEq, Eq, Encode, Decode)]
+pub struct SecretKey(pub [u8; 32]);
+
+impl fmt::Debug for SecretKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("SecretKey")
+    }
+}
+
 /// A client's identity. Sent only over encrypted connections.
 #[derive(Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Credentials {

@@ -5,7 +5,7 @@
 //! protocol 2 or later. Their tags continue those of [`ClientFrame`](super::client::ClientFrame) and
 //! [`ServerFrame`](super::client::ServerFrame), which cannot gain variants.
 
-use super::access::SecurityStatus;
+use super::access::{SecretKey, SecurityStatus};
 use super::{Frame, TailCheck, WireError, decode, write_frame};
 use crate::access::{User, VerifiedSenders};
 use crate::agreement::AgreementStatus;
@@ -29,6 +29,8 @@ pub const PROTOCOL_ACCESS: u16 = 4;
 pub const PROTOCOL_SENDERS: u16 = 5;
 /// The first protocol with the requests of the console.
 pub const PROTOCOL_CONSOLE: u16 = 7;
+/// The first protocol with keys for AWS clients.
+pub const PROTOCOL_KEYS: u16 = 7;
 
 const QUESTION: u8 = 2;
 const ANSWER: u8 = 4;
@@ -62,6 +64,8 @@ pub enum Question {
     Holders(Vec<LeaseToken>),
     /// Where the node serves HTTP.
     Http,
+    /// The secret key that belongs to the caller's token. For any node. Since protocol [`PROTOCOL_KEYS`].
+    SecretKey,
 }
 
 impl Question {
@@ -78,6 +82,7 @@ impl Question {
             Self::Holders(_) | Self::Http => PROTOCOL_CONSOLE,
             Self::Now | Self::Time => PROTOCOL_TIME,
             Self::Senders | Self::Stamps(_) => PROTOCOL_SENDERS,
+            Self::SecretKey => PROTOCOL_KEYS,
         }
     }
 }
@@ -110,6 +115,8 @@ pub enum Told {
     Holders(Vec<Option<Holder>>),
     /// The URL of the node's HTTP listener, if it has one.
     Http(Option<String>),
+    /// The caller's secret key.
+    SecretKey(SecretKey),
 }
 
 /// The client that a receive was answered to.

@@ -8,7 +8,7 @@ use super::audit::Deed;
 use crate::clients::{Newcomer, Proof, Standing};
 use crate::connection::ConnectionId;
 use crate::ports::{ClockPort, DiskPort};
-use crate::security::{Claimed, Security, certified_name, is_among};
+use crate::security::{Claimed, Security, certified_name, hash, is_among};
 use crate::service::{ReplyOf, Service};
 use bytes::Bytes;
 use engine::access::{AccessChange, User, Who};
@@ -16,8 +16,8 @@ use engine::agreement::LEVEL_SENDERS;
 use engine::api::{Ask, AskError, Request, Response, Token};
 use engine::ids::LogIndex;
 use engine::replica::Input;
-use engine::wire::access::{Credentials, Denial, SecurityStatus};
-use engine::wire::operator::Question;
+use engine::wire::access::{Credentials, Denial, SecretKey, SecurityStatus};
+use engine::wire::operator::{Question, Told};
 use std::collections::BTreeMap;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -76,7 +76,11 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         let known = known.ok_or_else(|| Denial::NoSuchUser { user: user.clone() })?;
         let proof = match certificate {
             None if is_among(&known.tokens, token) => Proof::Token(*token),
-            None => return Err(Denial::OldToken { user: user.clone() }),
+            None => {
+                let security = self.dialling.security.as_ref();
+                let behind = security.and_then(|security| security.token_behind(known, token));
+                Proof::SecretKey(behind.ok_or_else(|| Denial::OldToken { user: user.clone() })?)
+            }
             Some(certificate) => {
                 let name = certificate.name_of(known);
                 let name = name.ok_or_else(|| Denial::OtherCertificate { user: user.clone() })?;
@@ -155,6 +159,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             Standing::Administrator => true,
             Standing::User(id, proof) => access.user(id).is_some_and(|user| match proof {
                 Proof::Token(token) => is_among(&user.tokens, &token),
+                Proof::SecretKey(token) => user.tokens.contains(&token),
                 Proof::Certificate(name) => names_of(user).any(|known| known == name),
             }),
         });
@@ -168,6 +173,18 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         status.certificate_ends_at = security.and_then(Security::certificate_ends_at);
         status.strangers = self.clients.strangers();
         status
+    }
+
+    /// Only a token gets a key: if a key got its successor, it would outlive the secret that it came from.
+    pub(super) fn secret_key(&self, connection: ConnectionId) -> Told {
+        match self.dialling.security.as_ref().zip(self.clients.token_shown(connection)) {
+            Some((security, token)) => Told::SecretKey(SecretKey(*security.secret_key(&hash(&token)))),
+            None => Told::Refused(AskError::Denied(
+                "keys belong to a user's token, and this client has shown none: use a pass that `posthaste user add` \
+                 or `posthaste user renew` has made"
+                    .to_owned(),
+            )),
+        }
     }
 
     /// Whether a client may ask this.

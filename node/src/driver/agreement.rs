@@ -98,6 +98,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             }
             Question::Me => Told::Me(self.replica.user(self.clients.who(connection)).map(Box::new)),
             Question::Security => Told::Security(self.security_status()),
+            Question::SecretKey => self.secret_key(connection),
             Question::Authority => {
                 Told::Authority(self.dialling.security.as_ref().map(Security::authority))
             }

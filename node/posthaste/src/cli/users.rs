@@ -327,6 +327,8 @@ pub(super) enum PassCommand {
     Token,
     /// Print the certificate of the cluster's authority, for other programs that trust it
     Authority,
+    /// Print the keys with which AWS clients act as this user, as environment variables
+    Aws,
     /// Update the pass with the cluster's current nodes and authority
     Update,
 }
@@ -341,9 +343,17 @@ pub(super) async fn pass(shared: &Shared, command: &PassCommand, printer: Printe
     let (name, value) = match command {
         PassCommand::Token => ("token", pass.token().to_string()),
         PassCommand::Authority => ("authority", pass.authority().trim_end().to_owned()),
+        PassCommand::Aws => return aws_keys(shared, printer).await,
         PassCommand::Update => return update(shared, pass, file, printer).await,
     };
     Ok(printer.line(&json!({name: value}), &value)?)
+}
+
+/// The JSON form is the one that AWS clients expect of a `credential_process`.
+async fn aws_keys(shared: &Shared, printer: Printer) -> Outcome {
+    let (id, secret) = shared.connect(Options::default()).await?.aws_keys().await?;
+    let keys = json!({"Version": 1, "AccessKeyId": id, "SecretAccessKey": *secret});
+    Ok(printer.line(&keys, &format!("AWS_ACCESS_KEY_ID={id} AWS_SECRET_ACCESS_KEY={}", *secret))?)
 }
 
 async fn update(shared: &Shared, pass: Pass, file: &Path, printer: Printer) -> Outcome {

@@ -1,10 +1,11 @@
 //! `node bench`: a node's use of memory, disk and time, measured on a separate process.
 //!
 //! Owns a single-node cluster in its own directory. `posthaste bench` measures a running cluster from the client side.
-//! Next: `backlog` for memory and restarts, `space` for the disk.
+//! Next: `backlog` for memory and restarts, `space` for the disk, `sqs` for the HTTP listener.
 
 mod backlog;
 mod space;
+mod sqs;
 
 use super::children::Nodes;
 use super::{Failure, runtime};
@@ -30,9 +31,11 @@ pub(super) enum Bench {
     Backlog(backlog::Backlog),
     /// Send, receive and acknowledge steadily, and compare disk use with the backlog's size
     Space(space::Space),
+    /// Send, receive and delete through the SQS listeners of three nodes, and measure messages a second
+    Sqs(sqs::Sqs),
 }
 
-/// Flags common to both benchmarks.
+/// Flags common to the benchmarks of one node.
 #[derive(Debug, clap::Args)]
 struct Shared {
     /// Where to keep the data directory; without it, the data is temporary and removed at the end.
@@ -67,6 +70,7 @@ impl Bench {
             match self {
                 Self::Backlog(backlog) => backlog.run().await,
                 Self::Space(space) => space.run().await,
+                Self::Sqs(sqs) => sqs.run().await,
             }
         })
     }

@@ -156,7 +156,7 @@ impl Gateway {
         let leader = self.own().await?.client.reader(ReadFrom::Leader);
         // Any linearizable read tells the index.
         let at = leader.get("-", MessageId([0; 16])).await.map_err(unavailable)?.at;
-        let lags = || self.node.inspect(move |_, replica| replica.status().applied_index < at);
+        let lags = || self.node.inspect(move |_, replica| replica.applied_index() < at);
         while lags().await.ok_or_else(|| unavailable("this node is stopping; try another"))? {}
         Ok(())
     }

@@ -14,6 +14,7 @@ mod guard;
 mod plain;
 mod poll;
 mod routes;
+mod sqs;
 mod view;
 
 use super::Failure;

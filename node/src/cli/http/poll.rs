@@ -40,6 +40,13 @@ impl Leases {
         response.extensions_mut().remove::<Arc<Self>>().and_then(Arc::into_inner)
     }
 
+    /// Releases the messages. If that fails, the leases end by themselves.
+    pub(super) async fn release(mut self) {
+        if let Some((queue, releases)) = self.0.take() {
+            let _ = queue.settle(&releases).await;
+        }
+    }
+
     pub(super) fn keep(mut self) {
         self.0 = None;
     }
@@ -48,7 +55,6 @@ impl Leases {
 impl Drop for Leases {
     fn drop(&mut self) {
         if let Some((queue, releases)) = self.0.take() {
-            // If this fails, the leases end by themselves.
             tokio::spawn(async move { queue.settle(&releases).await });
         }
     }

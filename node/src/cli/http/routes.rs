@@ -4,7 +4,7 @@ use super::console::Console;
 use super::exchange::{Rejection, Request, Response};
 use super::gateway::Gateway;
 use super::guard::Guard;
-use super::plain;
+use super::{plain, sqs};
 use std::rc::Rc;
 
 /// The state of all routes.
@@ -21,7 +21,9 @@ impl Routes {
 
     /// Answers a request, or says why its body was not `read`.
     pub(super) async fn answer(&self, request: &Request, read: Result<(), Rejection>) -> Response {
-        match read.and_then(|()| self.guard.check(request, false)) {
+        let is_sqs = sqs::claims(request);
+        match read.and_then(|()| self.guard.check(request, is_sqs)) {
+            admitted if is_sqs => sqs::answer(&self.gateway, request, admitted).await,
             Ok(()) => self.route(request).await,
             Err(rejection) => rejection.into_response(),
         }

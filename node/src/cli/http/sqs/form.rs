@@ -1,0 +1,118 @@
+//! Reads requests of the Query protocol, which flattens lists and maps into names like `Attribute.1.Name`.
+
+use super::error::{Error, Result};
+use super::input::{Member, NODES_MAX, Value};
+use percent_encoding::percent_decode;
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+/// The deepest name is `SendMessageBatchRequestEntry.1.MessageAttribute.1.Value.StringListValue.1`.
+const DEPTH_MAX: usize = 7;
+
+/// Parameters by the parts of their names.
+#[derive(Default)]
+struct Tree<'a> {
+    value: Option<Cow<'a, str>>,
+    children: BTreeMap<String, Tree<'a>>,
+}
+
+/// Reads the parameters of all these forms.
+pub(super) fn parse<'a>(forms: &[&'a [u8]]) -> Result<Value<'a>> {
+    let (mut root, mut nodes) = (Tree::default(), 0);
+    for form in forms {
+        // The parser would replace such bytes, and so change a message.
+        percent_decode(form).decode_utf8().map_err(Error::malformed)?;
+        for (name, value) in form_urlencoded::parse(form) {
+            let mut tree = &mut root;
+            for part in name.splitn(DEPTH_MAX, '.') {
+                tree = tree.children.entry(part.to_owned()).or_default();
+                nodes += 1;
+            }
+            if nodes > NODES_MAX {
+                return Err(Error::malformed(format_args!("more than {NODES_MAX} names")));
+            }
+            tree.value = Some(value);
+        }
+    }
+    Ok(root.into_value())
+}
+
+impl<'a> Tree<'a> {
+    fn into_value(self) -> Value<'a> {
+        let members = self.children.into_iter().map(|(name, tree)| tree.into_member(name));
+        self.value.map_or_else(|| Value::Map(members.collect()), Value::Text)
+    }
+
+    fn into_member(self, name: String) -> Member<'a> {
+        // SDKs write an empty list as an empty value, under either name.
+        let is_empty = self.value.as_deref() == Some("");
+        match name.as_str() {
+            "Attribute" | "MessageAttribute" | "MessageSystemAttribute" => {
+                ((name + "s").into(), self.into_map("Name"))
+            }
+            "Tag" | "Tags" => ("Tags".into(), self.into_map("Key")),
+            "AttributeName"
+            | "MessageAttributeName"
+            | "MessageSystemAttributeName"
+            | "TagKey"
+            | "AWSAccountId"
+            | "StringListValue"
+            | "BinaryListValue" => ((name + "s").into(), self.into_list()),
+            "ActionName" => ("Actions".into(), self.into_list()),
+            entry if entry.ends_with("BatchRequestEntry") => ("Entries".into(), self.into_list()),
+            plural if is_empty && plural.ends_with('s') => (name.into(), Value::Null),
+            _ => (name.into(), self.into_value()),
+        }
+    }
+
+    /// The items in the order of their numbers. A single one may come without a number.
+    fn into_items(self) -> Vec<Self> {
+        let is_numbered = self.children.keys().all(|key| key.parse::<u32>().is_ok());
+        if !is_numbered || self.value.as_ref().is_some_and(|value| !value.is_empty()) {
+            return vec![self];
+        }
+        let mut items = Vec::from_iter(self.children);
+        items.sort_unstable_by_key(|(number, _)| number.parse::<u32>().ok());
+        items.into_iter().map(|(_, item)| item).collect()
+    }
+
+    fn into_list(self) -> Value<'a> {
+        Value::List(self.into_items().into_iter().map(Self::into_value).collect())
+    }
+
+    fn into_map(self, key: &str) -> Value<'a> {
+        let member = |mut item: Self| {
+            let name = item.children.remove(key).and_then(|name| name.value).unwrap_or_default();
+            (name, item.children.remove("Value").map_or(Value::Null, Self::into_value))
+        };
+        Value::Map(self.into_items().into_iter().map(member).collect())
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "a test may fail")]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_form_reads_like_its_json() {
+        for (form, json) in [
+            ("TagKey.10=c&TagKey.2=b+%2B&TagKey.1=a", r#"{"TagKeys":["a","b +","c"]}"#),
+            ("AttributeName=All", r#"{"AttributeNames":["All"]}"#),
+            ("Attribute.Name=a&Attribute.Value=1", r#"{"Attributes":{"a":1}}"#),
+            ("Entries=&TagKey=", r#"{"Entries":null,"TagKeys":[]}"#),
+        ] {
+            let json = Value::from_json(json.as_bytes()).unwrap();
+            assert_eq!(parse(&[form.as_bytes()]).unwrap(), json);
+        }
+    }
+
+    #[test]
+    fn a_tree_is_bounded_in_size_and_depth() {
+        assert!(parse(&["a=1&".repeat(NODES_MAX + 1).as_bytes()]).is_err());
+        assert!(parse(&["a.".repeat(1 << 20).as_bytes()]).is_ok());
+        let list = |count| format!(r#"{{"a":[{}0]}}"#, "0,".repeat(count));
+        assert!(Value::from_json(list(NODES_MAX / 2).as_bytes()).is_ok());
+        assert!(Value::from_json(list(NODES_MAX).as_bytes()).is_err());
+    }
+}

@@ -1,0 +1,167 @@
+//! The parameters of a request, in the shape of the JSON protocol. Next: `form`, which gives Query requests that shape.
+//!
+//! Unlike `serde_json::Value` the tree borrows from the request and has a bounded number of nodes, so it cannot be many
+//! times larger than the request. Numbers are kept as text, since clients send them either way.
+
+use super::error::{Error, Result};
+use serde::de::{self, DeserializeSeed, MapAccess, SeqAccess, Visitor};
+use std::borrow::Cow;
+use std::cell::Cell;
+use std::fmt;
+use std::ops::RangeInclusive;
+
+/// Names and values in a request; the largest valid batch has about a thousand.
+pub(super) const NODES_MAX: usize = 8_192;
+
+pub(super) type Member<'a> = (Cow<'a, str>, Value<'a>);
+
+#[derive(PartialEq, Eq, Debug)]
+pub(super) enum Value<'a> {
+    Null,
+    Text(Cow<'a, str>),
+    List(Vec<Value<'a>>),
+    Map(Vec<Member<'a>>),
+}
+
+impl<'a> Value<'a> {
+    pub(super) fn from_json(json: &'a [u8]) -> Result<Self> {
+        let json = str::from_utf8(json).map_err(Error::malformed)?;
+        // PHP encodes an empty map as a list.
+        let json = if matches!(json, "" | "[]") { "{}" } else { json };
+        let mut parser = serde_json::Deserializer::from_str(json);
+        let value = Counted(&Cell::new(0)).deserialize(&mut parser);
+        match value.and_then(|value| parser.end().map(|()| value)).map_err(Error::malformed)? {
+            object @ Self::Map(_) => Ok(object),
+            Self::Null | Self::Text(_) | Self::List(_) => Err(mistyped("the body", "an object")),
+        }
+    }
+
+    pub(super) fn member(&self, name: &str) -> &Self {
+        let Self::Map(members) = self else { return &Value::Null };
+        members.iter().find(|(key, _)| key == name).map_or(&Value::Null, |(_, value)| value)
+    }
+
+    fn as_text(&self, name: &str) -> Result<Option<&str>> {
+        match self {
+            Self::Null => Ok(None),
+            Self::Text(text) => Ok(Some(text)),
+            Self::List(_) | Self::Map(_) => Err(mistyped(name, "a string")),
+        }
+    }
+
+    pub(super) fn text(&self, name: &str) -> Result<Option<&str>> {
+        self.member(name).as_text(name)
+    }
+
+    /// A text that is neither absent nor empty.
+    pub(super) fn required(&self, name: &str) -> Result<&str> {
+        self.text(name)?.filter(|text| !text.is_empty()).ok_or_else(|| Error::missing(name))
+    }
+
+    pub(super) fn number(&self, name: &str, range: RangeInclusive<u32>) -> Result<Option<u32>> {
+        let Some(text) = self.text(name)? else { return Ok(None) };
+        let number = text.parse().ok().filter(|number| range.contains(number));
+        number.map(Some).ok_or_else(|| {
+            let rule = match range.into_inner() {
+                (0, max) => format!("Must be >= 0 and <= {max}, if provided."),
+                (min, max) => format!("Must be between {min} and {max}, if provided."),
+            };
+            Error::value(name, text, &rule)
+        })
+    }
+
+    pub(super) fn list(&self, name: &str) -> Result<&[Self]> {
+        match self.member(name) {
+            Self::Null => Ok(&[]),
+            Self::List(items) => Ok(items),
+            Self::Text(_) | Self::Map(_) => Err(mistyped(name, "a list")),
+        }
+    }
+
+    pub(super) fn texts(&self, name: &str) -> Result<Vec<&str>> {
+        self.list(name)?.iter().filter_map(|item| item.as_text(name).transpose()).collect()
+    }
+
+    pub(super) fn map(&self, name: &str) -> Result<&[Member<'a>]> {
+        match self.member(name) {
+            Self::Map(members) => Ok(members),
+            Self::Null => Ok(&[]),
+            Self::List(items) if items.is_empty() => Ok(&[]),
+            Self::Text(_) | Self::List(_) => Err(mistyped(name, "a map")),
+        }
+    }
+
+    /// A map of texts.
+    pub(super) fn pairs(&self, name: &str) -> Result<Vec<(&str, &str)>> {
+        let members = self.map(name)?.iter();
+        members.map(|(key, value)| Ok((&**key, value.as_text(key)?.unwrap_or_default()))).collect()
+    }
+}
+
+fn mistyped(name: &str, kind: &str) -> Error {
+    Error::malformed(format_args!("{name:.256} must be {kind}"))
+}
+
+/// Builds a [`Value`], and counts the nodes of the whole tree.
+#[derive(Clone, Copy)]
+struct Counted<'c>(&'c Cell<usize>);
+
+impl<'a> DeserializeSeed<'a> for Counted<'_> {
+    type Value = Value<'a>;
+
+    fn deserialize<D: de::Deserializer<'a>>(self, parser: D) -> Result<Value<'a>, D::Error> {
+        if self.0.replace(self.0.get() + 1) == NODES_MAX {
+            return Err(de::Error::custom(format_args!("more than {NODES_MAX} names and values")));
+        }
+        parser.deserialize_any(self)
+    }
+}
+
+impl<'a> Visitor<'a> for Counted<'_> {
+    type Value = Value<'a>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("any JSON value")
+    }
+
+    fn visit_unit<E>(self) -> Result<Value<'a>, E> {
+        Ok(Value::Null)
+    }
+
+    fn visit_bool<E>(self, value: bool) -> Result<Value<'a>, E> {
+        Ok(Value::Text(value.to_string().into()))
+    }
+
+    fn visit_i64<E>(self, value: i64) -> Result<Value<'a>, E> {
+        Ok(Value::Text(value.to_string().into()))
+    }
+
+    fn visit_u64<E>(self, value: u64) -> Result<Value<'a>, E> {
+        Ok(Value::Text(value.to_string().into()))
+    }
+
+    fn visit_f64<E>(self, value: f64) -> Result<Value<'a>, E> {
+        Ok(Value::Text(value.to_string().into()))
+    }
+
+    fn visit_str<E>(self, value: &str) -> Result<Value<'a>, E> {
+        Ok(Value::Text(value.to_owned().into()))
+    }
+
+    fn visit_borrowed_str<E>(self, value: &'a str) -> Result<Value<'a>, E> {
+        Ok(Value::Text(value.into()))
+    }
+
+    fn visit_seq<A: SeqAccess<'a>>(self, mut list: A) -> Result<Value<'a>, A::Error> {
+        let items = std::iter::from_fn(|| list.next_element_seed(self).transpose());
+        items.collect::<Result<_, _>>().map(Value::List)
+    }
+
+    fn visit_map<A: MapAccess<'a>>(self, mut map: A) -> Result<Value<'a>, A::Error> {
+        let mut members = Vec::new();
+        while let Some((Value::Text(name), value)) = map.next_entry_seed(self, self)? {
+            members.push((name, value));
+        }
+        Ok(Value::Map(members))
+    }
+}

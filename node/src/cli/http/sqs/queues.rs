@@ -1,0 +1,189 @@
+//! The actions on queues themselves. All read linearizably and use no cache.
+
+use super::attributes::{self, REDRIVE_POLICY};
+use super::call::Call;
+use super::error::{Error, Kind, Result};
+use super::names::{WORD_BYTES_MAX, is_word};
+use super::output::Output;
+use client::{Precondition, QueueSettings, ReadFrom};
+use engine::limits;
+use engine::queue::QueueInfo;
+
+const RESULTS_MAX: u32 = 1_000;
+
+/// Idempotent, so an SDK's retry gets the URL and changes nothing.
+pub(super) async fn create<'a>(call: &Call<'a>) -> Result<Output<'a>> {
+    let name = call.input.text("QueueName")?.ok_or_else(|| Error::missing("QueueName"))?;
+    let known = loop {
+        if let Some(known) = call.find(name).await? {
+            break known;
+        }
+        let mut settings = attributes::initial(call)?;
+        check_name(name, settings.grouped)?;
+        check_dead_letter_queue(call, &settings).await?;
+        add_tags(call, &mut settings)?;
+        match call.caller.client.queue(name).create(settings).await.map_err(Error::from) {
+            Err(error) if call.should_repeat(&error) => {}
+            created => return created.map(|()| url_output(call, name)),
+        }
+    };
+    let Some(different) = attributes::first_different(call, &known.description)? else {
+        return Ok(url_output(call, name));
+    };
+    // An invalid attribute is reported as such.
+    attributes::set(call, &mut known.description.settings.clone())
+        .or_else(|_| attributes::initial(call).map(drop))?;
+    Err(Kind::QueueNameExists.because(format!(
+        "A queue already exists with the same name and a different value for attribute {different}"
+    )))
+}
+
+fn check_name(name: &str, is_fifo: bool) -> Result<()> {
+    let stem = if is_fifo { name.strip_suffix(".fifo") } else { Some(name) };
+    if name.len() <= WORD_BYTES_MAX && stem.is_some_and(is_word) {
+        return Ok(());
+    }
+    let rule = "Can only include alphanumeric characters, hyphens, or underscores. 1 to 80 in length. Must end in \
+                .fifo if, and only if, the attribute FifoQueue is true.";
+    Err(Error::value("QueueName", name, rule))
+}
+
+/// Checks the target of the request's redrive policy, if it has one.
+async fn check_dead_letter_queue(call: &Call<'_>, settings: &QueueSettings) -> Result<()> {
+    let policy = call.input.member("Attributes").text(REDRIVE_POLICY)?;
+    let Some((policy, target)) = policy.zip(settings.retention.dead_letter.as_ref()) else {
+        return Ok(());
+    };
+    let reason = match call.find(target).await? {
+        Some(target) if target.description.settings.grouped == settings.grouped => return Ok(()),
+        Some(_) => "Dead-letter queue must be same type of queue as the source.",
+        None => "Dead letter target does not exist.",
+    };
+    Err(Error::value(REDRIVE_POLICY, policy, reason))
+}
+
+pub(super) async fn url<'a>(call: &Call<'a>) -> Result<Output<'a>> {
+    let name = call.input.required("QueueName")?;
+    call.find(name).await?.map(|_| url_output(call, name)).ok_or_else(Error::no_queue)
+}
+
+fn url_output<'a>(call: &Call<'a>, name: &str) -> Output<'a> {
+    let mut output = call.output();
+    output.text("QueueUrl", &call.url(name));
+    output
+}
+
+pub(super) async fn delete<'a>(call: &Call<'a>) -> Result<Output<'a>> {
+    call.caller.client.queue(call.queue_name()?).delete().await?;
+    Ok(call.done())
+}
+
+pub(super) async fn purge<'a>(call: &Call<'a>) -> Result<Output<'a>> {
+    call.caller.client.queue(call.queue_name()?).provided(Precondition::Exists).purge().await?;
+    Ok(call.done())
+}
+
+pub(super) async fn attributes<'a>(call: &Call<'a>) -> Result<Output<'a>> {
+    let (known, names) = (call.describe().await?, call.input.texts("AttributeNames")?);
+    let mut output = call.output();
+    output.attributes(attributes::read(call, &known.description, &names)?);
+    Ok(output)
+}
+
+/// Changes the settings by compare-and-swap, so that concurrent changes through any nodes all take effect.
+pub(super) async fn update<'a>(
+    call: &Call<'a>,
+    change: fn(&Call<'_>, &mut QueueSettings) -> Result<()>,
+) -> Result<Output<'a>> {
+    loop {
+        let known = call.describe().await?;
+        let mut settings = known.description.settings.clone();
+        change(call, &mut settings)?;
+        check_dead_letter_queue(call, &settings).await?;
+        match call.unchanged(&known.description).set(settings).await.map_err(Error::from) {
+            Err(error) if call.should_repeat(&error) => {}
+            set => return set.map(|()| call.done()),
+        }
+    }
+}
+
+pub(super) fn tag(call: &Call<'_>, settings: &mut QueueSettings) -> Result<()> {
+    call.input.map("Tags")?.first().ok_or_else(|| Error::missing("Tags"))?;
+    add_tags(call, settings)
+}
+
+fn add_tags(call: &Call<'_>, settings: &mut QueueSettings) -> Result<()> {
+    for (key, value) in [call.input.pairs("tags")?, call.input.pairs("Tags")?].concat() {
+        if key.is_empty() {
+            return Err(Error::invalid("The key of a tag must not be empty."));
+        }
+        settings.tags.insert(key.to_owned(), value.to_owned());
+    }
+    Ok(())
+}
+
+pub(super) fn untag(call: &Call<'_>, settings: &mut QueueSettings) -> Result<()> {
+    let keys = call.input.texts("TagKeys")?;
+    keys.first().ok_or_else(|| Error::missing("TagKeys"))?;
+    keys.into_iter().for_each(|key| drop(settings.tags.remove(key)));
+    Ok(())
+}
+
+pub(super) async fn tags<'a>(call: &Call<'a>) -> Result<Output<'a>> {
+    let (known, mut output) = (call.describe().await?, call.output());
+    let tags = known.description.settings.tags.iter().map(|(key, value)| (&**key, &**value));
+    output.map(["Tags", "Tag", "Key"], tags, Output::string);
+    Ok(output)
+}
+
+pub(super) async fn list<'a>(call: &Call<'a>) -> Result<Output<'a>> {
+    let prefix = call.input.text("QueueNamePrefix")?.unwrap_or_default();
+    page(call, "QueueUrls", prefix, &|_| true).await
+}
+
+pub(super) async fn list_sources<'a>(call: &Call<'a>) -> Result<Output<'a>> {
+    let target = Some(call.describe().await?.description.info.name.clone());
+    page(call, "queueUrls", "", &|queue| queue.retention.dead_letter == target).await
+}
+
+/// A page of the wanted queues whose names begin with `prefix`. Its token holds the last name.
+async fn page<'a>(
+    call: &Call<'a>,
+    member: &str,
+    prefix: &str,
+    is_wanted: &dyn Fn(&QueueInfo) -> bool,
+) -> Result<Output<'a>> {
+    let max = call.input.number("MaxResults", 1..=RESULTS_MAX)?.unwrap_or(RESULTS_MAX) as usize;
+    let seal = call.seal(call.action);
+    let mut after = match call.input.text("NextToken")? {
+        None | Some("") => shortly_before(prefix),
+        Some(token) => Some(seal.open(token).ok_or_else(|| {
+            Error::value("NextToken", token, "Must be the token of an earlier answer.")
+        })?),
+    };
+    let (reader, mut names) = (call.caller.client.reader(ReadFrom::Leader), Vec::new());
+    while names.len() <= max {
+        let queues = reader.list_page(after).await?.value;
+        after = queues.last().map(|queue| queue.name.clone());
+        let wanted = queues.into_iter().filter(|it| it.name.starts_with(prefix) && is_wanted(it));
+        names.extend(wanted.map(|queue| queue.name));
+        if after.as_deref().is_none_or(|last| last > prefix && !last.starts_with(prefix)) {
+            break;
+        }
+    }
+    let mut output = call.output();
+    let urls = names.iter().take(max).map(|name| call.url(name));
+    output.list([member, "QueueUrl"], urls, |output, url| output.string(&url));
+    if names.len() > max {
+        output.text("NextToken", &seal.close(names.swap_remove(max - 1)));
+    }
+    Ok(output)
+}
+
+/// A name that sorts before `prefix`, with hardly any between them.
+fn shortly_before(prefix: &str) -> Option<String> {
+    let mut name = prefix.to_owned();
+    let previous = (' '..name.pop()?).next_back()?;
+    name.extend([previous, char::MAX]);
+    (name.len() <= limits::NAME_BYTES_MAX).then_some(name)
+}

@@ -1,0 +1,42 @@
+//! The secret keys with which AWS clients sign.
+//!
+//! Checking a signature takes the key itself, and the log must hold nothing that opens the cluster. So a key is derived
+//! from the cluster's secret and the hash of a user's token, and ends with either. It also counts as that token, which
+//! lets the HTTP listener connect as the user. The administrator's token is derived already, and is its own key.
+
+use super::{Secret, Security};
+use engine::access::{TokenHash, User};
+use subtle::ConstantTimeEq;
+use zeroize::Zeroizing;
+
+type Key = Zeroizing<[u8; 32]>;
+
+fn derive(secret: &Secret, token: &TokenHash) -> Key {
+    secret.derive(&format!("secret access key of {}", hex::encode(token.0)))
+}
+
+impl Security {
+    /// The key of a token, from the active secret.
+    pub(crate) fn secret_key(&self, token: &TokenHash) -> Key {
+        derive(&self.keys().secrets[0], token)
+    }
+
+    /// All valid keys of a user, or with `None` of the administrator.
+    #[cfg(not(feature = "sim"))]
+    pub(crate) fn secret_keys(&self, user: Option<&User>) -> Vec<Key> {
+        let of = |secret: &Secret| match user {
+            Some(user) => user.tokens.iter().map(|token| derive(secret, token)).collect(),
+            None => vec![secret.derive(super::ADMINISTRATOR_TOKEN)],
+        };
+        self.keys().secrets.iter().flat_map(of).collect()
+    }
+
+    /// The user's token from which this key is derived, if any.
+    pub(crate) fn token_behind(&self, user: &User, key: &[u8; 32]) -> Option<TokenHash> {
+        let keys = self.keys();
+        let gives_key = |token: &TokenHash| {
+            keys.secrets.iter().any(|secret| bool::from(derive(secret, token).ct_eq(key)))
+        };
+        user.tokens.iter().copied().find(gives_key)
+    }
+}
