@@ -4,8 +4,8 @@ use client::{Client, Cluster as View, Options};
 use engine::ids::{ClusterId, NodeId};
 use rustix::process::{Pid, Signal, kill_process};
 use std::ffi::OsStr;
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::io::{BufRead, BufReader, Read};
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::sync::LazyLock;
@@ -292,22 +292,6 @@ impl Cluster {
         (cluster, client, leader)
     }
 
-    /// Three running nodes, and the addresses of their HTTP listeners.
-    pub(crate) fn with_http(flags: &[&str]) -> (Self, Vec<String>) {
-        let mut cluster = Self::init(3);
-        let listeners = cluster.start_all_with_http(flags);
-        (cluster, listeners)
-    }
-
-    /// Starts every node with an HTTP listener, and returns their addresses.
-    pub(crate) fn start_all_with_http(&mut self, flags: &[&str]) -> Vec<String> {
-        let listeners = free_addresses(self.addresses.len());
-        for (node, address) in (1..).zip(&listeners) {
-            self.start_node(NodeId(node), &[&["--http", address], flags].concat());
-        }
-        listeners
-    }
-
     pub(crate) fn start_all(&mut self, flags: &[&str]) {
         for node in 1..=self.addresses.len() as u64 {
             self.start_node(NodeId(node), flags);
@@ -420,28 +404,6 @@ impl Cluster {
     pub(crate) async fn leader(&self, client: &Client) -> NodeId {
         wait_for_view(client, |view| view.leader.is_some()).await.leader.unwrap()
     }
-}
-
-/// Sends one request such as `GET /path`, and returns the status, the head and the body of the response.
-pub(crate) fn http(
-    address: &str,
-    request: &str,
-    headers: &[&str],
-    body: &str,
-) -> (u16, String, String) {
-    let mut head = format!("{request} HTTP/1.1\r\nConnection: close\r\n");
-    for (name, value) in [("Host:", address), ("Content-Length:", &body.len().to_string())] {
-        if !headers.iter().any(|header| header.starts_with(name)) {
-            head += &format!("{name} {value}\r\n");
-        }
-    }
-    head.extend(headers.iter().flat_map(|header| [header, "\r\n"]));
-    let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(3 * PATIENCE)).unwrap();
-    stream.write_all(format!("{head}\r\n{body}").as_bytes()).unwrap();
-    let response = std::io::read_to_string(stream).unwrap();
-    let (head, body) = response.split_once("\r\n\r\n").unwrap();
-    (head[9..12].parse().unwrap(), head.to_owned(), body.to_owned())
 }
 
 /// The flags that say where members are.

@@ -1,0 +1,130 @@
+"""Three real nodes on loopback, and a load balancer for their listeners."""
+
+import contextlib
+import itertools
+import json
+import os
+import random
+import select
+import socket
+import socketserver
+import subprocess
+import threading
+import time
+
+import boto3
+from botocore.config import Config
+
+PROGRAMS = os.environ["POSTHASTE_PROGRAMS"]
+
+
+def until(condition, seconds=60):
+    """Polls until the condition gives something true, and returns that."""
+    deadline = time.monotonic() + seconds
+    while not (result := condition()):
+        assert time.monotonic() < deadline, "timed out"
+        time.sleep(0.02)
+    return result
+
+
+def free_port():
+    """A port below the ephemeral range, so that no outgoing connection takes it while its node restarts."""
+    for port in random.sample(range(10_000, 32_000), 1_000):
+        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)):
+            return port
+
+
+def connect(url, keys=("any", "any"), attempts=1, region="us-east-1", verify=None):
+    """A client that leaves all validation to the server."""
+    assert url.split("://")[1].startswith("127.0.0.1:")
+    config = Config(parameter_validation=False, retries={"total_max_attempts": attempts})
+    return boto3.client(
+        "sqs", region, endpoint_url=url, aws_access_key_id=keys[0], aws_secret_access_key=keys[1],
+        config=config, verify=verify,
+    )
+
+
+def run(program, *arguments):
+    command = [f"{PROGRAMS}/{program}", *arguments]
+    return subprocess.check_output(command, stdin=subprocess.DEVNULL, text=True, timeout=60)
+
+
+class Cluster(contextlib.AbstractContextManager):
+    NODES = (1, 2, 3)
+
+    def __init__(self, home, secure=False):
+        self.home, self.processes = home, {}
+        self.ports = {node: free_port() for node in self.NODES}
+        addresses = {node: f"127.0.0.1:{free_port()}" for node in self.NODES}
+        self.way_in = f"--pass={home}/1/admin.pass" if secure else f"--nodes={','.join(addresses.values())}"
+        members = [f"--member={node}={address}" for node, address in addresses.items()]
+        name = "new"
+        for node in self.NODES:
+            secret = ["--secure" if node == 1 else f"--secret-file={home}/1/secret"] if secure else []
+            flags = [f"--data={home}/{node}", f"--cluster={name}", f"--node={node}", *members, *secret]
+            name = run("posthasted", "init", *flags).split()[1]
+            self.start(node)
+
+    def __exit__(self, *_):
+        for node in list(self.processes):
+            self.kill(node)
+
+    def start(self, node):
+        flags = [f"--data={self.home}/{node}", f"--sqs=127.0.0.1:{self.ports[node]}", "--stop-with-parent"]
+        with open(self.home / f"{node}.log", "w") as log:
+            command = [f"{PROGRAMS}/posthasted", "start", *flags]
+            self.processes[node] = subprocess.Popen(command, stdin=subprocess.PIPE, stderr=log)
+        until(lambda: "log recovered" in self.log(node) or self.processes[node].poll())
+        assert self.processes[node].poll() is None, self.log(node)
+
+    def kill(self, node):
+        with self.processes.pop(node) as process:
+            process.kill()
+
+    def log(self, node):
+        return (self.home / f"{node}.log").read_text()
+
+    def url(self, node, scheme="http"):
+        return f"{scheme}://127.0.0.1:{self.ports[node]}"
+
+    def posthaste(self, *arguments):
+        return run("posthaste", self.way_in, *arguments)
+
+    def leader(self):
+        """The leader's status."""
+
+        def find():
+            command = [f"{PROGRAMS}/posthaste", self.way_in, "--json", "status"]
+            lines = subprocess.run(command, capture_output=True, text=True, timeout=60).stdout.splitlines()
+            return next((it for it in map(json.loads, lines) if it.get("role") == "leader"), None)
+
+        return until(find)
+
+
+class Balancer(socketserver.ThreadingTCPServer):
+    """Passes each connection to the next node that accepts it. Repeats nothing, and can lose an answer on demand."""
+
+    daemon_threads = True
+    request_queue_size = 64
+
+    def __init__(self, cluster):
+        super().__init__(("127.0.0.1", 0), None)
+        self.url = f"http://127.0.0.1:{self.server_address[1]}"
+        self.ports, self.loses_next_answer = itertools.cycle(cluster.ports.values()), False
+        threading.Thread(target=self.serve_forever, args=[0.05], daemon=True).start()
+
+    def finish_request(self, client, _):
+        for port in itertools.islice(self.ports, 9):
+            with contextlib.suppress(ConnectionRefusedError), socket.create_connection(("127.0.0.1", port)) as node:
+                return self.relay(client, node)
+
+    def relay(self, client, node):
+        other = {client: node, node: client}
+        with contextlib.suppress(OSError):
+            for end in other:
+                end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            while data := (source := select.select(other, [], [])[0][0]).recv(1 << 16):
+                if source is node and self.loses_next_answer:
+                    self.loses_next_answer = False
+                    return
+                other[source].sendall(data)

@@ -1,0 +1,145 @@
+"""A secured cluster: TLS, signatures, rights, and the end of keys."""
+
+import json
+import re
+import ssl
+import urllib.error
+import urllib.request
+
+import pytest
+from botocore.auth import SigV4QueryAuth
+from botocore.awsrequest import AWSRequest
+from botocore.credentials import Credentials
+from botocore.exceptions import ClientError
+from cluster import Cluster, connect, run, until
+from support import Queue, bodies, fails
+
+MISMATCH = ("SignatureDoesNotMatch", "posthaste pass aws", 403)
+
+
+class Secured(Cluster):
+    def __init__(self, home):
+        super().__init__(home, secure=True)
+        self.authority = home / "authority.pem"
+        self.authority.write_text(self.posthaste("pass", "authority"))
+        self.admin_keys = [word.split("=")[1] for word in self.posthaste("pass", "aws").split()]
+
+    def keys(self, *command):
+        """Runs a `posthaste user` that makes a pass, and returns the keys of that pass."""
+        (self.home / "new.pass").unlink(missing_ok=True)
+        self.posthaste("user", *command, f"--out={self.home}/new.pass")
+        keys = json.loads(run("posthaste", f"--pass={self.home}/new.pass", "--json", "pass", "aws"))
+        return keys["AccessKeyId"], keys["SecretAccessKey"]
+
+    def connect(self, keys, node=1):
+        return connect(self.url(node, "https"), keys, region="eu-west-3", verify=str(self.authority))
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    with Secured(tmp_path_factory.mktemp("secured")) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def sqs(cluster):
+    return cluster.connect(cluster.admin_keys)
+
+
+def test_a_user_has_their_own_name_and_rights_on_every_node(cluster, queue):
+    keys = cluster.keys("add", "shop", "--send", queue.name)
+    assert queue.url.startswith("https://")
+    for node in cluster.NODES:
+        own = Queue(cluster.connect(keys, node), queue.name)
+        for call in [own.receive, own.purge_queue, own.sqs.list_queues, Queue(own.sqs, "other").send]:
+            with fails("AccessDenied", "`shop` may not", 403):
+                call()
+        own.send()
+        assert queue.receive()[0]["Attributes"]["SenderId"] == "shop"
+    assert any("`shop` may not" in cluster.log(node) for node in cluster.NODES)
+    cluster.posthaste("user", "set", "shop", "--receive", queue.name)
+    assert own.receive() == []
+    with fails("AccessDenied", "`shop` may not send", 403):
+        own.send()
+
+
+def test_keys_end_with_their_token(cluster, queue):
+    def sender(*command):
+        return Queue(cluster.connect(cluster.keys(*command), 2), queue.name)
+
+    first, second = sender("add", "till", "--send", "*"), sender("renew", "till")
+    first.send("1"), second.send("2")
+    third = sender("renew", "till", "--at-once")
+    third.send("3")
+    for ended in [first, second]:
+        with fails(*MISMATCH):
+            ended.send()
+    cluster.posthaste("user", "remove", "till")
+    sender("add", "till", "--send", "*").send("4")
+    with fails(*MISMATCH):
+        third.send()
+    assert bodies(queue.receive()) == list("1234")
+
+
+def test_wrong_keys_and_plain_http_are_refused(cluster):
+    name, secret = cluster.admin_keys
+    for keys in [(name, "0" * 64), ("posthaste-nobody", secret)]:
+        with fails(*MISMATCH):
+            cluster.connect(keys).list_queues()
+    with fails("InvalidClientTokenId", "posthaste pass aws", 403):
+        cluster.connect(("any", "any")).list_queues()
+    with fails("AccessDenied", "https://", 403):
+        connect(cluster.url(1), cluster.admin_keys).list_queues()
+    assert "refused an HTTP request from 127.0.0.1:" in cluster.log(1)
+
+
+def test_a_signature_covers_the_request_and_its_time(cluster, queue):
+    def code(url, **options):
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.load_verify_locations(cluster.authority)
+        try:
+            return urllib.request.urlopen(urllib.request.Request(url, **options), context=context).status
+        except urllib.error.HTTPError as error:
+            return re.search(r"(<Code>|#)(\w+)", error.read().decode())[2]
+
+    unsigned = f"{cluster.url(1, 'https')}/a%20b/{queue.name}?Action=SendMessage&MessageBody=red%20boots%2B~"
+    request = AWSRequest("GET", unsigned)
+    SigV4QueryAuth(Credentials(*cluster.admin_keys), "sqs", "us-east-1").add_auth(request)
+    assert code(request.url) == 200
+    assert code(unsigned) == "MissingAuthenticationToken"
+    assert code(request.url.replace("boots", "shoes")) == "SignatureDoesNotMatch"
+    assert code(request.url, method="GET", data=b"MessageBody=shoes") == "SignatureDoesNotMatch"
+    assert code(request.url, headers={"X-Amz-Target": "AmazonSQS.PurgeQueue"}) == "InvalidSignatureException"
+    for year in ["2001", "2999"]:
+        assert code(re.sub(r"Date=\d{4}", f"Date={year}", request.url)) == "RequestExpired"
+    assert bodies(queue.receive()) == ["red boots+~"]
+
+
+def test_any_key_will_do_while_strangers_are_admitted(cluster, queue):
+    stranger = Queue(connect(cluster.url(1)), queue.name)
+
+    def is_admitted():
+        try:
+            return stranger.send()
+        except ClientError:
+            return False
+
+    cluster.posthaste("security", "relax")
+    until(is_admitted)
+    cluster.posthaste("security", "require", "--anyway")
+    until(lambda: not is_admitted())
+
+
+def test_keys_end_with_the_clusters_secret(tmp_path):
+    with Secured(tmp_path) as cluster:
+        old = cluster.keys("add", "shop", "--observe")
+        for count, step in enumerate(["begin", "switch", "end"], 1):
+            assert "QueueUrls" not in cluster.connect(old).list_queues()
+            for node in cluster.NODES:
+                given = [f"--secret-file={tmp_path}/1/secret"] if node > 1 else []
+                run("posthasted", "secure", f"--data={tmp_path}/{node}", f"--replace={step}", *given)
+            until(lambda: all(cluster.log(it).count("secrets of this node have changed") == count for it in cluster.NODES))
+            cluster.authority.write_text(cluster.posthaste("pass", "authority"))
+        with fails(*MISMATCH):
+            cluster.connect(old).list_queues()
+        assert "QueueUrls" not in cluster.connect(cluster.keys("renew", "shop")).list_queues()
