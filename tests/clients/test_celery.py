@@ -26,7 +26,8 @@ def worker(log):
         try:
             yield process
         finally:
-            os.killpg(process.pid, signal.SIGKILL)
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
 
 
 def test_each_task_has_its_effect_once(cluster, balancer, tmp_path, monkeypatch):
@@ -59,7 +60,7 @@ def test_each_task_has_its_effect_once(cluster, balancer, tmp_path, monkeypatch)
             cluster.start(victim)
         running.result()
         until(lambda: queue.counts() == (0, 0, 0), 180)
-        assert [process.poll() for process in workers] == [None] * WORKERS
+        assert [process.poll() for process in workers] == [None] * WORKERS, f"see the logs in {tmp_path}"
 
     effects = collections.Counter(map(int, ledger.read_text().split()))
     lost = [number for number in range(TASKS) if number not in effects]

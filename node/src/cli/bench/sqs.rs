@@ -25,7 +25,7 @@ pub(in crate::cli) struct Sqs {
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
     /// Messages in each phase, ten to a request.
-    #[arg(long, default_value_t = 500_000, value_parser = clap::value_parser!(u64).range(1..=1 << 32))]
+    #[arg(long, default_value_t = 200_000, value_parser = clap::value_parser!(u64).range(1..=1 << 32))]
     messages: u64,
     /// Connections, each with one request at a time.
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..=4_096))]
