@@ -89,7 +89,7 @@ impl Subject {
         let held: Vec<_> =
             handouts.iter().map(|it| Held { position: it.delivered.position, token }).collect();
         let number = |held: &Held| {
-            self.sent.iter().position(|it| it.sent.receipt.position == held.position).unwrap()
+            self.sent.iter().position(|it| it.sent.receipt.position == held.position).expect("sent")
         };
         (held.iter().map(number).collect(), held, handouts)
     }
@@ -105,7 +105,7 @@ impl Subject {
     }
 
     fn inquire(&self, inquiry: &Inquiry) -> Outcome {
-        Outcome::of(&self.queues.feeder.machine.query(&inquiry.encode())).unwrap()
+        Outcome::of(&self.queues.feeder.machine.query(&inquiry.encode())).expect("an outcome")
     }
 
     fn describe(&self, queue: &str) -> Option<Description> {
@@ -121,7 +121,7 @@ impl Subject {
 
     fn progress_after(&mut self, millis: u64) -> (RedriveState, u64) {
         self.queues.wait(millis);
-        let redrive = &self.describe("dead").unwrap().redrives[0];
+        let redrive = &self.describe("dead").expect("the queue").redrives[0];
         (redrive.state, redrive.moved)
     }
 }
@@ -204,7 +204,7 @@ fn a_paused_queue_delivers_nothing_and_wakes_its_watchers_when_it_resumes() {
 #[test]
 fn a_precondition_sees_a_queue_that_was_deleted_and_created_again() {
     let mut it = Subject::with(|_| ());
-    let revision = Precondition::Revision(it.describe("q").unwrap().revision);
+    let revision = Precondition::Revision(it.describe("q").expect("the queue").revision);
     let send =
         Operation::new("q", Action::Send(vec![(message("q", 1), plain())])).provided(revision);
     it.act("q", Action::Delete);
