@@ -207,7 +207,8 @@ mod tests {
             let limits = Limits::default();
             let mut machine = Queues::new(&limits);
             machine.restore(&bytes).unwrap();
-            machine.agree(self.context.index, &Agreement::newest(&limits));
+            let level = self.machine.level;
+            machine.agree(self.context.index, &Agreement { level, ..Agreement::newest(&limits) });
             machine.check_invariants();
             assert_eq!(machine.digest(), self.machine.digest());
             Self { machine, context: self.context }
