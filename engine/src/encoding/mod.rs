@@ -8,7 +8,10 @@ pub(crate) mod reader;
 use crate::limits;
 use alloc::vec::Vec;
 use bincode::config::{Configuration, Limit, LittleEndian, Varint};
+use bincode::enc::write::Writer;
+use bincode::error::{DecodeError, EncodeError};
 use bincode::{BorrowDecode, Encode};
+use bytes::BytesMut;
 
 /// Why a frame or value cannot be decoded.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -56,23 +59,33 @@ type Config = Configuration<LittleEndian, Varint, Limit<{ limits::FRAME_BYTES_MA
 
 const CONFIG: Config = bincode::config::standard().with_limit::<{ limits::FRAME_BYTES_MAX }>();
 
-/// Passes the encoding of `value` to `append`, piece by piece.
-#[inline]
-pub(crate) fn encode_with(value: &impl Encode, append: impl FnMut(&[u8])) {
-    struct Sink<F>(F);
-    impl<F: FnMut(&[u8])> bincode::enc::write::Writer for Sink<F> {
-        #[inline]
-        fn write(&mut self, bytes: &[u8]) -> Result<(), bincode::error::EncodeError> {
-            self.0(bytes);
-            Ok(())
-        }
+/// Lets bincode append to a buffer. All of bincode is compiled once for each type of writer, so there are only two.
+struct Appender<'a, B>(&'a mut B);
+
+impl Writer for Appender<'_, Vec<u8>> {
+    #[inline]
+    fn write(&mut self, bytes: &[u8]) -> Result<(), EncodeError> {
+        self.0.extend_from_slice(bytes);
+        Ok(())
     }
-    bincode::encode_into_writer(value, Sink(append), CONFIG).expect("a buffer takes every byte");
+}
+
+impl Writer for Appender<'_, BytesMut> {
+    #[inline]
+    fn write(&mut self, bytes: &[u8]) -> Result<(), EncodeError> {
+        self.0.extend_from_slice(bytes);
+        Ok(())
+    }
 }
 
 /// Appends the encoding of `value`.
 pub fn encode_into(value: &impl Encode, out: &mut Vec<u8>) {
-    encode_with(value, |bytes| out.extend_from_slice(bytes));
+    bincode::encode_into_writer(value, Appender(out), CONFIG).expect("a buffer takes every byte");
+}
+
+/// Like [`encode_into`], for the buffer of a connection.
+pub(crate) fn encode_into_frame(value: &impl Encode, out: &mut BytesMut) {
+    bincode::encode_into_writer(value, Appender(out), CONFIG).expect("a buffer takes every byte");
 }
 
 /// The encoding of `value`.
@@ -91,8 +104,12 @@ pub fn decode_prefix<'a, T: BorrowDecode<'a, ()>>(
     what: &'static str,
     bytes: &'a [u8],
 ) -> Result<(T, usize), WireError> {
-    bincode::borrow_decode_from_slice(bytes, CONFIG)
-        .map_err(|error| WireError::Decode { what, reason: alloc::format!("{error:?}") })
+    bincode::borrow_decode_from_slice(bytes, CONFIG).map_err(|error| undecodable(what, error))
+}
+
+#[cold]
+fn undecodable(what: &'static str, error: DecodeError) -> WireError {
+    WireError::Decode { what, reason: alloc::format!("{error:?}") }
 }
 
 /// Decodes a value that takes all of `bytes`.

@@ -26,7 +26,7 @@ mod status;
 pub use crate::encoding::{WireError, decode, decode_prefix, encode, encode_into};
 
 use crate::agreement::{LEVEL_MAX, LEVEL_MIN};
-use crate::encoding::encode_with;
+use crate::encoding::encode_into_frame;
 use crate::limits;
 use bincode::Encode;
 use bytes::{Buf, Bytes, BytesMut};
@@ -64,7 +64,7 @@ pub enum TailCheck {
 pub fn write_frame(out: &mut BytesMut, head: &impl Encode, tail: &[Bytes], check: TailCheck) {
     let start = out.len();
     out.extend_from_slice(&[0; FRAME_HEADER_BYTES]);
-    encode_with(head, |bytes| out.extend_from_slice(bytes));
+    encode_into_frame(head, out);
     let head_end = out.len();
     for part in tail {
         out.extend_from_slice(part);
