@@ -60,6 +60,8 @@ pub const INFLIGHT_BYTES_MAX: usize = 16 * 1024 * 1024;
 pub const UNCOMMITTED_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Once this many records are neither durable on the leader nor committed, small batches wait and grow.
 pub const UNSETTLED_RECORDS_MAX: u64 = 2;
+/// Commands or messages whose memory is prefetched together: about as many reads as a processor keeps in flight.
+pub(crate) const PREFETCH_MAX: usize = 32;
 /// Recent records kept in memory for replication and delivery, bytes.
 pub const LOG_CACHE_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Voters of a cluster. A change that would make more is refused.

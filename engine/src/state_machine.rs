@@ -250,6 +250,12 @@ pub trait StateMachine {
     /// nothing.
     fn foresee(&self, command: &[u8]) {}
 
+    /// [`foresee`](Self::foresee) for each of the next commands. More misses overlap if a machine first finds all
+    /// addresses, and then touches them in one tight loop.
+    fn foresee_all(&self, commands: &[&[u8]]) {
+        commands.iter().for_each(|command| self.foresee(command));
+    }
+
     // ---- Only for machines that leave bodies in the log, as the queues do.
 
     /// The payload parts that must be sent along with `reply`, in order. Goes with

@@ -8,6 +8,7 @@ use crate::agreement::Agreement;
 use crate::api::{CommandError, Response, Token};
 use crate::block::{self, Block, BlockKind};
 use crate::ids::LogIndex;
+use crate::limits::PREFETCH_MAX;
 use crate::record::{EntryKind, Record};
 use crate::session::Verdict;
 use crate::state_machine::{CommandContext, StateMachine};
@@ -15,9 +16,6 @@ use crate::timekeeping::StampBound;
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::vec::Vec;
-
-/// Commands per prefetch batch: about as many memory reads as a processor keeps in flight.
-const PREFETCH_COMMANDS: usize = 16;
 
 /// Why an entry cannot be applied. A leader appends only valid entries, so a newer build wrote it.
 pub(super) type Unappliable = Box<dyn core::error::Error>;
@@ -163,9 +161,10 @@ impl<S: StateMachine> Engine<S> {
         let mut sequence = block.first_sequence;
         let mut upcoming = block.commands();
         for (at, (offset, command)) in block.commands().enumerate() {
-            if at % PREFETCH_COMMANDS == 0 && block.len() > 1 {
-                let soon = upcoming.by_ref().take(PREFETCH_COMMANDS);
-                soon.for_each(|(_, command)| self.machine.foresee(command));
+            if at % PREFETCH_MAX == 0 && block.len() > 1 {
+                let mut soon: [&[u8]; PREFETCH_MAX] = [&[]; PREFETCH_MAX];
+                soon.iter_mut().zip(&mut upcoming).for_each(|(slot, (_, next))| *slot = next);
+                self.machine.foresee_all(&soon[..PREFETCH_MAX.min(block.len() - at)]);
             }
             let result = match session.check(sequence) {
                 Verdict::Apply => {

@@ -79,10 +79,9 @@ impl Dedup {
         self.table.find(key.hash, is_it).copied()
     }
 
-    /// Loads a key's bucket into the CPU cache ahead of its lookup.
-    #[inline]
-    pub(super) fn prefetch(&self, key: HashedKey) {
-        self.table.prefetch(key.hash);
+    /// Loads the buckets of these hashes into the CPU cache ahead of their lookups.
+    pub(super) fn prefetch(&self, hashes: &[u64]) {
+        hashes.iter().for_each(|hash| self.table.prefetch(*hash));
     }
 
     /// The table entry for a key. A caller that inserts must either [`remember`](Self::remember) the key or

@@ -96,7 +96,13 @@ impl Queues {
             return Reply::SentOne(self.send_one(context, sent, None));
         }
         let mut replies = Vec::with_capacity(sent.count);
-        replies.extend(sent.iter().map(|sent| self.send_one(context, sent, None)));
+        let mut upcoming = sent.iter().map(|sent| (sent.id(), sent.to));
+        for sent in sent.iter() {
+            if replies.len() % limits::PREFETCH_MAX == 0 {
+                self.prefetch_sends(&mut upcoming);
+            }
+            replies.push(self.send_one(context, sent, None));
+        }
         Reply::SentMany(replies)
     }
 

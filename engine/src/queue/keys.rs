@@ -21,6 +21,7 @@ use super::protocol::codec::SentView;
 use super::table::Table;
 use crate::agreement::{Agreement, LEVEL_SETTINGS};
 use crate::ids::{LogIndex, MessageId};
+use crate::limits::PREFETCH_MAX;
 use alloc::vec;
 use alloc::vec::Vec;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
@@ -207,19 +208,22 @@ impl Queues {
         own.into_iter().chain(self.find_plain(id))
     }
 
-    /// Prefetches the dedup buckets for an upcoming send.
-    #[inline]
-    pub(super) fn prefetch_send(&self, id: MessageId, queue: &[u8]) {
-        let is_per_queue = self.keys.per_queue.is_some();
-        if !is_per_queue || self.keys.plain > 0 {
-            self.dedup.prefetch(HashedKey::new(Mask::NONE.key(id)));
+    /// Prefetches the dedup buckets of up to [`PREFETCH_MAX`] upcoming sends, each an id and a queue. Every bucket is a
+    /// random access into a table of many megabytes.
+    pub(super) fn prefetch_sends<'a>(&self, sends: impl Iterator<Item = (MessageId, &'a [u8])>) {
+        let (mut hashes, mut count) = ([0; PREFETCH_MAX], 0);
+        let (mut name, mut mask) = (&[][..], Mask::NONE);
+        for (id, queue) in sends.take(PREFETCH_MAX) {
+            if queue != name {
+                let line = core::str::from_utf8(queue).ok().and_then(|queue| self.find_line(queue));
+                let line = line.filter(|_| self.keys.per_queue.is_some());
+                (name, mask) =
+                    (queue, line.map_or(Mask::NONE, |line| self.lines[line as usize].mask));
+            }
+            hashes[count] = HashedKey::new(mask.key(id)).hash();
+            count += 1;
         }
-        if is_per_queue
-            && let Ok(queue) = core::str::from_utf8(queue)
-            && let Some(line) = self.find_line(queue)
-        {
-            self.dedup.prefetch(HashedKey::new(self.lines[line as usize].mask.key(id)));
-        }
+        self.dedup.prefetch(&hashes[..count]);
     }
 
     /// The queue that a message was originally sent to; `None` if its key is plain.

@@ -9,7 +9,7 @@
 use super::deadlines::Deadlines;
 use super::messages::SlotNo;
 use super::protocol::command::Held;
-use super::table::{Table, fold};
+use super::table::{Table, beside, fold};
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, Position};
 
@@ -40,8 +40,9 @@ struct Frozen {
     token_last: LeaseToken,
 }
 
-fn hash(position: Position) -> u64 {
-    fold(position.index.0, u64::from(position.offset))
+/// Messages of nearby entries are leased and settled together, so they share a shard.
+fn hash(Position { index, offset }: Position) -> u64 {
+    beside(fold(index.0 / 16, 0), fold(index.0, u64::from(offset)))
 }
 
 impl Frozen {

@@ -332,12 +332,12 @@ impl StateMachine for Queues {
         Some(xxh3_64(&numbers.map(u64::to_le_bytes).concat()))
     }
 
-    /// For a send, prefetches the id's bucket: a random access into a table of many megabytes.
-    #[inline]
     fn foresee(&self, command: &[u8]) {
-        if let Some((id, queue)) = Command::first_sent(command) {
-            self.prefetch_send(id, queue);
-        }
+        self.foresee_all(&[command]);
+    }
+
+    fn foresee_all(&self, commands: &[&[u8]]) {
+        self.prefetch_sends(commands.iter().filter_map(|command| Command::first_sent(command)));
     }
 
     /// At most one key for each message that is available now, and for each request that can wait.

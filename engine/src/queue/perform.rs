@@ -11,6 +11,7 @@ use super::protocol::outcome::{Accepted, Handout, Outcome, Refusal, Settled};
 use super::protocol::reply::{Reply, Sent};
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, Position};
+use crate::limits::PREFETCH_MAX;
 use crate::state_machine::CommandContext;
 use alloc::vec::Vec;
 
@@ -85,8 +86,12 @@ impl Queues {
             return Err(Refusal::NotGrouped);
         }
         let line = self.line_of_send(queue.as_bytes());
-        let each = all.iter().map(|sending| self.send_unless_key_is_known(context, line, sending));
-        Ok(Outcome::Sent(each.collect()).wrapped())
+        let mut accepted = Vec::with_capacity(all.len());
+        for some in all.chunks(PREFETCH_MAX) {
+            self.prefetch_sends(some.iter().map(|sending| (sending.sent.id(), sending.sent.to)));
+            accepted.extend(some.iter().map(|it| self.send_unless_key_is_known(context, line, it)));
+        }
+        Ok(Outcome::Sent(accepted).wrapped())
     }
 
     fn send_unless_key_is_known(

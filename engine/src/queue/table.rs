@@ -22,6 +22,15 @@ pub(super) fn fold(left: u64, right: u64) -> u64 {
     product as u64 ^ (product >> 64) as u64
 }
 
+/// The bits of a hash that choose its shard. Buckets use the lowest bits, and tags the highest.
+const SHARD_BITS: u64 = (EVEN as u64 - 1) << 40;
+
+/// `hash`, changed so that it falls into the shard of `neighbour`. Values that are used together then share cache lines.
+#[inline]
+pub(super) fn beside(neighbour: u64, hash: u64) -> u64 {
+    neighbour & SHARD_BITS | hash & !SHARD_BITS
+}
+
 /// Values found by the hash of their key, which they contain or lead to.
 #[derive(Debug)]
 pub(super) struct Table<T> {
@@ -33,9 +42,8 @@ impl<T> Table<T> {
         Self { shards: (0..SHARDS).map(|_| HashTable::new()).collect() }
     }
 
-    /// Picks the shard from bits that it uses neither for buckets (the lowest) nor for tags (the highest).
     fn shard(hash: u64) -> usize {
-        let even = (hash >> 40) as usize % EVEN;
+        let even = ((hash & SHARD_BITS) >> SHARD_BITS.trailing_zeros()) as usize;
         // Close to the logarithm of 1 + even / EVEN, so that each shard gets a little more than the one before.
         let bent = even + even * (EVEN - even) / EVEN * 11 / 32;
         bent / (EVEN / SHARDS)
