@@ -26,22 +26,10 @@
 //! Later starts use [`DataDirectory::open`], and an added node uses [`DataDirectory::join`]. Clients connect with
 //! [`client::MachineClient`]; see `examples/map_service`.
 //!
-//! Read `driver` first: one loop that fits a screen. Then `listener` and `dialer` for incoming and outgoing
-//! connections, `claims` for how peers recognise each other, `connection` and `outbound` for reading and writing,
-//! `clients` and `peers` for the state of either side, and [`disk`] for the files.
+//! This crate has the command line and the [`settings`], and offers the rest from the crate `server`. Read that next.
 
-#[cfg(all(feature = "sim", not(madsim)))]
-compile_error!(
-    "feature `sim` needs `--cfg madsim`, which .cargo/config.toml sets; build inside the workspace"
-);
-
-#[cfg(feature = "sim")]
-extern crate madsim_tokio as tokio;
-
-pub mod claims;
 #[cfg(not(feature = "sim"))]
 pub mod cli;
-mod handshake_slots;
 /// A stub of the command line, for simulator builds.
 #[cfg(feature = "sim")]
 pub mod cli {
@@ -57,40 +45,11 @@ pub mod cli {
         std::process::ExitCode::FAILURE
     }
 }
-mod address_book;
-mod clients;
-pub mod clock;
-mod config;
-mod connection;
-mod descriptors;
-mod dialer;
-mod directory;
-pub mod disk;
-mod driver;
-mod error;
-mod levels;
-mod listener;
-mod log_limit;
-mod opening;
-mod options;
-mod outbound;
-mod peers;
-mod ports;
-mod program;
-mod read_ahead;
-mod resolver;
-pub mod security;
-mod service;
 pub mod settings;
-mod task;
-mod time_servers;
-mod window;
 
-pub use config::NodeConfig;
-pub use directory::{DataDirectory, SetupError};
-pub use driver::{run, run_machine, run_machine_with, run_with};
-pub use error::NodeError;
-pub use options::RunOptions;
-pub use ports::{
-    ClockPort, DiskPort, MachinePorts, Observer, Ports, Room, Shutdown, Wall, WindowPort,
+#[doc(inline)]
+pub use server::{
+    ClockPort, DataDirectory, DiskPort, MachinePorts, NodeConfig, NodeError, Observer, Ports, Room,
+    RunOptions, SetupError, Shutdown, Wall, WindowPort, claims, clock, disk, run, run_machine,
+    run_machine_with, run_with, security,
 };

@@ -6,18 +6,18 @@
 
 mod gathered;
 mod http;
-pub mod quantities;
 mod ranges;
 mod security;
 mod time;
 
 pub use gathered::Gathered;
 pub use http::HttpSettings;
-pub use quantities::{Drift, Size, Span};
 pub use security::SecuritySettings;
+#[doc(inline)]
+pub use server::quantities::{self, Drift, Size, Span};
 pub use time::TimeSettings;
 
-use crate::config::NodeConfig;
+use crate::NodeConfig;
 use serde::{Deserialize, Deserializer};
 use std::path::PathBuf;
 

@@ -23,4 +23,4 @@ def test_a_local_cluster_prints_its_address_and_serves_more_pollers_than_it_has_
 
 def test_the_benchmark_accounts_for_every_message():
     lines = run("posthasted", "bench", "sqs", "--messages=2000", "--json").splitlines()
-    assert [json.loads(line)["messages"] for line in lines] == [2000] * 3
+    assert [json.loads(line)["messages"] for line in lines] == [2000] * 4

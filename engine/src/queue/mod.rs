@@ -14,7 +14,7 @@
 //!   of [`Outcome`] or [`Refusal`]. A new field would change encodings that are in logs: a new setting gets its own action.
 //! - Below that level, answer it in `Queues::execute` with [`Invalid::Undecodable`], as older builds do.
 //! - Offer it in `client::Queue` and on the command line.
-//! - Say in `rights` who may use it, and describe it for the audit in `node::service`.
+//! - Say in `rights` who may use it, and describe it for the audit in `server::service`.
 //! - Put new state into a new version of `snapshot` and into the digest in `invariants`. Below the level both stay as
 //!   they are. A restored machine has the first level until `agree` is called.
 //! - If it changes what a receive gets, let watches agree (`Line::ready_count`, `first_ready`), and call `wake`

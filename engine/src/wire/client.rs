@@ -2,7 +2,7 @@
 //!
 //! A client sends [`Hello`]; the node answers [`Welcome`] or closes with a reason. Then the client sends calls, and the
 //! node responds in any order, matched by request number. The node also pushes the list of nodes whenever it changes.
-//! Next: `client` (the crate) and `node::listener` for the two ends.
+//! Next: `client` (the crate) and `server::listener` for the two ends.
 
 use super::{Frame, TailCheck, WireError, decode, write_frame};
 use crate::api::{BackupAnswer, BackupRequest, CommandError, Rejection, Response};

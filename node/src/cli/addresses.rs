@@ -3,8 +3,8 @@
 //! Owns the rules and their error messages. Addresses are passed on to peers and clients, so one that means "this
 //! machine" would make each of them connect to itself.
 
-use crate::address_book::host_of;
 use engine::wire::client::PEER_ADDRESS_BYTES_MAX;
+use server::address_book::host_of;
 use std::net::{IpAddr, TcpListener};
 
 /// Checks the address of a member: that it has a host and a port, and that others can call it.

@@ -6,13 +6,13 @@
 use super::init::mint_cluster;
 use super::start::variables;
 use super::{Failure, data};
-use crate::directory::GROUP;
 use crate::disk::FileDisk;
 use crate::security::Secret;
 use client::{Client, Options};
 use engine::ids::{ClusterId, NodeId};
 use engine::storage::Identity;
 use rustix::process::{Pid, Signal, kill_process};
+use server::directory::GROUP;
 use std::fs::{self, File};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};

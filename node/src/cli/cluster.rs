@@ -1,11 +1,11 @@
 //! `node cluster`: a cluster to play with, in the foreground.
 
 use super::children::{CHECK_INTERVAL, Home, Nodes};
-use super::shell::quoted;
 use super::signals::stop_signal;
 use super::{Failure, STRONG, describe_time, runtime};
-use crate::program::program;
 use client::Client;
+use server::program::program;
+use server::shell::quoted;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;

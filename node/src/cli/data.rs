@@ -2,11 +2,11 @@
 
 use super::Failure;
 use crate::DiskPort;
-use crate::directory::read_identity;
 use crate::disk::FileDisk;
 use crate::security::Secret;
 use client::{Client, Options};
 use engine::storage::{Identity, Store};
+use server::directory::read_identity;
 use std::path::Path;
 
 /// Opens and locks the directory of an existing node.

@@ -6,20 +6,20 @@
 
 use super::addresses::{check_reach, is_called, is_here, parse_address};
 use super::init::{Member, check_members};
-use super::roll_call::{Objection, RollCall};
 use super::secure::GivenSecret;
-use super::shell::{quoted, variable};
 use super::{Failure, data};
 use crate::claims::{ClaimError, Claims, read_or_make_claim};
-use crate::directory::{GROUP, identity_if_any};
 use crate::disk::{DirectoryError, FileDisk};
-use crate::program::program;
 use crate::security::{Secret, Security};
 use engine::ids::{ClusterId, NodeId};
 use engine::raft::Claim;
 use engine::storage::Identity;
 use engine::storage::disk::FileName;
 use engine::wire::client::Acquaintance;
+use server::directory::{GROUP, identity_if_any};
+use server::program::program;
+use server::roll_call::{Objection, RollCall};
+use server::shell::{quoted, variable};
 use std::path::Path;
 use std::str::FromStr;
 use xxhash_rust::xxh3::xxh3_64;

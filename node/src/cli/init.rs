@@ -2,15 +2,15 @@
 
 use super::addresses::{check_reach, parse_address};
 use super::secure::{GivenSecret, VARIABLE, print_pass_hint, secure};
-use super::shell::quoted;
 use super::{Failure, STRONG, data};
 use crate::claims::Claims;
-use crate::directory::GROUP;
-use crate::program::program;
 use crate::security::Secret;
 use engine::ids::{ClusterId, NodeId};
 use engine::limits::VOTERS_MAX;
 use engine::storage::Identity;
+use server::directory::GROUP;
+use server::program::program;
+use server::shell::quoted;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::str::FromStr;

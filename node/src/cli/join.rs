@@ -5,19 +5,19 @@
 //! `engine::raft::membership` for how the leader uses the claim.
 
 use super::addresses::{check_reach, parse_address, parse_callee};
-use super::shell::quoted;
 use super::signals::stop_signal;
 use super::start::RunArgs;
 use super::{Failure, data, runtime};
 use crate::claims::{address_of, read_or_make_claim};
-use crate::directory::{JoinRequest, identity_if_any};
 use crate::disk::FileDisk;
-use crate::program::program;
-use crate::task::AbortOnDrop;
 use client::{CallError, Client, MemberRole, Options, Rejected};
 use engine::ids::NodeId;
 use engine::raft::ChangeError;
 use engine::storage::Identity;
+use server::directory::{JoinRequest, identity_if_any};
+use server::program::program;
+use server::shell::quoted;
+use server::task::AbortOnDrop;
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;

@@ -10,42 +10,37 @@ mod bench;
 mod children;
 mod cluster;
 mod cluster_time;
+mod console_page;
 mod data;
 mod demo;
-#[doc(hidden)]
-pub mod doctor;
 mod founding;
-mod http;
 mod init;
 mod inspect;
 mod join;
 mod log;
-mod metrics;
 mod observers;
 mod pages;
 mod pass;
 mod recover;
 mod restore;
-mod roll_call;
-mod runtime;
 mod secure;
-mod shell;
 mod signals;
 mod start;
 
-use crate::program::program;
 use anstyle::{AnsiColor, Style};
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
-pub(crate) use runtime::runtime;
+use server::Failure;
+use server::program::program;
+use server::runtime::runtime;
 use std::io::Write;
 use std::process::ExitCode;
 
 pub use addresses::{check_reach, parse_address};
 pub use cluster_time::{describe_span, describe_time};
-#[doc(hidden)]
-pub use http::console::state as console;
 pub use pages::write_pages;
-pub use shell::quoted;
+pub use server::shell::quoted;
+#[doc(hidden)]
+pub use server::{doctor, http::console::state as console};
 
 /// Posthaste's server: a replicated message system that never loses or repeats a message.
 ///
@@ -77,9 +72,6 @@ enum Command {
     Completions(pages::Completions),
     Man(pages::Man),
 }
-
-/// The error of a command: a readable message that names the remedy.
-pub(crate) type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 /// The command line's definition.
 fn command() -> clap::Command {

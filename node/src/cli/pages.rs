@@ -1,8 +1,8 @@
 //! Shell completions and manual pages, generated from the command line's definition.
 
 use super::{Failure, command};
-use crate::program::program;
 use clap_complete::Shell;
+use server::program::program;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

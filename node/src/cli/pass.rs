@@ -2,11 +2,11 @@
 //!
 //! Next: `posthaste user add` for passes with a token.
 
-use super::shell::quoted;
 use super::{Failure, runtime};
-use crate::program::program;
 use crate::security::Secret;
 use client::{Client, Options, Pass};
+use server::program::program;
+use server::shell::quoted;
 use std::fs::OpenOptions;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;

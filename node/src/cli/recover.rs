@@ -5,15 +5,15 @@
 
 use super::addresses::parse_address;
 use super::init::mint_cluster;
-use super::shell::quoted;
 use super::{Failure, STRONG, data};
 use crate::DiskPort;
 use crate::disk::Directory;
-use crate::program::program;
 use crate::security::Secret;
 use engine::backup::State;
 use engine::ids::{ClusterId, LogIndex};
 use engine::storage::{Findings, Identity, Rescue};
+use server::program::program;
+use server::shell::quoted;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};

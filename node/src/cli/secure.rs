@@ -5,12 +5,12 @@
 mod replace;
 mod watch;
 
-use super::shell::{quoted, variable};
 use super::{Failure, STRONG, data};
-use crate::program::program;
 use crate::security::{Secret, Security};
 use engine::storage::Identity;
 use replace::Step;
+use server::program::program;
+use server::shell::{quoted, variable};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 pub(super) use watch::watch;

@@ -1,23 +1,24 @@
 //! `node start`: one node, until a signal or a failure.
 //!
-//! Owns where its settings come from. Next: `founding` for the first start, `driver` for what runs.
+//! Owns where its settings come from. Next: `founding` for the first start, `server` for what runs.
 
 use super::founding::{self, Founders, Founding, Places};
 use super::log::start_log;
 use super::secure::{self, GivenSecret, secure, watch};
-use super::shell::{quoted, variable};
 use super::signals::stop_signal;
-use super::{Failure, data, http, metrics, observers, runtime};
+use super::{Failure, console_page, data, observers, runtime};
 use crate::claims::Claims;
 use crate::clock::SystemClock;
 use crate::disk::FileDisk;
-use crate::program::program;
 use crate::security::{OwnFiles, Secret, Security};
 use crate::settings::{
     Gathered, HttpSettings, SecuritySettings, Settings, SettingsError, TimeSettings,
 };
 use crate::{NodeConfig, Observer, Ports};
 use engine::storage::Identity;
+use server::program::program;
+use server::shell::{quoted, variable};
+use server::{http, metrics};
 use std::env;
 use std::ffi::OsString;
 use std::net::ToSocketAddrs;
@@ -303,7 +304,8 @@ impl Setup {
         self.offer_metrics()?;
         let mut observers = Vec::from_iter(self.observer);
         if let Some(address) = &self.http.sqs {
-            observers.extend(http::offer(address, config.identity.clone(), security.clone())?);
+            let (identity, security) = (config.identity.clone(), security.clone());
+            observers.extend(http::offer(address, identity, security, console_page::file)?);
         }
         let mut options = self.time.options();
         let url = |listen| http::url(listen, &config.identity.address, security.is_some());
@@ -311,7 +313,7 @@ impl Setup {
         options.security = security;
         let (clock, window, observer) = (SystemClock, None, observers::combine(observers));
         let ports = Ports { disk, claims, clock, seed, shutdown, window, observer };
-        let ended = tokio::spawn(crate::run_with(config, ports, options)).await;
+        let ended = server::spawn(config, ports, options).await;
         ended.unwrap_or_else(|failed| std::panic::resume_unwind(failed.into_panic()))?;
         tracing::info!("stopped");
         Ok(ExitCode::SUCCESS)

@@ -4,7 +4,7 @@
 //! Never stops at the first error, so that a file can be fixed in one pass.
 
 use super::{HttpSettings, SecuritySettings, Settings, SettingsError, TimeSettings};
-use crate::config::NodeConfig;
+use crate::NodeConfig;
 use engine::ids::{ClusterId, GroupId, NodeId};
 use engine::storage::Identity;
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! The valid range of each setting, and its field in the configuration.
 
 use super::{Drift, Settings, SettingsError, Size, Span};
-use crate::config::NodeConfig;
+use crate::NodeConfig;
 use engine::limits;
 use engine::time::Micros;
 

@@ -50,10 +50,10 @@ impl SecuritySettings {
     /// The paths of the operator's certificates and key.
     #[must_use]
     pub fn own_files(&self) -> OwnFiles {
-        OwnFiles {
-            certificate: self.tls_certificate.clone(),
-            key: self.tls_key.clone(),
-            clients_authority: self.tls_clients_authority.clone(),
-        }
+        let mut files = OwnFiles::default();
+        files.certificate.clone_from(&self.tls_certificate);
+        files.key.clone_from(&self.tls_key);
+        files.clients_authority.clone_from(&self.tls_clients_authority);
+        files
     }
 }

@@ -2,10 +2,10 @@
 
 use super::quantities::read_written_list;
 use super::{SettingsError, Span};
-use crate::options::RunOptions;
-use crate::time_servers;
+use crate::RunOptions;
 use engine::time::Micros;
 use serde::Deserialize;
+use server::time_servers;
 
 /// Time servers beyond these add nothing.
 const SERVERS_MAX: usize = 8;
@@ -66,10 +66,9 @@ impl TimeSettings {
     /// The run options for these settings.
     #[must_use]
     pub fn options(&self) -> RunOptions {
-        RunOptions {
-            time_servers: self.time_servers.clone().unwrap_or_default(),
-            clock_error: self.clock_error.map(|span| span.0),
-            ..RunOptions::default()
-        }
+        let mut options = RunOptions::default();
+        options.time_servers = self.time_servers.clone().unwrap_or_default();
+        options.clock_error = self.clock_error.map(|span| span.0);
+        options
     }
 }

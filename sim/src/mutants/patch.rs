@@ -23,7 +23,7 @@ pub enum Finder {
     Madsim,
     /// A profile of the model check.
     Check(String),
-    /// A test suite of the package `tests`, or the unit tests of another, as in `node/security`.
+    /// A test suite of the package `tests`, or the unit tests of another, as in `server/security`.
     Test(String),
 }
 

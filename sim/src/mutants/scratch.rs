@@ -18,7 +18,7 @@ pub enum Product<'a> {
     /// `sim` with the madsim world too.
     SimWithMadsim,
     /// The test binary that contains this suite: that of the package `tests`, or a package's unit tests for a name like
-    /// `node/security`.
+    /// `server/security`.
     Test(&'a str),
 }
 
@@ -165,10 +165,9 @@ impl Scratch {
                 None => cargo.args(["test", "-p", "tests", "--no-run", "--test", "suites"]),
             },
         };
-        // The program runs for seconds only, so optimise for build time.
         cargo
             .args([
-                "--release",
+                "--profile=mutants",
                 "--locked",
                 "--message-format=json-render-diagnostics",
                 "--target-dir",
@@ -176,10 +175,6 @@ impl Scratch {
             .arg(self.directory.join("target"))
             .current_dir(self.tree())
             .env("CARGO_INCREMENTAL", "1")
-            .env("CARGO_PROFILE_RELEASE_LTO", "off")
-            .env("CARGO_PROFILE_RELEASE_CODEGEN_UNITS", "256")
-            .env("CARGO_PROFILE_RELEASE_DEBUG", "0")
-            .env("CARGO_PROFILE_RELEASE_OPT_LEVEL", "1")
             .env_remove("RUSTFLAGS");
         let output = run(&mut cargo, "cargo")?;
         if !output.status.success() {

@@ -1,6 +1,6 @@
 //! `posthaste doctor`: checks a cluster from outside and lists its problems, most urgent first, each with a remedy.
 //!
-//! Next: `node::cli::doctor` for the rules; `status`, `members`, `time` and `security` for the details.
+//! Next: `server::doctor` for the rules; `status`, `members`, `time` and `security` for the details.
 
 use super::Outcome;
 use super::failure::Failure;

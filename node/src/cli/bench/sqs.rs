@@ -7,7 +7,8 @@ use crate::cli::Failure;
 use crate::cli::children::Nodes;
 use serde::Deserialize;
 use serde_json::json;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::rc::Rc;
@@ -44,13 +45,18 @@ struct Phase {
     name: &'static str,
     sends: bool,
     receives: bool,
+    deletes: bool,
 }
 
-const PHASES: [Phase; 3] = [
-    Phase { name: "send", sends: true, receives: false },
-    Phase { name: "receive and delete", sends: false, receives: true },
-    Phase { name: "send, receive and delete", sends: true, receives: true },
+const PHASES: [Phase; 4] = [
+    Phase { name: "send", sends: true, receives: false, deletes: false },
+    Phase { name: "receive", sends: false, receives: true, deletes: false },
+    Phase { name: "delete", sends: false, receives: false, deletes: true },
+    Phase { name: "send, receive and delete", sends: true, receives: true, deletes: true },
 ];
+
+/// The requests that delete what was received, oldest first.
+type Deletions = Rc<RefCell<VecDeque<String>>>;
 
 impl Sqs {
     pub(super) async fn run(self) -> Result<ExitCode, Failure> {
@@ -63,17 +69,30 @@ impl Sqs {
         }
         let addresses: Vec<_> = nodes.members.iter().filter_map(|it| it.http.clone()).collect();
         let mut first = Connection::open(&addresses[0]).await?;
-        first.call("CreateQueue", r#"{"QueueName":"bench"}"#).await?;
+        first
+            .call(
+                "CreateQueue",
+                r#"{"QueueName":"bench","Attributes":{"VisibilityTimeout":"43200"}}"#,
+            )
+            .await?;
         let messages = self.messages.next_multiple_of(BATCH);
+        let deletions = Deletions::default();
         for phase in PHASES {
             let began = Instant::now();
-            self.load(&addresses, phase).await?;
+            self.load(&addresses, phase, &deletions).await?;
             let rate = (messages as f64 / began.elapsed().as_secs_f64()).round();
             let info = client.queue("bench").describe().await?.info;
-            let left = info.available + info.leased;
-            let expected = if phase.receives { 0 } else { messages };
-            if left != expected {
-                return Err(format!("the queue has {left} messages instead of {expected}").into());
+            let found = (info.available, info.leased);
+            let expected = match phase {
+                Phase { deletes: true, .. } => (0, 0),
+                Phase { receives: true, .. } => (0, messages),
+                Phase { .. } => (messages, 0),
+            };
+            if found != expected {
+                return Err(format!(
+                    "waiting and held are {found:?} messages instead of {expected:?}"
+                )
+                .into());
             }
             if self.json {
                 let line = json!({"phase": phase.name, "messages": messages, "per_second": rate});
@@ -86,21 +105,33 @@ impl Sqs {
         Ok(ExitCode::SUCCESS)
     }
 
-    async fn load(&self, addresses: &[String], phase: Phase) -> Result<(), Failure> {
+    async fn load(
+        &self,
+        addresses: &[String],
+        phase: Phase,
+        deletions: &Deletions,
+    ) -> Result<(), Failure> {
         let body: String = ('a'..='z').cycle().take(self.payload as usize).collect();
         let send = batch("MessageBody", (0..BATCH).map(|_| body.as_str()));
         let rounds_left = Rc::new(Cell::new(self.messages.div_ceil(BATCH)));
         let mut tasks = JoinSet::new();
         for address in addresses.iter().cycle().take(self.connections.into()) {
             let mut connection = Connection::open(address).await?;
-            let (send, rounds_left) = (send.clone(), rounds_left.clone());
+            let (send, rounds_left, deletions) =
+                (send.clone(), rounds_left.clone(), deletions.clone());
             tasks.spawn_local(async move {
                 while rounds_left.replace(rounds_left.get().saturating_sub(1)) > 0 {
                     if phase.sends {
                         connection.call("SendMessageBatch", &send).await?;
                     }
                     if phase.receives {
-                        connection.receive_and_delete().await?;
+                        let deletion = connection.receive().await?;
+                        deletions.borrow_mut().push_back(deletion);
+                    }
+                    if phase.deletes {
+                        let deletion =
+                            deletions.borrow_mut().pop_front().expect("one for each receive");
+                        connection.call("DeleteMessageBatch", &deletion).await?;
                     }
                 }
                 Ok(())
@@ -142,12 +173,12 @@ impl Connection {
         Ok(Self { stream: BufReader::new(stream), invocation })
     }
 
-    async fn receive_and_delete(&mut self) -> Result<(), Failure> {
+    /// Receives a batch, and returns the request that deletes it.
+    async fn receive(&mut self) -> Result<String, Failure> {
         let receive = format!(r#"{{{QUEUE_URL},"MaxNumberOfMessages":{BATCH}}}"#);
         let answer = self.call("ReceiveMessage", &receive).await?;
         let Received { messages } = serde_json::from_str(&answer)?;
-        let delete = batch("ReceiptHandle", messages.iter().map(|message| message.handle));
-        self.call("DeleteMessageBatch", &delete).await.map(drop)
+        Ok(batch("ReceiptHandle", messages.iter().map(|message| message.handle)))
     }
 
     async fn call(&mut self, action: &str, body: &str) -> Result<String, Failure> {

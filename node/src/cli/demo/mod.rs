@@ -7,13 +7,13 @@ mod tally;
 mod traffic;
 
 use super::children::{CHECK_INTERVAL, Nodes};
-use super::shell::quoted;
 use super::signals::stop_signal;
 use super::{Failure, STRONG, runtime};
-use crate::program::program;
 use client::Client;
 use engine::ids::{NodeId, Term};
 use indicatif::{ProgressBar, ProgressStyle};
+use server::program::program;
+use server::shell::quoted;
 use std::cell::RefCell;
 use std::process::ExitCode;
 use std::rc::Rc;

@@ -5,8 +5,8 @@
 
 use super::watch::POLL_INTERVAL;
 use crate::cli::{Failure, STRONG};
-use crate::program::program;
 use crate::security::Secret;
+use server::program::program;
 use std::path::Path;
 use std::process::ExitCode;
 

@@ -85,3 +85,12 @@ fn completions_and_manual_pages_name_the_program_that_is_installed() {
         assert!(folder.path().join(file).exists(), "{file}");
     }
 }
+
+#[test]
+fn lines_of_the_log_have_the_targets_that_filters_know() {
+    let home = tempfile::tempdir().unwrap();
+    let data = home.path().join("data").to_str().unwrap().to_owned();
+    succeeded(&run(&init_alone(&data, &free_addresses(1)[0])));
+    let node = Process::start(&["start", "--data", &data, "--log", "json"], &[]);
+    assert_says(&node.wait_for_line("log recovered"), r#""target":"node::driver""#);
+}

@@ -1,0 +1,208 @@
+//! The members' addresses, as far as this node knows them.
+//!
+//! There are four sources: the membership, the address that a member advertises when it connects, the operator's flags,
+//! and the address at which a member last answered. Owns the order in which they are tried, and which of them belongs
+//! in the membership. Never connects or changes the membership. Next: `peers` and `dialer`, which use them.
+
+use engine::ids::NodeId;
+use engine::raft::Membership;
+use engine::time::Micros;
+use std::collections::BTreeMap;
+
+/// A member may not yet know that its address in the membership has changed. For this long, its advertised address does
+/// not override the membership.
+const SETTLED_AFTER: Micros = Micros::from_secs(1);
+
+/// The host of a `host:port`.
+pub fn host_of(address: &str) -> &str {
+    address.rsplit_once(':').map_or(address, |(host, _)| host)
+}
+
+/// The addresses that the operator gave at start-up.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub(crate) struct GivenAddresses {
+    /// Whether this node's own address was given.
+    pub(crate) is_own: bool,
+    /// Addresses to try for other members.
+    pub(crate) others: BTreeMap<NodeId, String>,
+}
+
+/// The addresses learnt from dialling a peer.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Reached {
+    /// The address at which the peer answered.
+    pub(crate) at: String,
+    /// The peer's advertised address; `None` if its build does not send one.
+    pub(crate) own: Option<String>,
+    /// The address that the peer has for this node.
+    pub(crate) caller: Option<String>,
+}
+
+impl Reached {
+    /// Whether the peer answered at its advertised address, or advertises none.
+    pub(crate) fn is_advertised(&self) -> bool {
+        self.own.as_ref().is_none_or(|own| *own == self.at)
+    }
+}
+
+/// The addresses of all members.
+#[derive(Debug)]
+pub(crate) struct AddressBook {
+    this_node: NodeId,
+    /// This node's advertised address.
+    own: String,
+    /// Whether another member reaches this node at `own`.
+    is_own_confirmed: bool,
+    given: GivenAddresses,
+    members: BTreeMap<NodeId, MemberAddresses>,
+}
+
+/// The known addresses of one member.
+#[derive(Debug, Default)]
+struct MemberAddresses {
+    /// Its address in the newest membership.
+    registered: String,
+    /// When `registered` last changed, or the member last answered.
+    since: Micros,
+    /// The address that it advertises when it connects.
+    advertised: Option<String>,
+    /// Where it answered last.
+    answered: Option<String>,
+    /// Whether it advertises the address in `answered`.
+    is_advertised: bool,
+}
+
+impl AddressBook {
+    pub(crate) fn new(this_node: NodeId, own: String, given: GivenAddresses) -> Self {
+        Self { this_node, own, is_own_confirmed: false, given, members: BTreeMap::new() }
+    }
+
+    /// This node's advertised address.
+    pub(crate) fn own(&self) -> &str {
+        &self.own
+    }
+
+    /// Takes the newest membership, and returns whether this node adopts a new address from it. Only an address given
+    /// at this start takes precedence, since the operator knows best.
+    pub(crate) fn on_membership(&mut self, now: Micros, membership: &Membership) -> bool {
+        self.members.retain(|node, _| membership.contains(*node));
+        let mut is_own_new = false;
+        for member in membership.members() {
+            let registered = member.address.clone();
+            match self.members.get_mut(&member.node) {
+                None => {
+                    let place = MemberAddresses { registered, since: now, ..Default::default() };
+                    self.members.insert(member.node, place);
+                }
+                Some(place) if place.registered != registered => {
+                    (place.registered, place.since) = (registered, now);
+                    is_own_new |= member.node == self.this_node;
+                }
+                Some(_) => {}
+            }
+        }
+        let registered = self.registered(self.this_node).unwrap_or_default();
+        if !is_own_new || self.given.is_own || registered == self.own || registered.is_empty() {
+            return false;
+        }
+        self.own = registered.to_owned();
+        self.is_own_confirmed = false;
+        true
+    }
+
+    /// Whether a node is in the newest membership.
+    pub(crate) fn is_member(&self, node: NodeId) -> bool {
+        self.members.contains_key(&node)
+    }
+
+    /// Every member, this one too.
+    pub(crate) fn members(&self) -> impl Iterator<Item = NodeId> {
+        self.members.keys().copied()
+    }
+
+    /// A member's address in the newest membership.
+    pub(crate) fn registered(&self, node: NodeId) -> Option<&str> {
+        self.members.get(&node).map(|place| place.registered.as_str())
+    }
+
+    /// The address that clients are given for a member.
+    pub(crate) fn shown(&self, node: NodeId) -> &str {
+        let Some(place) = self.members.get(&node) else { return "" };
+        match &place.answered {
+            _ if node == self.this_node && !self.own.is_empty() => &self.own,
+            Some(answered) => answered,
+            None => &place.registered,
+        }
+    }
+
+    /// A member's candidate addresses, likeliest first. The one that last answered comes first, so that a process on a
+    /// copied directory cannot displace the original node.
+    pub(crate) fn places(&self, node: NodeId) -> Vec<String> {
+        let Some(place) = self.members.get(&node) else { return Vec::new() };
+        let given = self.given.others.get(&node);
+        let known =
+            [place.answered.as_ref(), place.advertised.as_ref(), given, Some(&place.registered)];
+        let mut places: Vec<String> = Vec::new();
+        for address in known.into_iter().flatten().filter(|address| !address.is_empty()) {
+            if !places.contains(address) {
+                places.push(address.clone());
+            }
+        }
+        places
+    }
+
+    /// Records the address that a connecting member advertises.
+    pub(crate) fn on_called(&mut self, from: NodeId, address: String) {
+        let Some(place) = self.members.get_mut(&from).filter(|_| !address.is_empty()) else {
+            return;
+        };
+        place.is_advertised &= place.answered.as_ref() == Some(&address);
+        place.advertised = Some(address);
+    }
+
+    /// Records the result of a successful dial.
+    pub(crate) fn on_reached(&mut self, now: Micros, node: NodeId, reached: &Reached) {
+        self.is_own_confirmed |= reached.caller.as_ref() == Some(&self.own);
+        if let Some(place) = self.members.get_mut(&node) {
+            place.answered = Some(reached.at.clone());
+            place.is_advertised = reached.own.as_ref() == Some(&reached.at);
+            place.since = now;
+        }
+    }
+
+    /// Whether this node's address differs from the membership, and no other member has confirmed it.
+    pub(crate) fn is_own_doubtful(&self) -> bool {
+        let is_alone = self.members.len() < 2;
+        self.is_own_misplaced() && !self.is_own_confirmed && !is_alone
+    }
+
+    /// Whether this node's address differs from the membership.
+    pub(crate) fn is_own_misplaced(&self) -> bool {
+        let registered = self.registered(self.this_node);
+        !self.own.is_empty() && registered.is_some_and(|it| it != self.own && !it.is_empty())
+    }
+
+    /// Members whose confirmed address differs from the membership. Peers count only while connected.
+    pub(crate) fn misplaced(
+        &self,
+        now: Micros,
+        is_connected: impl Fn(NodeId) -> bool,
+    ) -> Vec<(NodeId, String)> {
+        let is_settled = |place: &MemberAddresses| now.since(place.since) >= SETTLED_AFTER;
+        let found = self.members.iter().filter_map(|(node, place)| {
+            let address = match *node == self.this_node {
+                true => (self.is_own_misplaced() && !self.is_own_doubtful()).then_some(&self.own),
+                false => {
+                    place.answered.as_ref().filter(|_| place.is_advertised && is_connected(*node))
+                }
+            };
+            let is_elsewhere = |address: &&String| **address != place.registered;
+            Some((*node, address.filter(is_elsewhere).filter(|_| is_settled(place))?.clone()))
+        });
+        found.collect()
+    }
+}
+
+#[cfg(test)]
+#[path = "address_book_tests.rs"]
+mod tests;

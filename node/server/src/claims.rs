@@ -1,0 +1,234 @@
+//! Identifies data directories, so that a node that lost its directory cannot return under the same number with its
+//! votes and entries forgotten.
+//!
+//! Every data directory has a random claim, which is lost with it. A node presents its claim whenever it dials a peer.
+//! The peer persists the claim before it first admits the caller, and then admits no other claim under that number:
+//! votes and acknowledgements from a directory that has forgotten earlier ones never count. A caller also sends the
+//! claim that it expects of the callee, so a node learns of its loss even if it dials nobody.
+//!
+//! A directory may also be an older copy of itself. The members remember how far each one's log has reached
+//! (`raft::promises`), and a node persists this at shutdown, since all nodes may be stopped together. Owns the files
+//! `claim`, `known`, `vouched`, `settings` and `address`, beside the engine's.
+//!
+//! Also records the settings under which the log was written before the cluster agreed on any: see
+//! `Claims::keep_settings`.
+//!
+//! A node that has moved records its new address. Its identity and its claim keep the original address, so that builds
+//! without support for moves can open the directory.
+//!
+//! Next: `listener` and `dialer`, where nodes meet; `files` for the bytes.
+
+mod files;
+
+use crate::address_book::GivenAddresses;
+use crate::log;
+use engine::agreement::ReplicatedSettings;
+use engine::ids::NodeId;
+use engine::limits::Limits;
+use engine::raft::{Claim, LogPosition};
+use engine::storage::Identity;
+use engine::wire::client::Acquaintance;
+use engine::wire::encode;
+use files::{ADDRESS, CLAIM, Home, KNOWN, SETTINGS, VOUCHED};
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::path::Path;
+use std::sync::Mutex;
+
+pub use files::ClaimError;
+
+/// How many claims are remembered. Beyond this the lowest node numbers, the likeliest to be gone, are dropped.
+const KNOWN_MAX: usize = 1_024;
+
+/// The claim with which a directory without an identity asks to join. It is durable before it is returned.
+///
+/// # Errors
+/// It cannot be read or written, or belongs to a node at another address.
+pub fn read_or_make_claim(data: &Path, address: &str) -> Result<Claim, ClaimError> {
+    Home::unnamed(data).read_or_make_claim(address)
+}
+
+/// Checks this module's files in a node's directory, and returns all errors. Writes nothing.
+#[must_use]
+pub fn inspect(data: &Path, identity: &Identity) -> Vec<ClaimError> {
+    let home = Home::of(data, identity);
+    // The node may not have run since it got its number.
+    let claim = home
+        .read_claim(&identity.address)
+        .or_else(|error| Home::unnamed(data).read_claim(&identity.address).map_err(|_| error));
+    let others = [
+        home.read_known().err(),
+        home.read_vouched().err(),
+        home.read_settings().err(),
+        home.read_address().err(),
+    ];
+    claim.err().into_iter().chain(others.into_iter().flatten()).collect()
+}
+
+/// The last address that this directory's node has recorded for itself.
+#[must_use]
+pub fn address_of(data: &Path, identity: &Identity) -> String {
+    let moved = Home::of(data, identity).read_address().ok().flatten();
+    moved.unwrap_or_else(|| identity.address.clone())
+}
+
+/// The content of a file that the node can do without; an error is only logged.
+fn or_empty<T: Default>(read: Result<T, ClaimError>) -> T {
+    read.inspect_err(|error| log::warn!("{error}")).unwrap_or_default()
+}
+
+/// This node's claim, and the first claim that each peer presented.
+#[derive(Debug, Default)]
+pub struct Claims {
+    /// `None` in a simulation, where no directory is made twice.
+    own: Option<(Claim, Home)>,
+    known: Mutex<BTreeMap<NodeId, Claim>>,
+    given: GivenAddresses,
+}
+
+/// Which side of a handshake has lost its earlier data directory.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[doc(hidden)]
+pub enum Forgetful {
+    Caller,
+    Callee,
+}
+
+impl Claims {
+    /// Reads the claims in a data directory. Creates its own claim if the directory is new or predates claims.
+    ///
+    /// # Errors
+    /// See [`read_or_make_claim`].
+    pub fn open(data: &Path, identity: &Identity) -> Result<Self, ClaimError> {
+        let (home, address) = (Home::of(data, identity), &identity.address);
+        if let Ok(Some(claim)) = Home::unnamed(data).read_claim(address) {
+            // The node has just got its number with this claim: bind the claim to that number.
+            home.write_claim(claim, address)?;
+        }
+        let claim = home.read_or_make_claim(address)?;
+        // Other nodes remember the claims too, and callers are recorded again.
+        let known = Mutex::new(or_empty(home.read_known()));
+        Ok(Self { own: Some((claim, home)), known, given: GivenAddresses::default() })
+    }
+
+    /// Determines and persists the node's address: the `given` one, or else the last recorded one. `others` are
+    /// additional addresses to try for other members.
+    ///
+    /// # Errors
+    /// It cannot be written.
+    pub fn locate(
+        &mut self,
+        identity: Identity,
+        given: Option<String>,
+        others: impl IntoIterator<Item = (NodeId, String)>,
+    ) -> Result<Identity, ClaimError> {
+        self.given =
+            GivenAddresses { is_own: given.is_some(), others: others.into_iter().collect() };
+        let Some((_, home)) = &self.own else { return Ok(identity) };
+        let last = or_empty(home.read_address()).unwrap_or_else(|| identity.address.clone());
+        let address = given.unwrap_or_else(|| last.clone());
+        if address != last {
+            home.write_address(&address)?;
+            let node = identity.node;
+            log::info!("node {node} was at {last}, and is at {address} from now on");
+        }
+        Ok(Identity { address, ..identity })
+    }
+
+    /// The addresses that the operator gave at this start.
+    pub(crate) fn given(&self) -> &GivenAddresses {
+        &self.given
+    }
+
+    /// Persists a new address that the cluster has assigned to this node.
+    pub(crate) fn note_address(&self, address: &str) {
+        let Some((_, home)) = &self.own else { return };
+        if let Err(error) = home.write_address(address) {
+            log::warn!("{error}; start this node with --address {address} from now on");
+        }
+    }
+
+    /// How far each member's log has reached, as saved by [`note_vouched`](Self::note_vouched).
+    pub(crate) fn vouched(&self) -> BTreeMap<NodeId, LogPosition> {
+        let Some((_, home)) = &self.own else { return BTreeMap::new() };
+        or_empty(home.read_vouched())
+    }
+
+    /// Saves how far each member's log has reached, for the next start.
+    pub(crate) fn note_vouched(&self, by: &BTreeMap<NodeId, LogPosition>) {
+        let Some((_, home)) = &self.own else { return };
+        if let Err(error) = home.write(VOUCHED, &encode(by)) {
+            log::warn!("cannot write down what the members have had: {error}");
+        }
+    }
+
+    /// Resets the replicated settings in `limits` to those of the directory's first start, and returns the values that
+    /// `limits` had. Until the cluster agrees on settings, the log must be replayed with the ones it was written with:
+    /// otherwise the node would reach a different state, and lose messages that its peers have.
+    pub(crate) fn keep_settings(&self, limits: &mut Limits) -> ReplicatedSettings {
+        let wanted = ReplicatedSettings::of(limits);
+        let Some((_, home)) = &self.own else { return wanted };
+        match or_empty(home.read_settings()) {
+            Some(kept) => kept.apply(limits),
+            None => {
+                if let Err(error) = home.write(SETTINGS, &encode(&wanted)) {
+                    log::warn!("cannot write down the settings of this log: {error}");
+                }
+            }
+        }
+        wanted
+    }
+
+    /// Deletes the claim files that a previous node left in a newly initialised directory.
+    ///
+    /// # Errors
+    /// A file cannot be deleted, or the directory cannot be synced.
+    pub fn clear(data: &Path) -> io::Result<()> {
+        for kind in [CLAIM, KNOWN, VOUCHED, SETTINGS, ADDRESS] {
+            match fs::remove_file(data.join(kind.name)) {
+                Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
+                Ok(()) | Err(_) => {}
+            }
+        }
+        File::open(data)?.sync_all()
+    }
+
+    /// The claims that this node sends when it dials `callee`.
+    pub(crate) fn introduce(&self, callee: NodeId) -> Option<Acquaintance> {
+        let (caller, _) = self.own.as_ref()?;
+        let known = self.known.lock().expect("nothing panics while it holds this lock");
+        Some(Acquaintance { caller: *caller, callee: known.get(&callee).copied() })
+    }
+
+    /// Checks a calling peer's claims. On first contact this blocks on the disk: the caller's messages may count only
+    /// once no other directory can ever use its number.
+    #[doc(hidden)]
+    pub fn meet(&self, caller: NodeId, said: Option<Acquaintance>) -> Result<(), Forgetful> {
+        let (Some((own, home)), Some(said)) = (&self.own, said) else { return Ok(()) };
+        if said.callee.is_some_and(|expected| expected != *own) {
+            return Err(Forgetful::Callee);
+        }
+        let mut known = self.known.lock().expect("nothing panics while it holds this lock");
+        if let Some(before) = known.get(&caller) {
+            return if *before == said.caller { Ok(()) } else { Err(Forgetful::Caller) };
+        }
+        if known.len() >= KNOWN_MAX {
+            known.pop_first();
+        }
+        known.insert(caller, said.caller);
+        let written = home.write(KNOWN, &encode(&*known));
+        if written.is_err() {
+            // A full disk must not partition the cluster. The write is retried at the peer's next connection.
+            known.remove(&caller);
+        }
+        drop(known);
+        if let Err(error) = written {
+            log::warn!("cannot write down by which directory node {caller} is known: {error}");
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests;

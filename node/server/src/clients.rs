@@ -1,0 +1,507 @@
+//! The clients of a node: their connections, and which answer belongs to which call.
+//!
+//! Owns the engine's request tokens and the identity of each client. Never looks into a request.
+//! Next: `driver` for who calls this.
+
+use crate::connection::ConnectionId;
+use crate::log;
+use crate::log_limit::LogLimit;
+use crate::outbound::Outbound;
+use bytes::BytesMut;
+use engine::access::{Denied, TokenHash, Who};
+use engine::api::{AskError, Token};
+use engine::ids::UserId;
+use engine::time::Micros;
+use engine::wire::access::{Denial, write_denial};
+use engine::wire::client::{Greeting, Refusal, ServerFrame, Welcome};
+use engine::wire::operator::{Told, write_told};
+use engine::wire::{self, TailCheck};
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+/// A client that is silent for this long is disconnected; live clients ping at least once a second. The OS never
+/// detects by itself that a remote machine was switched off.
+const SILENCE_MAX: Micros = Micros::from_secs(30);
+/// At the connection limit, a client without pending calls is evicted after this much silence.
+const SILENCE_MAX_WHEN_FULL: Micros = Micros::from_secs(2);
+
+/// Connected clients and their unanswered calls.
+#[derive(Debug)]
+pub(crate) struct Clients {
+    connections: BTreeMap<ConnectionId, Client>,
+    connections_max: usize,
+    /// How many clients are unauthenticated.
+    strangers: u64,
+    /// The earliest time at which a client can reach [`SILENCE_MAX`].
+    silent_at: Micros,
+    /// The same for [`SILENCE_MAX_WHEN_FULL`].
+    silent_when_full_at: Micros,
+    log_limit: LogLimit,
+    /// A separate limit, so that audit lines cannot suppress refusals in the log.
+    audit_limit: LogLimit,
+    calls: Vec<Slot>,
+    /// Slots of `calls` without a call.
+    vacant: Vec<u32>,
+}
+
+/// The identity under which a client was admitted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Standing {
+    /// Unauthenticated, which this node allows.
+    Anybody,
+    Administrator,
+    /// A user, and how it authenticated.
+    User(UserId, Proof),
+}
+
+/// How a user authenticated.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Proof {
+    Token([u8; 32]),
+    /// The secret key derived from this token.
+    SecretKey(TokenHash),
+    /// A certificate for a name with this checksum.
+    Certificate(u64),
+}
+
+impl Standing {
+    fn who(self) -> Who {
+        match self {
+            Self::Anybody => Who::Anybody,
+            Self::Administrator => Who::Administrator,
+            Self::User(id, _) => Who::User(id),
+        }
+    }
+}
+
+/// A client that is not greeted yet.
+#[derive(Debug)]
+pub(crate) struct Newcomer {
+    pub(crate) connection: ConnectionId,
+    pub(crate) address: SocketAddr,
+    pub(crate) protocol: u16,
+    pub(crate) outbound: Arc<Outbound>,
+}
+
+#[derive(Debug)]
+struct Client {
+    standing: Standing,
+    address: SocketAddr,
+    outbound: Arc<Outbound>,
+    unanswered: usize,
+    heard_at: Micros,
+}
+
+/// A place for a call. Its generation rises with every use, so that a late answer to a token that was
+/// forgotten never reaches whoever got the slot next.
+#[derive(Debug)]
+struct Slot {
+    generation: u32,
+    call: Option<Call>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Call {
+    connection: ConnectionId,
+    /// The client's number for it.
+    request: u64,
+}
+
+fn split(token: Token) -> (u32, usize) {
+    ((token.0 >> 32) as u32, (token.0 & u64::from(u32::MAX)) as usize)
+}
+
+fn join(generation: u32, slot: usize) -> Token {
+    Token(u64::from(generation) << 32 | slot as u64)
+}
+
+impl Clients {
+    pub(crate) fn new(connections_max: usize) -> Self {
+        Self {
+            connections: BTreeMap::new(),
+            connections_max,
+            strangers: 0,
+            silent_at: Micros::ZERO,
+            silent_when_full_at: Micros::ZERO,
+            log_limit: LogLimit::default(),
+            audit_limit: LogLimit::default(),
+            calls: Vec::new(),
+            vacant: Vec::new(),
+        }
+    }
+
+    /// Greets a new client, or sends it away if there are too many.
+    pub(crate) fn on_opened(
+        &mut self,
+        now: Micros,
+        newcomer: Newcomer,
+        standing: Standing,
+        welcome: Welcome,
+    ) {
+        let Newcomer { connection, address, outbound, .. } = newcomer;
+        if self.connections.len() >= self.connections_max && !self.make_room(now) {
+            let refusal = Refusal::Full { max: self.connections_max as u64 };
+            // They all come back again and again.
+            if let Some(suppressed) = self.log_limit.admit(now) {
+                log::warn!(suppressed, "refused the connection from {address}: {refusal}");
+            }
+            greet(&outbound, &Greeting::Refused(refusal));
+            outbound.finish();
+            return;
+        }
+        greet(&outbound, &Greeting::Welcome(welcome));
+        self.strangers += u64::from(standing == Standing::Anybody);
+        let client = Client { standing, address, outbound, unanswered: 0, heard_at: now };
+        self.connections.insert(connection, client);
+    }
+
+    /// Sends a new client the reason for its denial, and closes the connection.
+    pub(crate) fn deny(&mut self, now: Micros, newcomer: &Newcomer, denial: &Denial) {
+        if let Some(suppressed) = self.log_limit.admit(now) {
+            let address = newcomer.address;
+            log::warn!(suppressed, "refused the connection from {address}: {denial}");
+        }
+        let told = newcomer.outbound.append(|out| write_denial(out, denial));
+        told.expect("an empty queue takes a frame");
+        newcomer.outbound.finish();
+    }
+
+    /// The identity under which a client's requests run.
+    pub(crate) fn who(&self, connection: ConnectionId) -> Who {
+        self.connections.get(&connection).map_or(Who::Anybody, |client| client.standing.who())
+    }
+
+    /// Who waits for the answer to `token`, and at which address.
+    pub(crate) fn caller(&self, token: Token) -> Option<(Who, SocketAddr)> {
+        let (generation, slot) = split(token);
+        let call = self.calls.get(slot).filter(|place| place.generation == generation)?.call?;
+        self.connections.get(&call.connection).map(|client| (client.standing.who(), client.address))
+    }
+
+    /// The token that a user's client has shown.
+    pub(crate) fn token_shown(&self, connection: ConnectionId) -> Option<[u8; 32]> {
+        let standing = self.connections.get(&connection)?.standing;
+        if let Standing::User(_, Proof::Token(token)) = standing { Some(token) } else { None }
+    }
+
+    /// Logs a denied request.
+    pub(crate) fn note_denied(&mut self, now: Micros, token: Token, denied: &Denied) {
+        let Some((_, address)) = self.caller(token) else { return };
+        if let Some(suppressed) = self.log_limit.admit(now) {
+            tracing::warn!(target: "audit", suppressed, "denied to the client at {address}: {denied}");
+        }
+    }
+
+    /// Writes a client's action to the audit log.
+    pub(crate) fn audit(&mut self, now: Micros, connection: ConnectionId, deed: &impl Display) {
+        let Some(client) = self.connections.get(&connection) else { return };
+        if let Some(suppressed) = self.audit_limit.admit(now) {
+            tracing::info!(target: "audit", suppressed, "{deed} from {}", client.address);
+        }
+    }
+
+    /// The number of unauthenticated clients.
+    pub(crate) fn stranger_count(&self) -> u64 {
+        self.strangers
+    }
+
+    /// The addresses of unauthenticated clients.
+    pub(crate) fn strangers(&self) -> Vec<String> {
+        let strangers = self.connections.values().filter(|it| it.standing == Standing::Anybody);
+        strangers.map(|client| client.address.to_string()).collect()
+    }
+
+    /// Disconnects the clients for which `may_stay` is false.
+    pub(crate) fn keep(&self, may_stay: impl Fn(Standing) -> bool) {
+        let gone = self.connections.values().filter(|client| !may_stay(client.standing));
+        gone.for_each(|client| {
+            tracing::info!(target: "audit", "sent the client at {} away: it is not known any more", client.address);
+            client.outbound.cut();
+        });
+    }
+
+    /// Records traffic from a client, pings included.
+    pub(crate) fn on_heard(&mut self, now: Micros, connection: ConnectionId) {
+        if let Some(client) = self.connections.get_mut(&connection) {
+            client.heard_at = now;
+        }
+    }
+
+    /// Disconnects silent clients. Their tasks report the close as usual.
+    pub(crate) fn expire(&mut self, now: Micros) {
+        if now < self.silent_at {
+            return;
+        }
+        let mut ended = 0;
+        let mut oldest = now;
+        for client in self.connections.values_mut() {
+            if now.since(client.heard_at) >= SILENCE_MAX {
+                client.outbound.cut();
+                client.heard_at = now;
+                ended += 1;
+            }
+            oldest = oldest.min(client.heard_at);
+        }
+        self.silent_at = oldest + SILENCE_MAX;
+        if ended > 0 {
+            let seconds = SILENCE_MAX.as_millis() / 1_000;
+            log::info!("ended the connections of {ended} clients, silent for {seconds} s");
+        }
+    }
+
+    /// Ends the connection of the client that was silent for longest, if it seems to be gone.
+    fn make_room(&mut self, now: Micros) -> bool {
+        if now < self.silent_when_full_at {
+            return false;
+        }
+        let idle = self.connections.iter().filter(|(_, client)| client.unanswered == 0);
+        let oldest = idle.min_by_key(|(_, client)| client.heard_at);
+        let (connection, heard_at) =
+            oldest.map_or((None, now), |(it, client)| (Some(*it), client.heard_at));
+        if now.since(heard_at) < SILENCE_MAX_WHEN_FULL {
+            self.silent_when_full_at = heard_at + SILENCE_MAX_WHEN_FULL;
+            return false;
+        }
+        let client = connection.and_then(|connection| self.remove(connection));
+        client.expect("a silent client was found above").outbound.cut();
+        true
+    }
+
+    fn remove(&mut self, connection: ConnectionId) -> Option<Client> {
+        let client = self.connections.remove(&connection)?;
+        self.strangers -= u64::from(client.standing == Standing::Anybody);
+        Some(client)
+    }
+
+    /// Removes a client, and appends the tokens of its unanswered calls to `forgotten`.
+    pub(crate) fn on_closed(&mut self, connection: ConnectionId, forgotten: &mut Vec<Token>) {
+        let Some(client) = self.remove(connection) else { return };
+        if client.unanswered == 0 {
+            return;
+        }
+        for slot in 0..self.calls.len() {
+            if self.calls[slot].call.is_some_and(|call| call.connection == connection) {
+                let token = join(self.calls[slot].generation, slot);
+                self.vacate(slot);
+                forgotten.push(token);
+            }
+        }
+        assert_eq!(forgotten.len(), client.unanswered);
+    }
+
+    /// A token for a call; `None` if the connection is gone already.
+    pub(crate) fn on_call(&mut self, connection: ConnectionId, request: u64) -> Option<Token> {
+        self.connections.get_mut(&connection)?.unanswered += 1;
+        let slot = self.vacant.pop().map_or(self.calls.len(), |slot| slot as usize);
+        if slot == self.calls.len() {
+            self.calls.push(Slot { generation: 0, call: None });
+        }
+        let place = &mut self.calls[slot];
+        assert!(place.call.is_none());
+        place.call = Some(Call { connection, request });
+        Some(join(place.generation, slot))
+    }
+
+    /// Answers the call of `token`; `write` gets the client's request number. Does nothing if the call was forgotten.
+    pub(crate) fn respond(&mut self, token: Token, write: impl FnOnce(&mut BytesMut, u64)) {
+        if let Some((request, client)) = self.end_call(token) {
+            client.append(|out| write(out, request));
+        }
+    }
+
+    /// Frees the slot of `token`, and returns its request number and client; `None` if the call was forgotten.
+    fn end_call(&mut self, token: Token) -> Option<(u64, &Client)> {
+        let (generation, slot) = split(token);
+        let place = self.calls.get(slot)?;
+        let call = place.call.filter(|_| place.generation == generation)?;
+        self.vacate(slot);
+        let client = self.connections.get_mut(&call.connection).expect("a call has a client");
+        client.unanswered -= 1;
+        Some((call.request, client))
+    }
+
+    /// Answers the call of `token` with an error.
+    pub(crate) fn refuse(&mut self, token: Token, error: AskError) {
+        if let Some((request, client)) = self.end_call(token) {
+            client.append(|out| write_told(out, request, &Told::Refused(error)));
+        }
+    }
+
+    /// Answers a question that needed no token.
+    pub(crate) fn tell(&self, connection: ConnectionId, request: u64, told: &Told) {
+        if let Some(client) = self.connections.get(&connection) {
+            client.append(|out| write_told(out, request, told));
+        }
+    }
+
+    /// Sends a frame that belongs to no token.
+    pub(crate) fn send(&self, connection: ConnectionId, frame: &ServerFrame) {
+        if let Some(client) = self.connections.get(&connection) {
+            client.append(|out| write(out, frame));
+        }
+    }
+
+    /// Sends a frame to every client.
+    pub(crate) fn broadcast(&self, frame: &ServerFrame) {
+        if self.connections.is_empty() {
+            return;
+        }
+        let mut bytes = BytesMut::new();
+        write(&mut bytes, frame);
+        for client in self.connections.values() {
+            client.append(|out| out.extend_from_slice(&bytes));
+        }
+    }
+
+    fn vacate(&mut self, slot: usize) {
+        let place = &mut self.calls[slot];
+        place.call = None;
+        place.generation = place.generation.wrapping_add(1);
+        self.vacant.push(u32::try_from(slot).expect("fewer calls than the engine's bound"));
+    }
+}
+
+impl Client {
+    fn append(&self, write: impl FnOnce(&mut BytesMut)) {
+        if let Err(overflow) = self.outbound.append(write) {
+            // Its calls are forgotten when the connection's task reports the end.
+            let (address, waiting) = (self.address, overflow.waiting);
+            log::warn!(
+                "cut off the client at {address}: it does not read, and {waiting} bytes wait for it"
+            );
+            self.outbound.cut();
+        }
+    }
+}
+
+/// Sends a greeting, which is the first thing on its connection.
+pub(crate) fn greet(outbound: &Outbound, greeting: &Greeting) {
+    outbound
+        .append(|out| wire::write_frame(out, greeting, &[], TailCheck::Frame))
+        .expect("an empty queue takes a frame");
+}
+
+fn write(out: &mut BytesMut, frame: &ServerFrame) {
+    wire::write_frame(out, frame, &[], TailCheck::Frame);
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "a test may fail")]
+mod tests {
+    use super::*;
+    use engine::api::Response;
+    use engine::wire::client::{ClusterView, write_response};
+
+    fn address() -> SocketAddr {
+        SocketAddr::from(([127, 0, 0, 1], 4_000))
+    }
+
+    fn welcome() -> Welcome {
+        Welcome {
+            protocol: 1,
+            cluster: engine::ids::ClusterId([1; 16]),
+            node: engine::ids::NodeId(1),
+            view: ClusterView::default(),
+        }
+    }
+
+    fn connect(clients: &mut Clients, connection: u64) -> Arc<Outbound> {
+        come(clients, at(0), connection)
+    }
+
+    fn come(clients: &mut Clients, now: Micros, connection: u64) -> Arc<Outbound> {
+        let outbound = Arc::new(Outbound::open(1_000));
+        let (connection, address) = (ConnectionId(connection), address());
+        let newcomer = Newcomer { connection, address, protocol: 1, outbound: outbound.clone() };
+        clients.on_opened(now, newcomer, Standing::Anybody, welcome());
+        outbound
+    }
+
+    fn say_ready(out: &mut BytesMut, request: u64) {
+        write_response(out, request, Response::Ready);
+    }
+
+    fn at(seconds: u64) -> Micros {
+        Micros::from_secs(seconds)
+    }
+
+    #[test]
+    fn a_client_that_was_silent_for_thirty_seconds_is_gone_and_one_that_pings_is_not() {
+        let mut clients = Clients::new(10);
+        let gone = connect(&mut clients, 1);
+        let there = connect(&mut clients, 2);
+        for second in 0..30 {
+            clients.on_heard(at(second), ConnectionId(2));
+            clients.expire(at(second));
+            assert!(gone.is_open(), "after {second} s");
+        }
+        clients.expire(at(30));
+        assert_eq!((gone.is_open(), there.is_open()), (false, true));
+        clients.expire(at(59));
+        assert!(!there.is_open());
+    }
+
+    #[test]
+    fn where_all_places_are_taken_a_silent_client_gives_up_its_own_unless_it_waits() {
+        let mut clients = Clients::new(2);
+        let (silent, waiting) = (connect(&mut clients, 1), connect(&mut clients, 2));
+        clients.on_call(ConnectionId(2), 1).unwrap();
+        let mut come = |second, connection| come(&mut clients, at(second), connection).is_open();
+        assert!(!come(1, 3), "it may be there");
+        assert!(come(2, 4));
+        assert_eq!((silent.is_open(), waiting.is_open()), (false, true));
+        assert!(!come(3, 5), "the new one is there, and the other one waits for an answer");
+    }
+
+    #[test]
+    fn a_client_too_many_is_refused_and_its_connection_finished() {
+        let mut clients = Clients::new(1);
+        assert!(connect(&mut clients, 1).is_open());
+        assert!(!connect(&mut clients, 2).is_open());
+        assert_eq!(clients.on_call(ConnectionId(2), 1), None);
+        clients.on_closed(ConnectionId(1), &mut Vec::new());
+        assert!(connect(&mut clients, 3).is_open());
+    }
+
+    #[test]
+    fn a_gone_client_leaves_exactly_its_unanswered_calls_to_forget() {
+        let mut clients = Clients::new(10);
+        connect(&mut clients, 1);
+        connect(&mut clients, 2);
+        let first = clients.on_call(ConnectionId(1), 70).unwrap();
+        let answered = clients.on_call(ConnectionId(1), 71).unwrap();
+        let others = clients.on_call(ConnectionId(2), 70).unwrap();
+        clients.respond(answered, say_ready);
+        let mut forgotten = Vec::new();
+        clients.on_closed(ConnectionId(1), &mut forgotten);
+        assert_eq!(forgotten, [first]);
+        assert_ne!(first, others);
+    }
+
+    #[test]
+    fn a_late_answer_to_a_forgotten_call_reaches_nobody() {
+        let mut clients = Clients::new(10);
+        connect(&mut clients, 1);
+        connect(&mut clients, 2);
+        let late = clients.on_call(ConnectionId(1), 1).unwrap();
+        clients.on_closed(ConnectionId(1), &mut Vec::new());
+        let next = clients.on_call(ConnectionId(2), 1).unwrap();
+        assert_eq!(split(late).1, split(next).1, "the slot is used again");
+        clients.respond(late, say_ready);
+        assert_eq!(clients.connections[&ConnectionId(2)].unanswered, 1);
+        clients.respond(next, say_ready);
+        assert_eq!(clients.connections[&ConnectionId(2)].unanswered, 0);
+    }
+
+    #[test]
+    fn a_client_that_never_reads_is_cut() {
+        let mut clients = Clients::new(10);
+        let outbound = connect(&mut clients, 1);
+        for request in 0..1_000 {
+            clients.send(ConnectionId(1), &ServerFrame::Pong(request));
+        }
+        assert!(!outbound.is_open());
+    }
+}

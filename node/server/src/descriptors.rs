@@ -1,0 +1,98 @@
+//! The budget of file descriptors: every connection and every open file takes one.
+//!
+//! Owns their division, so that no number of clients keeps a node from its disk or from the other nodes.
+//! Next: `clients` and `listener` for the bounds, and `disk` (`worker`) for what happens without any left.
+
+#[cfg(not(feature = "sim"))]
+use crate::log;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// Reserved for open files, a connection to and from each peer, metrics, the log and the runtime.
+const KEPT_BACK: usize = 128;
+/// Connections that have not sent their hello yet; a further one evicts the oldest.
+const HANDSHAKES_MAX: usize = 256;
+
+/// Promised to other listeners of this process.
+static SET_ASIDE: AtomicUsize = AtomicUsize::new(0);
+
+/// How many connections may be open.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Shares {
+    /// Admitted clients.
+    pub(crate) clients: usize,
+    /// Connections that are still in their handshake.
+    pub(crate) handshakes: usize,
+}
+
+/// The descriptor limit of this process, and how many descriptors are in use.
+#[cfg(not(feature = "sim"))]
+fn limit_and_use() -> (usize, usize) {
+    let limit = getrlimit(Resource::Nofile).current;
+    let limit = limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
+    (limit, std::fs::read_dir("/dev/fd").map_or(0, Iterator::count))
+}
+
+/// Simulated machines have no bound.
+#[cfg(feature = "sim")]
+fn limit_and_use() -> (usize, usize) {
+    (usize::MAX, 0)
+}
+
+/// Raises the soft limit to the hard limit. Most systems default to 1,024 for the sake of old programs, and expect
+/// others to raise it (systemd.exec(5)).
+#[cfg(not(feature = "sim"))]
+pub(crate) fn raise_limit() {
+    let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
+    // If this fails, the node serves fewer clients and logs a warning.
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+}
+
+/// Takes up to `wanted` descriptors, and at most a third of the free ones, out of what [`share`] divides.
+#[cfg(not(feature = "sim"))]
+pub(crate) fn set_aside(wanted: usize) -> usize {
+    let (limit, in_use) = limit_and_use();
+    let granted = (limit.saturating_sub(in_use + KEPT_BACK) / 3).clamp(1, wanted);
+    SET_ASIDE.fetch_add(granted, Ordering::Relaxed);
+    granted
+}
+
+/// Divides the free descriptors; clients get at most `clients_max`.
+pub(crate) fn share(clients_max: usize) -> Shares {
+    let (limit, in_use) = limit_and_use();
+    let free = limit.saturating_sub(in_use + SET_ASIDE.load(Ordering::Relaxed));
+    let shares = divide(free, clients_max);
+    if shares.clients < clients_max {
+        log::warn!(
+            "this process may have {limit} open files, so it serves {} clients at a time and not \
+             {clients_max}; allow more with `ulimit -n` or LimitNOFILE, or set client_connections_max",
+            shares.clients
+        );
+    }
+    shares
+}
+
+fn divide(free: usize, clients_max: usize) -> Shares {
+    let left = free.saturating_sub(KEPT_BACK);
+    let handshakes = HANDSHAKES_MAX.min(left / 4).max(1);
+    let clients = left.saturating_sub(handshakes).max(1);
+    Shares { clients: clients.min(clients_max), handshakes }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_get_what_is_configured_or_what_is_left() {
+        let shares = |free| {
+            let Shares { clients, handshakes } = divide(free, 10_000);
+            (clients, handshakes)
+        };
+        assert_eq!(shares(usize::MAX), (10_000, 256));
+        assert_eq!(shares(20_000), (10_000, 256));
+        assert_eq!(shares(1_024), (672, 224));
+        assert_eq!(shares(256), (96, 32));
+        assert_eq!(shares(40), (1, 1));
+    }
+}

@@ -1,0 +1,392 @@
+//! The outgoing connection to one peer: connect, handshake, write, reconnect.
+//!
+//! A node sends on the connections that it dials and receives on those that it accepts, so whoever
+//! dials learns of the end of a connection by reading it. Messages for a node that is not
+//! connected are dropped; Raft repeats what matters. Next: `listener` for the other end.
+
+use crate::address_book::Reached;
+use crate::claims::Claims;
+use crate::connection::{
+    ConnectionError, FrameReader, HANDSHAKE_BYTES_MAX, HANDSHAKE_TIMEOUT, Inbound, SILENT,
+};
+use crate::levels::Levels;
+use crate::log;
+use crate::outbound::Outbound;
+use crate::peers::Callee;
+use crate::ports::WindowPort;
+use crate::resolver::Resolver;
+use crate::security::{NotEncrypted, Security};
+use crate::task::AbortOnDrop;
+use crate::window::Window;
+use bytes::{Bytes, BytesMut};
+use client::tls::Wire;
+use engine::ids::{GroupId, NodeId};
+use engine::storage::Identity;
+use engine::wire::access::{Denial, read_denial};
+use engine::wire::client::{Acquaintance, Caller, Greeting, Hello, Refusal, Welcome};
+use engine::wire::{self, TailCheck};
+use rand::rngs::Xoshiro256PlusPlus;
+use rand::{RngExt, SeedableRng};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::sync::mpsc;
+
+/// From this level on a greeting has the node's actual address; below it, only the membership's.
+const LEVEL_PLACES: u16 = 2;
+/// First and longest timeout per address, if a peer has several candidates; doubles each round.
+const PLACE_TIMEOUTS: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(2)];
+/// Per socket address. A name may resolve to several, and the first may never answer.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// A live peer confirms received data well within this time.
+const SILENCE_MAX: Duration = Duration::from_secs(1);
+const PAUSE_MIN: Duration = Duration::from_millis(10);
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+
+/// The context that all dialers share.
+#[derive(Clone, Debug)]
+pub(crate) struct Dialling {
+    pub(crate) identity: Identity,
+    pub(crate) claims: Arc<Claims>,
+    pub(crate) levels: Arc<Levels>,
+    pub(crate) inbox: mpsc::Sender<Inbound>,
+    pub(crate) window: Option<Arc<dyn WindowPort>>,
+    pub(crate) seed: u64,
+    pub(crate) security: Option<Security>,
+}
+
+impl Dialling {
+    /// Adopts and persists the address that new dialers advertise for this node.
+    pub(crate) fn adopt_address(&mut self, address: &str) {
+        if self.identity.address != address {
+            self.claims.note_address(address);
+            log::info!("the cluster has this node at {address} now, and it goes by that");
+            self.identity.address = address.to_owned();
+        }
+    }
+
+    /// Dials a peer until the returned task is dropped.
+    pub(crate) fn start(&self, callee: Callee) -> AbortOnDrop {
+        let dialer = Dialer { shared: self.clone(), callee };
+        AbortOnDrop(tokio::spawn(dialer.run()))
+    }
+}
+
+#[derive(Debug)]
+struct Dialer {
+    shared: Dialling,
+    callee: Callee,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DialError {
+    #[error("{0}")]
+    Connection(#[from] ConnectionError),
+    #[error("no connection within {} ms", .0.as_millis())]
+    Timeout(Duration),
+    #[error("{0}")]
+    Nowhere(String),
+    #[error("it closed the connection instead of greeting")]
+    NoGreeting,
+    #[error("it refused: {0}")]
+    Refused(Refusal),
+    #[error("it refused: {0}")]
+    Denied(Denial),
+    #[error(transparent)]
+    NotEncrypted(#[from] NotEncrypted),
+    #[error("node {node} of cluster {cluster} answered; check the member addresses")]
+    Stranger { node: NodeId, cluster: engine::ids::ClusterId },
+    #[error(
+        "its build speaks level {level}, and the cluster speaks level {agreed}; upgrade that node"
+    )]
+    TooOld { level: u16, agreed: u16 },
+}
+
+impl From<std::io::Error> for DialError {
+    fn from(error: std::io::Error) -> Self {
+        Self::Connection(ConnectionError::Io(error))
+    }
+}
+
+/// A connection whose handshake is complete.
+struct Connected {
+    stream: Wire,
+    window: Window,
+    reached: Reached,
+}
+
+impl Dialer {
+    /// Connects and reconnects until the node stops.
+    async fn run(self) {
+        let to = self.callee.node;
+        let mut pause = Backoff::new(seed_for(self.shared.seed, self.shared.identity.group, to));
+        let mut places: Vec<_> = self.callee.places.iter().cloned().map(Resolver::new).collect();
+        let [mut patience, patience_max] = PLACE_TIMEOUTS;
+        // Log only when the reason for failing changes, not for every attempt.
+        let mut last_failure = None;
+        loop {
+            match self.reach(&mut places, patience).await {
+                Ok(connected) => {
+                    let address = connected.reached.at.clone();
+                    log::info!(peer = to.0, address, "connected");
+                    pause.reset();
+                    last_failure = None;
+                    if !self.serve(connected).await {
+                        return;
+                    }
+                    log::info!(peer = to.0, address, "disconnected");
+                }
+                Err(DialError::Refused(Refusal::Forgetful { node }))
+                    if node == self.shared.identity.node =>
+                {
+                    // This refusal is permanent, so the node stops.
+                    let _ = self.shared.inbox.send(Inbound::Disowned { by: to }).await;
+                    return;
+                }
+                Err(error) => {
+                    let failure = Some(error.to_string());
+                    if failure != last_failure {
+                        let address = self.callee.places.join(" or ");
+                        log::warn!("cannot reach node {to} at {address}: {error}; trying on");
+                        last_failure = failure;
+                    }
+                }
+            }
+            patience = patience_max.min(patience * 2);
+            tokio::time::sleep(pause.next()).await;
+        }
+    }
+
+    /// Tries all candidate addresses. A connection on which the peer advertises a different address is only a fallback.
+    async fn reach(
+        &self,
+        places: &mut [Resolver],
+        patience: Duration,
+    ) -> Result<Connected, DialError> {
+        if let [place] = places {
+            return self.connect(place).await;
+        }
+        let (mut fallback, mut troubles) = (None, Vec::new());
+        for (address, place) in self.callee.places.iter().zip(places) {
+            let connected = tokio::time::timeout(patience, self.connect(place)).await;
+            match connected.unwrap_or(Err(DialError::Timeout(patience))) {
+                Ok(connected) if connected.reached.is_advertised() => return Ok(connected),
+                Ok(connected) => fallback = fallback.or(Some(connected)),
+                Err(DialError::Refused(refusal @ Refusal::Forgetful { node }))
+                    if node == self.shared.identity.node =>
+                {
+                    return Err(DialError::Refused(refusal));
+                }
+                Err(error) => troubles.push(format!("{address}: {error}")),
+            }
+        }
+        fallback.ok_or_else(|| DialError::Nowhere(troubles.join("; ")))
+    }
+
+    /// Tries the addresses of the node's name until somebody answers at one.
+    async fn connect(&self, resolver: &mut Resolver) -> Result<Connected, DialError> {
+        let mut trouble = DialError::Timeout(CONNECT_TIMEOUT);
+        for address in resolver.addresses().await? {
+            match self.connect_to(address, resolver.address()).await {
+                Err(
+                    error @ (DialError::Timeout(_)
+                    | DialError::Connection(_)
+                    | DialError::NotEncrypted(_)),
+                ) => trouble = error,
+                answered => {
+                    resolver.on_reached(address);
+                    return answered;
+                }
+            }
+        }
+        Err(trouble)
+    }
+
+    async fn connect_to(&self, address: SocketAddr, at: &str) -> Result<Connected, DialError> {
+        let stream = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address))
+            .await
+            .map_err(|_| DialError::Timeout(CONNECT_TIMEOUT))??;
+        stream.set_nodelay(true)?;
+        let window = Window::new(self.shared.window.clone(), stream.local_addr()?);
+        let shaken = tokio::time::timeout(HANDSHAKE_TIMEOUT, async {
+            let mut stream = match self.encrypt(stream).await {
+                // The peer does not have the secret yet.
+                Err(DialError::NotEncrypted(NotEncrypted::NoTls { .. })) if self.is_gradual() => {
+                    let stream = TcpStream::connect(address).await?;
+                    stream.set_nodelay(true)?;
+                    Wire::Plain(stream)
+                }
+                encrypted => encrypted?,
+            };
+            let welcome = self.shake_hands(&mut stream).await?;
+            Ok::<_, DialError>((stream, welcome))
+        });
+        let (stream, Welcome { protocol: level, view, .. }) =
+            shaken.await.map_err(|_| SILENT)??;
+        // If the node is stopping, `serve` notices it.
+        let _ = self.shared.inbox.send(Inbound::Speaks { node: self.callee.node, level }).await;
+        let place_of = |node| {
+            let found = view.nodes.iter().find(|member| member.node == node);
+            found.filter(|_| level >= LEVEL_PLACES).map(|member| member.address.clone())
+        };
+        let (own, caller) = (place_of(self.callee.node), place_of(self.shared.identity.node));
+        let reached = Reached { at: at.to_owned(), own, caller };
+        Ok(Connected { stream, window, reached })
+    }
+
+    fn is_gradual(&self) -> bool {
+        self.shared.security.as_ref().is_some_and(Security::is_gradual)
+    }
+
+    async fn encrypt(&self, stream: TcpStream) -> Result<Wire, DialError> {
+        let Some(security) = &self.shared.security else { return Ok(Wire::Plain(stream)) };
+        Ok(security.connect(self.callee.node, stream).await?)
+    }
+
+    async fn shake_hands(&self, stream: &mut Wire) -> Result<Welcome, DialError> {
+        let Dialling { identity, claims, levels, .. } = &self.shared;
+        let (cluster, to) = (identity.cluster, self.callee.node);
+        let hello = Hello { protocol_max: levels.max, ..hello_to(to, identity) };
+        match say_hello(stream, &hello, claims.introduce(to)).await? {
+            Greeting::Refused(refusal) => Err(DialError::Refused(refusal)),
+            Greeting::Welcome(welcome) => {
+                let Welcome { cluster: theirs, node, protocol: level, .. } = welcome;
+                let agreed = levels.agreed();
+                if (theirs, node) != (cluster, to) {
+                    Err(DialError::Stranger { node, cluster: theirs })
+                } else if level < agreed {
+                    Err(DialError::TooOld { level, agreed })
+                } else {
+                    Ok(welcome)
+                }
+            }
+        }
+    }
+
+    /// Sends what the driver appends until the connection is gone; `false` when the node stops.
+    async fn serve(&self, connected: Connected) -> bool {
+        let Connected { stream, window, reached } = connected;
+        let Callee { dialer, node: to, ref outbound, .. } = self.callee;
+        let dialled = |reached| Inbound::Dialled { dialer, to, reached };
+        outbound.reopen();
+        if self.shared.inbox.send(dialled(Some(reached))).await.is_err() {
+            return false;
+        }
+        let (mut reader, writer) = tokio::io::split(stream);
+        tokio::select! {
+            biased;
+            () = outbound.is_cut() => {}
+            () = self.shared.inbox.closed() => {}
+            () = wait_for_end(&mut reader, outbound) => {}
+            _ = outbound.write_to(writer, &window) => {}
+        }
+        outbound.close();
+        self.shared.inbox.send(dialled(None)).await.is_ok()
+    }
+}
+
+/// The hello with which the node of `identity` calls a peer.
+pub(crate) fn hello_to(to: NodeId, identity: &Identity) -> Hello {
+    let Identity { cluster, group, node: from, .. } = *identity;
+    Hello::new(Caller::Peer { cluster, group, from, to, address: identity.address.clone() })
+}
+
+/// The caller's side of the handshake: sends the hello, and reads the greeting.
+pub(crate) async fn say_hello(
+    stream: &mut Wire,
+    hello: &Hello,
+    acquaintance: Option<Acquaintance>,
+) -> Result<Greeting, DialError> {
+    let tail: Vec<Bytes> = acquaintance.iter().map(|said| wire::encode(said).into()).collect();
+    let mut bytes = BytesMut::new();
+    wire::write_frame(&mut bytes, hello, &tail, TailCheck::Frame);
+    stream.write_all(&bytes).await?;
+    stream.flush().await?;
+    let mut reader = FrameReader::new(stream);
+    let frame = reader.first_frame(HANDSHAKE_BYTES_MAX).await?.ok_or(DialError::NoGreeting)?;
+    if let Some(denial) = read_denial(&frame) {
+        return Err(DialError::Denied(denial));
+    }
+    Ok(wire::decode("a greeting", &frame.head).map_err(ConnectionError::from)?)
+}
+
+/// Waits until the connection has ended, or is half open: what was sent has not been answered by a sign of
+/// life ([`HEARD`](engine::wire::peer::HEARD)) for [`SILENCE_MAX`]. TCP itself would go on for a quarter of an
+/// hour, and a few such connections can cost a cluster its majority.
+async fn wait_for_end(reader: &mut (impl AsyncRead + Unpin), outbound: &Outbound) {
+    use tokio::io::AsyncReadExt;
+    let mut signs = [0; 16];
+    let mut is_owed = false;
+    loop {
+        match tokio::time::timeout(SILENCE_MAX, reader.read(&mut signs)).await {
+            Ok(Ok(0) | Err(_)) => return,
+            Ok(Ok(_)) => {
+                outbound.take_appended();
+                is_owed = false;
+            }
+            Err(_) if is_owed => return,
+            Err(_) => is_owed = outbound.take_appended(),
+        }
+    }
+}
+
+/// How long to wait before the next attempt: doubling, jittered so that members which start together
+/// do not stay in step, from 10 ms to 500 ms.
+#[derive(Debug)]
+struct Backoff {
+    next: Duration,
+    rng: Xoshiro256PlusPlus,
+}
+
+impl Backoff {
+    fn new(seed: u64) -> Self {
+        Self { next: PAUSE_MIN, rng: Xoshiro256PlusPlus::seed_from_u64(seed) }
+    }
+
+    fn reset(&mut self) {
+        self.next = PAUSE_MIN;
+    }
+
+    fn next(&mut self) -> Duration {
+        let longest = self.next;
+        self.next = (longest * 2).min(PAUSE_MAX);
+        longest.mul_f64(self.rng.random_range(0.5..=1.0))
+    }
+}
+
+/// The seed of the dialer of `to`, so that each dialer has different jitter.
+fn seed_for(seed: u64, group: GroupId, to: NodeId) -> u64 {
+    seed ^ (to.0.wrapping_add(1)).wrapping_mul(0x9E37_79B9_7F4A_7C15) ^ u64::from(group.0)
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "a test may fail")]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pauses_double_up_to_their_bound_and_begin_again_after_a_success() {
+        let mut pause = Backoff::new(1);
+        let mut longest = PAUSE_MIN;
+        for _ in 0..20 {
+            let drawn = pause.next();
+            assert!(drawn <= longest && drawn >= longest / 2, "{drawn:?} of {longest:?}");
+            longest = (longest * 2).min(PAUSE_MAX);
+        }
+        assert_eq!(longest, PAUSE_MAX);
+        pause.reset();
+        assert!(pause.next() <= PAUSE_MIN);
+    }
+
+    #[test]
+    fn the_same_seed_draws_the_same_pauses() {
+        let draw = |seed| {
+            let mut pause = Backoff::new(seed);
+            [pause.next(), pause.next(), pause.next()]
+        };
+        assert_eq!(draw(5), draw(5));
+        assert_ne!(draw(5), draw(6));
+    }
+}

@@ -1,0 +1,421 @@
+//! A data directory on a real file system: positioned reads and writes, and `fdatasync`.
+//!
+//! Owns the files, and knows nothing of their contents. Keeps only a few open: an open file holds its space even when
+//! deleted, and descriptors are limited. A failed sync is reported and never retried: the kernel may have dropped the
+//! dirty pages, and a second sync that succeeds would vouch for bytes that are gone ("Can Applications Recover from
+//! fsync Failures?", Rebello et al., 2020). Next: `lock` for who may use a directory, `worker` for the threads, and
+//! `engine::storage`, which issues the operations.
+
+mod lock;
+mod worker;
+
+use crate::log;
+use crate::ports::DiskPort;
+use crate::program::program;
+use crate::read_ahead::ReadAhead;
+use bytes::{Bytes, BytesMut};
+use engine::storage::disk::{Disk, DiskError, DiskOp, FileName, Job, JobDone, free_bytes_answer};
+use lock::Purpose;
+use rustix::fs::{AtFlags, Mode, OFlags, StatVfs};
+use rustix::io::Errno;
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{self, ErrorKind, IoSlice};
+use std::num::NonZeroU64;
+use std::ops::Range;
+use std::os::fd::OwnedFd;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use tokio::sync::mpsc::UnboundedSender;
+use worker::{Lanes, OPEN_FILES_MAX};
+
+/// Parts of one vectored write; Linux takes at most 1,024.
+const WRITE_PARTS_MAX: usize = 1_024;
+/// Free inodes needed for a segment, its index, a snapshot and related files.
+const NEW_FILES_MIN: u64 = 16;
+/// Linux silently truncates a read-ahead request to the device's `read_ahead_kb` (128 KiB by default) or to its largest
+/// transfer.
+const READ_AHEAD_BYTES: u64 = 128 * 1024;
+/// Read errors that mean damaged data, reported by the drive or by a file system with its own checksums.
+const MEDIUM_ERRORS: [Errno; 5] =
+    [Errno::IO, Errno::BADMSG, Errno::UCLEAN, Errno::ILSEQ, Errno::NODATA];
+
+/// Why a directory cannot be used at all.
+#[derive(Debug, thiserror::Error)]
+pub enum DirectoryError {
+    /// The directory does not exist.
+    #[error(
+        "there is no data directory {path}; create it with `{program} init --data {path} ...`, or correct \
+         --data",
+        program = program()
+    )]
+    Missing {
+        /// The path of the directory.
+        path: String,
+    },
+    /// Another process uses it.
+    #[error(
+        "data directory {path} is in use by {holder}; stop that process first, or give this node \
+         another directory"
+    )]
+    Locked {
+        /// The path of the directory.
+        path: String,
+        /// The process that holds the lock, as far as known.
+        holder: String,
+    },
+    /// An I/O operation failed.
+    #[error("cannot use data directory {path}: {reason}")]
+    Refused {
+        /// The path of the directory.
+        path: String,
+        /// The error of the operating system.
+        reason: String,
+    },
+}
+
+/// A locked data directory.
+#[derive(Debug)]
+pub struct FileDisk {
+    directory: Directory,
+    lanes: Option<Lanes>,
+}
+
+impl FileDisk {
+    /// Opens and locks an existing directory.
+    ///
+    /// # Errors
+    /// It is missing, in use by another process, or an I/O operation fails.
+    pub fn open(path: &Path) -> Result<Self, DirectoryError> {
+        let directory = Directory::open(path, Purpose::Write)?;
+        Ok(Self { directory, lanes: None })
+    }
+
+    /// Creates the directory and its parents if need be, and opens and locks it.
+    ///
+    /// # Errors
+    /// It is in use by another process, or an I/O operation fails.
+    pub fn create(path: &Path) -> Result<Self, DirectoryError> {
+        // Each new directory is an entry of its parent, which must survive a crash as well as what will be in it.
+        create_all(path, |parent| fs::File::open(parent)?.sync_all())
+            .map_err(|error| refused(path, &error))?;
+        Self::open(path)
+    }
+}
+
+/// Creates a directory and its missing parents, and has `sync` make each of their entries durable.
+fn create_all(path: &Path, mut sync: impl FnMut(&Path) -> io::Result<()>) -> io::Result<()> {
+    let missing =
+        path.ancestors().skip(1).take_while(|it| !it.as_os_str().is_empty() && !it.exists());
+    let missing: Vec<&Path> = missing.collect();
+    // Sync even if the directory exists: its creator may have crashed before syncing.
+    for directory in missing.into_iter().rev().chain([path]) {
+        match fs::create_dir(directory) {
+            Err(error) if error.kind() != ErrorKind::AlreadyExists || !directory.is_dir() => {
+                return Err(error);
+            }
+            Ok(()) | Err(_) => {}
+        }
+        match directory.parent() {
+            Some(parent) if !parent.as_os_str().is_empty() => sync(parent)?,
+            Some(_) | None => sync(Path::new("."))?,
+        }
+    }
+    Ok(())
+}
+
+fn refused(path: &Path, reason: &dyn std::fmt::Display) -> DirectoryError {
+    DirectoryError::Refused { path: path.display().to_string(), reason: reason.to_string() }
+}
+
+impl DiskPort for FileDisk {
+    type Recovery = Directory;
+
+    fn recovery(&mut self) -> &mut Directory {
+        &mut self.directory
+    }
+
+    fn start(&mut self, done: UnboundedSender<JobDone>) {
+        assert!(self.lanes.is_none(), "started once");
+        self.directory.files.clear();
+        self.lanes = Some(Lanes::start(&self.directory, done));
+    }
+
+    fn submit(&mut self, job: Job) {
+        self.lanes.as_ref().expect("jobs are submitted after start").submit(job);
+    }
+}
+
+/// The blocking side: files by name in one directory.
+#[derive(Debug)]
+pub struct Directory {
+    path: PathBuf,
+    handle: Arc<OwnedFd>,
+    /// Held only because closing it releases the lock.
+    lock: Arc<Option<OwnedFd>>,
+    purpose: Purpose,
+    files: BTreeMap<FileName, OwnedFd>,
+    open_files_max: usize,
+    read_ahead: ReadAhead,
+    /// Whether a lack of inodes has been logged.
+    is_out_of_files: bool,
+}
+
+impl Directory {
+    /// Opens a directory read-only, which also works on a read-only mount. No node can run in it meanwhile.
+    ///
+    /// # Errors
+    /// It is missing, in use by another process, or an I/O operation fails.
+    pub fn open_to_look(path: &Path) -> Result<Self, DirectoryError> {
+        Self::open(path, Purpose::Look)
+    }
+
+    fn open(path: &Path, purpose: Purpose) -> Result<Self, DirectoryError> {
+        let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
+        let handle = match rustix::fs::open(path, flags, Mode::empty()) {
+            Ok(handle) => handle,
+            Err(Errno::NOENT) => {
+                return Err(DirectoryError::Missing { path: path.display().to_string() });
+            }
+            Err(errno) => return Err(refused(path, &errno)),
+        };
+        let lock = lock::lock(path, &handle, purpose)?;
+        Ok(Self {
+            path: path.to_owned(),
+            handle: Arc::new(handle),
+            lock: Arc::new(lock),
+            purpose,
+            files: BTreeMap::new(),
+            open_files_max: OPEN_FILES_MAX,
+            read_ahead: ReadAhead::default(),
+            is_out_of_files: false,
+        })
+    }
+
+    /// The same directory under the same lock, with no file open.
+    fn fresh(&self, open_files_max: usize) -> Self {
+        Self {
+            path: self.path.clone(),
+            handle: self.handle.clone(),
+            lock: self.lock.clone(),
+            purpose: self.purpose,
+            files: BTreeMap::new(),
+            open_files_max,
+            read_ahead: ReadAhead::default(),
+            is_out_of_files: false,
+        }
+    }
+
+    fn error(&self, operation: &'static str, file: &str, errno: Errno) -> DiskError {
+        DiskError {
+            operation,
+            file: self.path.join(file).display().to_string(),
+            reason: errno.to_string(),
+            is_full: errno == Errno::NOSPC || errno == Errno::DQUOT,
+            is_medium: MEDIUM_ERRORS.contains(&errno),
+        }
+    }
+
+    fn error_of(&self, op: &DiskOp, errno: Errno) -> DiskError {
+        let (operation, file) = describe(op);
+        self.error(operation, &file, errno)
+    }
+
+    /// Returns an open file, which is cached until others evict it.
+    fn file(&mut self, name: FileName, create: OFlags) -> Result<&OwnedFd, Errno> {
+        if !self.files.contains_key(&name) {
+            while !self.files.is_empty() && self.files.len() >= self.open_files_max {
+                self.files.pop_first();
+            }
+            let file = match self.open_file(name, create) {
+                // Out of descriptors: close the cached files and retry.
+                Err(Errno::MFILE | Errno::NFILE) if !self.files.is_empty() => {
+                    self.files.clear();
+                    self.open_file(name, create)?
+                }
+                opened => opened?,
+            };
+            self.files.insert(name, file);
+        }
+        Ok(&self.files[&name])
+    }
+
+    fn open_file(&self, name: FileName, create: OFlags) -> Result<OwnedFd, Errno> {
+        let access = match self.purpose {
+            Purpose::Write => OFlags::RDWR | create,
+            Purpose::Look => OFlags::RDONLY,
+        };
+        let mode = Mode::RUSR | Mode::WUSR | Mode::RGRP;
+        rustix::fs::openat(&*self.handle, name.to_string(), access | OFlags::CLOEXEC, mode)
+    }
+
+    /// Lowest segments first: the log is written at its end.
+    fn close_excess_files(&mut self) {
+        while self.files.len() > self.open_files_max {
+            self.files.pop_first();
+        }
+    }
+
+    fn try_perform(&mut self, op: &DiskOp) -> Result<Bytes, Errno> {
+        match op {
+            DiskOp::Read { file, offset, len } => {
+                let bytes = read_at(self.file(*file, OFlags::empty())?, *offset, *len)?;
+                let read = *offset..*offset + bytes.len() as u64;
+                if let Some(next) = self.read_ahead.after(*file, read) {
+                    prefetch(self.file(*file, OFlags::empty())?, &next);
+                }
+                return Ok(bytes);
+            }
+            DiskOp::Write { file, offset, parts } => {
+                write_at(self.file(*file, OFlags::CREATE)?, *offset, parts)?;
+            }
+            DiskOp::Truncate { file, len } => {
+                rustix::fs::ftruncate(self.file(*file, OFlags::empty())?, *len)?;
+            }
+            DiskOp::Sync { file } => rustix::fs::fdatasync(self.file(*file, OFlags::empty())?)?,
+            DiskOp::SyncDirectory => rustix::fs::fsync(self.handle.as_ref())?,
+            DiskOp::Rename { from, to } => {
+                self.files.remove(from);
+                self.files.remove(to);
+                let directory = self.handle.as_ref();
+                rustix::fs::renameat(directory, from.to_string(), directory, to.to_string())?;
+            }
+            DiskOp::Delete { file } => {
+                self.files.remove(file);
+                let directory = self.handle.as_ref();
+                match rustix::fs::unlinkat(directory, file.to_string(), AtFlags::empty()) {
+                    Ok(()) | Err(Errno::NOENT) => {}
+                    Err(errno) => return Err(errno),
+                }
+            }
+            DiskOp::Space => {
+                let system = rustix::fs::fstatvfs(self.handle.as_ref())?;
+                self.log_inode_shortage(has_room_for_files(&system));
+                return Ok(free_bytes_answer(free_bytes(&system)));
+            }
+        }
+        Ok(Bytes::new())
+    }
+
+    /// Logs when inodes run out or return: the engine reports only bytes, and `df` shows plenty of those.
+    fn log_inode_shortage(&mut self, has_room: bool) {
+        if has_room == self.is_out_of_files {
+            let path = self.path.display();
+            if has_room {
+                log::info!("the file system of {path} takes new files again");
+            } else {
+                log::warn!(
+                    "the file system of {path} is out of inodes (`df -i`), which is as if it were full: \
+                     delete files there, or move the data directory"
+                );
+            }
+            self.is_out_of_files = !has_room;
+        }
+    }
+}
+
+/// Bytes that a node may still write, according to the file system; excludes root's reserve.
+fn free_bytes(system: &StatVfs) -> u64 {
+    match system.f_blocks {
+        // Zero means that the file system does not count blocks, like an unlimited tmpfs and some user-space file
+        // systems.
+        0 => u64::MAX,
+        _ if !has_room_for_files(system) => 0,
+        _ => system.f_bavail.saturating_mul(system.f_frsize),
+    }
+}
+
+/// Whether there are inodes for new files. File systems that allocate them on demand, like btrfs, report a total of
+/// zero.
+fn has_room_for_files(system: &StatVfs) -> bool {
+    system.f_files == 0 || system.f_favail >= NEW_FILES_MIN
+}
+
+impl Disk for Directory {
+    fn list(&mut self) -> Result<Vec<(FileName, u64)>, DiskError> {
+        let failed = |error: io::Error| {
+            let errno = Errno::from_io_error(&error).unwrap_or(Errno::IO);
+            self.error("list", "", errno)
+        };
+        let mut files = Vec::new();
+        for entry in fs::read_dir(&self.path).map_err(failed)? {
+            let entry = entry.map_err(failed)?;
+            if let Some(name) = entry.file_name().to_str().and_then(FileName::parse) {
+                files.push((name, entry.metadata().map_err(failed)?.len()));
+            }
+        }
+        Ok(files)
+    }
+
+    fn perform(&mut self, op: &DiskOp) -> Result<Bytes, DiskError> {
+        self.try_perform(op).map_err(|errno| self.error_of(op, errno))
+    }
+}
+
+fn describe(op: &DiskOp) -> (&'static str, String) {
+    match op {
+        DiskOp::Read { file, .. } => ("read", file.to_string()),
+        DiskOp::Write { file, .. } => ("write", file.to_string()),
+        DiskOp::Truncate { file, .. } => ("truncate", file.to_string()),
+        DiskOp::Sync { file } => ("sync", file.to_string()),
+        DiskOp::SyncDirectory => ("sync", String::new()),
+        DiskOp::Rename { from, .. } => ("rename", from.to_string()),
+        DiskOp::Delete { file } => ("delete", file.to_string()),
+        DiskOp::Space => ("space", String::new()),
+    }
+}
+
+fn read_at(file: &OwnedFd, offset: u64, len: usize) -> Result<Bytes, Errno> {
+    let mut bytes = BytesMut::zeroed(len);
+    let mut filled = 0;
+    while filled < len {
+        match rustix::io::pread(file, &mut bytes[filled..], offset + filled as u64) {
+            Ok(0) => break,
+            Ok(count) => filled += count,
+            Err(Errno::INTR) => {}
+            Err(errno) => return Err(errno),
+        }
+    }
+    bytes.truncate(filled);
+    Ok(bytes.freeze())
+}
+
+/// Asks the kernel to prefetch a range. An ignored or useless hint only costs time.
+fn prefetch(file: &OwnedFd, next: &Range<u64>) {
+    for piece in pieces(next) {
+        let len = NonZeroU64::new(piece.end - piece.start);
+        let _ = rustix::fs::fadvise(file, piece.start, len, rustix::fs::Advice::WillNeed);
+    }
+}
+
+/// Cuts a range into pieces that the system reads whole.
+fn pieces(range: &Range<u64>) -> impl Iterator<Item = Range<u64>> {
+    let end = range.end;
+    let starts = (range.start..end).step_by(READ_AHEAD_BYTES as usize);
+    starts.map(move |start| start..end.min(start + READ_AHEAD_BYTES))
+}
+
+fn write_at(file: &OwnedFd, mut offset: u64, parts: &[Bytes]) -> Result<(), Errno> {
+    for parts in parts.chunks(WRITE_PARTS_MAX) {
+        let mut slices: Vec<IoSlice<'_>> = parts.iter().map(|part| IoSlice::new(part)).collect();
+        let mut slices = slices.as_mut_slice();
+        // Skips empty slices too: a vectored write of nothing returns 0, which would look like a
+        // disk that takes no more.
+        IoSlice::advance_slices(&mut slices, 0);
+        while !slices.is_empty() {
+            match rustix::io::pwritev(file, slices, offset) {
+                Ok(0) => return Err(Errno::IO),
+                Ok(count) => {
+                    offset += count as u64;
+                    IoSlice::advance_slices(&mut slices, count);
+                }
+                Err(Errno::INTR) => {}
+                Err(errno) => return Err(errno),
+            }
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,155 @@
+//! The threads that perform a node's jobs on its directory.
+//!
+//! Owns the handling of temporary shortages. On a full disk the job fails and the engine retries. Without a free file
+//! descriptor the thread waits for one. Each shortage is logged once, when it begins. Next: `Directory::try_perform`
+//! for the system calls, and `driver`, which submits the jobs.
+
+use super::Directory;
+use crate::log;
+use bytes::Bytes;
+use engine::storage::disk::{Disk, DiskError, DiskOp, FileName, Job, JobDone, Lane};
+use rustix::io::Errno;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, mpsc};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+use tokio::sync::mpsc::UnboundedSender;
+
+/// Open files kept by the writer. It appends to one segment and seldom touches another.
+pub(super) const OPEN_FILES_MAX: usize = 32;
+/// The retry interval while no file descriptor is free.
+const DESCRIPTOR_PAUSE: Duration = Duration::from_millis(50);
+
+/// One writer thread and one reader thread.
+#[derive(Debug)]
+pub(super) struct Lanes {
+    writer: Worker,
+    reader: Worker,
+}
+
+impl Lanes {
+    pub(super) fn start(directory: &Directory, done: UnboundedSender<JobDone>) -> Self {
+        let writer = Worker::start("disk-writer", directory.fresh(OPEN_FILES_MAX), done.clone());
+        // The reader keeps no file open between jobs, or a deleted segment would hold its space.
+        let reader = Worker::start("disk-reader", directory.fresh(0), done);
+        Self { writer, reader }
+    }
+
+    pub(super) fn submit(&self, job: Job) {
+        match job.lane {
+            Lane::Write => self.writer.submit(job),
+            Lane::Read => self.reader.submit(job),
+        }
+    }
+}
+
+/// A thread that performs jobs in order. Dropping it waits until it has performed what is queued, so
+/// that the directory's lock outlives every write.
+#[derive(Debug)]
+struct Worker {
+    jobs: Option<mpsc::Sender<Job>>,
+    thread: Option<JoinHandle<()>>,
+    is_ending: Arc<AtomicBool>,
+}
+
+impl Worker {
+    fn start(name: &str, directory: Directory, done: UnboundedSender<JobDone>) -> Self {
+        let (jobs, queue) = mpsc::channel::<Job>();
+        let is_ending = Arc::new(AtomicBool::new(false));
+        let mut disk = RetryingDisk { directory, is_ending: is_ending.clone() };
+        let perform_all = move || {
+            let mut full_disk_log = FullDiskLog::default();
+            for job in queue {
+                let report = job.perform(&mut disk);
+                disk.directory.close_excess_files();
+                if job.lane == Lane::Write {
+                    full_disk_log.note(report.result.as_ref().err());
+                }
+                // Nobody listens once the driver has stopped; the rest of the queue is still done.
+                let _ = done.send(report);
+            }
+        };
+        let thread = thread::Builder::new()
+            .name(name.to_owned())
+            .spawn(perform_all)
+            .expect("the system has a thread left for the disk");
+        Self { jobs: Some(jobs), thread: Some(thread), is_ending }
+    }
+
+    fn submit(&self, job: Job) {
+        let jobs = self.jobs.as_ref().expect("the queue closes only on drop");
+        jobs.send(job).expect("the disk thread runs until its queue closes");
+    }
+}
+
+impl Drop for Worker {
+    fn drop(&mut self) {
+        drop(self.jobs.take());
+        self.is_ending.store(true, Ordering::Relaxed);
+        if let Some(thread) = self.thread.take() {
+            thread.thread().unpark();
+            // A panic there was printed by its own thread.
+            let _ = thread.join();
+        }
+    }
+}
+
+/// A directory that waits for a free file descriptor instead of failing, until the node stops.
+#[derive(Debug)]
+struct RetryingDisk {
+    directory: Directory,
+    is_ending: Arc<AtomicBool>,
+}
+
+impl Disk for RetryingDisk {
+    fn list(&mut self) -> Result<Vec<(FileName, u64)>, DiskError> {
+        self.directory.list()
+    }
+
+    fn perform(&mut self, op: &DiskOp) -> Result<Bytes, DiskError> {
+        let mut is_logged = false;
+        loop {
+            // An operation opens its file first, so one that lacks a descriptor has done nothing yet.
+            let errno = match self.directory.try_perform(op) {
+                Err(errno @ (Errno::MFILE | Errno::NFILE)) => errno,
+                done => return done.map_err(|errno| self.directory.error_of(op, errno)),
+            };
+            if self.is_ending.load(Ordering::Relaxed) {
+                return Err(self.directory.error_of(op, errno));
+            }
+            if !is_logged {
+                let error = self.directory.error_of(op, errno);
+                log::warn!(
+                    "{error}; the disk waits until a file descriptor is free. Let this process have more \
+                     (`ulimit -n`, LimitNOFILE), or find out which one takes them"
+                );
+                is_logged = true;
+            }
+            thread::park_timeout(DESCRIPTOR_PAUSE);
+        }
+    }
+}
+
+/// Logs when the disk becomes full, and when it takes writes again.
+#[derive(Debug, Default)]
+struct FullDiskLog {
+    is_logged: bool,
+}
+
+impl FullDiskLog {
+    /// Notes the result of a write job. The cluster also reports a lack of space, but only while a majority can still
+    /// write.
+    fn note(&mut self, error: Option<&DiskError>) {
+        match error {
+            Some(error) if error.may_be_repeated() && !self.is_logged => {
+                log::warn!("{error}; this node writes nothing until there is room, and tries on");
+                self.is_logged = true;
+            }
+            None if self.is_logged => {
+                log::info!("the disk takes writes again");
+                self.is_logged = false;
+            }
+            Some(_) | None => {}
+        }
+    }
+}

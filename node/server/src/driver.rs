@@ -1,0 +1,597 @@
+//! The event loop that drives the replica: inputs, one turn of the engine, effects.
+//!
+//! Owns the replica and all state that only the loop touches. Every turn feeds in all pending input, from sockets and
+//! disk alike, before the engine seals its batch; so a batch is whatever arrived while the last one was in flight, and
+//! no timer delays anything. Never waits for a socket or the log; only small files are written on its thread, and
+//! seldom: a new peer's claim, a new address, whether strangers are admitted.
+//!
+//! Next: `opener` for start-up, `place` for the listening address, `clock` for time, `calls` for client requests,
+//! `admission` for authentication, `damage` for reports of disk damage, `stop` for shutdown, `engine::replica` for what
+//! happens in a step. Peer messages come from `listener` and leave through `peers`; disk jobs go to `disk`.
+
+mod admission;
+mod agreement;
+mod audit;
+mod calls;
+mod clock;
+mod damage;
+mod holders;
+mod opener;
+mod place;
+mod stop;
+mod time;
+
+use crate::clients::{Clients, Newcomer, greet};
+use crate::clock::SystemClock;
+use crate::config::NodeConfig;
+use crate::connection::{Admitted, Asked, ConnectionId, Inbound};
+use crate::descriptors::{self, Shares};
+use crate::dialer::Dialling;
+use crate::disk::FileDisk;
+use crate::error::NodeError;
+use crate::levels::Levels;
+use crate::listener;
+use crate::log;
+use crate::opening::{self, Stage};
+use crate::options::RunOptions;
+use crate::outbound::Outbound;
+use crate::peers::Peers;
+use crate::ports::{ClockPort, DiskPort, MachinePorts, Ports};
+use crate::program::program;
+use crate::service::{MachineService, QueueService, ReplyOf, Served, Service};
+use crate::task::AbortOnDrop;
+use crate::time_servers::TimeServers;
+use admission::Admission;
+use agreement::LoggedAgreement;
+use clock::Clock;
+use engine::access::Denied;
+use engine::agreement::ReplicatedSettings;
+use engine::api::{Rejection, Response, Token};
+use engine::engine::RoleName;
+use engine::hlc::Hlc;
+use engine::ids::{ClusterId, LogIndex, NodeId};
+use engine::limits;
+use engine::queue::Queues;
+use engine::raft::Membership;
+use engine::replica::{Effect, Event, Input, Replica};
+use engine::state_machine::StateMachine;
+use engine::storage::Identity;
+use engine::storage::disk::JobDone;
+use engine::time::{Micros, Now};
+use engine::wire::client::{ClusterView, Greeting, ServerFrame, Welcome};
+use engine::wire::peer::Said;
+use holders::Holders;
+use opener::{Cancellation, open_unless_stopped};
+use std::pin::pin;
+use std::sync::Arc;
+use stop::Stopping;
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep_until};
+
+/// Batches of frames that may wait for the driver; then connections stop reading.
+const INBOX_BATCHES_MAX: usize = 1_024;
+/// Batches and disk reports taken in one turn, so that a flood cannot keep a turn from ending.
+const TURN_INPUTS_MAX: usize = 1_024;
+/// How often the stopped driver yields, so that connection tasks can write their queued bytes.
+const LAST_TURNS: usize = 8;
+
+/// Runs a node until its shutdown signal, or until its disk fails.
+///
+/// The data directory behind `ports.disk` must have been initialised for `config.identity`. Spawn the future: one that
+/// is given to `block_on` costs a system call more each time it is woken.
+///
+/// # Errors
+/// The address cannot be listened on, the data directory cannot be opened, a peer remembers a different directory for
+/// this node, or the disk failed.
+pub async fn run<D: DiskPort, C: ClockPort>(
+    config: NodeConfig,
+    ports: Ports<D, C>,
+) -> Result<(), NodeError> {
+    run_with(config, ports, RunOptions::default()).await
+}
+
+/// Like [`run`], with options.
+///
+/// # Errors
+/// Those of [`run`].
+pub async fn run_with<D: DiskPort, C: ClockPort>(
+    config: NodeConfig,
+    ports: Ports<D, C>,
+    options: RunOptions,
+) -> Result<(), NodeError> {
+    let Ports { disk, claims, clock, seed, shutdown, window, observer } = ports;
+    let ports = MachinePorts { disk, claims, clock, seed, shutdown, window };
+    let machine = Queues::new(&config.limits);
+    serve(config, ports, Served { machine, service: QueueService(observer) }, options).await
+}
+
+/// Spawns [`run_with`] on real files and clocks. Not generic, so that the loop and the engine are compiled here, with this
+/// crate's optimisations.
+#[inline(never)]
+pub fn spawn(
+    config: NodeConfig,
+    ports: Ports<FileDisk, SystemClock>,
+    options: RunOptions,
+) -> JoinHandle<Result<(), NodeError>> {
+    tokio::spawn(run_with(config, ports, options))
+}
+
+/// Runs a node whose cluster replicates `machine` instead of queues, until its shutdown signal, or until its disk
+/// fails. Clients connect with `client::MachineClient`.
+///
+/// `machine` must be empty: the node brings it up to date from its directory. All nodes of a cluster run the same one.
+/// For the directory and the ports see [`DataDirectory`](crate::DataDirectory).
+///
+/// # Errors
+/// Those of [`run`].
+pub async fn run_machine<D: DiskPort, C: ClockPort, M>(
+    config: NodeConfig,
+    ports: MachinePorts<D, C>,
+    machine: M,
+) -> Result<(), NodeError>
+where
+    M: StateMachine<Reply: Send> + Send + 'static,
+{
+    run_machine_with(config, ports, machine, RunOptions::default()).await
+}
+
+/// Like [`run_machine`], with options such as time servers.
+///
+/// # Errors
+/// Those of [`run`].
+pub async fn run_machine_with<D: DiskPort, C: ClockPort, M>(
+    config: NodeConfig,
+    ports: MachinePorts<D, C>,
+    machine: M,
+    options: RunOptions,
+) -> Result<(), NodeError>
+where
+    M: StateMachine<Reply: Send> + Send + 'static,
+{
+    serve(config, ports, Served { machine, service: MachineService::new() }, options).await
+}
+
+async fn serve<D: DiskPort, C: ClockPort, S: Service>(
+    mut config: NodeConfig,
+    ports: MachinePorts<D, C>,
+    served: Served<S>,
+    options: RunOptions,
+) -> Result<(), NodeError> {
+    let listener = listener::bind(&config.listen).await?;
+    let Shares { clients, handshakes } = descriptors::share(config.client_connections_max);
+    config.client_connections_max = clients;
+    let (inbox, mut inbound) = mpsc::channel(INBOX_BATCHES_MAX);
+    let (done, mut disk_done) = mpsc::unbounded_channel();
+    let mut shutdown = ports.shutdown;
+    let claims = Arc::new(ports.claims);
+    let levels = Arc::new(Levels::up_to(options.level_max));
+    let own_settings = claims.keep_settings(&mut config.limits);
+    let clock = Clock::new(ports.clock, options.clock_error);
+    let (identity, window, seed) = (config.identity.clone(), ports.window, ports.seed);
+    let security = options.security;
+    let dialling = Dialling { identity, claims, levels, inbox, window, seed, security };
+    let (disk, settings) = (ports.disk, config.clone());
+    let open = move |cancellation: &Cancellation| {
+        Driver::open(&settings, clock, disk, cancellation, done, dialling, served)
+    };
+    let Some(driver) = open_unless_stopped(&mut shutdown, open).await else { return Ok(()) };
+    let mut driver = driver?;
+    driver.logged_agreement = LoggedAgreement::new(own_settings);
+    driver.http_url = options.http_url;
+    driver.ask_for_time(&options.time_servers);
+    if let Ok(local) = listener.local_addr() {
+        place::tell(driver.node, local, &driver.replica.status().membership);
+    }
+    let _listening = driver.start_listening(listener, &config, handshakes);
+
+    let mut batches = Vec::with_capacity(TURN_INPUTS_MAX);
+    let mut reports = Vec::with_capacity(TURN_INPUTS_MAX);
+    let mut timer = pin!(sleep_until(Instant::now()));
+    let mut is_asked_to_stop = false;
+    driver.turn()?;
+    while !driver.is_stopped() {
+        let deadline = driver.next_deadline();
+        if let Some(deadline) = deadline {
+            // Every message from the leader moves a follower's deadline. One early turn is cheaper than as many resets.
+            if deadline < timer.deadline() || timer.is_elapsed() {
+                timer.as_mut().reset(deadline);
+            }
+            // A replica with much to apply needs back-to-back turns. Yield, so that the connection tasks on this thread
+            // can still deliver heartbeats.
+            if deadline <= Instant::now() {
+                tokio::task::yield_now().await;
+            }
+        }
+        tokio::select! {
+            biased;
+            () = &mut shutdown, if driver.stopping.is_none() => is_asked_to_stop = true,
+            _ = disk_done.recv_many(&mut reports, TURN_INPUTS_MAX) => {}
+            _ = inbound.recv_many(&mut batches, TURN_INPUTS_MAX) => {}
+            () = &mut timer, if deadline.is_some() => {}
+        }
+        while reports.len() < TURN_INPUTS_MAX
+            && let Ok(report) = disk_done.try_recv()
+        {
+            reports.push(report);
+        }
+        while batches.len() < TURN_INPUTS_MAX
+            && let Ok(batch) = inbound.try_recv()
+        {
+            batches.push(batch);
+        }
+        driver.begin_turn();
+        reports.drain(..).for_each(|report| driver.step(Input::Disk(report)));
+        batches.drain(..).for_each(|batch| driver.on_inbound(batch));
+        if std::mem::take(&mut is_asked_to_stop) {
+            driver.begin_to_stop();
+        }
+        driver.turn()?;
+    }
+    driver.dialling.claims.note_vouched(driver.replica.raft().vouched_by());
+    for _ in 0..LAST_TURNS {
+        tokio::task::yield_now().await;
+    }
+    Ok(())
+}
+
+/// The state of the loop.
+struct Driver<D, C, S: Service> {
+    replica: Replica<S::Machine>,
+    service: S,
+    effects: Vec<Effect<ReplyOf<S>>>,
+    disk: D,
+    clock: Clock<C>,
+    /// Read once a turn.
+    now: Now,
+    node: NodeId,
+    cluster: ClusterId,
+    priority: u8,
+    clients: Clients,
+    peers: Peers,
+    dialling: Dialling,
+    view: ClusterView,
+    view_check_at: Micros,
+    view_check_interval: Micros,
+    /// Stamp of the last applied entry.
+    log_time: Hlc,
+    /// The node is no longer a member: it serves no client and disturbs no peer.
+    is_removed: bool,
+    /// The peer that remembers a different data directory for this node.
+    disowned_by: Option<NodeId>,
+    /// Set once the node was asked to stop.
+    stopping: Option<Stopping>,
+    logged_agreement: LoggedAgreement,
+    admission: Admission,
+    time_servers: TimeServers,
+    is_wall_wrong: bool,
+    holders: Holders,
+    http_url: Option<String>,
+}
+
+impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
+    fn open(
+        config: &NodeConfig,
+        mut clock: Clock<C>,
+        mut disk: D,
+        cancellation: &Cancellation,
+        done: mpsc::UnboundedSender<JobDone>,
+        dialling: Dialling,
+        Served { machine, mut service }: Served<S>,
+    ) -> Result<Self, NodeError> {
+        let now = clock.now();
+        let engine = config.engine(dialling.seed);
+        let begun_at = Instant::now();
+        let elapsed = || begun_at.elapsed();
+        let mut recovery = cancellation.watch(disk.recovery());
+        let mut replica = opening::open(engine, machine, now, &mut recovery, elapsed, Stage::tell)?;
+        replica.remember_vouched(dialling.claims.vouched());
+        replica.note_level(config.identity.node, dialling.levels.max);
+        replica.note_steady(now, clock.steady());
+        let opened_in_ms = elapsed().as_millis();
+        disk.start(done);
+        let status = replica.status();
+        let (last_index, term) = (status.last_index.0, status.term.0);
+        log::info!(
+            node = status.node.0,
+            term,
+            last_index,
+            opened_in_ms,
+            listen = config.listen,
+            "log recovered"
+        );
+        damage::log_recovered(replica.damaged_at_start(), &replica.wear());
+        service.on_open(&status);
+        let mut peers = Peers::new(config, dialling.claims.given(), now.monotonic);
+        peers.on_membership(now.monotonic, &status.membership);
+        let (node, membership) = (status.node, &status.membership);
+        if status.is_removed {
+            log_removal(node, status.membership_index);
+        } else if membership.was_given_out(node) && !membership.contains(node) {
+            // The node may have known that the entry is committed without persisting that.
+            log::warn!(
+                "node {node} seems to be REMOVED from the cluster, by entry {}, the last that its log \
+                 has of the members; it is quiet unless that is taken back",
+                status.membership_index
+            );
+        }
+        Ok(Self {
+            view: peers.view(now.monotonic, &status),
+            replica,
+            service,
+            effects: Vec::new(),
+            disk,
+            clock,
+            now,
+            node: config.identity.node,
+            cluster: config.identity.cluster,
+            priority: config.priority,
+            clients: Clients::new(config.client_connections_max),
+            peers,
+            dialling,
+            view_check_at: Micros::ZERO,
+            view_check_interval: config.election_timeout,
+            log_time: Hlc::ZERO,
+            is_removed: status.is_removed,
+            disowned_by: None,
+            stopping: None,
+            logged_agreement: LoggedAgreement::new(ReplicatedSettings::of(&config.limits)),
+            admission: Admission::default(),
+            time_servers: TimeServers::default(),
+            is_wall_wrong: false,
+            holders: Holders::default(),
+            http_url: None,
+        })
+    }
+
+    /// Accepts clients and peers until the returned task is dropped.
+    fn start_listening(
+        &self,
+        listener: tokio::net::TcpListener,
+        config: &NodeConfig,
+        handshakes_max: usize,
+    ) -> AbortOnDrop {
+        let (config, dialling) = (config.clone(), self.dialling.clone());
+        AbortOnDrop(tokio::spawn(async move {
+            listener::accept_all(listener, &config, &dialling, handshakes_max).await;
+        }))
+    }
+
+    fn next_deadline(&self) -> Option<Instant> {
+        let own = [self.peers.next_expiry(), self.stop_deadline()];
+        let deadline = own.into_iter().chain([self.replica.next_deadline()]).flatten().min()?;
+        // Cap the wait at an hour, so that the sum cannot overflow.
+        let wait = deadline.since(self.now.monotonic).0.min(Micros::from_secs(3_600).0);
+        Some(self.clock.timer_at(self.now.monotonic + Micros(wait)))
+    }
+
+    fn begin_turn(&mut self) {
+        self.now = self.clock.now();
+        self.replica.note_steady(self.now, self.clock.steady());
+    }
+
+    fn step(&mut self, input: Input) {
+        self.service.on_input(self.now, &input);
+        self.replica.step(self.now, input, &mut self.effects);
+    }
+
+    /// Runs the engine on the inputs of this turn, and performs its effects.
+    fn turn(&mut self) -> Result<(), NodeError> {
+        if let Some(by) = self.disowned_by {
+            let Identity { node, address, .. } = self.dialling.identity.clone();
+            return Err(NodeError::Forgetful { node, address, by });
+        }
+        self.step(Input::Turn);
+        let mut effects = core::mem::take(&mut self.effects);
+        let performed = effects.drain(..).try_for_each(|effect| self.perform(effect));
+        self.effects = effects;
+        performed?;
+        self.perform_for_time();
+        self.watch_agreement();
+        self.watch_users();
+        self.peers.expire(self.now.monotonic);
+        self.clients.expire(self.now.monotonic);
+        self.peers.start_dialers(|callee| self.dialling.start(callee));
+        if self.now.monotonic >= self.view_check_at {
+            self.check_view();
+        }
+        self.service.on_turn(self.now, &self.replica);
+        Ok(())
+    }
+
+    fn perform(&mut self, effect: Effect<ReplyOf<S>>) -> Result<(), NodeError> {
+        self.service.on_effect(self.now, &effect);
+        match effect {
+            Effect::Disk(job) => self.disk.submit(job),
+            Effect::Send { to, message } => self.peers.send(self.now.monotonic, to, &message),
+            Effect::Respond { token, response } => {
+                if !self.is_handover(token, &response) && !self.is_about_users(token, &response) {
+                    self.respond(token, response);
+                }
+            }
+            Effect::Event(event) => return self.on_event(event),
+        }
+        Ok(())
+    }
+
+    fn respond(&mut self, token: Token, response: Response<ReplyOf<S>>) {
+        if let Response::Rejected(Rejection::Malformed { reason }) = &response
+            && let Some(denied) = Denied::of_text(reason)
+        {
+            self.clients.note_denied(self.now.monotonic, token, &denied);
+            if let Some(security) = &self.dialling.security {
+                security.counts().denied();
+            }
+        }
+        self.note_holder(token, &response);
+        self.clients.respond(token, |out, request| S::write_response(out, request, response));
+    }
+
+    fn on_event(&mut self, event: Event) -> Result<(), NodeError> {
+        match event {
+            Event::Role { role, term, leader } => {
+                let leader = leader.map(|leader| leader.0);
+                log::info!(role = role_name(role), term = term.0, leader, "role");
+                self.view_check_at = self.now.monotonic;
+            }
+            Event::Applied { hlc, .. } => self.log_time = hlc,
+            Event::Truncated { from } => {
+                log::info!(from = from.0, "cut entries that another leader has not");
+            }
+            Event::Membership { index, membership } => {
+                log::info!(index = index.0, "members: {}", describe(&membership));
+                self.peers.on_membership(self.now.monotonic, &membership);
+                self.dialling.adopt_address(self.peers.own_address());
+                self.view_check_at = self.now.monotonic;
+            }
+            Event::Removed { index } => {
+                log_removal(self.node, index);
+                self.is_removed = true;
+            }
+            Event::Installed { index, hlc, .. } => {
+                log::info!(index = index.0, "installed a snapshot");
+                self.log_time = hlc;
+            }
+            Event::Damaged { index, is_snapshot } => damage::log_damaged(index, is_snapshot),
+            Event::FileDamaged(damaged) => damage::log_file_damaged(&damaged),
+            Event::Repaired { entries } => damage::log_repaired(entries),
+            Event::SnapshotTooLarge { index, bytes } => {
+                let max = limits::SNAPSHOT_BYTES_MAX;
+                log::error!(%index, bytes, max, "this node CANNOT catch up: the snapshot it needs is too large; \
+                    let receivers work off what waits, or shorten dedup_window");
+            }
+            Event::Lost { index } => {
+                log::error!(
+                    index = index.0,
+                    "an entry with messages in it is on no member any more"
+                );
+            }
+            Event::Space { shortage: Some(shortage) } => {
+                log::warn!("sends are REFUSED: {shortage}");
+            }
+            Event::Space { shortage: None } => {
+                log::info!("there is space again: sends are taken");
+            }
+            Event::Fatal { reason } => return Err(NodeError::Disk { reason }),
+        }
+        Ok(())
+    }
+
+    fn on_inbound(&mut self, inbound: Inbound) {
+        match inbound {
+            Inbound::Messages { from, messages, room: _room } => {
+                self.peers.on_heard(self.now.monotonic, from);
+                for message in messages {
+                    match message {
+                        Said::Raft(message) => self.step(Input::Peer { from, message }),
+                        Said::Time(message) => {
+                            self.replica.on_time_message(self.now, from, &message);
+                        }
+                        _ => {}
+                    }
+                }
+            }
+            Inbound::Calls { connection, calls, room: _room } => {
+                self.clients.on_heard(self.now.monotonic, connection);
+                for asked in calls {
+                    match asked {
+                        Asked::Frame(call, tail) => self.on_client_frame(connection, call, tail),
+                        Asked::Question { request, question } => {
+                            self.on_question(connection, request, &question);
+                        }
+                    }
+                }
+            }
+            Inbound::Opened { connection, caller, outbound } => {
+                self.on_opened(connection, caller, outbound);
+            }
+            Inbound::Closed { connection } => {
+                let mut forgotten: Vec<Token> = Vec::new();
+                self.admission.on_closed(connection);
+                self.clients.on_closed(connection, &mut forgotten);
+                for token in forgotten {
+                    self.step(Input::Forget { token });
+                }
+            }
+            Inbound::ServerTime { server, packet } => {
+                self.replica.on_time_server(self.now, server, &packet);
+            }
+            Inbound::PeerClosed { from } => self.replica.note_disconnected(self.now, from),
+            Inbound::Disowned { by } => self.disowned_by = Some(by),
+            Inbound::Speaks { node, level } => self.replica.note_level(node, level),
+            Inbound::Dialled { dialer, to, reached } => {
+                self.peers.on_dialled(self.now.monotonic, dialer, to, reached);
+                self.view_check_at = self.now.monotonic;
+            }
+        }
+    }
+
+    fn on_opened(&mut self, connection: ConnectionId, caller: Admitted, outbound: Arc<Outbound>) {
+        match caller {
+            Admitted::Client { address, protocol, claimed } => {
+                let newcomer = Newcomer { connection, address, protocol, outbound };
+                self.on_claimed(newcomer, claimed);
+            }
+            Admitted::Peer { from, address, protocol } => {
+                greet(&outbound, &Greeting::Welcome(self.welcome(protocol)));
+                self.peers.on_called(self.now.monotonic, from, address);
+                self.replica.note_level(from, protocol);
+            }
+        }
+    }
+
+    fn welcome(&self, protocol: u16) -> Welcome {
+        let (cluster, node, view) = (self.cluster, self.node, self.view.clone());
+        Welcome { protocol, cluster, node, view }
+    }
+
+    /// Notifies all clients if the leader, the term or a member's health has changed.
+    fn check_view(&mut self) {
+        self.view_check_at = self.now.monotonic + self.view_check_interval;
+        let is_leader = self.replica.raft().is_leader();
+        let misplaced = self.peers.watch_places(self.now.monotonic, is_leader);
+        self.replica.note_places(misplaced);
+        self.watch_wall_clock();
+        let view = self.peers.view(self.now.monotonic, &self.replica.status());
+        self.service.on_view(&view);
+        if view != self.view {
+            self.view = view;
+            self.clients.broadcast(&ServerFrame::View(self.view.clone()));
+        }
+    }
+}
+
+fn role_name(role: RoleName) -> &'static str {
+    match role {
+        RoleName::Follower => "follower",
+        RoleName::PreCandidate => "pre-candidate",
+        RoleName::Candidate => "candidate",
+        RoleName::Leader => "leader",
+    }
+}
+
+/// Formats a membership for a log line.
+fn describe(membership: &Membership) -> String {
+    let list = |nodes: &[NodeId]| {
+        let nodes: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
+        nodes.join(", ")
+    };
+    let mut line = format!("voters {}", list(membership.incoming()));
+    let learners: Vec<NodeId> = membership.learners().collect();
+    if !learners.is_empty() {
+        line.push_str(&format!("; learners {}", list(&learners)));
+    }
+    if membership.is_joint() {
+        line.push_str(&format!("; in change from voters {}", list(membership.outgoing())));
+    }
+    line
+}
+
+fn log_removal(node: NodeId, index: LogIndex) {
+    log::warn!(
+        "node {node} WAS REMOVED from the cluster, by entry {index}: it votes, stores and serves no \
+         more. Stop it; its data directory may be deleted. To bring this machine back, give it an \
+         empty directory and `{} join`",
+        program()
+    );
+}

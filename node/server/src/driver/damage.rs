@@ -1,0 +1,57 @@
+//! Log lines about damage found at start-up or later, and about its repair.
+//!
+//! Owns the words. Never repairs: the engine does. Next: `engine::replica`, which counts the same for
+//! `posthaste status`.
+
+use crate::log;
+use engine::api::Wear;
+use engine::ids::LogIndex;
+use engine::storage::{Damage, Damaged};
+
+/// Damaged places that are logged one by one at start-up; further ones are only counted.
+const PLACES_MAX: usize = 20;
+
+/// Logs the torn and damaged bytes that recovery found.
+pub(super) fn log_recovered(damaged: &[Damaged], wear: &Wear) {
+    let torn_bytes = wear.torn_bytes;
+    if torn_bytes > 0 {
+        log::info!(
+            torn_bytes,
+            "cut off the end of the log: a write that was under way when the node died; none of it was \
+             acknowledged"
+        );
+    }
+    for place in damaged.iter().take(PLACES_MAX) {
+        log::error!(file = %place.file, "the disk has damaged {place}");
+    }
+    if !damaged.is_empty() {
+        let places = damaged.len();
+        log::error!(
+            places,
+            "damage was found in the data directory; what is missing is got from the other nodes: check \
+             the disk"
+        );
+    }
+}
+
+/// Logs a damaged record or snapshot.
+pub(super) fn log_damaged(index: LogIndex, is_snapshot: bool) {
+    let what = if is_snapshot { "snapshot" } else { "entry" };
+    log::error!(%index, "the disk has damaged {what} {index}, or cannot read it; it is made good: check the disk");
+}
+
+/// Logs damage that leaves no entry missing.
+pub(super) fn log_file_damaged(damaged: &Damaged) {
+    let file = damaged.file;
+    let remedy = if damaged.damage == Damage::Identity {
+        "let another node take its place before you stop it, and check the disk"
+    } else {
+        "nothing is lost: check the disk"
+    };
+    log::error!(%file, "the disk has damaged {damaged}; {remedy}");
+}
+
+/// Logs the end of a repair.
+pub(super) fn log_repaired(entries: u64) {
+    log::info!(entries, "repair is finished: nothing is missing that another node has");
+}

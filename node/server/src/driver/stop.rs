@@ -1,0 +1,66 @@
+//! Graceful shutdown: a leader first transfers leadership, which saves the cluster an election timeout.
+
+use super::Driver;
+use crate::log;
+use crate::ports::{ClockPort, DiskPort};
+use crate::service::{ReplyOf, Service};
+use engine::api::{Request, Response, Token};
+use engine::engine::RoleName;
+use engine::replica::Input;
+use engine::time::Micros;
+
+/// A leader stops after this time even if the transfer has not finished.
+const HANDOVER_TIMEOUT: Micros = Micros::from_secs(1);
+/// The token of the transfer request; `clients` never allocates such a high slot.
+const HANDOVER: Token = Token(u64::MAX);
+
+/// A node that was asked to stop.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Stopping {
+    /// When it stops at the latest.
+    until: Micros,
+}
+
+impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
+    /// Handles the shutdown signal. From now on client requests are refused.
+    pub(super) fn begin_to_stop(&mut self) {
+        let now = self.now.monotonic;
+        let status = self.replica.status();
+        if status.role != RoleName::Leader
+            || status.membership.voters().all(|voter| voter == status.node)
+        {
+            self.stopping = Some(Stopping { until: now });
+            return;
+        }
+        log::info!("handing leadership over before stopping");
+        self.stopping = Some(Stopping { until: now + HANDOVER_TIMEOUT });
+        self.step(Input::Client { token: HANDOVER, request: Request::Transfer { to: None } });
+    }
+
+    /// Handles the response if `token` belongs to the node's own transfer request, and returns whether it does.
+    pub(super) fn is_handover(&mut self, token: Token, response: &Response<ReplyOf<S>>) -> bool {
+        if token != HANDOVER {
+            return false;
+        }
+        if let Response::Rejected(rejection) = response {
+            log::info!("leadership is not handed over: {rejection}");
+            self.stopping = Some(Stopping { until: self.now.monotonic });
+        }
+        true
+    }
+
+    /// Whether the node may stop: another node leads, no voter is connected, or the deadline has passed. Stepping down
+    /// is not enough, because the next leader may need this node's vote.
+    pub(super) fn is_stopped(&self) -> bool {
+        let Some(stopping) = self.stopping else { return false };
+        let status = self.replica.status();
+        let is_led = status.leader.is_some_and(|leader| leader != status.node);
+        let is_alone = !status.membership.voters().any(|voter| self.peers.is_connected(voter));
+        is_led || is_alone || self.now.monotonic >= stopping.until
+    }
+
+    /// When [`is_stopped`](Self::is_stopped) is true at the latest.
+    pub(super) fn stop_deadline(&self) -> Option<Micros> {
+        self.stopping.map(|stopping| stopping.until)
+    }
+}

@@ -1,0 +1,76 @@
+//! A running node: sockets, the disk thread, timers, TLS and HTTP around [`engine::replica::Replica`].
+//!
+//! Programs use this through the crate `node`, which adds the command line and the settings. The two are separate so
+//! that only what messages pass through needs an optimising build. Items that `node` does not offer may change.
+//!
+//! Read `driver` first: one loop that fits a screen. Then `listener` and `dialer` for incoming and outgoing
+//! connections, [`claims`] for how peers recognise each other, `connection` and `outbound` for reading and writing,
+//! `clients` and `peers` for the state of either side, [`disk`] for the files, and `http` for SQS and the console.
+
+#[cfg(all(feature = "sim", not(madsim)))]
+compile_error!(
+    "feature `sim` needs `--cfg madsim`, which .cargo/config.toml sets; build inside the workspace"
+);
+
+#[cfg(feature = "sim")]
+extern crate madsim_tokio as tokio;
+
+pub mod address_book;
+pub mod claims;
+mod clients;
+pub mod clock;
+mod config;
+mod connection;
+mod descriptors;
+mod dialer;
+pub mod directory;
+pub mod disk;
+mod driver;
+mod error;
+mod handshake_slots;
+mod levels;
+mod listener;
+mod log;
+mod log_limit;
+mod opening;
+mod options;
+mod outbound;
+mod peers;
+mod ports;
+pub mod program;
+pub mod quantities;
+mod read_ahead;
+mod resolver;
+pub mod security;
+mod service;
+pub mod task;
+pub mod time_servers;
+mod window;
+
+// A simulated node has none of these.
+#[cfg(not(feature = "sim"))]
+#[doc(hidden)]
+pub mod doctor;
+#[cfg(not(feature = "sim"))]
+#[doc(hidden)]
+pub mod http;
+#[cfg(not(feature = "sim"))]
+pub mod metrics;
+#[cfg(not(feature = "sim"))]
+pub mod roll_call;
+#[cfg(not(feature = "sim"))]
+pub mod runtime;
+#[cfg(not(feature = "sim"))]
+pub mod shell;
+
+pub use config::NodeConfig;
+pub use directory::{DataDirectory, SetupError};
+pub use driver::{run, run_machine, run_machine_with, run_with, spawn};
+pub use error::NodeError;
+pub use options::RunOptions;
+pub use ports::{
+    ClockPort, DiskPort, MachinePorts, Observer, Ports, Room, Shutdown, Wall, WindowPort,
+};
+
+/// The error of a command: a readable message that names the remedy.
+pub type Failure = Box<dyn std::error::Error + Send + Sync>;

@@ -1,0 +1,198 @@
+//! Logs the progress of opening a long log.
+//!
+//! Owns the counts of the bytes that recovery has read and has yet to read, and then of the snapshot bytes restored;
+//! logs a line every second. Never changes what is read.
+//! Next: `engine::storage` (`recovery`), which reads.
+
+use crate::log;
+use bytes::Bytes;
+use engine::engine::Config;
+use engine::ids::LogIndex;
+use engine::replica::{OpenError, Replica};
+use engine::state_machine::StateMachine;
+use engine::storage::disk::{Disk, DiskError, DiskOp, FileName};
+use engine::storage::format::{FLUSH_HEADER_BYTES, RESET_HEADER_BYTES, SegmentHeader};
+use engine::time::Now;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The interval between progress lines; a shorter recovery logs none.
+const LINES_APART: Duration = Duration::from_secs(1);
+
+/// The current phase, with its finished and total bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Stage {
+    Reading(u64, u64),
+    Restoring(u64, u64),
+}
+
+impl Stage {
+    /// Logs a progress line.
+    pub(crate) fn tell(self, elapsed: Duration) {
+        let seconds = elapsed.as_secs();
+        let (what, done, total) = match self {
+            Self::Reading(done, total) => ("opening the log", done, total),
+            Self::Restoring(done, total) => ("restoring the state", done, total),
+        };
+        let share = (done * 100).checked_div(total).unwrap_or(100);
+        let (done, total) = (done >> 20, total >> 20);
+        log::info!("{what}: {share}%, {done} of {total} MiB in {seconds} s");
+    }
+}
+
+/// Opens a replica. `clock` returns the elapsed time; `tell` gets the progress once a second.
+pub(crate) fn open<M: StateMachine>(
+    config: Config,
+    machine: M,
+    now: Now,
+    disk: &mut impl Disk,
+    clock: impl Fn() -> Duration,
+    tell: impl FnMut(Stage, Duration),
+) -> Result<Replica<M>, OpenError> {
+    let pace = RefCell::new(Pace { clock, tell, told_at: Duration::ZERO });
+    let mut reading = Reading {
+        disk,
+        pace: &pace,
+        segments: Vec::new(),
+        whole: Vec::new(),
+        first_read: 0,
+        read_bytes: 0,
+        place: (0, 0),
+    };
+    let mut restored = |done: usize, total: usize| {
+        pace.borrow_mut().pass(|| Stage::Restoring(done as u64, total as u64));
+    };
+    Replica::open_telling(config, machine, now, &mut reading, &mut restored)
+}
+
+/// Limits progress reports to one a second.
+struct Pace<C, T> {
+    clock: C,
+    tell: T,
+    told_at: Duration,
+}
+
+impl<C: Fn() -> Duration, T: FnMut(Stage, Duration)> Pace<C, T> {
+    fn pass(&mut self, stage: impl FnOnce() -> Stage) {
+        let elapsed = (self.clock)();
+        if elapsed >= self.told_at + LINES_APART {
+            self.told_at = elapsed;
+            (self.tell)(stage(), elapsed);
+        }
+    }
+}
+
+/// A segment of the log.
+#[derive(Clone, Copy, Debug)]
+struct Segment {
+    number: u64,
+    bytes: u64,
+    has_index: bool,
+}
+
+/// A disk wrapper that counts what recovery reads.
+struct Reading<'a, D, C, T> {
+    disk: &'a mut D,
+    pace: &'a RefCell<Pace<C, T>>,
+    segments: Vec<Segment>,
+    /// The newest snapshot and the index files that are still unread, with their sizes.
+    whole: Vec<(FileName, u64)>,
+    /// The snapshot covers the segments before this one; if they have an index, only the index is read.
+    first_read: u64,
+    read_bytes: u64,
+    /// The current segment, and the offset reached in it.
+    place: (u64, u64),
+}
+
+impl<D: Disk, C, T> Reading<'_, D, C, T> {
+    /// Finds the segment with the first entry after the newest snapshot.
+    fn find_first_read(&mut self, snapshot: LogIndex) -> u64 {
+        let disk = &mut *self.disk;
+        let is_before = |segment: &Segment| {
+            let file = FileName::Segment(segment.number);
+            let op = DiskOp::Read { file, offset: 0, len: RESET_HEADER_BYTES };
+            let header = disk.perform(&op).ok().and_then(|it| SegmentHeader::decode(&it).ok());
+            header.is_some_and(|header| header.first_index <= snapshot.next())
+        };
+        let after = self.segments.partition_point(is_before);
+        after.checked_sub(1).map_or(0, |at| self.segments[at].number)
+    }
+
+    /// An estimate of the bytes left to read.
+    fn unread_bytes(&self) -> u64 {
+        let (number, offset) = self.place;
+        let is_read = |segment: &&Segment| {
+            segment.number >= number && (segment.number >= self.first_read || !segment.has_index)
+        };
+        let done = |segment: &Segment| if segment.number == number { offset } else { 0 };
+        let unread = |segment: &Segment| segment.bytes.saturating_sub(done(segment));
+        let segments: u64 = self.segments.iter().filter(is_read).map(unread).sum();
+        segments + self.whole.iter().map(|(_, bytes)| bytes).sum::<u64>()
+    }
+
+    /// Counts a read. Early reads of headers and reads of single records do not advance the position.
+    fn note(&mut self, file: FileName, offset: u64, len: u64) {
+        self.read_bytes += len;
+        let FileName::Segment(number) = file else {
+            return self.whole.retain(|(other, _)| *other != file);
+        };
+        let is_scan = len > FLUSH_HEADER_BYTES as u64 && (offset == 0 || number == self.place.0);
+        if is_scan {
+            // The last flush is read again, and filler may lie behind it.
+            let reached = if offset == 0 { len } else { self.place.1.max(offset + len) };
+            self.place = (number, reached);
+            // If the snapshot is unusable, the whole log is read after all.
+            self.first_read = self.first_read.min(number);
+        }
+    }
+}
+
+impl<D: Disk, C: Fn() -> Duration, T: FnMut(Stage, Duration)> Disk for Reading<'_, D, C, T> {
+    fn list(&mut self) -> Result<Vec<(FileName, u64)>, DiskError> {
+        let files = self.disk.list()?;
+        let mut indices = BTreeMap::new();
+        let (mut newest, mut newest_bytes) = (LogIndex::ZERO, 0);
+        for (file, bytes) in &files {
+            match file {
+                FileName::Index(number) => _ = indices.insert(*number, *bytes),
+                FileName::Snapshot(last) if *last > newest => {
+                    (newest, newest_bytes) = (*last, *bytes);
+                }
+                FileName::Snapshot(_)
+                | FileName::Segment(_)
+                | FileName::Identity
+                | FileName::IdentityTemporary
+                | FileName::Vote
+                | FileName::SnapshotTemporary => {}
+            }
+        }
+        self.segments.clear();
+        for (file, bytes) in &files {
+            if let FileName::Segment(number) = *file {
+                let has_index = indices.contains_key(&number);
+                self.segments.push(Segment { number, bytes: *bytes, has_index });
+            }
+        }
+        self.segments.sort_unstable_by_key(|segment| segment.number);
+        self.first_read = self.find_first_read(newest);
+        let indices =
+            indices.range(..self.first_read).map(|(n, bytes)| (FileName::Index(*n), *bytes));
+        self.whole = indices.chain([(FileName::Snapshot(newest), newest_bytes)]).collect();
+        Ok(files)
+    }
+
+    fn perform(&mut self, op: &DiskOp) -> Result<Bytes, DiskError> {
+        let done = self.disk.perform(op)?;
+        if let DiskOp::Read { file, offset, .. } = op {
+            self.note(*file, *offset, done.len() as u64);
+        }
+        let (read, pace) = (self.read_bytes, self.pace);
+        pace.borrow_mut().pass(|| Stage::Reading(read, read + self.unread_bytes()));
+        Ok(done)
+    }
+}
+
+#[cfg(test)]
+#[path = "opening_tests.rs"]
+mod tests;

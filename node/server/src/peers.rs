@@ -1,0 +1,398 @@
+//! This node's peers: whom to dial, their send queues, and their health.
+//!
+//! Follows the newest membership: a dialer for every other member, kept for a while after its removal. Non-members may
+//! connect too, since either side's log may lag; a limited number of them are dialled back, for a while, when there is
+//! a message for them. Owns the view that clients get. Leadership and membership are the engine's decisions. Next:
+//! `address_book` for the peers' addresses, `dialer` for the connections.
+
+use crate::address_book::{AddressBook, GivenAddresses, Reached};
+use crate::config::NodeConfig;
+use crate::log;
+use crate::outbound::Outbound;
+use crate::task::AbortOnDrop;
+use engine::engine::Status;
+use engine::ids::{GroupId, NodeId};
+use engine::raft::{Membership, Message};
+use engine::time::Micros;
+use engine::timekeeping::TimeMessage;
+use engine::wire::client::{ClusterView, Health, NodeView};
+use engine::wire::peer::{write_message, write_time};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Reconnect after sending for this long without receiving anything:
+/// after a long partition TCP itself would wait for many seconds before it tries again.
+const SILENCE_MAX: Micros = Micros::from_secs(2);
+/// A non-member is dialled for this long after the last message to it.
+const STRANGER_GRACE: Micros = Micros::from_secs(5);
+/// How long a moved node waits for a member to connect before it logs a warning.
+const UNCALLED_MAX: Micros = Micros::from_secs(10);
+/// The first interval at which a moved leader asks peers to confirm its address; doubles each time.
+const ASK_INTERVAL_MIN: Micros = Micros::from_secs(1);
+/// How many addresses of non-members are remembered; the least recently seen is evicted.
+const STRANGERS_MAX: usize = 16;
+
+/// The other nodes.
+#[derive(Debug)]
+pub(crate) struct Peers {
+    group: GroupId,
+    this_node: NodeId,
+    outbound_bytes_max: usize,
+    /// Candidate addresses of the members of the newest membership.
+    address_book: AddressBook,
+    /// The nodes that are dialled.
+    peers: BTreeMap<NodeId, Peer>,
+    /// The last known addresses of non-members.
+    strangers: BTreeMap<NodeId, Stranger>,
+    dialers: u64,
+    /// A peer counts as reachable if it sent a message within this time.
+    heard_within: Micros,
+    begun_at: Micros,
+    /// Whether a member has connected to this node, or the wait for that has ended.
+    is_call_settled: bool,
+    /// When another member is asked next whether it reaches this node, and how long to wait after that.
+    ask_at: Micros,
+    ask_interval: Micros,
+}
+
+/// Identifies a dialer, so that events from a replaced one are ignored.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct DialerId(u64);
+
+#[derive(Debug)]
+struct Stranger {
+    address: String,
+    seen_at: Micros,
+}
+
+#[derive(Debug)]
+struct Peer {
+    /// Candidate addresses, in the order in which they are tried.
+    places: Vec<String>,
+    /// A new address advertised under this peer's number while it was still connected at the old one.
+    rival: Option<String>,
+    outbound: Arc<Outbound>,
+    dialer: DialerId,
+    /// The dialer, once it runs.
+    task: Option<AbortOnDrop>,
+    /// When dialling ends; `None` for a member.
+    until: Option<Micros>,
+    is_connected: bool,
+    heard_at: Option<Micros>,
+    /// When the oldest unanswered message was sent.
+    unanswered_since: Option<Micros>,
+    /// Whether the queue is dropping messages, so that this is logged only once.
+    is_overflowing: bool,
+}
+
+/// The target of a new dialer.
+#[derive(Debug)]
+pub(crate) struct Callee {
+    pub(crate) dialer: DialerId,
+    pub(crate) node: NodeId,
+    /// Candidate addresses; never empty.
+    pub(crate) places: Vec<String>,
+    pub(crate) outbound: Arc<Outbound>,
+}
+
+impl Peers {
+    pub(crate) fn new(config: &NodeConfig, given: &GivenAddresses, now: Micros) -> Self {
+        let (this_node, own) = (config.identity.node, config.identity.address.clone());
+        Self {
+            group: config.identity.group,
+            this_node,
+            outbound_bytes_max: config.connection_outbound_bytes_max,
+            address_book: AddressBook::new(this_node, own, given.clone()),
+            peers: BTreeMap::new(),
+            strangers: BTreeMap::new(),
+            dialers: 0,
+            heard_within: config.election_timeout + config.election_timeout,
+            begun_at: now,
+            is_call_settled: false,
+            ask_at: now + ASK_INTERVAL_MIN,
+            ask_interval: ASK_INTERVAL_MIN,
+        }
+    }
+
+    /// This node's advertised address.
+    pub(crate) fn own_address(&self) -> &str {
+        self.address_book.own()
+    }
+
+    /// Updates the dialers after a change of membership.
+    pub(crate) fn on_membership(&mut self, now: Micros, membership: &Membership) {
+        let is_own_new = self.address_book.on_membership(now, membership);
+        for node in self.address_book.members().collect::<Vec<_>>() {
+            self.strangers.remove(&node);
+            if node != self.this_node {
+                self.look_for(node, is_own_new);
+            }
+        }
+        let mut departed = Vec::new();
+        for (node, peer) in &mut self.peers {
+            if !self.address_book.is_member(*node) && peer.until.is_none() {
+                peer.until = Some(now + STRANGER_GRACE);
+                departed.push((*node, peer.places[0].clone()));
+            }
+        }
+        for (node, address) in departed {
+            self.remember(now, node, address);
+        }
+    }
+
+    /// Dials a member. Keeps its existing dialer unless there is a new candidate address or `is_anew` is set.
+    fn look_for(&mut self, node: NodeId, is_anew: bool) {
+        let places = self.address_book.places(node);
+        if places.is_empty() {
+            return;
+        }
+        if let Some(peer) = self.peers.get_mut(&node) {
+            let is_tried = |place: &String| peer.places.contains(place);
+            if !is_anew && places.iter().all(is_tried) {
+                peer.until = None;
+                return;
+            }
+        }
+        self.call(node, places, None);
+    }
+
+    /// Records the address that a connecting node advertises.
+    pub(crate) fn on_called(&mut self, now: Micros, from: NodeId, address: String) {
+        if from == self.this_node || address.is_empty() {
+            return;
+        }
+        if !self.address_book.is_member(from) {
+            return self.remember(now, from, address);
+        }
+        self.is_call_settled = true;
+        let peer = self.peers.get(&from);
+        let is_new = peer.is_some_and(|peer| !peer.places.contains(&address));
+        let is_connected = peer.is_some_and(|peer| peer.is_connected);
+        self.address_book.on_called(from, address.clone());
+        self.look_for(from, false);
+        if let Some(peer) = self.peers.get_mut(&from).filter(|_| is_new && is_connected) {
+            peer.rival = Some(address);
+        }
+    }
+
+    fn remember(&mut self, now: Micros, node: NodeId, address: String) {
+        self.strangers.insert(node, Stranger { address, seen_at: now });
+        if self.strangers.len() > STRANGERS_MAX {
+            let oldest = self.strangers.iter().min_by_key(|(_, stranger)| stranger.seen_at);
+            let oldest = oldest.map(|(node, _)| *node).expect("the map is not empty");
+            self.strangers.remove(&oldest);
+        }
+    }
+
+    /// Registers a dialer for a node, replacing any earlier one.
+    fn call(&mut self, node: NodeId, places: Vec<String>, until: Option<Micros>) {
+        self.dialers += 1;
+        let peer = Peer {
+            places,
+            rival: None,
+            outbound: Arc::new(Outbound::closed(self.outbound_bytes_max)),
+            dialer: DialerId(self.dialers),
+            task: None,
+            until,
+            is_connected: false,
+            heard_at: self.peers.get(&node).and_then(|peer| peer.heard_at),
+            unanswered_since: None,
+            is_overflowing: false,
+        };
+        self.peers.insert(node, peer);
+    }
+
+    /// Starts the dialers that do not run yet.
+    pub(crate) fn start_dialers(&mut self, mut start: impl FnMut(Callee) -> AbortOnDrop) {
+        for (node, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.task.is_none()) {
+            peer.task = Some(start(Callee {
+                dialer: peer.dialer,
+                node: *node,
+                places: peer.places.clone(),
+                outbound: peer.outbound.clone(),
+            }));
+        }
+    }
+
+    /// Stops dialling non-members whose grace period is over.
+    pub(crate) fn expire(&mut self, now: Micros) {
+        self.peers.retain(|_, peer| peer.until.is_none_or(|until| until > now));
+    }
+
+    /// When [`expire`](Self::expire) has something to do.
+    pub(crate) fn next_expiry(&self) -> Option<Micros> {
+        self.peers.values().filter_map(|peer| peer.until).min()
+    }
+
+    /// Queues a message, or drops it if the node is disconnected, too far behind, or unknown. Starts dialling a known
+    /// node that has no dialer. Answers too leave on the connection that this node dialled.
+    pub(crate) fn send(&mut self, now: Micros, to: NodeId, message: &Message) {
+        let group = self.group;
+        let Some(peer) = self.peers.get_mut(&to) else { return self.call_back(now, to) };
+        if peer.until.is_some() {
+            peer.until = Some(now + STRANGER_GRACE);
+        }
+        if !peer.is_connected {
+            return;
+        }
+        let silent_since = *peer.unanswered_since.get_or_insert(now);
+        if peer.until.is_none() && now.since(silent_since) > SILENCE_MAX {
+            log::warn!("node {to} does not answer for {SILENCE_MAX}; connecting anew");
+            peer.is_connected = false;
+            peer.outbound.cut();
+            return;
+        }
+        let queued = peer.outbound.append(|out| write_message(out, group, message));
+        match queued {
+            Ok(()) => peer.is_overflowing = false,
+            Err(overflow) => {
+                if !peer.is_overflowing {
+                    let waiting = overflow.waiting;
+                    log::warn!("node {to} does not keep up; {waiting} bytes wait for it");
+                }
+                peer.is_overflowing = true;
+            }
+        }
+    }
+
+    /// Sends a timekeeping message if the peer is connected. Losing it is harmless.
+    pub(crate) fn send_time(&self, to: NodeId, message: &TimeMessage) {
+        if let Some(peer) = self.peers.get(&to).filter(|peer| peer.is_connected) {
+            let _ = peer.outbound.append(|out| write_time(out, self.group, message));
+        }
+    }
+
+    fn call_back(&mut self, now: Micros, to: NodeId) {
+        let called = self.peers.values().filter(|peer| peer.until.is_some()).count();
+        if called >= STRANGERS_MAX {
+            return;
+        }
+        if let Some(stranger) = self.strangers.get_mut(&to) {
+            stranger.seen_at = now;
+            let address = stranger.address.clone();
+            self.call(to, vec![address], Some(now + STRANGER_GRACE));
+        }
+    }
+
+    /// Whether the outgoing connection to the node is established.
+    pub(crate) fn is_connected(&self, node: NodeId) -> bool {
+        self.peers.get(&node).is_some_and(|peer| peer.is_connected)
+    }
+
+    /// A message came from another node.
+    pub(crate) fn on_heard(&mut self, now: Micros, from: NodeId) {
+        if let Some(peer) = self.peers.get_mut(&from) {
+            peer.heard_at = Some(now);
+            peer.unanswered_since = None;
+        }
+    }
+
+    /// A dialer has connected, or has lost its connection (`reached` is `None`).
+    pub(crate) fn on_dialled(
+        &mut self,
+        now: Micros,
+        dialer: DialerId,
+        to: NodeId,
+        reached: Option<Reached>,
+    ) {
+        let Some(peer) = self.peers.get_mut(&to).filter(|peer| peer.dialer == dialer) else {
+            return;
+        };
+        peer.is_connected = reached.is_some();
+        peer.unanswered_since = None;
+        peer.is_overflowing = false;
+        let Some(reached) = reached else {
+            // The candidate addresses may have changed since the dialer started.
+            if peer.until.is_none() && self.address_book.places(to) != peer.places {
+                self.look_for(to, true);
+            }
+            return;
+        };
+        let (at, is_advertised) = (&reached.at, reached.own.as_ref() == Some(&reached.at));
+        if let Some(rival) = peer.rival.take().filter(|rival| rival != at && is_advertised) {
+            log::warn!(
+                "node {to} runs TWICE: it answers at {at}, as before, and another process calls in its name and says \
+                 that it is at {rival}, where it is not called. Stop the one that runs on a copy of the data \
+                 directory, and delete the copy"
+            );
+        }
+        self.address_book.on_reached(now, to, &reached);
+    }
+
+    /// On the leader, returns the members whose confirmed address differs from the membership, so that it can be
+    /// corrected. Also warns if this node has moved and no member connects to it.
+    pub(crate) fn watch_places(&mut self, now: Micros, is_leader: bool) -> Vec<(NodeId, String)> {
+        let is_misplaced = self.address_book.is_own_misplaced();
+        if !self.is_call_settled && now.since(self.begun_at) >= UNCALLED_MAX {
+            self.is_call_settled = true;
+            if is_misplaced {
+                self.tell_that_nobody_calls();
+            }
+        }
+        if !is_leader {
+            return Vec::new();
+        }
+        if now >= self.ask_at && self.address_book.is_own_doubtful() {
+            self.ask_for_own_place(now);
+        }
+        let is_connected = |node| self.is_connected(node);
+        self.address_book.misplaced(now, is_connected)
+    }
+
+    /// Reconnects to a member, a different one each time: its greeting has the address at which it reaches this node.
+    fn ask_for_own_place(&mut self, now: Micros) {
+        self.ask_at = now + self.ask_interval;
+        self.ask_interval = self.ask_interval + self.ask_interval;
+        let connected = self.peers.iter().filter(|(_, peer)| peer.is_connected);
+        let longest = connected.min_by_key(|(_, peer)| peer.dialer).map(|(node, _)| *node);
+        if let Some(node) = longest {
+            self.look_for(node, true);
+        }
+    }
+
+    fn tell_that_nobody_calls(&self) {
+        let (node, own) = (self.this_node, self.own_address());
+        let registered = self.address_book.registered(node).unwrap_or_default();
+        log::warn!(
+            "no other member has called this node for ten seconds. It is at {own}, and the members have node {node} \
+             at {registered}. Can they reach {own}? If they have moved, too, start this node with their new addresses, \
+             --member N=HOST:PORT. If they run an older release, `posthaste members move {node} {own}` tells them. If \
+             node {node} runs at {registered}, this is a copy of its data directory: stop it"
+        );
+    }
+
+    /// The cluster as this node sees it. Leader and followers exchange messages constantly, so silence between them
+    /// means unreachable. Between two followers an open connection is enough.
+    pub(crate) fn view(&self, now: Micros, status: &Status) -> ClusterView {
+        let health = |node: NodeId| {
+            if node == self.this_node {
+                return Health::Itself;
+            }
+            let Some(peer) = self.peers.get(&node) else { return Health::Unreachable };
+            let is_heard = peer.heard_at.is_some_and(|at| now.since(at) <= self.heard_within);
+            let should_be_heard =
+                status.leader == Some(self.this_node) || status.leader == Some(node);
+            if is_heard || peer.is_connected && !should_be_heard {
+                Health::Reachable
+            } else {
+                Health::Unreachable
+            }
+        };
+        let nodes = self.address_book.members().map(|node| NodeView {
+            node,
+            address: self.address_book.shown(node).to_owned(),
+            health: health(node),
+        });
+        ClusterView {
+            leader: status.leader,
+            term: status.term,
+            membership_index: status.membership_index,
+            nodes: nodes.collect(),
+        }
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "a test may fail")]
+#[path = "peers_tests.rs"]
+mod tests;

@@ -1,0 +1,309 @@
+//! Quantities as people write them: spans of time, sizes, and how far clocks drift.
+//!
+//! `posthasted` and `posthaste` share this parser. Formatting round-trips, and uses the unit that gives the smallest
+//! whole number.
+
+use engine::time::Micros;
+use serde::de::{Error, Visitor};
+use serde::{Deserialize, Deserializer};
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+/// A span of time as people write it: `500us`, `150ms`, `2s`, `10m`, `36h`, `7d`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Span(pub Micros);
+
+/// Formatting uses the first name of each unit.
+const SPAN_UNITS: [(&str, u64); 9] = [
+    ("us", 1),
+    ("µs", 1),
+    ("ms", 1_000),
+    ("s", 1_000_000),
+    ("m", MINUTE),
+    ("min", MINUTE),
+    ("h", HOUR),
+    ("d", DAY),
+    ("w", 7 * DAY),
+];
+const MINUTE: u64 = 60_000_000;
+const HOUR: u64 = 60 * MINUTE;
+const DAY: u64 = 24 * HOUR;
+/// People say 24h, 48h and 72h, but 7d.
+const HOURS_MAX: u64 = 72 * HOUR;
+
+/// A number of bytes as people write it: `65536`, `500k`, `4M`, `4MiB`, `2GB`. As GNU's tools have it, `k`, `M`, `G` and
+/// `T` are powers of 1,024, with or without `iB`, and `kB`, `MB`, `GB` and `TB` are powers of 1,000. Upper and lower case
+/// mean the same.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Size(pub u64);
+
+/// Formatting uses the first name of each unit.
+const SIZE_UNITS: [(&str, u64); 13] = [
+    ("B", 1),
+    ("kB", 1_000),
+    ("KiB", 1 << 10),
+    ("k", 1 << 10),
+    ("MB", 1_000_000),
+    ("MiB", 1 << 20),
+    ("M", 1 << 20),
+    ("GB", 1_000_000_000),
+    ("GiB", 1 << 30),
+    ("G", 1 << 30),
+    ("TB", 1_000_000_000_000),
+    ("TiB", 1 << 40),
+    ("T", 1 << 40),
+];
+
+/// Clock drift in parts per million, written as `500ppm`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Drift(pub u32);
+
+/// Splits `150ms` into its number and its unit.
+fn split(text: &str) -> Option<(u64, &str)> {
+    let text = text.trim();
+    let digits = text.len() - text.trim_start_matches(|c: char| c.is_ascii_digit()).len();
+    let (number, unit) = text.split_at(digits);
+    Some((number.parse().ok()?, unit.trim_start()))
+}
+
+fn parse_quantity(
+    text: &str,
+    units: &[(&str, u64)],
+    is_unit: impl Fn(&str, &str) -> bool,
+) -> Option<u64> {
+    let (number, unit) = split(text)?;
+    let (_, factor) = units.iter().find(|(name, _)| is_unit(name, unit))?;
+    number.checked_mul(*factor)
+}
+
+/// Writes a quantity in the largest of these units that leaves no fraction.
+fn write_quantity(f: &mut fmt::Formatter<'_>, quantity: u64, units: &[(&str, u64)]) -> fmt::Result {
+    let whole = units.iter().filter(|(_, factor)| quantity.is_multiple_of(*factor));
+    let (unit, factor) = whole.min_by_key(|(_, factor)| quantity / factor).unwrap_or(&units[0]);
+    write!(f, "{}{unit}", quantity / factor)
+}
+
+impl FromStr for Span {
+    type Err = String;
+    fn from_str(text: &str) -> Result<Self, String> {
+        // Case counts: `M` might be months.
+        let micros = parse_quantity(text, &SPAN_UNITS, |name, unit| name == unit);
+        micros.map(|micros| Self(Micros(micros))).ok_or_else(|| {
+            format!(
+                "`{text}` is not a span of time; write a whole number and its unit, like {SPANS}"
+            )
+        })
+    }
+}
+
+impl FromStr for Size {
+    type Err = String;
+    fn from_str(text: &str) -> Result<Self, String> {
+        let bytes = match split(text) {
+            Some((bytes, "")) => Some(bytes),
+            _ => parse_quantity(text, &SIZE_UNITS, |name, unit| name.eq_ignore_ascii_case(unit)),
+        };
+        bytes.map(Self).ok_or_else(|| {
+            format!("`{text}` is not a size; write a whole number of bytes, or with a unit, like {SIZES}")
+        })
+    }
+}
+
+impl FromStr for Drift {
+    type Err = String;
+    fn from_str(text: &str) -> Result<Self, String> {
+        let ppm = parse_quantity(text, &[("ppm", 1)], |name, unit| name == unit);
+        let ppm = ppm.and_then(|ppm| u32::try_from(ppm).ok());
+        ppm.map(Self).ok_or_else(|| format!("`{text}` is not a drift of clocks; write 500ppm"))
+    }
+}
+
+const SPANS: &str = "150ms, 2s, 10m, 36h or 7d";
+const SIZES: &str = "65536, 500k, 4M, 4MiB or 2GB";
+
+impl fmt::Display for Span {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Micros(micros) = self.0;
+        if micros == 0 {
+            return f.write_str("0s");
+        }
+        let longest = if micros <= HOURS_MAX { HOUR } else { DAY };
+        let units: Vec<_> =
+            SPAN_UNITS.into_iter().filter(|(_, factor)| *factor <= longest).collect();
+        write_quantity(f, micros, &units)
+    }
+}
+
+impl fmt::Display for Size {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let units = if self.0 == 0 { &SIZE_UNITS[..1] } else { &SIZE_UNITS };
+        write_quantity(f, self.0, units)
+    }
+}
+
+impl fmt::Display for Drift {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}ppm", self.0)
+    }
+}
+
+impl From<Span> for Duration {
+    fn from(span: Span) -> Self {
+        Self::from_micros(span.0.0)
+    }
+}
+
+impl From<Duration> for Span {
+    /// Truncates to microseconds, and saturates at about half a million years.
+    fn from(duration: Duration) -> Self {
+        Self(Micros(u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)))
+    }
+}
+
+/// Visits a string or a bare number.
+struct Written<'a> {
+    expected: &'a str,
+}
+
+impl Visitor<'_> for Written<'_> {
+    type Value = String;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.expected)
+    }
+
+    fn visit_str<E: Error>(self, text: &str) -> Result<String, E> {
+        Ok(text.to_owned())
+    }
+
+    fn visit_i64<E: Error>(self, number: i64) -> Result<String, E> {
+        Ok(number.to_string())
+    }
+
+    fn visit_u64<E: Error>(self, number: u64) -> Result<String, E> {
+        Ok(number.to_string())
+    }
+}
+
+/// Reads a list of strings, or one comma-separated string.
+#[doc(hidden)]
+pub fn read_written_list<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<Vec<String>>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "expected a text or a list of texts")]
+    enum List {
+        One(String),
+        Many(Vec<String>),
+    }
+    Ok(Some(match List::deserialize(deserializer)? {
+        List::One(text) => text.split(',').map(|part| part.trim().to_owned()).collect(),
+        List::Many(texts) => texts,
+    }))
+}
+
+/// Reads a boolean, or a string that holds one, as environment variables do.
+#[doc(hidden)]
+pub fn read_written_flag<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<bool>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "expected true or false")]
+    enum Flag {
+        Bare(bool),
+        Quoted(String),
+    }
+    match Flag::deserialize(deserializer)? {
+        Flag::Bare(flag) => Ok(Some(flag)),
+        Flag::Quoted(text) => {
+            text.trim().parse().map(Some).map_err(|_| D::Error::custom("expected true or false"))
+        }
+    }
+}
+
+/// Reads a string or a number as a string; `expected` goes into the error for other types.
+#[doc(hidden)]
+pub fn read_written<'de, D: Deserializer<'de>>(
+    deserializer: D,
+    expected: &str,
+) -> Result<String, D::Error> {
+    deserializer.deserialize_any(Written { expected })
+}
+
+fn read<'de, D: Deserializer<'de>, T: FromStr<Err = String>>(
+    deserializer: D,
+    expected: &str,
+) -> Result<T, D::Error> {
+    read_written(deserializer, expected)?.parse().map_err(D::Error::custom)
+}
+
+impl<'de> Deserialize<'de> for Span {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        read(deserializer, "a span of time, like \"150ms\" or \"36h\"")
+    }
+}
+
+impl<'de> Deserialize<'de> for Size {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        read(deserializer, "a size, like 65536 or \"4MiB\"")
+    }
+}
+
+impl<'de> Deserialize<'de> for Drift {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        read(deserializer, "a drift of clocks, like \"500ppm\"")
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "a test may fail")]
+mod tests {
+    use super::*;
+
+    fn size(text: &str) -> u64 {
+        text.parse::<Size>().unwrap().0
+    }
+
+    #[test]
+    fn quantities_come_back_as_people_write_them() {
+        for text in ["0s", "500us", "150ms", "90s", "10m", "12h", "36h", "48h", "72h", "7d", "30d"]
+        {
+            assert_eq!(text.parse::<Span>().unwrap().to_string(), text);
+        }
+        for text in ["0B", "17B", "64KiB", "1MiB", "4MB", "500kB", "2GiB", "2GB", "3TiB"] {
+            assert_eq!(text.parse::<Size>().unwrap().to_string(), text);
+        }
+        assert_eq!("500ppm".parse::<Drift>().unwrap().to_string(), "500ppm");
+    }
+
+    #[test]
+    fn units_are_understood_as_gnu_has_them_in_either_case() {
+        assert_eq!(size("65536"), 65_536);
+        for text in ["4M", "4m", "4MiB", "4mib", "4 MiB", " 4M "] {
+            assert_eq!(size(text), 4 << 20, "{text}");
+        }
+        assert_eq!(size("4MB"), 4_000_000);
+        assert_eq!((size("500k"), size("500K"), size("500kB")), (512_000, 512_000, 500_000));
+        assert_eq!((size("2G"), size("2T")), (2 << 30, 2 << 40));
+        let span = |text: &str| Duration::from(text.parse::<Span>().unwrap());
+        assert_eq!(span("1d"), span("24h"));
+        assert_eq!((span("1w"), span("5min")), (span("7d"), span("5m")));
+        assert_eq!(Span::from(span("36h")).to_string(), "36h");
+    }
+
+    #[test]
+    fn what_is_no_quantity_is_refused_with_examples() {
+        for text in ["", "ms", "150", "1.5s", "-1s", "99999999999999999999s", "1M", "1 fortnight"] {
+            let error = text.parse::<Span>().unwrap_err();
+            assert!(error.contains("like 150ms, 2s, 10m, 36h or 7d"), "{error}");
+        }
+        for text in ["", "MiB", "1.5M", "1MX", "-1", "99999999999999999999", "99999999999T"] {
+            let error = text.parse::<Size>().unwrap_err();
+            assert!(error.contains("like 65536, 500k, 4M, 4MiB or 2GB"), "{error}");
+        }
+        for text in ["", "500", "ppm", "0.05%", "5000000000ppm"] {
+            assert!(text.parse::<Drift>().is_err(), "{text}");
+        }
+    }
+}

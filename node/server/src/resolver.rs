@@ -1,0 +1,147 @@
+//! Resolves host names, and caches the last answer.
+//!
+//! A system's resolver may take many seconds: it waits five for a name server before it asks the next one
+//! (resolv.conf(5)). So a lookup has no timeout but the resolver's own, it continues during connection attempts, and
+//! the cached answer is used until a newer one arrives. Never connects. Next: `dialer`.
+
+use crate::log;
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::time::Duration;
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+
+/// How long to wait for a lookup before using the cached answer.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+type Answer = io::Result<Vec<SocketAddr>>;
+type Lookup = Pin<Box<dyn Future<Output = Answer> + Send>>;
+
+/// Looks up one address again and again.
+#[derive(Debug)]
+pub(crate) struct Resolver {
+    /// `host:port`.
+    address: String,
+    look_up: fn(String) -> Lookup,
+    patience: Duration,
+    underway: Option<JoinHandle<Answer>>,
+    /// The cached answer, with the most recently reached address first.
+    last: Vec<SocketAddr>,
+    reached: Option<SocketAddr>,
+}
+
+impl Resolver {
+    pub(crate) fn new(address: String) -> Self {
+        Self::with(address, PATIENCE, |address| {
+            Box::pin(async move { Ok(tokio::net::lookup_host(address).await?.collect()) })
+        })
+    }
+
+    fn with(address: String, patience: Duration, look_up: fn(String) -> Lookup) -> Self {
+        Self { address, look_up, patience, underway: None, last: Vec::new(), reached: None }
+    }
+
+    /// What is looked up, `host:port`.
+    pub(crate) fn address(&self) -> &str {
+        &self.address
+    }
+
+    /// The socket addresses to try, one after another; at least one.
+    pub(crate) async fn addresses(&mut self) -> Answer {
+        if let Ok(address) = self.address.parse() {
+            return Ok(vec![address]);
+        }
+        let start = || tokio::spawn((self.look_up)(self.address.clone()));
+        let underway = self.underway.get_or_insert_with(start);
+        let answer = match timeout(self.patience, &mut *underway).await {
+            Ok(answer) => answer,
+            Err(_) if !self.last.is_empty() => return Ok(self.last.clone()),
+            Err(_) => {
+                log::warn!(
+                    "this machine takes long to find out where {} is; waiting for it. Are all of its name \
+                     servers there?",
+                    self.address
+                );
+                underway.await
+            }
+        };
+        self.underway = None;
+        match answer.map_err(io::Error::other).flatten() {
+            Ok(addresses) if !addresses.is_empty() => self.last = addresses,
+            _ if !self.last.is_empty() => {}
+            Ok(_) => return Err(io::Error::other("its name has no address")),
+            Err(error) => return Err(error),
+        }
+        // An address that does not answer costs time at every call.
+        self.last.sort_by_key(|address| Some(*address) != self.reached);
+        Ok(self.last.clone())
+    }
+
+    /// Records an address that answered, so that it is tried first.
+    pub(crate) fn on_reached(&mut self, address: SocketAddr) {
+        self.reached = Some(address);
+    }
+}
+
+#[cfg(all(test, not(feature = "sim")))]
+#[allow(clippy::unwrap_used, reason = "a test may fail")]
+mod tests {
+    use super::*;
+
+    fn addresses(list: &[&str]) -> Vec<SocketAddr> {
+        list.iter().map(|address| address.parse().unwrap()).collect()
+    }
+
+    fn block_on<T>(future: impl Future<Output = T>) -> T {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+        runtime.block_on(future)
+    }
+
+    #[test]
+    fn a_slow_lookup_is_waited_for_and_then_the_last_answer_does() {
+        block_on(async {
+            let mut resolver = Resolver::with("a:1".into(), Duration::ZERO, |_| {
+                Box::pin(async {
+                    tokio::task::yield_now().await;
+                    Ok(addresses(&["1.1.1.1:1", "2.2.2.2:1"]))
+                })
+            });
+            let both = addresses(&["1.1.1.1:1", "2.2.2.2:1"]);
+            assert_eq!(resolver.addresses().await.unwrap(), both);
+            for look_up in [
+                |_| -> Lookup { Box::pin(std::future::pending()) },
+                |_| -> Lookup { Box::pin(async { Err(io::Error::other("no server")) }) },
+            ] {
+                (resolver.look_up, resolver.underway) = (look_up, None);
+                assert_eq!(resolver.addresses().await.unwrap(), both);
+            }
+        });
+    }
+
+    #[test]
+    fn an_address_that_answered_is_tried_first_and_one_that_is_gone_is_not() {
+        block_on(async {
+            let mut resolver = Resolver::with("a:1".into(), PATIENCE, |_| {
+                Box::pin(async { Ok(addresses(&["1.1.1.1:1", "2.2.2.2:1"])) })
+            });
+            resolver.on_reached("2.2.2.2:1".parse().unwrap());
+            let expected = addresses(&["2.2.2.2:1", "1.1.1.1:1"]);
+            assert_eq!(resolver.addresses().await.unwrap(), expected);
+            resolver.look_up = |_| Box::pin(async { Ok(addresses(&["3.3.3.3:1"])) });
+            assert_eq!(resolver.addresses().await.unwrap(), addresses(&["3.3.3.3:1"]));
+        });
+    }
+
+    #[test]
+    fn a_name_that_nobody_knows_is_an_error() {
+        block_on(async {
+            for look_up in [
+                |_| -> Lookup { Box::pin(async { Err(io::Error::other("unknown")) }) },
+                |_| -> Lookup { Box::pin(async { Ok(Vec::new()) }) },
+            ] {
+                Resolver::with("a:1".into(), PATIENCE, look_up).addresses().await.unwrap_err();
+            }
+        });
+    }
+}

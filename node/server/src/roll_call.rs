@@ -1,0 +1,299 @@
+//! Founders without a data directory find out whether all of them are new.
+//!
+//! Each founder dials every other with the normal peer handshake. A founder that has its directory answers as usual: it
+//! admits the caller, or objects that it remembers a different directory. A founder without one answers that it is
+//! waiting too. Nobody votes or promises anything until all have answered. `founding` decides about directories. Next:
+//! `listener` and `dialer`, which do the same handshake in a running node.
+
+use crate::Failure;
+use crate::connection::{FrameReader, HANDSHAKE_BYTES_MAX, HANDSHAKE_TIMEOUT};
+use crate::dialer::{DialError, hello_to, say_hello};
+use crate::listener;
+use crate::log;
+use crate::security::{Security, Shown};
+use bytes::BytesMut;
+use client::tls::Wire;
+use engine::ids::NodeId;
+use engine::raft::Claim;
+use engine::storage::Identity;
+use engine::wire;
+use engine::wire::access::write_denial;
+use engine::wire::client::{Acquaintance, Caller, Greeting, Hello, Refusal, Welcome};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::io::AsyncWriteExt;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+
+/// The reply of a founder that is waiting too. A running node allows at least one connection, so it never sends this.
+/// Clients and running members that get it retry later.
+const WAITING: Refusal = Refusal::Full { max: 0 };
+/// How often the others are called.
+const CALL_INTERVAL: Duration = Duration::from_millis(200);
+/// How often the missing founders are logged.
+const TELL_INTERVAL: Duration = Duration::from_secs(30);
+
+/// A founder that remembers a different directory for this node.
+#[derive(Debug)]
+pub struct Objection {
+    /// The founder that objects.
+    pub by: NodeId,
+    /// Its address.
+    pub address: String,
+}
+
+/// A founder that asks all others, and is asked by them.
+pub struct RollCall {
+    identity: Identity,
+    claim: Claim,
+    listener: TcpListener,
+    /// In a secured cluster, only founders with the secret count.
+    security: Option<Security>,
+    others: RefCell<BTreeMap<NodeId, Other>>,
+    /// A running founder has called and knows this directory's claim, so all founders have agreed before.
+    is_recognised: Cell<bool>,
+}
+
+/// What is known of another founder.
+#[derive(Debug)]
+struct Other {
+    address: String,
+    /// The claim that it presented when it called.
+    claim: Option<Claim>,
+    /// Why it is still waited for; `None`: it agrees.
+    missing: Option<String>,
+}
+
+/// The outcome of one call.
+enum Answer {
+    Agrees,
+    Objects,
+    /// No usable answer, for this reason.
+    Nothing(String),
+}
+
+impl RollCall {
+    /// Listens at `listen`, to answer the other founders.
+    pub async fn begin(
+        identity: &Identity,
+        claim: Claim,
+        listen: &str,
+        security: Option<Security>,
+    ) -> Result<Self, Failure> {
+        let listener = listener::bind(listen).await?;
+        let others = identity.members.iter().filter(|(node, _)| *node != identity.node);
+        let others = others.map(|(node, address)| {
+            (*node, Other { address: address.clone(), claim: None, missing: Some(String::new()) })
+        });
+        let others = RefCell::new(others.collect());
+        let (cluster, node) = (identity.cluster, identity.node);
+        log::info!("first start of node {node} of cluster {cluster}: waiting for all founders");
+        let is_recognised = Cell::new(false);
+        let identity = identity.clone();
+        Ok(Self { identity, claim, listener, security, others, is_recognised })
+    }
+
+    /// Returns the other founders' claims once all have agreed and called, or the first objection.
+    pub async fn wait_for_all(self) -> Result<Vec<(NodeId, Claim)>, Objection> {
+        tokio::select! {
+            biased;
+            objection = self.answer_all() => Err(objection),
+            heard = self.call_all() => heard,
+        }
+    }
+
+    async fn call_all(&self) -> Result<Vec<(NodeId, Claim)>, Objection> {
+        let mut tell_at = Instant::now() + TELL_INTERVAL;
+        loop {
+            let mut calls = JoinSet::new();
+            for (node, other) in &*self.others.borrow() {
+                let (node, address) = (*node, other.address.clone());
+                let security = self.security.clone();
+                let call = call(self.identity.clone(), self.claim, node, address, security);
+                calls.spawn(async move { (node, call.await) });
+            }
+            while let Some(called) = calls.join_next().await {
+                let (node, answer) = called.expect("calls do not panic");
+                self.take_answer(node, answer)?;
+            }
+            if let Some(heard) = self.all_heard() {
+                return Ok(heard);
+            }
+            if Instant::now() >= tell_at {
+                self.tell_all();
+                tell_at = Instant::now() + TELL_INTERVAL;
+            }
+            sleep(CALL_INTERVAL).await;
+        }
+    }
+
+    /// The claims of the founders that agree, once the roll call is complete.
+    fn all_heard(&self) -> Option<Vec<(NodeId, Claim)>> {
+        let others = self.others.borrow();
+        let agreed = others.iter().filter(|(_, other)| other.missing.is_none());
+        let heard: Vec<_> =
+            agreed.filter_map(|(node, other)| Some((*node, other.claim?))).collect();
+        // A node that was interrupted after all had agreed need not wait for founders that are down now.
+        (heard.len() == others.len() || self.is_recognised.get()).then_some(heard)
+    }
+
+    fn take_answer(&self, node: NodeId, answer: Answer) -> Result<(), Objection> {
+        let mut others = self.others.borrow_mut();
+        let other = others.get_mut(&node).expect("only founders are called");
+        let missing = match answer {
+            Answer::Agrees => None,
+            Answer::Objects => return Err(Objection { by: node, address: other.address.clone() }),
+            Answer::Nothing(reason) => Some(reason),
+        };
+        // One line for each new reason, and none for every attempt.
+        if missing != other.missing {
+            let address = &other.address;
+            match &missing {
+                Some(reason) => log::info!("waiting for node {node} at {address}: {reason}"),
+                None => log::info!("node {node} at {address} is there"),
+            }
+            other.missing = missing;
+        }
+        Ok(())
+    }
+
+    /// Logs every founder that is still missing.
+    fn tell_all(&self) {
+        for (node, Other { address, claim, missing }) in &*self.others.borrow() {
+            let own = &self.identity.address;
+            match missing {
+                Some(reason) => {
+                    log::warn!("still waiting for node {node} at {address}: {reason}")
+                }
+                None if claim.is_none() => log::warn!(
+                    "node {node} at {address} answers, but has not called this node at {own}; can it?"
+                ),
+                None => {}
+            }
+        }
+    }
+
+    /// Answers incoming connections until a caller objects.
+    async fn answer_all(&self) -> Objection {
+        loop {
+            let Ok((stream, _)) = self.listener.accept().await else {
+                sleep(CALL_INTERVAL).await;
+                continue;
+            };
+            // One at a time is enough: callers are few, and their hellos are short.
+            let answered = timeout(HANDSHAKE_TIMEOUT, self.answer(stream)).await;
+            if let Ok(Some(objection)) = answered {
+                return objection;
+            }
+        }
+    }
+
+    async fn answer(&self, stream: TcpStream) -> Option<Objection> {
+        let (mut stream, shown) = match &self.security {
+            Some(security) => security.accept(stream).await.ok()?,
+            None => (Wire::Plain(stream), Shown::Nobody),
+        };
+        let frame = FrameReader::new(&mut stream).first_frame(HANDSHAKE_BYTES_MAX).await.ok()??;
+        let hello: Hello = wire::decode("a hello", &frame.head).ok()?;
+        if let Some(security) = &self.security
+            && matches!(hello.caller, Caller::Peer { .. })
+            && let Err(denial) = security.check(&hello.caller, &shown, None)
+        {
+            let mut bytes = BytesMut::new();
+            write_denial(&mut bytes, &denial);
+            let _ = stream.write_all(&bytes).await;
+            let _ = stream.shutdown().await;
+            return None;
+        }
+        let said = wire::decode("an acquaintance", &frame.tail).ok();
+        let refusal = self.judge(&hello, said);
+        let objection = match (&refusal, &hello.caller) {
+            (Refusal::Forgetful { .. }, Caller::Peer { from, address, .. }) => {
+                Some(Objection { by: *from, address: address.clone() })
+            }
+            _ => None,
+        };
+        // A caller that misses the reply calls again.
+        let _ = listener::refuse(&mut stream, refusal).await;
+        let _ = stream.shutdown().await;
+        objection
+    }
+
+    /// Records a caller's claim, and chooses the reply.
+    fn judge(&self, hello: &Hello, said: Option<Acquaintance>) -> Refusal {
+        let Identity { cluster: here, node, .. } = self.identity;
+        if hello.common_protocol().is_none() {
+            return Refusal::Protocol { min: wire::PROTOCOL_MIN, max: wire::PROTOCOL_MAX };
+        }
+        match &hello.caller {
+            Caller::Client { cluster: Some(wanted) } | Caller::Peer { cluster: wanted, .. }
+                if *wanted != here =>
+            {
+                Refusal::WrongCluster { here, wanted: *wanted }
+            }
+            Caller::Client { .. } => WAITING,
+            Caller::Peer { to, .. } if *to != node => {
+                Refusal::WrongNode { here: node, wanted: *to }
+            }
+            Caller::Peer { from, .. } => {
+                match said.and_then(|said| said.callee) {
+                    Some(known) if known == self.claim => self.is_recognised.set(true),
+                    Some(_) => return Refusal::Forgetful { node },
+                    None => {}
+                }
+                if let (Some(other), Some(said)) = (self.others.borrow_mut().get_mut(from), said) {
+                    // The latest claim wins: a founder that has promised nothing yet may start over.
+                    other.claim = Some(said.caller);
+                }
+                WAITING
+            }
+        }
+    }
+}
+
+/// Calls another founder with the same handshake as a dialer.
+async fn call(
+    identity: Identity,
+    claim: Claim,
+    to: NodeId,
+    address: String,
+    security: Option<Security>,
+) -> Answer {
+    let greeted = async {
+        let stream = TcpStream::connect(address).await?;
+        let mut stream = match security {
+            Some(security) => security.connect(to, stream).await?,
+            None => Wire::Plain(stream),
+        };
+        let said = Acquaintance { caller: claim, callee: None };
+        say_hello(&mut stream, &hello_to(to, &identity), Some(said)).await
+    };
+    let greeting = match timeout(HANDSHAKE_TIMEOUT, greeted).await {
+        Ok(Ok(greeting)) => greeting,
+        Ok(Err(DialError::Denied(denial))) => return Answer::Nothing(denial.to_string()),
+        Ok(Err(error)) => return Answer::Nothing(error.to_string()),
+        Err(_) => {
+            let millis = HANDSHAKE_TIMEOUT.as_millis();
+            return Answer::Nothing(format!("no answer within {millis} ms"));
+        }
+    };
+    match greeting {
+        Greeting::Refused(Refusal::Forgetful { node }) if node == identity.node => Answer::Objects,
+        Greeting::Refused(WAITING) => Answer::Agrees,
+        Greeting::Welcome(Welcome { cluster, node, .. })
+            if (cluster, node) == (identity.cluster, to) =>
+        {
+            Answer::Agrees
+        }
+        Greeting::Refused(Refusal::WrongCluster { here, wanted }) => Answer::Nothing(format!(
+            "it belongs to cluster {here}, and not to {wanted}. Give the same --cluster and --member on all nodes; \
+             to add this node to a cluster that runs, use `join`"
+        )),
+        Greeting::Refused(refusal) => Answer::Nothing(refusal.to_string()),
+        Greeting::Welcome(Welcome { cluster, node, .. }) => Answer::Nothing(format!(
+            "node {node} of cluster {cluster} answers there; check the members' addresses"
+        )),
+    }
+}

@@ -1,0 +1,446 @@
+//! TLS and authentication of clients and peers.
+//!
+//! A cluster is either open, or all its nodes share a secret. From it each node derives the common certificate
+//! authority and issues its own certificate, so operators never copy, sign or renew one. Owns both sides' TLS
+//! configuration and the decision who is admitted. Next: `secret` for the file, `keys` for what is derived from it, and
+//! `engine::wire::access` for denials.
+
+mod access_keys;
+mod authority;
+mod counts;
+mod keys;
+mod own;
+mod rate_limit;
+mod secret;
+
+use crate::log;
+use authority::Authority;
+use client::Pass;
+use client::tls::{Trouble, Wire, buffered};
+#[cfg(not(feature = "sim"))]
+pub(crate) use counts::Counted;
+use counts::Counts;
+use engine::access::{ADMINISTRATOR, TokenHash, User};
+use engine::ids::{ClusterId, NodeId};
+use engine::storage::Identity;
+use engine::wire::access::{Credentials, Denial};
+use engine::wire::client::Caller;
+use keys::{ADMINISTRATOR_TOKEN, Keys};
+pub use own::{Own, OwnError, OwnFiles};
+use rate_limit::RateLimit;
+use ring::digest::{SHA256, digest};
+use rustls::SignatureScheme;
+use rustls::client::verify_server_name;
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::server::{Acceptor, ParsedCertificate};
+use secret::write_private;
+pub use secret::{Secret, SecretError};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, RwLock};
+use std::{fmt, io};
+use subtle::ConstantTimeEq;
+use tokio::io::AsyncBufReadExt;
+use tokio::net::TcpStream;
+use tokio_rustls::{LazyConfigAcceptor, TlsStream};
+use zeroize::Zeroizing;
+
+/// The administrator's pass in a data directory.
+const PASS_FILE: &str = "admin.pass";
+/// The first bytes of TLS: the handshake record type and the major version. Our own hello would have to be 790 bytes
+/// long to begin this way.
+const TLS_BEGINS: [u8; 2] = [22, 3];
+/// The prefix of the server names that peers use; a caller that requests one must present a certificate.
+const NODE: &str = "node-";
+/// TLS handshakes per second; each takes up to a millisecond of the node's thread. Peers have their own limit, so ten
+/// thousand clients connecting at once neither lock out a peer nor delay messages.
+const CLIENTS_PER_SECOND: u32 = 500;
+const NODES_PER_SECOND: u32 = 50;
+const NO_PANIC: &str = "nothing panics while it holds this lock";
+
+/// The keys and admission policy of a node in a secured cluster.
+#[derive(Clone)]
+pub struct Security(Arc<Shared>);
+
+struct Shared {
+    identity: Identity,
+    keys: RwLock<Arc<Keys>>,
+    is_gradual: AtomicBool,
+    /// The data directory in which `is_gradual` is persisted.
+    data: OnceLock<PathBuf>,
+    /// Handshake rate limits: for peers, and for all other callers.
+    rate_limits: [RateLimit; 2],
+    counts: Counts,
+}
+
+impl fmt::Debug for Security {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let fingerprint = self.fingerprint();
+        f.debug_struct("Security").field("fingerprint", &fingerprint).finish_non_exhaustive()
+    }
+}
+
+impl PartialEq for Security {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl Eq for Security {}
+
+/// The identity that a client claims.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Claimed {
+    /// No credentials, and none are required.
+    Nobody,
+    /// The client has the token derived from the secret.
+    Administrator,
+    /// A user, if the replicated state knows its name and token.
+    User(Credentials),
+    /// The user of this name, if the certificate is valid for that user.
+    Certified(String, Certificate),
+}
+
+/// A certificate of a client.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Certificate {
+    bytes: CertificateDer<'static>,
+    /// Whether the cluster's authority has issued it.
+    is_ours: bool,
+}
+
+impl Certificate {
+    /// The name in this certificate that authenticates `user`, if any.
+    pub(crate) fn name_of(&self, user: &User) -> Option<String> {
+        let ours = [certified_name(user)];
+        let names = if self.is_ours { &ours[..] } else { &user.rights.certificates };
+        let certificate = ParsedCertificate::try_from(&self.bytes).ok()?;
+        let holds = |name: &&String| {
+            let name = ServerName::try_from(name.as_str());
+            name.is_ok_and(|name| verify_server_name(&certificate, &name).is_ok())
+        };
+        names.iter().find(holds).cloned()
+    }
+}
+
+/// The name in a user's cluster-issued certificates. It includes the user's id, so it is void once the user is removed.
+pub(crate) fn certified_name(user: &User) -> String {
+    format!("{}.{}.user.posthaste", user.name, user.id)
+}
+
+/// What a caller presented in the TLS handshake.
+#[derive(Debug)]
+pub(crate) enum Shown {
+    /// The caller does not use TLS.
+    Nobody,
+    /// A certificate from a trusted authority.
+    Certificate(CertificateDer<'static>),
+    /// TLS without a certificate: the client sends its credentials in the hello.
+    Nothing,
+}
+
+/// Wraps an error of the TLS or certificate library.
+fn broken(error: impl fmt::Display) -> SecretError {
+    SecretError::Unusable { reason: error.to_string() }
+}
+
+impl Security {
+    /// Derives a node's keys from the cluster's secret. `is_gradual` also admits unauthenticated callers, while the
+    /// secret is rolled out node by node.
+    ///
+    /// # Errors
+    /// The system has no entropy for a key.
+    pub fn new(
+        secret: &Secret,
+        identity: &Identity,
+        is_gradual: bool,
+    ) -> Result<Self, SecretError> {
+        Self::of_all(std::slice::from_ref(secret), identity, is_gradual)
+    }
+
+    /// Like [`new`](Self::new), with several secrets during a rotation. The first is the active one.
+    ///
+    /// # Errors
+    /// `secrets` is empty, or the system has no entropy for a key.
+    pub fn of_all(
+        secrets: &[Secret],
+        identity: &Identity,
+        is_gradual: bool,
+    ) -> Result<Self, SecretError> {
+        Ok(Self(Arc::new(Shared {
+            keys: RwLock::new(Arc::new(Keys::new(secrets, identity, &Own::default())?)),
+            identity: identity.clone(),
+            is_gradual: AtomicBool::new(is_gradual),
+            data: OnceLock::new(),
+            rate_limits: [RateLimit::new(NODES_PER_SECOND), RateLimit::new(CLIENTS_PER_SECOND)],
+            counts: Counts::default(),
+        })))
+    }
+
+    /// Switches to these secrets and operator-supplied certificates. Open connections are not affected.
+    ///
+    /// # Errors
+    /// As [`of_all`](Self::of_all), or a certificate does not match its key. The previous keys then stay in use.
+    pub fn replace(&self, secrets: &[Secret], own: &Own) -> Result<(), SecretError> {
+        let keys = Arc::new(Keys::new(secrets, &self.0.identity, own)?);
+        *self.0.keys.write().expect(NO_PANIC) = keys;
+        Ok(())
+    }
+
+    fn keys(&self) -> Arc<Keys> {
+        self.0.keys.read().expect(NO_PANIC).clone()
+    }
+
+    pub(crate) fn counts(&self) -> &Counts {
+        &self.0.counts
+    }
+
+    /// Persists changes of [`is_gradual`](Self::is_gradual) in this data directory.
+    #[must_use]
+    pub fn kept_in(self, data: &Path) -> Self {
+        // The first directory that is set stays.
+        let _ = self.0.data.set(data.to_owned());
+        self
+    }
+
+    /// Identifies the active secret without revealing it.
+    #[must_use]
+    pub fn fingerprint(&self) -> String {
+        self.keys().fingerprint.clone()
+    }
+
+    /// The certificate of the cluster's authority, in PEM.
+    #[must_use]
+    pub fn authority(&self) -> String {
+        self.keys().authority.clone()
+    }
+
+    /// When the operator-supplied certificate expires, in seconds since 1970.
+    #[must_use]
+    pub fn certificate_ends_at(&self) -> Option<u64> {
+        self.keys().ends_at
+    }
+
+    /// Whether unauthenticated callers are admitted too.
+    #[must_use]
+    pub fn is_gradual(&self) -> bool {
+        self.0.is_gradual.load(Ordering::Relaxed)
+    }
+
+    /// Applies and persists the cluster's decision whether to admit unauthenticated callers.
+    pub(crate) fn set_gradual(&self, is_gradual: bool) {
+        if self.0.is_gradual.swap(is_gradual, Ordering::Relaxed) == is_gradual {
+            return;
+        }
+        let data = self.0.data.get();
+        let kept = data.map_or(Ok(()), |data| Secret::set_gradual(data, is_gradual));
+        if let Err(error) = kept {
+            log::error!("this node will not remember who is let in: {error}");
+        }
+    }
+
+    /// Performs the TLS handshake on an accepted connection, if the caller starts one.
+    pub(crate) async fn accept(&self, stream: TcpStream) -> io::Result<(Wire, Shown)> {
+        let mut stream = buffered(stream);
+        let first = stream.fill_buf().await?;
+        let compared = first.len().min(TLS_BEGINS.len());
+        if compared == 0 || first[..compared] != TLS_BEGINS[..compared] {
+            return Ok((Wire::Looked(stream), Shown::Nobody));
+        }
+        let begun = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+        let (keys, hello) = (self.keys(), begun.client_hello());
+        let is_browser = !hello.signature_schemes().contains(&SignatureScheme::ED25519);
+        let config = if is_browser { keys.for_browsers(&self.0.identity) } else { None };
+        let config = config.unwrap_or_else(|| keys.for_caller(hello.server_name()));
+        let is_client = !Arc::ptr_eq(config, &keys.for_nodes);
+        self.0.rate_limits[usize::from(is_client)].wait().await?;
+        let stream = begun.into_stream(config.clone()).await?;
+        let shown = match stream.get_ref().1.peer_certificates() {
+            Some([certificate, ..]) => Shown::Certificate(certificate.clone().into_owned()),
+            Some([]) | None => Shown::Nothing,
+        };
+        Ok((Wire::encrypted(TlsStream::Server(stream)), shown))
+    }
+
+    /// Authenticates a caller. Users are checked later, against the replicated state.
+    pub(crate) fn check(
+        &self,
+        caller: &Caller,
+        shown: &Shown,
+        credentials: Option<&Credentials>,
+    ) -> Result<Claimed, Denial> {
+        match (caller, shown, credentials) {
+            (Caller::Peer { from, .. }, Shown::Certificate(certificate), _) => {
+                let name = server_name(*from, self.0.identity.cluster);
+                let is_theirs = ParsedCertificate::try_from(certificate)
+                    .and_then(|certificate| verify_server_name(&certificate, &name));
+                is_theirs.map(|()| Claimed::Nobody).map_err(|_| Denial::WrongCertificate)
+            }
+            (Caller::Client { .. }, Shown::Nothing, Some(credentials)) => {
+                if credentials.user != ADMINISTRATOR {
+                    return Ok(Claimed::User(credentials.clone()));
+                }
+                if self.is_administrator(&credentials.token) {
+                    Ok(Claimed::Administrator)
+                } else {
+                    Err(Denial::WrongToken { user: credentials.user.clone() })
+                }
+            }
+            (Caller::Client { .. }, Shown::Certificate(certificate), Some(credentials)) => {
+                let is_ours = self.keys().has_issued(certificate);
+                let certificate = Certificate { bytes: certificate.clone(), is_ours };
+                Ok(Claimed::Certified(credentials.user.clone(), certificate))
+            }
+            (_, Shown::Nobody, _) if self.is_gradual() => Ok(Claimed::Nobody),
+            _ => Err(Denial::Unknown),
+        }
+    }
+
+    /// Whether this is the administrator's token of one of the secrets.
+    pub(crate) fn is_administrator(&self, token: &[u8; 32]) -> bool {
+        is_among(&self.keys().tokens, token)
+    }
+
+    /// The administrator's token of the active secret.
+    #[cfg(not(feature = "sim"))]
+    pub(crate) fn administrator_token(&self) -> Zeroizing<[u8; 32]> {
+        self.keys().secrets[0].derive(ADMINISTRATOR_TOKEN)
+    }
+
+    /// Encrypts a connection that this node has made to another one.
+    pub(crate) async fn connect(
+        &self,
+        to: NodeId,
+        stream: TcpStream,
+    ) -> Result<Wire, NotEncrypted> {
+        let (name, keys) = (server_name(to, self.0.identity.cluster), self.keys());
+        let connected = Wire::connect(keys.calling.clone(), name, stream).await;
+        connected.map_err(|error| {
+            let here = keys.fingerprint.clone();
+            match Trouble::of(&error) {
+                Trouble::OtherAuthority => NotEncrypted::OtherSecret { here },
+                Trouble::NoTls => NotEncrypted::NoTls { here },
+                Trouble::Other => NotEncrypted::Io(error),
+            }
+        })
+    }
+}
+
+/// Why the TLS handshake with a peer failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NotEncrypted {
+    #[error(
+        "it has another secret; put the same line into `secret` on both, here it is that of {here}"
+    )]
+    OtherSecret { here: String },
+    #[error("it speaks no TLS; it needs the secret of this cluster, which is that of {here}")]
+    NoTls { here: String },
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+impl Secret {
+    /// The administrator's pass, for a client that begins with these nodes.
+    ///
+    /// # Errors
+    /// No keys can be made.
+    pub fn administrator(&self, nodes: Vec<String>) -> Result<Pass, SecretError> {
+        let (token, authority) =
+            (self.derive(ADMINISTRATOR_TOKEN), Authority::new(self).map_err(broken)?);
+        Pass::new(nodes, ADMINISTRATOR.to_owned(), token, authority.to_pem()).map_err(broken)
+    }
+
+    /// Issues a pass with a certificate instead of a token. It is valid while the user exists and this secret is in
+    /// use.
+    ///
+    /// # Errors
+    /// No keys can be made.
+    pub fn certify(&self, user: &User, nodes: Vec<String>) -> Result<Pass, SecretError> {
+        let (authority, name) = (Authority::new(self).map_err(broken)?, certified_name(user));
+        let key = authority::fresh_key(self, &name).map_err(broken)?;
+        let certificate = authority.issue([name], &key).map_err(broken)?.pem();
+        let pass = Pass::new(nodes, user.name.clone(), Zeroizing::default(), authority.to_pem());
+        let key = Zeroizing::new(key.serialize_pem());
+        pass.and_then(|pass| pass.with_certificate(certificate, key)).map_err(broken)
+    }
+
+    /// Writes the administrator's pass to a data directory, unless it is up to date.
+    ///
+    /// # Errors
+    /// The file cannot be written.
+    pub fn keep_pass(&self, data: &Path, nodes: Vec<String>) -> Result<(), SecretError> {
+        let text = self.administrator(nodes)?.to_text();
+        if std::fs::read(data.join(PASS_FILE)).is_ok_and(|kept| kept == text.as_bytes()) {
+            return Ok(());
+        }
+        write_private(data, PASS_FILE, &text)
+    }
+}
+
+/// The hash of a token, as stored in the log.
+pub(crate) fn hash(token: &[u8; 32]) -> TokenHash {
+    TokenHash(digest(&SHA256, token).as_ref().try_into().expect("SHA-256 has 32 bytes"))
+}
+
+/// Whether the token matches one of these hashes. Each comparison takes constant time.
+pub(crate) fn is_among(known: &[TokenHash], token: &[u8; 32]) -> bool {
+    let shown = hash(token);
+    known.iter().any(|known| bool::from(known.0.ct_eq(&shown.0)))
+}
+
+/// A node's TLS server name. Unlike its address, it never changes.
+fn name_of(node: NodeId, cluster: ClusterId) -> String {
+    format!("{NODE}{node}.{}.posthaste", hex::encode(cluster.0))
+}
+
+fn server_name(node: NodeId, cluster: ClusterId) -> ServerName<'static> {
+    ServerName::try_from(name_of(node, cluster)).expect("letters, digits and a hyphen")
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "a test may fail")]
+mod tests {
+    use super::*;
+    use engine::ids::GroupId;
+
+    const CLUSTER: ClusterId = ClusterId([7; 16]);
+
+    fn security_of(secret: &Secret, node: u64) -> Security {
+        let members = (1..=3).map(|node| (NodeId(node), format!("10.0.0.{node}:7400"))).collect();
+        let identity = Identity::founder(CLUSTER, GroupId(0), NodeId(node), members);
+        Security::new(secret, &identity, false).unwrap()
+    }
+
+    fn peer(from: u64) -> Caller {
+        let (cluster, group, to) = (CLUSTER, GroupId(0), NodeId(1));
+        Caller::Peer { cluster, group, from: NodeId(from), to, address: String::new() }
+    }
+
+    #[test]
+    fn every_node_comes_to_the_same_authority_and_pass() {
+        let secret = Secret::mint().unwrap();
+        let copied: Secret = secret.line().parse().unwrap();
+        let text = |secret: &Secret| secret.administrator(vec!["a:1".into()]).unwrap().to_text();
+        assert_eq!(text(&secret), text(&copied));
+        assert_eq!(security_of(&secret, 1).fingerprint(), security_of(&copied, 2).fingerprint());
+        let other = Secret::mint().unwrap();
+        assert_ne!(security_of(&secret, 1).fingerprint(), security_of(&other, 1).fingerprint());
+    }
+
+    #[test]
+    fn the_certificate_of_one_node_does_for_no_other() {
+        let secret = Secret::mint().unwrap();
+        let security = security_of(&secret, 1);
+        let names = vec![name_of(NodeId(2), CLUSTER)];
+        let key = authority::fresh_key(&secret, "node").unwrap();
+        let certificate = Authority::new(&secret).unwrap().issue(names, &key).unwrap();
+        let shown = Shown::Certificate(certificate.der().clone());
+        assert_eq!(security.check(&peer(2), &shown, None), Ok(Claimed::Nobody));
+        assert_eq!(security.check(&peer(3), &shown, None), Err(Denial::WrongCertificate));
+        // A node's certificate admits no client, and a caller without one is not admitted as a node.
+        let client = Caller::Client { cluster: None };
+        assert_eq!(security.check(&client, &shown, None), Err(Denial::Unknown));
+        assert_eq!(security.check(&peer(2), &Shown::Nothing, None), Err(Denial::Unknown));
+        assert_eq!(security.check(&peer(2), &Shown::Nobody, None), Err(Denial::Unknown));
+    }
+}

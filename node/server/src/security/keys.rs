@@ -1,0 +1,194 @@
+//! The TLS configurations of both sides, derived from a node's secrets.
+//!
+//! During a rotation there are several secrets: the first is active, and all are trusted. So nodes with the same
+//! secrets in a different order accept each other. Next: `authority` for certificates, `client::tls` for the
+//! algorithms.
+
+use super::authority::{Authority, fresh_key, self_signed};
+use super::own::Own;
+use super::secret::{Secret, SecretError};
+use super::{broken, hash, name_of};
+use crate::address_book::host_of;
+use crate::log;
+use client::tls::{self, fingerprint};
+use engine::access::TokenHash;
+use engine::storage::Identity;
+use ring::digest::{SHA256, digest};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, UnixTime};
+use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::ClientCertVerifier;
+use rustls::{ClientConfig, RootCertStore, ServerConfig, version};
+use std::sync::{Arc, OnceLock};
+
+/// The label that derives the administrator's token from the secret.
+pub(super) const ADMINISTRATOR_TOKEN: &str = "token of admin";
+
+/// Everything derived from a node's secrets.
+pub(super) struct Keys {
+    /// The active secret comes first.
+    pub(super) secrets: Vec<Secret>,
+    /// The fingerprint of the active secret.
+    pub(super) fingerprint: String,
+    /// The certificate of its authority, in PEM.
+    pub(super) authority: String,
+    /// The administrator's token hash for each secret.
+    pub(super) tokens: Vec<TokenHash>,
+    pub(super) for_nodes: Arc<ServerConfig>,
+    /// By the fingerprint that clients request; the active secret comes first.
+    pub(super) for_clients: Vec<(String, Arc<ServerConfig>)>,
+    pub(super) calling: Arc<ClientConfig>,
+    /// The operator-supplied certificate, for server names outside `.posthaste`.
+    for_others: Option<Arc<ServerConfig>>,
+    /// When that certificate expires, in seconds since 1970.
+    pub(super) ends_at: Option<u64>,
+    /// Made when the first browser comes.
+    for_browsers: OnceLock<Option<Arc<ServerConfig>>>,
+    /// Accepts only the cluster's authorities, not operator-supplied ones.
+    own_verifier: Arc<dyn ClientCertVerifier>,
+}
+
+/// A certificate of this node, of one authority.
+struct Issued {
+    fingerprint: String,
+    certificate: CertificateDer<'static>,
+    key: PrivateKeyDer<'static>,
+}
+
+impl Issued {
+    fn new(
+        secret: &Secret,
+        authority: &Authority,
+        identity: &Identity,
+    ) -> Result<Self, SecretError> {
+        let fingerprint = fingerprint(authority.public_key());
+        let host = host_of(&identity.address);
+        let names = [
+            name_of(identity.node, identity.cluster),
+            format!("{fingerprint}.posthaste"),
+            "localhost".to_owned(),
+            host.trim_matches(['[', ']']).to_owned(),
+        ];
+        let key = fresh_key(secret, &names[0]).map_err(broken)?;
+        let certificate = authority.issue(names, &key).map_err(broken)?.der().clone();
+        let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();
+        Ok(Self { fingerprint, certificate, key })
+    }
+
+    fn chain(&self) -> (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>) {
+        (vec![self.certificate.clone()], self.key.clone_key())
+    }
+
+    fn for_clients(
+        &self,
+        verifier: &Arc<dyn ClientCertVerifier>,
+    ) -> Result<Arc<ServerConfig>, SecretError> {
+        let (chain, key) = self.chain();
+        let config = serving().with_client_cert_verifier(verifier.clone());
+        let config = config.with_single_cert(chain, key);
+        Ok(finished(config.map_err(broken)?))
+    }
+}
+
+fn serving() -> rustls::ConfigBuilder<ServerConfig, rustls::WantsVerifier> {
+    let builder = ServerConfig::builder_with_provider(tls::provider());
+    builder.with_protocol_versions(&[&version::TLS13]).expect("the provider supports TLS 1.3")
+}
+
+fn finished(mut config: ServerConfig) -> Arc<ServerConfig> {
+    // Connections are long-lived, so session resumption gains little.
+    config.send_tls13_tickets = 0;
+    Arc::new(config)
+}
+
+impl Keys {
+    /// `secrets` must not be empty.
+    pub(super) fn new(
+        secrets: &[Secret],
+        identity: &Identity,
+        own: &Own,
+    ) -> Result<Self, SecretError> {
+        let authorities = secrets.iter().map(|secret| Authority::new(secret).map_err(broken));
+        let authorities = authorities.collect::<Result<Vec<_>, _>>()?;
+        let first = authorities.first().ok_or(SecretError::Form)?;
+        let mut roots = RootCertStore::empty();
+        for authority in &authorities {
+            roots.add(authority.certificate().clone()).map_err(broken)?;
+        }
+        let roots = Arc::new(roots);
+        let verify = |roots| WebPkiClientVerifier::builder_with_provider(roots, tls::provider());
+        let verifier = verify(roots.clone()).build().map_err(broken)?;
+        // Client certificates are optional: most clients send a token.
+        let mut believed = RootCertStore::clone(&roots);
+        for authority in &own.clients {
+            believed.add(authority.clone()).map_err(broken)?;
+        }
+        let believed = verify(Arc::new(believed)).allow_unauthenticated().build();
+        let believed = believed.map_err(broken)?;
+        let pairs = secrets.iter().zip(&authorities);
+        let issued = pairs.map(|(secret, authority)| Issued::new(secret, authority, identity));
+        let issued = issued.collect::<Result<Vec<_>, _>>()?;
+        let (chain, key) = issued[0].chain();
+        let for_nodes = serving().with_client_cert_verifier(verifier.clone());
+        let for_nodes = for_nodes.with_single_cert(chain, key);
+        let (chain, key) = issued[0].chain();
+        let calling = tls::calling().with_root_certificates(roots);
+        let for_clients =
+            issued.iter().map(|it| Ok((it.fingerprint.clone(), it.for_clients(&believed)?)));
+        let for_others = own.shown.as_ref().map(|(chain, key)| {
+            let config = serving().with_client_cert_verifier(believed.clone());
+            config.with_single_cert(chain.clone(), key.clone_key()).map(finished).map_err(broken)
+        });
+        Ok(Self {
+            secrets: secrets.to_vec(),
+            fingerprint: issued[0].fingerprint.clone(),
+            authority: first.to_pem(),
+            tokens: secrets.iter().map(|it| hash(&it.derive(ADMINISTRATOR_TOKEN))).collect(),
+            for_nodes: finished(for_nodes.map_err(broken)?),
+            for_clients: for_clients.collect::<Result<_, SecretError>>()?,
+            calling: tls::finished(calling.with_client_auth_cert(chain, key).map_err(broken)?),
+            for_others: for_others.transpose()?,
+            for_browsers: OnceLock::new(),
+            ends_at: own.ends_at,
+            own_verifier: verifier,
+        })
+    }
+
+    /// Selects the configuration by server name: a peer must present a certificate, and a client gets one from the
+    /// authority that it trusts.
+    pub(super) fn for_caller(&self, name: Option<&str>) -> &Arc<ServerConfig> {
+        let asked = name.and_then(|name| name.strip_suffix(".posthaste"));
+        let of_client = |asked| self.for_clients.iter().find(|(known, _)| known == asked);
+        match asked {
+            Some(asked) if asked.starts_with(super::NODE) => &self.for_nodes,
+            Some(asked) => &of_client(asked).unwrap_or(&self.for_clients[0]).1,
+            None => self.for_others.as_ref().unwrap_or(&self.for_clients[0].1),
+        }
+    }
+
+    /// For callers that cannot verify Ed25519, and so nothing that the authority has signed. Without an operator's
+    /// certificate they get a self-signed one, which their user can compare with the log.
+    pub(super) fn for_browsers(&self, identity: &Identity) -> Option<&Arc<ServerConfig>> {
+        let make = || {
+            let host = host_of(&identity.address).trim_matches(['[', ']']);
+            let (certificate, key) =
+                self_signed(vec!["localhost".to_owned(), host.to_owned()]).ok()?;
+            let fingerprint = hex::encode(digest(&SHA256, certificate.der()));
+            log::info!(
+                "browsers get a self-signed certificate with the SHA-256 fingerprint {fingerprint}; give one that they \
+                 trust with tls_certificate and tls_key"
+            );
+            let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();
+            serving()
+                .with_no_client_auth()
+                .with_single_cert(vec![certificate.into()], key)
+                .ok()
+                .map(finished)
+        };
+        self.for_others.as_ref().or_else(|| self.for_browsers.get_or_init(make).as_ref())
+    }
+
+    /// Whether the cluster's authority issued this certificate, rather than an operator-supplied one.
+    pub(super) fn has_issued(&self, certificate: &CertificateDer<'_>) -> bool {
+        self.own_verifier.verify_client_cert(certificate, &[], UnixTime::now()).is_ok()
+    }
+}
