@@ -12,6 +12,7 @@ COPY LICENSE /usr/share/doc/posthaste/copyright
 USER posthaste
 VOLUME /var/lib/posthaste
 ENV POSTHASTE_DATA=/var/lib/posthaste POSTHASTE_LISTEN=0.0.0.0:7400 POSTHASTE_METRICS=0.0.0.0:7401
-EXPOSE 7400 7401
+# SQS, plain HTTP and the console are served with POSTHASTE_HTTP=0.0.0.0:9324.
+EXPOSE 7400 7401 9324
 ENTRYPOINT ["posthasted"]
 CMD ["start"]
