@@ -3,8 +3,8 @@
 //! Owns their division, so that no number of clients keeps a node from its disk or from the other nodes.
 //! Next: `clients` and `listener` for the bounds, and `disk` (`worker`) for what happens without any left.
 
-#[cfg(not(feature = "sim"))]
 use crate::log;
+#[cfg(not(feature = "sim"))]
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
