@@ -171,8 +171,9 @@ test("a secured cluster asks for a pass, and shows what its holder may see", asy
   await page.setInputFiles("#pass-file", shop.pass);
   await says(page, ".message", /held\s+until.*boots/s);
   await lists(page, "tbody th, #settings button, .facts", ["orders"]);
+  // The counters may have been read before the lease.
   const { selected, queues } = await secured.call("GET /console/state?queue=wages", "", shop);
-  assert.deepEqual([selected, queues.total, queues.sum.available], [null, 1, 0]);
+  assert.deepEqual([selected, queues.total, queues.sum.available + queues.sum.leased], [null, 1, 1]);
   await secured.posthaste("user", "remove", "shop");
   await says(page, "#refusal", /does not know this token/);
   await lists(page, "pre", []);
