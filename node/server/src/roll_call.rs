@@ -9,7 +9,6 @@ use crate::Failure;
 use crate::connection::{FrameReader, HANDSHAKE_BYTES_MAX, HANDSHAKE_TIMEOUT};
 use crate::dialer::{DialError, hello_to, say_hello};
 use crate::listener;
-use crate::log;
 use crate::security::{Security, Shown};
 use bytes::BytesMut;
 use client::tls::Wire;
@@ -27,6 +26,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
+/// The name under which filters know this module.
+const LOG_TARGET: &str = "node::cli::roll_call";
 /// The reply of a founder that is waiting too. A running node allows at least one connection, so it never sends this.
 /// Clients and running members that get it retry later.
 const WAITING: Refusal = Refusal::Full { max: 0 };
@@ -89,7 +90,7 @@ impl RollCall {
         });
         let others = RefCell::new(others.collect());
         let (cluster, node) = (identity.cluster, identity.node);
-        log::info!("first start of node {node} of cluster {cluster}: waiting for all founders");
+        tracing::info!(target: LOG_TARGET, "first start of node {node} of cluster {cluster}: waiting for all founders");
         let is_recognised = Cell::new(false);
         let identity = identity.clone();
         Ok(Self { identity, claim, listener, security, others, is_recognised })
@@ -151,8 +152,10 @@ impl RollCall {
         if missing != other.missing {
             let address = &other.address;
             match &missing {
-                Some(reason) => log::info!("waiting for node {node} at {address}: {reason}"),
-                None => log::info!("node {node} at {address} is there"),
+                Some(reason) => {
+                    tracing::info!(target: LOG_TARGET, "waiting for node {node} at {address}: {reason}")
+                }
+                None => tracing::info!(target: LOG_TARGET, "node {node} at {address} is there"),
             }
             other.missing = missing;
         }
@@ -165,9 +168,9 @@ impl RollCall {
             let own = &self.identity.address;
             match missing {
                 Some(reason) => {
-                    log::warn!("still waiting for node {node} at {address}: {reason}")
+                    tracing::warn!(target: LOG_TARGET, "still waiting for node {node} at {address}: {reason}")
                 }
-                None if claim.is_none() => log::warn!(
+                None if claim.is_none() => tracing::warn!(target: LOG_TARGET,
                     "node {node} at {address} answers, but has not called this node at {own}; can it?"
                 ),
                 None => {}

@@ -11,7 +11,6 @@ mod page;
 
 use crate::Failure;
 use crate::Observer;
-use crate::log;
 use crate::security::{Security, Shown, is_among};
 use accept::format_for;
 use client::tls::Wire;
@@ -41,6 +40,8 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
+/// The name under which filters know this module.
+const LOG_TARGET: &str = "node::cli::metrics";
 /// Concurrent requests; further ones wait.
 const QUESTIONS_MAX: usize = 8;
 /// A connection ends after this, answered or not. A node's loop turns several times a second.
@@ -81,7 +82,7 @@ pub fn offer(
         runtime.block_on(async {
             match TcpListener::from_std(listener) {
                 Ok(listener) => accept_all(listener, node).await,
-                Err(error) => log::error!("cannot offer metrics: {error}; restart the node"),
+                Err(error) => tracing::error!(target: LOG_TARGET, "cannot offer metrics: {error}; restart the node"),
             }
         });
     };
