@@ -1,15 +1,17 @@
 //! Feeds arbitrary bytes to every decoder of network or log data.
 //!
 //! Claims: a decoder never panics; an accepted value survives a round trip; the queues answer any command and any
-//! query, and `validate` rejects exactly the commands that `apply` answers as invalid.
+//! query, and `validate` rejects exactly the commands that `apply` answers as invalid. Below their level, all operations
+//! are undecodable to `apply`, as they are to older builds.
 
 use arbitrary::{Arbitrary, Unstructured};
 use bytes::{Bytes, BytesMut};
+use engine::agreement::{Agreement, LEVEL_MAX, LEVEL_MIN, LEVEL_OPERATIONS};
 use engine::block::{Block, BlockBuilder, BlockKind};
 use engine::hlc::Hlc;
 use engine::ids::{ClusterId, GroupId, LogIndex, Term};
 use engine::limits::Limits;
-use engine::queue::{Message, Queues, Reply};
+use engine::queue::{Invalid, Message, Queues, Reply};
 use engine::record::{ChecksumSeed, EntryKind, Record, RecordBuilder};
 use engine::state_machine::{CommandContext, StateMachine};
 use engine::wire::access::{Credentials, read_denial};
@@ -20,6 +22,8 @@ use engine::wire::peer::{read_message, write_message};
 use engine::wire::{self, Frame, TailCheck, take_frame, write_frame};
 
 const GROUP: GroupId = GroupId(0);
+/// The first byte of every operation on a queue.
+const TAG_OPERATION: u8 = 9;
 
 #[derive(Arbitrary, Debug)]
 enum Case {
@@ -55,7 +59,10 @@ pub fn run(bytes: &[u8]) {
         Case::Record { entry, flipped_bit } => record(entry, flipped_bit),
         Case::Block(bytes) => block(&bytes),
         Case::Message(bytes) => message(&bytes),
-        Case::Commands(commands) => queue_commands(&commands),
+        Case::Commands(commands) => {
+            queue_commands(&commands, LEVEL_MIN);
+            queue_commands(&commands, LEVEL_MAX);
+        }
         Case::Query(query) => queue_query(&query),
     }
 }
@@ -179,15 +186,20 @@ fn message(bytes: &[u8]) {
 }
 
 /// Arbitrary commands, one per entry: `validate` and `apply` must agree on them.
-fn queue_commands(commands: &[Vec<u8>]) {
+fn queue_commands(commands: &[Vec<u8>], level: u16) {
     let mut queues = Queues::new(&Limits::default());
+    let mut agreement = Agreement::newest(&Limits::default());
+    agreement.level = level;
+    queues.agree(LogIndex::ZERO, &agreement);
     let mut log_time = Hlc::from_millis(1_000);
     for (ordinal, command) in commands.iter().enumerate() {
         log_time = log_time.after_millis(1);
         let index = LogIndex(ordinal as u64 + 1);
         queues.advance(index, log_time);
         let context = CommandContext { term: Term(1), index, log_time, offset: 0 };
-        let refused = queues.validate(command).err();
+        let is_too_early = level < LEVEL_OPERATIONS && command.first() == Some(&TAG_OPERATION);
+        let too_early = is_too_early.then_some(Reply::Invalid(Invalid::Undecodable));
+        let refused = too_early.or(queues.validate(command).err());
         let before = queues.digest();
         let reply = queues.apply(context, command);
         if let Some(refused) = refused {
