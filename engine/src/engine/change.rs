@@ -44,6 +44,15 @@ impl Changes {
         usize::from(self.waiting.is_some()) + self.moves.len() + self.transfers.len()
     }
 
+    /// Whether no request waits, and this member belongs to the membership that it last reported.
+    #[inline]
+    pub(super) fn is_settled(&self, raft: &Raft) -> bool {
+        let is_idle =
+            self.waiting.is_none() && self.moves.is_empty() && self.transfers_until.is_none();
+        let is_reported = self.told_version == raft.membership_version();
+        is_idle && is_reported && self.is_member && !raft.was_told_of_removal()
+    }
+
     pub(super) fn next_deadline(&self) -> Option<Micros> {
         self.transfers_until
     }

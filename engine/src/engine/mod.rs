@@ -338,30 +338,48 @@ impl<S: StateMachine> Engine<S> {
     /// Handles Raft's outputs, reports a role change, and applies committed entries.
     fn after_raft(&mut self, now: Now, effects: &mut Effects<S>) {
         if !self.outputs.is_empty() {
-            let mut outputs = core::mem::take(&mut self.outputs);
-            effects.reserve(outputs.len());
-            for output in outputs.drain(..) {
-                self.on_output(output, effects);
-            }
-            self.outputs = outputs;
+            self.take_outputs(effects);
         }
         if self.failure.is_some() {
             return;
         }
         self.clock.observe_at(self.newest_stamp(), self.time.steady(now));
-        self.answer_change(effects);
-        // Before applying: what this member proposed as a leader may just have been replaced, and
-        // must not be answered with somebody else's entry.
-        self.report_role(now, effects);
-        self.report_membership(effects);
-        self.answer_transfers(now, effects);
+        let role = (self.raft.role(), self.raft.term(), self.raft.leader());
+        if self.told != role || !self.changes.is_settled(&self.raft) {
+            self.report_changes(now, effects);
+        }
         self.apply_committed(effects);
     }
 
-    fn on_output(&mut self, output: Output, effects: &mut Effects<S>) {
+    /// Runs before entries are applied: what this member proposed as a leader may just have been replaced, and must not
+    /// be answered with somebody else's entry.
+    #[cold]
+    fn report_changes(&mut self, now: Now, effects: &mut Effects<S>) {
+        self.answer_change(effects);
+        self.report_role(now, effects);
+        self.report_membership(effects);
+        self.answer_transfers(now, effects);
+    }
+
+    #[inline(never)]
+    fn take_outputs(&mut self, effects: &mut Effects<S>) {
+        let mut outputs = core::mem::take(&mut self.outputs);
+        for output in outputs.drain(..) {
+            match output {
+                Output::Send { to, message } => effects.push(Effect::Send { to, message }),
+                Output::Persist(persist) => effects.push(Effect::Persist(persist)),
+                rare => self.on_rare_output(rare, effects),
+            }
+        }
+        self.outputs = outputs;
+    }
+
+    #[cold]
+    fn on_rare_output(&mut self, output: Output, effects: &mut Effects<S>) {
         match output {
-            Output::Send { to, message } => effects.push(Effect::Send { to, message }),
-            Output::Persist(persist) => effects.push(Effect::Persist(persist)),
+            Output::Send { .. } | Output::Persist(_) => {
+                unreachable!("`take_outputs` handles these")
+            }
             Output::Fetch { follower, first } => self.fetch_for_follower(follower, first, effects),
             Output::ReadsReady { tokens, index } => {
                 self.reads.confirmed.extend(tokens.into_iter().map(|token| (index, token)));

@@ -223,6 +223,12 @@ impl Log {
         bytes_max: usize,
     ) -> Vec<Record> {
         let Some(offset) = first.0.checked_sub(self.cache_first().0) else { return Vec::new() };
+        // With one entry in flight, all that is wanted is the last.
+        if first == self.last_index
+            && let Some(last) = self.cache.back()
+        {
+            return alloc::vec![last.clone()];
+        }
         let start = usize::try_from(offset).map_or(self.cache.len(), |at| at.min(self.cache.len()));
         let mut bytes = 0;
         let fits = |(at, record): &(usize, &Record)| {

@@ -146,6 +146,9 @@ impl Raft {
     /// Sends the messages whose persist has become durable.
     #[inline]
     pub(super) fn release_withheld(&mut self, out: &mut Vec<Output>) {
+        if self.promises.withheld.is_empty() {
+            return;
+        }
         let is_durable = |it: &&Withheld| it.until <= self.log.durable_io();
         let count = self.promises.withheld.iter().take_while(is_durable).count();
         for Withheld { to, message, .. } in self.promises.withheld.drain(..count) {
