@@ -197,6 +197,20 @@ pub fn in_payload(payload: &[u8]) -> impl Iterator<Item = Result<(usize, Block<'
     })
 }
 
+/// The commands of all blocks of a payload. Checks nothing, and skips what is cut short.
+pub(crate) fn commands_in_payload(payload: &[u8]) -> impl Iterator<Item = &[u8]> {
+    parts(payload).flat_map(|block| parts(block.get(BLOCK_HEADER_BYTES..).unwrap_or_default()))
+}
+
+/// The blocks or commands that follow each other in `bytes`.
+fn parts(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    core::iter::from_fn(move || {
+        let part = part_at(bytes, 0)?;
+        bytes = &bytes[LENGTH_BYTES + part.len()..];
+        Some(part)
+    })
+}
+
 /// The block or command whose length stands at `at`; `None` if it is cut short.
 #[inline]
 fn part_at(bytes: &[u8], at: usize) -> Option<&[u8]> {

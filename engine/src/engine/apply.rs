@@ -2,13 +2,13 @@
 //!
 //! Next: `session` decides whether a command takes effect, `fetches` sends what replies refer to.
 
+use super::lookahead::Lookahead;
 use super::{Effect, Effects, Engine, Event, respond_all};
 use crate::access::Decided;
 use crate::agreement::Agreement;
 use crate::api::{CommandError, Response, Token};
 use crate::block::{self, Block, BlockKind};
 use crate::ids::LogIndex;
-use crate::limits::PREFETCH_MAX;
 use crate::record::{EntryKind, Record};
 use crate::session::Verdict;
 use crate::state_machine::{CommandContext, StateMachine};
@@ -120,6 +120,7 @@ impl<S: StateMachine> Engine<S> {
     ) -> Result<(), Unappliable> {
         let (index, term, log_time) = (record.index(), record.term(), record.hlc());
         let waiting = self.proposals.take_entry(index);
+        let mut lookahead = Lookahead::new(block::commands_in_payload(record.payload()));
         for (at, block) in block::in_payload(record.payload()).enumerate() {
             let (start, block) = block?;
             let token = (at < waiting).then(|| self.proposals.take_token());
@@ -134,7 +135,8 @@ impl<S: StateMachine> Engine<S> {
                 BlockKind::Commands => {
                     let offset = u32::try_from(start).expect("bounded by the record");
                     let start = CommandContext { term, index, log_time, offset };
-                    let results = self.apply_commands(start, &block, token.is_some());
+                    let results =
+                        self.apply_commands(start, &block, token.is_some(), &mut lookahead);
                     self.respond_applied(token, index, results, effects);
                     continue;
                 }
@@ -145,27 +147,24 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Applies the commands of the block at `start`. The results are collected only if somebody waits for them.
-    fn apply_commands(
+    fn apply_commands<'a>(
         &mut self,
         start: CommandContext,
         block: &Block<'_>,
         is_wanted: bool,
+        lookahead: &mut Lookahead<impl Iterator<Item = &'a [u8]>>,
     ) -> Vec<Result<S::Reply, CommandError>> {
         let mut results = Vec::with_capacity(if is_wanted { block.len() } else { 0 });
         let session = self.sessions.touch(block.session, block.acked_below, start.log_time);
         let Some(session) = session else {
+            (0..block.len()).for_each(|_| lookahead.before_command(&self.machine));
             let expired = || Err(CommandError::SessionExpired);
             results.resize_with(if is_wanted { block.len() } else { 0 }, expired);
             return results;
         };
         let mut sequence = block.first_sequence;
-        let mut upcoming = block.commands();
-        for (at, (offset, command)) in block.commands().enumerate() {
-            if at % PREFETCH_MAX == 0 && block.len() > 1 {
-                let mut soon: [&[u8]; PREFETCH_MAX] = [&[]; PREFETCH_MAX];
-                soon.iter_mut().zip(&mut upcoming).for_each(|(slot, (_, next))| *slot = next);
-                self.machine.foresee_all(&soon[..PREFETCH_MAX.min(block.len() - at)]);
-            }
+        for (offset, command) in block.commands() {
+            lookahead.before_command(&self.machine);
             let result = match session.check(sequence) {
                 Verdict::Apply => {
                     let offset = start.offset + u32::try_from(offset).expect("within a block");

@@ -6,7 +6,7 @@
 //! | for | read |
 //! |---|---|
 //! | the vocabulary | `io`, `event`, `config` |
-//! | a request, in order | `access`, `admit`, `propose` or `read`, `apply`, `fetches` |
+//! | a request, in order | `access`, `admit`, `propose` or `read`, `apply` with `lookahead`, `fetches` |
 //! | operators' requests | `change` (members and leader), `agreement` (levels and settings), `backups` |
 //! | a short log | `snapshots`, `referenced`, `reclaim`, `relocation` |
 //! | missing entries | `repair`, `repair_server`, `repair_count` |
@@ -24,6 +24,7 @@ mod fetches;
 mod fitness;
 mod index_set;
 mod io;
+mod lookahead;
 mod propose;
 mod read;
 mod reclaim;
@@ -365,21 +366,15 @@ impl<S: StateMachine> Engine<S> {
     fn take_outputs(&mut self, effects: &mut Effects<S>) {
         let mut outputs = core::mem::take(&mut self.outputs);
         for output in outputs.drain(..) {
-            match output {
-                Output::Send { to, message } => effects.push(Effect::Send { to, message }),
-                Output::Persist(persist) => effects.push(Effect::Persist(persist)),
-                rare => self.on_rare_output(rare, effects),
-            }
+            self.on_output(output, effects);
         }
         self.outputs = outputs;
     }
 
-    #[cold]
-    fn on_rare_output(&mut self, output: Output, effects: &mut Effects<S>) {
+    fn on_output(&mut self, output: Output, effects: &mut Effects<S>) {
         match output {
-            Output::Send { .. } | Output::Persist(_) => {
-                unreachable!("`take_outputs` handles these")
-            }
+            Output::Send { to, message } => effects.push(Effect::Send { to, message }),
+            Output::Persist(persist) => effects.push(Effect::Persist(persist)),
             Output::Fetch { follower, first } => self.fetch_for_follower(follower, first, effects),
             Output::ReadsReady { tokens, index } => {
                 self.reads.confirmed.extend(tokens.into_iter().map(|token| (index, token)));

@@ -11,6 +11,7 @@ use super::messages::{Messages, SlotNo, State};
 use super::table::{Table, fold};
 use crate::agreement::ReplicatedSettings;
 use crate::hlc::Hlc;
+use crate::limits::PREFETCH_MAX;
 use hashbrown::hash_table::Entry;
 
 /// The base budget of ids to forget per step of log time. Twice the number of sends since the previous step is added:
@@ -79,9 +80,18 @@ impl Dedup {
         self.table.find(key.hash, is_it).copied()
     }
 
-    /// Loads the buckets of these hashes into the CPU cache ahead of their lookups.
-    pub(super) fn prefetch(&self, hashes: &[u64]) {
+    /// Loads what the lookups of up to [`PREFETCH_MAX`] hashes will read into the CPU cache: their buckets, and the keys
+    /// of other messages that have the same tag there. About one lookup in ten meets such a key.
+    pub(super) fn prefetch(&self, messages: &Messages, hashes: &[u64]) {
         hashes.iter().for_each(|hash| self.table.prefetch(*hash));
+        let (mut alike, mut count) = ([&0; PREFETCH_MAX], 0);
+        for number in hashes.iter().filter_map(|hash| self.table.find_all(*hash).next()) {
+            alike[count] = number;
+            count += 1;
+        }
+        for number in &alike[..count] {
+            core::hint::black_box(messages.key(**number).low);
+        }
     }
 
     /// The table entry for a key. A caller that inserts must either [`remember`](Self::remember) the key or

@@ -2,7 +2,7 @@
 //!
 //! Extras take 32 bytes, allocated for a whole chunk of messages once one of them has any.
 
-use super::messages::{At, Messages, SlotNo, State};
+use super::messages::{Messages, SlotNo, State};
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, Position};
 use bincode::{Decode, Encode};
@@ -21,12 +21,6 @@ pub(super) struct Extras {
 impl Messages {
     pub(super) fn extras(&self, number: SlotNo) -> Extras {
         self.extras.find(number).copied().unwrap_or_default()
-    }
-
-    /// The extras of a message that has any, now or when the messages were frozen.
-    #[inline]
-    pub(super) fn extras_at(&self, at: At, number: SlotNo) -> Option<&Extras> {
-        self.extras.at(at, number).filter(|extras| **extras != Extras::default())
     }
 
     pub(super) fn change_extras(&mut self, number: SlotNo, change: impl FnOnce(&mut Extras)) {

@@ -6,6 +6,7 @@
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
+use core::ops::Range;
 
 /// Runs per part. Memory is allocated and freed by parts, so runs are never moved.
 const PART_RUNS: usize = 1_024;
@@ -21,6 +22,13 @@ struct Run {
 pub(super) struct Cursor {
     run: u64,
     offset: u32,
+}
+
+impl Cursor {
+    /// Moves past numbers that were found at this cursor.
+    pub(super) fn skip(&mut self, count: u32) {
+        self.offset += count;
+    }
 }
 
 /// Slot numbers in arrival order.
@@ -97,8 +105,15 @@ impl IdExpiry {
     /// Returns the number at the cursor and advances the cursor.
     pub(super) fn next(&self, cursor: &mut Cursor) -> Option<u32> {
         let number = self.number_at(cursor)?;
-        cursor.offset += 1;
+        cursor.skip(1);
         Some(number)
+    }
+
+    /// The consecutive numbers that begin at the cursor. The caller [skips](Cursor::skip) those that it has used.
+    pub(super) fn consecutive(&self, cursor: &mut Cursor) -> Option<Range<u32>> {
+        let number = self.number_at(cursor)?;
+        let Run { first, len } = self.run_at(cursor.run);
+        Some(number..first + len)
     }
 
     fn drop_parts(&mut self) {

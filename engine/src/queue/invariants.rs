@@ -2,6 +2,7 @@
 //!
 //! Owns no state; walks that of `machine`. Slow on purpose: tests and simulations call it.
 
+use super::extras::Extras;
 use super::keys::{Key, PerQueue};
 use super::line::{Line, watch_key};
 use super::machine::Queues;
@@ -147,8 +148,9 @@ impl Queues {
         if let Some(Position { index, offset }) = self.messages.moved_to(slot_number) {
             hashed.take([index.0, offset.into()]);
         }
-        if let Some(extras) = self.messages.extras_at(At::Now, slot_number) {
-            hashed.take_encoded(extras);
+        let extras = self.messages.extras(slot_number);
+        if extras != Extras::default() {
+            hashed.take_encoded(&extras);
         }
         if matches!(wait.state(), State::Leased | State::Delayed) {
             let hold = self.leases.find(position).expect("the message has a hold");

@@ -223,7 +223,7 @@ impl Queues {
             hashes[count] = HashedKey::new(mask.key(id)).hash();
             count += 1;
         }
-        self.dedup.prefetch(&hashes[..count]);
+        self.dedup.prefetch(&self.messages, &hashes[..count]);
     }
 
     /// The queue that a message was originally sent to; `None` if its key is plain.

@@ -5,7 +5,7 @@
 //! its entries. Also tracks which entries have live bodies, and the positions of bodies relocated out of sparse
 //! entries.
 //! Next: `entries` for entry metadata, `line` links messages into queues, `dedup` finds them by id, `slab` has the
-//! columns.
+//! columns, `frozen` reads them for snapshots.
 //!
 //! ```text
 //!          known: key, place   wait    table of ids    entry, shared by a batch's messages,
@@ -15,6 +15,8 @@
 //! ```
 //!
 //! A relocated body costs 8 more bytes, allocated for its whole chunk of 1,024 messages.
+
+mod frozen;
 
 use super::entries::Entry;
 use super::extras::Extras;
@@ -30,6 +32,7 @@ use alloc::vec::Vec;
 use core::ops::{Index, IndexMut};
 
 pub(super) use super::slab::At;
+pub(super) use frozen::Row;
 
 /// The number of a message; [`NO_SLOT`] is none.
 pub(super) type SlotNo = u32;
@@ -580,11 +583,13 @@ impl Messages {
         self.receipt_of(known, &self.entries[known.entry])
     }
 
+    #[inline(always)]
     fn receipt_of(&self, known: &Known, entry: &Entry) -> Receipt {
         let position = entry.position(known.offset);
         Receipt { position, term: self.term_of(position.index), stamp: entry.stamp(known.offset) }
     }
 
+    #[inline]
     fn term_of(&self, index: LogIndex) -> Term {
         // Usually the latest term.
         if let Some((first, term)) = self.terms.last()
@@ -608,13 +613,6 @@ impl Messages {
             let Moved { entry, offset } = self.moved[number];
             self.entries[entry].position(offset)
         })
-    }
-
-    /// Like [`moved_to`](Self::moved_to), now or when the messages were frozen.
-    pub(super) fn moved_to_at(&self, at: At, number: SlotNo) -> Option<Position> {
-        self.waits.at(at, number).filter(|wait| wait.is_moved())?;
-        let moved = self.moved.at(at, number).expect("a moved body has a position");
-        Some(self.entry_at(at, moved.entry).position(moved.offset))
     }
 
     /// The log time of a message's send.
@@ -671,47 +669,6 @@ impl Messages {
     /// The number of messages that are queued or remembered.
     pub(super) fn used(&self) -> u64 {
         u64::from(self.numbers.used())
-    }
-
-    /// Preserves the current state for reads with [`At::Freeze`].
-    pub(super) fn freeze(&mut self) {
-        self.is_frozen = true;
-        self.known.freeze();
-        self.waits.freeze();
-        self.letters.freeze();
-        self.entries.freeze();
-        self.moved.freeze();
-        self.extras.freeze();
-    }
-
-    /// Frees up to `budget` chunks of the frozen state. Returns whether all are freed.
-    pub(super) fn thaw(&mut self, budget: &mut usize) -> bool {
-        self.is_frozen = false;
-        let (known, waits) = (self.known.thaw(budget), self.waits.thaw(budget));
-        let (entries, letters) = (self.entries.thaw(budget), self.letters.thaw(budget));
-        let (moved, extras) = (self.moved.thaw(budget), self.extras.thaw(budget));
-        known && waits && entries && letters && moved && extras
-    }
-
-    /// A message that is in a queue, now or when the messages were frozen.
-    pub(super) fn wait_at(&self, at: At, number: SlotNo) -> Option<&Wait> {
-        self.waits.at(at, number).filter(|wait| wait.state() != State::Gone)
-    }
-
-    /// Where a message is, now or when the messages were frozen.
-    pub(super) fn position_at(&self, at: At, number: SlotNo) -> Position {
-        let known = self.known.at(at, number).expect("the number was in use");
-        self.entry_at(at, known.entry).position(known.offset)
-    }
-
-    /// Key and receipt of a message, now or when the messages were frozen.
-    pub(super) fn known_at(&self, at: At, number: SlotNo) -> (Key, Receipt) {
-        let known = self.known.at(at, number).expect("the number was in use");
-        (known.key, self.receipt_of(known, self.entry_at(at, known.entry)))
-    }
-
-    fn entry_at(&self, at: At, entry: u32) -> &Entry {
-        self.entries.at(at, entry).expect("the entry was in use")
     }
 }
 

@@ -96,7 +96,7 @@ impl<T: Clone + Default> Column<T> {
         Some(self.chunks.get(chunk)?.iter().flat_map(|chunk| chunk.iter()))
     }
 
-    /// Preserves the current values for [`frozen`](Self::frozen).
+    /// Preserves the current values for reads with [`At::Freeze`].
     pub(super) fn freeze(&mut self) {
         let kept = |chunk: &Option<Chunk<T>>| match chunk {
             Some(_) => Kept::Unchanged,
@@ -110,20 +110,21 @@ impl<T: Clone + Default> Column<T> {
     /// The value of a number, now or when the column was frozen, if its chunk was there.
     #[inline]
     pub(super) fn at(&self, at: At, number: u32) -> Option<&T> {
-        match at {
-            At::Now => self.find(number),
-            At::Freeze => self.frozen(number),
-        }
+        Some(&self.chunk_at(at, chunk_of(number))?[number as usize % CHUNK_LEN])
     }
 
-    /// The value that a number had when the column was frozen, if its chunk was there.
-    fn frozen(&self, number: u32) -> Option<&T> {
-        assert!(self.is_frozen);
-        match self.kept.get(chunk_of(number))? {
-            Kept::Unchanged => self.find(number),
-            Kept::Absent => None,
-            Kept::Copy(chunk) => Some(&chunk[number as usize % CHUNK_LEN]),
+    /// A chunk, now or when the column was frozen, if it was there.
+    #[inline]
+    pub(super) fn chunk_at(&self, at: At, chunk: usize) -> Option<&[T; CHUNK_LEN]> {
+        if at == At::Freeze {
+            assert!(self.is_frozen);
+            match self.kept.get(chunk)? {
+                Kept::Unchanged => {}
+                Kept::Absent => return None,
+                Kept::Copy(values) => return Some(values),
+            }
         }
+        self.chunks.get(chunk)?.as_deref()
     }
 
     /// Unfreezes the column and frees up to `budget` copies, as freeing gigabytes at once is slow. Returns whether all

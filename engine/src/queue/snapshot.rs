@@ -48,12 +48,13 @@
 //! entry. A hold's end, a dead letter's stamp and place index, and a moved body's index are deltas from the message's
 //! own stamp and index. The flags show which fields are omitted, as unchanged or absent.
 
+use super::extras::Extras;
 use super::id_expiry::Cursor;
 use super::keys::PerQueue;
 use super::life::Life;
 use super::line::Line;
 use super::machine::Queues;
-use super::messages::{At, NO_SLOT, SlotNo, State, Wait};
+use super::messages::{At, NO_SLOT, Row, SlotNo, State, Wait};
 use super::protocol::command::Retention;
 use super::protocol::reply::Receipt;
 use super::send_keys::End;
@@ -66,6 +67,7 @@ use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
+use core::ops::Range;
 
 /// The format while ids are global.
 pub(super) const VERSION: u8 = 4;
@@ -105,16 +107,18 @@ struct Last {
     hold: (Hlc, LeaseToken),
 }
 
-#[inline]
+/// Writes one of bincode's varints; the two short forms without a call.
+#[inline(always)]
 fn put(number: u64, out: &mut Vec<u8>) {
-    // Most are small, and then a varint is the number itself.
-    match u8::try_from(number) {
-        Ok(byte) if byte <= VARINT_BYTE_MAX => out.push(byte),
-        _ => encoding::encode_into(&number, out),
+    match u16::try_from(number).map(u16::to_le_bytes) {
+        Ok([byte @ ..=VARINT_BYTE_MAX, 0]) => out.push(byte),
+        Ok([low, high]) => out.extend_from_slice(&[VARINT_BYTE_MAX + 1, low, high]),
+        Err(_) => encoding::encode_into(&number, out),
     }
 }
 
 /// Writes a value and sets its flag, unless it equals `last`.
+#[inline(always)]
 fn put_new(flag: u8, value: u32, last: &mut u32, flags: &mut u8, out: &mut Vec<u8>) {
     if value != *last {
         *flags |= flag;
@@ -331,7 +335,7 @@ impl SnapshotWriter {
         if !self.lines[wait.queue as usize].has_letters {
             self.heads.extend(self.head(queues, wait.next));
         }
-        self.write_message(queues, number, out);
+        self.write_messages(queues, number..number + 1, usize::MAX, out);
         Stage::PastWindow
     }
 
@@ -341,17 +345,41 @@ impl SnapshotWriter {
             if out.len() >= len_max {
                 return Stage::Remembered;
             }
-            let (place, left) = &mut self.remembered;
-            *left -= 1;
-            let number = queues.dedup.remembered.next(place).expect("as many as were counted");
-            self.write_message(queues, number, out);
+            let (cursor, left) = &mut self.remembered;
+            let numbers = queues.dedup.remembered.consecutive(cursor);
+            let Range { start, end } = numbers.expect("as many as were counted");
+            // The last run may have grown since the snapshot began.
+            let count = u32::try_from(*left).unwrap_or(u32::MAX).min(end - start);
+            let written = self.write_messages(queues, start..start + count, len_max, out);
+            self.remembered.0.skip(written);
+            self.remembered.1 -= u64::from(written);
         }
         Stage::Keys(None)
     }
 
-    fn write_message(&mut self, queues: &Queues, number: SlotNo, out: &mut Vec<u8>) {
-        let (key, receipt) = queues.messages.known_at(self.at, number);
-        let wait = queues.messages.wait_at(self.at, number);
+    /// Writes messages from the start of `numbers`: at least one, and no further one once `out` is `len_max` bytes
+    /// long. Returns how many.
+    fn write_messages(
+        &mut self,
+        queues: &Queues,
+        numbers: Range<SlotNo>,
+        len_max: usize,
+        out: &mut Vec<u8>,
+    ) -> u32 {
+        let mut written = 0;
+        for row in queues.messages.rows(self.at, numbers) {
+            self.write_message(queues, &row, out);
+            written += 1;
+            if out.len() >= len_max {
+                break;
+            }
+        }
+        written
+    }
+
+    #[inline(always)]
+    fn write_message(&mut self, queues: &Queues, row: &Row<'_>, out: &mut Vec<u8>) {
+        let Row { number, key, receipt, wait, extras } = *row;
         let state = wait.map_or(State::Gone, Wait::state);
         let last = &mut self.last;
         let flags_at = out.len();
@@ -376,41 +404,58 @@ impl SnapshotWriter {
             let ordinal = self.ordinals[wait.queue as usize];
             put_new(QUEUE, ordinal, &mut last.queue, &mut flags, out);
             put_new(LEN, wait.len, &mut last.len, &mut flags, out);
-            let letter = queues.messages.letter_at(self.at, number);
-            let body = queues.messages.moved_to_at(self.at, number);
-            let what = u32::from(letter.is_some()) | u32::from(body.is_some()) << 1;
-            let extras = queues.messages.extras_at(self.at, number);
+            let what = u32::from(wait.is_letter()) | u32::from(wait.is_moved()) << 1;
             let what = what | u32::from(extras.is_some()) << 2;
             let attempts = wait.attempts() << attempts_shift(self.counters.is_some());
             put_new(ATTEMPTS, attempts | what, &mut 0, &mut flags, out);
-            if let Some(letter) = letter {
-                put(letter.place().index.0 - receipt.position.index.0, out);
-                put(u64::from(letter.place().offset), out);
-                put(letter.stamp.0 - receipt.stamp.0, out);
-                put(u64::from(letter.deliveries), out);
-                let sent_to = letter.sent_to().map(|line| self.ordinals[line as usize]);
-                sent_to.into_iter().for_each(|ordinal| put(u64::from(ordinal), out));
+            if what != 0 {
+                self.write_optional(queues, number, extras, out);
             }
-            if let Some(Position { index, offset }) = body {
-                put(index.0 - receipt.position.index.0, out);
-                put(u64::from(offset), out);
+            if state != State::Available {
+                flags |= self.write_hold(queues, out);
             }
-            extras.into_iter().for_each(|extras| encoding::encode_into(extras, out));
-        }
-        let hold = match (state, self.at) {
-            (State::Available | State::Gone, _) => None,
-            (State::Leased | State::Delayed, At::Now) => queues.leases.find(receipt.position),
-            (State::Leased | State::Delayed, At::Freeze) => queues.leases.frozen(receipt.position),
-        };
-        if let Some(hold) = hold
-            && (hold.until, hold.token) != last.hold
-        {
-            flags |= HOLD;
-            last.hold = (hold.until, hold.token);
-            put(hold.until.0.wrapping_sub(receipt.stamp.0), out);
-            put(hold.token.0, out);
         }
         out[flags_at] = flags;
+    }
+
+    /// Writes what follows the attempts of the last message: its part as a dead letter, its moved body, its extras.
+    fn write_optional(
+        &self,
+        queues: &Queues,
+        number: SlotNo,
+        extras: Option<&Extras>,
+        out: &mut Vec<u8>,
+    ) {
+        let receipt = self.last.receipt;
+        if let Some(letter) = queues.messages.letter_at(self.at, number) {
+            put(letter.place().index.0 - receipt.position.index.0, out);
+            put(u64::from(letter.place().offset), out);
+            put(letter.stamp.0 - receipt.stamp.0, out);
+            put(u64::from(letter.deliveries), out);
+            let sent_to = letter.sent_to().map(|line| self.ordinals[line as usize]);
+            sent_to.into_iter().for_each(|ordinal| put(u64::from(ordinal), out));
+        }
+        if let Some(Position { index, offset }) = queues.messages.moved_to_at(self.at, number) {
+            put(index.0 - receipt.position.index.0, out);
+            put(u64::from(offset), out);
+        }
+        extras.into_iter().for_each(|extras| encoding::encode_into(extras, out));
+    }
+
+    /// Writes the hold of the last message, unless it equals the previous hold. Returns the flag that says so.
+    fn write_hold(&mut self, queues: &Queues, out: &mut Vec<u8>) -> u8 {
+        let Receipt { position, stamp, .. } = self.last.receipt;
+        let hold = match self.at {
+            At::Now => queues.leases.find(position),
+            At::Freeze => queues.leases.frozen(position),
+        };
+        let Some(hold) = hold.filter(|hold| (hold.until, hold.token) != self.last.hold) else {
+            return 0;
+        };
+        self.last.hold = (hold.until, hold.token);
+        put(hold.until.0.wrapping_sub(stamp.0), out);
+        put(hold.token.0, out);
+        HOLD
     }
 }
 
@@ -451,5 +496,19 @@ impl Queues {
         self.leases.thaw();
         self.send_keys.thaw();
         self.messages.thaw(&mut chunks_max)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_are_written_as_bincode_writes_them() {
+        for number in (0..70_000).chain([u32::MAX.into(), u64::MAX]) {
+            let mut written = Vec::new();
+            put(number, &mut written);
+            assert_eq!(written, encoding::encode(&number), "{number}");
+        }
     }
 }

@@ -76,7 +76,7 @@ impl<T> Table<T> {
     ) -> Entry<'_, T> {
         let shard = &mut self.shards[Self::shard(hash)];
         if shard.len() == shard.capacity() {
-            load_keys(shard, &rehash);
+            grow(shard, &rehash);
         }
         shard.entry(hash, is_it, rehash)
     }
@@ -92,12 +92,16 @@ impl<T> Table<T> {
     }
 }
 
-/// Brings the keys of a shard that is about to grow into the processor's cache. They are scattered over memory: this
-/// loop waits for many at once, where rehashing would wait for one after another.
+/// Makes room for as many values again. Their keys are scattered over memory: hashing them all first waits for many at
+/// once, where rehashing would wait for one after another.
 #[cold]
-fn load_keys<T>(shard: &HashTable<T>, hash_of: impl Fn(&T) -> u64) {
-    let values: Vec<&T> = shard.iter().collect();
-    core::hint::black_box(values.into_iter().fold(0, |all, value| all ^ hash_of(value)));
+fn grow<T>(shard: &mut HashTable<T>, hash_of: impl Fn(&T) -> u64) {
+    let grown = HashTable::with_capacity(2 * shard.len());
+    let values: Vec<T> = core::mem::replace(shard, grown).into_iter().collect();
+    let hashes: Vec<u64> = values.iter().map(&hash_of).collect();
+    for (hash, value) in hashes.into_iter().zip(values) {
+        shard.insert_unique(hash, value, &hash_of);
+    }
 }
 
 impl Table<u32> {
@@ -179,6 +183,19 @@ mod tests {
         assert!(filled.fill(count, hash_of, |one, other| one == other));
         assert_eq!((filled.len(), room_in(&filled)), (grown.len(), room_in(&grown)));
         assert!((0..count).all(|number| filled.find(hash_of(number), |n| *n == number).is_some()));
+    }
+
+    #[test]
+    fn a_table_whose_values_come_and_go_keeps_them_and_stays_small() {
+        let (mut table, kept, count) = (Table::new(), 20_000, 400_000);
+        for number in 0..count {
+            table.entry(hash_of(number), |n| *n == number, |n| hash_of(*n)).insert(number);
+            if let Some(oldest) = number.checked_sub(kept) {
+                table.find_entry(hash_of(oldest), |n| *n == oldest).expect("it is kept").remove();
+            }
+        }
+        assert_eq!(table.len(), kept as usize);
+        assert!(room_in(&table) < 3 * table.len(), "room for {}", room_in(&table));
     }
 
     #[test]
