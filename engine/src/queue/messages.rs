@@ -5,7 +5,7 @@
 //! its entries. Also tracks which entries have live bodies, and the positions of bodies relocated out of sparse
 //! entries.
 //! Next: `entries` for entry metadata, `line` links messages into queues, `dedup` finds them by id, `slab` has the
-//! columns, `frozen` reads them for snapshots.
+//! columns.
 //!
 //! ```text
 //!          known: key, place   wait    table of ids    entry, shared by a batch's messages,
@@ -16,23 +16,20 @@
 //!
 //! A relocated body costs 8 more bytes, allocated for its whole chunk of 1,024 messages.
 
-mod frozen;
-
 use super::entries::Entry;
 use super::extras::Extras;
 use super::keys::Key;
 use super::protocol::reply::Receipt;
-use super::slab::{Column, NONE, Numbers, chunk_of};
+use super::slab::{CHUNK_LEN, Column, NONE, Numbers, chunk_of};
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Position, Term, term_in_runs};
 use crate::state_machine::{BodyChanges, CommandContext};
 use alloc::collections::BTreeMap;
 use alloc::vec;
 use alloc::vec::Vec;
-use core::ops::{Index, IndexMut};
+use core::ops::{Index, IndexMut, Range};
 
 pub(super) use super::slab::At;
-pub(super) use frozen::Row;
 
 /// The number of a message; [`NO_SLOT`] is none.
 pub(super) type SlotNo = u32;
@@ -662,13 +659,91 @@ impl Messages {
     /// The number of allocated chunks of `waits`.
     #[cfg(test)]
     pub(super) fn waiting_chunks(&self) -> usize {
-        (0..).map_while(|at| self.waits.chunk(at)).map(Iterator::count).sum::<usize>()
-            / super::slab::CHUNK_LEN
+        (0..).map_while(|at| self.waits.chunk(at)).map(Iterator::count).sum::<usize>() / CHUNK_LEN
     }
 
     /// The number of messages that are queued or remembered.
     pub(super) fn used(&self) -> u64 {
         u64::from(self.numbers.used())
+    }
+}
+
+/// What the columns hold about a message, without what only dead letters and moved bodies have.
+pub(super) struct Row<'a> {
+    pub(super) number: SlotNo,
+    pub(super) key: Key,
+    pub(super) receipt: Receipt,
+    /// `None` if the message is gone.
+    pub(super) wait: Option<&'a Wait>,
+    pub(super) extras: Option<&'a Extras>,
+}
+
+/// The messages as a snapshot reads them: now, or as they were when it began.
+impl Messages {
+    /// Preserves the current state for reads with [`At::Freeze`].
+    pub(super) fn freeze(&mut self) {
+        self.is_frozen = true;
+        self.known.freeze();
+        self.waits.freeze();
+        self.letters.freeze();
+        self.entries.freeze();
+        self.moved.freeze();
+        self.extras.freeze();
+    }
+
+    /// Frees up to `budget` chunks of the frozen state. Returns whether all are freed.
+    pub(super) fn thaw(&mut self, budget: &mut usize) -> bool {
+        self.is_frozen = false;
+        let (known, waits) = (self.known.thaw(budget), self.waits.thaw(budget));
+        let (entries, letters) = (self.entries.thaw(budget), self.letters.thaw(budget));
+        let (moved, extras) = (self.moved.thaw(budget), self.extras.thaw(budget));
+        known && waits && entries && letters && moved && extras
+    }
+
+    /// A message that is in a queue.
+    pub(super) fn wait_at(&self, at: At, number: SlotNo) -> Option<&Wait> {
+        self.waits.at(at, number).filter(|wait| wait.state() != State::Gone)
+    }
+
+    /// The log position at which a message was sent.
+    pub(super) fn position_at(&self, at: At, number: SlotNo) -> Position {
+        let known = self.known.at(at, number).expect("the number was in use");
+        self.entry_at(at, known.entry).position(known.offset)
+    }
+
+    /// The position of a queued message's body, if it was relocated.
+    pub(super) fn moved_to_at(&self, at: At, number: SlotNo) -> Option<Position> {
+        self.waits.at(at, number).filter(|wait| wait.is_moved())?;
+        let moved = self.moved.at(at, number).expect("a moved body has a position");
+        Some(self.entry_at(at, moved.entry).position(moved.offset))
+    }
+
+    /// The messages with these numbers, as far as they share the first one's chunk. Chunks are looked up once, and
+    /// entries once for all their neighbouring messages.
+    #[inline]
+    pub(super) fn rows(&self, at: At, numbers: Range<SlotNo>) -> impl Iterator<Item = Row<'_>> {
+        let (chunk, first) = (chunk_of(numbers.start), numbers.start as usize % CHUNK_LEN);
+        let known = self.known.chunk_at(at, chunk).expect("the number was in use");
+        let (waits, extras) = (self.waits.chunk_at(at, chunk), self.extras.chunk_at(at, chunk));
+        let mut entry_number = known[first].entry;
+        let mut entry = self.entry_at(at, entry_number);
+        numbers.zip(first..CHUNK_LEN).map(move |(number, place)| {
+            let known = &known[place];
+            if known.entry != entry_number {
+                (entry_number, entry) = (known.entry, self.entry_at(at, known.entry));
+            }
+            Row {
+                number,
+                key: known.key,
+                receipt: self.receipt_of(known, entry),
+                wait: waits.map(|waits| &waits[place]).filter(|wait| wait.state() != State::Gone),
+                extras: extras.map(|extras| &extras[place]).filter(|it| **it != Extras::default()),
+            }
+        })
+    }
+
+    fn entry_at(&self, at: At, entry: u32) -> &Entry {
+        self.entries.at(at, entry).expect("the entry was in use")
     }
 }
 
