@@ -42,7 +42,7 @@ pub use server::shell::quoted;
 #[doc(hidden)]
 pub use server::{doctor, http::console::state as console};
 
-/// Posthaste's server: a replicated message system that never loses or repeats a message.
+/// Posthaste's server: a replicated message system that stores each message once and delivers it at least once.
 ///
 /// New here? The command `demo` shows it work and survive a crash, and `cluster` gives you three nodes to
 /// play with.
