@@ -4,7 +4,7 @@ import Ajv from "ajv/dist/2020.js";
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 
-export const document = JSON.parse(readFileSync(new URL("../../node/server/src/http/plain/openapi.json", import.meta.url)));
+export const document = JSON.parse(readFileSync(new URL("../../node/gateway/src/rest/openapi.json", import.meta.url)));
 
 const ajv = new Ajv({ allowUnionTypes: true, formats: { uuid: /^[0-9a-f-]{36}$/ } });
 

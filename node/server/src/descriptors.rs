@@ -48,9 +48,9 @@ pub(crate) fn raise_limit() {
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
 }
 
-/// Takes up to `wanted` descriptors, and at most a third of the free ones, out of what [`share`] divides.
+/// Takes up to `wanted` descriptors, and at most a third of the free ones, out of what the node divides.
 #[cfg(not(feature = "sim"))]
-pub(crate) fn set_aside(wanted: usize) -> usize {
+pub fn set_aside(wanted: usize) -> usize {
     let (limit, in_use) = limit_and_use();
     let granted = (limit.saturating_sub(in_use + KEPT_BACK) / 3).clamp(1, wanted);
     SET_ASIDE.fetch_add(granted, Ordering::Relaxed);

@@ -1,11 +1,11 @@
-//! A running node: sockets, the disk thread, timers, TLS and HTTP around [`engine::replica::Replica`].
+//! A running node: sockets, the disk thread, timers and TLS around [`engine::replica::Replica`].
 //!
 //! Programs use this through the crate `node`, which adds the command line and the settings. The two are separate so
 //! that only what messages pass through needs an optimising build. Items that `node` does not offer may change.
 //!
 //! Read `driver` first: one loop that fits a screen. Then `listener` and `dialer` for incoming and outgoing
 //! connections, [`claims`] for how peers recognise each other, `connection` and `outbound` for reading and writing,
-//! `clients` and `peers` for the state of either side, [`disk`] for the files, and `http` for SQS and the console.
+//! `clients` and `peers` for the state of either side, and [`disk`] for the files. HTTP is in the crate `gateway`.
 
 #[cfg(all(feature = "sim", not(madsim)))]
 compile_error!(
@@ -21,7 +21,8 @@ mod clients;
 pub mod clock;
 mod config;
 mod connection;
-mod descriptors;
+#[doc(hidden)]
+pub mod descriptors;
 mod dialer;
 pub mod directory;
 pub mod disk;
@@ -31,7 +32,8 @@ mod handshake_slots;
 mod levels;
 mod listener;
 mod log;
-mod log_limit;
+#[doc(hidden)]
+pub mod log_limit;
 mod opening;
 mod options;
 mod outbound;
@@ -43,25 +45,16 @@ mod read_ahead;
 mod resolver;
 pub mod security;
 mod service;
+pub mod shell;
 pub mod task;
 pub mod time_servers;
 mod window;
 
 // A simulated node has none of these.
 #[cfg(not(feature = "sim"))]
-#[doc(hidden)]
-pub mod doctor;
-#[cfg(not(feature = "sim"))]
-#[doc(hidden)]
-pub mod http;
-#[cfg(not(feature = "sim"))]
-pub mod metrics;
-#[cfg(not(feature = "sim"))]
 pub mod roll_call;
 #[cfg(not(feature = "sim"))]
 pub mod runtime;
-#[cfg(not(feature = "sim"))]
-pub mod shell;
 
 pub use config::NodeConfig;
 pub use directory::{DataDirectory, SetupError};

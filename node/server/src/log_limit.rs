@@ -7,7 +7,7 @@ const LINES_PER_WINDOW_MAX: u32 = 10;
 
 /// Lets ten lines a second through and counts the rest.
 #[derive(Debug, Default)]
-pub(crate) struct LogLimit {
+pub struct LogLimit {
     window_start: Micros,
     lines: u32,
     suppressed: u64,
@@ -15,7 +15,7 @@ pub(crate) struct LogLimit {
 
 impl LogLimit {
     /// Whether a line may be written at `now`, and then how many were suppressed since the last one.
-    pub(crate) fn admit(&mut self, now: Micros) -> Option<u64> {
+    pub fn admit(&mut self, now: Micros) -> Option<u64> {
         if now.since(self.window_start) >= WINDOW {
             self.window_start = now;
             self.lines = 0;

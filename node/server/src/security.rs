@@ -17,9 +17,8 @@ use crate::log;
 use authority::Authority;
 use client::Pass;
 use client::tls::{Trouble, Wire, buffered};
-#[cfg(not(feature = "sim"))]
-pub(crate) use counts::Counted;
-use counts::Counts;
+#[doc(hidden)]
+pub use counts::{Counted, Counts};
 use engine::access::{ADMINISTRATOR, TokenHash, User};
 use engine::ids::{ClusterId, NodeId};
 use engine::storage::Identity;
@@ -130,7 +129,8 @@ pub(crate) fn certified_name(user: &User) -> String {
 
 /// What a caller presented in the TLS handshake.
 #[derive(Debug)]
-pub(crate) enum Shown {
+#[doc(hidden)]
+pub enum Shown {
     /// The caller does not use TLS.
     Nobody,
     /// A certificate from a trusted authority.
@@ -191,7 +191,8 @@ impl Security {
         self.0.keys.read().expect(NO_PANIC).clone()
     }
 
-    pub(crate) fn counts(&self) -> &Counts {
+    #[doc(hidden)]
+    pub fn counts(&self) -> &Counts {
         &self.0.counts
     }
 
@@ -240,7 +241,8 @@ impl Security {
     }
 
     /// Performs the TLS handshake on an accepted connection, if the caller starts one.
-    pub(crate) async fn accept(&self, stream: TcpStream) -> io::Result<(Wire, Shown)> {
+    #[doc(hidden)]
+    pub async fn accept(&self, stream: TcpStream) -> io::Result<(Wire, Shown)> {
         let mut stream = buffered(stream);
         let first = stream.fill_buf().await?;
         let compared = first.len().min(TLS_BEGINS.len());
@@ -297,13 +299,14 @@ impl Security {
     }
 
     /// Whether this is the administrator's token of one of the secrets.
-    pub(crate) fn is_administrator(&self, token: &[u8; 32]) -> bool {
+    #[doc(hidden)]
+    pub fn is_administrator(&self, token: &[u8; 32]) -> bool {
         is_among(&self.keys().tokens, token)
     }
 
     /// The administrator's token of the active secret.
-    #[cfg(not(feature = "sim"))]
-    pub(crate) fn administrator_token(&self) -> Zeroizing<[u8; 32]> {
+    #[doc(hidden)]
+    pub fn administrator_token(&self) -> Zeroizing<[u8; 32]> {
         self.keys().secrets[0].derive(ADMINISTRATOR_TOKEN)
     }
 
@@ -378,12 +381,14 @@ impl Secret {
 }
 
 /// The hash of a token, as stored in the log.
-pub(crate) fn hash(token: &[u8; 32]) -> TokenHash {
+#[doc(hidden)]
+pub fn hash(token: &[u8; 32]) -> TokenHash {
     TokenHash(digest(&SHA256, token).as_ref().try_into().expect("SHA-256 has 32 bytes"))
 }
 
 /// Whether the token matches one of these hashes. Each comparison takes constant time.
-pub(crate) fn is_among(known: &[TokenHash], token: &[u8; 32]) -> bool {
+#[doc(hidden)]
+pub fn is_among(known: &[TokenHash], token: &[u8; 32]) -> bool {
     let shown = hash(token);
     known.iter().any(|known| bool::from(known.0.ct_eq(&shown.0)))
 }

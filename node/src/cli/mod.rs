@@ -10,7 +10,6 @@ mod bench;
 mod children;
 mod cluster;
 mod cluster_time;
-mod console_page;
 mod data;
 mod demo;
 mod founding;
@@ -18,7 +17,6 @@ mod init;
 mod inspect;
 mod join;
 mod log;
-mod observers;
 mod pages;
 mod pass;
 mod recover;
@@ -37,10 +35,10 @@ use std::process::ExitCode;
 
 pub use addresses::{check_reach, parse_address};
 pub use cluster_time::{describe_span, describe_time};
+#[doc(hidden)]
+pub use gateway::{console::state as console, doctor};
 pub use pages::write_pages;
 pub use server::shell::quoted;
-#[doc(hidden)]
-pub use server::{doctor, http::console::state as console};
 
 /// Posthaste's server: a replicated message system that stores each message once and delivers it at least once.
 ///

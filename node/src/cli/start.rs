@@ -6,7 +6,7 @@ use super::founding::{self, Founders, Founding, Places};
 use super::log::start_log;
 use super::secure::{self, GivenSecret, secure, watch};
 use super::signals::stop_signal;
-use super::{Failure, console_page, data, observers, runtime};
+use super::{Failure, data, runtime};
 use crate::claims::Claims;
 use crate::clock::SystemClock;
 use crate::disk::FileDisk;
@@ -16,9 +16,9 @@ use crate::settings::{
 };
 use crate::{NodeConfig, Observer, Ports};
 use engine::storage::Identity;
+use gateway::metrics;
 use server::program::program;
 use server::shell::{quoted, variable};
-use server::{http, metrics};
 use std::env;
 use std::ffi::OsString;
 use std::net::ToSocketAddrs;
@@ -302,17 +302,16 @@ impl Setup {
             let _ = self.secured.set(security.clone());
         }
         self.offer_metrics()?;
-        let mut observers = Vec::from_iter(self.observer);
+        let (clock, window, observer) = (SystemClock, None, self.observer);
+        let mut ports = Ports { disk, claims, clock, seed, shutdown, window, observer };
         if let Some(address) = &self.http.sqs {
-            let (identity, security) = (config.identity.clone(), security.clone());
-            observers.extend(http::offer(address, identity, security, console_page::file)?);
+            let http = gateway::Config::new(config.identity.clone(), security.clone());
+            ports = gateway::spawn(address, http)?.attach(ports);
         }
         let mut options = self.time.options();
-        let url = |listen| http::url(listen, &config.identity.address, security.is_some());
+        let url = |listen| gateway::url(listen, &config.identity.address, security.is_some());
         options.http_url = self.http.sqs.as_deref().map(url);
         options.security = security;
-        let (clock, window, observer) = (SystemClock, None, observers::combine(observers));
-        let ports = Ports { disk, claims, clock, seed, shutdown, window, observer };
         let ended = server::spawn(config, ports, options).await;
         ended.unwrap_or_else(|failed| std::panic::resume_unwind(failed.into_panic()))?;
         tracing::info!("stopped");

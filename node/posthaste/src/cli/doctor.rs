@@ -1,6 +1,6 @@
 //! `posthaste doctor`: checks a cluster from outside and lists its problems, most urgent first, each with a remedy.
 //!
-//! Next: `server::doctor` for the rules; `status`, `members`, `time` and `security` for the details.
+//! Next: `gateway::doctor` for the rules; `status`, `members`, `time` and `security` for the details.
 
 use super::Outcome;
 use super::failure::Failure;
@@ -10,6 +10,7 @@ use client::Client;
 use node::cli::doctor::Urgency::Now;
 use node::cli::doctor::{Examination, Finding, PATIENCE, of_queue, unseen};
 use serde_json::json;
+use std::time::UNIX_EPOCH;
 
 pub(super) async fn doctor(client: &Client, printer: Printer) -> Outcome {
     let client = &client.with_timeout(PATIENCE);
@@ -32,7 +33,8 @@ pub(super) async fn doctor(client: &Client, printer: Printer) -> Outcome {
 async fn look(client: &Client) -> Vec<Finding> {
     wait_for_connections(client).await;
     let (examination, queues) = tokio::join!(Examination::of(client), client.list());
-    let mut found = [examination.of_failures(), examination.of_answers()].concat();
+    let now_millis = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+    let mut found = [examination.of_failures(), examination.of_answers(now_millis)].concat();
     match queues {
         Ok(queues) => found.extend(queues.iter().filter_map(|it| {
             of_queue(&it.name, it.retention.dead_letter.as_deref(), it.dead_lettered_total)

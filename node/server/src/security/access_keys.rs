@@ -22,8 +22,8 @@ impl Security {
     }
 
     /// All valid keys of a user, or with `None` of the administrator.
-    #[cfg(not(feature = "sim"))]
-    pub(crate) fn secret_keys(&self, user: Option<&User>) -> Vec<Key> {
+    #[doc(hidden)]
+    pub fn secret_keys(&self, user: Option<&User>) -> Vec<Key> {
         let of = |secret: &Secret| match user {
             Some(user) => user.tokens.iter().map(|token| derive(secret, token)).collect(),
             None => vec![secret.derive(super::ADMINISTRATOR_TOKEN)],

@@ -8,26 +8,26 @@ const REASONS: [&str; 4] = ["no_pass", "no_such_user", "wrong_token", "wrong_cer
 
 /// Counts since the process started.
 #[derive(Debug, Default)]
-pub(crate) struct Counts {
+pub struct Counts {
     refused: [AtomicU64; REASONS.len()],
     denied: AtomicU64,
     strangers: AtomicU64,
 }
 
 /// A reading of the counts.
-#[cfg(not(feature = "sim"))]
 #[derive(Debug)]
-pub(crate) struct Counted {
+pub struct Counted {
     /// Connections that were refused, by reason.
-    pub(crate) refused: Vec<(&'static str, u64)>,
+    pub refused: Vec<(&'static str, u64)>,
     /// Calls that were denied.
-    pub(crate) denied: u64,
+    pub denied: u64,
     /// Unauthenticated clients that are connected now.
-    pub(crate) strangers: u64,
+    pub strangers: u64,
 }
 
 impl Counts {
-    pub(crate) fn refused(&self, denial: &Denial) {
+    /// Counts a caller that was turned away.
+    pub fn refused(&self, denial: &Denial) {
         let reason = match denial {
             Denial::NoSuchUser { .. } => 1,
             Denial::WrongToken { .. } | Denial::OldToken { .. } => 2,
@@ -46,9 +46,8 @@ impl Counts {
         self.strangers.store(count, Ordering::Relaxed);
     }
 
-    /// Reads the counts. Simulated nodes have no metrics.
-    #[cfg(not(feature = "sim"))]
-    pub(crate) fn read(&self) -> Counted {
+    /// Reads the counts.
+    pub fn read(&self) -> Counted {
         let refused = REASONS.iter().zip(&self.refused);
         let refused = refused.map(|(reason, count)| (*reason, count.load(Ordering::Relaxed)));
         let [denied, strangers] =
@@ -57,7 +56,7 @@ impl Counts {
     }
 }
 
-#[cfg(all(test, not(feature = "sim")))]
+#[cfg(test)]
 mod tests {
     use super::*;
 

@@ -1,0 +1,51 @@
+//! How a gateway is set up.
+
+use engine::storage::Identity;
+use server::address_book::host_of;
+use server::security::Security;
+use std::net::SocketAddr;
+
+/// How a gateway is set up. Start from [`new`](Self::new) and change single fields.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Config {
+    /// The node beside which it runs.
+    pub identity: Identity,
+    /// The node's keys; `None` in an open cluster.
+    pub security: Option<Security>,
+    /// Further names of this machine, each `HOST` or `HOST:PORT`.
+    pub host_names: Vec<String>,
+    /// The sockets that it may have open. A quarter is for its connections to the cluster.
+    pub descriptors_max: usize,
+}
+
+impl Config {
+    /// The defaults, for the gateway of this node.
+    #[must_use]
+    pub fn new(identity: Identity, security: Option<Security>) -> Self {
+        Self { identity, security, host_names: Vec::new(), descriptors_max: 16_384 }
+    }
+}
+
+/// Where others reach a listener. One that takes every interface is reached at the host of its `node`'s address.
+#[must_use]
+pub fn url(listen: &str, node: &str, is_secured: bool) -> String {
+    let scheme = if is_secured { "https" } else { "http" };
+    match listen.parse::<SocketAddr>() {
+        Ok(any) if any.ip().is_unspecified() => {
+            format!("{scheme}://{}:{}", host_of(node), any.port())
+        }
+        _ => format!("{scheme}://{listen}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::url;
+
+    #[test]
+    fn a_listener_on_every_interface_is_named_by_the_host_of_its_node() {
+        assert_eq!(url("0.0.0.0:9324", "n1:7400", true), "https://n1:9324");
+        assert_eq!(url("[::1]:9324", "n1:7400", false), "http://[::1]:9324");
+    }
+}

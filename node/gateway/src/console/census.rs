@@ -1,0 +1,126 @@
+//! A flat copy of every queue's counters, taken from the node's replica one slice a turn.
+//!
+//! Searching and sorting use the copy, so they never run on the node's loop. It is kept only while somebody looks.
+
+use crate::view::NodeView;
+use engine::queue::Summary;
+use std::num::NonZeroU64;
+use std::ops::Range;
+
+/// Queues copied in one turn: a fraction of a millisecond.
+const SLICE: usize = 4_096;
+
+/// One queue. Its messages fit 32 bits, as their slots do.
+#[derive(Default)]
+pub(super) struct Row {
+    /// Where its name begins in [`Census::names`]. The name of its dead-letter queue follows.
+    start: usize,
+    name_len: u16,
+    dead_letter_len: u16,
+    pub(super) available: u32,
+    pub(super) leased: u32,
+    pub(super) delayed: u32,
+    /// The low bits of the total, which are enough for a difference.
+    pub(super) sent: u32,
+    pub(super) dead_lettered_total: u64,
+    pub(super) oldest_millis: Option<NonZeroU64>,
+    pub(super) paused: bool,
+    pub(super) grouped: bool,
+    pub(super) takes_dead_letters: bool,
+    /// The messages in its dead-letter queue.
+    pub(super) dead_letters: u32,
+    /// Messages a second, in and out.
+    pub(super) rates: [f32; 2],
+}
+
+impl Row {
+    pub(super) fn messages(&self) -> u32 {
+        self.available + self.leased + self.delayed
+    }
+
+    pub(super) fn name_range(&self) -> Range<usize> {
+        self.start..self.start + usize::from(self.name_len)
+    }
+}
+
+/// All queues, in the order of their names.
+#[derive(Default)]
+pub(super) struct Census {
+    pub(super) names: String,
+    pub(super) rows: Vec<Row>,
+}
+
+impl Census {
+    /// Counts anew, in the memory of this one. `None` if the node has stopped.
+    pub(super) async fn retake(mut self, node: &NodeView) -> Option<Self> {
+        self.names.clear();
+        self.rows.clear();
+        loop {
+            let (before, after) =
+                (self.rows.len(), self.rows.last().map(|it| self.name(it).to_owned()));
+            // Grow here, and not on the node's thread.
+            self.rows.reserve(SLICE);
+            self.names.reserve(SLICE * 32);
+            let copied = node.inspect(move |_, replica| {
+                let slice = replica.machine().summaries(after.as_deref()).take(SLICE);
+                slice.for_each(|queue| self.copy(&queue));
+                self
+            });
+            self = copied.await?;
+            if self.rows.len() < before + SLICE {
+                return Some(self);
+            }
+        }
+    }
+
+    fn copy(&mut self, queue: &Summary<'_>) {
+        let row = self.push(queue.name, queue.retention.dead_letter.as_deref().unwrap_or_default());
+        row.available = queue.available as u32;
+        row.leased = queue.leased as u32;
+        row.delayed = queue.delayed as u32;
+        row.sent = queue.sent_total as u32;
+        row.dead_lettered_total = queue.dead_lettered_total;
+        row.oldest_millis = queue.oldest.and_then(|oldest| NonZeroU64::new(oldest.millis()));
+        (row.paused, row.grouped) = (queue.paused, queue.grouped);
+    }
+
+    pub(super) fn push(&mut self, name: &str, dead_letter: &str) -> &mut Row {
+        let (name_len, dead_letter_len) = (name.len() as u16, dead_letter.len() as u16);
+        self.rows.push(Row {
+            start: self.names.len(),
+            name_len,
+            dead_letter_len,
+            ..Row::default()
+        });
+        self.names.extend([name, dead_letter]);
+        self.rows.last_mut().expect("pushed above")
+    }
+
+    pub(super) fn name(&self, row: &Row) -> &str {
+        &self.names[row.name_range()]
+    }
+
+    pub(super) fn dead_letter(&self, row: &Row) -> Option<&str> {
+        let len = usize::from(row.dead_letter_len);
+        (len > 0).then(|| &self.names[row.name_range().end..][..len])
+    }
+
+    pub(super) fn find(&self, name: &str) -> Option<usize> {
+        self.rows.binary_search_by(|row| self.name(row).cmp(name)).ok()
+    }
+
+    /// Fills in what each row says of dead letters.
+    pub(super) fn link_dead_letters(&mut self) {
+        let mut last = 0;
+        for at in 0..self.rows.len() {
+            let Some(name) = self.dead_letter(&self.rows[at]) else { continue };
+            // Most dead-letter queues are shared, or named after their source.
+            let is_it = |at: &usize| self.rows.get(*at).is_some_and(|row| self.name(row) == name);
+            let guessed = [last, at + 1, last + 1].into_iter().find(is_it);
+            let Some(found) = guessed.or_else(|| self.find(name)) else { continue };
+            self.rows[found].takes_dead_letters = true;
+            self.rows[at].dead_letters = self.rows[found].messages();
+            last = found;
+        }
+    }
+}

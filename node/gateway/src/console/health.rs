@@ -1,0 +1,185 @@
+//! The sentence, the findings and the nodes: the doctor's examination, joined with the node's own view.
+//!
+//! Who leads and who is gone comes from the view, which needs no answer from anybody and knows since when.
+
+use super::census::Census;
+use super::state::{Clock, DatedFinding, Node, State, Status};
+use super::timeline::{Since, Timeline, is_unreachable};
+use crate::doctor::{self, Examination, Finding, Urgency};
+use engine::ids::NodeId;
+use engine::wire::client::{ClusterView, NodeView};
+
+/// Queues whose dead letters are findings; the table shows them all.
+const DEAD_LETTER_FINDINGS_MAX: usize = 3;
+
+/// Findings, each with the time at which it was first made.
+#[derive(Default)]
+pub(super) struct Findings(Option<Vec<(Finding, Since)>>);
+
+impl Findings {
+    pub(super) fn update(&mut self, found: Vec<Finding>, now: u64) {
+        let (new, before) = (Since { millis: now, is_exact: self.0.is_some() }, self.0.take());
+        let dated = found.into_iter().map(|finding| {
+            let known = before.iter().flatten().find(|(it, _)| is_same(it, &finding));
+            (finding, known.map_or(new, |(_, since)| *since))
+        });
+        self.0 = Some(dated.collect());
+    }
+}
+
+/// Whether two findings differ at most in their figures.
+fn is_same(a: &Finding, b: &Finding) -> bool {
+    fn words(text: &str) -> impl Iterator<Item = (&str, &str)> {
+        let pairs = [""].into_iter().chain(text.split(' ')).zip(text.split(' '));
+        let is_figure = |word: &str| word.starts_with(|it: char| it.is_ascii_digit());
+        pairs.filter(move |(before, word)| {
+            *before == "node" || !is_figure(before) && !is_figure(word)
+        })
+    }
+    a.remedy == b.remedy && words(&a.what).eq(words(&b.what))
+}
+
+/// The dead letters that are still there.
+pub(super) fn of_queues(census: &Census) -> Vec<Finding> {
+    let rows = census.rows.iter().filter(|row| row.dead_letters > 0);
+    let found = rows.filter_map(|row| {
+        let (name, dead_letter) = (census.name(row), census.dead_letter(row)?);
+        // Backticks mark the command to run, and no name may pose as that.
+        let is_plain = !name.contains('`') && !dead_letter.contains('`');
+        doctor::of_queue(name, is_plain.then_some(dead_letter), row.dead_lettered_total)
+    });
+    found.take(DEAD_LETTER_FINDINGS_MAX).collect()
+}
+
+pub(super) fn of_cluster(examination: &Examination, now_millis: u64) -> Vec<Finding> {
+    let silent = examination.nodes.iter().filter(|it| it.status.is_err());
+    silent
+        .map(|it| doctor::silent(it.node, &it.address))
+        .chain(examination.of_answers(now_millis))
+        .collect()
+}
+
+/// What only observers may see.
+#[derive(Default)]
+pub(super) struct Observed {
+    pub(super) examination: Option<Examination>,
+    pub(super) of_cluster: Findings,
+    pub(super) of_queues: Findings,
+}
+
+/// The state without its queues; `None` until the node has a view.
+pub(super) fn state(timeline: &Timeline, observed: &Observed, now: u64) -> Option<State> {
+    let view = timeline.view()?;
+    let (findings, since) = (findings(timeline, view, observed), timeline.leader_since());
+    let node = |it: &NodeView| Node {
+        phases: timeline.periods(it.node, now),
+        ..node(it, view, observed.examination.as_ref())
+    };
+    Some(State {
+        now_millis: now,
+        sentence: sentence(&findings, view, observed.examination.is_some()),
+        findings,
+        leader: view.leader.map(|leader| leader.0),
+        term: view.term.0,
+        leader_since_millis: since.millis,
+        is_leader_since_exact: since.is_exact,
+        nodes: view.nodes.iter().map(node).collect(),
+        history_since_millis: timeline.start(now),
+        events: timeline.events(now),
+        ..State::default()
+    })
+}
+
+fn findings(timeline: &Timeline, view: &ClusterView, observed: &Observed) -> Vec<DatedFinding> {
+    let mut all = Vec::new();
+    if view.leader.is_none() {
+        all.push((doctor::leaderless(), timeline.leader_since()));
+    }
+    for it in view.nodes.iter().filter(|it| is_unreachable(view, it.node)) {
+        let since = timeline.since(|view| is_unreachable(view, it.node));
+        all.push((doctor::silent(it.node, &it.address), since));
+    }
+    for (finding, since) in observed.of_cluster.0.iter().chain(&observed.of_queues.0).flatten() {
+        if all.iter().all(|(known, _)| known != finding) {
+            all.push((finding.clone(), *since));
+        }
+    }
+    all.sort_by_key(|(finding, _)| finding.urgency);
+    let dated = all.into_iter().map(|(Finding { urgency, what, remedy }, since)| DatedFinding {
+        urgency,
+        finding: what,
+        remedy,
+        since_millis: since.millis,
+        is_since_exact: since.is_exact,
+    });
+    dated.collect()
+}
+
+fn sentence(findings: &[DatedFinding], view: &ClusterView, is_examined: bool) -> String {
+    if let Some(first) = findings.first().filter(|first| first.urgency != Urgency::Later) {
+        let mut sentence = first.finding.clone();
+        sentence.get_mut(..1).into_iter().for_each(str::make_ascii_uppercase);
+        return sentence;
+    }
+    let leader = view.leader.expect("the lack of a leader is a finding");
+    let start = if is_examined { "All is well: node" } else { "Node" };
+    format!("{start} {leader} leads, and every node answers")
+}
+
+fn node(it: &NodeView, view: &ClusterView, examination: Option<&Examination>) -> Node {
+    let examined = examination.and_then(|all| all.nodes.iter().find(|own| own.node == it.node));
+    let plain = Node { node: it.node.0, address: it.address.clone(), ..Node::default() };
+    if is_unreachable(view, it.node) || examined.is_some_and(|it| it.status.is_err()) {
+        return Node { role: "unreachable".to_owned(), ..plain };
+    }
+    let status = examined.and_then(|it| it.status.as_ref().ok());
+    let role = match status {
+        _ if view.leader == Some(it.node) => "leader",
+        Some(status) if status.membership.learners().any(|node| node == it.node) => "learner",
+        Some(status) if status.role != "leader" => &status.role,
+        _ => "follower",
+    };
+    let status = status.map(|status| Status {
+        lag: examination.and_then(|all| lag(all, it.node)),
+        log_bytes: status.log_bytes,
+        free_bytes: status.room.free_bytes,
+        is_short: status.room.is_short,
+        version: status.version.clone(),
+    });
+    let console = examined.and_then(|it| it.console.clone());
+    let clock = examination.and_then(|all| clock(all, it.node));
+    Node { role: role.to_owned(), console, status, clock, ..plain }
+}
+
+fn lag(examination: &Examination, node: NodeId) -> Option<u64> {
+    let members = examination.members.as_ref().ok()?;
+    Some(members.last_index.0.saturating_sub(members.member(node)?.match_index.0))
+}
+
+fn clock(examination: &Examination, node: NodeId) -> Option<Clock> {
+    let member = examination.time.as_ref().ok()?.members.iter().find(|it| it.node == node)?;
+    Some(Clock {
+        ahead_micros: member.wall_ahead_micros?,
+        within_micros: member.report.as_ref()?.claim.error().0,
+        is_wrong: member.is_wall_wrong,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_finding_keeps_its_date_while_its_figures_change() {
+        let lacks = |node, count| Finding {
+            urgency: Urgency::Soon,
+            what: format!("node {node} lacks {count} entries"),
+            remedy: String::new(),
+        };
+        let mut findings = Findings::default();
+        findings.update(vec![lacks(1, 20_000)], 5);
+        findings.update(vec![lacks(1, 30_000), lacks(2, 20_000)], 9);
+        let dates = findings.0.iter().flatten().map(|(_, since)| (since.millis, since.is_exact));
+        assert_eq!(Vec::from_iter(dates), [(5, false), (9, true)]);
+    }
+}

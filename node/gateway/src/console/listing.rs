@@ -1,0 +1,180 @@
+//! Searches, sorts and pages a census, and shows each user only the queues that it may describe.
+
+use super::census::{Census, Row};
+use super::rates::{Curve, Rates};
+use super::state::{Figures, QueuePage, SORTS};
+use crate::exchange::Rejection;
+use crate::rest::Parameters;
+use engine::access::{Right, Rights};
+use hyper::StatusCode;
+
+/// Pages kept for their readers' next polls; a further one replaces the oldest.
+const PAGES_MAX: usize = 32;
+const RIGHTS: [(Right, &str); 4] = [
+    (Right::Send, "send"),
+    (Right::Receive, "receive"),
+    (Right::Browse, "browse"),
+    (Right::Manage, "manage"),
+];
+
+/// Who asks for which page.
+#[derive(Clone, PartialEq)]
+pub(super) struct Query {
+    /// `None` if no rights limit the caller.
+    rights: Option<Rights>,
+    search: String,
+    /// An index into [`SORTS`].
+    sort: usize,
+    reverse: bool,
+    offset: usize,
+    max: usize,
+}
+
+impl Query {
+    pub(super) fn parse(asked: &Parameters<'_>, rights: Option<Rights>) -> Result<Self, Rejection> {
+        let sort = asked.text("sort").unwrap_or(SORTS[0]);
+        let sort = SORTS.iter().position(|it| *it == sort).ok_or_else(|| {
+            let reason = format!("sort: `{sort}` is none of {}", SORTS.join(", "));
+            Rejection::new(StatusCode::BAD_REQUEST, reason)
+        })?;
+        Ok(Self {
+            rights,
+            search: asked.text("search").unwrap_or_default().to_ascii_lowercase(),
+            sort,
+            reverse: asked.flag("reverse")?,
+            offset: asked.number("offset", 0..=u32::MAX)?.unwrap_or(0) as usize,
+            max: asked.number("max", 1..=500)?.unwrap_or(25) as usize,
+        })
+    }
+
+    pub(super) fn may_observe(&self) -> bool {
+        self.rights.as_ref().is_none_or(|rights| rights.observe || rights.administer)
+    }
+
+    fn may(&self, right: Right, queue: &str) -> bool {
+        self.rights.as_ref().is_none_or(|rights| rights.allow(right, queue))
+    }
+
+    fn sees(&self, queue: &str) -> bool {
+        self.may_observe() || RIGHTS.iter().any(|(right, _)| self.may(*right, queue))
+    }
+}
+
+/// A census, and the pages that were made of it.
+pub(super) struct Listing {
+    pub(super) census: Census,
+    sampled_millis: u64,
+    pages: Vec<(Query, QueuePage)>,
+}
+
+impl Listing {
+    pub(super) fn new(mut census: Census, sampled_millis: u64) -> Self {
+        census.link_dead_letters();
+        Self { census, sampled_millis, pages: Vec::new() }
+    }
+
+    pub(super) fn page(&mut self, query: &Query, rates: &Rates) -> QueuePage {
+        if let Some((_, page)) = self.pages.iter().find(|(known, _)| known == query) {
+            return page.clone();
+        }
+        if self.pages.len() == PAGES_MAX {
+            self.pages.remove(0);
+        }
+        let page = self.select(query, rates);
+        self.pages.push((query.clone(), page.clone()));
+        page
+    }
+
+    pub(super) fn one(&self, name: &str, query: &Query, rates: &Rates) -> Option<Figures> {
+        self.census.find(name).filter(|_| query.sees(name)).map(|at| self.figures(at, query, rates))
+    }
+
+    fn select(&self, query: &Query, rates: &Rates) -> QueuePage {
+        let Census { names, rows } = &self.census;
+        let folded = (!query.search.is_empty()).then(|| names.to_ascii_lowercase());
+        let (mut total, mut sum, mut found) = (0, Figures::default(), Vec::new());
+        for (at, row) in rows.iter().enumerate().filter(|(_, it)| query.sees(self.census.name(it)))
+        {
+            total += 1;
+            add(&mut sum, row);
+            sum.dead_letters += if row.takes_dead_letters { row.messages().into() } else { 0 };
+            if folded.as_ref().is_none_or(|names| names[row.name_range()].contains(&query.search)) {
+                let weight = self.weight(at, query);
+                found.push((if query.reverse { weight } else { !weight }, at));
+            }
+        }
+        [sum.curve_in, sum.curve_out] = rates.points(&curve_of_all(query, rates));
+        let matching = found.len();
+        let last_page = matching.saturating_sub(1) / query.max * query.max;
+        let offset = if query.offset < matching { query.offset } else { last_page };
+        if offset + query.max < matching {
+            found.select_nth_unstable(offset + query.max);
+            found.truncate(offset + query.max);
+        }
+        found.sort_unstable();
+        let rows = found[offset..].iter().map(|(_, at)| self.figures(*at, query, rates)).collect();
+        QueuePage { sampled_millis: Some(self.sampled_millis), total, matching, offset, sum, rows }
+    }
+
+    /// The heaviest row comes first.
+    fn weight(&self, at: usize, query: &Query) -> u64 {
+        let row = &self.census.rows[at];
+        let weights: [u64; SORTS.len()] = [
+            !(at as u64),
+            row.available.into(),
+            row.leased.into(),
+            row.delayed.into(),
+            row.oldest_millis.map_or(0, |millis| !millis.get()),
+            self.dead_letter(row, query).map_or(0, |_| row.dead_letters.into()),
+            // Floats that are not negative have the order of their bits.
+            row.rates[0].to_bits().into(),
+            row.rates[1].to_bits().into(),
+        ];
+        weights[query.sort]
+    }
+
+    fn dead_letter(&self, row: &Row, query: &Query) -> Option<&str> {
+        self.census.dead_letter(row).filter(|name| query.sees(name))
+    }
+
+    fn figures(&self, at: usize, query: &Query, rates: &Rates) -> Figures {
+        let row = &self.census.rows[at];
+        let (name, dead_letter) = (self.census.name(row), self.dead_letter(row, query));
+        let [curve_in, curve_out] =
+            rates.curves.get(name).map(|it| rates.points(it)).unwrap_or_default();
+        let may = RIGHTS.iter().filter(|(right, _)| query.may(*right, name));
+        let mut figures = Figures {
+            queue: name.to_owned(),
+            paused: row.paused,
+            grouped: row.grouped,
+            dead_letter: dead_letter.map(str::to_owned),
+            dead_letters: dead_letter.map_or(0, |_| row.dead_letters.into()),
+            curve_in,
+            curve_out,
+            may: may.map(|(_, name)| (*name).to_owned()).collect(),
+            ..Figures::default()
+        };
+        add(&mut figures, row);
+        figures
+    }
+}
+
+fn add(sum: &mut Figures, row: &Row) {
+    sum.available += u64::from(row.available);
+    sum.leased += u64::from(row.leased);
+    sum.delayed += u64::from(row.delayed);
+    sum.rate_in += row.rates[0];
+    sum.rate_out += row.rates[1];
+    if let Some(oldest) = row.oldest_millis {
+        sum.oldest_millis = Some(oldest.get().min(sum.oldest_millis.unwrap_or(u64::MAX)));
+    }
+}
+
+fn curve_of_all(query: &Query, rates: &Rates) -> Curve {
+    if query.may_observe() {
+        return rates.of_all.clone();
+    }
+    let mut sum = Curve::default();
+    rates.curves.iter().filter(|(name, _)| query.sees(name)).for_each(|(_, it)| sum.add(it));
+    sum
+}

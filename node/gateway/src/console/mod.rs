@@ -1,0 +1,185 @@
+//! The console: a page, and the state that it and `posthaste top` show.
+//!
+//! Two tasks keep the state, so a request waits for no other node and many readers cost little more than one. While
+//! nobody looks, only the rates are kept, at a slow pace. Changes nothing: the page acts through `rest`. Next: `census`,
+//! `rates` and `listing` for the queues, `timeline` and `health` for the nodes.
+
+mod census;
+mod health;
+mod listing;
+mod page;
+mod rates;
+pub mod state;
+mod timeline;
+
+use crate::doctor::Examination;
+use crate::exchange::{Rejection, Request, Response};
+use crate::gateway::Gateway;
+use crate::rest::Parameters;
+use census::Census;
+use health::Observed;
+use hyper::{Method, StatusCode};
+use listing::{Listing, Query};
+use rates::Rates;
+use server::Observer;
+use state::State;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+use timeline::{Recorder, Timeline};
+use tokio::sync::{Notify, watch};
+use tokio::task::spawn_local;
+use tokio::time::{Instant, sleep, timeout};
+
+/// Somebody looks for this long after a request.
+const ATTENTION: Duration = Duration::from_secs(30);
+/// How long the first request waits for a census and an examination; then it is answered without.
+const FIRST_PATIENCE: Duration = Duration::from_secs(2);
+const EXAMINATION_PAUSE: Duration = Duration::from_secs(2);
+/// The pause between two censuses grows with the queues, so their share of the time is bounded.
+const CENSUS_PAUSE_PER_QUEUE: Duration = Duration::from_micros(50);
+const CENSUS_PAUSE_MIN: Duration = Duration::from_secs(1);
+/// How many times longer the pause is while nobody looks.
+const UNWATCHED_FACTOR: u32 = 10;
+
+pub(crate) const PARAMETERS: &[&str] = &["search", "sort", "reverse", "offset", "max", "queue"];
+
+pub(crate) struct Console {
+    gateway: Rc<Gateway>,
+    timeline: watch::Receiver<Timeline>,
+    /// A moment, and the cluster's time then.
+    clock: Cell<(Instant, u64)>,
+    watched_until: Cell<Instant>,
+    /// Wakes the tasks.
+    wanted: Notify,
+    /// Wakes the first requests.
+    updated: Notify,
+    rates: RefCell<Rates>,
+    listing: RefCell<Option<Listing>>,
+    observed: RefCell<Observed>,
+}
+
+/// An observer for the node, and the function that starts the console on the listener's thread.
+pub(crate) fn prepare() -> (Box<dyn Observer>, impl FnOnce(Rc<Gateway>) -> Rc<Console> + Send) {
+    let recorder = Recorder::default();
+    let timeline = recorder.timeline.subscribe();
+    let start = move |gateway| {
+        let console = Rc::new(Console {
+            gateway,
+            timeline,
+            clock: Cell::new((Instant::now(), 0)),
+            watched_until: Cell::new(Instant::now()),
+            wanted: Notify::new(),
+            updated: Notify::new(),
+            rates: RefCell::default(),
+            listing: RefCell::default(),
+            observed: RefCell::default(),
+        });
+        spawn_local(console.clone().count_queues());
+        spawn_local(console.clone().examine_cluster());
+        console
+    };
+    (Box::new(recorder), start)
+}
+
+impl Console {
+    /// `None` if the request is not for the console.
+    pub(crate) async fn answer(&self, request: &Request) -> Option<Result<Response, Rejection>> {
+        if !matches!(*request.method(), Method::GET | Method::HEAD) {
+            return None;
+        }
+        if request.uri().path() != state::PATH {
+            return page::file(request.uri().path()).map(Ok);
+        }
+        let json = |state| serde_json::to_string(&state).expect("the state has no maps") + "\n";
+        Some(self.state(request).await.map(|state| page::confined("application/json", json(state))))
+    }
+
+    async fn state(&self, request: &Request) -> Result<State, Rejection> {
+        let caller = self.gateway.caller(request).await?;
+        let parameters = Parameters::of(request, PARAMETERS)?;
+        let query = Query::parse(&parameters, caller.user.as_ref().map(|it| it.rights.clone()))?;
+        self.look().await;
+        let (observed, rates) = (self.observed.borrow(), self.rates.borrow());
+        let observed = if query.may_observe() { &observed } else { &Observed::default() };
+        let state = health::state(&self.timeline.borrow(), observed, self.now_millis());
+        let mut state = state.ok_or_else(|| {
+            Rejection::new(StatusCode::SERVICE_UNAVAILABLE, "the node is starting; see its log")
+        })?;
+        state.cluster = self.gateway.identity.cluster.to_string();
+        state.node = self.gateway.identity.node.0;
+        state.user = Some(caller.name.clone()).filter(|name| !name.is_empty());
+        if let Some(listing) = &mut *self.listing.borrow_mut() {
+            state.queues = listing.page(&query, &rates);
+            state.selected =
+                parameters.text("queue").and_then(|it| listing.one(it, &query, &rates));
+        }
+        Ok(state)
+    }
+
+    /// Notes that somebody looks, and waits until there is something to see.
+    async fn look(&self) {
+        let now = Instant::now();
+        self.watched_until.set(now + ATTENTION);
+        self.wanted.notify_waiters();
+        let is_ready =
+            || self.listing.borrow().is_some() && self.observed.borrow().examination.is_some();
+        let ready = async {
+            while !is_ready() {
+                self.updated.notified().await;
+            }
+        };
+        let _in_time = timeout(FIRST_PATIENCE, ready).await;
+    }
+
+    fn is_watched(&self) -> bool {
+        Instant::now() < self.watched_until.get()
+    }
+
+    fn now_millis(&self) -> u64 {
+        let (then, millis) = self.clock.get();
+        millis + then.elapsed().as_millis() as u64
+    }
+
+    /// Runs until the node stops.
+    async fn count_queues(self: Rc<Self>) -> Option<()> {
+        let (node, start, mut spare) = (&self.gateway.node, Instant::now(), None::<Census>);
+        loop {
+            let read =
+                node.inspect(|now, replica| (Instant::now(), timeline::millis(now, replica)));
+            self.clock.set(read.await?);
+            let mut census = spare.take().unwrap_or_default().retake(node).await?;
+            self.rates.borrow_mut().note(&mut census, start.elapsed().as_millis() as u64);
+            let pause = CENSUS_PAUSE_MIN.max(CENSUS_PAUSE_PER_QUEUE * census.rows.len() as u32);
+            if self.is_watched() {
+                let listing = Listing::new(census, self.now_millis());
+                let found = health::of_queues(&listing.census);
+                self.observed.borrow_mut().of_queues.update(found, self.now_millis());
+                spare = self.listing.replace(Some(listing)).map(|old| old.census);
+                self.updated.notify_waiters();
+                sleep(pause).await;
+            } else {
+                drop((census, self.listing.take()));
+                let _is_wanted = timeout(pause * UNWATCHED_FACTOR, self.wanted.notified()).await;
+            }
+        }
+    }
+
+    async fn examine_cluster(self: Rc<Self>) {
+        loop {
+            if !self.is_watched() {
+                self.observed.take();
+                self.wanted.notified().await;
+            }
+            if let Ok(own) = self.gateway.own().await {
+                let examination = Examination::of(&own.client).await;
+                let found = health::of_cluster(&examination, self.now_millis());
+                let mut observed = self.observed.borrow_mut();
+                observed.of_cluster.update(found, self.now_millis());
+                observed.examination = Some(examination);
+                self.updated.notify_waiters();
+            }
+            sleep(EXAMINATION_PAUSE).await;
+        }
+    }
+}

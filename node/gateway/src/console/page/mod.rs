@@ -1,0 +1,43 @@
+//! The console's page, built into the binary and served under headers that confine it. Next: `main.js`.
+
+use crate::exchange::{Response, respond};
+use hyper::StatusCode;
+use hyper::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, HeaderValue};
+
+/// Only this node's files run, no other site may frame them, and the browser refuses to parse a string as markup.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+     base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
+
+const SCRIPT: &str = "text/javascript; charset=utf-8";
+
+/// The files are public: they hold nothing of the cluster.
+pub(super) fn file(path: &str) -> Option<Response> {
+    find(path).map(|(kind, text)| confined(kind, text.to_owned()))
+}
+
+pub(super) fn confined(kind: &'static str, body: String) -> Response {
+    let mut response = respond(StatusCode::OK, kind, body);
+    response.headers_mut().insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
+    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response
+}
+
+/// The content type and the text of the file at a path.
+fn find(path: &str) -> Option<(&'static str, &'static str)> {
+    Some(match path {
+        "/" | "/console" => ("text/html; charset=utf-8", include_str!("index.html")),
+        "/console/style.css" => ("text/css; charset=utf-8", include_str!("style.css")),
+        "/console/icon.svg" => ("image/svg+xml", include_str!("icon.svg")),
+        "/console/actions.js" => (SCRIPT, include_str!("actions.js")),
+        "/console/api.js" => (SCRIPT, include_str!("api.js")),
+        "/console/cluster.js" => (SCRIPT, include_str!("cluster.js")),
+        "/console/dom.js" => (SCRIPT, include_str!("dom.js")),
+        "/console/format.js" => (SCRIPT, include_str!("format.js")),
+        "/console/main.js" => (SCRIPT, include_str!("main.js")),
+        "/console/parts.js" => (SCRIPT, include_str!("parts.js")),
+        "/console/queue.js" => (SCRIPT, include_str!("queue.js")),
+        "/console/queues.js" => (SCRIPT, include_str!("queues.js")),
+        "/console/route.js" => (SCRIPT, include_str!("route.js")),
+        _ => return None,
+    })
+}

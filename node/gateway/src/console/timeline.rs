@@ -1,0 +1,256 @@
+//! Elections, hand-overs and outages, as this node has seen them since its start.
+//!
+//! Keeps the views that the node tells its clients, and derives all else when asked. Sends nothing.
+
+use super::state::{Event, Period, Phase};
+use engine::ids::{NodeId, Term};
+use engine::queue::{Queues, Reply};
+use engine::raft::{Body, Message};
+use engine::replica::{Effect, Input, Replica};
+use engine::time::Now;
+use engine::wire::client::{ClusterView, Health};
+use server::Observer;
+use tokio::sync::watch;
+
+const HOUR_MILLIS: u64 = 3_600_000;
+/// A further view replaces the oldest.
+const MOMENTS_MAX: usize = 1_024;
+/// A starting node meets the others within this time; that is not the end of an outage.
+const START_MILLIS: u64 = 2_000;
+/// A shorter time without a leader is a part of any election, and no event of its own.
+const LEADERLESS_MILLIS_MIN: u64 = 1_000;
+
+/// The cluster's time, or the node's own while there is none.
+pub(super) fn millis(now: Now, replica: &Replica<Queues>) -> u64 {
+    replica.cluster_time(now).map_or(now.wall, |time| time.claim.middle()).as_millis()
+}
+
+/// Since when something holds. Not exact if it held already when the record began.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub(super) struct Since {
+    pub(super) millis: u64,
+    pub(super) is_exact: bool,
+}
+
+struct Moment {
+    at_millis: u64,
+    view: ClusterView,
+    /// Whether the term began with a hand-over; `None` if the node missed its election.
+    is_handover: Option<bool>,
+}
+
+#[derive(Default)]
+pub(super) struct Timeline {
+    moments: Vec<Moment>,
+}
+
+pub(super) fn is_unreachable(view: &ClusterView, node: NodeId) -> bool {
+    view.nodes.iter().any(|it| it.node == node && it.health == Health::Unreachable)
+}
+
+fn phase(view: &ClusterView, node: NodeId) -> Phase {
+    match view.leader {
+        _ if is_unreachable(view, node) => Phase::Unreachable,
+        None => Phase::Leaderless,
+        Some(leader) if leader == node => Phase::Leads,
+        Some(_) => Phase::Follows,
+    }
+}
+
+fn leadership(view: &ClusterView) -> Option<(NodeId, Term)> {
+    view.leader.map(|leader| (leader, view.term))
+}
+
+impl Timeline {
+    fn push(&mut self, mut moment: Moment) {
+        let last = self.moments.last().map_or(0, |last| last.at_millis);
+        moment.at_millis = moment.at_millis.max(last);
+        let is_starting = matches!(&self.moments[..], [Moment { view, .. }]
+            if view.nodes.iter().any(|it| phase(view, it.node) >= Phase::Leaderless));
+        if is_starting && moment.at_millis < last + START_MILLIS
+            || self.moments.len() == MOMENTS_MAX
+        {
+            self.moments.remove(0);
+        }
+        self.moments.push(moment);
+    }
+
+    /// `None` until the node has opened its log.
+    pub(super) fn view(&self) -> Option<&ClusterView> {
+        self.moments.last().map(|last| &last.view)
+    }
+
+    /// The beginning of what is shown.
+    pub(super) fn start(&self, now: u64) -> u64 {
+        self.moments[0].at_millis.max(now.saturating_sub(HOUR_MILLIS))
+    }
+
+    /// Since when `aspect` has had its present value.
+    pub(super) fn since<T: PartialEq>(&self, aspect: impl Fn(&ClusterView) -> T) -> Since {
+        let present = self.view().map(&aspect);
+        let other = self.moments.iter().rposition(|it| Some(aspect(&it.view)) != present);
+        let first = other.map_or(0, |other| other + 1);
+        Since { millis: self.moments[first].at_millis, is_exact: other.is_some() }
+    }
+
+    /// Since when the leader leads, or nobody does.
+    pub(super) fn leader_since(&self) -> Since {
+        let since = self.since(leadership);
+        Since { is_exact: since.is_exact || self.moments[0].is_handover.is_some(), ..since }
+    }
+
+    pub(super) fn periods(&self, node: NodeId, now: u64) -> Vec<Period> {
+        let (mut periods, start) = (Vec::<Period>::new(), self.start(now));
+        let ends = self.moments.iter().skip(1).map(|next| next.at_millis).chain([now]);
+        for (Moment { at_millis, view, .. }, until_millis) in self.moments.iter().zip(ends) {
+            if until_millis < start || view.nodes.iter().all(|it| it.node != node) {
+                continue;
+            }
+            let (phase, from_millis) = (phase(view, node), start.max(*at_millis));
+            match periods.last_mut() {
+                Some(last) if last.phase == phase => last.until_millis = until_millis,
+                _ => periods.push(Period { phase, from_millis, until_millis }),
+            }
+        }
+        periods
+    }
+
+    pub(super) fn events(&self, now: u64) -> Vec<Event> {
+        let mut events = self.leaderships(now);
+        for (before, moment) in self.moments.iter().zip(&self.moments[1..]) {
+            for node in moment.view.nodes.iter().map(|it| it.node) {
+                let (kind, is) = match [before, moment].map(|it| is_unreachable(&it.view, node)) {
+                    [false, true] => ("outage", "unreachable"),
+                    [true, false] => ("return", "back"),
+                    _ => continue,
+                };
+                events.push(moment.event(kind, Some(node), format!("Node {node} is {is}")));
+            }
+        }
+        events.retain(|event| event.at_millis >= self.start(now));
+        events.sort_by_key(|event| event.at_millis);
+        events
+    }
+
+    fn leaderships(&self, now: u64) -> Vec<Event> {
+        let runs = self.moments.chunk_by(|a, b| leadership(&a.view) == leadership(&b.view));
+        let mut changes = runs.map(|run| &run[0]).enumerate().peekable();
+        let (mut events, mut last_term) = (Vec::new(), None);
+        while let Some((index, moment)) = changes.next() {
+            let Some((node, term)) = leadership(&moment.view) else {
+                let end = changes.peek().map_or(now, |(_, next)| next.at_millis);
+                let millis = end.saturating_sub(moment.at_millis);
+                if millis >= LEADERLESS_MILLIS_MIN {
+                    events.push(moment.event("leaderless", None, "Nobody leads".to_owned()));
+                }
+                continue;
+            };
+            let is_same = last_term.replace(term) == Some(term);
+            let (kind, text) = match moment.is_handover {
+                None if index == 0 => continue,
+                _ if is_same => ("return", format!("Node {node} still leads")),
+                Some(true) => ("handover", format!("Leadership is handed over to node {node}")),
+                _ => ("election", format!("Node {node} is elected for term {term}")),
+            };
+            events.push(moment.event(kind, Some(node), text));
+        }
+        events
+    }
+}
+
+impl Moment {
+    fn event(&self, kind: &str, node: Option<NodeId>, text: String) -> Event {
+        Event { at_millis: self.at_millis, kind: kind.into(), node: node.map(|it| it.0), text }
+    }
+}
+
+/// Writes the timeline from the node's loop.
+#[derive(Default)]
+pub(super) struct Recorder {
+    pub(super) timeline: watch::Sender<Timeline>,
+    /// The last election that the node took part in, and whether it was a hand-over.
+    election: Option<(Term, bool)>,
+    /// A new view, which gets its time at the end of the turn.
+    changed: Option<ClusterView>,
+}
+
+impl Recorder {
+    fn on_message(&mut self, message: &Message) {
+        if let Body::VoteRequest { is_transfer, .. } = message.body {
+            self.election = self.election.max(Some((message.term, is_transfer)));
+        }
+    }
+}
+
+impl Observer for Recorder {
+    fn on_input(&mut self, _: Now, input: &Input) {
+        if let Input::Peer { message, .. } = input {
+            self.on_message(message);
+        }
+    }
+
+    fn on_effect(&mut self, _: Now, effect: &Effect<Reply>) {
+        if let Effect::Send { message, .. } = effect {
+            self.on_message(message);
+        }
+    }
+
+    fn on_view(&mut self, view: &ClusterView) {
+        self.changed = (self.timeline.borrow().view() != Some(view)).then(|| view.clone());
+    }
+
+    fn on_turn(&mut self, now: Now, replica: &Replica<Queues>) {
+        let Some(view) = self.changed.take() else { return };
+        let is_handover = self.election.filter(|(term, _)| *term == view.term).map(|(_, is)| is);
+        let moment = Moment { at_millis: millis(now, replica), view, is_handover };
+        self.timeline.send_modify(|timeline| timeline.push(moment));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use engine::wire::client::NodeView;
+
+    /// Each moment is its second, its term, its leader and its unreachable node; node 0 is none.
+    fn timeline(moments: impl IntoIterator<Item = [u64; 4]>) -> Timeline {
+        let mut timeline = Timeline::default();
+        for [second, term, leader, gone] in moments {
+            let nodes = Vec::from_iter((1..=3).map(|node| NodeView {
+                node: NodeId(node),
+                address: String::new(),
+                health: if node == gone { Health::Unreachable } else { Health::Reachable },
+            }));
+            let leader = (leader > 0).then_some(NodeId(leader));
+            let view = ClusterView { leader, term: Term(term), nodes, ..Default::default() };
+            timeline.push(Moment { at_millis: second * 1_000, view, is_handover: None });
+        }
+        timeline
+    }
+
+    #[test]
+    fn a_start_is_no_outage_and_a_fail_over_is_told_in_order() {
+        let it = timeline([[0, 0, 0, 2], [1, 1, 1, 0], [9, 1, 0, 1], [12, 2, 2, 1], [20, 2, 2, 0]]);
+        let kinds = Vec::from_iter(it.events(30_000).into_iter().map(|event| event.kind));
+        assert_eq!(kinds, ["leaderless", "outage", "election", "return"]);
+        let periods = it.periods(NodeId(1), 30_000).into_iter();
+        assert_eq!(
+            Vec::from_iter(periods.map(|it| (it.phase, it.until_millis))),
+            [(Phase::Leads, 9_000), (Phase::Unreachable, 20_000), (Phase::Follows, 30_000)]
+        );
+    }
+
+    #[test]
+    fn an_election_leaves_the_strip_after_an_hour_and_still_dates_the_leader() {
+        let (it, now) = (timeline([[0, 1, 1, 0], [9, 2, 2, 0]]), 2 * HOUR_MILLIS);
+        assert!(it.events(now).is_empty());
+        assert_eq!(it.periods(NodeId(2), now)[0].from_millis, HOUR_MILLIS);
+        assert_eq!(it.leader_since(), Since { millis: 9_000, is_exact: true });
+    }
+
+    #[test]
+    fn a_flapping_node_cannot_fill_the_memory() {
+        let it = timeline((0..5_000).map(|second| [second, 1, 1, second % 2 * 3]));
+        assert_eq!((it.moments.len(), it.leader_since().is_exact), (MOMENTS_MAX, false));
+    }
+}

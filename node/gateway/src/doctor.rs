@@ -1,0 +1,357 @@
+//! What can be wrong with a cluster, and what mends it: the rules of `posthaste doctor` and of the console.
+//!
+//! Asks as any client does. A check that cannot run is a finding too.
+
+use Urgency::{Later, Now, Soon};
+use client::{CallError, Client, Members, Node, OperateError};
+use engine::agreement::AgreementStatus;
+use engine::ids::NodeId;
+use engine::timekeeping::TimeStatus;
+use engine::wire::access::SecurityStatus;
+use engine::wire::client::NodeStatus;
+use serde::{Deserialize, Serialize};
+use server::shell::quoted;
+use std::collections::BTreeSet;
+use std::fmt::Display;
+use std::time::Duration;
+use tokio::net::lookup_host;
+
+/// A healthy node answers within this time.
+pub const PATIENCE: Duration = Duration::from_secs(1);
+/// How far a member may lag behind its leader. Entries in flight do not explain a larger lag.
+const LAG_ENTRIES_MAX: u64 = 10_000;
+const DAY_SECONDS: u64 = 86_400;
+
+/// How soon something has to be done.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Urgency {
+    /// Messages are lost or refused, or anybody can read them.
+    Now,
+    /// One more failure would make it urgent.
+    Soon,
+    /// No immediate risk.
+    Later,
+}
+
+impl Urgency {
+    /// A finding of this urgency: what is wrong, and what mends it.
+    fn mend(self, what: String, remedy: impl Into<String>) -> Finding {
+        Finding { urgency: self, what, remedy: remedy.into() }
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Now => "now",
+            Self::Soon => "soon",
+            Self::Later => "later",
+        }
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Finding {
+    pub urgency: Urgency,
+    pub what: String,
+    pub remedy: String,
+}
+
+impl Finding {
+    fn because(self, cause: &dyn Display) -> Self {
+        Self { what: format!("{}: {cause}", self.what), ..self }
+    }
+}
+
+/// What one node says of itself.
+pub(crate) struct Examined {
+    pub(crate) node: NodeId,
+    pub(crate) address: String,
+    pub(crate) status: Result<NodeStatus, CallError>,
+    pub(crate) console: Option<String>,
+    security: Result<SecurityStatus, OperateError>,
+    /// Whether other machines can reach its address.
+    is_exposed: bool,
+}
+
+/// What the nodes and their leader say.
+pub struct Examination {
+    pub(crate) nodes: Vec<Examined>,
+    pub(crate) members: Result<Members, CallError>,
+    pub(crate) time: Result<TimeStatus, OperateError>,
+    agreement: Result<AgreementStatus, OperateError>,
+}
+
+impl Examination {
+    /// Asks everything at once, so it takes about [`PATIENCE`] at most.
+    pub async fn of(client: &Client) -> Self {
+        let (client, mut asked) = (client.with_timeout(PATIENCE), Vec::new());
+        for Node { node, address, .. } in client.nodes().nodes {
+            let client = client.clone();
+            asked.push(tokio::spawn(async move {
+                let (status, security, url) =
+                    tokio::join!(client.status(node), client.security(node), client.http_url(node));
+                let is_exposed = is_reached_by_others(&address).await;
+                Examined {
+                    node,
+                    address,
+                    status,
+                    console: url.ok().flatten(),
+                    security,
+                    is_exposed,
+                }
+            }));
+        }
+        let (members, time, agreement) =
+            tokio::join!(client.members(), client.time(), client.agreement());
+        let mut nodes = Vec::new();
+        for examined in asked {
+            nodes.push(examined.await.expect("asking a node does not panic"));
+        }
+        Self { nodes, members, time, agreement }
+    }
+
+    /// A finding for each question without an answer.
+    pub fn of_failures(&self) -> Vec<Finding> {
+        let silent =
+            |it: &Examined| Some(silent(it.node, &it.address).because(it.status.as_ref().err()?));
+        let of_leader = [
+            self.members.as_ref().err().map(|error| leaderless().because(error)),
+            self.time.as_ref().err().map(|error| unseen("the time", error)),
+            self.agreement.as_ref().err().map(|error| unseen("what the nodes speak", error)),
+        ];
+        self.nodes.iter().map(silent).chain(of_leader).flatten().collect()
+    }
+
+    /// The findings in the answers. Certificates are judged at `now_millis` since 1970.
+    pub fn of_answers(&self, now_millis: u64) -> Vec<Finding> {
+        let mut found =
+            Vec::from_iter(self.nodes.iter().flat_map(|it| &it.status).flat_map(of_node));
+        let security = Vec::from_iter(self.nodes.iter().map(|it| (it.node, it.security.clone())));
+        let exposed_at = |node| {
+            let known = self.nodes.iter().find(|known| known.node == node && known.is_exposed);
+            known.map(|known| known.address.clone())
+        };
+        found.extend(of_security(&security, exposed_at, now_millis / 1_000));
+        found.extend(self.members.iter().flat_map(of_members));
+        found.extend(self.time.iter().flat_map(of_time));
+        found.extend(self.agreement.iter().flat_map(of_builds));
+        found
+    }
+}
+
+pub(crate) fn silent(node: NodeId, address: &str) -> Finding {
+    Soon.mend(
+        format!("node {node} does not answer at {address}"),
+        format!("start it: `posthasted start --data DIR`; if its disk is lost, `posthaste members replace {node} HOST:PORT`"),
+    )
+}
+
+pub(crate) fn leaderless() -> Finding {
+    let what = "nobody leads, so nothing is taken or delivered".to_owned();
+    Now.mend(what, "start more nodes: a majority has to reach each other")
+}
+
+pub fn unseen(what: &str, error: &dyn Display) -> Finding {
+    let what = format!("{what} cannot be seen: {error}");
+    Later.mend(what, "ask as somebody who may (`--observe`), or upgrade the nodes")
+}
+
+fn of_node(status: &NodeStatus) -> Vec<Finding> {
+    let (node, room, wear) = (status.node, &status.room, &status.wear);
+    let mut found = Vec::new();
+    if let Some(shortage) = &room.shortage {
+        found.push(Now.mend(
+            format!("node {node} refuses sends: {shortage}"),
+            "give the nodes disk space, or receive or purge what waits",
+        ));
+    } else if room.is_short {
+        let free = room.free_bytes.unwrap_or_default() >> 20;
+        let what = format!("node {node} has only {free} MiB of disk space left");
+        found.push(Soon.mend(what, "give it disk space, or receive or purge what waits"));
+    }
+    if status.lost > 0 {
+        found.push(Now.mend(
+            format!("{} entries with messages in them are on no node any more", status.lost),
+            "`posthaste browse QUEUE` names what cannot be read; a backup may have it: `posthasted restore --help`",
+        ));
+    }
+    let damaged = wear.damaged_at_start + wear.damaged_since;
+    if damaged > 0 {
+        found.push(Soon.mend(
+            format!(
+                "the disk of node {node} has damaged data in {damaged} places since it started"
+            ),
+            format!("put it on another disk: `posthaste members replace {node} HOST:PORT`"),
+        ));
+    }
+    found
+}
+
+fn of_members(members: &Members) -> Vec<Finding> {
+    let mut found = Vec::new();
+    for member in members.list.iter().filter(|member| member.is_in_touch()) {
+        let node = member.node;
+        let lag = members.last_index.0.saturating_sub(member.match_index.0);
+        if lag > LAG_ENTRIES_MAX {
+            let what = format!("node {node} lacks {lag} entries that the leader has");
+            found.push(Soon.mend(what, "see that its disk and its network keep up"));
+        } else if !member.is_complete {
+            let what =
+                format!("node {node} is getting entries from the others that its disk had lost");
+            found.push(Soon.mend(what, "wait; `posthaste status` shows how many are missing"));
+        } else if !member.is_fit {
+            let what = format!("node {node} does not keep up, and will not lead");
+            found.push(Soon.mend(what, "its log says whether that is its disk or its clock"));
+        }
+    }
+    let voters = members.membership.voters().count();
+    if voters < 3 {
+        found.push(Later.mend(
+            format!("the cluster has {voters} voting node(s), and stops when one fails"),
+            "add nodes until there are three: `posthasted join --help`",
+        ));
+    }
+    found.extend(
+        members.under_way().map(|what| Later.mend(what, "`posthaste members` shows how far it is")),
+    );
+    found
+}
+
+fn of_time(time: &TimeStatus) -> Vec<Finding> {
+    let wrong = time.members.iter().filter(|member| member.is_wall_wrong);
+    let mut found: Vec<Finding> = wrong
+        .map(|member| {
+            let what = format!("the clock of node {} is wrong", member.node);
+            Soon.mend(what, "check chronyd or ntpd there; `posthaste time` shows by how much")
+        })
+        .collect();
+    if time.cluster.is_none() {
+        let what = "the nodes contradict each other about the time".to_owned();
+        found.push(Soon.mend(what, "`posthaste time` shows who says what"));
+    }
+    found
+}
+
+fn of_builds(agreement: &AgreementStatus) -> Vec<Finding> {
+    let older = agreement.holding_back().filter(|member| member.is_there);
+    let older = older.map(|member| {
+        let what = format!(
+            "node {} runs an older build, and keeps the cluster from what is new",
+            member.node
+        );
+        Later.mend(what, "start it with the build that the others have")
+    });
+    older.collect()
+}
+
+/// `count` messages of the queue `name` have gone to its dead-letter queue.
+pub fn of_queue(name: &str, dead_letter: Option<&str>, count: u64) -> Option<Finding> {
+    let dead = dead_letter.filter(|_| count > 0)?;
+    let what =
+        format!("{count} message(s) of `{name}` were delivered too often, and went to `{dead}`");
+    Some(Later.mend(what, format!("see why: `posthaste browse {}`", quoted(dead))))
+}
+
+/// Checks the security status of the nodes that reported one.
+fn of_security(
+    nodes: &[(NodeId, Result<SecurityStatus, OperateError>)],
+    exposed_at: impl Fn(NodeId) -> Option<String>,
+    now: u64,
+) -> Vec<Finding> {
+    let mut found = Vec::new();
+    let known = nodes.iter().filter_map(|(node, status)| Some((*node, status.as_ref().ok()?)));
+    let known: Vec<(NodeId, &SecurityStatus)> = known.collect();
+    for (node, status) in &known {
+        if let Some(address) = exposed_at(*node).filter(|_| status.fingerprint.is_none()) {
+            found.push(Now.mend(
+                format!(
+                    "whoever reaches node {node} at {address} can read and delete every message"
+                ),
+                "let nobody else reach it, or secure the cluster: `posthasted secure --help`",
+            ));
+        }
+        found.extend(status.certificate_ends_at.and_then(|end| of_certificate(*node, end, now)));
+        if status.fingerprint.is_some() && status.admits_strangers {
+            let what = format!("node {node} still lets in whoever has no pass");
+            found.push(Soon.mend(what, "once all have one: `posthaste security require`"));
+        }
+    }
+    let secrets: BTreeSet<&str> =
+        known.iter().filter_map(|(_, status)| status.fingerprint.as_deref()).collect();
+    if secrets.len() > 1 {
+        let what =
+            format!("the nodes use different secrets: {}", Vec::from_iter(secrets).join(", "));
+        found.push(Soon.mend(what, "do the same step on all: `posthasted secure --help`"));
+    }
+    found
+}
+
+/// Checks the expiry of an operator-supplied certificate. Both times are in seconds since 1970.
+fn of_certificate(node: NodeId, end: u64, now: u64) -> Option<Finding> {
+    let days = end.saturating_sub(now) / DAY_SECONDS;
+    let (urgency, when) = match days {
+        _ if end <= now => (Now, "has ended".to_owned()),
+        ..7 => (Soon, format!("ends in {days} days")),
+        7..30 => (Later, format!("ends in {days} days")),
+        _ => return None,
+    };
+    let what = format!("the certificate that node {node} shows to browsers and scrapers {when}");
+    Some(urgency.mend(what, "put a new one into the files of tls_certificate and tls_key"))
+}
+
+async fn is_reached_by_others(address: &str) -> bool {
+    let addresses = lookup_host(address).await;
+    addresses.is_ok_and(|mut addresses| addresses.any(|address| !address.ip().is_loopback()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn security(fingerprint: Option<&str>, admits_strangers: bool) -> SecurityStatus {
+        let mut status = SecurityStatus::default();
+        status.fingerprint = fingerprint.map(str::to_owned);
+        status.admits_strangers = admits_strangers;
+        status
+    }
+
+    fn of(statuses: Vec<SecurityStatus>, exposed_at: Option<&str>) -> Vec<Finding> {
+        let nodes = (1..).map(NodeId).zip(statuses.into_iter().map(Ok));
+        of_security(&nodes.collect::<Vec<_>>(), |_| exposed_at.map(str::to_owned), 0)
+    }
+
+    #[test]
+    fn an_open_node_is_urgent_if_others_can_reach_it() {
+        assert_eq!(of(vec![security(None, true)], None), []);
+        let found = of(vec![security(None, true)], Some("10.0.0.1:7400"));
+        assert!(found[0].urgency == Now && found[0].what.contains("10.0.0.1:7400"));
+    }
+
+    #[test]
+    fn half_a_change_of_the_secret_is_found() {
+        let whole = || security(Some("81c2"), false);
+        assert_eq!(of(vec![whole(), whole()], Some("10.0.0.1:7400")), []);
+        let found = of(vec![whole(), security(Some("77aa"), true)], Some("10.0.0.1:7400"));
+        assert!(found[0].what.ends_with("lets in whoever has no pass"));
+        assert!(found[1].what.ends_with("different secrets: 77aa, 81c2"));
+    }
+
+    #[test]
+    fn a_certificate_that_ends_is_more_urgent_by_the_day() {
+        let urgency = |days: u64| {
+            let mut status = security(Some("81c2"), false);
+            status.certificate_ends_at = Some(days * DAY_SECONDS);
+            of(vec![status], Some("10.0.0.1:7400")).first().map(|finding| finding.urgency)
+        };
+        assert_eq!([31, 29, 6].map(urgency), [None, Some(Later), Some(Soon)]);
+        assert_eq!(urgency(0), Some(Now));
+    }
+
+    #[test]
+    fn dead_letters_are_named_with_their_queue() {
+        assert_eq!(of_queue("orders", Some("orders.dead"), 0), None);
+        let remedy = |dead| of_queue("orders", Some(dead), 3).expect("three are dead").remedy;
+        assert!(remedy("orders.dead").ends_with("`posthaste browse orders.dead`"));
+        assert!(remedy("a; b").ends_with("`posthaste browse 'a; b'`"));
+    }
+}

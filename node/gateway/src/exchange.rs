@@ -1,0 +1,76 @@
+//! Requests and responses, as every route sees them.
+
+use bytes::Bytes;
+use hyper::StatusCode;
+use hyper::header::{
+    AUTHORIZATION, AsHeaderName, CONTENT_TYPE, HeaderMap, HeaderValue, WWW_AUTHENTICATE,
+    X_CONTENT_TYPE_OPTIONS,
+};
+
+/// A request with its whole body.
+pub(crate) type Request = hyper::Request<Bytes>;
+pub(crate) type Response = hyper::Response<String>;
+
+/// How a request arrived; an extension of each.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Arrival {
+    pub(crate) is_encrypted: bool,
+    pub(crate) local: std::net::SocketAddr,
+    pub(crate) remote: std::net::SocketAddr,
+}
+
+/// Why the listener does not serve a request.
+#[derive(Debug)]
+pub(crate) struct Rejection {
+    pub(crate) status: StatusCode,
+    pub(crate) reason: String,
+}
+
+impl Rejection {
+    pub(crate) fn new(status: StatusCode, reason: impl Into<String>) -> Self {
+        Self { status, reason: reason.into() }
+    }
+
+    pub(crate) fn into_response(self) -> Response {
+        let body = format!("{}\n", serde_json::json!({ "error": self.reason }));
+        let mut response = respond(self.status, "application/json", body);
+        if self.status == StatusCode::UNAUTHORIZED {
+            response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+        }
+        response
+    }
+}
+
+pub(crate) fn respond(status: StatusCode, content_type: &'static str, body: String) -> Response {
+    let mut response = Response::new(body);
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    response
+}
+
+/// The first header of this name; empty if it is not ASCII.
+pub(crate) fn header(request: &Request, name: impl AsHeaderName) -> Option<&str> {
+    request.headers().get(name).map(|value| value.to_str().unwrap_or_default())
+}
+
+pub(crate) fn arrival(request: &Request) -> Arrival {
+    *request.extensions().get().expect("its connection adds it to every request")
+}
+
+pub(crate) fn is_encrypted(request: &Request) -> bool {
+    arrival(request).is_encrypted
+}
+
+/// Whether a header has an AWS signature, valid or not.
+pub(crate) fn is_signed(request: &Request) -> bool {
+    header(request, AUTHORIZATION).is_some_and(|value| value.starts_with("AWS4-"))
+}
+
+/// The bearer token of a request.
+pub(crate) fn token_in(headers: &HeaderMap) -> Option<[u8; 32]> {
+    let (scheme, digits) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    let mut token = [0; 32];
+    hex::decode_to_slice(digits.trim(), &mut token).ok()?;
+    scheme.eq_ignore_ascii_case("bearer").then_some(token)
+}

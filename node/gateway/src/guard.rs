@@ -1,0 +1,77 @@
+//! Keeps web pages of other sites from using a visitor's browser against the listener.
+//!
+//! An open cluster trusts whoever reaches its port, and a browser lends its reach to every page. Browsers mark such
+//! requests with headers that a page cannot remove. Other clients send none of them, and pass.
+
+use crate::exchange::{Rejection, Request, arrival, header, is_signed};
+use hyper::header::{HOST, ORIGIN, REFERER, USER_AGENT};
+use hyper::http::uri::Authority;
+use hyper::{Method, StatusCode};
+use std::net::IpAddr;
+
+/// The check that every request passes first.
+pub(crate) struct Guard {
+    /// The host names that the operator has given to this node.
+    names: Vec<String>,
+}
+
+impl Guard {
+    pub(crate) fn new(addresses: &[&str]) -> Self {
+        let given = addresses.iter().filter_map(|address| host_name(address));
+        Self { names: given.chain(["localhost".to_owned()]).collect() }
+    }
+
+    /// `is_sqs` marks a request that may change something even as a GET.
+    pub(crate) fn check(&self, request: &Request, is_sqs: bool) -> Result<(), Rejection> {
+        let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
+        let is_link = is_read && header(request, "sec-fetch-dest") == Some("document");
+        let reason = if self.may_be_rebound(request) {
+            "the Host header names another machine than this one; use 127.0.0.1 or localhost"
+        } else if is_cross_origin(request) && (is_sqs || !is_link) {
+            "pages of other sites may not use this address; call it from a server"
+        } else if is_sqs && is_read && is_from_browser(request) && !is_signed(request) {
+            "a link in a browser may not run an SQS action; send it as a POST"
+        } else {
+            return Ok(());
+        };
+        Err(Rejection::new(StatusCode::FORBIDDEN, reason))
+    }
+
+    /// DNS rebinding: a site points its own name at loopback, and so shares an origin with the listener. TLS rules that
+    /// out. An SDK may use any name: unlike a browser, it posts without an `Origin`.
+    fn may_be_rebound(&self, request: &Request) -> bool {
+        let arrival = arrival(request);
+        let is_sdk = request.method() == Method::POST
+            && is_signed(request)
+            && !request.headers().contains_key(ORIGIN);
+        if is_sdk || arrival.is_encrypted || !arrival.local.ip().to_canonical().is_loopback() {
+            return false;
+        }
+        let is_own = |name: String| {
+            name.parse::<IpAddr>().is_ok()
+                || name.ends_with(".localhost")
+                || self.names.contains(&name)
+        };
+        header(request, HOST).is_some_and(|host| !host_name(host).is_some_and(is_own))
+    }
+}
+
+fn host_name(address: &str) -> Option<String> {
+    Some(address.parse::<Authority>().ok()?.host().trim_matches(['[', ']']).to_lowercase())
+}
+
+fn is_cross_origin(request: &Request) -> bool {
+    if let Some(site) = header(request, "sec-fetch-site") {
+        return !matches!(site, "same-origin" | "none");
+    }
+    header(request, ORIGIN).is_some_and(|origin| {
+        origin.split_once("://").is_none_or(|(_, host)| Some(host) != header(request, HOST))
+    })
+}
+
+/// Over plain HTTP beyond loopback, a link or an image shows neither `Origin` nor `Sec-Fetch-Site`.
+fn is_from_browser(request: &Request) -> bool {
+    request.headers().contains_key("sec-fetch-site")
+        || request.headers().contains_key(REFERER)
+        || header(request, USER_AGENT).is_some_and(|agent| agent.starts_with("Mozilla/"))
+}

@@ -1,0 +1,228 @@
+//! The metrics themselves: their names, what they mean, and where they come from.
+//!
+//! Owns the lists of node and queue metrics, with their help texts. Names follow Prometheus conventions
+//! (<https://prometheus.io/docs/practices/naming/>): counters end in `_total`, and units are part of the name. Next:
+//! `engine::api` for what is counted.
+
+use engine::api::Wear;
+use engine::engine::{RoleName, Status};
+use engine::queue::{Query, QueueInfo, Queues, Reply};
+use engine::replica::Replica;
+use engine::state_machine::StateMachine;
+use engine::time::{Micros, Now};
+use engine::timekeeping::ClusterTime;
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{
+    DescriptorEncoder, MetricEncoder, NoLabelSet, prometheus_text, text,
+};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::registry::Registry;
+use server::security::{Counted, Security};
+use std::fmt;
+
+/// Only this many queues, the first by name, get their own metrics: a scraper stores each series for weeks.
+const QUEUES_MAX: u32 = 1_000;
+
+/// The values of one scrape.
+#[derive(Debug)]
+pub(super) struct Sample {
+    status: Status,
+    wear: Wear,
+    messages: u64,
+    queue_count: u64,
+    segments: u64,
+    log_bytes: u64,
+    flushes: u64,
+    uptime: Micros,
+    level: u16,
+    clocks: [ClockMetric; 5],
+    queues: Vec<QueueInfo>,
+    /// Refusals and denials; `None` in an open cluster.
+    turned_away: Option<Counted>,
+    /// Seconds until the operator-supplied certificate expires.
+    certificate_seconds: Option<u64>,
+}
+
+/// Name, meaning, and value if the node knows it.
+type Metric = (&'static str, &'static str, Option<u64>);
+
+/// Name, meaning, and value if the node knows it.
+type ClockMetric = (&'static str, &'static str, Option<i64>);
+
+#[rustfmt::skip] // As below.
+fn of_clocks(now: Now, replica: &Replica<Queues>) -> [ClockMetric; 5] {
+    let (cluster, report) = (replica.cluster_time(now), replica.time_report(now));
+    let micros = |time: Micros| time.0.cast_signed();
+    let offset = |time: ClusterTime| micros(report.wall.middle()) - micros(time.claim.middle());
+    let stamps = replica.time_status(now).stamps.within_millis;
+    [
+        ("posthaste_clock_offset_microseconds", "how far the node's wall clock is ahead of the cluster's time; behind if negative", cluster.map(offset)),
+        ("posthaste_clock_error_microseconds", "how far the cluster's time may be off", cluster.map(|time| micros(time.claim.error()))),
+        ("posthaste_clock_drift_ppm", "by how much true time passes faster than the node's own clock measures", report.drift_ppb.map(|ppb| i64::from(ppb / 1_000))),
+        ("posthaste_time_servers_answering", "time servers that answer the node", Some(report.servers_answering.into())),
+        ("posthaste_stamp_error_microseconds", "how far the stamps of the latest messages may be off", stamps.map(|millis| i64::from(millis) * 1_000)),
+    ]
+}
+
+impl Sample {
+    pub(super) fn of(
+        now: Now,
+        replica: &Replica<Queues>,
+        flushes: u64,
+        security: Option<&Security>,
+    ) -> Self {
+        let machine = replica.machine();
+        let (segments, log_bytes) = replica.store_size();
+        let query = Query::List { after: None, max: QUEUES_MAX };
+        let Reply::Queues(queues) = machine.query(&query.encode()) else {
+            unreachable!("a list of queues is asked for")
+        };
+        Self {
+            status: replica.status(),
+            wear: replica.wear(),
+            messages: machine.message_count(),
+            queue_count: machine.queue_count(),
+            segments,
+            log_bytes,
+            flushes,
+            uptime: now.monotonic,
+            level: replica.agreement().level,
+            clocks: of_clocks(now, replica),
+            queues,
+            turned_away: security.map(|security| security.counts().read()),
+            certificate_seconds: security
+                .and_then(Security::certificate_ends_at)
+                .map(|end| end.saturating_sub(now.wall.as_millis() / 1_000)),
+        }
+    }
+
+    #[rustfmt::skip] // A table: a metric a line.
+    fn of_node(&self) -> Vec<Metric> {
+        let Self { status, wear, .. } = self;
+        let room = &status.room;
+        vec![
+            ("posthaste_uptime_seconds", "since the process started", Some(self.uptime.as_millis() / 1_000)),
+            ("posthaste_is_leader", "1 if the node leads", Some((status.role == RoleName::Leader).into())),
+            ("posthaste_has_leader", "1 if the node knows who leads", Some(status.leader.is_some().into())),
+            ("posthaste_is_fit", "1 if the node keeps up and lacks nothing, so that it may lead", Some(status.is_fit.into())),
+            ("posthaste_is_removed", "1 if the node was removed from the cluster", Some(status.is_removed.into())),
+            ("posthaste_level", "the level on which the cluster's members have agreed; see upgrades in the manual", Some(self.level.into())),
+            ("posthaste_elections_total", "elections of the cluster that the node has heard of: its term", Some(status.term.0)),
+            ("posthaste_flushes_total", "writes that the disk was to make durable, each of many messages if many came", Some(self.flushes)),
+            ("posthaste_last_index", "last entry in the log", Some(status.last_index.0)),
+            ("posthaste_durable_index", "last entry that is durable on the node", Some(status.durable_index.0)),
+            ("posthaste_commit_index", "last entry that the node knows to be committed", Some(status.commit_index.0)),
+            ("posthaste_applied_index", "last entry that the node's queues have taken in", Some(status.applied_index.0)),
+            ("posthaste_snapshot_index", "last entry in the newest snapshot", Some(status.snapshot_index.0)),
+            ("posthaste_messages", "messages that wait or are leased, over all queues", Some(self.messages)),
+            ("posthaste_queues", "queues that there are", Some(self.queue_count)),
+            ("posthaste_sessions", "open sessions of clients", Some(status.sessions as u64)),
+            ("posthaste_waiting_requests", "requests that wait for their answer", Some(status.waiting_requests as u64)),
+            ("posthaste_segments", "segment files", Some(self.segments)),
+            ("posthaste_log_bytes", "bytes in the segment files", Some(self.log_bytes)),
+            ("posthaste_damaged_total", "places that were found damaged, by the start and since", Some(wear.damaged_at_start + wear.damaged_since)),
+            ("posthaste_repaired_entries_total", "entries that the node lacked, because of damage or behind a snapshot, and has again", Some(wear.repaired)),
+            ("posthaste_torn_bytes_total", "what the start cut off of an unfinished write: no damage", Some(wear.torn_bytes)),
+            ("posthaste_missing_entries", "entries that the node lacks and gets from the others", Some(status.missing)),
+            ("posthaste_lost_entries", "entries with messages that no node has any more", Some(status.lost)),
+            ("posthaste_free_bytes", "bytes that the node may still write", room.free_bytes),
+            ("posthaste_reserve_bytes", "with fewer free bytes than this the node is short of space", Some(room.reserve_bytes)),
+            ("posthaste_is_short_of_space", "1 if the node is short of disk space", Some(room.is_short.into())),
+            ("posthaste_is_open", "1 if whoever reaches the node may read and delete everything", Some(self.turned_away.is_none().into())),
+            ("posthaste_certificate_seconds_left", "until the certificate of tls_certificate ends", self.certificate_seconds),
+            ("posthaste_denied_calls_total", "what users asked for and may not have", self.turned_away.as_ref().map(|it| it.denied)),
+            ("posthaste_unidentified_clients", "clients that are connected and have shown no pass; they are sent away when one is required", self.turned_away.as_ref().map(|it| it.strangers)),
+            ("posthaste_is_refusing_sends", "1 if the cluster refuses sends for want of disk space", Some(room.shortage.is_some().into())),
+        ]
+    }
+}
+
+#[rustfmt::skip] // As above.
+fn of_queue(queue: &QueueInfo) -> [Metric; 7] {
+    [
+        ("posthaste_queue_available_messages", "messages that a receive would get now", Some(queue.available)),
+        ("posthaste_queue_available_bytes", "bytes of the messages that a receive would get now", Some(queue.bytes)),
+        ("posthaste_queue_leased_messages", "messages under a lease", Some(queue.leased)),
+        ("posthaste_queue_delayed_messages", "messages that a nack put off", Some(queue.delayed)),
+        ("posthaste_queue_sent_total", "messages that ever came to the queue, dead letters too", Some(queue.sent_total)),
+        ("posthaste_queue_dropped_total", "messages that were dropped because the queue exceeded its limits", Some(queue.dropped_total)),
+        ("posthaste_queue_dead_lettered_total", "messages that went on to a dead-letter queue", Some(queue.dead_lettered_total)),
+    ]
+}
+
+/// The text format. Samples are the same in both; a counter's HELP and TYPE lines include `_total` only in the
+/// Prometheus format, whose parsers expect it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Format {
+    /// <https://prometheus.io/docs/specs/om/open_metrics_spec/>
+    OpenMetrics,
+    /// <https://prometheus.io/docs/instrumenting/exposition_formats/>
+    Prometheus,
+}
+
+/// The page that is scraped.
+pub(super) fn write(sample: Sample, format: Format) -> String {
+    let mut registry = Registry::default();
+    registry.register_collector(Box::new(sample));
+    let mut page = String::new();
+    let written = match format {
+        Format::OpenMetrics => text::encode(&mut page, &registry),
+        Format::Prometheus => prometheus_text::encode(&mut page, &registry),
+    };
+    written.expect("writing to a string cannot fail");
+    page
+}
+
+impl Collector for Sample {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        for (name, meaning, value) in self.of_node() {
+            let (mut metric, kind) = describe(&mut encoder, name, meaning)?;
+            value.map_or(Ok(()), |value| write_value(&mut metric, kind, value))?;
+        }
+        for (name, meaning, value) in &self.clocks {
+            let (mut metric, _) = describe(&mut encoder, name, meaning)?;
+            value.map_or(Ok(()), |value| metric.encode_gauge(&value))?;
+        }
+        if let Some(Counted { refused, .. }) = &self.turned_away {
+            let meaning = "connections of callers that may not come in";
+            let name = "posthaste_refused_connections_total";
+            let (mut metric, kind) = describe(&mut encoder, name, meaning)?;
+            for (reason, count) in refused {
+                write_value(&mut metric.encode_family(&[("reason", *reason)])?, kind, *count)?;
+            }
+        }
+        // The samples of one metric must be adjacent.
+        let of_queues: Vec<_> = self.queues.iter().map(|queue| (queue, of_queue(queue))).collect();
+        let Some((_, first)) = of_queues.first() else { return Ok(()) };
+        for (at, (name, meaning, _)) in first.iter().enumerate() {
+            let (mut metric, kind) = describe(&mut encoder, name, meaning)?;
+            for (queue, metrics) in &of_queues {
+                let label = [("queue", queue.name.as_str())];
+                let value = metrics[at].2.unwrap_or_default();
+                write_value(&mut metric.encode_family(&label)?, kind, value)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Writes a metric's descriptor; its name determines its type.
+fn describe<'e>(
+    encoder: &'e mut DescriptorEncoder<'_>,
+    name: &'e str,
+    meaning: &str,
+) -> Result<(MetricEncoder<'e>, MetricType), fmt::Error> {
+    let (name, kind) = match name.strip_suffix("_total") {
+        // The encoder adds the suffix again.
+        Some(name) => (name, MetricType::Counter),
+        None => (name, MetricType::Gauge),
+    };
+    Ok((encoder.encode_descriptor(name, meaning, None, kind)?, kind))
+}
+
+fn write_value(metric: &mut MetricEncoder<'_>, kind: MetricType, value: u64) -> fmt::Result {
+    match kind {
+        MetricType::Counter => metric.encode_counter::<NoLabelSet, _, u64>(&value, None),
+        _ => metric.encode_gauge(&value),
+    }
+}

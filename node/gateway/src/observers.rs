@@ -1,0 +1,37 @@
+//! Several observers of one node.
+
+use engine::engine::Status;
+use engine::queue::{Queues, Reply};
+use engine::replica::{Effect, Input, Replica};
+use engine::time::Now;
+use engine::wire::client::ClusterView;
+use server::Observer;
+
+struct All(Vec<Box<dyn Observer>>);
+
+/// One observer that calls each of these in turn.
+pub(crate) fn combine(observers: Vec<Box<dyn Observer>>) -> Box<dyn Observer> {
+    Box::new(All(observers))
+}
+
+impl Observer for All {
+    fn on_input(&mut self, now: Now, input: &Input) {
+        self.0.iter_mut().for_each(|observer| observer.on_input(now, input));
+    }
+
+    fn on_effect(&mut self, now: Now, effect: &Effect<Reply>) {
+        self.0.iter_mut().for_each(|observer| observer.on_effect(now, effect));
+    }
+
+    fn on_view(&mut self, view: &ClusterView) {
+        self.0.iter_mut().for_each(|observer| observer.on_view(view));
+    }
+
+    fn on_turn(&mut self, now: Now, replica: &Replica<Queues>) {
+        self.0.iter_mut().for_each(|observer| observer.on_turn(now, replica));
+    }
+
+    fn on_open(&mut self, status: &Status) {
+        self.0.iter_mut().for_each(|observer| observer.on_open(status));
+    }
+}

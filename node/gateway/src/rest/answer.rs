@@ -1,0 +1,87 @@
+//! Responses, and the status code of each failure. Only 504 leaves open whether a call has taken effect.
+
+use crate::exchange::{Rejection, Response, respond};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use client::{CallError, QueueError, Refusal, Rejected};
+use engine::hlc::Hlc;
+use engine::ids::Position;
+use engine::queue::{Invalid, Message};
+use hyper::StatusCode;
+use hyper::header::{CACHE_CONTROL, HeaderValue};
+use serde_json::{Value, json};
+
+pub(super) type Answer = Result<Response, Rejection>;
+
+pub(super) fn with_status(status: StatusCode, value: &Value) -> Response {
+    let mut response = respond(status, "application/json", format!("{value}\n"));
+    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response
+}
+
+pub(super) fn ok(value: &Value) -> Answer {
+    Ok(with_status(StatusCode::OK, value))
+}
+
+pub(super) fn bad_request(reason: impl Into<String>) -> Rejection {
+    Rejection::new(StatusCode::BAD_REQUEST, reason)
+}
+
+/// A message with at most `body_max` bytes of its body, which is `body_base64` unless it is UTF-8.
+pub(super) fn message(message: &Message, position: Position, stamp: Hlc, body_max: usize) -> Value {
+    let mut value = json!({
+        "id": message.id.to_string(),
+        "queue": message.to,
+        "from": message.from,
+        "headers": message.headers,
+        "position": position.to_string(),
+        "stored_at_millis": stamp.millis(),
+        "body_bytes": message.body.len(),
+    });
+    let shown = &message.body[..message.body.len().min(body_max)];
+    if str::from_utf8(&message.body).is_ok() {
+        value["body"] = shown.utf8_chunks().next().map_or("", |chunk| chunk.valid()).into();
+    } else {
+        value["body_base64"] = STANDARD.encode(shown).into();
+    }
+    value
+}
+
+impl From<CallError> for Rejection {
+    fn from(error: CallError) -> Self {
+        let status = match &error {
+            CallError::Unknown(_) => StatusCode::GATEWAY_TIMEOUT,
+            CallError::Rejected(_) if error.denied().is_some() => StatusCode::FORBIDDEN,
+            CallError::Rejected(rejected) => match rejected {
+                Rejected::Invalid(Invalid::Body { .. }) | Rejected::TooLarge { .. } => {
+                    StatusCode::PAYLOAD_TOO_LARGE
+                }
+                Rejected::Invalid(_) => StatusCode::BAD_REQUEST,
+                Rejected::NoSpace(_) => StatusCode::INSUFFICIENT_STORAGE,
+                Rejected::Deadline { .. } | Rejected::Closed => StatusCode::SERVICE_UNAVAILABLE,
+                Rejected::Malformed { .. }
+                | Rejected::BodyLost { .. }
+                | Rejected::NoSuchNode { .. }
+                | Rejected::Change(_)
+                | Rejected::Transfer(_) => StatusCode::INTERNAL_SERVER_ERROR,
+            },
+        };
+        Self::new(status, format!("{error}; {}", error.remedy()))
+    }
+}
+
+impl From<QueueError> for Rejection {
+    fn from(error: QueueError) -> Self {
+        let status = match error {
+            QueueError::Call(error) => return error.into(),
+            QueueError::Refused { refusal, .. } => match refusal {
+                Refusal::NoQueue | Refusal::NoRedrive => StatusCode::NOT_FOUND,
+                Refusal::Reserved => StatusCode::BAD_REQUEST,
+                _ => StatusCode::CONFLICT,
+            },
+            QueueError::TooOld => StatusCode::SERVICE_UNAVAILABLE,
+            _ => StatusCode::BAD_REQUEST,
+        };
+        Self::new(status, error.to_string())
+    }
+}

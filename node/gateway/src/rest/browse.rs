@@ -1,0 +1,94 @@
+//! Messages that stay in their queue: a page of them, or one by its id.
+
+use super::answer::{Answer, bad_request, message, ok};
+use super::call::{Call, message_id};
+use crate::exchange::Rejection;
+use client::{Handle, Stored};
+use engine::access::Right;
+use engine::ids::{LogIndex, Position};
+use engine::limits::MESSAGES_PER_RECEIVE_MAX;
+use engine::queue::Held;
+use hyper::StatusCode;
+use serde_json::{Value, json};
+
+const PAGE_DEFAULT: u32 = 100;
+
+pub(super) async fn page(call: Call<'_>) -> Answer {
+    let (reader, queue) = (call.reader()?, call.queue.name());
+    let after = call.parameters.text("after").map(place).transpose()?;
+    let max = call.parameters.number("max", 1..=MESSAGES_PER_RECEIVE_MAX as u32)?;
+    let body_max = call.parameters.number("body_max", 0..=u32::MAX)?.unwrap_or(u32::MAX);
+    let found = reader.browse(queue, after, max.unwrap_or(PAGE_DEFAULT) as usize).await?.value;
+    // A short page need not be the last: its bytes are limited too.
+    let last = found.last().map(|last| last.place);
+    let has_more = last.is_some() && !reader.browse(queue, last, 1).await?.value.is_empty();
+    let mut page = json!({"next": last.filter(|_| has_more).map(|place| place.to_string())});
+    page["messages"] = describe(&call, &found, body_max as usize).await?.into();
+    ok(&page)
+}
+
+pub(super) async fn get(call: Call<'_>) -> Answer {
+    let found = call.caller.client.get(call.queue.name(), message_id(call.id)?).await?;
+    ok(&describe(&call, &[found.ok_or_else(|| missing(&call))?], usize::MAX).await?[0])
+}
+
+pub(super) async fn delete(call: Call<'_>) -> Answer {
+    let found = call.caller.client.delete(call.queue.name(), &[message_id(call.id)?]).await?;
+    if found == [true] { ok(&json!({"removed": 1})) } else { Err(missing(&call)) }
+}
+
+fn missing(Call { queue, id, .. }: &Call<'_>) -> Rejection {
+    Rejection::new(StatusCode::NOT_FOUND, format!("queue `{}` has no message {id}", queue.name()))
+}
+
+fn place(text: &str) -> Result<Position, Rejection> {
+    let place = text.split_once('.').and_then(|(index, offset)| {
+        Some(Position { index: LogIndex(index.parse().ok()?), offset: offset.parse().ok()? })
+    });
+    place.ok_or_else(|| bad_request(format!("after: `{text}` is not the `next` of a page")))
+}
+
+/// Messages with their states, and with as much of their leases as the caller may see.
+async fn describe(
+    call: &Call<'_>,
+    found: &[Stored],
+    body_max: usize,
+) -> Result<Vec<Value>, Rejection> {
+    let mut values = Vec::from_iter(found.iter().map(|it| stored(it, body_max)));
+    let user = call.caller.user.as_ref();
+    let may = |right| user.is_none_or(|user| user.check(right, call.queue.name()).is_ok());
+    let sees_leases =
+        (may(Right::Receive) || may(Right::Manage)) && !call.parameters.flag("stale")?;
+    if !sees_leases || found.iter().all(|it| it.unavailable_until.is_none()) {
+        return Ok(values);
+    }
+    let positions = Vec::from_iter(found.iter().map(|it| it.receipt.position));
+    let leases = call.queue.leases(&positions).await?;
+    let mut holders = Vec::new().into_iter();
+    if user.is_none_or(|user| user.check_observe().is_ok()) {
+        let tokens = Vec::from_iter(leases.iter().flatten().map(|lease| lease.token));
+        // The messages are worth showing without their holders.
+        holders = call.caller.client.holders(&tokens).await.unwrap_or_default().into_iter();
+    }
+    for ((value, position), lease) in values.iter_mut().zip(positions).zip(leases) {
+        if let Some(lease) = lease {
+            value["state"] = "leased".into();
+            value["until_millis"] = lease.until.millis().into();
+            value["handle"] = Handle(Held { position, token: lease.token }).to_string().into();
+            if let Some(holder) = holders.next().flatten() {
+                value["holder"] = json!({"user": holder.user, "address": holder.address});
+            }
+        } else if value["state"] == "unavailable" {
+            value["state"] = "delayed".into();
+        }
+    }
+    Ok(values)
+}
+
+fn stored(it: &Stored, body_max: usize) -> Value {
+    let mut value = message(&it.message, it.receipt.position, it.receipt.stamp, body_max);
+    value["attempts"] = it.attempts.into();
+    value["until_millis"] = it.unavailable_until.map(|until| until.millis()).into();
+    value["state"] = it.unavailable_until.map_or("available", |_| "unavailable").into();
+    value
+}

@@ -1,0 +1,96 @@
+//! Receives, and what a receiver does with its handles.
+
+use super::answer::{Answer, bad_request, message, ok, with_status};
+use super::call::Call;
+use crate::poll::{self, Poll};
+use client::{Handle, Precondition, ReceiveMode, Received, Settled, Settlement};
+use engine::limits::{LEASE_MILLIS_DEFAULT, LEASE_MILLIS_MAX, MESSAGES_PER_RECEIVE_MAX};
+use hyper::StatusCode;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+const WAIT_MAX: Duration = Duration::from_secs(60);
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Handles {
+    #[serde(default)]
+    handles: Vec<String>,
+}
+
+pub(super) async fn receive(call: Call<'_>) -> Answer {
+    call.check_no_body()?;
+    let max = call.parameters.number("max", 1..=MESSAGES_PER_RECEIVE_MAX as u32)?.unwrap_or(1);
+    let wait = Duration::from_millis(call.parameters.millis("wait")?.unwrap_or_default());
+    if wait > WAIT_MAX {
+        return Err(bad_request(format!(
+            "wait: {wait:?} is more than {WAIT_MAX:?}; poll in a loop"
+        )));
+    }
+    let mode = match (call.parameters.flag("take")?, call.parameters.millis("lease")?) {
+        (false, None) => ReceiveMode::Lease { millis: LEASE_MILLIS_DEFAULT },
+        (false, Some(millis @ 1..=LEASE_MILLIS_MAX)) => ReceiveMode::Lease { millis },
+        (false, Some(millis)) => {
+            return Err(bad_request(format!("lease: {millis}ms is not from 1ms to 12h")));
+        }
+        (true, None) => ReceiveMode::Take,
+        (true, Some(_)) => return Err(bad_request("give `take` or `lease`, not both")),
+    };
+    let poll = Poll { queue: call.queue.name(), precondition: Precondition::None, max, mode, wait };
+    let (received, leases) = poll::receive(call.caller, &poll).await?;
+    let messages = Value::from_iter(received.iter().map(|it| delivery(it, mode)));
+    let mut response = ok(&Value::from_iter([("messages", messages)]))?;
+    leases.attach(&mut response);
+    Ok(response)
+}
+
+fn delivery(Received { delivery, stamp, .. }: &Received, mode: ReceiveMode) -> Value {
+    let mut value = message(&delivery.message, delivery.handle.0.position, *stamp, usize::MAX);
+    value["attempts"] = delivery.attempt.into();
+    if mode != ReceiveMode::Take {
+        value["handle"] = delivery.handle.to_string().into();
+        value["leased_until_millis"] = delivery.leased_until.millis().into();
+    }
+    value
+}
+
+pub(super) async fn ack(call: Call<'_>) -> Answer {
+    settle(&call, Settlement::Acknowledge).await
+}
+
+pub(super) async fn nack(call: Call<'_>) -> Answer {
+    let delay_millis = call.parameters.millis("delay")?.unwrap_or_default();
+    settle(&call, Settlement::Release { delay_millis }).await
+}
+
+pub(super) async fn extend(call: Call<'_>) -> Answer {
+    let lease_millis = call.parameters.millis("lease")?.unwrap_or(LEASE_MILLIS_DEFAULT);
+    settle(&call, Settlement::Extend { lease_millis }).await
+}
+
+async fn settle(call: &Call<'_>, settlement: Settlement) -> Answer {
+    let Handles { handles } = call.json()?;
+    let mut deliveries = Vec::new();
+    for text in call.parameters.all("handle").chain(handles.iter().map(String::as_str)) {
+        let handle = text.parse::<Handle>().map_err(|error| bad_request(error.to_string()))?;
+        deliveries.push((handle, settlement));
+    }
+    if deliveries.is_empty() {
+        return Err(bad_request("name a delivery with ?handle=HANDLE, as a receive returned it"));
+    }
+    let settled = call.queue.settle(&deliveries).await?;
+    let results = Value::from_iter(settled.iter().map(|settled| match settled {
+        Settled::Done => "done",
+        Settled::Expired => "expired",
+        Settled::Gone => "gone",
+    }));
+    let (late, all) = (settled.iter().filter(|it| **it != Settled::Done).count(), settled.len());
+    if late == 0 {
+        return ok(&json!({"results": results}));
+    }
+    let error = format!(
+        "{late} of {all} leases had ended: the message has left the queue, or may be another receiver's by now"
+    );
+    Ok(with_status(StatusCode::CONFLICT, &json!({"error": error, "results": results})))
+}

@@ -1,0 +1,63 @@
+//! The query string. An unknown parameter is refused, so that a misspelt option is never ignored.
+
+use super::answer::bad_request;
+use crate::exchange::{Rejection, Request};
+use server::quantities::Span;
+use std::borrow::Cow;
+use std::ops::RangeInclusive;
+
+/// A request's parameters, decoded and in order.
+pub(crate) struct Parameters<'a>(Vec<(Cow<'a, str>, Cow<'a, str>)>);
+
+impl<'a> Parameters<'a> {
+    pub(crate) fn of(request: &'a Request, known: &[&str]) -> Result<Self, Rejection> {
+        let query = request.uri().query().unwrap_or_default();
+        // Lossy decoding would make different keys equal.
+        if percent_encoding::percent_decode_str(query).decode_utf8().is_err() {
+            return Err(bad_request("the query string is not UTF-8"));
+        }
+        let pairs: Vec<_> = form_urlencoded::parse(query.as_bytes()).collect();
+        if let Some((name, _)) = pairs.iter().find(|(name, _)| !known.contains(&&**name)) {
+            let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
+            return Err(bad_request(format!("unknown parameter `{name}`; this route has {known}")));
+        }
+        Ok(Self(pairs))
+    }
+
+    pub(crate) fn all(&self, name: &'static str) -> impl Iterator<Item = &str> {
+        self.0.iter().filter(move |(key, _)| key == name).map(|(_, value)| &**value)
+    }
+
+    pub(crate) fn text(&self, name: &'static str) -> Option<&str> {
+        self.all(name).last()
+    }
+
+    pub(crate) fn flag(&self, name: &'static str) -> Result<bool, Rejection> {
+        match self.text(name) {
+            None | Some("false" | "False" | "0") => Ok(false),
+            Some("" | "true" | "True" | "1") => Ok(true),
+            Some(text) => Err(bad_request(format!("{name}: `{text}` is neither true nor false"))),
+        }
+    }
+
+    pub(crate) fn number(
+        &self,
+        name: &'static str,
+        range: RangeInclusive<u32>,
+    ) -> Result<Option<u32>, Rejection> {
+        let Some(text) = self.text(name) else { return Ok(None) };
+        let (min, max) = (range.start(), range.end());
+        let wrong = || bad_request(format!("{name}: `{text}` is not a number from {min} to {max}"));
+        text.parse().ok().filter(|number| range.contains(number)).map(Some).ok_or_else(wrong)
+    }
+
+    pub(super) fn millis(&self, name: &'static str) -> Result<Option<u64>, Rejection> {
+        millis(name, self.text(name))
+    }
+}
+
+/// Reads a span such as `30s`, as the command line does.
+pub(super) fn millis(name: &str, text: Option<&str>) -> Result<Option<u64>, Rejection> {
+    let span = text.map(str::parse::<Span>).transpose();
+    Ok(span.map_err(|why| bad_request(format!("{name}: {why}")))?.map(|span| span.0.as_millis()))
+}

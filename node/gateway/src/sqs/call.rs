@@ -1,0 +1,194 @@
+//! One request, as every action sees it: its queue, its batch and its answer.
+//!
+//! Actions on messages use cached settings, and so cost one round through the log. That is safe because each operation
+//! has the cached revision as its precondition, and a refusal that no operation confirmed is checked again with
+//! settings from a linearizable read.
+
+use super::error::{Error, Kind, Result};
+use super::input::Value;
+use super::names::{self, ACCOUNT, Seal, escaped};
+use super::output::{Output, Protocol};
+use super::signature::Signature;
+use crate::caller::{Caller, HOLD, Known};
+use crate::exchange::{Request, arrival, header, is_encrypted};
+use client::{Description, Precondition, Queue};
+use engine::ids::ClusterId;
+use engine::limits;
+use hyper::StatusCode;
+use hyper::header::HOST;
+use std::borrow::Cow;
+use std::rc::Rc;
+use tokio::time::Instant;
+
+const ENTRIES_MAX: usize = 10;
+
+pub(super) struct Call<'a> {
+    pub(super) request: &'a Request,
+    pub(super) caller: &'a Caller,
+    pub(super) cluster: ClusterId,
+    pub(super) signature: Signature<'a>,
+    pub(super) protocol: Protocol,
+    pub(super) action: &'a str,
+    pub(super) input: &'a Value<'a>,
+    pub(super) began: Instant,
+}
+
+/// An entry of a batch. A single action is a batch of one, with an empty id.
+pub(super) struct Entry<'a> {
+    pub(super) id: &'a str,
+    pub(super) input: &'a Value<'a>,
+}
+
+impl<'a> Call<'a> {
+    pub(super) fn output(&self) -> Output<'a> {
+        Output::new(self.protocol, self.action, true)
+    }
+
+    /// The answer of an action without a result.
+    pub(super) fn done(&self) -> Output<'a> {
+        Output::new(self.protocol, self.action, false)
+    }
+
+    /// Names the host that the client asked for, since many clients go on to the host in a queue's URL.
+    pub(super) fn url(&self, queue: &str) -> String {
+        let is_proxied = header(self.request, "x-forwarded-proto") == Some("https");
+        let scheme = if is_proxied || is_encrypted(self.request) { "https" } else { "http" };
+        let local = || arrival(self.request).local.to_string();
+        let host = header(self.request, HOST).map_or_else(local, str::to_owned);
+        format!("{scheme}://{host:.300}/{ACCOUNT}/{}", escaped(queue))
+    }
+
+    pub(super) fn arn(&self, queue: &str) -> String {
+        format!("arn:aws:sqs:{}:{ACCOUNT}:{}", self.signature.region(), escaped(queue))
+    }
+
+    pub(super) fn seal(&self, scope: &str) -> Seal {
+        Seal::new(self.cluster, scope)
+    }
+
+    /// The queue that `QueueUrl` names, or else the request's own URL.
+    pub(super) fn queue_name(&self) -> Result<Cow<'a, str>> {
+        let url = self.input.text("QueueUrl")?.unwrap_or(self.request.uri().path());
+        let name = names::queue_in(url, '/');
+        match name.len() {
+            0 => Err(Error::missing("QueueUrl")),
+            1..=limits::NAME_BYTES_MAX => Ok(name),
+            _ => Err(Error::no_queue()),
+        }
+    }
+
+    /// Reads a queue linearizably; `None` if it does not exist.
+    pub(super) async fn find(&self, name: &str) -> Result<Option<Rc<Known>>> {
+        if !(1..=limits::NAME_BYTES_MAX).contains(&name.len()) {
+            return Ok(None);
+        }
+        match Box::pin(self.caller.describe(name)).await.map_err(Error::from) {
+            Err(error) if error.kind == Kind::QueueDoesNotExist => Ok(None),
+            found => found.map(Some),
+        }
+    }
+
+    /// Reads the request's queue linearizably.
+    pub(super) async fn describe(&self) -> Result<Rc<Known>> {
+        self.find(&self.queue_name()?).await?.ok_or_else(Error::no_queue)
+    }
+
+    /// A handle whose operations take effect only while the queue has these settings.
+    pub(super) fn unchanged(&self, queue: &Description) -> Queue {
+        self.caller.client.queue(&queue.info.name).provided(Precondition::Revision(queue.revision))
+    }
+
+    /// Confirms these settings for an action that has no operation to do it.
+    pub(super) async fn confirm(&self, queue: &Description) -> Result<()> {
+        let is_current = self.describe().await?.description.revision == queue.revision;
+        if is_current { Ok(()) } else { Err(Error::changed()) }
+    }
+
+    /// Whether an action lost a race with a change of settings, and has time to run again.
+    pub(super) fn should_repeat(&self, error: &Error) -> bool {
+        error.kind == Kind::ConcurrentModification && self.began.elapsed() < 2 * HOLD
+    }
+
+    /// Runs an action, which must have had no effect if it fails with status 400.
+    pub(super) async fn on_cached_queue(
+        &self,
+        action: impl AsyncFn(&Self, &Description) -> Result<Output<'a>>,
+    ) -> Result<Output<'a>> {
+        let mut cached = self.caller.cached(&self.queue_name()?);
+        loop {
+            let (known, is_cached) = match cached.take() {
+                Some(known) => (known, true),
+                None => (self.describe().await?, false),
+            };
+            match action(self, &known.description).await {
+                Err(error) if is_cached && error.kind.status() == StatusCode::BAD_REQUEST => {}
+                Err(error) if self.should_repeat(&error) => {}
+                answer => return answer,
+            }
+        }
+    }
+
+    pub(super) fn is_batch(&self) -> bool {
+        self.action.ends_with("Batch")
+    }
+
+    pub(super) fn entries(&self) -> Result<Vec<Entry<'a>>> {
+        if !self.is_batch() {
+            return Ok(vec![Entry { id: "", input: self.input }]);
+        }
+        let inputs = self.input.list("Entries")?;
+        let (action, count) = (self.action, inputs.len());
+        if count == 0 {
+            let text = format!("There should be at least one {action}RequestEntry in the request.");
+            return Err(Kind::EmptyBatchRequest.because(text));
+        }
+        if count > ENTRIES_MAX {
+            return Err(Kind::TooManyEntriesInBatchRequest.because(format!(
+                "Maximum number of entries per request are {ENTRIES_MAX}. You have sent {count}."
+            )));
+        }
+        let mut entries: Vec<Entry<'a>> = Vec::with_capacity(count);
+        for input in inputs {
+            let id = input.text("Id")?.unwrap_or_default();
+            if !names::is_word(id) {
+                return Err(Kind::InvalidBatchEntryId.because(
+                    "A batch entry id can only contain alphanumeric characters, hyphens and underscores. It can be at \
+                     most 80 letters long.",
+                ));
+            }
+            if entries.iter().any(|entry| entry.id == id) {
+                return Err(Kind::BatchEntryIdsNotDistinct.because(format!("Id {id} repeated.")));
+            }
+            entries.push(Entry { id, input });
+        }
+        Ok(entries)
+    }
+
+    /// The answer to a batch, from one result for each entry.
+    pub(super) fn batch_output<T>(
+        &self,
+        entries: &[Entry<'_>],
+        results: &[Result<T>],
+        write: impl Fn(&mut Output<'a>, &T),
+    ) -> Output<'a> {
+        let (mut output, element) = (self.output(), [self.action, "ResultEntry"].concat());
+        let all = || entries.iter().map(|entry| entry.id).zip(results);
+        let successful = all().filter_map(|(id, result)| Some((id, result.as_ref().ok()?)));
+        output.list(["Successful", &element], successful, |output, (id, result)| {
+            output.object(|output| {
+                output.text("Id", id);
+                write(output, result);
+            });
+        });
+        let failed = all().filter_map(|(id, result)| Some((id, result.as_ref().err()?)));
+        output.list(["Failed", "BatchResultErrorEntry"], failed, |output, (id, error)| {
+            output.object(|output| {
+                output.text("Id", id);
+                output.literal("SenderFault", true);
+                output.text("Code", &error.kind.code());
+                output.text("Message", &error.message);
+            });
+        });
+        output
+    }
+}

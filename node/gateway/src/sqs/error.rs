@@ -1,0 +1,189 @@
+//! Errors under Amazon's names, codes and texts, on which clients match.
+
+use crate::exchange::Rejection;
+use client::{CallError, QueueError, Refusal, Rejected};
+use hyper::StatusCode;
+use std::fmt::Display;
+
+pub(super) type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// Each variant is spelled as its name in the JSON protocol.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Kind {
+    AccessDeniedException,
+    BatchEntryIdsNotDistinct,
+    BatchRequestTooLong,
+    /// The queue's settings have changed. The action runs again, and fails so only if they keep changing.
+    ConcurrentModification,
+    EmptyBatchRequest,
+    InvalidAttributeName,
+    InvalidAttributeValue,
+    InvalidBatchEntryId,
+    InvalidMessageContents,
+    InvalidParameterValueException,
+    InvalidSignatureException,
+    MissingAuthenticationTokenException,
+    MissingRequiredParameterException,
+    QueueDoesNotExist,
+    QueueNameExists,
+    ReceiptHandleIsInvalid,
+    RequestEntityTooLarge,
+    RequestExpired,
+    ResourceNotFoundException,
+    SerializationException,
+    ServiceUnavailable,
+    TooManyEntriesInBatchRequest,
+    UnknownOperationException,
+    UnrecognizedClientException,
+    UnsupportedOperation,
+}
+
+impl Kind {
+    /// The Query code of an error that all AWS services share.
+    fn common_code(self) -> Option<&'static str> {
+        Some(match self {
+            Self::AccessDeniedException => "AccessDenied",
+            Self::InvalidParameterValueException => "InvalidParameterValue",
+            Self::InvalidSignatureException => "SignatureDoesNotMatch",
+            Self::MissingAuthenticationTokenException => "MissingAuthenticationToken",
+            Self::MissingRequiredParameterException => "MissingParameter",
+            Self::SerializationException => "MalformedInput",
+            Self::UnknownOperationException => "InvalidAction",
+            Self::UnrecognizedClientException => "InvalidClientTokenId",
+            _ => return None,
+        })
+    }
+
+    /// The `__type` of the JSON protocol.
+    pub(super) fn name(self) -> String {
+        match self.common_code() {
+            Some(_) => format!("com.amazon.coral.service#{self:?}"),
+            None => format!("com.amazonaws.sqs#{self:?}"),
+        }
+    }
+
+    /// The code of the Query protocol, which JSON clients get too.
+    pub(super) fn code(self) -> String {
+        match self {
+            Self::QueueDoesNotExist => "AWS.SimpleQueueService.NonExistentQueue".to_owned(),
+            Self::QueueNameExists => "QueueAlreadyExists".to_owned(),
+            Self::BatchEntryIdsNotDistinct
+            | Self::BatchRequestTooLong
+            | Self::EmptyBatchRequest
+            | Self::InvalidBatchEntryId
+            | Self::TooManyEntriesInBatchRequest
+            | Self::UnsupportedOperation => format!("AWS.SimpleQueueService.{self:?}"),
+            _ => self.common_code().map_or_else(|| format!("{self:?}"), str::to_owned),
+        }
+    }
+
+    pub(super) fn status(self) -> StatusCode {
+        match self {
+            Self::AccessDeniedException
+            | Self::InvalidSignatureException
+            | Self::MissingAuthenticationTokenException
+            | Self::UnrecognizedClientException => StatusCode::FORBIDDEN,
+            Self::ReceiptHandleIsInvalid | Self::ResourceNotFoundException => StatusCode::NOT_FOUND,
+            Self::RequestEntityTooLarge => StatusCode::PAYLOAD_TOO_LARGE,
+            Self::ConcurrentModification | Self::ServiceUnavailable => {
+                StatusCode::SERVICE_UNAVAILABLE
+            }
+            _ => StatusCode::BAD_REQUEST,
+        }
+    }
+
+    pub(super) fn because(self, message: impl Into<String>) -> Error {
+        Error { kind: self, message: message.into() }
+    }
+}
+
+/// Why an action, or an entry of a batch, failed.
+#[derive(Clone, Debug)]
+pub(super) struct Error {
+    pub(super) kind: Kind,
+    pub(super) message: String,
+}
+
+impl Error {
+    pub(super) fn invalid(message: impl Into<String>) -> Self {
+        Kind::InvalidParameterValueException.because(message)
+    }
+
+    pub(super) fn value(parameter: &str, value: &str, reason: &str) -> Self {
+        Self::invalid(format!(
+            "Value {value:.1024} for parameter {parameter} is invalid. Reason: {reason}"
+        ))
+    }
+
+    pub(super) fn missing(parameter: &str) -> Self {
+        let message = format!("The request must contain the parameter {parameter}.");
+        Kind::MissingRequiredParameterException.because(message)
+    }
+
+    pub(super) fn malformed(reason: impl Display) -> Self {
+        Kind::SerializationException.because(format!("The request cannot be read: {reason}."))
+    }
+
+    pub(super) fn unsupported(message: impl Into<String>) -> Self {
+        Kind::UnsupportedOperation.because(message)
+    }
+
+    pub(super) fn unknown_action(action: &str) -> Self {
+        let message = format!("The action {action:.256} is not valid for this endpoint.");
+        Kind::UnknownOperationException.because(message)
+    }
+
+    pub(super) fn no_queue() -> Self {
+        Kind::QueueDoesNotExist.because("The specified queue does not exist.")
+    }
+
+    pub(super) fn no_resource(parameter: &str) -> Self {
+        Kind::ResourceNotFoundException.because(format!(
+            "The resource that you specified for the {parameter} parameter doesn't exist."
+        ))
+    }
+
+    pub(super) fn changed() -> Self {
+        Kind::ConcurrentModification.because("The queue's settings keep changing. Try again.")
+    }
+}
+
+impl From<Rejection> for Error {
+    fn from(Rejection { status, reason }: Rejection) -> Self {
+        let kind = match status {
+            StatusCode::BAD_REQUEST => Kind::SerializationException,
+            StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Kind::AccessDeniedException,
+            StatusCode::PAYLOAD_TOO_LARGE => Kind::RequestEntityTooLarge,
+            _ => Kind::ServiceUnavailable,
+        };
+        kind.because(reason)
+    }
+}
+
+impl From<CallError> for Error {
+    fn from(error: CallError) -> Self {
+        match (error.denied(), &error) {
+            (Some(reason), _) => Kind::AccessDeniedException.because(reason),
+            (None, CallError::Rejected(Rejected::Invalid(why))) => Self::invalid(why.to_string()),
+            // SDKs retry this, under the same invocation id.
+            (None, _) => Kind::ServiceUnavailable.because(format!("{error}; {}", error.remedy())),
+        }
+    }
+}
+
+impl From<QueueError> for Error {
+    fn from(error: QueueError) -> Self {
+        match error {
+            QueueError::Call(error) => error.into(),
+            QueueError::Refused { refusal, .. } => match refusal {
+                Refusal::NoQueue | Refusal::Reserved => Self::no_queue(),
+                Refusal::Changed | Refusal::Exists => Self::changed(),
+                Refusal::NoDestination => Self::no_resource("DestinationArn"),
+                Refusal::NoRedrive => Self::no_resource("TaskHandle"),
+                _ => Self::unsupported(error.to_string()),
+            },
+            QueueError::TooOld => Kind::ServiceUnavailable.because(error.to_string()),
+            _ => Self::invalid(error.to_string()),
+        }
+    }
+}

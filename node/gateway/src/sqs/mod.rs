@@ -1,0 +1,127 @@
+//! The API of Amazon SQS, in its JSON and Query protocols. See docs/sqs.md.
+//!
+//! Translates only: all state is in the engine, and every queue is an SQS queue. Owns the list of actions. Next:
+//! `input` and `output` for the protocols, `call` for how cached settings stay safe, `send`, `receive` and `settle` for
+//! the path of a message.
+
+mod attributes;
+mod call;
+mod content;
+mod error;
+mod form;
+mod input;
+mod moves;
+mod names;
+mod output;
+mod permissions;
+mod queues;
+mod receive;
+mod send;
+mod settle;
+mod signature;
+
+use crate::exchange::{Rejection, Request, Response, header, is_signed};
+use crate::gateway::Gateway;
+use call::Call;
+use error::{Error, Result};
+use hyper::Method;
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+use input::Value;
+use output::{Output, Protocol};
+use signature::Signature;
+use tokio::time::Instant;
+
+const TARGET: &str = "x-amz-target";
+
+/// Whether a request is for SQS. Any path will do, but an unsigned form below `/queues/` is a plain message's body.
+pub(crate) fn claims(request: &Request) -> bool {
+    let names_action =
+        |form: &[u8]| form.split(|byte| *byte == b'&').any(|pair| pair.starts_with(b"Action="));
+    protocol_of(request) == Protocol::Json
+        || is_signed(request)
+        || !request.uri().path().starts_with("/queues/")
+            && forms_of(request).into_iter().any(names_action)
+}
+
+/// Answers a request, or says in its protocol why it was not `admitted`.
+pub(crate) async fn answer(
+    gateway: &Gateway,
+    request: &Request,
+    admitted: Result<(), Rejection>,
+) -> Response {
+    let protocol = protocol_of(request);
+    let id = names::uuid_of(gateway.environment.random()).to_string();
+    let served = match admitted {
+        Ok(()) => serve(gateway, request, protocol, &id).await,
+        Err(rejection) => Err(rejection.into()),
+    };
+    let mut response = served.unwrap_or_else(|error| output::failure(protocol, &error, &id));
+    let id = HeaderValue::try_from(id).expect("a UUID is ASCII");
+    response.headers_mut().insert("x-amzn-requestid", id);
+    response
+}
+
+fn protocol_of(request: &Request) -> Protocol {
+    let kind = header(request, CONTENT_TYPE).unwrap_or_default();
+    let is_json = kind.starts_with("application/x-amz-json")
+        || request.headers().contains_key(TARGET) && !kind.contains("form-urlencoded");
+    if is_json { Protocol::Json } else { Protocol::Query }
+}
+
+fn forms_of(request: &Request) -> [&[u8]; 2] {
+    [request.uri().query().unwrap_or_default().as_bytes(), request.body()]
+}
+
+async fn serve(
+    gateway: &Gateway,
+    request: &Request,
+    protocol: Protocol,
+    id: &str,
+) -> Result<Response> {
+    if !matches!(*request.method(), Method::GET | Method::POST) {
+        return Err(Error::unsupported("Send actions with POST or GET."));
+    }
+    let (began, signature) = (Instant::now(), Signature::of(request));
+    let caller = signature.authenticate(gateway, request).await?;
+    let input = match protocol {
+        Protocol::Json => Value::from_json(request.body())?,
+        Protocol::Query => form::parse(&forms_of(request))?,
+    };
+    let action = match protocol {
+        Protocol::Json => header(request, TARGET).unwrap_or_default(),
+        Protocol::Query => input.required("Action")?,
+    };
+    let action = action.strip_prefix("AmazonSQS.").unwrap_or(action);
+    gateway.node.await_operations().await;
+    let (caller, input, cluster) = (&*caller, &input, gateway.identity.cluster);
+    let call = Call { request, caller, cluster, signature, protocol, action, input, began };
+    Ok(perform(&call).await?.finish(id))
+}
+
+async fn perform<'a>(call: &Call<'a>) -> Result<Output<'a>> {
+    match call.action {
+        "SendMessage" | "SendMessageBatch" => call.on_cached_queue(send::send).await,
+        "ReceiveMessage" => call.on_cached_queue(receive::receive).await,
+        "DeleteMessage"
+        | "DeleteMessageBatch"
+        | "ChangeMessageVisibility"
+        | "ChangeMessageVisibilityBatch" => call.on_cached_queue(settle::settle).await,
+        "CreateQueue" => queues::create(call).await,
+        "GetQueueUrl" => queues::url(call).await,
+        "ListQueues" => queues::list(call).await,
+        "ListDeadLetterSourceQueues" => queues::list_sources(call).await,
+        "DeleteQueue" => queues::delete(call).await,
+        "PurgeQueue" => queues::purge(call).await,
+        "GetQueueAttributes" => queues::attributes(call).await,
+        "SetQueueAttributes" => queues::update(call, attributes::set).await,
+        "TagQueue" => queues::update(call, queues::tag).await,
+        "UntagQueue" => queues::update(call, queues::untag).await,
+        "ListQueueTags" => queues::tags(call).await,
+        "AddPermission" => queues::update(call, permissions::add).await,
+        "RemovePermission" => queues::update(call, permissions::remove).await,
+        "StartMessageMoveTask" => moves::start(call).await,
+        "ListMessageMoveTasks" => moves::list(call).await,
+        "CancelMessageMoveTask" => moves::cancel(call).await,
+        unknown => Err(Error::unknown_action(unknown)),
+    }
+}

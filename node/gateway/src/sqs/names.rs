@@ -1,0 +1,88 @@
+//! The names that SQS gives to things: URLs, ARNs, ids and receipt handles.
+
+use super::error::{Error, Kind, Result};
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use client::Handle;
+use engine::ids::{ClusterId, Position};
+use engine::limits;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use std::borrow::Cow;
+use std::fmt::Display;
+use uuid::{Builder, Uuid};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+pub(super) const ACCOUNT: &str = "000000000000";
+/// All but the unreserved characters of RFC 3986.
+pub(super) const ESCAPED: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+/// The longest name of a queue, a batch entry or a permission.
+pub(super) const WORD_BYTES_MAX: usize = 80;
+
+pub(super) fn is_word(text: &str) -> bool {
+    (1..=WORD_BYTES_MAX).contains(&text.len())
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'))
+}
+
+/// Percent-encodes a text. Queues of Posthaste's own clients may have any name.
+pub(super) fn escaped(text: &str) -> impl Display {
+    utf8_percent_encode(text, ESCAPED)
+}
+
+/// The queue that the last part of a URL or an ARN names.
+pub(super) fn queue_in(text: &str, separator: char) -> Cow<'_, str> {
+    let last = text.trim_end_matches('/').rsplit(separator).next().unwrap_or_default();
+    percent_decode_str(last).decode_utf8_lossy()
+}
+
+pub(super) fn uuid_of(random: [u8; 16]) -> Uuid {
+    Builder::from_random_bytes(random).into_uuid()
+}
+
+/// Twenty digits that rise with the position.
+pub(super) fn sequence_number(Position { index, offset }: Position) -> String {
+    let entry = u128::from(index.0) * limits::RECORD_PAYLOAD_BYTES_MAX as u128;
+    format!("{:020}", entry + u128::from(offset))
+}
+
+/// Makes and checks opaque texts that clients hand back. The checksum catches mistakes; rights keep out attackers.
+pub(super) struct Seal(u64);
+
+impl Seal {
+    /// A text opens only under the cluster and the scope that sealed it.
+    pub(super) fn new(cluster: ClusterId, scope: &str) -> Self {
+        Self(xxh3_64_with_seed(scope.as_bytes(), xxh3_64(&cluster.0)))
+    }
+
+    pub(super) fn close(&self, content: String) -> String {
+        let mut bytes = content.into_bytes();
+        bytes.extend(xxh3_64_with_seed(&bytes, self.0).to_le_bytes());
+        BASE64_URL_SAFE_NO_PAD.encode(bytes)
+    }
+
+    pub(super) fn open(&self, sealed: &str) -> Option<String> {
+        let mut bytes = BASE64_URL_SAFE_NO_PAD.decode(sealed).ok()?;
+        let (content, checksum) = bytes.split_last_chunk()?;
+        let is_intact = xxh3_64_with_seed(content, self.0).to_le_bytes() == *checksum;
+        bytes.truncate(content.len());
+        String::from_utf8(bytes).ok().filter(|_| is_intact)
+    }
+
+    /// Opens a receipt handle, whose scope is its queue.
+    pub(super) fn handle(&self, sealed: &str) -> Result<Handle> {
+        self.open(sealed).and_then(|text| text.parse().ok()).ok_or_else(|| {
+            Kind::ReceiptHandleIsInvalid.because(format!(
+                "The input receipt handle \"{sealed:.1024}\" is not a valid receipt handle."
+            ))
+        })
+    }
+}
+
+/// Checks a group, deduplication or attempt id.
+pub(super) fn check_id(parameter: &str, id: Option<&str>) -> Result<()> {
+    let is_valid =
+        |id: &str| (1..=128).contains(&id.len()) && id.bytes().all(|byte| byte.is_ascii_graphic());
+    let Some(id) = id.filter(|id| !is_valid(id)) else { return Ok(()) };
+    let rule = "can only include alphanumeric and punctuation characters. 1 to 128 in length.";
+    Err(Error::value(parameter, id, &format!("{parameter} {rule}")))
+}

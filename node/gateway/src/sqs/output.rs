@@ -1,0 +1,200 @@
+//! Writes answers as JSON or XML, straight into the response's buffer.
+
+use super::content::is_allowed;
+use super::error::{Error, Kind};
+use crate::exchange::{Response, respond};
+use crate::poll::Leases;
+use hyper::StatusCode;
+use hyper::header::HeaderValue;
+use std::fmt::Display;
+
+const XML_DECLARATION: &str = r#"<?xml version="1.0"?>"#;
+const NAMESPACE: &str = r#" xmlns="http://queue.amazonaws.com/doc/2012-11-05/">"#;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Protocol {
+    Json,
+    Query,
+}
+
+/// The answer to an action. Lists and maps have one name in JSON, and another for each item in XML.
+pub(super) struct Output<'a> {
+    protocol: Protocol,
+    action: &'a str,
+    has_result: bool,
+    bytes: Vec<u8>,
+    /// The leases of the messages in this answer.
+    pub(super) leases: Leases,
+}
+
+impl<'a> Output<'a> {
+    pub(super) fn new(protocol: Protocol, action: &'a str, has_result: bool) -> Self {
+        let (bytes, leases) = (Vec::with_capacity(2_048), Leases::default());
+        let mut output = Self { protocol, action, has_result, bytes, leases };
+        output.either(&["{"], &[XML_DECLARATION, "<", action, "Response", NAMESPACE]);
+        if has_result {
+            output.either(&[], &["<", action, "Result>"]);
+        }
+        output
+    }
+
+    pub(super) fn text(&mut self, name: &str, value: &str) {
+        self.member(name, |output| output.string(value));
+    }
+
+    pub(super) fn optional(&mut self, name: &str, value: Option<&str>) {
+        value.into_iter().for_each(|value| self.text(name, value));
+    }
+
+    /// A number or a truth value.
+    pub(super) fn literal(&mut self, name: &str, value: impl Display) {
+        self.member(name, |output| output.bytes.extend(value.to_string().as_bytes()));
+    }
+
+    pub(super) fn list<T>(
+        &mut self,
+        [json, xml]: [&str; 2],
+        items: impl IntoIterator<Item = T>,
+        mut write: impl FnMut(&mut Self, T),
+    ) {
+        self.collection(json, ["[", "]"], items, |output, item| {
+            output.either(&[], &["<", xml, ">"]);
+            write(output, item);
+            output.either(&[], &["</", xml, ">"]);
+        });
+    }
+
+    /// `key` names the XML element of each key.
+    pub(super) fn map<'k, T>(
+        &mut self,
+        [json, xml, key]: [&str; 3],
+        items: impl IntoIterator<Item = (&'k str, T)>,
+        mut write: impl FnMut(&mut Self, T),
+    ) {
+        self.collection(json, ["{", "}"], items, |output, (name, value)| {
+            output.either(&[], &["<", xml, "><", key, ">"]);
+            output.string(name);
+            output.either(&[":"], &["</", key, "><Value>"]);
+            write(output, value);
+            output.either(&[], &["</Value></", xml, ">"]);
+        });
+    }
+
+    /// The attributes of a queue, or the system attributes of a message.
+    pub(super) fn attributes(&mut self, items: Vec<(&str, String)>) {
+        self.map(["Attributes", "Attribute", "Name"], items, |output, value| output.string(&value));
+    }
+
+    /// A value with members.
+    pub(super) fn object(&mut self, write: impl FnOnce(&mut Self)) {
+        self.either(&["{"], &[]);
+        write(self);
+        self.either(&["}"], &[]);
+    }
+
+    pub(super) fn string(&mut self, text: &str) {
+        if self.protocol == Protocol::Json {
+            return serde_json::to_writer(&mut self.bytes, text).expect("a vector takes any text");
+        }
+        let mut written = 0;
+        for (at, character) in text.char_indices() {
+            let escaped = match character {
+                '&' => "&amp;",
+                '<' => "&lt;",
+                '>' => "&gt;",
+                // Parsers turn a literal one into a line feed.
+                '\r' => "&#13;",
+                _ if is_allowed(character) => continue,
+                // XML cannot express it. Messages have none, but tags and quoted input may.
+                _ => "\u{fffd}",
+            };
+            self.either(&[], &[&text[written..at], escaped]);
+            written = at + character.len_utf8();
+        }
+        self.either(&[], &[&text[written..]]);
+    }
+
+    pub(super) fn finish(mut self, request_id: &str) -> Response {
+        if self.has_result {
+            self.either(&[], &["</", self.action, "Result>"]);
+        }
+        if self.protocol == Protocol::Query {
+            self.member("ResponseMetadata", |output| output.text("RequestId", request_id));
+        }
+        self.into_response(StatusCode::OK)
+    }
+
+    fn into_response(mut self, status: StatusCode) -> Response {
+        self.either(&["}"], &["</", self.action, "Response>"]);
+        let kind = match self.protocol {
+            Protocol::Json => "application/x-amz-json-1.0",
+            Protocol::Query => "text/xml",
+        };
+        let body = String::from_utf8(self.bytes).expect("only text was written");
+        let mut response = respond(status, kind, body);
+        self.leases.attach(&mut response);
+        response
+    }
+
+    fn member(&mut self, name: &str, write: impl FnOnce(&mut Self)) {
+        self.either(&[self.comma(), "\"", name, "\":"], &["<", name, ">"]);
+        write(self);
+        self.either(&[], &["</", name, ">"]);
+    }
+
+    /// Writes nothing if there are no items.
+    fn collection<T>(
+        &mut self,
+        name: &str,
+        [open, close]: [&str; 2],
+        items: impl IntoIterator<Item = T>,
+        mut write: impl FnMut(&mut Self, T),
+    ) {
+        let mut items = items.into_iter().peekable();
+        if items.peek().is_some() {
+            self.either(&[self.comma(), "\"", name, "\":", open], &[]);
+            for item in items {
+                self.either(&[self.comma()], &[]);
+                write(self, item);
+            }
+            self.either(&[close], &[]);
+        }
+    }
+
+    fn comma(&self) -> &'static str {
+        if matches!(self.bytes.last(), Some(b'{' | b'[')) { "" } else { "," }
+    }
+
+    fn either(&mut self, json: &[&str], xml: &[&str]) {
+        for part in if self.protocol == Protocol::Json { json } else { xml } {
+            self.bytes.extend_from_slice(part.as_bytes());
+        }
+    }
+}
+
+/// The answer to an action that failed.
+pub(super) fn failure(protocol: Protocol, error: &Error, request_id: &str) -> Response {
+    let (status, code) = (error.kind.status(), error.kind.code());
+    let fault = if status.is_server_error() { "Receiver" } else { "Sender" };
+    let mut output = Output::new(protocol, "Error", false);
+    if protocol == Protocol::Json {
+        output.text("__type", &error.kind.name());
+        output.text("message", &error.message);
+        let mut response = output.into_response(status);
+        let old = HeaderValue::try_from(format!("{code};{fault}")).expect("codes are ASCII");
+        response.headers_mut().insert("x-amzn-query-error", old);
+        return response;
+    }
+    let message = match error.kind {
+        Kind::QueueDoesNotExist => "The specified queue does not exist for this wsdl version.",
+        _ => &error.message,
+    };
+    output.member("Error", |output| {
+        output.text("Type", fault);
+        output.text("Code", &code);
+        output.text("Message", message);
+        output.either(&[], &["<Detail/>"]);
+    });
+    output.text("RequestId", request_id);
+    output.into_response(status)
+}

@@ -1,0 +1,125 @@
+//! `ReceiveMessage`: a long poll for leases, and each message with the attributes that were asked for.
+
+use super::attributes::{VISIBILITY, WAIT};
+use super::call::Call;
+use super::content::{self, Attribute, DEDUPLICATION_HEADER, Digest, TRACE_HEADER};
+use super::error::Result;
+use super::names::{ACCOUNT, Seal, check_id, sequence_number};
+use super::output::Output;
+use crate::poll::{self, Poll};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use client::{Delivery, Description, GROUP_HEADER, Precondition, ReceiveMode, Received};
+use std::borrow::Cow;
+use std::time::Duration;
+
+/// Marks a body that SQS cannot express as text. It is given whether asked for or not.
+const ENCODING_ATTRIBUTE: &str = "posthaste.encoding";
+
+/// How a request wants its messages.
+struct Format<'a> {
+    call: &'a Call<'a>,
+    queue: &'a Description,
+    seal: Seal,
+    system_names: Vec<&'a str>,
+    patterns: Vec<&'a str>,
+}
+
+pub(super) async fn receive<'a>(call: &Call<'a>, queue: &Description) -> Result<Output<'a>> {
+    let (input, settings) = (call.input, &queue.settings);
+    let visibility = input.number("VisibilityTimeout", VISIBILITY.range())?;
+    let visibility = u64::from(visibility.unwrap_or(VISIBILITY.of(settings)));
+    let wait = input.number("WaitTimeSeconds", WAIT.range())?.unwrap_or(WAIT.of(settings));
+    check_id("ReceiveRequestAttemptId", input.text("ReceiveRequestAttemptId")?)?;
+    let mut system_names = input.texts("MessageSystemAttributeNames")?;
+    system_names.extend(input.texts("AttributeNames")?);
+    let (seal, patterns) = (call.seal(&queue.info.name), input.texts("MessageAttributeNames")?);
+    let format = Format { call, queue, seal, system_names, patterns };
+    let poll = Poll {
+        queue: &queue.info.name,
+        precondition: Precondition::Revision(queue.revision),
+        max: input.number("MaxNumberOfMessages", 1..=10)?.unwrap_or(1),
+        mode: ReceiveMode::Lease { millis: (visibility * 1_000).max(1) },
+        wait: Duration::from_secs(wait.into()).saturating_sub(call.began.elapsed()),
+    };
+    let (messages, leases) = poll::receive(call.caller, &poll).await?;
+    let mut output = call.output();
+    if visibility == 0 {
+        // The client's next receive could come before even the shortest lease has ended.
+        leases.release().await;
+    } else {
+        output.leases = leases;
+    }
+    output.list(["Messages", "Message"], &messages, |output, message| {
+        output.object(|output| format.write(output, message));
+    });
+    Ok(output)
+}
+
+impl Format<'_> {
+    fn write(&self, output: &mut Output<'_>, received: &Received) {
+        let Delivery { handle, message, .. } = &received.delivery;
+        let mut attributes = Vec::new();
+        let body = match str::from_utf8(&message.body) {
+            Ok(text) if content::check_characters(text).is_ok() => Cow::Borrowed(text),
+            Ok(_) | Err(_) => {
+                attributes.push(Attribute::string(ENCODING_ATTRIBUTE, "base64"));
+                Cow::Owned(BASE64_STANDARD.encode(&message.body))
+            }
+        };
+        let wanted = message.headers.iter().filter(|(name, _)| self.wants(name));
+        attributes.extend(wanted.filter_map(|it| Attribute::from_header(it, &message.headers)));
+        let attributes = content::sorted(attributes);
+
+        output.text("MessageId", &uuid::Uuid::from_bytes(message.id.0).to_string());
+        output.text("ReceiptHandle", &self.seal.close(handle.to_string()));
+        output.text("MD5OfBody", Digest::of_body(&body).as_str());
+        output.text("Body", &body);
+        output.attributes(self.system_attributes(received));
+        let digest = Digest::of_attributes(&attributes);
+        output.optional("MD5OfMessageAttributes", digest.as_ref().map(Digest::as_str));
+        let named = attributes.iter().map(|attribute| (attribute.name, attribute));
+        output.map(
+            ["MessageAttributes", "MessageAttribute", "Name"],
+            named,
+            |output, attribute| {
+                output.object(|output| {
+                    output.text(content::value_member(attribute.kind), attribute.text);
+                    output.text("DataType", attribute.kind);
+                });
+            },
+        );
+    }
+
+    fn wants(&self, name: &str) -> bool {
+        self.patterns.iter().any(|pattern| match pattern.strip_suffix(".*") {
+            Some(prefix) => name.starts_with(prefix),
+            None => ["All", "*", name].contains(pattern),
+        })
+    }
+
+    fn system_attributes(&self, received: &Received) -> Vec<(&'static str, String)> {
+        let Received { delivery, stamp, first_delivered, .. } = received;
+        let Delivery { handle, message, attempt, .. } = delivery;
+        let header = |name| message.headers.iter().find(|it| it.0 == name).map(|it| it.1.clone());
+        let sender = if message.from.is_empty() { ACCOUNT } else { &message.from };
+        let is_dead_letter = message.to != self.queue.info.name;
+        let is_fifo = self.queue.settings.grouped;
+        let mut all = Vec::new();
+        let mut add = |name, value: &dyn Fn() -> Option<String>| {
+            if self.system_names.iter().any(|wanted| ["All", name].contains(wanted)) {
+                all.extend(value().map(|value| (name, value)));
+            }
+        };
+        add("SenderId", &|| Some(sender.to_owned()));
+        add("SentTimestamp", &|| Some(stamp.millis().to_string()));
+        add("ApproximateFirstReceiveTimestamp", &|| Some(first_delivered.millis().to_string()));
+        add("ApproximateReceiveCount", &|| Some(attempt.to_string()));
+        add("AWSTraceHeader", &|| header(TRACE_HEADER));
+        add("DeadLetterQueueSourceArn", &|| is_dead_letter.then(|| self.call.arn(&message.to)));
+        add("MessageGroupId", &|| header(GROUP_HEADER));
+        add("MessageDeduplicationId", &|| header(DEDUPLICATION_HEADER));
+        add("SequenceNumber", &|| is_fifo.then(|| sequence_number(handle.0.position)));
+        all
+    }
+}

@@ -1,0 +1,176 @@
+//! `SendMessage` and `SendMessageBatch`: the valid entries go into the log as one operation.
+
+use super::attributes::{self, DELAY, MESSAGE_SIZE};
+use super::call::{Call, Entry};
+use super::content::{Attribute, DEDUPLICATION_HEADER, Digest, TRACE_HEADER, check_characters};
+use super::error::{Error, Kind, Result};
+use super::input::Value;
+use super::names::{check_id, sequence_number, uuid_of};
+use super::output::Output;
+use crate::exchange::header;
+use client::{Accepted, Description, GROUP_HEADER, NewMessage, QueueSettings, SendOptions};
+use engine::ids::MessageId;
+use ring::digest::{SHA256, digest};
+use xxhash_rust::xxh3::xxh3_128;
+
+const BATCH_BYTES_MAX: usize = 1 << 20;
+const DEDUPLICATION_WINDOW_MILLIS: u64 = 5 * 60 * 1_000;
+const WRONG_QUEUE_TYPE: &str =
+    "The request include parameter that is not valid for this queue type.";
+
+/// What the settings of a queue mean for a send.
+struct Rules {
+    is_fifo: bool,
+    deduplicates_by_content: bool,
+    deduplicates_by_group: bool,
+    delay_seconds: u32,
+    bytes_max: usize,
+}
+
+struct Digests {
+    body: Digest,
+    attributes: Option<Digest>,
+    system_attributes: Option<Digest>,
+}
+
+pub(super) async fn send<'a>(call: &Call<'a>, queue: &Description) -> Result<Output<'a>> {
+    let (rules, entries) = (Rules::of(&queue.settings), call.entries()?);
+    let invocation = invocation_of(call, &queue.info.name);
+    let (mut messages, mut checked, mut bytes) = (Vec::new(), Vec::new(), 0);
+    for entry in &entries {
+        rules.require_fifo_ids(call, entry.input)?;
+        checked.push(rules.content(entry.input, &mut bytes).and_then(|(mut message, digests)| {
+            let options = rules.options(entry.input, &mut message)?;
+            message.id = invocation.map(|invocation| message_id(invocation, entry, &digests.body));
+            messages.push((message, options));
+            Ok(digests)
+        }));
+    }
+    if call.is_batch() && bytes > BATCH_BYTES_MAX {
+        return Err(Kind::BatchRequestTooLong.because(format!(
+            "Batch requests cannot be longer than {BATCH_BYTES_MAX} bytes. You have sent {bytes} bytes."
+        )));
+    }
+    let mut accepted = match messages.is_empty() {
+        true => call.confirm(queue).await.map(|()| Vec::new())?.into_iter(),
+        false => call.unchanged(queue).send_many(messages).await?.into_iter(),
+    };
+    let mut with_receipt = |digests| (digests, accepted.next().expect("one for each message"));
+    let mut results: Vec<_> = checked.into_iter().map(|it| it.map(&mut with_receipt)).collect();
+    if call.is_batch() {
+        return Ok(call.batch_output(&entries, &results, |output, it| rules.write(output, it)));
+    }
+    let mut output = call.output();
+    rules.write(&mut output, &results.remove(0)?);
+    Ok(output)
+}
+
+/// Names a call of an SDK through all its retries. PHP's spells the header differently.
+fn invocation_of(call: &Call<'_>, queue: &str) -> Option<u128> {
+    let spellings = ["amz-sdk-invocation-id", "aws-sdk-invocation-id"];
+    let id = spellings.into_iter().find_map(|name| header(call.request, name))?;
+    let parts = [id, call.signature.access_key(), queue];
+    (!id.is_empty()).then(|| xxh3_128(parts.join("\n").as_bytes()))
+}
+
+/// The engine stores one message for each id. The body counts, so that a client that reuses an invocation id for
+/// another message does not lose it.
+fn message_id(invocation: u128, entry: &Entry<'_>, body: &Digest) -> MessageId {
+    let parts = [&invocation.to_le_bytes(), body.as_str().as_bytes(), entry.id.as_bytes()];
+    MessageId(uuid_of(xxh3_128(&parts.concat()).to_le_bytes()).into_bytes())
+}
+
+impl Rules {
+    fn of(settings: &QueueSettings) -> Self {
+        let is = |name, value| settings.attributes.get(name).is_some_and(|set| set == value);
+        Self {
+            is_fifo: settings.grouped,
+            deduplicates_by_content: is(attributes::CONTENT_DEDUPLICATION, "true"),
+            deduplicates_by_group: is(attributes::DEDUPLICATION_SCOPE, "messageGroup"),
+            delay_seconds: DELAY.of(settings),
+            bytes_max: MESSAGE_SIZE.of(settings) as usize,
+        }
+    }
+
+    /// Unlike the other checks of an entry, this one fails its whole batch.
+    fn require_fifo_ids(&self, call: &Call<'_>, input: &Value<'_>) -> Result<()> {
+        if self.is_fifo && input.text("MessageGroupId")?.is_none() {
+            let missing = Error::missing("MessageGroupId");
+            return Err(if call.is_batch() { Error::invalid(missing.message) } else { missing });
+        }
+        let needs_id = self.is_fifo && !self.deduplicates_by_content;
+        if needs_id && input.text("MessageDeduplicationId")?.is_none() {
+            return Err(Error::invalid(
+                "The queue should either have ContentBasedDeduplication enabled or MessageDeduplicationId provided \
+                 explicitly",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Reads the body and the attributes, and adds their size to `batch_bytes`.
+    fn content(&self, input: &Value<'_>, batch_bytes: &mut usize) -> Result<(NewMessage, Digests)> {
+        let body = input.required("MessageBody")?;
+        let attributes = Attribute::from_input(input.map("MessageAttributes")?)?;
+        let bytes = body.len() + attributes.iter().map(Attribute::bytes).sum::<usize>();
+        *batch_bytes += bytes;
+        if bytes > self.bytes_max {
+            return Err(Error::invalid(format!(
+                "One or more parameters are invalid. Reason: Message must be shorter than {} bytes.",
+                self.bytes_max
+            )));
+        }
+        check_characters(body)?;
+        let mut message = NewMessage::default().body(body);
+        attributes.iter().for_each(|attribute| attribute.add_to(&mut message.headers));
+        let system_attributes = Attribute::from_input(input.map("MessageSystemAttributes")?)?;
+        for Attribute { name, kind, text, .. } in &system_attributes {
+            if (*name, *kind) != ("AWSTraceHeader", "String") {
+                let rule = "The only system attribute is AWSTraceHeader, of the type String.";
+                return Err(Error::value("MessageSystemAttributes", name, rule));
+            }
+            message = message.header(TRACE_HEADER, *text);
+        }
+        let digests = Digests {
+            body: Digest::of_body(body),
+            attributes: Digest::of_attributes(&attributes),
+            system_attributes: Digest::of_attributes(&system_attributes),
+        };
+        Ok((message, digests))
+    }
+
+    /// Reads the delay and the ids, and adds the headers from which receivers get the ids back.
+    fn options(&self, input: &Value<'_>, message: &mut NewMessage) -> Result<SendOptions> {
+        let (group, id) = (input.text("MessageGroupId")?, input.text("MessageDeduplicationId")?);
+        check_id("MessageGroupId", group)?;
+        check_id("MessageDeduplicationId", id)?;
+        let delay = input.number("DelaySeconds", DELAY.range())?;
+        let delayed = |seconds| SendOptions::default().delayed(u64::from(seconds) * 1_000);
+        let Some(group) = group.filter(|_| self.is_fifo) else {
+            if let Some(id) = id {
+                return Err(Error::value("MessageDeduplicationId", id, WRONG_QUEUE_TYPE));
+            }
+            message.headers.extend(group.map(|group| (GROUP_HEADER.to_owned(), group.to_owned())));
+            return Ok(delayed(delay.unwrap_or(self.delay_seconds)));
+        };
+        if let Some(delay @ 1..) = delay {
+            return Err(Error::value("DelaySeconds", &delay.to_string(), WRONG_QUEUE_TYPE));
+        }
+        let id = id.map_or_else(|| hex::encode(digest(&SHA256, &message.body)), str::to_owned);
+        // No id contains a space.
+        let key = if self.deduplicates_by_group { format!("{group} {id}") } else { id.clone() };
+        message.headers.push((DEDUPLICATION_HEADER.to_owned(), id));
+        Ok(delayed(self.delay_seconds).in_group(group).keyed(key, DEDUPLICATION_WINDOW_MILLIS))
+    }
+
+    fn write(&self, output: &mut Output<'_>, (digests, accepted): &(Digests, Accepted)) {
+        let Digests { body, attributes, system_attributes: system } = digests;
+        output.text("MessageId", &uuid::Uuid::from_bytes(accepted.id.0).to_string());
+        output.text("MD5OfMessageBody", body.as_str());
+        output.optional("MD5OfMessageAttributes", attributes.as_ref().map(Digest::as_str));
+        output.optional("MD5OfMessageSystemAttributes", system.as_ref().map(Digest::as_str));
+        if self.is_fifo {
+            output.text("SequenceNumber", &sequence_number(accepted.sent.receipt.position));
+        }
+    }
+}
