@@ -4,6 +4,7 @@ use engine::storage::Identity;
 use server::address_book::host_of;
 use server::security::Security;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 /// How a gateway is set up. Start from [`new`](Self::new) and change single fields.
 #[derive(Clone, Debug)]
@@ -17,13 +18,24 @@ pub struct Config {
     pub host_names: Vec<String>,
     /// The sockets that it may have open. A quarter is for its connections to the cluster.
     pub descriptors_max: usize,
+    /// How long a connection may wait for its next request. Above the 600 s for which balancers keep one.
+    pub idle_timeout: Duration,
+    /// How long a stopping node says "not ready" and still accepts, so that balancers notice.
+    pub stop_delay: Duration,
 }
 
 impl Config {
     /// The defaults, for the gateway of this node.
     #[must_use]
     pub fn new(identity: Identity, security: Option<Security>) -> Self {
-        Self { identity, security, host_names: Vec::new(), descriptors_max: 16_384 }
+        Self {
+            identity,
+            security,
+            host_names: Vec::new(),
+            descriptors_max: 16_384,
+            idle_timeout: Duration::from_secs(620),
+            stop_delay: Duration::from_secs(2),
+        }
     }
 }
 

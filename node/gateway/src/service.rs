@@ -36,7 +36,7 @@ pub fn prepare(config: Config) -> (Service, Attachment) {
 impl Service {
     /// Serves until the node has stopped. Spawns local tasks, so real tokio must run it in a `LocalSet`.
     pub async fn run(self, ports: Ports) {
-        let Config { identity, security, host_names, descriptors_max } = self.config;
+        let Config { identity, security, host_names, descriptors_max, .. } = self.config;
         let names = host_names.iter().chain([&identity.address]).map(String::as_str);
         let guard = Guard::new(&Vec::from_iter(names));
         let environment = Environment::new(ports.seed, ports.wall_millis);
