@@ -1,5 +1,6 @@
 //! How a gateway is set up.
 
+use crate::proxy::{Network, PublicUrl};
 use engine::storage::Identity;
 use server::address_book::host_of;
 use server::security::Security;
@@ -16,6 +17,10 @@ pub struct Config {
     pub security: Option<Security>,
     /// Further names of this machine, each `HOST` or `HOST:PORT`.
     pub host_names: Vec<String>,
+    /// The URL under which callers reach it; without one, each request tells.
+    pub public_url: Option<PublicUrl>,
+    /// The proxies whose `Forwarded` and `X-Forwarded-*` headers count.
+    pub trusted_proxies: Vec<Network>,
     /// The sockets that it may have open. A quarter is for its connections to the cluster.
     pub descriptors_max: usize,
     /// How long a connection may wait for its next request. Above the 600 s for which balancers keep one.
@@ -32,6 +37,8 @@ impl Config {
             identity,
             security,
             host_names: Vec::new(),
+            public_url: None,
+            trusted_proxies: Vec::new(),
             descriptors_max: 16_384,
             idle_timeout: Duration::from_secs(620),
             stop_delay: Duration::from_secs(2),

@@ -107,7 +107,7 @@ impl Connection {
         let Listener { routes, budget, places } = &*self.listener;
         self.deadline.set(Instant::now() + STALL_TIMEOUT);
         let (mut head, body) = request.into_parts();
-        head.extensions.insert(arrival);
+        routes.ingress.resolve(&mut head, arrival);
         let (body, _charge, read) = match budget.read(body).await {
             Ok((body, charge)) => (body, Some(charge), Ok(())),
             Err(rejection) => (Bytes::new(), None, Err(rejection)),

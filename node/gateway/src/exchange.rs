@@ -14,6 +14,7 @@ pub(crate) type Response = hyper::Response<String>;
 /// How a request arrived; an extension of each.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Arrival {
+    /// Up to the listener, or up to a trusted proxy.
     pub(crate) is_encrypted: bool,
     pub(crate) local: std::net::SocketAddr,
     pub(crate) remote: std::net::SocketAddr,
@@ -28,7 +29,7 @@ pub(crate) struct Rejection {
 
 impl Rejection {
     pub(crate) fn new(status: StatusCode, reason: impl Into<String>) -> Self {
-        Self { status, reason: reason.into() }
+        Self { status, reason: abridged(reason.into()) }
     }
 
     pub(crate) fn into_response(self) -> Response {
@@ -39,6 +40,17 @@ impl Rejection {
         }
         response
     }
+}
+
+/// Takes the middle out of a long error. That is quoted input: what is wrong stands before it, and the way out behind.
+pub(crate) fn abridged(text: String) -> String {
+    const KEPT_BYTES: usize = 320;
+    if text.len() <= 2 * KEPT_BYTES + " ... ".len() {
+        return text;
+    }
+    let boundary =
+        |from| (from..text.len()).find(|at| text.is_char_boundary(*at)).unwrap_or(text.len());
+    format!("{} ... {}", &text[..boundary(KEPT_BYTES)], &text[boundary(text.len() - KEPT_BYTES)..])
 }
 
 pub(crate) fn respond(status: StatusCode, content_type: &'static str, body: String) -> Response {

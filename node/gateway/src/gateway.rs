@@ -5,7 +5,7 @@
 
 use crate::caller::{CLIENTS_MAX, Caller, Dial, HOLD};
 use crate::exchange::token_in;
-use crate::exchange::{Rejection, Request, arrival, is_encrypted};
+use crate::exchange::{Rejection, Request, is_encrypted};
 use crate::ports::Environment;
 use crate::view::NodeView;
 use client::{Pass, ReadFrom};
@@ -144,13 +144,15 @@ impl Gateway {
         security.counts().refused(&Denial::Unknown);
         let now = Micros::from_secs(self.started.elapsed().as_secs());
         if let Some(suppressed) = self.log_limit.borrow_mut().admit(now) {
-            let from = arrival(request).remote;
+            let from = crate::proxy::source(request);
             tracing::warn!(target: "audit", suppressed, "refused an HTTP request from {from}: no valid credentials");
         }
         if is_encrypted(request) {
             Rejection::new(StatusCode::UNAUTHORIZED, format!("this cluster is secured: {way}"))
         } else {
-            let reason = format!("this cluster is secured: use https://, and {way}");
+            let reason = format!(
+                "this cluster is secured: use https://, and {way}; if TLS ends at a proxy, have that send X-Forwarded-Proto, and name it in --trusted-proxies"
+            );
             Rejection::new(StatusCode::FORBIDDEN, reason)
         }
     }

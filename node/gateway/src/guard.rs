@@ -4,6 +4,7 @@
 //! requests with headers that a page cannot remove. Other clients send none of them, and pass.
 
 use crate::exchange::{Rejection, Request, arrival, header, is_signed};
+use crate::proxy;
 use hyper::header::{HOST, ORIGIN, REFERER, USER_AGENT};
 use hyper::http::uri::Authority;
 use hyper::{Method, StatusCode};
@@ -23,10 +24,14 @@ impl Guard {
 
     /// `is_sqs` marks a request that may change something even as a GET.
     pub(crate) fn check(&self, request: &Request, is_sqs: bool) -> Result<(), Rejection> {
+        // RFC 9112 §3.2: a proxy may have gone by the other.
+        if request.headers().get_all(HOST).iter().nth(1).is_some() {
+            return Err(Rejection::new(StatusCode::BAD_REQUEST, "send only one Host header"));
+        }
         let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
         let is_link = is_read && header(request, "sec-fetch-dest") == Some("document");
         let reason = if self.may_be_rebound(request) {
-            "the Host header names another machine than this one; use 127.0.0.1 or localhost"
+            "the Host header names another machine than this one; use its IP address or localhost, or give the node that name with --public-url"
         } else if is_cross_origin(request) && (is_sqs || !is_link) {
             "pages of other sites may not use this address; call it from a server"
         } else if is_sqs && is_read && is_from_browser(request) && !is_signed(request) {
@@ -37,22 +42,26 @@ impl Guard {
         Err(Rejection::new(StatusCode::FORBIDDEN, reason))
     }
 
-    /// DNS rebinding: a site points its own name at loopback, and so shares an origin with the listener. TLS rules that
-    /// out. An SDK may use any name: unlike a browser, it posts without an `Origin`.
+    /// DNS rebinding: a site points its own name at the listener, and so shares an origin with it. TLS rules that out.
+    /// An SDK may use any name: unlike a browser, it posts without an `Origin`. Beyond loopback, only the public URL
+    /// tells which names are right.
     fn may_be_rebound(&self, request: &Request) -> bool {
-        let arrival = arrival(request);
+        let (arrival, public) = (arrival(request), proxy::public_url(request));
         let is_sdk = request.method() == Method::POST
             && is_signed(request)
             && !request.headers().contains_key(ORIGIN);
-        if is_sdk || arrival.is_encrypted || !arrival.local.ip().to_canonical().is_loopback() {
+        let knows_its_names = public.is_some() || arrival.local.ip().to_canonical().is_loopback();
+        if is_sdk || arrival.is_encrypted || !knows_its_names {
             return false;
         }
         let is_own = |name: String| {
             name.parse::<IpAddr>().is_ok()
                 || name.ends_with(".localhost")
                 || self.names.contains(&name)
+                // No site has a name without a dot, as containers and the upstreams of proxies do.
+                || public.is_some_and(|url| name == url.host() || !name.contains('.'))
         };
-        header(request, HOST).is_some_and(|host| !host_name(host).is_some_and(is_own))
+        proxy::host(request).is_some_and(|host| !host_name(host).is_some_and(is_own))
     }
 }
 
@@ -65,7 +74,8 @@ fn is_cross_origin(request: &Request) -> bool {
         return !matches!(site, "same-origin" | "none");
     }
     header(request, ORIGIN).is_some_and(|origin| {
-        origin.split_once("://").is_none_or(|(_, host)| Some(host) != header(request, HOST))
+        origin.split_once("://").is_none_or(|(_, host)| Some(host) != proxy::host(request))
+            && proxy::public_url(request).is_none_or(|url| url.origin() != origin)
     })
 }
 

@@ -28,6 +28,7 @@ mod poll;
 mod ports;
 #[cfg(not(feature = "sim"))]
 mod process;
+mod proxy;
 mod rest;
 mod routes;
 mod service;
@@ -38,4 +39,5 @@ pub use config::{Config, url};
 pub use ports::Ports;
 #[cfg(not(feature = "sim"))]
 pub use process::spawn;
+pub use proxy::{Network, PublicUrl};
 pub use service::{Attachment, Service, prepare};

@@ -5,6 +5,7 @@ use crate::exchange::{Rejection, Request, Response, respond};
 use crate::gateway::Gateway;
 use crate::guard::Guard;
 use crate::health::Health;
+use crate::proxy::Ingress;
 use crate::{rest, sqs};
 use hyper::StatusCode;
 use std::rc::Rc;
@@ -12,13 +13,19 @@ use std::rc::Rc;
 /// The state of all routes.
 pub(crate) struct Routes {
     pub(crate) gateway: Rc<Gateway>,
+    pub(crate) ingress: Ingress,
     guard: Guard,
     console: Rc<Console>,
 }
 
 impl Routes {
-    pub(crate) fn new(console: Rc<Console>, gateway: Rc<Gateway>, guard: Guard) -> Self {
-        Self { gateway, guard, console }
+    pub(crate) fn new(
+        console: Rc<Console>,
+        gateway: Rc<Gateway>,
+        ingress: Ingress,
+        guard: Guard,
+    ) -> Self {
+        Self { gateway, ingress, guard, console }
     }
 
     /// Answers a request, or says why its body was not `read`.

@@ -5,6 +5,7 @@ use crate::console::{self, Console};
 use crate::gateway::Gateway;
 use crate::guard::Guard;
 use crate::ports::{Environment, Ports};
+use crate::proxy::Ingress;
 use crate::routes::Routes;
 use crate::view::{self, NodeView};
 use crate::{connection, observers};
@@ -36,13 +37,22 @@ pub fn prepare(config: Config) -> (Service, Attachment) {
 impl Service {
     /// Serves until the node has stopped. Spawns local tasks, so real tokio must run it in a `LocalSet`.
     pub async fn run(self, ports: Ports) {
-        let Config { identity, security, host_names, descriptors_max, .. } = self.config;
+        let Config {
+            identity,
+            security,
+            host_names,
+            descriptors_max,
+            public_url,
+            trusted_proxies,
+            ..
+        } = self.config;
         let names = host_names.iter().chain([&identity.address]).map(String::as_str);
         let guard = Guard::new(&Vec::from_iter(names));
+        let ingress = Ingress::new(public_url, trusted_proxies);
         let environment = Environment::new(ports.seed, ports.wall_millis);
         let gateway =
             Gateway::start(identity, security, self.node, environment, descriptors_max / 4);
-        let routes = Routes::new((self.start_console)(gateway.clone()), gateway, guard);
+        let routes = Routes::new((self.start_console)(gateway.clone()), gateway, ingress, guard);
         connection::accept_all(ports.listener, routes, descriptors_max - descriptors_max / 4).await;
     }
 }

@@ -305,12 +305,12 @@ impl Setup {
         let (clock, window, observer) = (SystemClock, None, self.observer);
         let mut ports = Ports { disk, claims, clock, seed, shutdown, window, observer };
         if let Some(address) = &self.http.sqs {
-            let http = gateway::Config::new(config.identity.clone(), security.clone());
+            let mut http = gateway::Config::new(config.identity.clone(), security.clone());
+            self.http.apply(&mut http);
             ports = gateway::spawn(address, http)?.attach(ports);
         }
         let mut options = self.time.options();
-        let url = |listen| gateway::url(listen, &config.identity.address, security.is_some());
-        options.http_url = self.http.sqs.as_deref().map(url);
+        options.http_url = self.http.told_url(&config.identity.address, security.is_some());
         options.security = security;
         let ended = server::spawn(config, ports, options).await;
         ended.unwrap_or_else(|failed| std::panic::resume_unwind(failed.into_panic()))?;

@@ -64,7 +64,7 @@ impl Gathered {
     /// Adds the command line's settings of the HTTP listener.
     #[must_use]
     pub fn with_http_flags(mut self, http: HttpSettings) -> Self {
-        self.note_flags(http.sqs.iter().map(|_| "sqs"));
+        self.note_flags(http.keys_set());
         self.http = http;
         self
     }
@@ -354,13 +354,29 @@ mod tests {
 
     #[test]
     fn the_http_listener_has_two_spellings() {
-        for key in HttpSettings::KEYS {
+        for key in ["sqs", "http"] {
             let variable = (Gathered::variable(key).into(), "a:1".into());
             assert_eq!(Gathered::from_environment([variable]).http.sqs.unwrap(), "a:1");
             let rule = "but it must be HOST:PORT, like 0.0.0.0:9324";
             let told = format!("node.toml, line 1: {key} is `9324`, {rule}");
             assert_eq!(wrong(&format!("{key} = '9324'")), [told]);
         }
+    }
+
+    #[test]
+    fn the_settings_for_proxies_are_checked() {
+        let right = "public_url = 'https://a/mq'\ntrusted_proxies = '10.0.0.0/8, ::1'\nhttp_stop_delay = '0s'";
+        assert_eq!(wrong(right), [""; 0]);
+        let text = "public_url = 'a:1'\ntrusted_proxies = ['nginx']\nhttp_idle_timeout = '0s'\nhttp_stop_delay = '1h'";
+        let beginnings = [
+            "line 1: public_url is `a:1`, but it must be http://",
+            "line 2: trusted_proxies is `nginx`, but each must be an IP address",
+            "line 3: http_idle_timeout is 0",
+            "line 4: http_stop_delay is 1h, but it must be from 0",
+        ];
+        let told = wrong(text);
+        assert_eq!(told.len(), beginnings.len());
+        assert!(told.iter().zip(beginnings).all(|(told, it)| told.contains(it)), "{told:?}");
     }
 
     #[test]

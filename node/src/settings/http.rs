@@ -1,8 +1,14 @@
-//! Settings of the HTTP listener. See docs/sqs.md.
+//! Settings of the HTTP listener. See docs/http.md.
 
-use super::SettingsError;
+use super::quantities::read_written_list;
 use super::ranges::is_address;
+use super::{SettingsError, Span};
+use engine::time::Micros;
+use gateway::{Network, PublicUrl};
 use serde::Deserialize;
+
+const IDLE_TIMEOUT: [Span; 2] = [Span(Micros::from_secs(1)), Span(Micros::from_secs(86_400))];
+const STOP_DELAY: [Span; 2] = [Span(Micros::from_secs(0)), Span(Micros::from_secs(600))];
 
 /// Settings of the HTTP listener, all optional.
 #[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args, Deserialize)]
@@ -13,20 +19,106 @@ pub struct HttpSettings {
     #[arg(long, visible_alias = "http", value_name = "ADDR")]
     #[serde(alias = "http")]
     pub sqs: Option<String>,
+    /// The URL under which callers reach that listener through a proxy or a published port, perhaps with a path. Queue
+    /// URLs begin with it [default: what each request names].
+    #[arg(long, value_name = "URL", help_heading = "HTTP")]
+    pub public_url: Option<String>,
+    /// Addresses or networks of the proxies whose Forwarded and X-Forwarded-* headers count; TLS may end at them
+    /// [default: none].
+    #[arg(long, value_name = "CIDR", value_delimiter = ',', help_heading = "HTTP")]
+    #[serde(deserialize_with = "read_written_list")]
+    pub trusted_proxies: Option<Vec<String>>,
+    /// How long an idle HTTP connection stays open; keep it above the load balancer's [default: 620s].
+    #[arg(long, value_name = "SPAN", help_heading = "HTTP")]
+    pub http_idle_timeout: Option<Span>,
+    /// How long a stopping node says "not ready" and still accepts, so that load balancers notice [default: 2s].
+    #[arg(long, value_name = "SPAN", help_heading = "HTTP")]
+    pub http_stop_delay: Option<Span>,
 }
 
 impl HttpSettings {
-    /// Two spellings of one setting.
-    pub(super) const KEYS: [&'static str; 2] = ["sqs", "http"];
+    /// The first two are spellings of one setting.
+    pub(super) const KEYS: [&'static str; 6] =
+        ["http", "sqs", "public_url", "trusted_proxies", "http_idle_timeout", "http_stop_delay"];
 
-    pub(super) fn or(self, lower: Self) -> Self {
-        Self { sqs: self.sqs.or(lower.sqs) }
+    pub(super) fn keys_set(&self) -> impl Iterator<Item = &'static str> {
+        let is_set = [
+            self.sqs.is_some(),
+            self.public_url.is_some(),
+            self.trusted_proxies.is_some(),
+            self.http_idle_timeout.is_some(),
+            self.http_stop_delay.is_some(),
+        ];
+        Self::KEYS.into_iter().skip(1).zip(is_set).filter_map(|(key, is_set)| is_set.then_some(key))
     }
 
-    /// The range error, if any, under the spelling `key`.
-    pub(super) fn check(&self, key: &'static str) -> Option<SettingsError> {
-        let address = self.sqs.as_ref().filter(|address| !is_address(address))?;
-        let rule = "it must be HOST:PORT, like 0.0.0.0:9324".to_owned();
-        Some(SettingsError::OutOfRange { key, value: format!("`{address}`"), rule })
+    pub(super) fn or(self, lower: Self) -> Self {
+        Self {
+            sqs: self.sqs.or(lower.sqs),
+            public_url: self.public_url.or(lower.public_url),
+            trusted_proxies: self.trusted_proxies.or(lower.trusted_proxies),
+            http_idle_timeout: self.http_idle_timeout.or(lower.http_idle_timeout),
+            http_stop_delay: self.http_stop_delay.or(lower.http_stop_delay),
+        }
+    }
+
+    /// Returns all range errors, that of the address under the spelling `address_key`.
+    pub(super) fn check(&self, address_key: &'static str) -> Vec<SettingsError> {
+        let mut errors = Vec::new();
+        let mut refuse = |key, value: String, rule: &str| {
+            errors.push(SettingsError::OutOfRange { key, value, rule: rule.to_owned() });
+        };
+        if let Some(address) = self.sqs.as_ref().filter(|address| !is_address(address)) {
+            refuse(address_key, format!("`{address}`"), "it must be HOST:PORT, like 0.0.0.0:9324");
+        }
+        if let Some(url) = &self.public_url
+            && let Err(rule) = url.parse::<PublicUrl>()
+        {
+            refuse("public_url", format!("`{url}`"), rule);
+        }
+        for network in self.trusted_proxies.iter().flatten() {
+            if let Err(rule) = network.parse::<Network>() {
+                refuse("trusted_proxies", format!("`{network}`"), rule);
+            }
+        }
+        for (key, span, [least, most]) in [
+            ("http_idle_timeout", self.http_idle_timeout, IDLE_TIMEOUT),
+            ("http_stop_delay", self.http_stop_delay, STOP_DELAY),
+        ] {
+            if let Some(span) = span.filter(|span| !(least..=most).contains(span)) {
+                refuse(key, span.to_string(), &format!("it must be from {least} to {most}"));
+            }
+        }
+        errors
+    }
+
+    /// The public URL, of settings that have passed their check.
+    pub(crate) fn parsed_public_url(&self) -> Option<PublicUrl> {
+        self.public_url.as_ref()?.parse().ok()
+    }
+
+    /// The URL that the node at `address` tells `posthaste top` and the other nodes' consoles. That is not the public
+    /// one where TLS ends at a proxy: `top` knows only the cluster's own authority.
+    pub(crate) fn told_url(&self, address: &str, is_secured: bool) -> Option<String> {
+        let own = gateway::url(self.sqs.as_ref()?, address, is_secured);
+        let is_end_to_end = |url: &String| match is_secured {
+            true => url.starts_with("https:") && self.trusted_proxies.is_none(),
+            false => url.starts_with("http:"),
+        };
+        Some(
+            self.parsed_public_url()
+                .map(|url| url.to_string())
+                .filter(is_end_to_end)
+                .unwrap_or(own),
+        )
+    }
+
+    /// Applies settings that have passed their check.
+    pub(crate) fn apply(&self, config: &mut gateway::Config) {
+        config.public_url = self.parsed_public_url();
+        let networks = self.trusted_proxies.iter().flatten();
+        config.trusted_proxies = networks.filter_map(|network| network.parse().ok()).collect();
+        config.idle_timeout = self.http_idle_timeout.map_or(config.idle_timeout, Into::into);
+        config.stop_delay = self.http_stop_delay.map_or(config.stop_delay, Into::into);
     }
 }

@@ -15,6 +15,7 @@ mod timeline;
 use crate::doctor::Examination;
 use crate::exchange::{Rejection, Request, Response};
 use crate::gateway::Gateway;
+use crate::proxy;
 use crate::rest::Parameters;
 use census::Census;
 use health::Observed;
@@ -89,7 +90,7 @@ impl Console {
             return None;
         }
         if request.uri().path() != state::PATH {
-            return page::file(request.uri().path()).map(Ok);
+            return page::file(request.uri().path(), proxy::base_path(request)).map(Ok);
         }
         let json = |state| serde_json::to_string(&state).expect("the state has no maps") + "\n";
         Some(self.state(request).await.map(|state| page::confined("application/json", json(state))))

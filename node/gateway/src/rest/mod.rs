@@ -4,6 +4,7 @@
 //! the rights. No GET changes anything. Next: `parameters` for requests, `answer` for responses and status codes.
 
 mod answer;
+mod body;
 mod browse;
 mod call;
 mod deliveries;
@@ -15,7 +16,9 @@ pub(crate) use parameters::Parameters;
 
 use crate::exchange::{Rejection, Request, Response, respond};
 use crate::gateway::Gateway;
+use crate::proxy;
 use answer::{Answer, bad_request};
+use body::Body;
 use call::Call;
 use hyper::header::ALLOW;
 use hyper::{Method, StatusCode};
@@ -26,29 +29,40 @@ const OPENAPI: &str = include_str!("openapi.json");
 
 type Handler = for<'a> fn(Call<'a>) -> Pin<Box<dyn Future<Output = Answer> + 'a>>;
 
-/// Method, path, query parameters, and handler.
-type Route = (&'static str, &'static str, &'static [&'static str], Handler);
+/// Method, path, query parameters, body, and handler.
+type Route = (&'static str, &'static str, &'static [&'static str], Body, Handler);
 
 #[rustfmt::skip] // A table: a route a line.
 const ROUTES: &[Route] = &[
-    ("POST", "/queues/{queue}/messages", &["id", "from", "header", "delay", "group", "key", "key_window"], |it| Box::pin(send::one(it))),
-    ("POST", "/queues/{queue}/batch", &[], |it| Box::pin(send::batch(it))),
-    ("POST", "/queues/{queue}/receive", &["max", "wait", "lease", "take"], |it| Box::pin(deliveries::receive(it))),
-    ("POST", "/queues/{queue}/ack", &["handle"], |it| Box::pin(deliveries::ack(it))),
-    ("POST", "/queues/{queue}/nack", &["handle", "delay"], |it| Box::pin(deliveries::nack(it))),
-    ("POST", "/queues/{queue}/extend", &["handle", "lease"], |it| Box::pin(deliveries::extend(it))),
-    ("GET", "/queues/{queue}/messages", &["after", "max", "body_max", "stale"], |it| Box::pin(browse::page(it))),
-    ("GET", "/queues/{queue}/messages/{id}", &[], |it| Box::pin(browse::get(it))),
-    ("DELETE", "/queues/{queue}/messages/{id}", &[], |it| Box::pin(browse::delete(it))),
-    ("GET", "/queues", &["after", "max", "stale"], |it| Box::pin(queues::list(it))),
-    ("PUT", "/queues/{queue}", &[], |it| Box::pin(queues::create(it))),
-    ("GET", "/queues/{queue}", &[], |it| Box::pin(queues::describe(it))),
-    ("PATCH", "/queues/{queue}", &[], |it| Box::pin(queues::change(it))),
-    ("DELETE", "/queues/{queue}", &[], |it| Box::pin(queues::delete(it))),
-    ("POST", "/queues/{queue}/purge", &[], |it| Box::pin(queues::purge(it))),
-    ("POST", "/queues/{queue}/redrives", &["to", "per_second"], |it| Box::pin(queues::redrive(it))),
-    ("DELETE", "/queues/{queue}/redrives/{id}", &[], |it| Box::pin(queues::cancel_redrive(it))),
+    ("POST", "/queues/{queue}/messages", &["id", "from", "header", "delay", "group", "key", "key_window"], Body::Message, |it| Box::pin(send::one(it))),
+    ("POST", "/queues/{queue}/batch", &[], Body::Batch, |it| Box::pin(send::batch(it))),
+    ("POST", "/queues/{queue}/receive", &["max", "wait", "lease", "take"], Body::None, |it| Box::pin(deliveries::receive(it))),
+    ("POST", "/queues/{queue}/ack", &["handle"], Body::Handles, |it| Box::pin(deliveries::ack(it))),
+    ("POST", "/queues/{queue}/nack", &["handle", "delay"], Body::Handles, |it| Box::pin(deliveries::nack(it))),
+    ("POST", "/queues/{queue}/extend", &["handle", "lease"], Body::Handles, |it| Box::pin(deliveries::extend(it))),
+    ("GET", "/queues/{queue}/messages", &["after", "max", "body_max", "stale"], Body::None, |it| Box::pin(browse::page(it))),
+    ("GET", "/queues/{queue}/messages/{id}", &[], Body::None, |it| Box::pin(browse::get(it))),
+    ("DELETE", "/queues/{queue}/messages/{id}", &[], Body::None, |it| Box::pin(browse::delete(it))),
+    ("GET", "/queues", &["after", "max", "stale"], Body::None, |it| Box::pin(queues::list(it))),
+    ("PUT", "/queues/{queue}", &[], Body::Settings, |it| Box::pin(queues::create(it))),
+    ("GET", "/queues/{queue}", &[], Body::None, |it| Box::pin(queues::describe(it))),
+    ("PATCH", "/queues/{queue}", &[], Body::Settings, |it| Box::pin(queues::change(it))),
+    ("DELETE", "/queues/{queue}", &[], Body::None, |it| Box::pin(queues::delete(it))),
+    ("POST", "/queues/{queue}/purge", &[], Body::None, |it| Box::pin(queues::purge(it))),
+    ("POST", "/queues/{queue}/redrives", &["to", "per_second"], Body::None, |it| Box::pin(queues::redrive(it))),
+    ("DELETE", "/queues/{queue}/redrives/{id}", &[], Body::None, |it| Box::pin(queues::cancel_redrive(it))),
 ];
+
+/// The largest body of a request that has no mark of SQS in its head. Only below `/queues/` is it less than SQS takes:
+/// elsewhere a body may be an unsigned form.
+#[allow(dead_code, reason = "connections do not ask yet")]
+pub(crate) fn body_bytes_max(method: &Method, path: &str) -> usize {
+    match ROUTES.iter().find(|route| route.0 == method.as_str() && fits(route.1, path)) {
+        Some((.., body, _)) => body.bytes_max(),
+        None if path.starts_with("/queues/") => Body::None.bytes_max(),
+        None => Body::Message.bytes_max(),
+    }
+}
 
 /// Answers any request, if only with the way to the routes.
 pub(crate) async fn answer(gateway: &Gateway, request: &Request) -> Answer {
@@ -56,10 +70,14 @@ pub(crate) async fn answer(gateway: &Gateway, request: &Request) -> Answer {
     // The HTTP library drops the body of a response to HEAD.
     let method = if request.method() == Method::HEAD { "GET" } else { request.method().as_str() };
     if (method, path) == ("GET", "/openapi.json") {
-        return Ok(respond(StatusCode::OK, "application/json", OPENAPI.to_owned()));
+        return Ok(respond(
+            StatusCode::OK,
+            "application/json",
+            document(proxy::base_path(request)),
+        ));
     }
     let routes = || ROUTES.iter().filter(|(_, template, ..)| fits(template, path));
-    let Some((_, _, names, handler)) = routes().find(|route| route.0 == method) else {
+    let Some((_, _, names, _, handler)) = routes().find(|route| route.0 == method) else {
         return Ok(no_route(path, &Vec::from_iter(routes().map(|route| route.0)).join(", ")));
     };
     let caller = gateway.caller(request).await?;
@@ -70,6 +88,14 @@ pub(crate) async fn answer(gateway: &Gateway, request: &Request) -> Answer {
         gateway.node.await_operations().await;
     }
     handler(Call { caller: &caller, queue, id: segment(4), parameters, body: request.body() }).await
+}
+
+/// The OpenAPI document of a listener that is reached below `base`.
+fn document(base: &str) -> String {
+    match base {
+        "" => OPENAPI.to_owned(),
+        _ => OPENAPI.replacen('{', &format!("{{\n  \"servers\": [{{\"url\": \"{base}\"}}],"), 1),
+    }
 }
 
 fn fits(template: &str, path: &str) -> bool {
@@ -119,7 +145,7 @@ mod tests {
                 described.insert(format!("{} {path} {names:?}", method.to_uppercase()));
             }
         }
-        let routes = ROUTES.iter().map(|(method, path, names, _)| (*method, *path, *names));
+        let routes = ROUTES.iter().map(|(method, path, names, ..)| (*method, *path, *names));
         let routes = routes.chain([("GET", console::state::PATH, console::PARAMETERS)]);
         let served = routes.map(|(method, path, names)| format!("{method} {path} {names:?}"));
         assert_eq!(described, served.collect());

@@ -10,12 +10,12 @@ use super::names::{self, ACCOUNT, Seal, escaped};
 use super::output::{Output, Protocol};
 use super::signature::Signature;
 use crate::caller::{Caller, HOLD, Known};
-use crate::exchange::{Request, arrival, header, is_encrypted};
+use crate::exchange::Request;
+use crate::proxy;
 use client::{Description, Precondition, Queue};
 use engine::ids::ClusterId;
 use engine::limits;
 use hyper::StatusCode;
-use hyper::header::HOST;
 use std::borrow::Cow;
 use std::rc::Rc;
 use tokio::time::Instant;
@@ -49,13 +49,9 @@ impl<'a> Call<'a> {
         Output::new(self.protocol, self.action, false)
     }
 
-    /// Names the host that the client asked for, since many clients go on to the host in a queue's URL.
+    /// Many clients go on to the host in a queue's URL, so it must be the one that they can reach.
     pub(super) fn url(&self, queue: &str) -> String {
-        let is_proxied = header(self.request, "x-forwarded-proto") == Some("https");
-        let scheme = if is_proxied || is_encrypted(self.request) { "https" } else { "http" };
-        let local = || arrival(self.request).local.to_string();
-        let host = header(self.request, HOST).map_or_else(local, str::to_owned);
-        format!("{scheme}://{host:.300}/{ACCOUNT}/{}", escaped(queue))
+        format!("{}/{ACCOUNT}/{}", proxy::base_url(self.request), escaped(queue))
     }
 
     pub(super) fn arn(&self, queue: &str) -> String {

@@ -1,6 +1,6 @@
 //! Errors under Amazon's names, codes and texts, on which clients match.
 
-use crate::exchange::Rejection;
+use crate::exchange::{Rejection, abridged};
 use client::{CallError, QueueError, Refusal, Rejected};
 use hyper::StatusCode;
 use std::fmt::Display;
@@ -93,7 +93,7 @@ impl Kind {
     }
 
     pub(super) fn because(self, message: impl Into<String>) -> Error {
-        Error { kind: self, message: message.into() }
+        Error { kind: self, message: abridged(message.into()) }
     }
 }
 

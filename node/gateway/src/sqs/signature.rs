@@ -3,16 +3,17 @@
 //! An open cluster reads only the access key and the region. In a secured one the access key names a user, and the
 //! secret key is one that every node derives; see `security::access_keys`.
 
-use super::error::{Kind, Result};
+use super::error::{Error, Kind, Result};
 use super::names::{ESCAPED, escaped};
 use crate::caller::Caller;
-use crate::exchange::{Request, header};
+use crate::exchange::{Request, abridged, header};
 use crate::gateway::{Gateway, Login};
+use crate::proxy;
 use engine::access::{ADMINISTRATOR, Access};
 use engine::hlc::Hlc;
 use engine::wire::access::ACCESS_KEY_PREFIX;
 use hyper::StatusCode;
-use hyper::header::AUTHORIZATION;
+use hyper::header::{AUTHORIZATION, DATE};
 use percent_encoding::utf8_percent_encode;
 use ring::digest::{SHA256, digest};
 use ring::hmac::{self, HMAC_SHA256, Key};
@@ -22,22 +23,25 @@ use std::rc::Rc;
 use zeroize::Zeroizing;
 
 const ALGORITHM: &str = "AWS4-HMAC-SHA256";
-/// How far the signer's clock may be from this node's.
+/// How far the signer's clock may be from the cluster's.
 const SKEW_SECONDS_MAX: u64 = 15 * 60;
 const PRESIGNED_SECONDS_MAX: u64 = 7 * 24 * 60 * 60;
+const UNSIGNED_PAYLOAD: &str = "UNSIGNED-PAYLOAD";
+const REGION_BYTES_MAX: usize = 64;
 const WAY: &str =
     "sign the request with the keys that `posthaste pass aws` prints for a current pass";
 
 /// What a request says about its signature. Missing parts are empty.
 #[derive(Default)]
 pub(super) struct Signature<'a> {
-    /// `KEY/DAY/REGION/sqs/aws4_request`.
+    /// `KEY/DAY/REGION/SERVICE/aws4_request`.
     credential: Cow<'a, str>,
     signed_headers: Cow<'a, str>,
     digits: Cow<'a, str>,
     /// Like `20260131T235959Z`.
     time: Cow<'a, str>,
     valid_seconds: u64,
+    is_payload_unsigned: bool,
 }
 
 impl<'a> Signature<'a> {
@@ -48,13 +52,21 @@ impl<'a> Signature<'a> {
             for (name, value) in parts.split(',').filter_map(|part| part.trim().split_once('=')) {
                 signature.set(name, value.into());
             }
-            signature.time = header(request, "x-amz-date").unwrap_or_default().into();
+            let time = header(request, "x-amz-date").or(header(request, DATE)).unwrap_or_default();
+            signature.time = from_http_date(time).map_or(time.into(), Cow::Owned);
+            signature.is_payload_unsigned =
+                header(request, "x-amz-content-sha256") == Some(UNSIGNED_PAYLOAD);
             return signature;
         }
         for (name, value) in query_of(request) {
             match name.strip_prefix("X-Amz-").unwrap_or_default() {
                 "Date" => signature.time = value,
                 "Expires" => signature.valid_seconds = value.parse().unwrap_or(0),
+                // Whoever holds the URL could otherwise add parameters in a body.
+                "Content-Sha256" => {
+                    signature.is_payload_unsigned =
+                        value == UNSIGNED_PAYLOAD && request.body().is_empty()
+                }
                 name => signature.set(name, value),
             }
         }
@@ -75,7 +87,13 @@ impl<'a> Signature<'a> {
     }
 
     pub(super) fn region(&self) -> &str {
-        self.credential.rsplit('/').nth(2).filter(|it| !it.is_empty()).unwrap_or("us-east-1")
+        let region = self.credential.rsplit('/').nth(2);
+        region.filter(|it| (1..=REGION_BYTES_MAX).contains(&it.len())).unwrap_or("us-east-1")
+    }
+
+    /// Whether it is for the Security Token Service; all others must be for SQS.
+    pub(super) fn is_for_sts(&self) -> bool {
+        self.credential.rsplit('/').nth(1) == Some("sts")
     }
 
     /// The caller who signed. While strangers are admitted, any key that is not of this cluster's form is a stranger's.
@@ -93,15 +111,38 @@ impl<'a> Signature<'a> {
             }
             None => gateway.stranger(request, WAY).await,
         };
-        let kind = match user {
-            Some(_) => Kind::InvalidSignatureException,
-            None if self.credential.is_empty() => Kind::MissingAuthenticationTokenException,
-            None => Kind::UnrecognizedClientException,
-        };
-        caller.map_err(|rejection| match rejection.status {
-            StatusCode::UNAUTHORIZED => kind.because(rejection.reason),
+        caller.map_err(|rejection| match (rejection.status, user) {
+            (StatusCode::UNAUTHORIZED, Some(_)) => self.mismatch(request),
+            (StatusCode::UNAUTHORIZED, None) if self.credential.is_empty() => {
+                Kind::MissingAuthenticationTokenException.because(rejection.reason)
+            }
+            (StatusCode::UNAUTHORIZED, None) => {
+                Kind::UnrecognizedClientException.because(rejection.reason)
+            }
             _ => rejection.into(),
         })
+    }
+
+    /// Shows what was expected, as Amazon does: a proxy that changes a request is as likely a cause as a wrong key.
+    fn mismatch(&self, request: &Request) -> Error {
+        let expected = match self.canonical_requests(request).into_iter().next() {
+            Some(canonical) => format!(
+                "If a proxy has changed the host or the path, give the nodes --public-url.\n\n\
+                 The Canonical String for this request should have been\n'{}'\n\n\
+                 The String-to-Sign should have been\n'{}'\n",
+                abridged(String::from_utf8_lossy(&canonical).into_owned()),
+                self.string_to_sign(&canonical),
+            ),
+            None => {
+                "SignedHeaders must be sorted and in lower case, and cover Host and X-Amz-Target."
+                    .to_owned()
+            }
+        };
+        let message = format!(
+            "The request signature we calculated does not match the signature you provided. Check your AWS Secret \
+             Access Key and signing method: {WAY}. {expected}"
+        );
+        Error { kind: Kind::InvalidSignatureException, message }
     }
 
     fn check_time(&self, now: u64) -> Result<()> {
@@ -113,11 +154,12 @@ impl<'a> Signature<'a> {
         let [first, last] = [now.saturating_sub(age_max), now + SKEW_SECONDS_MAX].map(|seconds| {
             Hlc::from_millis(seconds * 1_000).to_rfc3339()[..19].replace(['-', ':'], "") + "Z"
         });
-        if (first.as_str()..=last.as_str()).contains(&&*self.time) {
+        if (first.as_str()..=last.as_str()).contains(&&*self.time) && self.time.len() == first.len()
+        {
             return Ok(());
         }
         Err(Kind::RequestExpired.because(format!(
-            "Signature expired: X-Amz-Date is '{:.32}', and must be from {first} to {last}. Check the clocks, and sign again.",
+            "Signature expired: X-Amz-Date or Date is '{:.32}', and must be from {first} to {last}. Check the clocks, and sign again.",
             self.time
         )))
     }
@@ -130,48 +172,99 @@ impl<'a> Signature<'a> {
         access: &Access,
     ) -> Option<Login> {
         let user = if name == ADMINISTRATOR { None } else { Some(access.named(name)?) };
-        let scope = format!("{}/{}/sqs/aws4_request", self.time.get(..8)?, self.region());
-        let hash = hex::encode(digest(&SHA256, &self.canonical(request)?));
-        let signed = format!("{ALGORITHM}\n{}\n{scope}\n{hash}", self.time);
-        let shown = hex::decode(&*self.digits).ok()?;
-        let has_signed = |secret: &Zeroizing<[u8; 32]>| {
-            hmac::verify(&signing_key(secret, &scope), signed.as_bytes(), &shown).is_ok()
-        };
-        let token = security.secret_keys(user).into_iter().find(has_signed)?;
+        let token = self.signer(request, security.secret_keys(user))?;
         Some(Login { user: user.cloned(), token })
     }
 
-    /// The canonical request; `None` unless the signature covers all that decides what the request does.
-    fn canonical(&self, request: &Request) -> Option<Vec<u8>> {
+    /// The one of these secret keys that has signed the request.
+    pub(super) fn signer(
+        &self,
+        request: &Request,
+        secrets: impl IntoIterator<Item = Zeroizing<[u8; 32]>>,
+    ) -> Option<Zeroizing<[u8; 32]>> {
+        let (shown, scope) = (hex::decode(&*self.digits).ok()?, self.scope());
+        let texts = Vec::from_iter(
+            self.canonical_requests(request).iter().map(|it| self.string_to_sign(it)),
+        );
+        secrets.into_iter().find(|secret| {
+            let key = signing_key(secret, &scope);
+            texts.iter().any(|text| hmac::verify(&key, text.as_bytes(), &shown).is_ok())
+        })
+    }
+
+    fn scope(&self) -> String {
+        let service = if self.is_for_sts() { "sts" } else { "sqs" };
+        format!("{:.8}/{}/{service}/aws4_request", self.time, self.region())
+    }
+
+    fn string_to_sign(&self, canonical: &[u8]) -> String {
+        let hash = hex::encode(digest(&SHA256, canonical));
+        format!("{ALGORITHM}\n{}\n{}\n{hash}", self.time, self.scope())
+    }
+
+    /// The canonical request as it arrived, and as it may have been before a proxy changed its host or path. None unless
+    /// the signature covers all headers that decide what the request does.
+    fn canonical_requests(&self, request: &Request) -> Vec<Vec<u8>> {
         let names: Vec<&str> = self.signed_headers.split(';').collect();
         let is_covered = |name| names.contains(&name) || !request.headers().contains_key(name);
         // A repeated name would multiply the work.
-        if !is_covered("host") || !is_covered("x-amz-target") || !names.is_sorted_by(|a, b| a < b) {
-            return None;
+        if !is_covered("host")
+            || !is_covered("x-amz-target")
+            || !names.is_sorted_by(|a, b| a < b)
+            || self.signed_headers.bytes().any(|byte| byte.is_ascii_uppercase())
+        {
+            return Vec::new();
         }
-        let mut pairs: Vec<_> = query_of(request)
-            .filter(|(name, _)| name != "X-Amz-Signature")
-            .map(|(name, value)| [escaped(&name).to_string(), escaped(&value).to_string()])
-            .collect();
-        pairs.sort_unstable();
-        let query = pairs.iter().map(|pair| pair.join("=")).collect::<Vec<_>>().join("&");
-        let path = utf8_percent_encode(request.uri().path(), const { &ESCAPED.remove(b'/') });
-        let mut text = format!("{}\n{path}\n{query}\n", request.method()).into_bytes();
-        for name in names {
-            if name.bytes().any(|byte| byte.is_ascii_uppercase()) {
-                return None;
+        // TLS protects the body then, as it does a bearer token.
+        let body = match self.is_payload_unsigned {
+            true => UNSIGNED_PAYLOAD.to_owned(),
+            false => hex::encode(digest(&SHA256, request.body())),
+        };
+        let (query, mut all) = (canonical_query(request), Vec::new());
+        for path in proxy::possible_paths(request) {
+            let path = utf8_percent_encode(&path, const { &ESCAPED.remove(b'/') });
+            for host in proxy::possible_hosts(request) {
+                let mut text = format!("{}\n{path}\n{query}\n", request.method()).into_bytes();
+                for &name in &names {
+                    let value =
+                        if name == "host" { host.into() } else { canonical_header(request, name) };
+                    text.extend([name.as_bytes(), b":", &value, b"\n"].concat());
+                }
+                text.extend(format!("\n{}\n{body}", self.signed_headers).as_bytes());
+                all.push(text);
             }
-            let values = request.headers().get_all(name).iter().map(|value| {
-                let words = value.as_bytes().split(u8::is_ascii_whitespace);
-                words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join(&b' ')
-            });
-            let values = values.collect::<Vec<_>>().join(&b',');
-            text.extend([name.as_bytes(), b":", &values, b"\n"].concat());
         }
-        let body = hex::encode(digest(&SHA256, request.body()));
-        text.extend(format!("\n{}\n{body}", self.signed_headers).as_bytes());
-        Some(text)
+        all
     }
+}
+
+fn canonical_query(request: &Request) -> String {
+    let mut pairs: Vec<_> = query_of(request)
+        .filter(|(name, _)| name != "X-Amz-Signature")
+        .map(|(name, value)| [escaped(&name).to_string(), escaped(&value).to_string()])
+        .collect();
+    pairs.sort_unstable();
+    pairs.iter().map(|pair| pair.join("=")).collect::<Vec<_>>().join("&")
+}
+
+fn canonical_header(request: &Request, name: &str) -> Vec<u8> {
+    let values = request.headers().get_all(name).iter().map(|value| {
+        let words = value.as_bytes().split(u8::is_ascii_whitespace);
+        words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join(&b' ')
+    });
+    values.collect::<Vec<_>>().join(&b',')
+}
+
+/// `Sat, 31 Jan 2026 23:59:59 GMT` as `20260131T235959Z`.
+fn from_http_date(date: &str) -> Option<String> {
+    const MONTHS: [&str; 12] =
+        ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
+    let mut words = date.split_once(", ")?.1.split(' ');
+    let [day, month, year, time, zone] = std::array::from_fn(|_| words.next().unwrap_or_default());
+    let month = 1 + MONTHS.iter().position(|name| *name == month)?;
+    // botocore writes the zone as a number.
+    matches!(zone, "GMT" | "-0000" | "+0000")
+        .then(|| format!("{year}{month:02}{day:0>2}T{}Z", time.replace(':', "")))
 }
 
 fn query_of(request: &Request) -> form_urlencoded::Parse<'_> {

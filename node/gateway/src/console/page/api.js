@@ -13,9 +13,12 @@ export const pathOf = (queue) => `/queues/${/^\.\.?$/.test(queue) ? "=" : ""}${e
 /** A query string of the values that are set. */
 export const queryOf = (values) => new URLSearchParams(Object.entries(values).filter(([, value]) => value));
 
-/** The answer as JSON. Throws an error whose `status` is undefined if the node did not answer. */
+/**
+ * The answer as JSON. Throws an error whose `status` is undefined if the node did not answer. A proxy may serve the
+ * node below a path, so `path` is resolved from this file's own address.
+ */
 export async function call(method, path, { query = {}, body, patience = 60_000 } = {}) {
-  const response = await fetch(`${path}?${queryOf(query)}`, {
+  const response = await fetch(new URL(`..${path}?${queryOf(query)}`, import.meta.url), {
     method,
     headers: token.read() ? { authorization: `Bearer ${token.read()}` } : {},
     body: JSON.stringify(body),

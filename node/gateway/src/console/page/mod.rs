@@ -8,11 +8,17 @@ use hyper::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, HeaderValue};
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
      base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
 
+const MARKUP: &str = "text/html; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
-/// The files are public: they hold nothing of the cluster.
-pub(super) fn file(path: &str) -> Option<Response> {
-    find(path).map(|(kind, text)| confined(kind, text.to_owned()))
+/// The files are public: they hold nothing of the cluster. `base` is the path below which the browser finds them.
+pub(super) fn file(path: &str, base: &str) -> Option<Response> {
+    let (kind, text) = find(path)?;
+    if kind != MARKUP || base.is_empty() {
+        return Some(confined(kind, text.to_owned()));
+    }
+    // Relative links would leave the base if the browser has it without a slash at its end.
+    Some(confined(kind, text.replace("=\"./", &format!("=\"{base}/"))))
 }
 
 pub(super) fn confined(kind: &'static str, body: String) -> Response {
@@ -25,7 +31,7 @@ pub(super) fn confined(kind: &'static str, body: String) -> Response {
 /// The content type and the text of the file at a path.
 fn find(path: &str) -> Option<(&'static str, &'static str)> {
     Some(match path {
-        "/" | "/console" => ("text/html; charset=utf-8", include_str!("index.html")),
+        "/" | "/console" => (MARKUP, include_str!("index.html")),
         "/console/style.css" => ("text/css; charset=utf-8", include_str!("style.css")),
         "/console/icon.svg" => ("image/svg+xml", include_str!("icon.svg")),
         "/console/actions.js" => (SCRIPT, include_str!("actions.js")),

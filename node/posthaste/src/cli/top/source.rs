@@ -107,12 +107,18 @@ impl Source {
 struct Link {
     sender: SendRequest<String>,
     address: String,
+    /// The path of a public URL.
+    base: String,
     pass: Option<Pass>,
 }
 
 impl Link {
     async fn open(url: &str, pass: Option<&Pass>) -> Result<Self, Trouble> {
-        let address = url.parse::<Uri>()?.authority().ok_or("it has no host")?.to_string();
+        let url: Uri = url.parse()?;
+        let port =
+            url.port_u16().unwrap_or(if url.scheme_str() == Some("http") { 80 } else { 443 });
+        let address = format!("{}:{port}", url.host().ok_or("it has no host")?);
+        let base = url.path().trim_end_matches('/').to_owned();
         let stream = TcpStream::connect(&address).await?;
         let wire = match pass {
             Some(pass) => pass.encrypt(stream).await?,
@@ -120,11 +126,11 @@ impl Link {
         };
         let (sender, connection) = handshake(TokioIo::new(wire)).await?;
         tokio::spawn(connection);
-        Ok(Self { sender, address, pass: pass.cloned() })
+        Ok(Self { sender, address, base, pass: pass.cloned() })
     }
 
     async fn get(&mut self, target: &str) -> Result<Value, Trouble> {
-        let mut request = Request::get(target).header(HOST, &self.address);
+        let mut request = Request::get([&self.base, target].concat()).header(HOST, &self.address);
         if let Some(pass) = &self.pass {
             request = request.header(AUTHORIZATION, format!("Bearer {}", *pass.token()));
         }

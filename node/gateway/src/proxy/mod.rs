@@ -1,0 +1,121 @@
+//! A request as its caller made it, before reverse proxies rewrote it.
+//!
+//! Believes only the operator's settings, and the headers of the proxies that those name. Next: `public_url` and
+//! `network` for the settings, `forwarded` for the headers.
+
+pub(crate) mod forwarded;
+mod network;
+mod public_url;
+
+pub use network::Network;
+pub use public_url::PublicUrl;
+
+use crate::exchange::{Arrival, Request, arrival, header};
+use forwarded::Forwarded;
+use hyper::Uri;
+use hyper::header::{HOST, HeaderValue};
+use hyper::http::request::Parts;
+use std::sync::Arc;
+
+/// What stands between callers and the listener.
+pub(crate) struct Ingress {
+    public_url: Option<Arc<PublicUrl>>,
+    trusted_proxies: Vec<Network>,
+}
+
+/// What is known of a request beyond its connection; an extension of those for which there is anything.
+#[derive(Clone)]
+struct Resolved {
+    public_url: Option<Arc<PublicUrl>>,
+    forwarded: Forwarded,
+    /// The target as it arrived, with the public URL's path if the proxy has left that in.
+    target: Uri,
+}
+
+impl Ingress {
+    pub(crate) fn new(public_url: Option<PublicUrl>, trusted_proxies: Vec<Network>) -> Self {
+        Self { public_url: public_url.map(Arc::new), trusted_proxies }
+    }
+
+    /// Notes how a request arrived, and takes the public URL's path off its target. Comes before all else.
+    pub(crate) fn resolve(&self, head: &mut Parts, mut arrival: Arrival) {
+        // RFC 9112 §3.2.2: the authority of an absolute target replaces `Host`.
+        if let Some(Ok(host)) = head.uri.authority().map(|it| HeaderValue::try_from(it.as_str())) {
+            head.headers.insert(HOST, host);
+        }
+        if self.public_url.is_some() || !self.trusted_proxies.is_empty() {
+            let forwarded =
+                Forwarded::of(&head.headers, arrival.remote.ip(), &self.trusted_proxies);
+            arrival.is_encrypted |= forwarded.is_https == Some(true);
+            let target = head.uri.clone();
+            if let Some(inner) = self.public_url.as_ref().and_then(|url| url.strip_path(&target)) {
+                head.uri = inner;
+            }
+            let public_url = self.public_url.clone();
+            head.extensions.insert(Resolved { public_url, forwarded, target });
+        }
+        head.extensions.insert(arrival);
+    }
+}
+
+fn resolved<B>(request: &hyper::Request<B>) -> Option<&Resolved> {
+    request.extensions().get()
+}
+
+pub(crate) fn public_url<B>(request: &hyper::Request<B>) -> Option<&PublicUrl> {
+    resolved(request)?.public_url.as_deref()
+}
+
+/// The path below which callers reach the listener, like `/mq`; empty for the root.
+pub(crate) fn base_path<B>(request: &hyper::Request<B>) -> &str {
+    public_url(request).map_or("", PublicUrl::path)
+}
+
+/// The `Host` that the caller sent, as far as trusted proxies tell.
+pub(crate) fn host(request: &Request) -> Option<&str> {
+    resolved(request).and_then(|it| it.forwarded.host.as_deref()).or_else(|| header(request, HOST))
+}
+
+/// The URL under which this caller reaches the listener, without a slash at its end.
+pub(crate) fn base_url(request: &Request) -> String {
+    if let Some(url) = public_url(request) {
+        return url.to_string();
+    }
+    // Anybody may claim this, since it changes only their own answer.
+    let is_claimed = header(request, "x-forwarded-proto") == Some("https");
+    let scheme = if is_claimed || arrival(request).is_encrypted { "https" } else { "http" };
+    match host(request) {
+        Some(host) => format!("{scheme}://{host:.300}"),
+        None => format!("{scheme}://{}", arrival(request).local),
+    }
+}
+
+/// The hosts that the caller may have named, the one that arrived first.
+pub(crate) fn possible_hosts(request: &Request) -> Vec<&str> {
+    let arrived = header(request, HOST).or(Some(""));
+    let all = [arrived, host(request), public_url(request).map(PublicUrl::authority)];
+    let mut hosts = Vec::from_iter(all.into_iter().flatten());
+    hosts.dedup();
+    hosts
+}
+
+/// The paths that the caller may have asked for, the one that arrived first.
+pub(crate) fn possible_paths(request: &Request) -> Vec<String> {
+    let arrived = resolved(request).map_or(request.uri(), |it| &it.target).path();
+    let (base, inner) = (base_path(request), request.uri().path());
+    let mut paths = vec![arrived.to_owned(), [base, inner].concat()];
+    if inner == "/" && !base.is_empty() {
+        paths.push(base.to_owned());
+    }
+    paths.dedup();
+    paths
+}
+
+/// Where a request came from, for the audit log.
+pub(crate) fn source(request: &Request) -> String {
+    let peer = arrival(request).remote;
+    match resolved(request).and_then(|it| it.forwarded.client) {
+        Some(client) => format!("{client} through {peer}"),
+        None => peer.to_string(),
+    }
+}

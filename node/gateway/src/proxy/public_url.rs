@@ -1,0 +1,132 @@
+//! The URL under which callers reach the listener.
+
+use hyper::Uri;
+use std::fmt;
+use std::str::FromStr;
+
+/// Names and ports of DNS are shorter, and every queue's URL repeats this.
+const BYTES_MAX: usize = 512;
+/// The first segments of the listener's own paths. Below one of them, a stripped path would look like a whole one.
+const OWN_SEGMENTS: [&str; 5] = ["queues", "console", "openapi.json", "readyz", "healthz"];
+
+/// A URL like `https://mq.example.com` or `http://example.com:8080/mq`, in the form that browsers and SDKs send: the
+/// host in lower case, and no default port.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct PublicUrl {
+    scheme: &'static str,
+    host: String,
+    authority: String,
+    path: String,
+}
+
+impl PublicUrl {
+    /// The name or IP address, without brackets.
+    #[must_use]
+    pub fn host(&self) -> &str {
+        &self.host
+    }
+
+    pub(crate) fn authority(&self) -> &str {
+        &self.authority
+    }
+
+    /// Empty, or with a slash at its beginning and none at its end.
+    pub(crate) fn path(&self) -> &str {
+        &self.path
+    }
+
+    /// As in the header `Origin`.
+    pub(crate) fn origin(&self) -> String {
+        format!("{}://{}", self.scheme, self.authority)
+    }
+
+    /// The target without this URL's path; `None` if it does not begin with one.
+    pub(super) fn strip_path(&self, target: &Uri) -> Option<Uri> {
+        let whole = target.path_and_query().filter(|_| !self.path.is_empty())?;
+        let rest = whole.as_str().strip_prefix(&self.path)?;
+        match rest.bytes().next() {
+            Some(b'/') => rest.parse().ok(),
+            Some(b'?') | None => format!("/{rest}").parse().ok(),
+            Some(_) => None,
+        }
+    }
+}
+
+impl FromStr for PublicUrl {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let rule = "it must be http:// or https://, a host, and perhaps a port and a path, like https://example.com/mq";
+        let is_plain = |it: char| it.is_ascii_alphanumeric() || "-._~".contains(it);
+        if text.len() > BYTES_MAX || !text.chars().all(|it| is_plain(it) || ":/[]".contains(it)) {
+            return Err(rule);
+        }
+        let uri: Uri = text.parse().map_err(|_| rule)?;
+        let (scheme, default_port) = match uri.scheme_str() {
+            Some("http") => ("http", 80),
+            Some("https") => ("https", 443),
+            _ => return Err(rule),
+        };
+        let (written, host) = uri.authority().map(|it| (it.as_str(), it.host())).ok_or(rule)?;
+        let port = if written == host { Some(default_port) } else { uri.port_u16() };
+        let (port, mut authority) = (port.ok_or(rule)?, host.to_ascii_lowercase());
+        let host = match authority.strip_prefix('[').and_then(|it| it.strip_suffix(']')) {
+            Some(address) if address.parse::<std::net::Ipv6Addr>().is_ok() => address.to_owned(),
+            None if !host.is_empty() && host.chars().all(is_plain) => authority.clone(),
+            _ => return Err(rule),
+        };
+        if port != default_port {
+            authority += &format!(":{port}");
+        }
+        let path = uri.path().trim_end_matches('/');
+        let is_segment = |it: &str| !matches!(it, "" | "." | "..") && it.chars().all(is_plain);
+        if !path.split('/').skip(1).all(is_segment) {
+            return Err(rule);
+        }
+        if path.split('/').nth(1).is_some_and(|first| OWN_SEGMENTS.contains(&first)) {
+            return Err(
+                "its path must not begin like one of the node's own; take another, like /mq",
+            );
+        }
+        Ok(Self { scheme, host, authority, path: path.to_owned() })
+    }
+}
+
+/// Without a slash at the end.
+impl fmt::Display for PublicUrl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}://{}{}", self.scheme, self.authority, self.path)
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "a test may fail")]
+mod tests {
+    use super::PublicUrl;
+
+    #[test]
+    fn a_url_is_kept_as_clients_send_it() {
+        for (given, kept, host) in [
+            ("https://MQ.example.com:443/", "https://mq.example.com", "mq.example.com"),
+            ("http://[::1]:443/a/B/", "http://[::1]:443/a/B", "::1"),
+        ] {
+            let url: PublicUrl = given.parse().unwrap();
+            assert_eq!((&*url.to_string(), url.host()), (kept, host));
+        }
+        let tails =
+            ["", ":1", "a:", "a:99999", "u@a", "[a]", "a/b?c", "a#b", "a//b", "a/..", "a/queues"];
+        for wrong in tails.map(|it| format!("http://{it}")).into_iter().chain(["a:1".into()]) {
+            assert!(wrong.parse::<PublicUrl>().is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn only_whole_segments_are_stripped() {
+        let url: PublicUrl = "http://a/mq".parse().unwrap();
+        let strip = |it: &str| url.strip_path(&it.parse().unwrap()).map(|it| it.to_string());
+        for (target, inner) in [("/mq", "/"), ("/mq?a", "/?a"), ("/mq/queues?a", "/queues?a")] {
+            assert_eq!(strip(target).as_deref(), Some(inner));
+        }
+        assert_eq!([strip("/mqtt"), strip("/queues")], [None, None]);
+    }
+}
