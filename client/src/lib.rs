@@ -63,9 +63,11 @@ mod users;
 
 pub use api::{Client, Pending};
 pub use backup::{BackupError, BackupProgress};
+#[doc(hidden)]
+pub use engine::queue::CallId;
 pub use engine::queue::{
     Accepted, Description, GROUP_HEADER, Lease, Precondition, QueueSettings, ReceiveMode, Redrive,
-    RedriveState, Refusal, Retention, SendOptions, Settled, Settlement,
+    RedriveState, Refusal, Retention, SendOptions, Settled, Settlement, Skipped,
 };
 pub use error::{CallError, ConnectError, Rejected, Unknown};
 pub use freshness::{Read, ReadFrom};

@@ -5,16 +5,16 @@
 use crate::api::{Answer, Client, millis};
 use crate::error::{CallError, Rejected, closed, invalid, unexpected};
 use crate::freshness::ReadFrom;
-use crate::handover::{Answered, Ask, BODIES_WEIGHT, Payload};
+use crate::handover::{Ask, BODIES_WEIGHT, Payload};
 use crate::message::{Delivery, Handle, NewMessage, check_queue, decode, encoded_bytes_max};
 use bytes::Bytes;
 use engine::hlc::Hlc;
-use engine::ids::Position;
+use engine::ids::{LogIndex, Position};
 use engine::limits;
 use engine::queue::{
-    Accepted, Action, Description, GROUP_HEADER, Handout, Held, Inquiry, Invalid, Lease, Message,
-    Operation, Outcome, Precondition, QueueSettings, ReceiveMode, Redrive, Refusal, Reply,
-    SendOptions, Settled, Settlement,
+    Accepted, Action, CallId, CallOptions, Description, Detail, GROUP_HEADER, Handout, Held,
+    Inquiry, Invalid, Lease, Message, Operation, Outcome, Precondition, QueueSettings, ReceiveMode,
+    Redrive, RedriveState, Refusal, Reply, SendOptions, Settled, Settlement,
 };
 use std::time::Duration;
 use tokio::time::Instant;
@@ -78,6 +78,11 @@ pub struct Received {
     pub stamp: Hlc,
     /// When [`Queue::receive`] first delivered it.
     pub first_delivered: Hlc,
+    /// For a dead letter, the queue in which it last failed. Always `None` in a cluster below level 8.
+    pub source: Option<String>,
+    /// Whether an earlier attempt of the same call got it too; see [`Queue::once`].
+    #[doc(hidden)]
+    pub is_repeated: bool,
 }
 
 /// A cheap handle on one queue, which need not exist. Every call fails with a [`QueueError`].
@@ -101,13 +106,15 @@ pub struct Queue {
     client: Client,
     name: String,
     precondition: Precondition,
+    options: CallOptions,
 }
 
 impl Client {
     /// A handle on the queue of this name.
     #[must_use]
     pub fn queue(&self, name: impl Into<String>) -> Queue {
-        Queue { client: self.clone(), name: name.into(), precondition: Precondition::None }
+        let (precondition, options) = (Precondition::None, CallOptions::default());
+        Queue { client: self.clone(), name: name.into(), precondition, options }
     }
 }
 
@@ -124,6 +131,23 @@ impl Queue {
         Self { precondition, ..self }
     }
 
+    /// The same queue for the attempts of one call, which take effect once; see [`CallOptions::once`]. Sends ignore it:
+    /// their messages have ids.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn once(mut self, call: CallId) -> Self {
+        self.options.once = Some(call);
+        self
+    }
+
+    /// The same queue for a call that applies up to the entry at `index`; see [`CallOptions::as_of`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn as_of(mut self, index: LogIndex) -> Self {
+        self.options.as_of = Some(index);
+        self
+    }
+
     /// Creates the queue; refused if it exists.
     pub async fn create(&self, settings: QueueSettings) -> Result<(), QueueError> {
         check_labels(&settings)?;
@@ -132,17 +156,35 @@ impl Queue {
 
     /// Reads the queue's counters and settings, linearizably; refused if it does not exist.
     pub async fn describe(&self) -> Result<Description, QueueError> {
-        match self.inquire(Inquiry::Describe { queue: self.name.clone() }).await? {
-            Outcome::Described(description) => Ok(*description),
-            other => Err(unexpected(&other).into()),
+        let described = self.describe_by(Inquiry::Describe { queue: self.name.clone() }).await?;
+        // Few queues have details, and a cluster below level 8 cannot be asked for them.
+        if described.redrives.iter().all(|redrive| redrive.state == RedriveState::Completed) {
+            return Ok(described);
         }
+        match self.describe_by(Inquiry::DescribeInDetail { queue: self.name.clone() }).await {
+            Err(QueueError::TooOld) => Ok(described),
+            detailed => detailed,
+        }
+    }
+
+    async fn describe_by(&self, inquiry: Inquiry) -> Result<Description, QueueError> {
+        let (outcome, details) = self.inquire(inquiry).await?;
+        let Outcome::Described(mut description) = outcome else {
+            return Err(unexpected(&outcome).into());
+        };
+        for detail in details {
+            if let Detail::Skipped(skipped) = detail {
+                description.redrive_skipped.push(skipped);
+            }
+        }
+        Ok(*description)
     }
 
     /// The leases on the messages with these positions, at most 4,096. A lease's token and position form a [`Handle`].
     pub async fn leases(&self, positions: &[Position]) -> Result<Vec<Option<Lease>>, QueueError> {
         check("positions", positions.len().max(1), limits::MESSAGES_PER_RECEIVE_MAX)?;
         let (queue, positions) = (self.name.clone(), positions.to_vec());
-        match self.inquire(Inquiry::Leases { queue, positions }).await? {
+        match self.inquire(Inquiry::Leases { queue, positions }).await?.0 {
             Outcome::Leases(leases) => Ok(leases),
             other => Err(unexpected(&other).into()),
         }
@@ -169,7 +211,8 @@ impl Queue {
             let unchanged = self.clone().provided(Precondition::Revision(revision));
             match unchanged.set(settings.clone()).await {
                 Err(QueueError::Refused { refusal: Refusal::Changed, .. })
-                    if Instant::now() < deadline => {}
+                    // Reading again does not move the point in the log.
+                    if Instant::now() < deadline && (self.options.as_of.is_none() || self.describe().await?.revision != revision) => {}
                 done => return done.map(|()| settings),
             }
         }
@@ -213,9 +256,10 @@ impl Queue {
         let each = messages
             .into_iter()
             .map(|(message, options)| Ok((self.message(message, &options)?, options)));
-        let answer = self.submit(Action::Send(each.collect::<Result<_, QueueError>>()?)).await?;
+        let send = Action::Send(each.collect::<Result<_, QueueError>>()?);
+        let answer = self.submit(send, CallOptions::default()).await?;
         Ok(async move {
-            match self.outcome(answer.await.map_err(closed)??)? {
+            match self.outcome(answer.await.map_err(closed)??.0)? {
                 (Outcome::Sent(accepted), _) if accepted.len() == count => Ok(accepted),
                 (other, _) => Err(unexpected(&other).into()),
             }
@@ -232,10 +276,23 @@ impl Queue {
     /// Receives up to `max` messages, without waiting. If the future is dropped, leased messages return when their lease
     /// ends, and taken ones are lost.
     pub async fn receive(&self, max: u32, mode: ReceiveMode) -> Result<Vec<Received>, QueueError> {
-        let (outcome, bodies) = self.perform(Action::Receive { max, mode }).await?;
+        let mut options = CallOptions::default();
+        (options.once, options.is_detailed) = (self.options.once, true);
+        let receive = |options| async move {
+            let answer = self.submit(Action::Receive { max, mode }, options).await?;
+            let (reply, bodies) = answer.await.map_err(closed)??;
+            Ok::<_, QueueError>((self.outcome(reply)?, bodies))
+        };
+        let ((outcome, details), bodies) = match receive(options).await {
+            Err(QueueError::TooOld) if options.once.is_none() => {
+                receive(CallOptions::default()).await?
+            }
+            answered => answered?,
+        };
         let Outcome::Received { token, until, handouts } = outcome else {
             return Err(unexpected(&outcome).into());
         };
+        let is_repeated = details.contains(&Detail::Repeated);
         let received = |(Handout { delivered, stamp, first_delivered }, body): (_, Bytes)| {
             let delivery = Delivery {
                 handle: Handle(Held { position: delivered.position, token }),
@@ -243,9 +300,20 @@ impl Queue {
                 attempt: delivered.attempt,
                 leased_until: until,
             };
-            Ok(Received { delivery, stamp, first_delivered })
+            Ok(Received { delivery, stamp, first_delivered, source: None, is_repeated })
         };
-        handouts.into_iter().zip(bodies).map(received).collect()
+        let all: Result<Vec<_>, QueueError> =
+            handouts.into_iter().zip(bodies).map(received).collect();
+        let mut all = all?;
+        for detail in details {
+            let Detail::Source { queue, handouts } = detail else { continue };
+            for at in handouts {
+                if let Some(received) = all.get_mut(at as usize) {
+                    received.source = Some(queue.clone());
+                }
+            }
+        }
+        Ok(all)
     }
 
     /// Settles deliveries of any receive. Unless the queue is grouped, a handle counts after its lease too, as long as
@@ -261,7 +329,7 @@ impl Queue {
         }
     }
 
-    /// Starts to move the available messages to the queue `to`, or each back to the queue that it was sent to.
+    /// Starts to move the available messages to the queue `to`, or each back to the queue in which it failed.
     /// [`describe`](Self::describe) shows the progress.
     pub async fn redrive(
         &self,
@@ -309,18 +377,18 @@ impl Queue {
         Ok(message)
     }
 
-    async fn inquire(&self, inquiry: Inquiry) -> Result<Outcome, QueueError> {
+    async fn inquire(&self, inquiry: Inquiry) -> Result<(Outcome, Vec<Detail>), QueueError> {
         check_queue(&self.name).map_err(invalid)?;
         let query = inquiry.encode().into();
         let read = self.client.ask(|caller| Ask::Query { query, from: ReadFrom::Leader, caller });
-        Ok(self.outcome(read.await?.value)?.0)
+        self.outcome(read.await?.value.0)
     }
 
-    async fn perform(&self, action: Action) -> Result<(Outcome, Vec<Bytes>), QueueError> {
-        self.outcome(self.submit(action).await?.await.map_err(closed)??)
+    async fn perform(&self, action: Action) -> Result<(Outcome, Vec<Detail>), QueueError> {
+        self.outcome(self.submit(action, self.options).await?.await.map_err(closed)??.0)
     }
 
-    async fn submit(&self, action: Action) -> Result<Answer, QueueError> {
+    async fn submit(&self, action: Action, options: CallOptions) -> Result<Answer, QueueError> {
         check_queue(&self.name).map_err(invalid)?;
         let weight = match &action {
             Action::Send(messages) => ACCEPTED_WEIGHT * messages.len(),
@@ -328,7 +396,8 @@ impl Queue {
             Action::Settle(held) => held.len(),
             _ => NAMING_WEIGHT,
         };
-        let operation = Operation::new(&self.name, action).provided(self.precondition);
+        let operation =
+            Operation::new(&self.name, action).provided(self.precondition).with(options);
         let (bytes_max, payload) = if let Action::Send(messages) = &operation.action {
             let bytes_max = self.name.len() + messages.iter().map(sent_bytes_max).sum::<usize>();
             (bytes_max, Payload::Unstamped(Box::new(operation)))
@@ -340,10 +409,10 @@ impl Queue {
         Ok(self.client.submit_payload(payload, bytes_max, weight).await?)
     }
 
-    fn outcome(&self, (reply, bodies): Answered) -> Result<(Outcome, Vec<Bytes>), QueueError> {
-        match (Outcome::of(&reply), reply) {
-            (Some(Outcome::Refused(refusal)), _) => Err(self.refused(refusal)),
-            (Some(outcome), _) => Ok((outcome, bodies)),
+    fn outcome(&self, reply: Reply) -> Result<(Outcome, Vec<Detail>), QueueError> {
+        match (Outcome::with_details_of(&reply), reply) {
+            (Some((Outcome::Refused(refusal), _)), _) => Err(self.refused(refusal)),
+            (Some(outcome), _) => Ok(outcome),
             (None, Reply::Invalid(why)) => Err(invalid(why).into()),
             (None, other) => Err(unexpected(&other).into()),
         }

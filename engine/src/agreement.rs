@@ -15,6 +15,7 @@
 //! | 5 | the state records from which entry senders are verified |
 //! | 6 | a queue keeps its waiting room after it has returned to log order |
 //! | 7 | operations on queues: delays, groups, keys, late settlement, settings, deletion, redrive |
+//! | 8 | calls that are safe to repeat or to arrive late; returned deliveries; the sources of dead letters; watches can be taken back |
 //!
 //! Owns the values. Next: `crate::engine::agreement` for when the level is raised, `wire::operator` for the related
 //! requests.
@@ -30,7 +31,7 @@ use core::ops::RangeInclusive;
 /// The level that every build speaks, and every cluster begins with.
 pub const LEVEL_MIN: u16 = 1;
 /// The highest level that this build speaks.
-pub const LEVEL_MAX: u16 = 7;
+pub const LEVEL_MAX: u16 = 8;
 
 /// The first level with replicated settings and per-queue ids.
 pub const LEVEL_SETTINGS: u16 = 2;
@@ -45,6 +46,8 @@ pub const LEVEL_SENDERS: u16 = 5;
 pub const LEVEL_LASTING_ROOMS: u16 = 6;
 /// The first level with [`Operation`](crate::queue::Operation).
 pub const LEVEL_OPERATIONS: u16 = 7;
+/// The first level at which an operation can carry the id of its call, and the point in the log up to which it applies.
+pub const LEVEL_CALLS: u16 = 8;
 
 /// Settings that decide what the replicated state does, and so are the same on every member.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]

@@ -23,6 +23,11 @@ pub const OPERATION_HEADERS_BYTES_MAX: usize = 2 * 1024 * 1024;
 pub const KEY_BYTES_MAX: usize = 512;
 /// Deduplication keys of all queues; beyond it the key that would end first is forgotten.
 pub const KEYS_MAX: usize = 10_000_000;
+/// Remembered calls of all queues, and likewise the messages of remembered receives; beyond it the call that would end
+/// first is forgotten.
+pub const CALLS_MAX: usize = 1_000_000;
+/// For how long a receive can be repeated under the id of its call, in log time.
+pub const RECEIVE_REPEAT_MILLIS: u64 = 5 * 60 * 1_000;
 /// Most bytes in the names and values of a queue's attributes and tags.
 pub const QUEUE_LABELS_BYTES_MAX: usize = 64 * 1024;
 /// Most messages in one send command.

@@ -1,8 +1,8 @@
 //! The queues by name: how they are found, created, changed and deleted.
 //!
 //! Owns the numbers of lines, which are reused. A deleted queue stays as an empty *tombstone* while another queue sends
-//! its dead letters there, or a dead letter that was sent to it waits elsewhere: both hold its number. Clients never see
-//! a tombstone. Next: `line` for a queue's messages, `redrive` for the other timer of a queue.
+//! its dead letters there, or a dead letter that was sent to it or failed in it waits elsewhere: both hold its number.
+//! Clients never see a tombstone. Next: `line` for a queue's messages, `redrive` for the other timer of a queue.
 
 use super::life::Life;
 use super::line::{Line, watch_key};
@@ -128,6 +128,9 @@ impl Queues {
             self.change_life(line, |life| {
                 *life = Life { created, modified: created, ..Life::default() };
             });
+            if self.has_calls {
+                self.lines[line as usize].history.created = self.index;
+            }
         }
     }
 
@@ -236,6 +239,9 @@ impl Queues {
         self.set_limits(number, Retention::default(), None);
         self.change_life(number, |life| *life = Life::deleted());
         let line = &mut self.lines[number as usize];
+        if self.has_calls {
+            self.deletions.note(&line.name, self.index);
+        }
         if line.woken > 0 {
             self.woken.retain(|woken| *woken != number);
         }

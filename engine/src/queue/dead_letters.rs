@@ -14,7 +14,7 @@
 
 use super::leases::Hold;
 use super::machine::Queues;
-use super::messages::{Letter, SlotNo};
+use super::messages::{At, Letter, SlotNo};
 use super::order::is_room;
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, LogIndex, Position};
@@ -69,24 +69,26 @@ impl Queues {
             true => (0, Some(dead_letter)),
             false => (self.messages.deliveries(number), self.sent_to(number, &wait)),
         };
+        let source = (self.has_calls && !is_room).then_some(wait.queue);
         self.revive(dead_letter);
-        self.move_withheld(now, number, dead_letter, deliveries, sent_to);
+        let letter = Letter::new(self.place_next, deliveries, now, sent_to).failed_in(source);
+        self.move_withheld(number, dead_letter, letter);
+    }
+
+    /// The other queue in which a message last failed. For a dead letter from before level 8, the one it was sent to.
+    pub(super) fn source(&self, number: SlotNo) -> Option<u32> {
+        let letter = self.messages.letter_at(At::Now, number)?;
+        let source = letter.source().or(letter.sent_to().filter(|_| letter.deliveries > 0));
+        source.filter(|source| *source != self.messages[number].queue)
     }
 
     /// Moves a message that is hidden from receives and has no hold to the end of the queue `to`.
-    pub(super) fn move_withheld(
-        &mut self,
-        now: Hlc,
-        number: SlotNo,
-        to: u32,
-        deliveries: u32,
-        sent_to: Option<u32>,
-    ) {
+    /// The `letter` has the next place.
+    pub(super) fn move_withheld(&mut self, number: SlotNo, to: u32, letter: Letter) {
         self.leave_group(number);
-        self.messages.set_lapsed(number, LeaseToken::ZERO);
+        self.messages.forget_leases(number);
         let wait = self.messages[number].clone();
         self.lines[wait.queue as usize].unlink(&mut self.messages, number, &wait);
-        let letter = Letter::new(self.place_next, deliveries, now, sent_to);
         self.place_next.offset += 1;
         self.unindex_letter(number, &wait);
         self.messages.become_letter(number, to, letter);

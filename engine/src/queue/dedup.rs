@@ -69,6 +69,10 @@ impl Dedup {
         self.none_is_over_until = Hlc::ZERO;
     }
 
+    pub(super) fn window_millis(&self) -> u64 {
+        self.window_millis
+    }
+
     /// An empty table with the same limits.
     pub(super) fn emptied(&self) -> Self {
         Self::new(self.window_millis, self.gone_max)

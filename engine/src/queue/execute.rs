@@ -57,7 +57,10 @@ impl Queues {
         let command = match Self::parse(command, limits::BODY_BYTES_MAX) {
             Ok(command) => command,
             Err(_) if self.has_operations && command.first() == Some(&TAG_OPERATION) => {
-                let operation = Self::parse_operation(command, limits::BODY_BYTES_MAX);
+                let operation = OperationView::parse(command)
+                    .filter(|operation| self.has_calls || !operation.needs_calls())
+                    .ok_or(Invalid::Undecodable)
+                    .and_then(|it| it.check(limits::BODY_BYTES_MAX).map(|()| it));
                 return operation.map_or_else(Reply::Invalid, |it| self.perform(context, it));
             }
             Err(invalid) => return Reply::Invalid(invalid),
@@ -247,6 +250,9 @@ impl Queues {
                 wait.count_attempt();
                 let attempt = before.saturating_add(wait.attempts());
                 let delivered = Delivered { position, len: wait.len, attempt };
+                if self.has_calls {
+                    self.messages.begin_lease(number);
+                }
                 self.messages.set_lapsed(number, LeaseToken::ZERO);
                 self.set_state(number, State::Leased);
                 self.leases.insert(Hold { position, until, token, slot: number });

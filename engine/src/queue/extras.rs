@@ -1,14 +1,16 @@
 //! What only some messages have: a group, the time of the first delivery, a lease that may be settled late.
 //!
-//! Extras take 32 bytes, allocated for a whole chunk of messages once one of them has any.
+//! Extras take 48 bytes, allocated for a whole chunk of messages once one of them has any.
 
 use super::messages::{Messages, SlotNo, State};
+use crate::encoding;
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, Position};
-use bincode::{Decode, Encode};
+use crate::state_machine::{RestoreError, SnapshotReader};
+use alloc::vec::Vec;
 
-/// The extras of a queued message; zero means none. Part of the snapshot format.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Encode, Decode)]
+/// The extras of a queued message; zero means none.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(super) struct Extras {
     pub(super) group: u64,
     /// For the first message of a ready group: its place among the ready groups.
@@ -16,9 +18,48 @@ pub(super) struct Extras {
     pub(super) first_delivered: Hlc,
     /// The token of its last lease, once that has ended. Changed only by [`Messages::set_lapsed`].
     pub(super) lapsed: LeaseToken,
+    /// The token of the lease before the last, which counts again if the last is returned. Since level 8, like the next.
+    pub(super) previous: LeaseToken,
+    /// Whether somebody may have seen the last delivery although its receiver has not, so that it cannot be returned.
+    pub(super) is_seen: bool,
+}
+
+impl Extras {
+    /// Appends the fields that the level has, for snapshots and digests.
+    pub(super) fn write(&self, has_calls: bool, out: &mut Vec<u8>) {
+        let Self { group, turn, first_delivered, lapsed, previous, is_seen } = self;
+        encoding::encode_into(&(group, turn, first_delivered, lapsed), out);
+        if has_calls {
+            encoding::encode_into(&(previous, is_seen), out);
+        }
+    }
+
+    pub(super) fn read(
+        has_calls: bool,
+        reader: &mut SnapshotReader<'_>,
+    ) -> Result<Self, RestoreError> {
+        let what = "a message's extras";
+        let (group, turn, first_delivered, lapsed) = reader.value(what)?;
+        let (previous, is_seen) = if has_calls { reader.value(what)? } else { Default::default() };
+        Ok(Self { group, turn, first_delivered, lapsed, previous, is_seen })
+    }
 }
 
 impl Messages {
+    /// Keeps the token of the lapsed lease, if any, as that of the lease before a new one.
+    #[inline]
+    pub(super) fn begin_lease(&mut self, number: SlotNo) {
+        if self.extras.find(number).is_some() {
+            self.change_extras(number, |it| (it.previous, it.is_seen) = (it.lapsed, false));
+        }
+    }
+
+    /// Forgets the leases of a message that leaves its queue.
+    pub(super) fn forget_leases(&mut self, number: SlotNo) {
+        self.set_lapsed(number, LeaseToken::ZERO);
+        self.begin_lease(number);
+    }
+
     pub(super) fn extras(&self, number: SlotNo) -> Extras {
         self.extras.find(number).copied().unwrap_or_default()
     }

@@ -96,6 +96,12 @@ impl Queues {
             hashed.take(self.counters_of_operations());
             self.send_keys.records().for_each(|record| hashed.take_encoded(record));
         }
+        if self.has_calls {
+            hashed.take_encoded(&self.deletions);
+            hashed.take(self.counts_of_calls());
+            self.calls.done.records().for_each(|record| hashed.take_encoded(record));
+            self.calls.receives.records().for_each(|record| hashed.take_encoded(record));
+        }
         hashed.take([self.lines_by_name.len() as u64]);
         for (name, line) in &self.lines_by_name {
             let line = &self.lines[*line as usize];
@@ -109,6 +115,9 @@ impl Queues {
             hashed.take([dead_letter.as_ref().map_or(0, |name| watch_key(name))]);
             if self.has_operations {
                 hashed.take_encoded(&line.life);
+            }
+            if self.has_calls {
+                hashed.take_encoded(&line.history);
             }
             for slot_number in line.after(&self.messages, None) {
                 self.digest_message(slot_number, &mut hashed);
@@ -144,13 +153,17 @@ impl Queues {
             if let Some(sent_to) = self.messages.letter_sent_to(slot_number) {
                 hashed.take([self.lines[sent_to as usize].key]);
             }
+            if let Some(source) = self.messages.letter_source(slot_number) {
+                hashed.take([self.lines[source as usize].key]);
+            }
         }
         if let Some(Position { index, offset }) = self.messages.moved_to(slot_number) {
             hashed.take([index.0, offset.into()]);
         }
         let extras = self.messages.extras(slot_number);
         if extras != Extras::default() {
-            hashed.take_encoded(&extras);
+            hashed.take([]);
+            extras.write(self.has_calls, &mut hashed.bytes);
         }
         if matches!(wait.state(), State::Leased | State::Delayed) {
             let hold = self.leases.find(position).expect("the message has a hold");

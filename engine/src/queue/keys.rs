@@ -239,6 +239,9 @@ impl Queues {
 
     /// Indexes a dead letter under its new queue.
     pub(super) fn index_letter(&mut self, number: SlotNo) {
+        if let Some(source) = self.messages.letter_source(number) {
+            self.lines[source as usize].references += 1;
+        }
         let Some(sent_to) = self.messages.letter_sent_to(number) else { return };
         self.lines[sent_to as usize].references += 1;
         let Self { messages, lines, keys, .. } = self;
@@ -250,6 +253,11 @@ impl Queues {
     /// Removes a dead letter from the index as it leaves the queue named in `wait`.
     #[inline]
     pub(super) fn unindex_letter(&mut self, number: SlotNo, wait: &Wait) {
+        if wait.is_letter()
+            && let Some(source) = self.messages.letter_source(number)
+        {
+            self.release_line(source);
+        }
         if wait.is_letter()
             && let Some(sent_to) = self.messages.letter_sent_to(number)
         {
@@ -269,7 +277,7 @@ impl Queues {
     }
 
     /// Checks the masks, the count of plain keys and the index of dead letters. Returns how many of those were sent to
-    /// each line.
+    /// each line or failed in it.
     pub(super) fn check_keys(&self) -> Vec<u64> {
         let mut references = vec![0; self.lines.len()];
         let masks = self.lines.iter().all(|line| line.mask == self.keys.mask(&line.name));
@@ -281,6 +289,11 @@ impl Queues {
         }) {
             let wait = &self.messages[number];
             plain += u64::from(is_plain(number) && !wait.is_remembered());
+            if let Some(source) =
+                self.messages.letter_at(At::Now, number).and_then(|it| it.source())
+            {
+                references[source as usize] += 1;
+            }
             let is_known = self.sent_to(number, wait).is_some();
             assert!(is_known != is_plain(number), "ids_are_plain_or_of_a_queue");
             if let Some(sent_to) = self.sent_to(number, wait).filter(|_| wait.is_letter()) {

@@ -2,8 +2,9 @@
 
 use super::protocol::command::Retention;
 use super::protocol::operation::QueueSettings;
-use super::protocol::outcome::{Redrive, RedriveState};
+use super::protocol::outcome::{Redrive, RedriveState, Skipped};
 use crate::hlc::Hlc;
+use crate::ids::{LogIndex, Position};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
@@ -26,6 +27,21 @@ pub(super) struct Life {
     pub(super) redrives: Vec<Redrive>,
     /// When the running redrive goes on.
     pub(super) redrive_at: Option<Hlc>,
+}
+
+/// What a queue notes of its past since level 8. Part of the snapshot format.
+#[derive(Clone, PartialEq, Default, Debug, Encode, Decode)]
+pub(super) struct History {
+    /// The entry that created the queue, or that raised the level.
+    pub(super) created: LogIndex,
+    /// The entry that started its last redrive.
+    pub(super) redriven: LogIndex,
+    /// The keys of messages up to this entry have ended.
+    pub(super) keys_purged: LogIndex,
+    /// What its remembered redrives left behind, the newest first.
+    pub(super) skipped: Vec<Skipped>,
+    /// The place of the last message that the last redrive left behind.
+    pub(super) skipped_last: Option<Position>,
 }
 
 impl Life {

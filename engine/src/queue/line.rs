@@ -7,7 +7,7 @@
 
 use super::groups::Groups;
 use super::keys::Mask;
-use super::life::Life;
+use super::life::{History, Life};
 use super::messages::{Messages, NO_SLOT, SlotNo, State, Wait};
 use super::protocol::command::Retention;
 use super::retention::Due;
@@ -65,6 +65,7 @@ pub(super) struct Line {
     /// The queues and dead letters that hold its number; see `catalog`.
     pub(super) references: u64,
     pub(super) life: Life,
+    pub(super) history: History,
 }
 
 /// The key of a queue's watchers.
@@ -110,6 +111,11 @@ impl Line {
     /// The oldest message.
     pub(super) fn first(&self) -> Option<SlotNo> {
         (self.first != NO_SLOT).then_some(self.first)
+    }
+
+    /// The newest message.
+    pub(super) fn last(&self) -> Option<SlotNo> {
+        (self.last != NO_SLOT).then_some(self.last)
     }
 
     pub(super) fn retention(&self) -> &Retention {

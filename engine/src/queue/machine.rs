@@ -6,9 +6,12 @@
 //! Next: `execute` for commands, `query` for reads, `line` for order, `leases` for holds, `dead_letters` for the
 //! delivery limit, `dedup` and `keys` for ids, `messages` for metadata, `snapshot` for serialisation.
 
+use super::as_of::Deletions;
+use super::calls::Calls;
 use super::catalog::Catalog;
 use super::dead_letters::place_before;
 use super::dedup::Dedup;
+use super::expiring::Expiring;
 use super::keys::{Keys, PerQueue};
 use super::leases::Leases;
 use super::line::{Line, watch_key};
@@ -20,10 +23,10 @@ use super::protocol::operation_codec::{ActionView, OperationView, TAG_OPERATION}
 use super::protocol::reply::Reply;
 use super::retention::Excess;
 use super::rights::{check_command, check_query};
-use super::send_keys::SendKeys;
+use super::send_keys::KeyRecord;
 use super::snapshot::SnapshotWriter;
 use crate::access::{Denied, User};
-use crate::agreement::{Agreement, LEVEL_MIN, LEVEL_OPERATIONS};
+use crate::agreement::{Agreement, LEVEL_CALLS, LEVEL_MIN, LEVEL_OPERATIONS};
 use crate::encoding;
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, LogIndex, Position};
@@ -56,11 +59,17 @@ pub struct Queues {
     pub(super) lines: Vec<Line>,
     pub(super) lines_by_name: BTreeMap<Arc<str>, u32>,
     pub(super) catalog: Catalog,
-    pub(super) send_keys: SendKeys,
+    pub(super) send_keys: Expiring<KeyRecord>,
+    /// The last scope of keys; see `send_keys`.
+    pub(super) key_scope_last: u64,
+    pub(super) calls: Calls,
+    pub(super) deletions: Deletions,
     /// The last turn that a group got; see `groups`.
     pub(super) turn_last: u64,
     /// The stamp of the entry that is being applied.
     pub(super) now: Hlc,
+    /// The index of that entry.
+    pub(super) index: LogIndex,
     pub(super) excess: Excess,
     pub(super) token_last: LeaseToken,
     pub(super) message_count: u64,
@@ -74,6 +83,8 @@ pub struct Queues {
     pub(super) level: u16,
     /// Whether the members have agreed on operations. Unlike `level`, a snapshot restores it.
     pub(super) has_operations: bool,
+    /// Likewise for the level of calls.
+    pub(super) has_calls: bool,
     /// Only for validation: it may differ between nodes.
     pub(super) body_bytes_max: u32,
 }
@@ -95,9 +106,13 @@ impl Queues {
             leases: Leases::new(),
             lines: Vec::new(),
             catalog: Catalog::default(),
-            send_keys: SendKeys::new(),
+            send_keys: Expiring::new(limits::KEYS_MAX),
+            key_scope_last: 0,
+            calls: Calls::new(limits::CALLS_MAX),
+            deletions: Deletions::at(LogIndex::ZERO),
             turn_last: 0,
             now: Hlc::ZERO,
+            index: LogIndex::ZERO,
             lines_by_name: BTreeMap::new(),
             excess: Excess::new(),
             token_last: LeaseToken::ZERO,
@@ -107,6 +122,7 @@ impl Queues {
             snapshot: None,
             level: LEVEL_MIN,
             has_operations: false,
+            has_calls: false,
             body_bytes_max,
         }
     }
@@ -239,7 +255,7 @@ impl StateMachine for Queues {
     }
 
     fn apply(&mut self, context: CommandContext, command: &[u8]) -> Reply {
-        self.now = context.log_time;
+        (self.index, self.now) = (context.index, context.log_time);
         let reply = self.execute(context, command);
         self.drop_excess(context.log_time);
         self.free_tombstones();
@@ -255,7 +271,7 @@ impl StateMachine for Queues {
     }
 
     fn advance(&mut self, index: LogIndex, log_time: Hlc) {
-        self.now = log_time;
+        (self.index, self.now) = (index, log_time);
         self.place_next = place_before(index);
         for _ in 0..EXPIRIES_PER_ADVANCE_MAX {
             let Some(hold) = self.leases.take_due(log_time) else { break };
@@ -270,6 +286,8 @@ impl StateMachine for Queues {
         self.drop_excess(log_time);
         self.free_tombstones();
         self.send_keys.forget_ended(log_time);
+        self.calls.done.forget_ended(log_time);
+        self.calls.receives.forget_ended(log_time);
         let budget = self.dedup.forget_budget(log_time, self.gone());
         if budget > 0 {
             self.forget_due(log_time, budget);
@@ -281,6 +299,9 @@ impl StateMachine for Queues {
         self.raise_level(index, agreement);
         self.level = agreement.level;
         self.has_operations |= agreement.level >= LEVEL_OPERATIONS;
+        if agreement.level >= LEVEL_CALLS && !self.has_calls {
+            self.begin_calls(index);
+        }
         self.attach_rooms();
     }
 
@@ -293,7 +314,7 @@ impl StateMachine for Queues {
 
     fn query(&self, query: &[u8]) -> Reply {
         if let Some(inquiry) = Inquiry::decode(query).filter(|_| self.has_operations) {
-            return self.inquire(inquiry).wrapped();
+            return self.inquire(inquiry);
         }
         match Query::decode(query) {
             Err(invalid) => Reply::Invalid(invalid),

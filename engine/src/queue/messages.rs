@@ -117,6 +117,8 @@ pub(super) struct Letter {
     pub(super) deliveries: u32,
     /// The queue that it was sent to, or [`NO_LINE`] if its key is plain.
     sent_to: u32,
+    /// The queue in which it last failed, or [`NO_LINE`]; noted since level 8.
+    source: u32,
     /// Log time of the move.
     pub(super) stamp: Hlc,
 }
@@ -125,7 +127,15 @@ impl Letter {
     pub(super) fn new(place: Position, deliveries: u32, stamp: Hlc, sent_to: Option<u32>) -> Self {
         let Position { index: place_index, offset: place_offset } = place;
         let sent_to = sent_to.unwrap_or(NO_LINE);
-        Self { place_index, place_offset, deliveries, sent_to, stamp }
+        Self { place_index, place_offset, deliveries, sent_to, source: NO_LINE, stamp }
+    }
+
+    pub(super) fn failed_in(self, source: Option<u32>) -> Self {
+        Self { source: source.unwrap_or(NO_LINE), ..self }
+    }
+
+    pub(super) fn source(&self) -> Option<u32> {
+        (self.source != NO_LINE).then_some(self.source)
     }
 
     pub(super) fn sent_to(&self) -> Option<u32> {
@@ -204,7 +214,7 @@ impl Wait {
         }
     }
 
-    /// Sets the count when restoring a snapshot.
+    /// Sets the count when restoring a snapshot, or undoing a delivery.
     pub(super) fn set_attempts(&mut self, attempts: u32) {
         assert!(attempts <= ATTEMPTS_MAX);
         self.packed = self.packed & !(u32::MAX << ATTEMPTS_SHIFT) | attempts << ATTEMPTS_SHIFT;
@@ -343,6 +353,11 @@ impl Messages {
     /// The queue that a dead letter was sent to; `None` if its key is plain.
     pub(super) fn letter_sent_to(&self, number: SlotNo) -> Option<u32> {
         self.letters[number].sent_to()
+    }
+
+    /// The queue in which a dead letter last failed, if that was noted.
+    pub(super) fn letter_source(&self, number: SlotNo) -> Option<u32> {
+        self.letters[number].source()
     }
 
     pub(super) fn state(&self, number: SlotNo) -> State {

@@ -12,6 +12,8 @@
 //!
 //! - Add a level (see [`agreement`](crate::agreement)), and a last variant of [`Action`] or [`Inquiry`], and if need be
 //!   of [`Outcome`] or [`Refusal`]. A new field would change encodings that are in logs: a new setting gets its own action.
+//!   What qualifies an operation is a new field of [`CallOptions`] with a new tag, and what adds to an outcome is a new
+//!   [`Detail`], sent only to clients that ask for it.
 //! - Below that level, answer it in `Queues::execute` with [`Invalid::Undecodable`], as older builds do.
 //! - Offer it in `client::Queue` and on the command line.
 //! - Say in `rights` who may use it, and describe it for the audit in `server::service`.
@@ -22,12 +24,15 @@
 //! - Teach it to the reference model (`sim::oracle::queues`), and let `sim::workload` draw it. Simulated clusters mix
 //!   only the first and the newest level, so test the step from the previous level separately.
 
+mod as_of;
+mod calls;
 mod catalog;
 mod dead_letters;
 mod deadlines;
 mod dedup;
 mod entries;
 mod execute;
+mod expiring;
 mod extras;
 mod groups;
 mod id_expiry;
@@ -47,6 +52,7 @@ mod restore;
 mod retention;
 mod rights;
 mod send_keys;
+mod settle;
 mod slab;
 mod snapshot;
 mod table;
@@ -61,10 +67,12 @@ pub use order::{
 pub use protocol::codec::{HeadersView, MessageView};
 pub use protocol::command::{Command, Held, Message, Query, ReceiveMode, Retention};
 pub use protocol::operation::{
-    Action, GROUP_HEADER, Inquiry, Operation, Precondition, QueueSettings, SendOptions, Settlement,
+    Action, CallId, CallOptions, GROUP_HEADER, Inquiry, Operation, Precondition, QueueSettings,
+    SendOptions, Settlement,
 };
 pub use protocol::outcome::{
-    Accepted, Description, Handout, Lease, Outcome, Redrive, RedriveState, Refusal, Settled,
+    Accepted, Description, Detail, Handout, Lease, Outcome, Redrive, RedriveState, Refusal,
+    Settled, Skipped,
 };
 pub use protocol::reply::{Browsed, Delivered, Invalid, QueueInfo, Receipt, Reply, Sent};
 pub use query::Summary;

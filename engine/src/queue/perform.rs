@@ -1,18 +1,19 @@
-//! What each operation does. Next: `catalog`, `redrive` and `send_keys`, which own the state that is new with them.
+//! What each operation does. Next: `catalog`, `redrive`, `settle`, `send_keys`, `calls` and `as_of`.
 
-use super::leases::Hold;
 use super::machine::Queues;
-use super::messages::State;
+use super::messages::SlotNo;
 use super::order::is_room;
-use super::protocol::command::{Held, ReceiveMode};
-use super::protocol::operation::{Action, Precondition, Settlement};
+use super::protocol::command::ReceiveMode;
+use super::protocol::operation::{Action, CallOptions, Precondition};
 use super::protocol::operation_codec::{ActionView, OperationView, Sending};
-use super::protocol::outcome::{Accepted, Handout, Outcome, Refusal, Settled};
+use super::protocol::outcome::{Accepted, Detail, Handout, Outcome, Refusal};
 use super::protocol::reply::{Reply, Sent};
 use crate::hlc::Hlc;
-use crate::ids::{LeaseToken, Position};
+use crate::ids::Position;
 use crate::limits::PREFETCH_MAX;
 use crate::state_machine::CommandContext;
+use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 impl Queues {
@@ -29,23 +30,38 @@ impl Queues {
     fn try_perform(
         &mut self,
         context: CommandContext,
-        OperationView { action, queue, precondition }: OperationView<'_>,
+        OperationView { action, queue, precondition, options }: OperationView<'_>,
     ) -> Result<Reply, Refusal> {
-        let line = self.admit(queue, precondition)?;
-        let existing = line.ok_or(Refusal::NoQueue);
+        let position = Position { index: context.index, offset: context.offset };
         let action = match action {
-            ActionView::Send(all) => return self.send_with_options(context, queue, line, &all),
+            ActionView::Send(all) => {
+                let line = self.admit(queue, precondition)?;
+                return self.send_with_options(context, queue, line, &all);
+            }
+            ActionView::Other(Action::Receive { max, mode }) => {
+                self.admit(queue, precondition)?;
+                return Ok(self.receive_with_times(position, queue, (max, mode), options));
+            }
             ActionView::Other(action) => action,
         };
+        let key = options.once.map(|call| self.call_key(queue, call));
+        key.map_or(Ok(()), |key| self.refuse_repeated(key))?;
+        // No caller can know of this entry or a later one, and everything so far is within such a bound.
+        let as_of = options.as_of.filter(|as_of| *as_of < context.index);
+        as_of.map_or(Ok(()), |as_of| self.refuse_outdated(queue, &action, as_of))?;
+        let line = self.admit(queue, precondition)?;
+        let existing = line.ok_or(Refusal::NoQueue);
         let outcome = match action {
-            Action::Send(_) => unreachable!("a send is parsed as a view"),
-            Action::Receive { max, mode } => return Ok(self.receive_with_times(queue, max, mode)),
+            Action::Send(_) | Action::Receive { .. } => unreachable!("both are done above"),
             Action::Settle(all) => {
-                self.place_next = Position { index: context.index, offset: context.offset };
+                self.place_next = position;
                 let settle = |(held, settlement)| self.settle_one(line, held, settlement);
                 Outcome::Settled(all.into_iter().map(settle).collect())
             }
-            Action::Purge => Outcome::Removed(self.purge(queue)),
+            Action::Purge => Outcome::Removed(match line.zip(as_of) {
+                Some((line, as_of)) => self.purge_as_of(line, as_of),
+                None => self.purge(queue),
+            }),
             Action::Create(_) if line.is_some() => return Err(Refusal::Exists),
             Action::Create(settings) => {
                 let line = self.find_or_create_line(queue);
@@ -58,6 +74,9 @@ impl Queues {
             }
             Action::CancelRedrive { id } => Outcome::Redrive(self.cancel_redrive(existing?, id)?),
         };
+        if let Some(key) = key {
+            self.remember_call(key, position, &outcome);
+        }
         Ok(outcome.wrapped())
     }
 
@@ -101,66 +120,75 @@ impl Queues {
         Sending { sent, options, .. }: &Sending<'_>,
     ) -> Accepted {
         let key = options.key.as_ref().map(|(key, millis)| (self.scoped_key(line, key), *millis));
-        if let Some((id, receipt)) = key.and_then(|(key, _)| self.send_keys.find(key, self.now)) {
+        if let Some((id, receipt)) = key.and_then(|(key, _)| self.find_key(line, key)) {
             return Accepted { id, sent: Sent { receipt, duplicate: true } };
         }
         let (id, sent) = (sent.id(), self.send_one(context, *sent, Some(options)));
         if let Some((key, window_millis)) = key.filter(|_| !sent.duplicate) {
-            self.send_keys.remember(key, id, sent.receipt, window_millis);
+            self.remember_key(key, id, sent.receipt, window_millis);
         }
         Accepted { id, sent }
     }
 
-    fn receive_with_times(&mut self, queue: &str, max: u32, mode: ReceiveMode) -> Reply {
-        let mut times = Vec::new();
-        let handed = self.hand_out(queue, max, mode, |Self { messages, now, .. }, number| {
-            if messages.extras(number).first_delivered == Hlc::ZERO {
-                messages.change_extras(number, |extras| extras.first_delivered = *now);
-            }
-            times.push((messages.stamp(number), messages.extras(number).first_delivered));
-        });
+    /// Applies the receive at `position` in the log.
+    fn receive_with_times(
+        &mut self,
+        position: Position,
+        queue: &str,
+        (max, mode): (u32, ReceiveMode),
+        options: CallOptions,
+    ) -> Reply {
+        let key = options.once.map(|call| self.call_key(queue, call));
+        let mut noted = Noted::default();
+        let handed = if let ReceiveMode::Lease { millis } = mode
+            && let Some((key, line)) = key.and_then(|key| Some((key, self.find_queue(queue)?)))
+            && let Some(holds) = self.holds_of_receive(key, line)
+        {
+            self.touch(line);
+            noted.is_repeated = true;
+            holds.iter().for_each(|hold| noted.note(self, hold.slot));
+            self.hand_out_again(&holds, self.now.after_millis(millis))
+        } else {
+            let handed = self.hand_out(queue, max, mode, |queues, it| noted.note(queues, it));
+            key.into_iter().for_each(|key| self.remember_receive(key, position, &handed));
+            handed
+        };
+        let details = if options.is_detailed { noted.details() } else { Vec::new() };
         let handout =
             |(delivered, (stamp, first_delivered))| Handout { delivered, stamp, first_delivered };
-        let handouts = handed.deliveries.into_iter().zip(times).map(handout).collect();
+        let handouts = handed.deliveries.into_iter().zip(noted.times).map(handout).collect();
         let outcome = Outcome::Received { token: handed.token, until: handed.until, handouts };
-        outcome.wrapped().with_moved(&handed.moved)
+        outcome.wrapped_with(&details).with_moved(&handed.moved)
+    }
+}
+
+/// What a receive tells of its messages, noted before their delivery: a taken message is gone after it.
+#[derive(Default)]
+struct Noted {
+    /// The stamp and the first delivery of each.
+    times: Vec<(Hlc, Hlc)>,
+    /// The indexes of the dead letters, by the queue in which they failed.
+    sources: BTreeMap<Arc<str>, Vec<u32>>,
+    is_repeated: bool,
+}
+
+impl Noted {
+    fn note(&mut self, queues: &mut Queues, number: SlotNo) {
+        if let Some(source) = queues.source(number) {
+            let name = queues.lines[source as usize].name.clone();
+            self.sources.entry(name).or_default().push(self.times.len() as u32);
+        }
+        let Queues { messages, now, .. } = queues;
+        if messages.extras(number).first_delivered == Hlc::ZERO {
+            messages.change_extras(number, |extras| extras.first_delivered = *now);
+        }
+        self.times.push((messages.stamp(number), messages.extras(number).first_delivered));
     }
 
-    fn settle_one(&mut self, line: Option<u32>, held: Held, settlement: Settlement) -> Settled {
-        let hold = match self.reclaim(line, held) {
-            Ok(hold) => hold,
-            Err(settled) => return settled,
-        };
-        match settlement {
-            Settlement::Acknowledge => drop(self.remove_withheld(hold.slot)),
-            Settlement::Release { delay_millis } => self.nack(self.now, hold, delay_millis),
-            Settlement::Extend { lease_millis } => {
-                self.leases.insert(Hold { until: self.now.after_millis(lease_millis), ..hold });
-            }
-        }
-        Settled::Done
-    }
-
-    /// If the lease that `held` names still counts, leaves its message leased and without a hold, for the caller to settle.
-    fn reclaim(&mut self, line: Option<u32>, held: Held) -> Result<Hold, Settled> {
-        let Held { position, token } = held;
-        let of_queue = |slot| Some(self.messages[slot].queue) == line;
-        if let Some(hold) = self.leases.settle(held, self.now, |hold| of_queue(hold.slot)) {
-            return Ok(hold);
-        }
-        let hold = self.leases.find(position).copied();
-        let slot = hold.map(|hold| hold.slot).or_else(|| self.messages.find_lapsed(position));
-        let slot = slot.filter(|slot| of_queue(*slot)).ok_or(Settled::Gone)?;
-        // A lease may be over and still have its hold, if more expired at once than one entry handles.
-        let overdue = hold.map_or(LeaseToken::ZERO, |hold| hold.token);
-        let last = overdue.max(self.messages.extras(slot).lapsed);
-        let is_grouped = self.lines[self.messages[slot].queue as usize].groups.is_some();
-        if token != last || token == LeaseToken::ZERO || is_grouped {
-            return Err(Settled::Expired);
-        }
-        self.withhold(slot);
-        self.messages.set_lapsed(slot, LeaseToken::ZERO);
-        self.set_state(slot, State::Leased);
-        Ok(Hold { position, until: self.now, token, slot })
+    fn details(&mut self) -> Vec<Detail> {
+        let sources = core::mem::take(&mut self.sources).into_iter();
+        let sources =
+            sources.map(|(name, handouts)| Detail::Source { queue: (*name).into(), handouts });
+        self.is_repeated.then_some(Detail::Repeated).into_iter().chain(sources).collect()
     }
 }

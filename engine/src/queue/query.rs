@@ -7,8 +7,8 @@ use super::order::{before_waiting_rooms, is_room};
 use super::protocol::codec::MessageView;
 use super::protocol::command::Retention;
 use super::protocol::operation::{Inquiry, QueueSettings};
-use super::protocol::outcome::{Description, Lease, Outcome, Refusal};
-use super::protocol::reply::{Browsed, QueueInfo, Reply};
+use super::protocol::outcome::{Description, Detail, Lease, Outcome, Refusal};
+use super::protocol::reply::{Browsed, Invalid, QueueInfo, Reply};
 use crate::hlc::Hlc;
 use crate::ids::{MessageId, Position};
 use crate::limits;
@@ -83,13 +83,23 @@ impl Queues {
         }
     }
 
-    pub(super) fn inquire(&self, inquiry: Inquiry) -> Outcome {
+    pub(super) fn inquire(&self, inquiry: Inquiry) -> Reply {
         match inquiry {
-            Inquiry::Describe { queue } => self.describe(&queue),
+            Inquiry::Describe { queue } => self.describe(&queue).wrapped(),
+            Inquiry::DescribeInDetail { .. } if !self.has_calls => {
+                Reply::Invalid(Invalid::Undecodable)
+            }
+            Inquiry::DescribeInDetail { queue } => {
+                let line = self.find_queue(&queue).map(|line| &self.lines[line as usize]);
+                let skipped = line.into_iter().flat_map(|line| &line.history.skipped);
+                let details: Vec<_> = skipped.cloned().map(Detail::Skipped).collect();
+                self.describe(&queue).wrapped_with(&details)
+            }
             Inquiry::Leases { queue, positions } => {
                 let line = self.find_line(&queue);
                 let asked = positions.into_iter().take(limits::MESSAGES_PER_RECEIVE_MAX);
                 Outcome::Leases(asked.map(|position| self.lease(line?, position)).collect())
+                    .wrapped()
             }
         }
     }
@@ -115,6 +125,7 @@ impl Queues {
             modified: line.life.modified,
             is_ready: line.ready_count() > 0,
             redrives: line.life.redrives.clone(),
+            redrive_skipped: Vec::new(),
         }))
     }
 

@@ -3,13 +3,15 @@
 //! Owns the pace. Each entry continues at most one redrive, the one that has been due longest, before the entry's
 //! commands run. Next: `dead_letters` for the move and its places.
 
+use super::line::Line;
 use super::machine::Queues;
-use super::messages::SlotNo;
+use super::messages::{At, Letter, NO_SLOT, SlotNo, State};
 use super::order::is_room;
-use super::protocol::outcome::{Redrive, RedriveState, Refusal};
+use super::protocol::outcome::{Redrive, RedriveState, Refusal, Skipped};
 use crate::hlc::Hlc;
 use crate::limits;
 use alloc::string::String;
+use alloc::vec::Vec;
 
 /// The redrives that a queue remembers.
 const REDRIVES_MAX: usize = 10;
@@ -37,6 +39,11 @@ impl Queues {
             life.redrives.insert(0, redrive.clone());
             life.redrive_at = Some(started);
         });
+        if self.has_calls {
+            let Line { life, history, .. } = &mut self.lines[line as usize];
+            (history.redriven, history.skipped_last) = (self.index, None);
+            history.skipped.retain(|it| life.redrives.iter().any(|kept| kept.id == it.redrive));
+        }
         Ok(redrive)
     }
 
@@ -55,20 +62,30 @@ impl Queues {
         let mut redrive = self.lines[line as usize].life.redrives[0].clone();
         let mut budget = redrive.per_second.unwrap_or(u32::MAX).min(MOVES_PER_ENTRY_MAX);
         let named = redrive.to.as_deref().map(|to| self.find_line(to));
+        let skipped = self.lines[line as usize].history.skipped.first();
+        let mut skipped = skipped.filter(|it| it.redrive == redrive.id).map_or(0, |it| it.count);
+        let mut upcoming = self.next_to_redrive(line, budget as usize + 1).into_iter();
         redrive.state = loop {
-            let next = self.lines[line as usize].first_available();
-            let Some(number) = next.filter(|_| redrive.moved < redrive.total) else {
-                break RedriveState::Completed;
+            let is_due = redrive.moved.saturating_add(skipped) < redrive.total;
+            let Some(number) = upcoming.next().filter(|_| is_due) else {
+                break if skipped == 0 { RedriveState::Completed } else { RedriveState::Failed };
             };
             if budget == 0 {
                 break RedriveState::Running;
             }
+            budget -= 1;
             let sent_to = self.sent_to(number, &self.messages[number]);
-            let Some(to) = self.destination(line, named.unwrap_or(sent_to)) else {
+            let failed_in = self.messages.letter_at(At::Now, number).and_then(|it| it.source());
+            let source = failed_in.or(sent_to);
+            if let Some(to) = self.destination(line, named.unwrap_or(source)) {
+                self.move_afresh(number, to, sent_to);
+                redrive.moved += 1;
+            } else if self.has_calls && named.is_none() {
+                self.skip(line, redrive.id, number, source);
+                skipped += 1;
+            } else {
                 break RedriveState::Failed;
-            };
-            self.move_afresh(number, to, sent_to);
-            (budget, redrive.moved) = (budget - 1, redrive.moved + 1);
+            }
         };
         let next_at = self.now.after_millis(redrive.per_second.map_or(0, |_| 1_000));
         let next_at = (redrive.state == RedriveState::Running).then_some(next_at);
@@ -85,7 +102,33 @@ impl Queues {
     fn move_afresh(&mut self, number: SlotNo, to: u32, sent_to: Option<u32>) {
         self.withhold(number);
         self.messages.change_extras(number, |extras| extras.first_delivered = Hlc::ZERO);
-        self.move_withheld(self.now, number, to, 0, sent_to);
+        let source = self.messages.letter_at(At::Now, number).and_then(|letter| letter.source());
+        let letter = Letter::new(self.place_next, 0, self.now, sent_to).failed_in(source);
+        self.move_withheld(number, to, letter);
+    }
+
+    /// Notes that a redrive leaves a message where it is, because the queue `source` is gone or there is none.
+    fn skip(&mut self, line: u32, redrive: u64, number: SlotNo, source: Option<u32>) {
+        let source = source.map(|source| &self.lines[source as usize]);
+        let gone = source.filter(|it| it.life.is_deleted).map(|it| it.name.clone());
+        let history = &mut self.lines[line as usize].history;
+        if history.skipped.first().is_none_or(|it| it.redrive != redrive) {
+            history.skipped.insert(0, Skipped::new(redrive));
+        }
+        let skipped = &mut history.skipped[0];
+        skipped.count += 1;
+        skipped.source = skipped.source.take().or_else(|| gone.as_deref().map(Into::into));
+        history.skipped_last = Some(self.messages.place(number));
+    }
+
+    /// The first `count` available messages after the last that was skipped.
+    fn next_to_redrive(&self, line: u32, count: usize) -> Vec<SlotNo> {
+        let line = &self.lines[line as usize];
+        let before_first = line.first_available().map(|first| self.messages[first].previous);
+        let Some(before_first) = before_first else { return Vec::new() };
+        let held_last = (before_first != NO_SLOT).then(|| self.messages.place(before_first));
+        let later = line.after(&self.messages, held_last.max(line.history.skipped_last));
+        later.filter(|it| self.messages[*it].state() == State::Available).take(count).collect()
     }
 
     fn note_redrive(&mut self, line: u32, redrive: Redrive, next_at: Option<Hlc>) {

@@ -1,18 +1,19 @@
 //! Restores the queues from a snapshot. Total: any bytes give an error, or a state that satisfies the invariants.
 
 use super::entries::ENTRY_BYTES_MAX;
+use super::expiring::{Expiring, Record};
 use super::extras::Extras;
 use super::keys::{Key, PerQueue};
 use super::leases::Hold;
-use super::life::Life;
+use super::life::{History, Life};
 use super::machine::Queues;
 use super::messages::{ATTEMPTS_MAX, Letter, NO_SLOT, SlotNo, State, Wait};
 use super::order::is_room;
 use super::protocol::command::Retention;
 use super::protocol::reply::Receipt;
 use super::snapshot::{
-    ATTEMPTS, ENTRY, HOLD, LEN, QUEUE, REMEMBERED, STATE_MASK, VERSION, VERSION_OPERATIONS,
-    VERSION_PER_QUEUE, attempts_shift,
+    ATTEMPTS, ENTRY, HOLD, LEN, QUEUE, REMEMBERED, STATE_MASK, VERSION, VERSION_CALLS,
+    VERSION_OPERATIONS, VERSION_PER_QUEUE, attempts_shift,
 };
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, LogIndex, Position, Term};
@@ -21,6 +22,7 @@ use crate::state_machine::{BodyChanges, CommandContext, RestoreError, SnapshotRe
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use bincode::BorrowDecode;
 
 /// No counter reaches this in a cluster's lifetime. A greater value means a damaged snapshot, so restored counters
 /// cannot overflow.
@@ -58,7 +60,7 @@ impl Queues {
     ) -> Result<(), RestoreError> {
         // Drop the old state first, so that memory never holds both.
         *self = self.emptied(None);
-        let version = bytes.first().map_or(VERSION, |it| *it.clamp(&VERSION, &VERSION_OPERATIONS));
+        let version = bytes.first().map_or(VERSION, |it| *it.clamp(&VERSION, &VERSION_CALLS));
         let mut reader = SnapshotReader::new(bytes, version)?;
         if version >= VERSION_PER_QUEUE {
             let secret = reader.number(u64::MAX, "the secret of ids")?;
@@ -70,8 +72,15 @@ impl Queues {
             self.has_operations = true;
             self.catalog.serial_last = reader.number(COUNTER_MAX, "the last serial number")?;
             self.turn_last = reader.number(COUNTER_MAX, "the last turn")?;
-            self.send_keys.scope_last = reader.number(COUNTER_MAX, "the last scope of keys")?;
+            self.key_scope_last = reader.number(COUNTER_MAX, "the last scope of keys")?;
             key_count = reader.number(limits::KEYS_MAX as u64, "the number of keys")?;
+        }
+        let (mut call_count, mut receive_count) = (0, 0);
+        if version >= VERSION_CALLS {
+            self.has_calls = true;
+            self.deletions = reader.value("the last deletions")?;
+            call_count = reader.number(limits::CALLS_MAX as u64, "the number of calls")?;
+            receive_count = reader.number(limits::CALLS_MAX as u64, "the number of receives")?;
         }
         self.token_last = LeaseToken(reader.number(COUNTER_MAX, "the last token")?);
         let sends_since_forgetting = reader.number(COUNTER_MAX, "the latest sends")?;
@@ -87,7 +96,9 @@ impl Queues {
         self.place_letters(&reader, last.letters)?;
         self.dedup.sends_since_forgetting = sends_since_forgetting;
         (0..self.lines.len() as u32).try_for_each(|line| self.finish_line(&reader, line))?;
-        self.read_keys(&mut reader, key_count, on_progress)?;
+        read_records(&mut reader, &mut self.send_keys, key_count, on_progress)?;
+        read_records(&mut reader, &mut self.calls.done, call_count, on_progress)?;
+        read_records(&mut reader, &mut self.calls.receives, receive_count, on_progress)?;
         // Discard the changes: after a restore the caller asks for all live entries.
         self.messages.take_changes(&mut BodyChanges::default());
         reader.finish()
@@ -118,6 +129,15 @@ impl Queues {
                 )?;
                 self.change_life(number, |life| *life = read);
             }
+            if self.has_calls {
+                let read: History = reader.value("a queue's history")?;
+                let is_counted = read.skipped.iter().all(|it| it.count <= COUNTER_MAX);
+                reader.check(is_counted, "a redrive has skipped too many messages")?;
+                let line = &mut self.lines[number as usize];
+                let is_fit = !line.life.is_deleted || read == History::default();
+                reader.check(is_fit, "a deleted queue has a history")?;
+                line.history = read;
+            }
         }
         // Dead-letter queues can be resolved only after all queues are read.
         for (line, retention) in (0..).zip(dead_letters) {
@@ -142,22 +162,6 @@ impl Queues {
             self.lines[line as usize].groups = Some(Box::new(groups));
         }
         self.schedule_drop(line);
-        Ok(())
-    }
-
-    fn read_keys(
-        &mut self,
-        reader: &mut SnapshotReader<'_>,
-        count: u64,
-        on_progress: &mut dyn FnMut(usize),
-    ) -> Result<(), RestoreError> {
-        for at in 0..count {
-            if at % MESSAGES_PER_PROGRESS_CALL == 0 {
-                on_progress(reader.position());
-            }
-            let is_new = self.send_keys.insert(reader.value("a key")?);
-            reader.check(is_new, "a key is there twice")?;
-        }
         Ok(())
     }
 
@@ -228,7 +232,7 @@ impl Queues {
         reader: &mut SnapshotReader<'_>,
         number: SlotNo,
     ) -> Result<(), RestoreError> {
-        let read: Extras = reader.value("a message's extras")?;
+        let read = Extras::read(self.has_calls, reader)?;
         let wait = &self.messages[number];
         let turn_max =
             self.lines[wait.queue as usize].groups.as_ref().map_or(0, |_| self.turn_last);
@@ -237,6 +241,8 @@ impl Queues {
         let token_max = if is_back { self.token_last } else { LeaseToken::ZERO };
         reader
             .check(read.lapsed <= token_max, "a message is back from a lease that it never had")?;
+        let token_max = if wait.attempts() > 1 { self.token_last } else { LeaseToken::ZERO };
+        reader.check(read.previous <= token_max, "a message has more leases than deliveries")?;
         self.messages.set_lapsed(number, read.lapsed);
         self.messages.change_extras(number, |extras| *extras = read);
         Ok(())
@@ -335,12 +341,33 @@ impl Queues {
             let queue_last = self.lines.len() as u64 - 1;
             sent_to = Some(reader.number(queue_last, "where a dead letter was sent to")? as u32);
         }
-        Ok(Letter::new(place, deliveries, stamp, sent_to))
+        let mut source = None;
+        if self.has_calls {
+            let ordinal = reader.number(self.lines.len() as u64, "where a dead letter failed")?;
+            source = (ordinal as u32).checked_sub(1);
+        }
+        Ok(Letter::new(place, deliveries, stamp, sent_to).failed_in(source))
     }
 
     fn emptied(&self, per_queue: Option<PerQueue>) -> Self {
         Self::empty(self.dedup.emptied(), per_queue, self.body_bytes_max)
     }
+}
+
+fn read_records<'a, R: Record + BorrowDecode<'a, ()>>(
+    reader: &mut SnapshotReader<'a>,
+    table: &mut Expiring<R>,
+    count: u64,
+    on_progress: &mut dyn FnMut(usize),
+) -> Result<(), RestoreError> {
+    for at in 0..count {
+        if at % MESSAGES_PER_PROGRESS_CALL == 0 {
+            on_progress(reader.position());
+        }
+        let is_new = table.insert(reader.value("a key")?);
+        reader.check(is_new, "a key is there twice")?;
+    }
+    Ok(())
 }
 
 fn read_retention(reader: &mut SnapshotReader<'_>) -> Result<Retention, RestoreError> {

@@ -92,8 +92,12 @@ fn check_send<'a>(
 
 fn check_inquiry(user: &User, inquiry: &Inquiry) -> Result<(), Denied> {
     let (queue, needed, enough) = match inquiry {
-        Inquiry::Describe { .. } if user.check_observe().is_ok() => return Ok(()),
-        Inquiry::Describe { queue } => {
+        Inquiry::Describe { .. } | Inquiry::DescribeInDetail { .. }
+            if user.check_observe().is_ok() =>
+        {
+            return Ok(());
+        }
+        Inquiry::Describe { queue } | Inquiry::DescribeInDetail { queue } => {
             (queue, Right::Browse, &[Right::Send, Right::Receive, Right::Manage][..])
         }
         Inquiry::Leases { queue, .. } => (queue, Right::Receive, &[Right::Manage][..]),

@@ -40,6 +40,10 @@
 //! number of keys. Each queue ends with its `Life`; tombstones count as queues. The attempts are x8+4e+2m+d, and a
 //! message with e has its `Extras` before its hold. The `KeyRecord`s follow the messages, in the order of their ends.
 //!
+//! Version 7 is written from level 8 on. After the number of keys it has the `Deletions`, and the numbers of calls and
+//! of receives, whose records follow the keys. Each queue ends with its `History`, and each dead letter with the queue
+//! in which it failed, counted from 1. `Extras` are longer.
+//!
 //! Numbers without a size are bincode's varints. A queue has the count of messages that have left it, how many of those
 //! were dropped and dead-lettered, and its limits (0 or an empty name for none). Queues are ordered and numbered by
 //! name. Messages are in log order, so those with remembered ids come last.
@@ -48,16 +52,17 @@
 //! entry. A hold's end, a dead letter's stamp and place index, and a moved body's index are deltas from the message's
 //! own stamp and index. The flags show which fields are omitted, as unchanged or absent.
 
+use super::as_of::Deletions;
+use super::expiring::{End, Expiring, Record};
 use super::extras::Extras;
 use super::id_expiry::Cursor;
 use super::keys::PerQueue;
-use super::life::Life;
+use super::life::{History, Life};
 use super::line::Line;
 use super::machine::Queues;
 use super::messages::{At, NO_SLOT, Row, SlotNo, State, Wait};
 use super::protocol::command::Retention;
 use super::protocol::reply::Receipt;
-use super::send_keys::End;
 use crate::encoding;
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, Position};
@@ -66,6 +71,7 @@ use alloc::collections::BinaryHeap;
 use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
+use bincode::Encode;
 use core::cmp::Reverse;
 use core::ops::Range;
 
@@ -75,6 +81,8 @@ pub(super) const VERSION: u8 = 4;
 pub(super) const VERSION_PER_QUEUE: u8 = 5;
 /// The format with the state of operations.
 pub(super) const VERSION_OPERATIONS: u8 = 6;
+/// The format with the state of calls.
+pub(super) const VERSION_CALLS: u8 = 7;
 /// Greater numbers take more than a byte.
 const VARINT_BYTE_MAX: u8 = 250;
 
@@ -131,6 +139,8 @@ fn put_new(flag: u8, value: u32, last: &mut u32, flags: &mut u8, out: &mut Vec<u
 struct LineHead {
     name: Arc<str>,
     life: Life,
+    /// `None` before its level.
+    history: Option<History>,
     first: SlotNo,
     has_letters: bool,
     gone: u64,
@@ -152,6 +162,7 @@ impl LineHead {
         if has_operations {
             encoding::encode_into(&self.life, out);
         }
+        self.history.iter().for_each(|history| encoding::encode_into(history, out));
     }
 }
 
@@ -172,6 +183,10 @@ enum Stage {
     Remembered,
     /// The keys that end after this one.
     Keys(Option<End>),
+    /// Likewise the calls.
+    Calls(Option<End>),
+    /// Likewise the receives.
+    Receives(Option<End>),
     /// Everything is written; the frozen copies can be freed.
     Done,
 }
@@ -189,6 +204,10 @@ pub(super) struct SnapshotWriter {
     used: u64,
     /// See `Queues::counters_of_operations`; `None` before their level.
     counters: Option<[u64; 4]>,
+    /// `None` before the level of calls.
+    deletions: Option<Deletions>,
+    /// The keys, calls and receives that are still to be written.
+    records_left: [u64; 3],
     lines: Vec<LineHead>,
     /// The numbers of the lines in the order of their names.
     by_name: Vec<u32>,
@@ -218,6 +237,7 @@ impl SnapshotWriter {
         let head = |line: &Line| LineHead {
             name: line.name.clone(),
             life: line.life.clone(),
+            history: queues.has_calls.then(|| line.history.clone()),
             first: line.first().unwrap_or(NO_SLOT),
             has_letters: line.has_letters,
             gone: line.sent_total - line.len(),
@@ -225,6 +245,8 @@ impl SnapshotWriter {
             dead_lettered: line.dead_lettered_total,
             retention: line.retention().clone(),
         };
+        let ([.., keys], [calls, receives]) =
+            (queues.counters_of_operations(), queues.counts_of_calls());
         Self {
             at,
             stage: Stage::Head,
@@ -235,6 +257,8 @@ impl SnapshotWriter {
             lines: queues.lines.iter().map(head).collect(),
             by_name: queues.lines_by_name.values().copied().collect(),
             counters: queues.has_operations.then(|| queues.counters_of_operations()),
+            deletions: queues.has_calls.then(|| queues.deletions.clone()),
+            records_left: [keys, calls, receives],
             ordinals: vec![0; queues.lines.len()],
             heads: BinaryHeap::new(),
             remembered: (queues.dedup.remembered.front(), queues.dedup.remembered.len()),
@@ -259,7 +283,15 @@ impl SnapshotWriter {
                 }
                 Stage::PastWindow => self.write_past_window(queues, out),
                 Stage::Remembered => self.write_remembered(queues, len_max, out),
-                Stage::Keys(last) => self.write_key(queues, last, out),
+                Stage::Keys(last) => self
+                    .write_record(0, &queues.send_keys, last, out)
+                    .map_or(Stage::Calls(None), |end| Stage::Keys(Some(end))),
+                Stage::Calls(last) => self
+                    .write_record(1, &queues.calls.done, last, out)
+                    .map_or(Stage::Receives(None), |end| Stage::Calls(Some(end))),
+                Stage::Receives(last) => self
+                    .write_record(2, &queues.calls.receives, last, out)
+                    .map_or(Stage::Done, |end| Stage::Receives(Some(end))),
                 Stage::Done => return true,
             };
         }
@@ -270,10 +302,15 @@ impl SnapshotWriter {
         match self.per_queue {
             None => out.push(VERSION),
             Some(PerQueue { secret, since }) => {
-                out.push(self.counters.map_or(VERSION_PER_QUEUE, |_| VERSION_OPERATIONS));
+                let version = self.counters.map_or(VERSION_PER_QUEUE, |_| VERSION_OPERATIONS);
+                out.push(self.deletions.as_ref().map_or(version, |_| VERSION_CALLS));
                 put(secret, out);
                 put(since.0, out);
                 self.counters.into_iter().flatten().for_each(|counter| put(counter, out));
+                if let Some(deletions) = &self.deletions {
+                    let [_, calls, receives] = self.records_left;
+                    encoding::encode_into(&(deletions, calls, receives), out);
+                }
             }
         }
         put(self.token_last.0, out);
@@ -292,16 +329,23 @@ impl SnapshotWriter {
         Stage::Names(ordinal + 1)
     }
 
-    fn write_key(&mut self, queues: &Queues, last: Option<End>, out: &mut Vec<u8>) -> Stage {
-        // Counting ends the walk, which newer keys could prolong for ever.
-        let Some([.., left @ 1..=u64::MAX]) = &mut self.counters else { return Stage::Done };
-        let next = queues.send_keys.after(last, self.at == At::Freeze);
+    /// Goes to the record after `last` in the table that `records_left[counter]` counts. `None` at the table's end.
+    fn write_record<R: Record + Encode>(
+        &mut self,
+        counter: usize,
+        table: &Expiring<R>,
+        last: Option<End>,
+        out: &mut Vec<u8>,
+    ) -> Option<End> {
+        // Counting ends the walk, which newer records could prolong for ever.
+        let left = Some(&mut self.records_left[counter]).filter(|left| **left > 0)?;
+        let next = table.after(last, self.at == At::Freeze);
         let (record, belongs) = next.expect("as many as were counted");
         if belongs {
             *left -= 1;
             encoding::encode_into(record, out);
         }
-        Stage::Keys(Some(record.end()))
+        Some(record.end())
     }
 
     fn look_at_first(&mut self, queues: &Queues, line: usize) -> Stage {
@@ -434,12 +478,15 @@ impl SnapshotWriter {
             put(u64::from(letter.deliveries), out);
             let sent_to = letter.sent_to().map(|line| self.ordinals[line as usize]);
             sent_to.into_iter().for_each(|ordinal| put(u64::from(ordinal), out));
+            if self.deletions.is_some() {
+                put(letter.source().map_or(0, |it| u64::from(self.ordinals[it as usize]) + 1), out);
+            }
         }
         if let Some(Position { index, offset }) = queues.messages.moved_to_at(self.at, number) {
             put(index.0 - receipt.position.index.0, out);
             put(u64::from(offset), out);
         }
-        extras.into_iter().for_each(|extras| encoding::encode_into(extras, out));
+        extras.into_iter().for_each(|extras| extras.write(self.deletions.is_some(), out));
     }
 
     /// Writes the hold of the last message, unless it equals the previous hold. Returns the flag that says so.
@@ -463,7 +510,12 @@ impl Queues {
     /// The last serial number, turn and scope of keys, and the number of keys.
     pub(super) fn counters_of_operations(&self) -> [u64; 4] {
         let keys = self.send_keys.records().len() as u64;
-        [self.catalog.serial_last, self.turn_last, self.send_keys.scope_last, keys]
+        [self.catalog.serial_last, self.turn_last, self.key_scope_last, keys]
+    }
+
+    /// The numbers of remembered calls and receives.
+    pub(super) fn counts_of_calls(&self) -> [u64; 2] {
+        [self.calls.done.records().len() as u64, self.calls.receives.records().len() as u64]
     }
 
     pub(super) fn write_snapshot(&self, out: &mut Vec<u8>) {
@@ -476,6 +528,8 @@ impl Queues {
         self.snapshot = Some(Box::new(SnapshotWriter::new(self, At::Freeze)));
         self.messages.freeze();
         self.send_keys.freeze();
+        self.calls.done.freeze();
+        self.calls.receives.freeze();
         self.dedup.remembered.freeze();
         self.leases.freeze(self.token_last);
     }
@@ -495,6 +549,8 @@ impl Queues {
         self.dedup.remembered.thaw();
         self.leases.thaw();
         self.send_keys.thaw();
+        self.calls.done.thaw();
+        self.calls.receives.thaw();
         self.messages.thaw(&mut chunks_max)
     }
 }

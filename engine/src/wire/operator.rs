@@ -31,6 +31,8 @@ pub const PROTOCOL_SENDERS: u16 = 5;
 pub const PROTOCOL_CONSOLE: u16 = 7;
 /// The first protocol with keys for AWS clients.
 pub const PROTOCOL_KEYS: u16 = 7;
+/// The first protocol in which a watch can be taken back.
+pub const PROTOCOL_UNWATCH: u16 = 8;
 
 const QUESTION: u8 = 2;
 const ANSWER: u8 = 4;
@@ -66,6 +68,11 @@ pub enum Question {
     Http,
     /// The secret key that belongs to the caller's token. For any node. Since protocol [`PROTOCOL_KEYS`].
     SecretKey,
+    /// Takes back a watch of this connection. Since protocol [`PROTOCOL_UNWATCH`].
+    Unwatch {
+        /// The client's number for the watch.
+        request: u64,
+    },
 }
 
 impl Question {
@@ -83,6 +90,7 @@ impl Question {
             Self::Now | Self::Time => PROTOCOL_TIME,
             Self::Senders | Self::Stamps(_) => PROTOCOL_SENDERS,
             Self::SecretKey => PROTOCOL_KEYS,
+            Self::Unwatch { .. } => PROTOCOL_UNWATCH,
         }
     }
 }

@@ -6,7 +6,7 @@
 use super::command::{Held, Message, ReceiveMode, Retention};
 #[cfg(doc)]
 use super::outcome::{Description, Outcome, Redrive, Refusal};
-use crate::ids::Position;
+use crate::ids::{LogIndex, Position};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -20,7 +20,7 @@ pub const GROUP_HEADER: &str = "posthaste:group";
 ///
 /// Below its level an operation has no effect and gets [`Invalid::Undecodable`](crate::queue::Invalid::Undecodable), from new
 /// and old builds alike.
-#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Operation {
     /// What to do.
@@ -29,19 +29,54 @@ pub struct Operation {
     pub queue: String,
     /// Checked in the log, before anything else about the queue.
     pub precondition: Precondition,
+    /// None for a send.
+    #[doc(hidden)]
+    pub options: CallOptions,
+}
+
+/// Names a call, so that all its attempts take effect once. Each queue has its own ids.
+#[doc(hidden)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Encode, Decode)]
+pub struct CallId(pub [u8; 16]);
+
+/// What qualifies an operation. Each needs [`LEVEL_CALLS`](crate::agreement::LEVEL_CALLS).
+#[doc(hidden)]
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+#[non_exhaustive]
+pub struct CallOptions {
+    /// If an operation with this id has changed the queue within the dedup window, the outcome is
+    /// [`Refusal::Repeated`]; that is checked first.
+    ///
+    /// Receives have ids of their own. For five minutes, while all messages of a receive are held under its token, its
+    /// repetition gets them again: their leases start anew, and no delivery is counted.
+    pub once: Option<CallId>,
+    /// The last entry that the caller knew of. A purge spares the messages and keys that came to the queue later.
+    /// [`Refusal::Changed`] answers a deletion if the queue was created later, a creation, update or redrive if it may
+    /// have been created or deleted later, and a redrive if another began later. Other actions ignore it.
+    pub as_of: Option<LogIndex>,
+    /// Whether the outcome may be followed by [`Detail`](crate::queue::Detail)s, which older clients cannot read.
+    pub is_detailed: bool,
 }
 
 impl Operation {
     /// An operation without a precondition.
     #[must_use]
     pub fn new(queue: impl Into<String>, action: Action) -> Self {
-        Self { action, queue: queue.into(), precondition: Precondition::None }
+        let (precondition, options) = (Precondition::None, CallOptions::default());
+        Self { action, queue: queue.into(), precondition, options }
     }
 
     /// Sets the precondition.
     #[must_use]
     pub fn provided(self, precondition: Precondition) -> Self {
         Self { precondition, ..self }
+    }
+
+    /// Sets the options.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with(self, options: CallOptions) -> Self {
+        Self { options, ..self }
     }
 }
 
@@ -89,7 +124,7 @@ pub enum Action {
     /// Starts to move as many messages as are available now out of an existing queue; see [`Redrive`]. Gives
     /// [`Outcome::Redrive`].
     StartRedrive {
-        /// Another existing queue. `None` moves each dead letter to the queue that it was sent to.
+        /// Another existing queue. `None` moves each dead letter to the queue in which it failed.
         to: Option<String>,
         /// At most this many messages a second, 1 to 4,096.
         per_second: Option<u32>,
@@ -152,6 +187,20 @@ pub enum Settlement {
         /// From now, 1 ms to 12 h.
         lease_millis: u64,
     },
+    /// Gives back a delivery that nobody saw: the message is available at once, the delivery does not count, and the
+    /// handle of the one before counts again. Refused as expired if the receive was repeated. Since level 8, like the
+    /// next two.
+    #[doc(hidden)]
+    Return,
+    /// Like `Acknowledge`, for any handle that the message has had. In a grouped queue, only for the current one.
+    #[doc(hidden)]
+    Remove,
+    /// Like `Extend` under the latest token, or for 0 like `Release`, for the same handles as `Remove`.
+    #[doc(hidden)]
+    Hide {
+        /// From now, at most 12 h.
+        millis: u64,
+    },
 }
 
 /// All that can be set for a queue.
@@ -194,5 +243,11 @@ pub enum Inquiry {
         queue: String,
         /// The positions of messages, as in their receipts; only the first 4,096 count.
         positions: Vec<Position>,
+    },
+    /// Like `Describe`, with [`Detail`](crate::queue::Detail)s. Since level 8.
+    #[doc(hidden)]
+    DescribeInDetail {
+        /// The queue's name.
+        queue: String,
     },
 }

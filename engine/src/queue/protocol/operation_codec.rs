@@ -3,9 +3,10 @@
 //! ```text
 //!  operation   | tag 9 | version 1 | the operation in bincode, its action first |
 //!  inquiry     | version 2 | the inquiry in bincode |
-//!  outcome     Reply::Moved with the reply | 255 | the outcome in bincode |
+//!  outcome     Reply::Moved with the reply | 255 | the outcome in bincode | its details, if any |
 //! ```
 //!
+//! An operation's options stand in the place of its precondition, under a tag that older builds refuse.
 //! No encoded [`Reply`] begins with 255. The messages of a send are read in place. Decoding is total.
 
 use super::codec::{
@@ -14,17 +15,22 @@ use super::codec::{
 };
 use super::command::{Held, ReceiveMode};
 use super::operation::{
-    Action, Inquiry, Operation, Precondition, QueueSettings, SendOptions, Settlement,
+    Action, CallId, CallOptions, Inquiry, Operation, Precondition, QueueSettings, SendOptions,
+    Settlement,
 };
-use super::outcome::Outcome;
+use super::outcome::{Description, Detail, Outcome};
 use super::reply::{Invalid, Reply};
 use crate::encoding::{self, reader::Reader};
-use crate::ids::LeaseToken;
+use crate::ids::{LeaseToken, LogIndex};
 use crate::limits;
 use crate::state_machine::{BodyRef, read_value};
 use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
+use bincode::de::Decoder;
+use bincode::enc::Encoder;
+use bincode::error::{DecodeError, EncodeError};
+use bincode::{Decode, Encode};
 
 pub(in crate::queue) const TAG_OPERATION: u8 = 9;
 const OPERATION: [u8; 2] = [TAG_OPERATION, COMMAND_VERSION];
@@ -32,6 +38,104 @@ const OPERATION: [u8; 2] = [TAG_OPERATION, COMMAND_VERSION];
 const SEND: [u8; 3] = [TAG_OPERATION, COMMAND_VERSION, 0];
 const INQUIRY: u8 = 2;
 const OUTCOME: u8 = 255;
+
+/// A precondition with options. The first three are encoded as the [`Precondition`]s are.
+#[derive(Encode, Decode)]
+enum Terms {
+    None,
+    Exists,
+    Revision(u64),
+    WithOptions(Precondition, Vec<Tagged>),
+}
+
+/// A field of [`CallOptions`] that is set.
+#[derive(PartialEq, Encode, Decode)]
+enum Tagged {
+    Once(CallId),
+    AsOf(LogIndex),
+    Detailed,
+}
+
+impl CallOptions {
+    fn tagged(self) -> Vec<Tagged> {
+        let Self { once, as_of, is_detailed } = self;
+        let detailed = is_detailed.then_some(Tagged::Detailed);
+        [once.map(Tagged::Once), as_of.map(Tagged::AsOf), detailed].into_iter().flatten().collect()
+    }
+}
+
+impl Terms {
+    /// `None` unless the options are written as this build would write them, for an action that has options.
+    fn split(self, is_send: bool) -> Option<(Precondition, CallOptions)> {
+        let mut options = CallOptions::default();
+        let (precondition, all) = match self {
+            Self::None => return Some((Precondition::None, options)),
+            Self::Exists => return Some((Precondition::Exists, options)),
+            Self::Revision(revision) => return Some((Precondition::Revision(revision), options)),
+            Self::WithOptions(precondition, all) => (precondition, all),
+        };
+        for tagged in &all {
+            match *tagged {
+                Tagged::Once(call) => options.once = Some(call),
+                Tagged::AsOf(index) => options.as_of = Some(index),
+                Tagged::Detailed => options.is_detailed = true,
+            }
+        }
+        (!is_send && !all.is_empty() && all == options.tagged()).then_some((precondition, options))
+    }
+}
+
+impl Encode for Operation {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        let Self { action, queue, precondition, options } = self;
+        let terms = match *precondition {
+            it if *options != CallOptions::default() => Terms::WithOptions(it, options.tagged()),
+            Precondition::None => Terms::None,
+            Precondition::Exists => Terms::Exists,
+            Precondition::Revision(revision) => Terms::Revision(revision),
+        };
+        (action, queue, terms).encode(encoder)
+    }
+}
+
+impl<Context> Decode<Context> for Operation {
+    fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        let (action, queue, terms): (Action, _, Terms) = Decode::decode(decoder)?;
+        let terms = terms.split(matches!(action, Action::Send(_)));
+        let (precondition, options) = terms.ok_or(DecodeError::Other("misplaced options"))?;
+        Ok(Self { action, queue, precondition, options })
+    }
+}
+
+bincode::impl_borrow_decode!(Operation);
+
+// Without the fields that clients of level 7 do not expect.
+impl Encode for Description {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        let Self { info, settings, revision, created, modified, is_ready, redrives, .. } = self;
+        (info, settings, revision, created, modified, is_ready, redrives).encode(encoder)
+    }
+}
+
+impl<Context> Decode<Context> for Description {
+    fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        let (info, settings, revision, created, modified, is_ready, redrives) =
+            Decode::decode(decoder)?;
+        let redrive_skipped = Vec::new();
+        Ok(Self {
+            info,
+            settings,
+            revision,
+            created,
+            modified,
+            is_ready,
+            redrives,
+            redrive_skipped,
+        })
+    }
+}
+
+bincode::impl_borrow_decode!(Description);
 
 impl Operation {
     /// Appends the encoding of this operation: what goes into a block.
@@ -83,20 +187,43 @@ impl Outcome {
     /// The outcome that a reply carries, if any.
     #[must_use]
     pub fn of(reply: &Reply) -> Option<Self> {
+        Self::with_details_of(reply).map(|(outcome, _)| outcome)
+    }
+
+    /// Like [`of`](Self::of), with the details that follow the outcome.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_details_of(reply: &Reply) -> Option<(Self, Vec<Detail>)> {
         let Reply::Moved { reply, .. } = reply else { return None };
-        encoding::decode("an outcome", reply.strip_prefix(&[OUTCOME])?).ok()
+        let mut rest = reply.strip_prefix(&[OUTCOME])?;
+        let (outcome, mut details) = (read_value(&mut rest, "an outcome").ok()?, Vec::new());
+        while !rest.is_empty() {
+            details.push(read_value(&mut rest, "a detail").ok()?);
+        }
+        Some((outcome, details))
     }
 
     /// The reply that carries this outcome, as a client gets it.
     #[must_use]
     pub fn to_reply(&self) -> Reply {
-        let mut reply = self.wrapped();
+        self.to_reply_with(&[])
+    }
+
+    /// Like [`to_reply`](Self::to_reply), with details.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn to_reply_with(&self, details: &[Detail]) -> Reply {
+        let mut reply = self.wrapped_with(details);
         reply.forget_moved();
         reply
     }
 
     /// The reply that carries this outcome and says where its bodies were sent.
     pub(in crate::queue) fn wrapped(&self) -> Reply {
+        self.wrapped_with(&[])
+    }
+
+    pub(in crate::queue) fn wrapped_with(&self, details: &[Detail]) -> Reply {
         let mut bodies = Vec::new();
         if let Self::Received { handouts, .. } = self {
             let delivered = handouts.iter().map(|handout| handout.delivered);
@@ -104,6 +231,7 @@ impl Outcome {
         }
         let mut reply = vec![OUTCOME];
         encoding::encode_into(self, &mut reply);
+        details.iter().for_each(|detail| encoding::encode_into(detail, &mut reply));
         Reply::Moved { bodies, reply }
     }
 
@@ -138,6 +266,7 @@ pub(in crate::queue) struct OperationView<'a> {
     pub(in crate::queue) action: ActionView<'a>,
     pub(in crate::queue) queue: &'a str,
     pub(in crate::queue) precondition: Precondition,
+    pub(in crate::queue) options: CallOptions,
 }
 
 #[derive(Debug)]
@@ -168,8 +297,18 @@ impl<'a> OperationView<'a> {
             let action = read_value(&mut reader.0, "an action").ok();
             ActionView::Other(action.filter(|action| !matches!(action, Action::Send(_)))?)
         };
-        let (queue, precondition) = encoding::decode("an operation", reader.0).ok()?;
-        Some(Self { action, queue, precondition })
+        let (queue, terms): (_, Terms) = encoding::decode("an operation", reader.0).ok()?;
+        let (precondition, options) = terms.split(matches!(action, ActionView::Send(_)))?;
+        Some(Self { action, queue, precondition, options })
+    }
+
+    /// Whether builds before [`LEVEL_CALLS`](crate::agreement::LEVEL_CALLS) cannot decode it.
+    pub(in crate::queue) fn needs_calls(&self) -> bool {
+        let is_new = |(_, settlement): &(Held, Settlement)| {
+            matches!(settlement, Settlement::Return | Settlement::Remove | Settlement::Hide { .. })
+        };
+        self.options != CallOptions::default()
+            || matches!(&self.action, ActionView::Other(Action::Settle(all)) if all.iter().any(is_new))
     }
 
     /// Whether every name, count, span and size is within its bounds.
@@ -224,7 +363,8 @@ fn check_action(queue: &str, action: &Action) -> Result<(), Invalid> {
         Action::Settle(all) => {
             check_messages(all.len() as u64)?;
             all.iter().try_for_each(|(_, settlement)| match *settlement {
-                Settlement::Acknowledge => Ok(()),
+                Settlement::Acknowledge | Settlement::Return | Settlement::Remove => Ok(()),
+                Settlement::Hide { millis } => check_span(millis),
                 Settlement::Release { delay_millis } => check_span(delay_millis),
                 Settlement::Extend { lease_millis } => check_lease(lease_millis),
             })

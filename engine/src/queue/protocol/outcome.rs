@@ -40,6 +40,45 @@ pub enum Outcome {
     Leases(Vec<Option<Lease>>),
 }
 
+/// What follows an [`Outcome`] for a client that has asked for it.
+#[doc(hidden)]
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[non_exhaustive]
+pub enum Detail {
+    /// An earlier attempt of this receive got the same messages.
+    Repeated,
+    /// Some received messages are dead letters. One for each queue, in the order of the names.
+    Source {
+        /// The queue in which they failed.
+        queue: String,
+        /// Their indexes among the handouts.
+        handouts: Vec<u32>,
+    },
+    /// An item of [`Description::redrive_skipped`].
+    Skipped(Skipped),
+}
+
+/// The messages that a [`Redrive`] has left in their queue, because they had nowhere to go.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[non_exhaustive]
+pub struct Skipped {
+    /// The [`Redrive::id`].
+    pub redrive: u64,
+    /// How many were left.
+    pub count: u64,
+    /// The first deleted queue that one of them came from; `None` if none came from another queue.
+    pub source: Option<String>,
+}
+
+impl Skipped {
+    /// Nothing so far.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn new(redrive: u64) -> Self {
+        Self { redrive, count: 0, source: None }
+    }
+}
+
 /// The current lease on a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Lease {
@@ -56,7 +95,7 @@ pub enum Refusal {
     /// The queue does not exist.
     #[error("it does not exist; check the name, or create it")]
     NoQueue,
-    /// The queue has another revision than the precondition names.
+    /// The queue has another revision than the precondition names, or may be another one than the caller knew.
     #[error("its settings have changed since they were read; read them again")]
     Changed,
     /// The queue to create exists.
@@ -80,6 +119,13 @@ pub enum Refusal {
     /// The name is that of a waiting room.
     #[error("the name is reserved; choose one that does not begin with a NUL character")]
     Reserved,
+    /// An earlier attempt of the same call has taken effect.
+    #[doc(hidden)]
+    #[error("this call has taken effect already; no action needed")]
+    Repeated {
+        /// The number of messages that it removed, the id of its redrive, or else 0.
+        result: u64,
+    },
 }
 
 /// The outcome for one message of a send.
@@ -114,7 +160,7 @@ pub enum Settled {
 }
 
 /// A queue's counters and settings.
-#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Description {
     /// The name and the counters.
@@ -131,6 +177,8 @@ pub struct Description {
     pub is_ready: bool,
     /// The last ten redrives, the newest first.
     pub redrives: Vec<Redrive>,
+    /// For those of them that left messages behind, the newest first. Travels beside the description's encoding.
+    pub redrive_skipped: Vec<Skipped>,
 }
 
 impl Description {
@@ -144,6 +192,7 @@ impl Description {
             modified: Hlc::ZERO,
             is_ready: info.available > 0,
             redrives: Vec::new(),
+            redrive_skipped: Vec::new(),
             info,
         }
     }
@@ -155,7 +204,7 @@ impl Description {
 pub struct Redrive {
     /// Unique in the cluster.
     pub id: u64,
-    /// The destination; `None` for the queue that each message was sent to.
+    /// The destination; `None` for the queue in which each message failed.
     pub to: Option<String>,
     /// The most messages to move in a second.
     pub per_second: Option<u32>,
@@ -178,7 +227,7 @@ pub enum RedriveState {
     Completed,
     /// It was cancelled.
     Cancelled,
-    /// The next message has no destination: that queue was deleted, or the message was not sent to another queue,
-    /// or was sent at level 1, which does not record where.
+    /// The destination was deleted, or some messages had none and were left; see [`Description::redrive_skipped`].
+    /// Below level 8 the first such message ends the redrive.
     Failed,
 }
