@@ -6,7 +6,7 @@ use ring::hkdf::{HKDF_SHA256, Salt};
 use std::fmt;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::str::FromStr;
 use xxhash_rust::xxh3::xxh3_64;
@@ -134,7 +134,7 @@ impl Secret {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
             Err(error) => return Err(failed(error)),
         };
-        if fs::metadata(&path).map_err(failed)?.permissions().mode() & 0o077 != 0 {
+        if is_exposed(&path).map_err(failed)? {
             return Err(SecretError::Exposed { file: file() });
         }
         let secrets = Self::all_in(&text);
@@ -248,6 +248,17 @@ impl Secret {
     }
 }
 
+/// Whether users other than its owner have access to a file. A group that its whole directory is shared with does not
+/// count: Kubernetes gives a volume to the pod's `fsGroup` at every mount.
+fn is_exposed(file: &Path) -> io::Result<bool> {
+    const SETGID_OR_GROUP_WRITES: u32 = 0o2020;
+    // The file may be a link into a mounted Secret.
+    let file = file.canonicalize()?;
+    let (its, directory) = (file.metadata()?, file.parent().unwrap_or(&file).metadata()?);
+    let is_shared = directory.gid() == its.gid() && directory.mode() & SETGID_OR_GROUP_WRITES != 0;
+    Ok(its.mode() & if is_shared { 0o007 } else { 0o077 } != 0)
+}
+
 /// Atomically writes a file that only its owner can read.
 pub(super) fn write_private(data: &Path, name: &str, text: &str) -> Result<(), SecretError> {
     let failed = |error| SecretError::Io { file: data.join(name).display().to_string(), error };
@@ -263,6 +274,7 @@ pub(super) fn write_private(data: &Path, name: &str, text: &str) -> Result<(), S
 #[allow(clippy::unwrap_used, reason = "a test may fail")]
 mod tests {
     use super::*;
+    use std::os::unix::fs::PermissionsExt;
 
     #[test]
     fn a_secret_is_what_it_was_after_it_was_copied_and_nothing_else_is_one() {
@@ -302,6 +314,21 @@ mod tests {
     }
 
     #[test]
+    fn a_secret_may_be_open_to_the_group_that_kubernetes_gives_its_volume_to() {
+        let [data, mounted] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let chmod = |path: &Path, mode| fs::set_permissions(path, fs::Permissions::from_mode(mode));
+        let (file, linked) = (data.path().join(FILE), mounted.path().join(FILE));
+        Secret::mint().unwrap().keep(data.path()).unwrap();
+        chmod(data.path(), 0o2775).and(chmod(&file, 0o660)).unwrap();
+        Secret::of(data.path()).unwrap();
+        fs::rename(&file, &linked).and(std::os::unix::fs::symlink(&linked, &file)).unwrap();
+        chmod(mounted.path(), 0o2755).and(chmod(&linked, 0o440)).unwrap();
+        Secret::of(data.path()).unwrap();
+        chmod(&linked, 0o444).unwrap();
+        assert!(matches!(Secret::of(data.path()), Err(SecretError::Exposed { .. })));
+    }
+
+    #[test]
     fn a_secret_that_others_can_read_is_refused_and_another_one_not_written_over_it() {
         let data = tempfile::tempdir().unwrap();
         assert!(Secret::of(data.path()).unwrap().is_none());
@@ -312,6 +339,7 @@ mod tests {
         let other = Secret::mint().unwrap().keep(data.path());
         assert!(matches!(other, Err(SecretError::Other { .. })));
         let file = data.path().join(FILE);
+        fs::set_permissions(data.path(), fs::Permissions::from_mode(0o755)).unwrap();
         fs::set_permissions(&file, fs::Permissions::from_mode(0o640)).unwrap();
         let exposed = Secret::of(data.path()).unwrap_err().to_string();
         assert!(exposed.ends_with(&format!("chmod 600 {}", file.display())), "{exposed}");
