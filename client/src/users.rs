@@ -126,13 +126,37 @@ impl Client {
     /// See [`CallError`](crate::CallError); also [`OperateError::Refused`] if the cluster is open.
     pub async fn authority(&self) -> Result<(String, Vec<String>), OperateError> {
         match self.told(Question::Authority, None).await? {
-            Told::Authority(Some(authority)) => Ok((authority, self.addresses())),
+            Told::Authority(Some(told)) => {
+                Ok((certificates_in(&told).next().unwrap_or(&told).to_owned(), self.addresses()))
+            }
             Told::Authority(None) => {
                 let why = "this cluster is open, and needs no pass".to_owned();
                 Err(OperateError::Refused(AskError::Denied(why)))
             }
             other => Err(OperateError::unexpected(&other)),
         }
+    }
+
+    /// The certificates that an HTTPS client must trust to reach every node, in PEM: one for each secret that a node
+    /// has, so both while the secret is replaced. Also returns the nodes that did not answer.
+    #[doc(hidden)]
+    pub async fn https_authorities(&self) -> (Vec<String>, Vec<NodeId>) {
+        let (mut trusted, mut silent) = (Vec::new(), Vec::new());
+        for node in self.nodes().nodes {
+            let Ok(Told::Authority(told)) = self.told(Question::Authority, Some(node.node)).await
+            else {
+                silent.push(node.node);
+                continue;
+            };
+            // The authority for passes comes first. The roots that follow have signed it; an older node has none.
+            let told: Vec<_> = told.iter().flat_map(|told| certificates_in(told)).collect();
+            for certificate in &told[usize::from(told.len() > 1)..] {
+                if !trusted.iter().any(|known| known == certificate) {
+                    trusted.push((*certificate).to_owned());
+                }
+            }
+        }
+        (trusted, silent)
     }
 
     /// The access key id and the secret access key with which AWS clients act as this client's user. They end with the
@@ -182,4 +206,8 @@ impl Client {
         let pass = Pass::new(nodes, name.to_owned(), token, own.authority().to_owned());
         Ok(pass.expect("the authority was validated when this client's pass was made"))
     }
+}
+
+fn certificates_in(pem: &str) -> impl Iterator<Item = &str> {
+    pem.split_inclusive("-----END CERTIFICATE-----\n")
 }

@@ -88,7 +88,7 @@ impl Connection {
         stream.set_nodelay(true)?;
         let (local, remote) = (stream.local_addr()?, stream.peer_addr()?);
         let wire = match &self.listener.routes.gateway.security {
-            Some(security) => security.accept(stream).await?.0,
+            Some(security) => security.accept_http(stream).await?.0,
             None => Wire::Plain(stream),
         };
         let arrival = Arrival { is_encrypted: matches!(wire, Wire::Encrypted(_)), local, remote };

@@ -8,13 +8,15 @@
 mod access_keys;
 mod authority;
 mod counts;
+mod https;
 mod keys;
 mod own;
 mod rate_limit;
+mod resumption;
 mod secret;
 
 use crate::log;
-use authority::Authority;
+use authority::{Authority, Holder};
 use client::Pass;
 use client::tls::{Trouble, Wire, buffered};
 #[doc(hidden)]
@@ -28,7 +30,7 @@ use keys::{ADMINISTRATOR_TOKEN, Keys};
 pub use own::{Own, OwnError, OwnFiles};
 use rate_limit::RateLimit;
 use ring::digest::{SHA256, digest};
-use rustls::SignatureScheme;
+use rustls::ServerConfig;
 use rustls::client::verify_server_name;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::{Acceptor, ParsedCertificate};
@@ -39,9 +41,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, RwLock};
 use std::{fmt, io};
 use subtle::ConstantTimeEq;
-use tokio::io::AsyncBufReadExt;
+use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::TcpStream;
-use tokio_rustls::{LazyConfigAcceptor, TlsStream};
+use tokio_rustls::{LazyConfigAcceptor, StartHandshake, TlsStream};
 use zeroize::Zeroizing;
 
 /// The administrator's pass in a data directory.
@@ -55,6 +57,9 @@ const NODE: &str = "node-";
 /// thousand clients connecting at once neither lock out a peer nor delay messages.
 const CLIENTS_PER_SECOND: u32 = 500;
 const NODES_PER_SECOND: u32 = 50;
+/// HTTP callers have their own limits too. A resumed handshake needs no certificate and no signature.
+const HTTP_CALLERS_PER_SECOND: u32 = 500;
+const RESUMPTIONS_PER_SECOND: u32 = 5_000;
 const NO_PANIC: &str = "nothing panics while it holds this lock";
 
 /// The keys and admission policy of a node in a secured cluster.
@@ -67,9 +72,15 @@ struct Shared {
     is_gradual: AtomicBool,
     /// The data directory in which `is_gradual` is persisted.
     data: OnceLock<PathBuf>,
-    /// Handshake rate limits: for peers, and for all other callers.
-    rate_limits: [RateLimit; 2],
+    handshakes: HandshakeLimits,
     counts: Counts,
+}
+
+struct HandshakeLimits {
+    nodes: RateLimit,
+    clients: RateLimit,
+    http_callers: RateLimit,
+    resumptions: RateLimit,
 }
 
 impl fmt::Debug for Security {
@@ -167,12 +178,18 @@ impl Security {
         identity: &Identity,
         is_gradual: bool,
     ) -> Result<Self, SecretError> {
+        let keys = Keys::new(secrets, identity, Own::default(), Vec::new())?;
         Ok(Self(Arc::new(Shared {
-            keys: RwLock::new(Arc::new(Keys::new(secrets, identity, &Own::default())?)),
+            keys: RwLock::new(Arc::new(keys)),
             identity: identity.clone(),
             is_gradual: AtomicBool::new(is_gradual),
             data: OnceLock::new(),
-            rate_limits: [RateLimit::new(NODES_PER_SECOND), RateLimit::new(CLIENTS_PER_SECOND)],
+            handshakes: HandshakeLimits {
+                nodes: RateLimit::new(NODES_PER_SECOND),
+                clients: RateLimit::new(CLIENTS_PER_SECOND),
+                http_callers: RateLimit::new(HTTP_CALLERS_PER_SECOND),
+                resumptions: RateLimit::new(RESUMPTIONS_PER_SECOND),
+            },
             counts: Counts::default(),
         })))
     }
@@ -182,9 +199,31 @@ impl Security {
     /// # Errors
     /// As [`of_all`](Self::of_all), or a certificate does not match its key. The previous keys then stay in use.
     pub fn replace(&self, secrets: &[Secret], own: &Own) -> Result<(), SecretError> {
-        let keys = Arc::new(Keys::new(secrets, &self.0.identity, own)?);
-        *self.0.keys.write().expect(NO_PANIC) = keys;
-        Ok(())
+        self.rekey(|old| Keys::new(secrets, &self.0.identity, own.clone(), old.http_names.clone()))
+    }
+
+    /// Adds host names or IP addresses to the certificates that HTTP callers are shown, also after a
+    /// [`replace`](Self::replace).
+    ///
+    /// # Errors
+    /// A host is not ASCII, or the system has no entropy for a key.
+    pub fn with_http_names(self, hosts: Vec<String>) -> Result<Self, SecretError> {
+        let names = |old: &Keys| [&old.http_names[..], &hosts].concat();
+        self.rekey(|old| Keys::new(&old.secrets, &self.0.identity, old.own.clone(), names(old)))?;
+        Ok(self)
+    }
+
+    /// Makes the new keys outside the lock, which handshakes take, and again if another change came between.
+    fn rekey(&self, make: impl Fn(&Keys) -> Result<Keys, SecretError>) -> Result<(), SecretError> {
+        loop {
+            let old = self.keys();
+            let new = Arc::new(make(&old)?);
+            let mut current = self.0.keys.write().expect(NO_PANIC);
+            if Arc::ptr_eq(&current, &old) {
+                *current = new;
+                return Ok(());
+            }
+        }
     }
 
     fn keys(&self) -> Arc<Keys> {
@@ -216,10 +255,16 @@ impl Security {
         self.keys().authority.clone()
     }
 
+    /// The answer to `Question::Authority`: that certificate, and then the root of each secret, for HTTP callers.
+    pub(crate) fn authority_and_roots(&self) -> String {
+        let keys = self.keys();
+        format!("{}{}", keys.authority, keys.https.roots)
+    }
+
     /// When the operator-supplied certificate expires, in seconds since 1970.
     #[must_use]
     pub fn certificate_ends_at(&self) -> Option<u64> {
-        self.keys().ends_at
+        self.keys().own.ends_at
     }
 
     /// Whether unauthenticated callers are admitted too.
@@ -240,28 +285,34 @@ impl Security {
         }
     }
 
-    /// Performs the TLS handshake on an accepted connection, if the caller starts one.
+    /// Performs the TLS handshake with a peer or a native client, if the caller starts one.
     #[doc(hidden)]
     pub async fn accept(&self, stream: TcpStream) -> io::Result<(Wire, Shown)> {
         let mut stream = buffered(stream);
-        let first = stream.fill_buf().await?;
-        let compared = first.len().min(TLS_BEGINS.len());
-        if compared == 0 || first[..compared] != TLS_BEGINS[..compared] {
+        if !begins_tls(stream.fill_buf().await?) {
             return Ok((Wire::Looked(stream), Shown::Nobody));
         }
         let begun = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
-        let (keys, hello) = (self.keys(), begun.client_hello());
-        let is_browser = !hello.signature_schemes().contains(&SignatureScheme::ED25519);
-        let config = if is_browser { keys.for_browsers(&self.0.identity) } else { None };
-        let config = config.unwrap_or_else(|| keys.for_caller(hello.server_name()));
-        let is_client = !Arc::ptr_eq(config, &keys.for_nodes);
-        self.0.rate_limits[usize::from(is_client)].wait().await?;
-        let stream = begun.into_stream(config.clone()).await?;
-        let shown = match stream.get_ref().1.peer_certificates() {
-            Some([certificate, ..]) => Shown::Certificate(certificate.clone().into_owned()),
-            Some([]) | None => Shown::Nothing,
-        };
-        Ok((Wire::encrypted(TlsStream::Server(stream)), shown))
+        let (keys, limits) = (self.keys(), &self.0.handshakes);
+        let config = keys.for_caller(begun.client_hello().server_name());
+        let is_node = Arc::ptr_eq(config, &keys.for_nodes);
+        finish_handshake(begun, config, if is_node { &limits.nodes } else { &limits.clients }).await
+    }
+
+    /// Performs the TLS handshake with an HTTP caller, if it starts one.
+    #[doc(hidden)]
+    pub async fn accept_http(&self, stream: TcpStream) -> io::Result<(Wire, Shown)> {
+        let mut stream = buffered(stream);
+        let first = stream.fill_buf().await?;
+        if !begins_tls(first) {
+            return Ok((Wire::Looked(stream), Shown::Nobody));
+        }
+        let (keys, limits) = (self.keys(), &self.0.handshakes);
+        let is_resumed = keys.https.sessions.is_resumed_by(first);
+        let limit = if is_resumed { &limits.resumptions } else { &limits.http_callers };
+        let begun = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+        let config = keys.https.for_caller(&begun.client_hello());
+        finish_handshake(begun, config, limit).await
     }
 
     /// Authenticates a caller. Users are checked later, against the replicated state.
@@ -329,6 +380,25 @@ impl Security {
     }
 }
 
+fn begins_tls(first: &[u8]) -> bool {
+    let compared = first.len().min(TLS_BEGINS.len());
+    compared > 0 && first[..compared] == TLS_BEGINS[..compared]
+}
+
+async fn finish_handshake(
+    begun: StartHandshake<BufReader<TcpStream>>,
+    config: &Arc<ServerConfig>,
+    limit: &RateLimit,
+) -> io::Result<(Wire, Shown)> {
+    limit.wait().await?;
+    let stream = begun.into_stream(config.clone()).await?;
+    let shown = match stream.get_ref().1.peer_certificates() {
+        Some([certificate, ..]) => Shown::Certificate(certificate.clone().into_owned()),
+        Some([]) | None => Shown::Nothing,
+    };
+    Ok((Wire::encrypted(TlsStream::Server(stream)), shown))
+}
+
 /// Why the TLS handshake with a peer failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NotEncrypted {
@@ -360,8 +430,8 @@ impl Secret {
     /// No keys can be made.
     pub fn certify(&self, user: &User, nodes: Vec<String>) -> Result<Pass, SecretError> {
         let (authority, name) = (Authority::new(self).map_err(broken)?, certified_name(user));
-        let key = authority::fresh_key(self, &name).map_err(broken)?;
-        let certificate = authority.issue([name], &key).map_err(broken)?.pem();
+        let key = authority::fresh_key(Holder::User, self, &name).map_err(broken)?;
+        let certificate = authority.issue(Holder::User, [name], &key).map_err(broken)?.pem();
         let pass = Pass::new(nodes, user.name.clone(), Zeroizing::default(), authority.to_pem());
         let key = Zeroizing::new(key.serialize_pem());
         pass.and_then(|pass| pass.with_certificate(certificate, key)).map_err(broken)
@@ -437,8 +507,9 @@ mod tests {
         let secret = Secret::mint().unwrap();
         let security = security_of(&secret, 1);
         let names = vec![name_of(NodeId(2), CLUSTER)];
-        let key = authority::fresh_key(&secret, "node").unwrap();
-        let certificate = Authority::new(&secret).unwrap().issue(names, &key).unwrap();
+        let key = authority::fresh_key(Holder::Node, &secret, "node").unwrap();
+        let certificate =
+            Authority::new(&secret).unwrap().issue(Holder::Node, names, &key).unwrap();
         let shown = Shown::Certificate(certificate.der().clone());
         assert_eq!(security.check(&peer(2), &shown, None), Ok(Claimed::Nobody));
         assert_eq!(security.check(&peer(3), &shown, None), Err(Denial::WrongCertificate));

@@ -176,7 +176,7 @@ impl Node {
     async fn serve(&self, stream: TcpStream) -> io::Result<()> {
         let (stream, is_plain) = match self.security.get() {
             Some(security) => {
-                let (stream, shown) = security.accept(stream).await?;
+                let (stream, shown) = security.accept_http(stream).await?;
                 (stream, matches!(shown, Shown::Nobody))
             }
             None => (Wire::Plain(stream), true),

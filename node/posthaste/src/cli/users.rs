@@ -16,9 +16,12 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use tokio::time::timeout;
 
 /// Timeout for checking the sender before a message is printed.
 const PATIENCE: Duration = Duration::from_millis(300);
+/// How long `pass authority` waits for the cluster, and for each node.
+const AUTHORITY_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Subcommand, Debug)]
 pub(super) enum UserCommand {
@@ -325,7 +328,7 @@ fn row(node: NodeId, status: &Seen) -> (Value, Vec<String>) {
 pub(super) enum PassCommand {
     /// Print the token, for other programs that authenticate with it
     Token,
-    /// Print the certificate of the cluster's authority, for other programs that trust it
+    /// Print the certificates that HTTPS clients must trust; of both secrets while one replaces the other
     Authority,
     /// Print the keys with which AWS clients act as this user, as environment variables
     Aws,
@@ -342,11 +345,34 @@ pub(super) async fn pass(shared: &Shared, command: &PassCommand, printer: Printe
     let pass = read_pass(file)?;
     let (name, value) = match command {
         PassCommand::Token => ("token", pass.token().to_string()),
-        PassCommand::Authority => ("authority", pass.authority().trim_end().to_owned()),
+        PassCommand::Authority => {
+            ("authority", authorities(shared, &pass).await.trim_end().to_owned())
+        }
         PassCommand::Aws => return aws_keys(shared, printer).await,
         PassCommand::Update => return update(shared, pass, file, printer).await,
     };
     Ok(printer.line(&json!({name: value}), &value)?)
+}
+
+/// What the nodes say that HTTPS clients must trust. The authority in the pass stands in for those that do not answer.
+async fn authorities(shared: &Shared, pass: &Pass) -> String {
+    let connecting = timeout(AUTHORITY_TIMEOUT, shared.connect(Options::default()));
+    let (mut trusted, silent) = match connecting.await {
+        Ok(Ok(client)) => client.with_timeout(AUTHORITY_TIMEOUT).https_authorities().await,
+        Ok(Err(_)) | Err(_) => Default::default(),
+    };
+    if trusted.is_empty() {
+        eprintln!(
+            "note: the cluster was not reached, so this is only the authority in the pass: it does not do for clients \
+             without Ed25519, nor after the secret is replaced"
+        );
+    }
+    if (trusted.is_empty() || !silent.is_empty())
+        && !trusted.iter().any(|it| it == pass.authority())
+    {
+        trusted.push(pass.authority().to_owned());
+    }
+    trusted.concat()
 }
 
 /// The JSON form is the one that AWS clients expect of a `credential_process`.

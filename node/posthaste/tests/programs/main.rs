@@ -13,6 +13,7 @@ mod directory;
 mod docs;
 mod embedded;
 mod fake_cluster;
+mod https;
 mod lost_quorum;
 mod machines;
 mod membership;

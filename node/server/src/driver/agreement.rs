@@ -98,7 +98,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             Question::Security => Told::Security(self.security_status()),
             Question::SecretKey => self.secret_key(connection),
             Question::Authority => {
-                Told::Authority(self.dialling.security.as_ref().map(Security::authority))
+                Told::Authority(self.dialling.security.as_ref().map(Security::authority_and_roots))
             }
             Question::Time => Told::Time(Box::new(self.replica.time_status(self.now))),
             Question::Ask(ask) => {

@@ -4,21 +4,20 @@
 //! secrets in a different order accept each other. Next: `authority` for certificates, `client::tls` for the
 //! algorithms.
 
-use super::authority::{Authority, fresh_key, self_signed};
+use super::authority::{Authority, Holder, fresh_key};
+use super::https::Https;
 use super::own::Own;
 use super::secret::{Secret, SecretError};
 use super::{broken, hash, name_of};
 use crate::address_book::host_of;
-use crate::log;
-use client::tls::{self, fingerprint};
+use client::tls;
 use engine::access::TokenHash;
 use engine::storage::Identity;
-use ring::digest::{SHA256, digest};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::{ClientConfig, RootCertStore, ServerConfig, version};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 /// The label that derives the administrator's token from the secret.
 pub(super) const ADMINISTRATOR_TOKEN: &str = "token of admin";
@@ -39,10 +38,11 @@ pub(super) struct Keys {
     pub(super) calling: Arc<ClientConfig>,
     /// The operator-supplied certificate, for server names outside `.posthaste`.
     for_others: Option<Arc<ServerConfig>>,
-    /// When that certificate expires, in seconds since 1970.
-    pub(super) ends_at: Option<u64>,
-    /// Made when the first browser comes.
-    for_browsers: OnceLock<Option<Arc<ServerConfig>>>,
+    pub(super) https: Https,
+    /// The operator's certificates.
+    pub(super) own: Own,
+    /// Further hosts in the certificates for HTTP callers.
+    pub(super) http_names: Vec<String>,
     /// Accepts only the cluster's authorities, not operator-supplied ones.
     own_verifier: Arc<dyn ClientCertVerifier>,
 }
@@ -60,16 +60,15 @@ impl Issued {
         authority: &Authority,
         identity: &Identity,
     ) -> Result<Self, SecretError> {
-        let fingerprint = fingerprint(authority.public_key());
-        let host = host_of(&identity.address);
+        let fingerprint = authority.fingerprint();
         let names = [
             name_of(identity.node, identity.cluster),
             format!("{fingerprint}.posthaste"),
             "localhost".to_owned(),
-            host.trim_matches(['[', ']']).to_owned(),
+            bare(host_of(&identity.address)),
         ];
-        let key = fresh_key(secret, &names[0]).map_err(broken)?;
-        let certificate = authority.issue(names, &key).map_err(broken)?.der().clone();
+        let key = fresh_key(Holder::Node, secret, &names[0]).map_err(broken)?;
+        let certificate = authority.issue(Holder::Node, names, &key).map_err(broken)?.der().clone();
         let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();
         Ok(Self { fingerprint, certificate, key })
     }
@@ -89,6 +88,11 @@ impl Issued {
     }
 }
 
+/// A host as certificates name it: an IPv6 address has no brackets.
+fn bare(host: &str) -> String {
+    host.trim_matches(['[', ']']).to_owned()
+}
+
 fn serving() -> rustls::ConfigBuilder<ServerConfig, rustls::WantsVerifier> {
     let builder = ServerConfig::builder_with_provider(tls::provider());
     builder.with_protocol_versions(&[&version::TLS13]).expect("the provider supports TLS 1.3")
@@ -105,7 +109,8 @@ impl Keys {
     pub(super) fn new(
         secrets: &[Secret],
         identity: &Identity,
-        own: &Own,
+        own: Own,
+        http_names: Vec<String>,
     ) -> Result<Self, SecretError> {
         let authorities = secrets.iter().map(|secret| Authority::new(secret).map_err(broken));
         let authorities = authorities.collect::<Result<Vec<_>, _>>()?;
@@ -138,6 +143,10 @@ impl Keys {
             let config = serving().with_client_cert_verifier(believed.clone());
             config.with_single_cert(chain.clone(), key.clone_key()).map(finished).map_err(broken)
         });
+        let for_others = for_others.transpose()?;
+        let hosts = ["localhost", host_of(&identity.address)].into_iter();
+        let hosts: Vec<_> = hosts.chain(http_names.iter().map(String::as_str)).map(bare).collect();
+        let https = Https::new(secrets.iter().zip(&authorities), &hosts, &own, &believed)?;
         Ok(Self {
             secrets: secrets.to_vec(),
             fingerprint: issued[0].fingerprint.clone(),
@@ -146,9 +155,10 @@ impl Keys {
             for_nodes: finished(for_nodes.map_err(broken)?),
             for_clients: for_clients.collect::<Result<_, SecretError>>()?,
             calling: tls::finished(calling.with_client_auth_cert(chain, key).map_err(broken)?),
-            for_others: for_others.transpose()?,
-            for_browsers: OnceLock::new(),
-            ends_at: own.ends_at,
+            for_others,
+            https,
+            own,
+            http_names,
             own_verifier: verifier,
         })
     }
@@ -163,28 +173,6 @@ impl Keys {
             Some(asked) => &of_client(asked).unwrap_or(&self.for_clients[0]).1,
             None => self.for_others.as_ref().unwrap_or(&self.for_clients[0].1),
         }
-    }
-
-    /// For callers that cannot verify Ed25519, and so nothing that the authority has signed. Without an operator's
-    /// certificate they get a self-signed one, which their user can compare with the log.
-    pub(super) fn for_browsers(&self, identity: &Identity) -> Option<&Arc<ServerConfig>> {
-        let make = || {
-            let host = host_of(&identity.address).trim_matches(['[', ']']);
-            let (certificate, key) =
-                self_signed(vec!["localhost".to_owned(), host.to_owned()]).ok()?;
-            let fingerprint = hex::encode(digest(&SHA256, certificate.der()));
-            log::info!(
-                "browsers get a self-signed certificate with the SHA-256 fingerprint {fingerprint}; give one that they \
-                 trust with tls_certificate and tls_key"
-            );
-            let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();
-            serving()
-                .with_no_client_auth()
-                .with_single_cert(vec![certificate.into()], key)
-                .ok()
-                .map(finished)
-        };
-        self.for_others.as_ref().or_else(|| self.for_browsers.get_or_init(make).as_ref())
     }
 
     /// Whether the cluster's authority issued this certificate, rather than an operator-supplied one.

@@ -30,6 +30,13 @@ pub struct Own {
     pub(super) ends_at: Option<u64>,
 }
 
+impl Clone for Own {
+    fn clone(&self) -> Self {
+        let shown = self.shown.as_ref().map(|(chain, key)| (chain.clone(), key.clone_key()));
+        Self { shown, clients: self.clients.clone(), ends_at: self.ends_at }
+    }
+}
+
 impl fmt::Debug for Own {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Own").field("ends_at", &self.ends_at).finish_non_exhaustive()

@@ -21,6 +21,12 @@ impl RateLimit {
         Self { span: Duration::from_secs(1) / per_second, next: Mutex::new(None) }
     }
 
+    /// Gives away the turns of the next hour.
+    #[cfg(all(test, not(feature = "sim")))]
+    pub(super) fn exhaust(&self) {
+        *self.next.lock().expect(NO_PANIC) = Some(Instant::now() + Duration::from_secs(3_600));
+    }
+
     /// Waits for its turn.
     pub(super) async fn wait(&self) -> io::Result<()> {
         let now = Instant::now();
@@ -34,7 +40,8 @@ impl RateLimit {
             *next = Some(turn + self.span);
             turn
         };
-        if turn > now {
+        // Timers tick in milliseconds: a shorter sleep would hold a caller longer than its turn asks.
+        if turn >= now + Duration::from_millis(1) {
             sleep_until(turn).await;
         }
         Ok(())

@@ -1,0 +1,94 @@
+//! TLS as HTTP callers speak it, judged by OpenSSL with its strict checks, which are those of Python 3.13.
+
+use crate::secured::{done, pass_file, secure, secure_node};
+use crate::support::{Cluster, assert_says, free_addresses};
+use client::Pass;
+use engine::ids::NodeId;
+use std::io::Write;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+/// What a caller offers that knows no Ed25519 and no X25519.
+const P256_ONLY: [&str; 4] = ["-sigalgs", "ECDSA+SHA256:RSA-PSS+SHA256", "-groups", "P-256"];
+
+/// A secured cluster, and the address of each node's HTTP listener.
+fn start(nodes: usize) -> (Cluster, Vec<String>) {
+    let (mut cluster, addresses) = (Cluster::init(nodes), free_addresses(nodes));
+    secure(&cluster);
+    for (node, address) in (1..).zip(&addresses) {
+        cluster.start_node(NodeId(node), &["--http", address]);
+    }
+    done(&pass_file(&cluster), &["whoami"]);
+    (cluster, addresses)
+}
+
+/// Makes a request, trusting only the certificates in `trusted`. Returns OpenSSL's report, as an error if the handshake
+/// failed. The depth is the default of nginx.
+fn request(address: &str, trusted: &str, flags: &[&str]) -> Result<String, String> {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, trusted).unwrap();
+    let mut openssl = Command::new("openssl");
+    openssl.args(["s_client", "-connect", address, "-ign_eof", "-verify_return_error"]);
+    openssl.args(["-x509_strict", "-purpose", "sslserver", "-verify_depth", "1"]);
+    openssl.args(["-verify_hostname", "localhost", "-CAfile"]).arg(file.path()).args(flags);
+    openssl.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = openssl.spawn().expect("openssl is installed");
+    // It has gone already if the handshake failed.
+    let _ = child.stdin.take().unwrap().write_all(b"GET /queues HTTP/1.0\r\n\r\n");
+    let output = child.wait_with_output().unwrap();
+    let report = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    if report.contains("HTTP/1.") { Ok(report) } else { Err(report) }
+}
+
+#[test]
+fn callers_with_tls_1_2_or_without_ed25519_verify_the_chain_and_resume() {
+    let (cluster, addresses) = start(1);
+    let trusted = done(&pass_file(&cluster), &["pass", "authority"]);
+    let session = cluster.file("session");
+    for version in [&["-tls1_3"][..], &["-tls1_2"], &["-tls1_2", "-no_ticket"]] {
+        for algorithms in [&[][..], &P256_ONLY] {
+            let with = |flag| {
+                let flags = [version, algorithms, &[flag, &session]].concat();
+                request(&addresses[0], &trusted, &flags).unwrap()
+            };
+            let first = with("-sess_out");
+            assert_says(&first, "New, TLS");
+            assert_says(&first, "Peer signature type: ECDSA");
+            assert_says(&with("-sess_in"), "Reused, TLS");
+        }
+    }
+}
+
+#[test]
+fn a_caller_that_trusts_only_the_authority_in_a_pass_verifies_the_chain() {
+    let (mut cluster, addresses) = start(1);
+    let pass = Pass::read(Path::new(&pass_file(&cluster))).unwrap();
+    for version in ["-tls1_3", "-tls1_2"] {
+        request(&addresses[0], pass.authority(), &[version]).unwrap();
+    }
+    cluster.kill_all();
+    assert_eq!(done(&pass_file(&cluster), &["pass", "authority"]), pass.authority());
+}
+
+#[test]
+fn callers_that_take_the_authorities_after_begin_live_through_the_replacement_of_the_secret() {
+    let (mut cluster, addresses) = start(2);
+    let admin = pass_file(&cluster);
+    let before = done(&admin, &["pass", "authority"]);
+    let mut take = |step, node| {
+        secure_node(&cluster, node, &["--replace", step]);
+        cluster.process(NodeId(node)).wait_for_line("the secrets of this node have changed");
+    };
+    take("begin", 1);
+    let both = done(&admin, &["pass", "authority"]);
+    assert!(both.starts_with(&before) && both.matches("BEGIN").count() == 2, "{both}");
+    for (step, node) in [("begin", 2), ("switch", 1), ("switch", 2), ("end", 1), ("end", 2)] {
+        take(step, node);
+        for address in &addresses {
+            request(address, &both, &[]).unwrap();
+            request(address, &both, &P256_ONLY).unwrap();
+        }
+    }
+    assert_eq!(before.clone() + &done(&admin, &["pass", "authority"]), both);
+    assert_says(&request(&addresses[0], &before, &[]).unwrap_err(), "unable to get local issuer");
+}

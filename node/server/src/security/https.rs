@@ -1,0 +1,126 @@
+//! TLS for HTTP callers, which unlike nodes and native clients are other people's software.
+//!
+//! Owns their versions and algorithms, and which certificate each is shown. Next: `authority` for the chains,
+//! `resumption` for sessions.
+
+use super::authority::{Authority, Holder, Root, fresh_key};
+use super::broken;
+use super::own::Own;
+use super::resumption::Sessions;
+use super::secret::{Secret, SecretError};
+use crate::log;
+use ring::digest::{SHA256, digest};
+use rustls::crypto::CryptoProvider;
+use rustls::crypto::ring::{ALL_CIPHER_SUITES, kx_group};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{ClientHello, WebPkiClientVerifier};
+use rustls::{ServerConfig, SignatureScheme};
+use std::sync::{Arc, Once};
+
+/// The configurations of a node's HTTP listeners.
+pub(super) struct Https {
+    /// One for each secret; the active one comes first.
+    issued: Vec<Issued>,
+    /// With the operator-supplied certificate.
+    own: Option<Arc<ServerConfig>>,
+    /// The root of each secret, in PEM.
+    pub(super) roots: String,
+    pub(super) sessions: Sessions,
+    logged: Once,
+}
+
+struct Issued {
+    /// The server name that a holder of a pass asks for.
+    name: String,
+    /// Holds for callers that trust the root, and for those that trust only the authority of a pass.
+    by_authority: Arc<ServerConfig>,
+    /// P-256 throughout.
+    by_root: Arc<ServerConfig>,
+    /// The SHA-256 of the certificate in `by_root`, as browsers show it.
+    by_root_digest: String,
+}
+
+/// Adds what proxies and older runtimes need to the algorithms of `client::tls`. A simulation keeps its stand-ins.
+pub(super) fn provider() -> Arc<CryptoProvider> {
+    let native = client::tls::provider();
+    if cfg!(feature = "sim") {
+        return native;
+    }
+    Arc::new(CryptoProvider {
+        cipher_suites: ALL_CIPHER_SUITES.to_vec(),
+        kx_groups: vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1],
+        ..CryptoProvider::clone(&native)
+    })
+}
+
+impl Https {
+    /// Issues certificates for `hosts`. `clients` verifies the callers that show a certificate.
+    pub(super) fn new<'a>(
+        authorities: impl Iterator<Item = (&'a Secret, &'a Authority)>,
+        hosts: &[String],
+        own: &Own,
+        clients: &Arc<dyn ClientCertVerifier>,
+    ) -> Result<Self, SecretError> {
+        let sessions = Sessions::new().map_err(broken)?;
+        let serve = |clients: &Arc<dyn ClientCertVerifier>,
+                     chain: Vec<CertificateDer<'static>>,
+                     key: &PrivateKeyDer<'static>| {
+            let mut config = ServerConfig::builder_with_provider(provider())
+                .with_safe_default_protocol_versions()
+                .map_err(broken)?
+                .with_client_cert_verifier(clients.clone())
+                .with_single_cert(chain, key.clone_key())
+                .map_err(broken)?;
+            sessions.attach(&mut config);
+            Ok::<_, SecretError>(Arc::new(config))
+        };
+        // A caller without Ed25519 cannot use a certificate of the cluster, and some browsers prompt when asked for one.
+        let nobody = WebPkiClientVerifier::no_client_auth();
+        let operators = if own.clients.is_empty() { &nobody } else { clients };
+        let (mut issued, mut roots) = (Vec::new(), String::new());
+        for (secret, authority) in authorities {
+            let root = Root::above(authority, secret).map_err(broken)?;
+            let name = format!("{}.posthaste", authority.fingerprint());
+            let (holder, names) =
+                (Holder::HttpListener, [hosts, std::slice::from_ref(&name)].concat());
+            let key = fresh_key(holder, secret, "key for HTTP").map_err(broken)?;
+            let chain = vec![
+                authority.issue(holder, names.clone(), &key).map_err(broken)?.into(),
+                root.cross_sign(authority).map_err(broken)?.into(),
+            ];
+            let direct = root.issue(holder, names, &key).map_err(broken)?;
+            let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();
+            issued.push(Issued {
+                name,
+                by_root_digest: hex::encode(digest(&SHA256, direct.der())),
+                by_authority: serve(clients, chain, &key)?,
+                by_root: serve(operators, vec![direct.into()], &key)?,
+            });
+            roots.push_str(&root.to_pem());
+        }
+        let own = own.shown.as_ref().map(|(chain, key)| serve(clients, chain.clone(), key));
+        Ok(Self { issued, own: own.transpose()?, roots, sessions, logged: Once::new() })
+    }
+
+    /// A holder of a pass gets a certificate of its authority. Others get the operator's, or one of the active secret.
+    pub(super) fn for_caller(&self, hello: &ClientHello<'_>) -> &Arc<ServerConfig> {
+        let asked = self.issued.iter().find(|it| Some(it.name.as_str()) == hello.server_name());
+        let issued = match (asked, &self.own) {
+            (Some(issued), _) => issued,
+            (None, Some(own)) => return own,
+            (None, None) => &self.issued[0],
+        };
+        if hello.signature_schemes().contains(&SignatureScheme::ED25519) {
+            return &issued.by_authority;
+        }
+        self.logged.call_once(|| {
+            log::info!(
+                "browsers get a certificate with the SHA-256 fingerprint {}; let them trust what `posthaste pass \
+                 authority` prints, or give one that they trust with tls_certificate and tls_key",
+                issued.by_root_digest
+            );
+        });
+        &issued.by_root
+    }
+}
