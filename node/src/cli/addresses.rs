@@ -52,7 +52,7 @@ fn ip_of(host: &str) -> Option<IpAddr> {
     host.trim_start_matches('[').trim_end_matches(']').parse().ok()
 }
 
-fn is_everywhere(host: &str) -> bool {
+pub(super) fn is_everywhere(host: &str) -> bool {
     let is_no_place = |ip: IpAddr| {
         let ip = ip.to_canonical();
         ip.is_unspecified() || ip.is_multicast() || ip == IpAddr::from([255; 4])

@@ -224,7 +224,7 @@ impl Member {
             .arg("--data")
             .arg(&self.data)
             .args(self.http.iter().flat_map(|address| ["--http", address]))
-            .arg("--stop-with-parent")
+            .args(["--http-stop-delay", "0s", "--stop-with-parent"])
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(log)

@@ -202,9 +202,13 @@ impl Founders {
 
     /// The id of the cluster that is to be founded.
     fn cluster(&self, data: &Path) -> Result<ClusterId, Failure> {
-        let (Some(name), [(some_node, _), ..]) = (&self.name, &self.members[..]) else {
+        let (Some(name), [(some_node, address), others @ ..]) = (&self.name, &self.members[..])
+        else {
             return Err(format!("there is no node in {}, and {INCOMPLETE}", data.display()).into());
         };
+        if others.is_empty() {
+            return Err(lone_founder(data, *some_node, address).into());
+        }
         let cluster = name.id(&self.members);
         Identity::founder(cluster, GROUP, *some_node, self.members.clone()).check_founders()?;
         Ok(cluster)
@@ -219,9 +223,6 @@ impl Founders {
         stop: impl Future,
     ) -> Result<Option<(FileDisk, Identity)>, Failure> {
         let identity = self.identity(data)?;
-        if identity.members.len() == 1 {
-            return Err(lone_founder(data, &identity).into());
-        }
         let mut disk = FileDisk::create(data)?;
         secret.keep(data)?;
         let claim = own_claim(data, &identity)?;
@@ -409,12 +410,12 @@ fn lost(data: &Path, identity: &Identity, by: NodeId, remembered_at: &str) -> St
     )
 }
 
-fn lone_founder(data: &Path, identity: &Identity) -> String {
-    let (node, address) = (identity.node, &identity.address);
+fn lone_founder(data: &Path, node: NodeId, address: &str) -> String {
     format!(
         "there is no node in {shown}, and a cluster's only founder is not made by `start`: if its directory was lost, \
          nobody could tell. If a volume should be there, mount it. If the node never ran, make it once by\n\n  \
-         {program} init --data {data} --cluster new --node {node} --member {member}\n\nand start it with --data alone",
+         {program} init --data {data} --cluster new --node {node} --member {member}\n\nand start it with --data alone. \
+         For a test suite there is `{program} single`",
         shown = data.display(),
         program = program(),
         data = quoted(data),
@@ -489,6 +490,7 @@ mod tests {
         for (variables, expected) in [
             (vec![("POSTHASTE_MEMBERS", LIST)], "needs both --cluster"),
             (vec![("POSTHASTE_ADDRESS", "127.0.0.1:7400")], "needs both --cluster"),
+            (vec![("POSTHASTE_CLUSTER", "a"), ("POSTHASTE_MEMBERS", "1=a:1")], "only founder"),
             (vec![("POSTHASTE_CLUSTER", id), ("POSTHASTE_MEMBERS", LIST)], "was not made for"),
         ] {
             let founders = read(&variables).unwrap().unwrap();

@@ -21,8 +21,10 @@ mod pages;
 mod pass;
 mod recover;
 mod restore;
+mod secret;
 mod secure;
 mod signals;
+mod single;
 mod start;
 
 use anstyle::{AnsiColor, Style};
@@ -57,9 +59,11 @@ enum Command {
     Init(init::Init),
     Join(Box<join::Join>),
     Start(Box<start::Start>),
+    Single(Box<single::Single>),
     Inspect(inspect::Inspect),
     RecoverFromLostQuorum(recover::Recover),
     Restore(restore::Restore),
+    Secret(secret::NewSecret),
     Secure(secure::Secure),
     Pass(pass::CertifiedPass),
     Cluster(cluster::Cluster),
@@ -83,10 +87,12 @@ pub fn main() -> ExitCode {
         Command::Init(init) => init.run(),
         Command::Join(join) => join.run(),
         Command::Start(start) => start.run(),
+        Command::Single(single) => single.run(),
         Command::RecoverFromLostQuorum(recover) => recover.run(),
         Command::Inspect(inspect) => inspect.run(),
         Command::Bench(bench) => bench.run(),
         Command::Restore(restore) => restore.run(),
+        Command::Secret(secret) => secret.run(),
         Command::Secure(secure) => secure.run(),
         Command::Pass(pass) => pass.run(),
         Command::Cluster(cluster) => cluster.run(),

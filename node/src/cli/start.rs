@@ -66,7 +66,7 @@ pub(super) struct RunArgs {
     #[command(flatten)]
     security: SecuritySettings,
     #[command(flatten)]
-    secret: GivenSecret,
+    pub(super) secret: GivenSecret,
     /// Stop when standard input closes, for nodes that run as child processes.
     #[arg(long, hide = true)]
     stop_with_parent: bool,
@@ -85,7 +85,13 @@ pub(super) struct Setup {
     observer: Option<Box<dyn Observer>>,
     /// Known once there is an identity.
     secured: Arc<OnceLock<Security>>,
-    places: Places,
+    pub(super) places: Places,
+}
+
+impl From<RunArgs> for Start {
+    fn from(run_args: RunArgs) -> Self {
+        Self { run_args, check: false, founding: Founding::default() }
+    }
 }
 
 impl Start {
@@ -112,7 +118,7 @@ impl Start {
 
 impl RunArgs {
     /// Merges flags, environment and settings file.
-    fn gather(&self) -> Gathered {
+    pub(super) fn gather(&self) -> Gathered {
         let flags = Gathered::from_flags(self.settings.clone())
             .with_http_flags(self.http.clone())
             .with_time_flags(self.time.clone())
@@ -159,6 +165,15 @@ impl RunArgs {
     /// Reads the settings and begins to log.
     pub(super) fn setup(self, how_to_get_a_directory: &str) -> Result<Setup, Failure> {
         let gathered = self.gather();
+        self.setup_with(gathered, how_to_get_a_directory)
+    }
+
+    /// Like `setup`, for a command that has added its own defaults to the settings.
+    pub(super) fn setup_with(
+        self,
+        gathered: Gathered,
+        how_to_get_a_directory: &str,
+    ) -> Result<Setup, Failure> {
         let errors = gathered.check();
         if !errors.is_empty() {
             return Err(combine_errors(errors));

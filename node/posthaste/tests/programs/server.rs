@@ -4,3 +4,4 @@
 mod first_start;
 mod printed;
 mod settings;
+mod single;

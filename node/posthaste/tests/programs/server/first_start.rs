@@ -182,6 +182,7 @@ fn a_first_start_that_cannot_be_right_is_refused_with_what_to_do() {
     assert_says(&told, "say which this is with --node N");
     let told = refusal(&["--cluster", "orders", "--member", "1=127.0.0.1:7400"]);
     assert_says(&told, "only founder is not made by `start`");
+    assert_eq!(refusal(&["--cluster", "orders", "--member", "1=127.0.0.1:7400", "--check"]), told);
     assert!(told.contains("init --data '") && told.contains("n 9' --cluster new"), "{told}");
     assert!(!Path::new(&machines.data(9)).exists(), "nothing was made");
 

@@ -1,0 +1,133 @@
+//! `node single`: a cluster of one node, by one command.
+//!
+//! Owns its defaults, and the decision that a directory is its own. Unlike `founding` it cannot tell a lost directory
+//! from a new one, so it never runs a node that another command made. Next: `start` for what runs.
+
+use super::addresses::{is_everywhere, parse_address};
+use super::init::mint_cluster;
+use super::signals::stop_signal;
+use super::start::{RunArgs, Start};
+use super::{Failure, data, founding, runtime};
+use crate::disk::FileDisk;
+use crate::security::Secret;
+use crate::settings::{Gathered, Span};
+use engine::ids::NodeId;
+use engine::storage::Identity;
+use engine::storage::disk::FileName;
+use engine::time::Micros;
+use server::address_book::host_of;
+use server::directory::GROUP;
+use server::program::program;
+use server::shell::variable;
+use std::path::Path;
+use std::process::ExitCode;
+
+const LISTEN_DEFAULT: &str = "127.0.0.1:7400";
+const HTTP_PORT_DEFAULT: u16 = 9324;
+/// The file that marks a data directory as made by this command.
+const MARKER_FILE: &str = "single";
+
+/// Run one node for a test suite, with SQS, plain HTTP and the console.
+///
+/// It serves them on port 9324 of the host of --listen, which is 127.0.0.1:7400 here, and is up once GET /readyz answers
+/// 200. Without --data its messages are removed at the end. It has no replica; `start` runs a node of a real cluster.
+#[derive(Debug, clap::Args)]
+pub(super) struct Single {
+    /// Run `start` instead, if the variables or the data directory are those of a member of a cluster. Otherwise only
+    /// HTTP is offered beyond loopback. This is what the container image does by default.
+    #[arg(long)]
+    or_start: bool,
+    #[command(flatten)]
+    run_args: RunArgs,
+}
+
+impl Single {
+    pub(super) fn run(self) -> Result<ExitCode, Failure> {
+        let mut gathered = self.run_args.gather();
+        let secret = self.run_args.secret.read()?;
+        let data = gathered.settings.data.as_deref();
+        // A member that has joined needs no variables of founders. With its volume missing, these are all that it shows.
+        let may_be_lost =
+            !data.is_some_and(has_node) && (secret.is_some() || gathered.http.sqs.is_some());
+        match sign_of_a_member(data) {
+            sign if self.or_start && (sign.is_some() || may_be_lost) => {
+                return Start::from(self.run_args).run();
+            }
+            Some(sign) => {
+                return Err(format!("{sign}; run that node with `{} start`", program()).into());
+            }
+            None => {}
+        }
+
+        let mut temporary = None;
+        if data.is_none() {
+            let made = tempfile::Builder::new().prefix("posthaste-").tempdir();
+            let made =
+                made.map_err(|error| format!("cannot make a temporary directory: {error}"))?;
+            gathered.settings.data = Some(temporary.insert(made).path().to_owned());
+        }
+        let address = self.add_defaults(&mut gathered);
+        let mut setup = self.run_args.setup_with(gathered, "or leave it out")?;
+        let address = parse_address(&address)?;
+        runtime()?.block_on(async {
+            let stop = stop_signal()?;
+            let (disk, identity) = match has_node(&setup.data) {
+                true => data::open(&setup.data)?,
+                false => create(&setup.data, &address, secret.as_ref())?,
+            };
+            setup.places.own = Some(address);
+            setup.serve(disk, identity, stop).await
+        })
+    }
+
+    /// Fills in what is not set, and returns the address at which clients call the node.
+    fn add_defaults(&self, gathered: &mut Gathered) -> String {
+        // No balancer has to notice the stop.
+        gathered.http.http_stop_delay.get_or_insert(Span(Micros::from_secs(0)));
+        let listen = gathered.settings.listen.get_or_insert_with(|| LISTEN_DEFAULT.to_owned());
+        let host = host_of(listen);
+        gathered.http.sqs.get_or_insert_with(|| format!("{host}:{HTTP_PORT_DEFAULT}"));
+        if !is_everywhere(host) {
+            return listen.clone();
+        }
+        let address = listen.replacen(host, "127.0.0.1", 1);
+        if self.or_start {
+            // If this is a member that has lost its volume, its clients must not find another cluster in its place.
+            listen.clone_from(&address);
+        }
+        address
+    }
+}
+
+fn has_node(data: &Path) -> bool {
+    data.join(FileName::Identity.to_string()).exists()
+}
+
+/// What shows that the node is a member of a real cluster, if anything does.
+fn sign_of_a_member(data: Option<&Path>) -> Option<String> {
+    if let Some(name) = founding::VARIABLES.into_iter().find(|name| variable(name).is_some()) {
+        return Some(format!("{name} is set, which is for a member of a cluster"));
+    }
+    let data = data.filter(|data| has_node(data) && !data.join(MARKER_FILE).exists())?;
+    Some(format!("the node in {} was not made by `single`", data.display()))
+}
+
+fn create(
+    data: &Path,
+    address: &str,
+    secret: Option<&Secret>,
+) -> Result<(FileDisk, Identity), Failure> {
+    let members = vec![(NodeId(1), address.to_owned())];
+    let identity = Identity::founder(mint_cluster(&members)?, GROUP, NodeId(1), members);
+    let mut disk = data::create(data, secret)?;
+    // Before the identity, whose write syncs the directory.
+    let marker = data.join(MARKER_FILE);
+    std::fs::write(&marker, "This node was made by `single`, for tests.\n")
+        .map_err(|error| format!("cannot write {}: {error}", marker.display()))?;
+    if let Err(failure) = data::format(&mut disk, data, &identity) {
+        // The directory holds the files of another node, whose identity may yet be put back.
+        let _ = std::fs::remove_file(marker);
+        return Err(failure);
+    }
+    Ok((disk, identity))
+}
