@@ -1,5 +1,5 @@
 # An image with `posthasted` and `posthaste`. Build it from the top of the checkout:
-#     docker build -f node/package/Dockerfile -t posthaste .
+#     docker build -f node/package/Dockerfile -t posthaste -t posthaste:0.1.1 .
 FROM rust:1.95-slim-bookworm AS build
 WORKDIR /src
 COPY . .
@@ -12,7 +12,8 @@ COPY LICENSE /usr/share/doc/posthaste/copyright
 USER posthaste
 VOLUME /var/lib/posthaste
 ENV POSTHASTE_DATA=/var/lib/posthaste POSTHASTE_LISTEN=0.0.0.0:7400 POSTHASTE_METRICS=0.0.0.0:7401
-# SQS, plain HTTP and the console are served with POSTHASTE_HTTP=0.0.0.0:9324.
+# A member of a cluster serves SQS, plain HTTP and the console with POSTHASTE_HTTP=0.0.0.0:9324.
 EXPOSE 7400 7401 9324
 ENTRYPOINT ["posthasted"]
-CMD ["start"]
+# One node for a test suite, unless the variables or the volume are those of a cluster: see docs/containers.md.
+CMD ["single", "--or-start"]
