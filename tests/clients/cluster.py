@@ -1,6 +1,7 @@
 """Three real nodes on loopback, and a load balancer for their listeners."""
 
 import contextlib
+import http.client
 import itertools
 import json
 import os
@@ -36,12 +37,19 @@ def free_port():
 
 def connect(url, keys=("any", "any"), attempts=1, region="us-east-1", verify=None):
     """A client that leaves all validation to the server."""
-    assert url.split("://")[1].startswith("127.0.0.1:")
+    assert url.split("://")[1].startswith(("127.0.0.1:", "localhost:"))
     config = Config(parameter_validation=False, retries={"total_max_attempts": attempts})
     return boto3.client(
         "sqs", region, endpoint_url=url, aws_access_key_id=keys[0], aws_secret_access_key=keys[1],
         config=config, verify=verify,
     )
+
+
+def probe(host, port, path="/readyz", seconds=10):
+    """The status of a health check; None if nothing answers."""
+    with contextlib.suppress(OSError), contextlib.closing(http.client.HTTPConnection(host, port, seconds)) as connection:
+        connection.request("GET", path)
+        return connection.getresponse().status
 
 
 def run(program, *arguments):
@@ -52,8 +60,8 @@ def run(program, *arguments):
 class Cluster(contextlib.AbstractContextManager):
     NODES = (1, 2, 3)
 
-    def __init__(self, home, secure=False):
-        self.home, self.processes = home, {}
+    def __init__(self, home, secure=False, flags=lambda node: []):
+        self.home, self.processes, self.flags = home, {}, flags
         self.ports = {node: free_port() for node in self.NODES}
         addresses = {node: f"127.0.0.1:{free_port()}" for node in self.NODES}
         self.way_in = f"--pass={home}/1/admin.pass" if secure else f"--nodes={','.join(addresses.values())}"
@@ -72,7 +80,7 @@ class Cluster(contextlib.AbstractContextManager):
     def start(self, node):
         flags = [f"--data={self.home}/{node}", f"--sqs=127.0.0.1:{self.ports[node]}", "--stop-with-parent"]
         with open(self.home / f"{node}.log", "w") as log:
-            command = [f"{PROGRAMS}/posthasted", "start", *flags]
+            command = [f"{PROGRAMS}/posthasted", "start", *flags, *self.flags(node)]
             self.processes[node] = subprocess.Popen(command, stdin=subprocess.PIPE, stderr=log)
         until(lambda: "log recovered" in self.log(node) or self.processes[node].poll())
         assert self.processes[node].poll() is None, self.log(node)
@@ -80,6 +88,18 @@ class Cluster(contextlib.AbstractContextManager):
     def kill(self, node):
         with self.processes.pop(node) as process:
             process.kill()
+
+    def restart(self, node):
+        """Stops a node in order, starts it, and waits until it is ready."""
+        process = self.processes[node]
+        process.terminate()
+        assert process.wait(30) == 0, self.log(node)
+        process.stdin.close()
+        self.start(node)
+        self.wait_until_ready(node)
+
+    def wait_until_ready(self, *nodes):
+        until(lambda: all(probe("127.0.0.1", self.ports[node]) == 200 for node in nodes or self.NODES))
 
     def log(self, node):
         return (self.home / f"{node}.log").read_text()
@@ -101,21 +121,42 @@ class Cluster(contextlib.AbstractContextManager):
         return until(find)
 
 
+class Secured(Cluster):
+    def __init__(self, home, **options):
+        super().__init__(home, secure=True, **options)
+        self.authority = home / "authority.pem"
+        self.authority.write_text(self.posthaste("pass", "authority"))
+        self.admin_keys = [word.split("=")[1] for word in self.posthaste("pass", "aws").split()]
+
+    def keys(self, *command):
+        """Runs a `posthaste user` that makes a pass, and returns the keys of that pass."""
+        (self.home / "new.pass").unlink(missing_ok=True)
+        self.posthaste("user", *command, f"--out={self.home}/new.pass")
+        keys = json.loads(run("posthaste", f"--pass={self.home}/new.pass", "--json", "pass", "aws"))
+        return keys["AccessKeyId"], keys["SecretAccessKey"]
+
+    def connect(self, keys, node=1):
+        return connect(self.url(node, "https"), keys, region="eu-west-3", verify=str(self.authority))
+
+
 class Balancer(socketserver.ThreadingTCPServer):
     """Passes each connection to the next node that accepts it. Repeats nothing, and can lose an answer on demand."""
 
     daemon_threads = True
     request_queue_size = 64
 
-    def __init__(self, cluster):
-        super().__init__(("127.0.0.1", 0), None)
+    def __init__(self, nodes, address=("127.0.0.1", 0)):
+        """`nodes` gives the addresses that may get a connection now."""
+        super().__init__(address, None)
         self.url = f"http://127.0.0.1:{self.server_address[1]}"
-        self.ports, self.loses_next_answer = itertools.cycle(cluster.ports.values()), False
+        self.nodes, self.turns, self.loses_next_answer = nodes, itertools.count(), False
         threading.Thread(target=self.serve_forever, args=[0.05], daemon=True).start()
 
     def finish_request(self, client, _):
-        for port in itertools.islice(self.ports, 9):
-            with contextlib.suppress(ConnectionRefusedError), socket.create_connection(("127.0.0.1", port)) as node:
+        nodes = self.nodes()
+        for _ in range(3 * len(nodes)):
+            address = nodes[next(self.turns) % len(nodes)]
+            with contextlib.suppress(ConnectionRefusedError), socket.create_connection(address) as node:
                 return self.relay(client, node)
 
     def relay(self, client, node):

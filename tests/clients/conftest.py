@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-pytest.register_assert_rewrite("support")
+pytest.register_assert_rewrite("support", "containers", "proxies")
 
 from cluster import Balancer, Cluster, connect
 from support import PROTOCOL, Queue
@@ -47,6 +47,6 @@ def fifo(sqs):
 
 @pytest.fixture
 def balancer(cluster):
-    with Balancer(cluster) as balancer:
+    with Balancer(lambda: [("127.0.0.1", port) for port in cluster.ports.values()]) as balancer:
         yield balancer
         balancer.shutdown()

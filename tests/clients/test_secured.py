@@ -1,6 +1,5 @@
 """A secured cluster: TLS, signatures, rights, and the end of keys."""
 
-import json
 import re
 import ssl
 import urllib.error
@@ -11,28 +10,10 @@ from botocore.auth import SigV4QueryAuth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
 from botocore.exceptions import ClientError
-from cluster import Cluster, connect, run, until
+from cluster import Secured, connect, run, until
 from support import Queue, bodies, fails
 
 MISMATCH = ("SignatureDoesNotMatch", "posthaste pass aws", 403)
-
-
-class Secured(Cluster):
-    def __init__(self, home):
-        super().__init__(home, secure=True)
-        self.authority = home / "authority.pem"
-        self.authority.write_text(self.posthaste("pass", "authority"))
-        self.admin_keys = [word.split("=")[1] for word in self.posthaste("pass", "aws").split()]
-
-    def keys(self, *command):
-        """Runs a `posthaste user` that makes a pass, and returns the keys of that pass."""
-        (self.home / "new.pass").unlink(missing_ok=True)
-        self.posthaste("user", *command, f"--out={self.home}/new.pass")
-        keys = json.loads(run("posthaste", f"--pass={self.home}/new.pass", "--json", "pass", "aws"))
-        return keys["AccessKeyId"], keys["SecretAccessKey"]
-
-    def connect(self, keys, node=1):
-        return connect(self.url(node, "https"), keys, region="eu-west-3", verify=str(self.authority))
 
 
 @pytest.fixture(scope="module")
