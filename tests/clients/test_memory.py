@@ -10,6 +10,7 @@ import itertools
 import json
 import re
 import resource
+import shutil
 import socket
 import ssl
 import subprocess
@@ -32,8 +33,8 @@ AT_ONCE = 200
 BODY_BYTES_MAX = 8 * MIB
 # A probe that takes longer counts as unanswered. A caller gives up when its node takes nothing for that long.
 PROBE_SECONDS, STALL_SECONDS = 8, 2
-# How long callers that stall hold their connections after the last has written its request.
-HOLD_SECONDS = 1.5
+# Callers that stall hold their connections until no further answer has begun for the first span, at most for the second.
+QUIET_SECONDS, HOLD_SECONDS_MAX = 1.5, 20
 
 
 def cap(process):
@@ -102,17 +103,34 @@ class Caller:
             return list(pool.map(self.call, itertools.islice(itertools.cycle(requests), AT_ONCE)))
 
     def stall_at_once(self, requests, port=None):
-        """Writes the requests, and reads nothing."""
+        """Writes the requests, and reads no more of an answer than its first byte."""
+        unanswered = set()
 
         def stall(parts):
             # A node may turn a connection away.
             with contextlib.suppress(ConnectionError, ssl.SSLError):
-                self.write(held.enter_context(self.connect(port)), parts)
+                wire = held.enter_context(self.connect(port))
+                self.write(wire, parts)
+                wire.setblocking(False)
+                unanswered.add(wire)
 
         with contextlib.ExitStack() as held:
             with ThreadPoolExecutor(AT_ONCE) as pool:
                 list(pool.map(stall, itertools.islice(itertools.cycle(requests), AT_ONCE)))
-            time.sleep(HOLD_SECONDS)
+            began = last = time.monotonic()
+            while unanswered and time.monotonic() < min(last + QUIET_SECONDS, began + HOLD_SECONDS_MAX):
+                time.sleep(0.1)
+                if answered := set(filter(has_answer, unanswered)):
+                    unanswered -= answered
+                    last = time.monotonic()
+
+
+def has_answer(wire):
+    try:
+        wire.recv(1)
+    except OSError as error:
+        return not isinstance(error, (BlockingIOError, ssl.SSLWantReadError))
+    return True
 
 
 class Target:
@@ -148,10 +166,10 @@ class Target:
 
     def assert_alive(self):
         for node, process in self.cluster.processes.items():
-            assert process.poll() is None, self.cluster.log(node)[-1500:]
+            assert process.poll() is None, f"node {node} has ended: {self.cluster.log(node).split('stack backtrace')[0][-500:]}"
 
     @contextlib.contextmanager
-    def watched(self):
+    def watched(self, name=None):
         """Probes both ports all the while. Afterwards the node must serve again."""
         done, waits = threading.Event(), []
 
@@ -164,7 +182,7 @@ class Target:
         with ThreadPoolExecutor(2) as pool:
             watchers = [pool.submit(watch, port) for port in (self.cluster.ports[self.node], self.metrics[self.node])]
             try:
-                yield
+                yield self.callers.get(name, self.owner)
             finally:
                 done.set()
                 self.assert_alive()
@@ -182,12 +200,12 @@ def target_of(tmp_path_factory):
 
     def of(kind):
         if kind not in targets or any(it.poll() is not None for it in targets[kind].cluster.processes.values()):
-            metrics = {node: free_port() for node in Cluster.NODES}
+            home, metrics = tmp_path_factory.mktemp("capped"), {node: free_port() for node in Cluster.NODES}
+            for node in Cluster.NODES:
+                # pytest would keep a gigabyte.
+                clusters.callback(shutil.rmtree, home / str(node), ignore_errors=True)
             # Busy nodes must not hold elections, which would take the load away from the leader.
-            cluster = kind(
-                tmp_path_factory.mktemp("capped"),
-                flags=lambda node: [f"--metrics=127.0.0.1:{metrics[node]}", "--election-timeout=1s"],
-            )
+            cluster = kind(home, flags=lambda node: [f"--metrics=127.0.0.1:{metrics[node]}", "--election-timeout=1s"])
             targets[kind] = Target(clusters.enter_context(cluster), metrics)
         return targets[kind]
 
@@ -196,10 +214,9 @@ def target_of(tmp_path_factory):
 
 
 @pytest.fixture(params=["anybody", "stranger", "no rights", "administrator"])
-def caller(request, target_of):
-    target = target_of(Cluster if request.param == "anybody" else Secured)
-    with target.watched():
-        yield target.callers[request.param]
+def watched(request, target_of):
+    """A context that gives a caller, and judges the nodes."""
+    return target_of(Cluster if request.param == "anybody" else Secured).watched(request.param)
 
 
 @functools.cache
@@ -233,38 +250,43 @@ def numbered_form(size):
     return ("Action=TagQueue&QueueUrl=large" + "".join(entries)).encode()[:size]
 
 
-def test_uploads_that_stop_one_byte_short(caller):
-    body = b" " * BODY_BYTES_MAX
-    requests = [caller.http("POST", "/queues/huge/batch", body), caller.sqs("SendMessageBatch", body)]
-    caller.stall_at_once([(head, memoryview(body)[:-1]) for head, body in requests])
+def test_uploads_that_stop_one_byte_short(watched):
+    with watched as caller:
+        body = b" " * BODY_BYTES_MAX
+        requests = [caller.http("POST", "/queues/huge/batch", body), caller.sqs("SendMessageBatch", body)]
+        caller.stall_at_once([(head, memoryview(body)[:-1]) for head, body in requests])
 
 
-def test_huge_json_on_each_route(caller):
-    requests = list(huge_requests(caller, BODY_BYTES_MAX))
-    # Alone, none is refused for the others' sake.
-    for request in requests:
-        caller.call(request)
-    # A route may have a lower bound, up to which it parses.
-    caller.call_at_once([*requests, *huge_requests(caller, MIB), *huge_requests(caller, 60_000)])
+def test_huge_json_on_each_route(watched):
+    with watched as caller:
+        requests = list(huge_requests(caller, BODY_BYTES_MAX))
+        # Alone, none is refused for the others' sake.
+        for request in requests:
+            caller.call(request)
+        # A route may have a lower bound, up to which it parses.
+        caller.call_at_once([*requests, *huge_requests(caller, MIB), *huge_requests(caller, 60_000)])
 
 
-def test_sends_of_the_largest_message(caller):
-    caller.call_at_once([caller.http("POST", "/queues/sent/messages", b"x" * MIB)])
+def test_sends_of_the_largest_message(watched):
+    with watched as caller:
+        caller.call_at_once([caller.http("POST", "/queues/sent/messages", b"x" * MIB)])
 
 
-def test_browses_whose_answers_nobody_reads(caller):
-    caller.stall_at_once([caller.http("GET", f"/queues/{queue}/messages?max=100") for queue in ("large", "middling")])
+def test_browses_whose_answers_nobody_reads(watched):
+    with watched as caller:
+        caller.stall_at_once([caller.http("GET", f"/queues/{queue}/messages?max=100") for queue in ("large", "middling")])
 
 
-def test_receives_whose_answers_nobody_reads(caller):
-    # The messages come back at once, so that each receive can have them.
-    parameters = {"QueueUrl": "large", "MaxNumberOfMessages": 10, "VisibilityTimeout": 0, "WaitTimeSeconds": 5}
-    form = "&".join(f"{name}={value}" for name, value in parameters.items())
-    caller.stall_at_once([
-        caller.http("POST", "/queues/large/receive?max=100&lease=1ms&wait=5s"),
-        caller.sqs("ReceiveMessage", json.dumps(parameters).encode()),
-        caller.sqs(None, f"Action=ReceiveMessage&{form}".encode()),
-    ])
+def test_receives_whose_answers_nobody_reads(watched):
+    with watched as caller:
+        # The messages come back at once, so that each receive can have them.
+        parameters = {"QueueUrl": "large", "MaxNumberOfMessages": 10, "VisibilityTimeout": 0, "WaitTimeSeconds": 5}
+        form = "&".join(f"{name}={value}" for name, value in parameters.items())
+        caller.stall_at_once([
+            caller.http("POST", "/queues/large/receive?max=100&lease=1ms&wait=5s"),
+            caller.sqs("ReceiveMessage", json.dumps(parameters).encode()),
+            caller.sqs(None, f"Action=ReceiveMessage&{form}".encode()),
+        ])
 
 
 @pytest.mark.parametrize("kind", [Cluster, Secured])
@@ -273,6 +295,6 @@ def test_huge_heads_and_idle_connections(target_of, kind, is_metrics):
     target = target_of(kind)
     port, line = target.metrics[target.node] if is_metrics else None, b"GET /readyz HTTP/1.1\r\n"
     heads = [(line, b"X: " + b"x" * 60_000), (line, b"X: x\r\n" * MIB), (b"GET /", b"x" * BODY_BYTES_MAX)]
-    with target.watched():
-        target.owner.stall_at_once(heads, port)
-        target.owner.stall_at_once([()], port)
+    with target.watched() as caller:
+        caller.stall_at_once(heads, port)
+        caller.stall_at_once([()], port)
