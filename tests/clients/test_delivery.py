@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from cluster import until
-from support import INVALID, OLD, PROTOCOL, Queue, bodies, entries, fails
+from support import INVALID, PROTOCOL, Queue, bodies, entries, fails
 
 has_move_tasks = pytest.mark.skipif(PROTOCOL == "query", reason="this boto3 is older; see test_wire.py")
 
@@ -15,7 +15,7 @@ def test_a_handle_counts_after_its_timeout_until_somebody_else_gets_the_message(
     queue.send_message_batch(Entries=entries("MessageBody", "abc"))
     a, b, c = queue.receive(VisibilityTimeout=1)
     until(lambda: queue.counts() == (3, 0, 0))
-    queue.delete(a), queue.hide(b, 43200)
+    queue.delete(a), queue.hide(b, 43000)
     [again] = queue.receive()
     queue.delete(c), queue.hide(c, 0)
     assert (again["Body"], queue.counts()) == ("c", (0, 2, 0))
@@ -137,6 +137,8 @@ def test_a_dead_letter_keeps_its_identity_and_goes_on_counting(sqs, kind):
     queue.send(MessageGroupId="g", MessageAttributes={"a": {"DataType": "Number", "StringValue": "1"}})
     [first], [_], [], [letter] = queue.receive(), queue.receive(), queue.receive(), dead.receive()
     first["Attributes"] |= {"ApproximateReceiveCount": "3", "DeadLetterQueueSourceArn": queue.arn}
+    if kind:
+        first["Attributes"]["MessageDeduplicationId"] = first["MessageId"]
     assert letter == first | {"ReceiptHandle": letter["ReceiptHandle"]}
 
 
@@ -183,15 +185,16 @@ def test_a_move_task_runs_alone_until_it_is_cancelled(sqs, clients, queue, fifo)
         with fails(INVALID):
             sqs.start_message_move_task(**task | wrong)
     handle = sqs.start_message_move_task(**task)["TaskHandle"]
-    with fails(OLD + "UnsupportedOperation"):
+    with fails(INVALID, "There is already a task running."):
         sqs.start_message_move_task(**task)
     [running] = clients[2].list_message_move_tasks(SourceArn=queue.arn)["Results"]
     assert running.items() >= (task | {"Status": "RUNNING", "TaskHandle": handle}).items()
     moved = clients[3].cancel_message_move_task(TaskHandle=handle)["ApproximateNumberOfMessagesMoved"]
     assert (ended_task(queue)["Status"], queue.counts()[0], other.counts()[0]) == ("CANCELLED", 60 - moved, moved)
-    for wrong in [handle, "made-up"]:
-        with fails("ResourceNotFoundException", "TaskHandle", 404):
-            sqs.cancel_message_move_task(TaskHandle=wrong)
+    with fails("ResourceNotFoundException", "Task does not exist.", 404):
+        sqs.cancel_message_move_task(TaskHandle=handle)
+    with fails(INVALID, "Value for parameter TaskHandle is invalid."):
+        sqs.cancel_message_move_task(TaskHandle="made-up")
 
 
 def test_a_poll_keeps_a_queue_that_ends_when_unused(cluster, sqs):

@@ -27,7 +27,7 @@ def test_empty_bodies_and_characters_outside_xml_are_refused(queue):
     for character in "\x00\x08\x0b\x1f\ufffe\uffff":
         with fails("InvalidMessageContents"):
             queue.send("a" + character)
-        with fails("InvalidMessageContents"):
+        with fails(INVALID, "Message attribute 'a' is invalid."):
             queue.send(MessageAttributes={"a": string(character)})
     with fails("MissingParameter", "The request must contain the parameter MessageBody."):
         queue.send("")

@@ -11,8 +11,7 @@ import pytest
 from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
-from cluster import Cluster, until
-from test_secured import Secured
+from cluster import Cluster, Secured, until
 
 PUBLIC = "http://mq.example.test:8080/mq"
 CREATE = "Action=CreateQueue&QueueName=orders"

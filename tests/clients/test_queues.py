@@ -144,7 +144,7 @@ def test_tags_are_added_replaced_and_removed(sqs):
     assert queue.list_queue_tags()["Tags"] == {"a": "1", "b": "<&>", "c": ""}
     queue.untag_queue(TagKeys=["a", "b", "c", "never"])
     assert "Tags" not in queue.list_queue_tags()
-    with fails(INVALID, "65536"):
+    with fails(INVALID, "at most 256 characters"):
         queue.tag_queue(Tags={"long": "x" * 70_000})
 
 

@@ -96,7 +96,7 @@ export class Cluster {
     const [response] = await once(request, "response");
     const answer = await text(response);
     if (response.statusCode !== status) throw new Error(`${line}: ${response.statusCode}, not ${status}: ${answer}`);
-    check(method, path, isJson && body, status, JSON.parse(answer));
+    check(method, path, isJson && body, status, JSON.parse(answer), headers);
     return JSON.parse(answer);
   }
 

@@ -14,7 +14,7 @@ function closed(value, isPart) {
   if (typeof value !== "object") return value;
   if (value.$ref) return closed(value.$ref.split("/").slice(1).reduce((at, name) => at[name], document), isPart);
   const copy = Object.fromEntries(Object.entries(value).map(([name, it]) => [name, closed(it, name === "allOf")]));
-  return copy.properties && !isPart ? { ...copy, unevaluatedProperties: false } : copy;
+  return (copy.properties || copy.allOf) && !isPart ? { type: "object", ...copy, unevaluatedProperties: false } : copy;
 }
 
 const operations = Object.entries(closed(document.paths)).flatMap(([path, { parameters, ...methods }]) =>
@@ -27,7 +27,7 @@ const operations = Object.entries(closed(document.paths)).flatMap(([path, { para
 export const unused = new Set(operations.flatMap(({ operationId, parameters = [] }) =>
   [operationId, ...parameters.map(({ name }) => `${operationId} ${name}`)]));
 
-export function check(method, target, sent, status, answer) {
+export function check(method, target, sent, status, answer, headers = {}) {
   const [path, query] = target.split("?");
   const fits = ({ content }, value) =>
     assert(ajv.validate(content["application/json"].schema, value), `${method} ${target}: ${JSON.stringify(ajv.errors)}`);
@@ -36,5 +36,5 @@ export function check(method, target, sent, status, answer) {
   if (status >= 300) return;
   if (sent) fits(operation.requestBody, sent);
   unused.delete(operation.operationId);
-  for (const name of new URLSearchParams(query).keys()) unused.delete(`${operation.operationId} ${name}`);
+  for (const name of [...new URLSearchParams(query).keys(), ...Object.keys(headers)]) unused.delete(`${operation.operationId} ${name}`);
 }

@@ -28,6 +28,20 @@ test("a message is stored once under its id, and comes back with its headers unt
   assert.deepEqual((await call("POST /queues/orders/ack", { handles: [got.handle] }, { status: 409 })).results, ["gone"]);
 });
 
+test("a request is stored once under its Idempotency-Key, and another request under that key is not lost", async () => {
+  const keyed = (key) => ({ headers: { "Idempotency-Key": key } });
+  const first = await call("POST /queues/keyed/messages", "a", keyed("k"));
+  assert.deepEqual(await call("POST /queues/keyed/messages", "a", keyed('"k"')), { ...first, duplicate: true });
+  await call("POST /queues/keyed/messages", "a", keyed("other"));
+  await call("POST /queues/keyed/messages?header=x=y", "a", keyed("k"));
+  await call("POST /queues/keyed/messages", "b", keyed("k"));
+  for (const duplicate of [false, true]) {
+    const { receipts } = await call("POST /queues/keyed/batch", { messages: [{ body: "c" }, { body: "c" }] }, keyed("k"));
+    assert.deepEqual(receipts.map((it) => it.duplicate), [duplicate, duplicate]);
+  }
+  assert.deepEqual(bodies(await cluster.receive("keyed")), [..."aaabcc"]);
+});
+
 test("any bytes and any queue name survive", async () => {
   for (const [segment, name] of [["a%2Fb%20+%3F%C3%BC", "a/b +?ü"], ["=..", ".."], ["%3D..", "=.."]]) {
     await call(`POST /queues/${segment}/messages`, Buffer.from([255, 0]));

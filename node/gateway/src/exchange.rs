@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use hyper::StatusCode;
 use hyper::header::{
-    AUTHORIZATION, AsHeaderName, CONTENT_TYPE, HeaderMap, HeaderValue, WWW_AUTHENTICATE,
-    X_CONTENT_TYPE_OPTIONS,
+    ACCEPT_ENCODING, AUTHORIZATION, AsHeaderName, CACHE_CONTROL, CONTENT_TYPE, HeaderMap,
+    HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
 };
 
 /// A request with its whole body.
@@ -35,8 +35,15 @@ impl Rejection {
     pub(crate) fn into_response(self) -> Response {
         let body = format!("{}\n", serde_json::json!({ "error": self.reason }));
         let mut response = respond(self.status, "application/json", body);
-        if self.status == StatusCode::UNAUTHORIZED {
-            response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+        let advice = match self.status {
+            StatusCode::UNAUTHORIZED => Some((WWW_AUTHENTICATE, "Bearer")),
+            StatusCode::UNSUPPORTED_MEDIA_TYPE => Some((ACCEPT_ENCODING, "identity")),
+            StatusCode::SERVICE_UNAVAILABLE => Some((RETRY_AFTER, "1")),
+            _ => None,
+        };
+        // A cache may keep a 404 unless it is told otherwise (RFC 9110 §15.1).
+        for (name, value) in advice.into_iter().chain([(CACHE_CONTROL, "no-store")]) {
+            response.headers_mut().insert(name, HeaderValue::from_static(value));
         }
         response
     }

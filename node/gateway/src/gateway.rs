@@ -45,6 +45,8 @@ pub(crate) struct Gateway {
     pub(crate) security: Option<Security>,
     pub(crate) node: NodeView,
     pub(crate) environment: Rc<Environment>,
+    /// Room for the parsed batches of plain HTTP.
+    pub(crate) parsed_bytes: tokio::sync::Semaphore,
     callers: RefCell<BTreeMap<CallerKey, CallerSlot>>,
     /// A further caller replaces the one that has been idle longest.
     callers_max: usize,
@@ -66,6 +68,7 @@ impl Gateway {
             security,
             node,
             environment: Rc::new(environment),
+            parsed_bytes: tokio::sync::Semaphore::new(crate::rest::PARSED_BYTES_MAX),
             callers,
             callers_max,
             started: Instant::now(),
@@ -73,6 +76,11 @@ impl Gateway {
         });
         tokio::task::spawn_local(gateway.clone().forget_changed_users());
         gateway
+    }
+
+    /// The time against which signatures and receipt handles are judged, in milliseconds since 1970-01-01 UTC.
+    pub(crate) fn now_millis(&self) -> u64 {
+        self.environment.wall_millis()
     }
 
     async fn forget_changed_users(self: Rc<Self>) {

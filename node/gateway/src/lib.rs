@@ -18,6 +18,8 @@ pub mod console;
 #[doc(hidden)]
 pub mod doctor;
 mod exchange;
+#[doc(hidden)]
+pub mod fuzzing;
 mod gateway;
 mod guard;
 mod health;

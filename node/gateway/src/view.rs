@@ -68,6 +68,11 @@ impl NodeView {
         self.inspect(move |_, replica| Health::of(&replica.status(), leader_commit)).await
     }
 
+    /// The level on which the members have agreed, as far as this node knows.
+    pub(crate) fn level(&self) -> u16 {
+        *self.level.borrow()
+    }
+
     /// Holds a request during the moment in which a new cluster has not agreed on its level.
     pub(crate) async fn await_operations(&self) {
         if *self.level.borrow() < LEVEL_OPERATIONS {

@@ -262,7 +262,10 @@ impl Setup {
                 return Ok(None);
             }
         }
-        let security = secure(&self.data, identity)?;
+        let mut security = secure(&self.data, identity)?;
+        if let Some(url) = self.http.parsed_public_url() {
+            security = security.with_http_names(vec![url.host().to_owned()])?;
+        }
         watch(&self.data, identity, &security, self.security.own_files())?;
         tracing::info!(
             "this cluster is secured, and its secret is that of {}",

@@ -83,6 +83,11 @@ pub(crate) fn prepare() -> (Box<dyn Observer>, impl FnOnce(Rc<Gateway>) -> Rc<Co
     (Box::new(recorder), start)
 }
 
+/// Whether the console has something to GET at this path.
+pub(crate) fn serves(path: &str) -> bool {
+    path == state::PATH || page::find(path).is_some()
+}
+
 impl Console {
     /// `None` if the request is not for the console.
     pub(crate) async fn answer(&self, request: &Request) -> Option<Result<Response, Rejection>> {

@@ -1,5 +1,11 @@
-//! What each route takes as its body, and how much of it.
+//! What each route takes as its body, how much of it, and from whom.
 
+use crate::caller::Caller;
+use crate::exchange::Rejection;
+use client::{
+    NewMessage, Precondition, Queue, QueueError, QueueSettings, ReceiveMode, SendOptions,
+};
+use engine::access::Right;
 use engine::limits::{MESSAGES_PER_RECEIVE_MAX, QUEUE_LABELS_BYTES_MAX};
 
 /// The kind of a route's body.
@@ -23,6 +29,35 @@ impl Body {
             Self::Handles => 128 * MESSAGES_PER_RECEIVE_MAX,
             // An escape has six characters.
             Self::Settings => 8 * QUEUE_LABELS_BYTES_MAX,
+        }
+    }
+
+    /// Refuses a caller without the right, before their body is parsed.
+    pub(super) async fn check_right(self, caller: &Caller, queue: &Queue) -> Result<(), Rejection> {
+        let right = match self {
+            Self::None | Self::Message => return Ok(()),
+            Self::Batch => Right::Send,
+            Self::Handles => Right::Receive,
+            Self::Settings => Right::Manage,
+        };
+        if caller.user.as_ref().is_none_or(|user| user.check(right, queue.name()).is_ok()) {
+            return Ok(());
+        }
+        // This node may lag, and denials are audited by the leader. So it decides, on a call that changes nothing since
+        // no queue has this revision.
+        let never = queue.clone().provided(Precondition::Revision(u64::MAX));
+        let answer = match self {
+            Self::Batch => {
+                never.send(NewMessage::default(), SendOptions::default()).await.map(drop)
+            }
+            Self::Handles => never.receive(1, ReceiveMode::Lease { millis: 1 }).await.map(drop),
+            Self::Settings | Self::None | Self::Message => {
+                never.set(QueueSettings::default()).await
+            }
+        };
+        match answer {
+            Ok(()) | Err(QueueError::Refused { .. }) => Ok(()),
+            Err(error) => Err(error.into()),
         }
     }
 }

@@ -1,15 +1,19 @@
 //! What a handler gets.
 
 use super::answer::bad_request;
+use super::headers;
 use super::parameters::Parameters;
 use crate::caller::Caller;
-use crate::exchange::Rejection;
+use crate::exchange::{Rejection, Request};
+use crate::gateway::Gateway;
 use client::{Queue, ReadFrom, Reader};
 use engine::ids::MessageId;
-use serde::de::DeserializeOwned;
+use hyper::StatusCode;
 
 /// An authenticated request for a known route.
 pub(super) struct Call<'a> {
+    pub(super) gateway: &'a Gateway,
+    pub(super) request: &'a Request,
     pub(super) caller: &'a Caller,
     /// The path's `{queue}`.
     pub(super) queue: Queue,
@@ -20,11 +24,20 @@ pub(super) struct Call<'a> {
 }
 
 impl Call<'_> {
-    /// The body as JSON, whatever its content type: `curl -d` calls everything a form. No body counts as `{}`.
-    pub(super) fn json<T: DeserializeOwned>(&self) -> Result<T, Rejection> {
-        let body = self.body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(self.body);
-        serde_json::from_slice(if body.is_empty() { b"{}" } else { body }).map_err(|error| {
-            bad_request(format!("the body is not the JSON that /openapi.json describes: {error}"))
+    /// Parses the body, whatever its content type: `curl -d` calls everything a form.
+    pub(super) fn parse<T>(
+        &self,
+        parse: impl FnOnce(&[u8]) -> Result<T, Rejection>,
+    ) -> Result<T, Rejection> {
+        parse(self.body).map_err(|rejection| match headers::content_encoding(self.request) {
+            // RFC 9110 §15.5.16.
+            Some(coding) => {
+                let reason = format!(
+                    "this route cannot read a body in the encoding `{coding}`; send plain JSON"
+                );
+                Rejection::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, reason)
+            }
+            None => rejection,
         })
     }
 

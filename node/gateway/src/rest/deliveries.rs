@@ -2,12 +2,16 @@
 
 use super::answer::{Answer, bad_request, message, ok, with_status};
 use super::call::Call;
+use super::json::{self, Bounded};
+use super::parameters::Parameters;
+use crate::exchange::Rejection;
 use crate::poll::{self, Poll};
 use client::{Handle, Precondition, ReceiveMode, Received, Settled, Settlement};
 use engine::limits::{LEASE_MILLIS_DEFAULT, LEASE_MILLIS_MAX, MESSAGES_PER_RECEIVE_MAX};
 use hyper::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use std::marker::PhantomData;
 use std::time::Duration;
 
 const WAIT_MAX: Duration = Duration::from_secs(60);
@@ -15,8 +19,7 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Handles {
-    #[serde(default)]
-    handles: Vec<String>,
+    handles: Option<Bounded<String, MESSAGES_PER_RECEIVE_MAX>>,
 }
 
 pub(super) async fn receive(call: Call<'_>) -> Answer {
@@ -69,16 +72,29 @@ pub(super) async fn extend(call: Call<'_>) -> Answer {
     settle(&call, Settlement::Extend { lease_millis }).await
 }
 
+/// The handles of the query string, and then those of the body.
+pub(super) fn handles(parameters: &Parameters<'_>, body: &[u8]) -> Result<Vec<Handle>, Rejection> {
+    let Handles { handles } = json::read(body, PhantomData)?;
+    let listed = handles.map_or(Ok(Vec::new()), Bounded::into_items);
+    let count =
+        parameters.all("handle").count() + listed.as_ref().map_or_else(|count| *count, Vec::len);
+    match (count, listed) {
+        (0, _) => Err(bad_request("name a delivery with ?handle=HANDLE, as a receive returned it")),
+        (..=MESSAGES_PER_RECEIVE_MAX, Ok(listed)) => {
+            let texts = parameters.all("handle").chain(listed.iter().map(String::as_str));
+            texts
+                .map(|text| text.parse::<Handle>().map_err(|error| bad_request(error.to_string())))
+                .collect()
+        }
+        _ => Err(bad_request(format!(
+            "{count} handles; split them into requests of {MESSAGES_PER_RECEIVE_MAX}"
+        ))),
+    }
+}
+
 async fn settle(call: &Call<'_>, settlement: Settlement) -> Answer {
-    let Handles { handles } = call.json()?;
-    let mut deliveries = Vec::new();
-    for text in call.parameters.all("handle").chain(handles.iter().map(String::as_str)) {
-        let handle = text.parse::<Handle>().map_err(|error| bad_request(error.to_string()))?;
-        deliveries.push((handle, settlement));
-    }
-    if deliveries.is_empty() {
-        return Err(bad_request("name a delivery with ?handle=HANDLE, as a receive returned it"));
-    }
+    let handles = call.parse(|body| handles(&call.parameters, body))?;
+    let deliveries = Vec::from_iter(handles.into_iter().map(|handle| (handle, settlement)));
     let settled = call.queue.settle(&deliveries).await?;
     let results = Value::from_iter(settled.iter().map(|settled| match settled {
         Settled::Done => "done",

@@ -8,12 +8,18 @@ mod body;
 mod browse;
 mod call;
 mod deliveries;
+pub(crate) mod fuzzing;
+mod headers;
+mod json;
 mod parameters;
 mod queues;
 mod send;
+mod settings;
 
 pub(crate) use parameters::Parameters;
+pub(crate) use send::PARSED_BYTES_MAX;
 
+use crate::console;
 use crate::exchange::{Rejection, Request, Response, respond};
 use crate::gateway::Gateway;
 use crate::proxy;
@@ -23,8 +29,10 @@ use call::Call;
 use hyper::header::ALLOW;
 use hyper::{Method, StatusCode};
 use percent_encoding::percent_decode_str;
+use std::collections::BTreeSet;
 use std::pin::Pin;
 
+const OPENAPI_PATH: &str = "/openapi.json";
 const OPENAPI: &str = include_str!("openapi.json");
 
 type Handler = for<'a> fn(Call<'a>) -> Pin<Box<dyn Future<Output = Answer> + 'a>>;
@@ -69,25 +77,37 @@ pub(crate) async fn answer(gateway: &Gateway, request: &Request) -> Answer {
     let path = request.uri().path();
     // The HTTP library drops the body of a response to HEAD.
     let method = if request.method() == Method::HEAD { "GET" } else { request.method().as_str() };
-    if (method, path) == ("GET", "/openapi.json") {
+    if (method, path) == ("GET", OPENAPI_PATH) {
         return Ok(respond(
             StatusCode::OK,
             "application/json",
             document(proxy::base_path(request)),
         ));
     }
-    let routes = || ROUTES.iter().filter(|(_, template, ..)| fits(template, path));
-    let Some((_, _, names, _, handler)) = routes().find(|route| route.0 == method) else {
-        return Ok(no_route(path, &Vec::from_iter(routes().map(|route| route.0)).join(", ")));
+    let Some((_, _, names, body, handler)) =
+        ROUTES.iter().find(|route| route.0 == method && fits(route.1, path))
+    else {
+        return Ok(no_route(method, path));
     };
     let caller = gateway.caller(request).await?;
+    headers::check(request, *body)?;
     let parameters = Parameters::of(request, names)?;
     let segment = |at| path.split('/').nth(at).unwrap_or_default();
     let queue = caller.client.queue(queue_name(segment(2))?);
     if !parameters.flag("stale")? {
         gateway.node.await_operations().await;
     }
-    handler(Call { caller: &caller, queue, id: segment(4), parameters, body: request.body() }).await
+    body.check_right(&caller, &queue).await?;
+    handler(Call {
+        gateway,
+        request,
+        caller: &caller,
+        queue,
+        id: segment(4),
+        parameters,
+        body: request.body(),
+    })
+    .await
 }
 
 /// The OpenAPI document of a listener that is reached below `base`.
@@ -112,14 +132,27 @@ fn queue_name(segment: &str) -> Result<String, Rejection> {
     Ok(name.map_err(|_| bad_request(format!("the queue name `{segment}` is not UTF-8")))?.into())
 }
 
-fn no_route(path: &str, methods: &str) -> Response {
+/// Tells which methods a path has, as the answer to `OPTIONS` or as a refusal.
+fn no_route(method: &str, path: &str) -> Response {
+    let routes = ROUTES.iter().filter(|route| path == "*" || fits(route.1, path));
+    let mut methods = BTreeSet::from_iter(routes.map(|route| route.0));
+    if methods.contains("GET") || path == OPENAPI_PATH || console::serves(path) {
+        methods.extend(["GET", "HEAD"]);
+    }
     if methods.is_empty() {
-        let reason = format!("there is nothing at {path}; GET /openapi.json lists the routes");
+        let reason = format!("there is nothing at {path}; GET {OPENAPI_PATH} lists the routes");
         return Rejection::new(StatusCode::NOT_FOUND, reason).into_response();
     }
-    let reason = format!("{path} takes only {methods}");
-    let mut response = Rejection::new(StatusCode::METHOD_NOT_ALLOWED, reason).into_response();
-    response.headers_mut().insert(ALLOW, methods.parse().expect("methods are ASCII"));
+    let methods = Vec::from_iter(methods).join(", ");
+    let mut response = Response::default();
+    *response.status_mut() = StatusCode::NO_CONTENT;
+    if method != "OPTIONS" {
+        let reason = format!("{path} takes only {methods}");
+        response = Rejection::new(StatusCode::METHOD_NOT_ALLOWED, reason).into_response();
+    }
+    response
+        .headers_mut()
+        .insert(ALLOW, (methods + ", OPTIONS").parse().expect("methods are ASCII"));
     response
 }
 
@@ -128,9 +161,7 @@ fn no_route(path: &str, methods: &str) -> Response {
 #[allow(clippy::unwrap_used, reason = "a test may fail")]
 mod tests {
     use super::*;
-    use crate::console;
     use serde_json::Value;
-    use std::collections::BTreeSet;
 
     #[test]
     fn the_openapi_document_has_exactly_the_routes_and_parameters_of_the_code() {
@@ -140,7 +171,11 @@ mod tests {
         for (path, item) in document["paths"].as_object().unwrap() {
             let operations = item.as_object().unwrap().iter().filter(|(_, it)| it.is_object());
             for (method, operation) in operations {
-                let parameters = operation["parameters"].as_array().into_iter().flatten();
+                let parameters = operation["parameters"]
+                    .as_array()
+                    .into_iter()
+                    .flatten()
+                    .filter(|it| it["in"] == "query");
                 let names = Vec::from_iter(parameters.map(|it| it["name"].as_str().unwrap()));
                 described.insert(format!("{} {path} {names:?}", method.to_uppercase()));
             }

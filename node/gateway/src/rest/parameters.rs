@@ -6,6 +6,11 @@ use server::quantities::Span;
 use std::borrow::Cow;
 use std::ops::RangeInclusive;
 
+/// The parameters that may be given many times.
+const LISTS: [&str; 2] = ["header", "handle"];
+/// The most handles of a settlement, and its option.
+const PAIRS_MAX: usize = engine::limits::MESSAGES_PER_RECEIVE_MAX + 1;
+
 /// A request's parameters, decoded and in order.
 pub(crate) struct Parameters<'a>(Vec<(Cow<'a, str>, Cow<'a, str>)>);
 
@@ -16,10 +21,29 @@ impl<'a> Parameters<'a> {
         if percent_encoding::percent_decode_str(query).decode_utf8().is_err() {
             return Err(bad_request("the query string is not UTF-8"));
         }
-        let pairs: Vec<_> = form_urlencoded::parse(query.as_bytes()).collect();
-        if let Some((name, _)) = pairs.iter().find(|(name, _)| !known.contains(&&**name)) {
-            let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
-            return Err(bad_request(format!("unknown parameter `{name}`; this route has {known}")));
+        let mut pairs: Vec<(Cow<'a, str>, Cow<'a, str>)> = Vec::new();
+        for (name, value) in form_urlencoded::parse(query.as_bytes()) {
+            if !known.contains(&&*name) {
+                let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
+                return Err(bad_request(format!(
+                    "unknown parameter `{name}`; this route has {known}"
+                )));
+            }
+            // Only the last counts, so a long poll does not hold the others.
+            let earlier = if LISTS.contains(&&*name) {
+                None
+            } else {
+                pairs.iter().rposition(|it| it.0 == name)
+            };
+            if let Some(at) = earlier {
+                pairs.remove(at);
+            }
+            pairs.push((name, value));
+            if pairs.len() > PAIRS_MAX {
+                return Err(bad_request(format!(
+                    "more than {PAIRS_MAX} parameters; split the request"
+                )));
+            }
         }
         Ok(Self(pairs))
     }

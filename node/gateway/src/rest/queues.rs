@@ -2,12 +2,13 @@
 
 use super::answer::{Answer, bad_request, ok, with_status};
 use super::call::Call;
-use crate::exchange::Rejection;
+use super::settings::{apply, with_settings};
+use crate::exchange::{Rejection, header};
 use client::{Precondition, QueueSettings, Redrive, RedriveState};
 use engine::queue::QueueInfo;
 use hyper::StatusCode;
-use serde::de::DeserializeOwned;
-use serde_json::{Map, Value, json};
+use hyper::header::IF_NONE_MATCH;
+use serde_json::{Value, json};
 
 const PAGE_MAX: u32 = 1_000;
 
@@ -22,9 +23,18 @@ pub(super) async fn list(call: Call<'_>) -> Answer {
 
 pub(super) async fn create(call: Call<'_>) -> Answer {
     let mut settings = QueueSettings::default();
-    apply(&call.json()?, &mut settings)?;
+    call.parse(|body| apply(body, &mut settings))?;
     let value = with_settings(json!({}), &settings);
-    call.queue.create(settings).await?;
+    call.queue.create(settings).await.map_err(|error| match Rejection::from(error) {
+        // RFC 9110 §13.1.2.
+        exists
+            if exists.status == StatusCode::CONFLICT
+                && header(call.request, IF_NONE_MATCH) == Some("*") =>
+        {
+            Rejection::new(StatusCode::PRECONDITION_FAILED, exists.reason)
+        }
+        other => other,
+    })?;
     Ok(with_status(StatusCode::CREATED, &value))
 }
 
@@ -38,9 +48,8 @@ pub(super) async fn describe(call: Call<'_>) -> Answer {
 }
 
 pub(super) async fn change(call: Call<'_>) -> Answer {
-    let changes = call.json()?;
-    apply(&changes, &mut QueueSettings::default())?;
-    let changed = call.queue.update(|it| apply(&changes, it).expect("they were applied above"));
+    call.parse(|body| apply(body, &mut QueueSettings::default()))?;
+    let changed = call.queue.update(|it| apply(call.body, it).expect("they were applied above"));
     ok(&with_settings(json!({}), &changed.await?))
 }
 
@@ -63,46 +72,6 @@ pub(super) async fn redrive(call: Call<'_>) -> Answer {
 pub(super) async fn cancel_redrive(Call { queue, id, .. }: Call<'_>) -> Answer {
     let id = id.parse().map_err(|_| bad_request(format!("`{id}` is not the id of a redrive")))?;
     ok(&progress(&queue.cancel_redrive(id).await?))
-}
-
-/// Replaces the settings that `changes` names.
-fn apply(changes: &Map<String, Value>, settings: &mut QueueSettings) -> Result<(), Rejection> {
-    fn read<T: DeserializeOwned>((name, value): (&String, &Value)) -> Result<T, Rejection> {
-        T::deserialize(value).map_err(|error| bad_request(format!("{name}: {error}")))
-    }
-    for change in changes {
-        match change.0.as_str() {
-            "max_age_ms" => settings.retention.max_age_millis = read(change)?,
-            "max_bytes" => settings.retention.max_bytes = read(change)?,
-            "max_messages" => settings.retention.max_messages = read(change)?,
-            "max_deliveries" => settings.retention.max_deliveries = read(change)?,
-            "dead_letter" => settings.retention.dead_letter = read(change)?,
-            "max_unused_ms" => settings.unused_millis_max = read(change)?,
-            "grouped" => settings.grouped = read(change)?,
-            "paused" => settings.paused = read(change)?,
-            "tags" => settings.tags = read(change)?,
-            name => {
-                let all = with_settings(json!({}), &QueueSettings::default());
-                return Err(bad_request(format!(
-                    "unknown setting `{name}`; the defaults are {all}"
-                )));
-            }
-        }
-    }
-    Ok(())
-}
-
-fn with_settings(mut value: Value, settings: &QueueSettings) -> Value {
-    value["max_age_ms"] = settings.retention.max_age_millis.into();
-    value["max_bytes"] = settings.retention.max_bytes.into();
-    value["max_messages"] = settings.retention.max_messages.into();
-    value["max_deliveries"] = settings.retention.max_deliveries.into();
-    value["dead_letter"] = settings.retention.dead_letter.as_deref().into();
-    value["max_unused_ms"] = settings.unused_millis_max.into();
-    value["grouped"] = settings.grouped.into();
-    value["paused"] = settings.paused.into();
-    value["tags"] = json!(settings.tags);
-    value
 }
 
 fn counters(queue: &QueueInfo) -> Value {

@@ -2,24 +2,33 @@
 
 use super::answer::{Answer, bad_request, ok};
 use super::call::{Call, message_id};
+use super::headers::{self, Idempotent};
+use super::json::{self, Bounded};
 use super::parameters::millis;
 use crate::exchange::Rejection;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use client::{Accepted, NewMessage, SendOptions};
-use engine::limits::MESSAGES_PER_SEND_MAX;
+use engine::limits::{MESSAGES_PER_SEND_MAX, OPERATION_HEADERS_MAX};
 use hyper::StatusCode;
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 use serde_json::{Value, json};
+use std::marker::PhantomData;
 
 /// As in SQS.
 const KEY_WINDOW_MILLIS_DEFAULT: u64 = 5 * 60 * 1_000;
+/// The memory of all batches in flight, beyond twice their bodies. A further one waits, unparsed.
+pub(crate) const PARSED_BYTES_MAX: usize = 32 << 20;
+/// A batch that takes no more than this never waits.
+const PARSED_BYTES_FREE: usize = 64 << 10;
+/// What a message and a header take in memory besides their text, with their allocations and receipts.
+const MESSAGE_OVERHEAD_BYTES: usize = 512;
+const HEADER_OVERHEAD_BYTES: usize = 128;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Batch<T> {
-    messages: Vec<T>,
+struct Batch {
+    messages: Bounded<Draft, MESSAGES_PER_SEND_MAX>,
 }
 
 /// A message as its sender wrote it.
@@ -30,7 +39,7 @@ struct Draft {
     body_base64: Option<String>,
     id: Option<String>,
     from: Option<String>,
-    headers: Vec<(String, String)>,
+    headers: Option<Bounded<(String, String), OPERATION_HEADERS_MAX>>,
     delay: Option<String>,
     group: Option<String>,
     key: Option<String>,
@@ -40,7 +49,12 @@ struct Draft {
 impl Draft {
     fn parse(self) -> Result<(NewMessage, SendOptions), Rejection> {
         let body = match (self.body, self.body_base64) {
-            (text, None) => text.unwrap_or_default().into_bytes(),
+            (None, None) => {
+                return Err(bad_request(
+                    "give each message a `body` or `body_base64`, which may be empty",
+                ));
+            }
+            (Some(text), None) => text.into_bytes(),
             (None, Some(encoded)) => STANDARD
                 .decode(encoded)
                 .map_err(|why| bad_request(format!("body_base64: {why}")))?,
@@ -57,7 +71,13 @@ impl Draft {
         options.group = self.group;
         options.key = self.key.map(|key| (key, window.unwrap_or(KEY_WINDOW_MILLIS_DEFAULT)));
         let id = self.id.as_deref().map(message_id).transpose()?;
-        let (from, headers) = (self.from.unwrap_or_default(), self.headers);
+        let headers =
+            self.headers.map_or(Ok(Vec::new()), Bounded::into_items).map_err(|count| {
+                bad_request(format!(
+                    "a message has {count} headers; give at most {OPERATION_HEADERS_MAX}"
+                ))
+            })?;
+        let from = self.from.unwrap_or_default();
         Ok((NewMessage { id, from, to: String::new(), headers, body }, options))
     }
 }
@@ -71,15 +91,21 @@ pub(super) async fn one(call: Call<'_>) -> Answer {
     let draft = Draft {
         id: text("id"),
         from: text("from"),
-        headers: call.parameters.all("header").map(header).collect::<Result<_, _>>()?,
+        body: Some(String::new()),
         delay: text("delay"),
         group: text("group"),
         key: text("key"),
         key_window: text("key_window"),
         ..Draft::default()
     };
-    let (message, options) = draft.parse()?;
-    let id = message.id.unwrap_or_else(|| call.caller.client.mint_id());
+    let (mut message, options) = draft.parse()?;
+    message.headers = call.parameters.all("header").map(header).collect::<Result<_, _>>()?;
+    for pair in headers::of_content(call.request) {
+        inherit(&mut message, &options, &[pair]);
+    }
+    inherit(&mut message, &options, &headers::of_trace(call.request));
+    let id = message.id.or_else(|| Some(idempotent(&call)?.message_id(0)));
+    let id = id.unwrap_or_else(|| call.caller.client.mint_id());
     match call.queue.send(message.id(id).body(call.body), options).await.map_err(Rejection::from) {
         Ok(accepted) => ok(&receipt(&accepted)),
         Err(Rejection { status: status @ StatusCode::GATEWAY_TIMEOUT, reason }) => {
@@ -90,14 +116,55 @@ pub(super) async fn one(call: Call<'_>) -> Answer {
 }
 
 pub(super) async fn batch(call: Call<'_>) -> Answer {
-    // Count first: 8 MiB of `{}` would be half a gigabyte of drafts.
-    let (count, max) = (call.json::<Batch<IgnoredAny>>()?.messages.len(), MESSAGES_PER_SEND_MAX);
-    if count > max {
-        return Err(bad_request(format!("{count} messages; split them into batches of {max}")));
+    let trace = headers::of_trace(call.request);
+    let mut messages = call.parse(parse_batch)?;
+    let excess =
+        overhead_bytes(&messages, &trace).saturating_sub(call.body.len()).min(PARSED_BYTES_MAX);
+    let room = &call.gateway.parsed_bytes;
+    let mut _taken = room.try_acquire_many(excess as u32).ok();
+    if _taken.is_none() && excess > PARSED_BYTES_FREE {
+        drop(messages);
+        _taken = room.acquire_many(excess as u32).await.ok();
+        messages = call.parse(parse_batch)?;
     }
-    let messages = call.json::<Batch<Draft>>()?.messages.into_iter().map(Draft::parse);
-    let accepted = call.queue.send_many(messages.collect::<Result<_, _>>()?).await?;
+    let idempotent = idempotent(&call);
+    for (index, (message, options)) in messages.iter_mut().enumerate() {
+        inherit(message, options, &trace);
+        message.id = message.id.or(idempotent.map(|it| it.message_id(index)));
+    }
+    let accepted = call.queue.send_many(messages).await?;
     ok(&json!({"receipts": Value::from_iter(accepted.iter().map(receipt))}))
+}
+
+pub(super) fn parse_batch(body: &[u8]) -> Result<Vec<(NewMessage, SendOptions)>, Rejection> {
+    let Batch { messages } = json::read(body, PhantomData)?;
+    let drafts = messages.into_items().map_err(|count| {
+        bad_request(format!("{count} messages; split them into batches of {MESSAGES_PER_SEND_MAX}"))
+    })?;
+    drafts.into_iter().map(Draft::parse).collect()
+}
+
+/// Short messages take many times their JSON.
+fn overhead_bytes(messages: &[(NewMessage, SendOptions)], inherited: &[(String, String)]) -> usize {
+    let inherited: usize =
+        inherited.iter().map(|(_, value)| HEADER_OVERHEAD_BYTES + value.len()).sum();
+    let own: usize =
+        messages.iter().map(|(message, _)| message.headers.len() * HEADER_OVERHEAD_BYTES).sum();
+    messages.len() * (MESSAGE_OVERHEAD_BYTES + inherited) + own
+}
+
+fn idempotent(call: &Call<'_>) -> Option<Idempotent> {
+    Idempotent::of(call.request, &call.caller.name, call.queue.name())
+}
+
+/// Gives a message headers of its request that belong together, unless it has one of them or no room.
+fn inherit(message: &mut NewMessage, options: &SendOptions, headers: &[(String, String)]) {
+    let has = |name: &str| message.headers.iter().any(|(own, _)| own.eq_ignore_ascii_case(name));
+    // A group becomes a header too.
+    let count = message.headers.len() + usize::from(options.group.is_some()) + headers.len();
+    if count <= OPERATION_HEADERS_MAX && !headers.iter().any(|(name, _)| has(name)) {
+        message.headers.extend_from_slice(headers);
+    }
 }
 
 fn receipt(Accepted { id, sent }: &Accepted) -> Value {

@@ -8,6 +8,7 @@ use super::error::{Error, Kind, Result};
 use super::input::Value;
 use super::names::queue_in;
 use client::{Description, QueueSettings};
+use engine::limits::QUEUE_LABELS_BYTES_MAX;
 use std::ops::RangeInclusive;
 
 pub(super) const VISIBILITY: Number = Number::new("VisibilityTimeout", 0, 43_200, 30);
@@ -18,6 +19,10 @@ pub(super) const CONTENT_DEDUPLICATION: &str = "ContentBasedDeduplication";
 pub(super) const DEDUPLICATION_SCOPE: &str = "DeduplicationScope";
 pub(super) const POLICY: &str = "Policy";
 pub(super) const REDRIVE_POLICY: &str = "RedrivePolicy";
+pub(super) const REDRIVE_ALLOW_POLICY: &str = "RedriveAllowPolicy";
+const THROUGHPUT_LIMIT: &str = "FifoThroughputLimit";
+const KMS_KEY: &str = "KmsMasterKeyId";
+const MANAGED_ENCRYPTION: &str = "SqsManagedSseEnabled";
 const FIFO: &str = "FifoQueue";
 const RETENTION: Number = Number::new("MessageRetentionPeriod", 60, 1_209_600, 345_600);
 const KEY_REUSE: Number = Number::new("KmsDataKeyReusePeriodSeconds", 60, 86_400, 300);
@@ -78,22 +83,23 @@ const OF_ALL_QUEUES: &[(&str, Rule)] = &[
     (MESSAGE_SIZE.name, Rule::Number(MESSAGE_SIZE)),
     (RETENTION.name, Rule::Retention),
     (REDRIVE_POLICY, Rule::Redrive),
-    ("RedriveAllowPolicy", Rule::Optional(is_json)),
+    (REDRIVE_ALLOW_POLICY, Rule::Optional(is_json)),
     (POLICY, Rule::Optional(is_json)),
-    ("KmsMasterKeyId", Rule::Optional(|_| true)),
+    (KMS_KEY, Rule::Optional(|_| true)),
     (KEY_REUSE.name, Rule::Optional(|text| KEY_REUSE.parse(text).is_some())),
-    ("SqsManagedSseEnabled", Rule::Choice(["true", "false"])),
+    (MANAGED_ENCRYPTION, Rule::Choice(["true", "false"])),
 ];
 
 const OF_FIFO_QUEUES: &[(&str, Rule)] = &[
     (FIFO, Rule::Fifo),
     (CONTENT_DEDUPLICATION, Rule::Choice(["false", "true"])),
     (DEDUPLICATION_SCOPE, Rule::Choice(["queue", "messageGroup"])),
-    ("FifoThroughputLimit", Rule::Choice(["perQueue", "perMessageGroupId"])),
+    (THROUGHPUT_LIMIT, Rule::Choice(["perQueue", "perMessageGroupId"])),
 ];
 
 fn is_json(text: &str) -> bool {
-    Value::from_json(text.as_bytes()).is_ok()
+    text.len() <= QUEUE_LABELS_BYTES_MAX
+        && serde_json::from_str::<serde_json::Map<_, _>>(text).is_ok()
 }
 
 fn rules(settings: &QueueSettings) -> impl Iterator<Item = (&'static str, Rule)> {
@@ -124,7 +130,13 @@ pub(super) fn read(
 
 fn value(call: &Call<'_>, queue: &Description, name: &str, rule: Rule) -> Option<String> {
     let QueueSettings { retention, attributes, .. } = &queue.settings;
-    let kept = attributes.get(name).cloned();
+    let kept = match (name, attributes.get(name)) {
+        (MANAGED_ENCRYPTION, _) if attributes.contains_key(KMS_KEY) => Some("false".to_owned()),
+        (_, None) if name == KEY_REUSE.name && attributes.contains_key(KMS_KEY) => {
+            Some(KEY_REUSE.default.to_string())
+        }
+        (_, kept) => kept.cloned(),
+    };
     Some(match rule {
         Rule::Number(number) => number.of(&queue.settings).to_string(),
         Rule::Choice([default, _]) => kept.unwrap_or_else(|| default.to_owned()),
@@ -158,6 +170,16 @@ pub(super) fn initial(call: &Call<'_>) -> Result<QueueSettings> {
 /// Applies the request's attributes.
 pub(super) fn set(call: &Call<'_>, settings: &mut QueueSettings) -> Result<()> {
     let pairs = call.input.pairs("Attributes")?;
+    let has_key = pairs.iter().any(|(name, text)| *name == KMS_KEY && !text.is_empty());
+    if has_key
+        && pairs
+            .iter()
+            .any(|(name, text)| *name == MANAGED_ENCRYPTION && text.eq_ignore_ascii_case("true"))
+    {
+        return Err(Kind::InvalidAttributeName.because(
+            "You can use one type of server-side encryption (SSE) at one time. You can either enable KMS SSE or SQS SSE.",
+        ));
+    }
     pairs.into_iter().try_for_each(|(name, text)| write(settings, name, text))
 }
 
@@ -177,8 +199,9 @@ pub(super) fn first_different<'a>(call: &Call<'a>, queue: &Description) -> Resul
 }
 
 fn write(settings: &mut QueueSettings, name: &str, text: &str) -> Result<()> {
-    if name == FIFO && text.eq_ignore_ascii_case(&settings.grouped.to_string()) {
-        return Ok(());
+    if !settings.grouped && [DEDUPLICATION_SCOPE, THROUGHPUT_LIMIT].contains(&name) {
+        let text = format!("You can specify the {name} only when FifoQueue is set to true.");
+        return Err(Kind::InvalidAttributeName.because(text));
     }
     let invalid =
         || Kind::InvalidAttributeValue.because(format!("Invalid value for the parameter {name}."));
@@ -188,7 +211,13 @@ fn write(settings: &mut QueueSettings, name: &str, text: &str) -> Result<()> {
             choices.into_iter().find(|it| it.eq_ignore_ascii_case(text)).ok_or_else(invalid)?
         }
         Rule::Optional(is_valid) if text.is_empty() || is_valid(text) => text,
-        Rule::Optional(_) | Rule::Fifo => return Err(invalid()),
+        Rule::Optional(_) => return Err(invalid()),
+        Rule::Fifo if text.eq_ignore_ascii_case("true") => return Ok(()),
+        Rule::Fifo => {
+            let text =
+                format!("{} Reason: Modifying queue type is not supported.", invalid().message);
+            return Err(Kind::InvalidAttributeValue.because(text));
+        }
         Rule::ReadOnly(_) | Rule::Arn => return Err(unknown(name)),
         Rule::Retention => {
             let seconds = RETENTION.parse(text).ok_or_else(invalid)?;
@@ -201,6 +230,10 @@ fn write(settings: &mut QueueSettings, name: &str, text: &str) -> Result<()> {
             text
         }
     };
+    if (name, kept) == (MANAGED_ENCRYPTION, "true") && settings.attributes.remove(KMS_KEY).is_some()
+    {
+        settings.attributes.remove(KEY_REUSE.name);
+    }
     match kept {
         "" => settings.attributes.remove(name),
         _ => settings.attributes.insert(name.to_owned(), kept.to_owned()),

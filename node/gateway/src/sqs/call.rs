@@ -11,6 +11,7 @@ use super::output::{Output, Protocol};
 use super::signature::Signature;
 use crate::caller::{Caller, HOLD, Known};
 use crate::exchange::Request;
+use crate::gateway::Gateway;
 use crate::proxy;
 use client::{Description, Precondition, Queue};
 use engine::ids::ClusterId;
@@ -23,6 +24,7 @@ use tokio::time::Instant;
 const ENTRIES_MAX: usize = 10;
 
 pub(super) struct Call<'a> {
+    pub(super) gateway: &'a Gateway,
     pub(super) request: &'a Request,
     pub(super) caller: &'a Caller,
     pub(super) cluster: ClusterId,

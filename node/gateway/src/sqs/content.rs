@@ -101,9 +101,16 @@ impl<'a> Attribute<'a> {
                 "must have the type String, Number or Binary, or one of these with a '.label', of at most 256 characters",
             ));
         }
-        check_characters(kind).and(check_characters(text))?;
+        let characters = check_characters(kind).and(check_characters(text));
+        characters.map_err(|error| {
+            Error::invalid(format!("Message attribute '{name}' is invalid. {}", error.message))
+        })?;
         let value = match base {
-            _ if text.is_empty() => return Err(invalid("must have a non-empty value of its type")),
+            _ if text.is_empty() => {
+                return Err(Error::invalid(format!(
+                    "Message (user) attribute '{name}' must contain a non-empty value of type '{base}'."
+                )));
+            }
             "Number" if !text.parse().is_ok_and(f64::is_finite) => {
                 return Err(invalid("must have a number as its value"));
             }
@@ -134,7 +141,14 @@ impl<'a> Attribute<'a> {
             return Err(Error::unsupported("Message attribute list values are not supported."));
         }
         let kind = value.text("DataType")?.unwrap_or_default();
-        Self::new(name, kind, value.text(value_member(kind))?.unwrap_or_default())
+        let attribute = Self::new(name, kind, value.text(value_member(kind))?.unwrap_or_default())?;
+        // Only for new messages: stored ones keep the attributes that they were given.
+        if kind.starts_with("Number") && !is_within_number_limits(attribute.text) {
+            return Err(Error::invalid(format!(
+                "Message attribute '{name}' must have at most 38 significant digits, and be 0 or from 1e-128 to 1e126."
+            )));
+        }
+        Ok(attribute)
     }
 
     /// The attribute that a header stands for, if SQS can express it.
@@ -173,6 +187,13 @@ pub(super) fn value_member(kind: &str) -> &'static str {
 
 fn is_binary(kind: &str) -> bool {
     kind.starts_with("Binary")
+}
+
+fn is_within_number_limits(number: &str) -> bool {
+    let digits =
+        number.split(['e', 'E']).next().unwrap_or_default().trim_matches(['+', '-', '0', '.']);
+    let is_in_range = number.parse::<f64>().is_ok_and(|it| (1e-128..=1e126).contains(&it.abs()));
+    digits.is_empty() || is_in_range && digits.bytes().filter(u8::is_ascii_digit).count() <= 38
 }
 
 fn is_name(name: &str) -> bool {

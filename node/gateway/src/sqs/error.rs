@@ -22,6 +22,7 @@ pub(super) enum Kind {
     InvalidMessageContents,
     InvalidParameterValueException,
     InvalidSignatureException,
+    MissingAction,
     MissingAuthenticationTokenException,
     MissingRequiredParameterException,
     QueueDoesNotExist,
@@ -45,6 +46,7 @@ impl Kind {
             Self::AccessDeniedException => "AccessDenied",
             Self::InvalidParameterValueException => "InvalidParameterValue",
             Self::InvalidSignatureException => "SignatureDoesNotMatch",
+            Self::MissingAction => "MissingAction",
             Self::MissingAuthenticationTokenException => "MissingAuthenticationToken",
             Self::MissingRequiredParameterException => "MissingParameter",
             Self::SerializationException => "MalformedInput",
@@ -111,7 +113,7 @@ impl Error {
 
     pub(super) fn value(parameter: &str, value: &str, reason: &str) -> Self {
         Self::invalid(format!(
-            "Value {value:.1024} for parameter {parameter} is invalid. Reason: {reason}"
+            "Value {value:.256} for parameter {parameter} is invalid. Reason: {reason}"
         ))
     }
 
@@ -179,7 +181,11 @@ impl From<QueueError> for Error {
                 Refusal::NoQueue | Refusal::Reserved => Self::no_queue(),
                 Refusal::Changed | Refusal::Exists => Self::changed(),
                 Refusal::NoDestination => Self::no_resource("DestinationArn"),
-                Refusal::NoRedrive => Self::no_resource("TaskHandle"),
+                Refusal::NoRedrive => Kind::ResourceNotFoundException
+                    .because("Task does not exist. Its TaskHandle is of one that has ended."),
+                Refusal::RedriveRunning => Self::invalid(
+                    "There is already a task running. Only one active task is allowed for a source queue arn at a given time.",
+                ),
                 _ => Self::unsupported(error.to_string()),
             },
             QueueError::TooOld => Kind::ServiceUnavailable.because(error.to_string()),

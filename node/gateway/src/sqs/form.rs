@@ -23,11 +23,15 @@ pub(super) fn parse<'a>(forms: &[&'a [u8]]) -> Result<Value<'a>> {
         // The parser would replace such bytes, and so change a message.
         percent_decode(form).decode_utf8().map_err(Error::malformed)?;
         for (name, value) in form_urlencoded::parse(form) {
-            let mut tree = &mut root;
+            let (mut tree, before) = (&mut root, nodes);
             for part in name.splitn(DEPTH_MAX, '.') {
-                tree = tree.children.entry(part.to_owned()).or_default();
-                nodes += 1;
+                tree = tree.children.entry(part.to_owned()).or_insert_with(|| {
+                    nodes += 1;
+                    Tree::default()
+                });
             }
+            // A repeated name counts too, which bounds the work.
+            nodes = nodes.max(before + 1);
             if nodes > NODES_MAX {
                 return Err(Error::malformed(format_args!("more than {NODES_MAX} names")));
             }

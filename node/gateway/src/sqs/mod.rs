@@ -9,6 +9,8 @@ mod call;
 mod content;
 mod error;
 mod form;
+pub(crate) mod fuzzing;
+mod identity;
 mod input;
 mod moves;
 mod names;
@@ -23,9 +25,9 @@ mod signature;
 use crate::exchange::{Rejection, Request, Response, header, is_signed};
 use crate::gateway::Gateway;
 use call::Call;
-use error::{Error, Result};
+use error::{Error, Kind, Result};
 use hyper::Method;
-use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::header::{ACCEPT, CONTENT_TYPE, HeaderValue};
 use input::Value;
 use output::{Output, Protocol};
 use signature::Signature;
@@ -63,9 +65,28 @@ pub(crate) async fn answer(
 
 fn protocol_of(request: &Request) -> Protocol {
     let kind = header(request, CONTENT_TYPE).unwrap_or_default();
-    let is_json = kind.starts_with("application/x-amz-json")
+    let json = b"application/x-amz-json";
+    let is_json = kind.as_bytes().get(..json.len()).is_some_and(|it| it.eq_ignore_ascii_case(json))
         || request.headers().contains_key(TARGET) && !kind.contains("form-urlencoded");
-    if is_json { Protocol::Json } else { Protocol::Query }
+    match is_json {
+        true => Protocol::Json,
+        false if prefers_json(request) => Protocol::QueryWithJson,
+        false => Protocol::Query,
+    }
+}
+
+/// Whether `Accept` names JSON, and with more weight than XML (RFC 9110 §12.5.1).
+fn prefers_json(request: &Request) -> bool {
+    let weight = |wanted: &str| {
+        let mut ranges =
+            header(request, ACCEPT)?.split(',').map(|range| range.split(';').map(str::trim));
+        let mut parts = ranges
+            .find_map(|mut parts| parts.next()?.eq_ignore_ascii_case(wanted).then_some(parts))?;
+        Some(parts.find_map(|part| part.strip_prefix("q=")?.parse().ok()).unwrap_or(1.0))
+    };
+    let [json, xml @ ..] =
+        ["application/json", "text/xml", "application/xml"].map(|it| weight(it).unwrap_or(0.0f32));
+    xml.into_iter().all(|xml| json > xml)
 }
 
 fn forms_of(request: &Request) -> [&[u8]; 2] {
@@ -85,21 +106,26 @@ async fn serve(
     let caller = signature.authenticate(gateway, request).await?;
     let input = match protocol {
         Protocol::Json => Value::from_json(request.body())?,
-        Protocol::Query => form::parse(&forms_of(request))?,
+        Protocol::Query | Protocol::QueryWithJson => form::parse(&forms_of(request))?,
     };
     let action = match protocol {
         Protocol::Json => header(request, TARGET).unwrap_or_default(),
-        Protocol::Query => input.required("Action")?,
+        Protocol::Query | Protocol::QueryWithJson => input.text("Action")?.ok_or_else(|| {
+            Kind::MissingAction.because("The request must contain the parameter Action.")
+        })?,
     };
     let action = action.strip_prefix("AmazonSQS.").unwrap_or(action);
     gateway.node.await_operations().await;
     let (caller, input, cluster) = (&*caller, &input, gateway.identity.cluster);
-    let call = Call { request, caller, cluster, signature, protocol, action, input, began };
+    let call =
+        Call { gateway, request, caller, cluster, signature, protocol, action, input, began };
     Ok(perform(&call).await?.finish(id))
 }
 
 async fn perform<'a>(call: &Call<'a>) -> Result<Output<'a>> {
     match call.action {
+        identity::ACTION => Ok(identity::of_caller(call)),
+        other if call.signature.is_for_sts() => Err(Error::unknown_action(other)),
         "SendMessage" | "SendMessageBatch" => call.on_cached_queue(send::send).await,
         "ReceiveMessage" => call.on_cached_queue(receive::receive).await,
         "DeleteMessage"

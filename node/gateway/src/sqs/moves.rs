@@ -45,10 +45,13 @@ pub(super) async fn list<'a>(call: &Call<'a>) -> Result<Output<'a>> {
 pub(super) async fn cancel<'a>(call: &Call<'a>) -> Result<Output<'a>> {
     let content = call.seal(HANDLE).open(call.input.required(HANDLE)?).unwrap_or_default();
     let task = content.split_once(' ').and_then(|(id, queue)| Some((id.parse().ok()?, queue)));
-    let (id, queue) = task.ok_or_else(|| Error::no_resource(HANDLE))?;
+    let (id, queue) =
+        task.ok_or_else(|| Error::invalid("Value for parameter TaskHandle is invalid."))?;
     let redrive =
         match call.caller.client.queue(queue).cancel_redrive(id).await.map_err(Error::from) {
-            Err(error) if error.kind == Kind::QueueDoesNotExist => Err(Error::no_resource(HANDLE)),
+            Err(error) if error.kind == Kind::QueueDoesNotExist => {
+                Err(Error::no_resource("SourceArn"))
+            }
             cancelled => cancelled,
         };
     let mut output = call.output();

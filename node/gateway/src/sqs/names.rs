@@ -45,6 +45,14 @@ pub(super) fn sequence_number(Position { index, offset }: Position) -> String {
     format!("{:020}", entry + u128::from(offset))
 }
 
+/// What a receipt handle holds.
+#[derive(Clone, Copy)]
+pub(super) struct Receipt {
+    pub(super) handle: Handle,
+    /// The cluster's time at the receive. Older nodes neither write nor read a handle that has it.
+    pub(super) received_millis: Option<u64>,
+}
+
 /// Makes and checks opaque texts that clients hand back. The checksum catches mistakes; rights keep out attackers.
 pub(super) struct Seal(u64);
 
@@ -68,11 +76,26 @@ impl Seal {
         String::from_utf8(bytes).ok().filter(|_| is_intact)
     }
 
-    /// Opens a receipt handle, whose scope is its queue.
-    pub(super) fn handle(&self, sealed: &str) -> Result<Handle> {
-        self.open(sealed).and_then(|text| text.parse().ok()).ok_or_else(|| {
+    /// Makes a receipt handle, whose scope is its queue.
+    pub(super) fn close_receipt(&self, Receipt { handle, received_millis }: Receipt) -> String {
+        self.close(
+            received_millis
+                .map_or_else(|| handle.to_string(), |millis| format!("{handle} {millis}")),
+        )
+    }
+
+    pub(super) fn open_receipt(&self, sealed: &str) -> Result<Receipt> {
+        let parse = |text: String| {
+            let (handle, millis) =
+                text.split_once(' ').map_or((&*text, None), |it| (it.0, Some(it.1)));
+            Some(Receipt {
+                handle: handle.parse().ok()?,
+                received_millis: millis.map(str::parse).transpose().ok()?,
+            })
+        };
+        self.open(sealed).and_then(parse).ok_or_else(|| {
             Kind::ReceiptHandleIsInvalid.because(format!(
-                "The input receipt handle \"{sealed:.1024}\" is not a valid receipt handle."
+                "The input receipt handle \"{sealed:.512}\" is not a valid receipt handle."
             ))
         })
     }
@@ -85,4 +108,19 @@ pub(super) fn check_id(parameter: &str, id: Option<&str>) -> Result<()> {
     let Some(id) = id.filter(|id| !is_valid(id)) else { return Ok(()) };
     let rule = "can only include alphanumeric and punctuation characters. 1 to 128 in length.";
     Err(Error::value(parameter, id, &format!("{parameter} {rule}")))
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "a test may fail")]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_receipt_handle_without_a_time_is_that_of_older_nodes() {
+        let seal = Seal::new(ClusterId::default(), "orders");
+        let old = seal.close("42.0.7".to_owned());
+        let receipt = seal.open_receipt(&old).unwrap();
+        assert_eq!((&*receipt.handle.to_string(), receipt.received_millis), ("42.0.7", None));
+        assert_eq!(seal.close_receipt(receipt), old);
+    }
 }

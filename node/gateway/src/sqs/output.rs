@@ -2,6 +2,7 @@
 
 use super::content::is_allowed;
 use super::error::{Error, Kind};
+use super::identity;
 use crate::exchange::{Response, respond};
 use crate::poll::Leases;
 use hyper::StatusCode;
@@ -10,11 +11,15 @@ use std::fmt::Display;
 
 const XML_DECLARATION: &str = r#"<?xml version="1.0"?>"#;
 const NAMESPACE: &str = r#" xmlns="http://queue.amazonaws.com/doc/2012-11-05/">"#;
+const STS_NAMESPACE: &str = r#" xmlns="https://sts.amazonaws.com/doc/2011-06-15/">"#;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Protocol {
     Json,
     Query,
+    /// A Query call that accepts JSON. Its answer has the envelope of the XML, maps as lists of pairs, and `null` for
+    /// what is absent.
+    QueryWithJson,
 }
 
 /// The answer to an action. Lists and maps have one name in JSON, and another for each item in XML.
@@ -31,9 +36,11 @@ impl<'a> Output<'a> {
     pub(super) fn new(protocol: Protocol, action: &'a str, has_result: bool) -> Self {
         let (bytes, leases) = (Vec::with_capacity(2_048), Leases::default());
         let mut output = Self { protocol, action, has_result, bytes, leases };
-        output.either(&["{"], &[XML_DECLARATION, "<", action, "Response", NAMESPACE]);
+        let namespace = if action == identity::ACTION { STS_NAMESPACE } else { NAMESPACE };
+        output.either(&["{"], &[XML_DECLARATION, "<", action, "Response", namespace]);
+        output.envelope(&["\"", action, "Response\":{"], &[]);
         if has_result {
-            output.either(&[], &["<", action, "Result>"]);
+            output.envelope(&["\"", action, "Result\":{"], &["<", action, "Result>"]);
         }
         output
     }
@@ -43,7 +50,10 @@ impl<'a> Output<'a> {
     }
 
     pub(super) fn optional(&mut self, name: &str, value: Option<&str>) {
-        value.into_iter().for_each(|value| self.text(name, value));
+        match value {
+            Some(value) => self.text(name, value),
+            None => self.envelope(&[self.comma(), "\"", name, "\":null"], &[]),
+        }
     }
 
     /// A number or a truth value.
@@ -57,6 +67,11 @@ impl<'a> Output<'a> {
         items: impl IntoIterator<Item = T>,
         mut write: impl FnMut(&mut Self, T),
     ) {
+        let json = match (self.protocol, json) {
+            (Protocol::QueryWithJson, "Messages") => "messages",
+            (Protocol::QueryWithJson, "QueueUrls") => "queueUrls",
+            _ => json,
+        };
         self.collection(json, ["[", "]"], items, |output, item| {
             output.either(&[], &["<", xml, ">"]);
             write(output, item);
@@ -71,6 +86,14 @@ impl<'a> Output<'a> {
         items: impl IntoIterator<Item = (&'k str, T)>,
         mut write: impl FnMut(&mut Self, T),
     ) {
+        if self.protocol == Protocol::QueryWithJson {
+            return self.collection(json, ["[", "]"], items, |output, (name, value)| {
+                output.object(|output| {
+                    output.text(key, name);
+                    output.member("Value", |output| write(output, value));
+                });
+            });
+        }
         self.collection(json, ["{", "}"], items, |output, (name, value)| {
             output.either(&[], &["<", xml, "><", key, ">"]);
             output.string(name);
@@ -93,7 +116,7 @@ impl<'a> Output<'a> {
     }
 
     pub(super) fn string(&mut self, text: &str) {
-        if self.protocol == Protocol::Json {
+        if self.protocol != Protocol::Query {
             return serde_json::to_writer(&mut self.bytes, text).expect("a vector takes any text");
         }
         let mut written = 0;
@@ -116,11 +139,14 @@ impl<'a> Output<'a> {
 
     pub(super) fn finish(mut self, request_id: &str) -> Response {
         if self.has_result {
-            self.either(&[], &["</", self.action, "Result>"]);
+            self.envelope(&["}"], &["</", self.action, "Result>"]);
         }
-        if self.protocol == Protocol::Query {
-            self.member("ResponseMetadata", |output| output.text("RequestId", request_id));
+        if self.protocol != Protocol::Json {
+            self.member("ResponseMetadata", |output| {
+                output.object(|output| output.text("RequestId", request_id))
+            });
         }
+        self.envelope(&["}"], &[]);
         self.into_response(StatusCode::OK)
     }
 
@@ -129,6 +155,7 @@ impl<'a> Output<'a> {
         let kind = match self.protocol {
             Protocol::Json => "application/x-amz-json-1.0",
             Protocol::Query => "text/xml",
+            Protocol::QueryWithJson => "application/json",
         };
         let body = String::from_utf8(self.bytes).expect("only text was written");
         let mut response = respond(status, kind, body);
@@ -142,7 +169,7 @@ impl<'a> Output<'a> {
         self.either(&[], &["</", name, ">"]);
     }
 
-    /// Writes nothing if there are no items.
+    /// Without items it is absent.
     fn collection<T>(
         &mut self,
         name: &str,
@@ -158,6 +185,8 @@ impl<'a> Output<'a> {
                 write(self, item);
             }
             self.either(&[close], &[]);
+        } else {
+            self.optional(name, None);
         }
     }
 
@@ -165,8 +194,15 @@ impl<'a> Output<'a> {
         if matches!(self.bytes.last(), Some(b'{' | b'[')) { "" } else { "," }
     }
 
+    /// Writes what only answers of the Query protocol have.
+    fn envelope(&mut self, json: &[&str], xml: &[&str]) {
+        if self.protocol != Protocol::Json {
+            self.either(json, xml);
+        }
+    }
+
     fn either(&mut self, json: &[&str], xml: &[&str]) {
-        for part in if self.protocol == Protocol::Json { json } else { xml } {
+        for part in if self.protocol == Protocol::Query { xml } else { json } {
             self.bytes.extend_from_slice(part.as_bytes());
         }
     }
@@ -189,11 +225,17 @@ pub(super) fn failure(protocol: Protocol, error: &Error, request_id: &str) -> Re
         Kind::QueueDoesNotExist => "The specified queue does not exist for this wsdl version.",
         _ => &error.message,
     };
+    if protocol == Protocol::QueryWithJson {
+        // An error has no envelope.
+        output.bytes.truncate("{".len());
+    }
     output.member("Error", |output| {
-        output.text("Type", fault);
-        output.text("Code", &code);
-        output.text("Message", message);
-        output.either(&[], &["<Detail/>"]);
+        output.object(|output| {
+            output.text("Type", fault);
+            output.text("Code", &code);
+            output.text("Message", message);
+            output.either(&[], &["<Detail/>"]);
+        });
     });
     output.text("RequestId", request_id);
     output.into_response(status)

@@ -1,15 +1,19 @@
 //! The actions on queues themselves. All read linearizably and use no cache.
 
-use super::attributes::{self, REDRIVE_POLICY};
+use super::attributes::{self, REDRIVE_ALLOW_POLICY, REDRIVE_POLICY};
 use super::call::Call;
 use super::error::{Error, Kind, Result};
-use super::names::{WORD_BYTES_MAX, is_word};
+use super::input::Value;
+use super::names::{WORD_BYTES_MAX, is_word, queue_in};
 use super::output::Output;
 use client::{Precondition, QueueSettings, ReadFrom};
 use engine::limits;
 use engine::queue::QueueInfo;
 
 const RESULTS_MAX: u32 = 1_000;
+const TAGS_MAX: usize = 50;
+const TAG_KEY_CHARACTERS_MAX: usize = 128;
+const TAG_VALUE_CHARACTERS_MAX: usize = 256;
 
 /// Idempotent, so an SDK's retry gets the URL and changes nothing.
 pub(super) async fn create<'a>(call: &Call<'a>) -> Result<Output<'a>> {
@@ -20,7 +24,7 @@ pub(super) async fn create<'a>(call: &Call<'a>) -> Result<Output<'a>> {
         }
         let mut settings = attributes::initial(call)?;
         check_name(name, settings.grouped)?;
-        check_dead_letter_queue(call, &settings).await?;
+        check_dead_letter_queue(call, name, &settings).await?;
         add_tags(call, &mut settings)?;
         match call.caller.client.queue(name).create(settings).await.map_err(Error::from) {
             Err(error) if call.should_repeat(&error) => {}
@@ -49,17 +53,40 @@ fn check_name(name: &str, is_fifo: bool) -> Result<()> {
 }
 
 /// Checks the target of the request's redrive policy, if it has one.
-async fn check_dead_letter_queue(call: &Call<'_>, settings: &QueueSettings) -> Result<()> {
+async fn check_dead_letter_queue(
+    call: &Call<'_>,
+    source: &str,
+    settings: &QueueSettings,
+) -> Result<()> {
     let policy = call.input.member("Attributes").text(REDRIVE_POLICY)?;
     let Some((policy, target)) = policy.zip(settings.retention.dead_letter.as_ref()) else {
         return Ok(());
     };
     let reason = match call.find(target).await? {
-        Some(target) if target.description.settings.grouped == settings.grouped => return Ok(()),
-        Some(_) => "Dead-letter queue must be same type of queue as the source.",
+        Some(target) if target.description.settings.grouped != settings.grouped => {
+            "Dead-letter queue must be same type of queue as the source."
+        }
+        Some(target) if allows_source(&target.description.settings, source) => return Ok(()),
+        Some(_) => "The RedriveAllowPolicy of the dead-letter queue does not allow this source.",
         None => "Dead letter target does not exist.",
     };
     Err(Error::value(REDRIVE_POLICY, policy, reason))
+}
+
+/// Whether the queue `source` may name a queue with these settings as its dead-letter queue.
+fn allows_source(target: &QueueSettings, source: &str) -> bool {
+    let policy = target
+        .attributes
+        .get(REDRIVE_ALLOW_POLICY)
+        .and_then(|it| Value::from_json(it.as_bytes()).ok());
+    let Some(policy) = policy else { return true };
+    match policy.text("redrivePermission") {
+        Ok(Some("denyAll")) => false,
+        Ok(Some("byQueue")) => policy
+            .texts("sourceQueueArns")
+            .is_ok_and(|arns| arns.iter().any(|arn| queue_in(arn, ':') == source)),
+        _ => true,
+    }
 }
 
 pub(super) async fn url<'a>(call: &Call<'a>) -> Result<Output<'a>> {
@@ -99,7 +126,7 @@ pub(super) async fn update<'a>(
         let known = call.describe().await?;
         let mut settings = known.description.settings.clone();
         change(call, &mut settings)?;
-        check_dead_letter_queue(call, &settings).await?;
+        check_dead_letter_queue(call, &known.description.info.name, &settings).await?;
         match call.unchanged(&known.description).set(settings).await.map_err(Error::from) {
             Err(error) if call.should_repeat(&error) => {}
             set => return set.map(|()| call.done()),
@@ -113,11 +140,25 @@ pub(super) fn tag(call: &Call<'_>, settings: &mut QueueSettings) -> Result<()> {
 }
 
 fn add_tags(call: &Call<'_>, settings: &mut QueueSettings) -> Result<()> {
+    // Other clients may have given the queue more, which can still be changed.
+    let count_max = TAGS_MAX.max(settings.tags.len());
     for (key, value) in [call.input.pairs("tags")?, call.input.pairs("Tags")?].concat() {
-        if key.is_empty() {
-            return Err(Error::invalid("The key of a tag must not be empty."));
+        if !(1..=TAG_KEY_CHARACTERS_MAX).contains(&key.chars().count()) || key.starts_with("aws:") {
+            return Err(Error::invalid(format!(
+                "The key of a tag must have 1 to {TAG_KEY_CHARACTERS_MAX} characters, and not begin with 'aws:'."
+            )));
+        }
+        if value.chars().count() > TAG_VALUE_CHARACTERS_MAX {
+            return Err(Error::invalid(format!(
+                "The value of a tag must have at most {TAG_VALUE_CHARACTERS_MAX} characters."
+            )));
         }
         settings.tags.insert(key.to_owned(), value.to_owned());
+        if settings.tags.len() > count_max {
+            return Err(Error::invalid(format!(
+                "Too many tags added for the queue. It may have {TAGS_MAX}."
+            )));
+        }
     }
     Ok(())
 }

@@ -4,12 +4,13 @@ use super::attributes::{VISIBILITY, WAIT};
 use super::call::Call;
 use super::content::{self, Attribute, DEDUPLICATION_HEADER, Digest, TRACE_HEADER};
 use super::error::Result;
-use super::names::{ACCOUNT, Seal, check_id, sequence_number};
+use super::names::{ACCOUNT, Receipt, Seal, check_id, sequence_number};
 use super::output::Output;
 use crate::poll::{self, Poll};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use client::{Delivery, Description, GROUP_HEADER, Precondition, ReceiveMode, Received};
+use engine::agreement::LEVEL_CALLS;
 use std::borrow::Cow;
 use std::time::Duration;
 
@@ -21,6 +22,7 @@ struct Format<'a> {
     call: &'a Call<'a>,
     queue: &'a Description,
     seal: Seal,
+    lease_millis: u64,
     system_names: Vec<&'a str>,
     patterns: Vec<&'a str>,
 }
@@ -34,12 +36,13 @@ pub(super) async fn receive<'a>(call: &Call<'a>, queue: &Description) -> Result<
     let mut system_names = input.texts("MessageSystemAttributeNames")?;
     system_names.extend(input.texts("AttributeNames")?);
     let (seal, patterns) = (call.seal(&queue.info.name), input.texts("MessageAttributeNames")?);
-    let format = Format { call, queue, seal, system_names, patterns };
+    let lease_millis = (visibility * 1_000).max(1);
+    let format = Format { call, queue, seal, lease_millis, system_names, patterns };
     let poll = Poll {
         queue: &queue.info.name,
         precondition: Precondition::Revision(queue.revision),
         max: input.number("MaxNumberOfMessages", 1..=10)?.unwrap_or(1),
-        mode: ReceiveMode::Lease { millis: (visibility * 1_000).max(1) },
+        mode: ReceiveMode::Lease { millis: lease_millis },
         wait: Duration::from_secs(wait.into()).saturating_sub(call.began.elapsed()),
     };
     let (messages, leases) = poll::receive(call.caller, &poll).await?;
@@ -58,7 +61,7 @@ pub(super) async fn receive<'a>(call: &Call<'a>, queue: &Description) -> Result<
 
 impl Format<'_> {
     fn write(&self, output: &mut Output<'_>, received: &Received) {
-        let Delivery { handle, message, .. } = &received.delivery;
+        let message = &received.delivery.message;
         let mut attributes = Vec::new();
         let body = match str::from_utf8(&message.body) {
             Ok(text) if content::check_characters(text).is_ok() => Cow::Borrowed(text),
@@ -72,7 +75,7 @@ impl Format<'_> {
         let attributes = content::sorted(attributes);
 
         output.text("MessageId", &uuid::Uuid::from_bytes(message.id.0).to_string());
-        output.text("ReceiptHandle", &self.seal.close(handle.to_string()));
+        output.text("ReceiptHandle", &self.receipt_handle(&received.delivery));
         output.text("MD5OfBody", Digest::of_body(&body).as_str());
         output.text("Body", &body);
         output.attributes(self.system_attributes(received));
@@ -89,6 +92,14 @@ impl Format<'_> {
                 });
             },
         );
+    }
+
+    fn receipt_handle(&self, delivery: &Delivery) -> String {
+        // The handle may go to any member.
+        let is_understood = self.call.gateway.node.level() >= LEVEL_CALLS;
+        let received_millis =
+            is_understood.then(|| delivery.leased_until.millis().saturating_sub(self.lease_millis));
+        self.seal.close_receipt(Receipt { handle: delivery.handle, received_millis })
     }
 
     fn wants(&self, name: &str) -> bool {
@@ -118,7 +129,11 @@ impl Format<'_> {
         add("AWSTraceHeader", &|| header(TRACE_HEADER));
         add("DeadLetterQueueSourceArn", &|| is_dead_letter.then(|| self.call.arn(&message.to)));
         add("MessageGroupId", &|| header(GROUP_HEADER));
-        add("MessageDeduplicationId", &|| header(DEDUPLICATION_HEADER));
+        add("MessageDeduplicationId", &|| match is_dead_letter && is_fifo {
+            // Tools send a dead letter back under this id, and its source may still remember the first.
+            true => Some(uuid::Uuid::from_bytes(message.id.0).to_string()),
+            false => header(DEDUPLICATION_HEADER),
+        });
         add("SequenceNumber", &|| is_fifo.then(|| sequence_number(handle.0.position)));
         all
     }

@@ -15,6 +15,8 @@ use xxhash_rust::xxh3::xxh3_128;
 
 const BATCH_BYTES_MAX: usize = 1 << 20;
 const DEDUPLICATION_WINDOW_MILLIS: u64 = 5 * 60 * 1_000;
+/// A longer `X-Amzn-Trace-Id` is ignored, since each message of a batch would repeat it.
+const TRACE_BYTES_MAX: usize = 1_024;
 const WRONG_QUEUE_TYPE: &str =
     "The request include parameter that is not valid for this queue type.";
 
@@ -42,6 +44,8 @@ pub(super) async fn send<'a>(call: &Call<'a>, queue: &Description) -> Result<Out
         checked.push(rules.content(entry.input, &mut bytes).and_then(|(mut message, digests)| {
             let options = rules.options(entry.input, &mut message)?;
             message.id = invocation.map(|invocation| message_id(invocation, entry, &digests.body));
+            // After the id is made: tracers and balancers give each attempt another header.
+            add_trace_header(call, &mut message);
             messages.push((message, options));
             Ok(digests)
         }));
@@ -63,6 +67,17 @@ pub(super) async fn send<'a>(call: &Call<'a>, queue: &Description) -> Result<Out
     let mut output = call.output();
     rules.write(&mut output, &results.remove(0)?);
     Ok(output)
+}
+
+/// `X-Amzn-Trace-Id` becomes the `AWSTraceHeader` of a message that has none.
+fn add_trace_header(call: &Call<'_>, message: &mut NewMessage) {
+    let trace = header(call.request, "x-amzn-trace-id")
+        .filter(|it| (1..=TRACE_BYTES_MAX).contains(&it.len()));
+    if let Some(trace) =
+        trace.filter(|_| message.headers.iter().all(|(name, _)| name != TRACE_HEADER))
+    {
+        message.headers.push((TRACE_HEADER.to_owned(), trace.to_owned()));
+    }
 }
 
 /// Names a call of an SDK through all its retries. PHP's spells the header differently.

@@ -105,7 +105,7 @@ impl<'a> Signature<'a> {
         let user = self.access_key().strip_prefix(ACCESS_KEY_PREFIX);
         let caller = match user.filter(|_| gateway.security.is_some()) {
             Some(user) => {
-                self.check_time(gateway.environment.wall_millis() / 1_000)?;
+                self.check_time(gateway.now_millis() / 1_000)?;
                 let find = |it: &Security, access: &Access| self.login(request, user, it, access);
                 gateway.authenticate(request, &find, WAY).await
             }
@@ -145,7 +145,7 @@ impl<'a> Signature<'a> {
         Error { kind: Kind::InvalidSignatureException, message }
     }
 
-    fn check_time(&self, now: u64) -> Result<()> {
+    pub(super) fn check_time(&self, now: u64) -> Result<()> {
         let age_max = match self.valid_seconds {
             0 => SKEW_SECONDS_MAX,
             seconds => seconds.min(PRESIGNED_SECONDS_MAX),

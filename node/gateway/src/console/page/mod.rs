@@ -29,7 +29,7 @@ pub(super) fn confined(kind: &'static str, body: String) -> Response {
 }
 
 /// The content type and the text of the file at a path.
-fn find(path: &str) -> Option<(&'static str, &'static str)> {
+pub(super) fn find(path: &str) -> Option<(&'static str, &'static str)> {
     Some(match path {
         "/" | "/console" => (MARKUP, include_str!("index.html")),
         "/console/style.css" => ("text/css; charset=utf-8", include_str!("style.css")),

@@ -1,0 +1,20 @@
+//! The gateway's own parsers, for the targets in fuzz/src, which make the claims. Errors are what a caller is told.
+
+pub use crate::rest::fuzzing::{batch, handles, parameters, settings};
+pub use crate::sqs::fuzzing::{form, is_signed_by, json, open_receipt, seal_receipt};
+
+use crate::proxy::Network;
+use crate::proxy::forwarded::Forwarded;
+use hyper::HeaderMap;
+use std::net::IpAddr;
+
+/// The caller's address, whether it used HTTPS, and the host that it named.
+#[must_use]
+pub fn forwarded(
+    headers: &HeaderMap,
+    peer: IpAddr,
+    trusted: &[Network],
+) -> (Option<IpAddr>, Option<bool>, Option<String>) {
+    let Forwarded { client, is_https, host } = Forwarded::of(headers, peer, trusted);
+    (client, is_https, host)
+}

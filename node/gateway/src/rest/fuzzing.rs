@@ -1,0 +1,31 @@
+//! The parsers of plain HTTP, as [`crate::fuzzing`] offers them.
+
+use super::Parameters;
+use crate::exchange::Request;
+use client::{Handle, NewMessage, QueueSettings};
+use serde_json::{Value, json};
+
+/// The values of each of the `known` parameters.
+pub fn parameters(request: &Request, known: &[&'static str]) -> Result<Vec<Vec<String>>, String> {
+    let parameters = Parameters::of(request, known).map_err(|it| it.reason)?;
+    Ok(known.iter().map(|name| parameters.all(name).map(str::to_owned).collect()).collect())
+}
+
+/// The handles of a settlement.
+pub fn handles(request: &Request) -> Result<Vec<Handle>, String> {
+    let parameters = Parameters::of(request, &["handle"]).map_err(|it| it.reason)?;
+    super::deliveries::handles(&parameters, request.body()).map_err(|it| it.reason)
+}
+
+/// The messages of a batch.
+pub fn batch(body: &[u8]) -> Result<Vec<NewMessage>, String> {
+    let messages = super::send::parse_batch(body).map_err(|it| it.reason)?;
+    Ok(messages.into_iter().map(|(message, _)| message).collect())
+}
+
+/// All settings of a queue that is created with this body.
+pub fn settings(body: &[u8]) -> Result<Value, String> {
+    let mut settings = QueueSettings::default();
+    super::settings::apply(body, &mut settings).map_err(|it| it.reason)?;
+    Ok(super::settings::with_settings(json!({}), &settings))
+}

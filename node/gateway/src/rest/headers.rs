@@ -1,0 +1,91 @@
+//! What the standard headers of a request mean here.
+
+use super::body::Body;
+use crate::exchange::{Rejection, Request, header};
+use engine::ids::MessageId;
+use hyper::header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, IF_MATCH, TRANSFER_ENCODING};
+use hyper::{StatusCode, Version};
+use xxhash_rust::xxh3::{Xxh3, xxh3_128};
+
+/// W3C Trace Context lets a longer `tracestate` be dropped, and each message of a batch repeats it.
+const TRACE_BYTES_MAX: usize = 512;
+
+/// Refuses a request that would do something else than it says, were these headers ignored.
+pub(super) fn check(request: &Request, body: Body) -> Result<(), Rejection> {
+    let has = |name| request.headers().contains_key(name);
+    // Such a body ends only with the connection, so hyper reads none. Proxies pass on requests without a body so too.
+    let may_have_body = body == Body::Message || body != Body::None && has(CONTENT_TYPE);
+    if request.version() == Version::HTTP_10 && may_have_body && !has(CONTENT_LENGTH) {
+        let reason = "with HTTP/1.0 a body needs its length; send Content-Length";
+        return Err(Rejection::new(StatusCode::LENGTH_REQUIRED, reason));
+    }
+    // RFC 9112 §6.1.
+    let codings = request.headers().get_all(TRANSFER_ENCODING);
+    if codings.iter().any(|coding| !coding.as_bytes().eq_ignore_ascii_case(b"chunked")) {
+        let reason =
+            "the only Transfer-Encoding here is chunked; name a compression in Content-Encoding";
+        return Err(Rejection::new(StatusCode::NOT_IMPLEMENTED, reason));
+    }
+    // RFC 9110 §13.1.1.
+    if header(request, IF_MATCH).is_some_and(|tags| tags != "*") {
+        let reason = "nothing here has an entity tag, so If-Match cannot hold; leave it out";
+        return Err(Rejection::new(StatusCode::PRECONDITION_FAILED, reason));
+    }
+    Ok(())
+}
+
+/// The compression of the body, if it has one.
+pub(super) fn content_encoding(request: &Request) -> Option<String> {
+    let lines =
+        request.headers().get_all(CONTENT_ENCODING).iter().filter_map(|it| it.to_str().ok());
+    let codings =
+        Vec::from_iter(lines.filter(|it| !it.is_empty() && !it.eq_ignore_ascii_case("identity")));
+    (!codings.is_empty()).then(|| codings.join(", "))
+}
+
+/// The headers that a receiver needs in order to read the body.
+pub(super) fn of_content(request: &Request) -> Vec<(String, String)> {
+    // `curl -d` and many libraries call every body a form, so that says nothing.
+    let kind = header(request, CONTENT_TYPE)
+        .filter(|it| !["", "application/x-www-form-urlencoded"].contains(it));
+    let all =
+        [(CONTENT_TYPE, kind.map(str::to_owned)), (CONTENT_ENCODING, content_encoding(request))];
+    all.into_iter().filter_map(|(name, value)| Some((name.to_string(), value?))).collect()
+}
+
+/// The headers with which a receiver continues the sender's trace.
+pub(super) fn of_trace(request: &Request) -> Vec<(String, String)> {
+    let pair = |name: &str| {
+        let value = header(request, name).filter(|it| (1..=TRACE_BYTES_MAX).contains(&it.len()))?;
+        Some((name.to_owned(), value.to_owned()))
+    };
+    ["traceparent", "tracestate"].into_iter().map_while(pair).collect()
+}
+
+/// A request with an `Idempotency-Key`, through all its repetitions.
+#[derive(Clone, Copy)]
+pub(super) struct Idempotent(u128);
+
+impl Idempotent {
+    /// The whole request counts, so a caller who uses a key again for other messages does not lose them.
+    pub(super) fn of(request: &Request, user: &str, queue: &str) -> Option<Self> {
+        let key = request.headers().get("idempotency-key")?.as_bytes();
+        // The standard puts it in quotes; most clients do not.
+        let key = key.strip_prefix(b"\"").and_then(|it| it.strip_suffix(b"\"")).unwrap_or(key);
+        if key.is_empty() {
+            return None;
+        }
+        let (query, mut hash) = (request.uri().query().unwrap_or_default(), Xxh3::new());
+        for part in [key, user.as_bytes(), queue.as_bytes(), query.as_bytes(), request.body()] {
+            hash.update(&(part.len() as u64).to_le_bytes());
+            hash.update(part);
+        }
+        Some(Self(hash.digest128()))
+    }
+
+    /// The id of its message at this index. The engine stores one message for each id.
+    pub(super) fn message_id(self, index: usize) -> MessageId {
+        let hash = xxh3_128([self.0, index as u128].map(u128::to_le_bytes).as_flattened());
+        MessageId(uuid::Builder::from_random_bytes(hash.to_le_bytes()).into_uuid().into_bytes())
+    }
+}

@@ -1,0 +1,88 @@
+//! Reads JSON bodies straight into their types, so that no tree of values grows with whatever a caller sends.
+
+use super::answer::bad_request;
+use crate::exchange::Rejection;
+use serde::de::{
+    self, Deserialize, DeserializeSeed, Deserializer, IgnoredAny, SeqAccess, Unexpected, Visitor,
+};
+use std::fmt;
+use std::marker::PhantomData;
+
+/// Reads a whole body. An empty one counts as `{}`.
+pub(super) fn read<'a, S: DeserializeSeed<'a>>(
+    body: &'a [u8],
+    seed: S,
+) -> Result<S::Value, Rejection> {
+    let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
+    let mut parser = serde_json::Deserializer::from_slice(if body.trim_ascii().is_empty() {
+        b"{}"
+    } else {
+        body
+    });
+    let value = seed.deserialize(&mut parser).and_then(|value| parser.end().map(|()| value));
+    value.map_err(|error| {
+        bad_request(format!("{error}; the body must be the JSON that /openapi.json describes"))
+    })
+}
+
+/// A list of which only the first `MAX` items are kept, and the others counted.
+pub(super) struct Bounded<T, const MAX: usize> {
+    items: Vec<T>,
+    count: usize,
+}
+
+impl<T, const MAX: usize> Bounded<T, MAX> {
+    /// All items; or their number, if that is above `MAX`.
+    pub(super) fn into_items(self) -> Result<Vec<T>, usize> {
+        if self.count > MAX { Err(self.count) } else { Ok(self.items) }
+    }
+}
+
+impl<'a, T: Deserialize<'a>, const MAX: usize> Deserialize<'a> for Bounded<T, MAX> {
+    fn deserialize<D: Deserializer<'a>>(parser: D) -> Result<Self, D::Error> {
+        parser.deserialize_seq(ListVisitor(PhantomData))
+    }
+}
+
+struct ListVisitor<T, const MAX: usize>(PhantomData<T>);
+
+impl<'a, T: Deserialize<'a>, const MAX: usize> Visitor<'a> for ListVisitor<T, MAX> {
+    type Value = Bounded<T, MAX>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a list")
+    }
+
+    fn visit_seq<A: SeqAccess<'a>>(self, mut list: A) -> Result<Self::Value, A::Error> {
+        let mut items = Vec::new();
+        while items.len() < MAX {
+            let Some(item) = list.next_element()? else {
+                return Ok(Bounded { count: items.len(), items });
+            };
+            items.push(item);
+        }
+        let mut count = MAX;
+        while list.next_element::<IgnoredAny>()?.is_some() {
+            count += 1;
+        }
+        Ok(Bounded { items, count })
+    }
+}
+
+/// An integer as JSON Schema means it: `172800000.0` and `1.728e8` are whole numbers too.
+pub(super) struct Whole<T>(pub(super) T);
+
+impl<'a, T: TryFrom<u64>> Deserialize<'a> for Whole<T> {
+    fn deserialize<D: Deserializer<'a>>(parser: D) -> Result<Self, D::Error> {
+        /// Above it, a float may not be the number that was written.
+        const EXACT_MAX: f64 = (1u64 << f64::MANTISSA_DIGITS) as f64;
+        let number = serde_json::Number::deserialize(parser)?;
+        let float =
+            number.as_f64().filter(|it| it.fract() == 0.0 && (0.0..=EXACT_MAX).contains(it));
+        let whole = number.as_u64().or(float.map(|it| it as u64)).and_then(|it| it.try_into().ok());
+        let expected = "a whole number that is neither negative nor too large";
+        whole.map(Self).ok_or_else(|| {
+            de::Error::invalid_value(Unexpected::Other(&number.to_string()), &expected)
+        })
+    }
+}

@@ -1,0 +1,111 @@
+//! The settings of a queue, as JSON.
+
+use super::json::{self, Whole};
+use crate::exchange::Rejection;
+use client::QueueSettings;
+use serde::Deserialize;
+use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, Visitor};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::fmt;
+
+/// A short tag takes ten times its bytes in memory.
+const TAGS_MAX: usize = 1_024;
+
+/// Replaces the settings that `body` names.
+pub(super) fn apply(body: &[u8], settings: &mut QueueSettings) -> Result<(), Rejection> {
+    json::read(body, Changes(settings))
+}
+
+pub(super) fn with_settings(mut value: Value, settings: &QueueSettings) -> Value {
+    value["max_age_ms"] = settings.retention.max_age_millis.into();
+    value["max_bytes"] = settings.retention.max_bytes.into();
+    value["max_messages"] = settings.retention.max_messages.into();
+    value["max_deliveries"] = settings.retention.max_deliveries.into();
+    value["dead_letter"] = settings.retention.dead_letter.as_deref().into();
+    value["max_unused_ms"] = settings.unused_millis_max.into();
+    value["grouped"] = settings.grouped.into();
+    value["paused"] = settings.paused.into();
+    value["tags"] = json!(settings.tags);
+    value
+}
+
+struct Changes<'s>(&'s mut QueueSettings);
+
+impl<'a> DeserializeSeed<'a> for Changes<'_> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'a>>(self, parser: D) -> Result<(), D::Error> {
+        parser.deserialize_map(self)
+    }
+}
+
+impl<'a> Visitor<'a> for Changes<'_> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object with settings")
+    }
+
+    fn visit_map<A: MapAccess<'a>>(self, mut map: A) -> Result<(), A::Error> {
+        let (Self(settings), map) = (self, &mut map);
+        while let Some(name) = map.next_key::<String>()? {
+            match name.as_str() {
+                "max_age_ms" => settings.retention.max_age_millis = limit(map, &name)?,
+                "max_bytes" => settings.retention.max_bytes = limit(map, &name)?,
+                "max_messages" => settings.retention.max_messages = limit(map, &name)?,
+                "max_deliveries" => settings.retention.max_deliveries = limit(map, &name)?,
+                "dead_letter" => settings.retention.dead_letter = value(map, &name)?,
+                "max_unused_ms" => settings.unused_millis_max = limit(map, &name)?,
+                "grouped" => settings.grouped = value(map, &name)?,
+                "paused" => settings.paused = value(map, &name)?,
+                "tags" => settings.tags = value::<_, Tags>(map, &name)?.0,
+                _ => {
+                    let all = with_settings(json!({}), &QueueSettings::default());
+                    return Err(Error::custom(format_args!(
+                        "unknown setting `{name}`; the defaults are {all}"
+                    )));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn value<'a, A: MapAccess<'a>, T: Deserialize<'a>>(map: &mut A, name: &str) -> Result<T, A::Error> {
+    map.next_value().map_err(|error| Error::custom(format_args!("{name}: {error}")))
+}
+
+fn limit<'a, A: MapAccess<'a>, T: TryFrom<u64>>(
+    map: &mut A,
+    name: &str,
+) -> Result<Option<T>, A::Error> {
+    Ok(value::<_, Option<Whole<T>>>(map, name)?.map(|whole| whole.0))
+}
+
+#[derive(Default)]
+struct Tags(BTreeMap<String, String>);
+
+impl<'a> Deserialize<'a> for Tags {
+    fn deserialize<D: Deserializer<'a>>(parser: D) -> Result<Self, D::Error> {
+        parser.deserialize_map(Self::default())
+    }
+}
+
+impl<'a> Visitor<'a> for Tags {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object with strings")
+    }
+
+    fn visit_map<A: MapAccess<'a>>(mut self, mut map: A) -> Result<Self, A::Error> {
+        while let Some((key, value)) = map.next_entry()? {
+            self.0.insert(key, value);
+            if self.0.len() > TAGS_MAX {
+                return Err(Error::custom(format_args!("give at most {TAGS_MAX}")));
+            }
+        }
+        Ok(self)
+    }
+}

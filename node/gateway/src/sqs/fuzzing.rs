@@ -1,0 +1,51 @@
+//! The parsers of SQS, as [`crate::fuzzing`] offers them.
+
+use super::input::Value;
+use super::names::{Receipt, Seal};
+use super::signature::Signature;
+use crate::exchange::Request;
+use client::Handle;
+use engine::ids::ClusterId;
+
+/// The parameters of a Query call.
+pub fn form(bytes: &[u8]) -> Result<serde_json::Value, String> {
+    super::form::parse(&[bytes]).map(tree).map_err(|error| error.message)
+}
+
+/// The parameters of a JSON call.
+pub fn json(bytes: &[u8]) -> Result<serde_json::Value, String> {
+    Value::from_json(bytes).map(tree).map_err(|error| error.message)
+}
+
+fn tree(value: Value<'_>) -> serde_json::Value {
+    match value {
+        Value::Null => serde_json::Value::Null,
+        Value::Text(text) => text.into(),
+        Value::List(items) => items.into_iter().map(tree).collect(),
+        // The first of a name counts.
+        Value::Map(members) => {
+            members.into_iter().rev().map(|(name, value)| (name, tree(value))).collect()
+        }
+    }
+}
+
+/// Whether a request has a valid signature of this secret key, at a time in seconds since 1970.
+#[must_use]
+pub fn is_signed_by(request: &Request, secret: [u8; 32], now_seconds: u64) -> bool {
+    let signature = Signature::of(request);
+    signature.signer(request, [secret.into()]).is_some()
+        && signature.check_time(now_seconds).is_ok()
+}
+
+/// A receipt handle of this queue.
+#[must_use]
+pub fn seal_receipt(queue: &str, handle: Handle, received_millis: Option<u64>) -> String {
+    Seal::new(ClusterId::default(), queue).close_receipt(Receipt { handle, received_millis })
+}
+
+/// What a receipt handle of this queue holds.
+pub fn open_receipt(queue: &str, text: &str) -> Result<(Handle, Option<u64>), String> {
+    let receipt =
+        Seal::new(ClusterId::default(), queue).open_receipt(text).map_err(|error| error.message)?;
+    Ok((receipt.handle, receipt.received_millis))
+}

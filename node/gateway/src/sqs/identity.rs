@@ -1,0 +1,20 @@
+//! `GetCallerIdentity` of the Security Token Service, with which Terraform and Dapr check their keys before they begin.
+
+use super::call::Call;
+use super::names::ACCOUNT;
+use super::output::Output;
+
+pub(super) const ACTION: &str = "GetCallerIdentity";
+
+/// Callers without a pass are the account itself, as in `SenderId`.
+pub(super) fn of_caller<'a>(call: &Call<'a>) -> Output<'a> {
+    let (id, resource) = match call.caller.name.as_str() {
+        "" => (ACCOUNT, "root".to_owned()),
+        name => (name, format!("user/{name}")),
+    };
+    let mut output = call.output();
+    output.text("Arn", &format!("arn:aws:iam::{ACCOUNT}:{resource}"));
+    output.text("UserId", id);
+    output.text("Account", ACCOUNT);
+    output
+}
