@@ -6,10 +6,16 @@
 #![forbid(unsafe_code)]
 
 pub mod cluster;
+pub mod forms;
+pub mod forwarded;
 pub mod frames;
+pub mod handles;
 mod host;
 pub mod hostile;
+mod http;
 pub mod messages;
+pub mod parameters;
 pub mod recovery;
 pub mod restore;
+pub mod signatures;
 pub mod time_servers;

@@ -1,0 +1,57 @@
+//! The parameters of SQS calls, as forms and as JSON.
+//!
+//! Claims: a batch reads the same in both protocols, in whatever order its form has the pairs. Any other input is read
+//! or refused briefly, and what is read as JSON is JSON.
+
+use crate::http::{damage, encode, text, told};
+use arbitrary::{Result, Unstructured};
+use gateway::fuzzing;
+use serde_json::{Value, json};
+
+/// One run over the fuzzer's bytes.
+///
+/// # Panics
+/// If a claim does not hold.
+pub fn run(bytes: &[u8]) {
+    read_anything(bytes);
+    let _exhausted = read_a_batch(&mut Unstructured::new(bytes));
+}
+
+fn read_anything(bytes: &[u8]) {
+    told(fuzzing::form(bytes));
+    if let Some(read) = told(fuzzing::json(bytes)) {
+        assert!(bytes.is_empty() || serde_json::from_slice::<Value>(bytes).is_ok());
+        assert_eq!(fuzzing::json(read.to_string().as_bytes()), Ok(read));
+    }
+}
+
+fn read_a_batch(input: &mut Unstructured<'_>) -> Result<()> {
+    let (mut pairs, mut entries) = (Vec::new(), Vec::new());
+    // Beyond nine, the order of numbers is not that of texts.
+    for number in 1..=input.int_in_range(1..=12)? {
+        let (prefix, body) = (format!("SendMessageBatchRequestEntry.{number}"), text(input)?);
+        let mut entry = json!({"MessageBody": body});
+        pairs.push((format!("{prefix}.MessageBody"), body));
+        for number in 1..=input.int_in_range(0..=2)? {
+            let (name, value) = (format!("{number}{}", text(input)?), text(input)?);
+            entry["MessageAttributes"][&name] = json!({"StringValue": value});
+            pairs.push((format!("{prefix}.MessageAttribute.{number}.Name"), name));
+            pairs.push((format!("{prefix}.MessageAttribute.{number}.Value.StringValue"), value));
+        }
+        entries.push(entry);
+    }
+    for at in 1..pairs.len() {
+        pairs.swap(at, input.int_in_range(0..=at)?);
+    }
+    let (form, expected) = (encode(&pairs), json!({"Entries": entries}));
+    assert_eq!(fuzzing::form(form.as_bytes()).as_ref(), Ok(&expected), "{form}");
+    assert_eq!(
+        fuzzing::form(form.replace("%20", "+").as_bytes()).as_ref(),
+        Ok(&expected),
+        "{form}"
+    );
+    assert_eq!(fuzzing::json(expected.to_string().as_bytes()).as_ref(), Ok(&expected));
+    read_anything(&damage(input, &form)?);
+    read_anything(&damage(input, &expected.to_string())?);
+    Ok(())
+}

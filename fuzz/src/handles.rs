@@ -1,0 +1,50 @@
+//! Receipt handles of SQS, and the handles of plain HTTP.
+//!
+//! Claims: a receipt handle opens to what it was made of, only in its queue and only unchanged. A settlement gets exactly
+//! the handles that it names, in order. Any other input is refused briefly, or read as handles that can be named again.
+
+use crate::http::{damage, request, text, told};
+use arbitrary::{Result, Unstructured};
+use gateway::fuzzing::{self, open_receipt, seal_receipt};
+use serde_json::json;
+
+/// One run over the fuzzer's bytes.
+///
+/// # Panics
+/// If a claim does not hold.
+pub fn run(bytes: &[u8]) {
+    assert_eq!(told(open_receipt("orders", &String::from_utf8_lossy(bytes))), None);
+    read_anything(b"", bytes);
+    let _exhausted = read_handles(&mut Unstructured::new(bytes));
+}
+
+fn read_anything(query: &[u8], body: &[u8]) {
+    let Some(read) = request(query, body).and_then(|it| told(fuzzing::handles(&it))) else {
+        return;
+    };
+    assert!((1..=4_096).contains(&read.len()));
+    assert!(read.iter().all(|handle| handle.to_string().parse() == Ok(*handle)));
+}
+
+fn read_handles(input: &mut Unstructured<'_>) -> Result<()> {
+    let mut draw = || {
+        let (index, offset, token) = input.arbitrary::<(u64, u32, u64)>()?;
+        Ok(format!("{index}.{offset}.{token}"))
+    };
+    let texts = [draw()?, draw()?, draw()?];
+    let (query, body) =
+        (format!("handle={}", texts[0]), json!({"handles": texts[1..]}).to_string());
+    let named = request(query.as_bytes(), body.as_bytes()).expect("digits need no escapes");
+    let handles = fuzzing::handles(&named).expect("they are valid");
+    assert_eq!(Vec::from_iter(handles.iter().map(ToString::to_string)), texts);
+    read_anything(&damage(input, &query)?, body.as_bytes());
+    read_anything(query.as_bytes(), &damage(input, &body)?);
+
+    let (queue, received_millis) = (text(input)?, input.arbitrary()?);
+    let sealed = seal_receipt(&queue, handles[0], received_millis);
+    assert_eq!(open_receipt(&queue, &sealed), Ok((handles[0], received_millis)));
+    assert_eq!(told(open_receipt(&format!("{queue}x"), &sealed)), None);
+    let changed = String::from_utf8_lossy(&damage(input, &sealed)?).into_owned();
+    assert_eq!(told(open_receipt(&queue, &changed)).is_some(), changed == sealed, "{changed}");
+    Ok(())
+}

@@ -1,0 +1,82 @@
+//! The query strings and JSON bodies of plain HTTP.
+//!
+//! Claims: parameters, settings and batches are read as they were written; of a repeated option the last counts, and an
+//! unknown one is refused. Any other input is read or refused briefly, and settings that are shown can be given again.
+
+use crate::http::{damage, encode, request, text, told};
+use arbitrary::{Result, Unstructured};
+use gateway::fuzzing;
+use serde_json::json;
+
+const KNOWN: [&str; 2] = ["header", "key"];
+
+/// One run over the fuzzer's bytes.
+///
+/// # Panics
+/// If a claim does not hold.
+pub fn run(bytes: &[u8]) {
+    read_anything(bytes);
+    let input = &mut Unstructured::new(bytes);
+    let _exhausted =
+        read_a_query(input).and_then(|()| read_settings(input)).and_then(|()| read_a_batch(input));
+}
+
+fn read_anything(bytes: &[u8]) {
+    if let Some(values) = request(bytes, b"").and_then(|it| told(fuzzing::parameters(&it, &KNOWN)))
+    {
+        assert!(values[1].len() <= 1);
+    }
+    if let Some(shown) = told(fuzzing::settings(bytes)) {
+        assert_eq!(fuzzing::settings(shown.to_string().as_bytes()), Ok(shown));
+    }
+    told(fuzzing::batch(bytes));
+}
+
+fn read_a_query(input: &mut Unstructured<'_>) -> Result<()> {
+    let pairs = (0..input.int_in_range(0..=5)?)
+        .map(|_| Ok(((*input.choose(&KNOWN)?).to_owned(), text(input)?)));
+    let mut pairs: Vec<_> = pairs.collect::<Result<_>>()?;
+    let read =
+        |pairs: &[_]| told(fuzzing::parameters(&request(encode(pairs).as_bytes(), b"")?, &KNOWN));
+    let values = |name| pairs.iter().filter(move |pair| pair.0 == name).map(|pair| pair.1.clone());
+    assert_eq!(
+        read(&pairs),
+        Some(vec![values("header").collect(), Vec::from_iter(values("key").next_back())])
+    );
+    read_anything(&damage(input, &encode(&pairs))?);
+    pairs.push((format!("x{}", text(input)?), String::new()));
+    assert_eq!(read(&pairs), None);
+    Ok(())
+}
+
+fn read_settings(input: &mut Unstructured<'_>) -> Result<()> {
+    let (age, bytes, tags) =
+        (input.arbitrary::<u32>()?, input.arbitrary::<u64>()?, json!({text(input)?: text(input)?}));
+    let written =
+        json!({"max_age_ms": f64::from(age), "max_bytes": bytes, "tags": tags}).to_string();
+    let shown = fuzzing::settings(written.as_bytes()).expect("they are valid");
+    assert_eq!(
+        [&shown["max_age_ms"], &shown["max_bytes"], &shown["tags"]],
+        [&json!(age), &json!(bytes), &tags]
+    );
+    assert!(
+        fuzzing::settings(json!({"max_age_ms": f64::from(age) + 0.5}).to_string().as_bytes())
+            .is_err()
+    );
+    read_anything(&damage(input, &written)?);
+    Ok(())
+}
+
+fn read_a_batch(input: &mut Unstructured<'_>) -> Result<()> {
+    let (body, headers) =
+        (text(input)?, vec![(text(input)?, text(input)?); input.int_in_range(0..=66)?]);
+    let written =
+        json!({"messages": [{"body": body, "headers": headers, "delay": "1s"}]}).to_string();
+    let read = told(fuzzing::batch(written.as_bytes())).map(|mut messages| messages.remove(0));
+    assert_eq!(
+        read.map(|it| (it.body, it.headers)),
+        (headers.len() <= 64).then(|| (body.into_bytes(), headers))
+    );
+    read_anything(&damage(input, &written)?);
+    Ok(())
+}
