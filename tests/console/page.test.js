@@ -3,7 +3,7 @@
 import axe from "axe-core";
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { createServer } from "node:http";
+import { createServer, request } from "node:http";
 import { after, test } from "node:test";
 import { launch } from "./browser.js";
 import { Cluster, PATIENCE, eventually } from "./cluster.js";
@@ -45,6 +45,20 @@ async function confirm(page, button, question, verb, fields = {}) {
   await press(page.locator("dialog"), verb);
   await page.locator("dialog").waitFor({ state: "hidden" });
 }
+
+test("the page works below a path that a proxy strips", async (t) => {
+  const proxy = createServer(({ url, method, headers }, response) => {
+    if (!url.startsWith("/mq/")) return response.writeHead(404).end();
+    const pass = (answer) => answer.pipe(response.writeHead(answer.statusCode, answer.headers));
+    request(cluster.url + url.slice("/mq".length), { method, headers }, pass).on("error", () => response.destroy()).end();
+  }).listen(0, "127.0.0.1");
+  await once(proxy, "listening");
+  t.after(() => proxy.close().closeAllConnections());
+  await cluster.send("below", "one pair of boots");
+  const page = await open(t, `http://127.0.0.1:${proxy.address().port}/mq/#queue=below`);
+  await says(page, "#messages", /one pair of boots/);
+  await cluster.call("DELETE /queues/below");
+});
 
 test("markup and script in a body, a header, a sender and a queue's name stay text", async (t) => {
   const markup = `"'></pre><img src=x onerror=window.ran=1><script>window.ran=1</script>&amp;`;

@@ -85,3 +85,29 @@ fn is_from_browser(request: &Request) -> bool {
         || request.headers().contains_key(REFERER)
         || header(request, USER_AGENT).is_some_and(|agent| agent.starts_with("Mozilla/"))
 }
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "a test may fail")]
+mod tests {
+    use super::*;
+    use crate::exchange::Arrival;
+    use crate::proxy::Ingress;
+
+    #[test]
+    fn at_a_containers_address_a_public_url_turns_the_guard_on() {
+        let passes = |public_url: Option<&str>, host| {
+            let (mut head, ()) =
+                hyper::Request::get("/").header(HOST, host).body(()).unwrap().into_parts();
+            let local = "172.17.0.2:9324".parse().unwrap();
+            let ingress = Ingress::new(public_url.map(|url| url.parse().unwrap()), Vec::new());
+            ingress.resolve(&mut head, Arrival { is_encrypted: false, local, remote: local });
+            Guard::new(&[]).check(&Request::from_parts(head, Default::default()), false).is_ok()
+        };
+        let public_url = Some("http://mq.example.test");
+        assert!(passes(None, "site.test:9324"));
+        assert!(!passes(public_url, "site.test:9324"));
+        for host in ["mq.example.test", "posthaste:9324", "localhost:9324", "172.17.0.2:9324"] {
+            assert!(passes(public_url, host), "{host}");
+        }
+    }
+}

@@ -97,20 +97,12 @@ impl HttpSettings {
         self.public_url.as_ref()?.parse().ok()
     }
 
-    /// The URL that the node at `address` tells `posthaste top` and the other nodes' consoles. That is not the public
-    /// one where TLS ends at a proxy: `top` knows only the cluster's own authority.
+    /// The URL that the node at `address` tells `posthaste top` and the other nodes' consoles. With TLS that is not the
+    /// public one: `top` trusts only the cluster's authority, and a proxy may have another.
     pub(crate) fn told_url(&self, address: &str, is_secured: bool) -> Option<String> {
         let own = gateway::url(self.sqs.as_ref()?, address, is_secured);
-        let is_end_to_end = |url: &String| match is_secured {
-            true => url.starts_with("https:") && self.trusted_proxies.is_none(),
-            false => url.starts_with("http:"),
-        };
-        Some(
-            self.parsed_public_url()
-                .map(|url| url.to_string())
-                .filter(is_end_to_end)
-                .unwrap_or(own),
-        )
+        let public = self.parsed_public_url().map(|url| url.to_string());
+        Some(public.filter(|url| !is_secured && url.starts_with("http:")).unwrap_or(own))
     }
 
     /// Applies settings that have passed their check.
