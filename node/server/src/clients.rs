@@ -4,6 +4,7 @@
 //! Next: `driver` for who calls this.
 
 use crate::connection::ConnectionId;
+use crate::escape::Escaped;
 use crate::log;
 use crate::log_limit::LogLimit;
 use crate::outbound::Outbound;
@@ -161,7 +162,7 @@ impl Clients {
     pub(crate) fn deny(&mut self, now: Micros, newcomer: &Newcomer, denial: &Denial) {
         if let Some(suppressed) = self.log_limit.admit(now) {
             let address = newcomer.address;
-            log::warn!(suppressed, "refused the connection from {address}: {denial}");
+            log::warn!(suppressed, "refused the connection from {address}: {}", Escaped(denial));
         }
         let told = newcomer.outbound.append(|out| write_denial(out, denial));
         told.expect("an empty queue takes a frame");
@@ -190,7 +191,7 @@ impl Clients {
     pub(crate) fn note_denied(&mut self, now: Micros, token: Token, denied: &Denied) {
         let Some((_, address)) = self.caller(token) else { return };
         if let Some(suppressed) = self.log_limit.admit(now) {
-            tracing::warn!(target: "audit", suppressed, "denied to the client at {address}: {denied}");
+            tracing::warn!(target: "audit", suppressed, "denied to the client at {address}: {}", Escaped(denied));
         }
     }
 
@@ -198,7 +199,7 @@ impl Clients {
     pub(crate) fn audit(&mut self, now: Micros, connection: ConnectionId, deed: &impl Display) {
         let Some(client) = self.connections.get(&connection) else { return };
         if let Some(suppressed) = self.audit_limit.admit(now) {
-            tracing::info!(target: "audit", suppressed, "{deed} from {}", client.address);
+            tracing::info!(target: "audit", suppressed, "{} from {}", Escaped(deed), client.address);
         }
     }
 

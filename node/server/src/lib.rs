@@ -28,6 +28,8 @@ pub mod directory;
 pub mod disk;
 mod driver;
 mod error;
+#[doc(hidden)]
+pub mod escape;
 mod handshake_slots;
 mod levels;
 mod listener;
@@ -37,6 +39,7 @@ pub mod log_limit;
 mod opening;
 mod options;
 mod outbound;
+mod ownership;
 mod peers;
 mod ports;
 pub mod program;

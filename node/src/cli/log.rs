@@ -5,10 +5,14 @@
 //! and do half its work; a crash is safe, and a supervisor sees it.
 
 use crate::settings::LogFormat;
+use server::escape::Escaped;
+use std::fmt;
 use std::io::IsTerminal;
 use std::str::FromStr;
 use tracing::level_filters::LevelFilter;
+use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::filter::Targets;
+use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
 use tracing_subscriber::prelude::*;
 
 /// Holds the log filter, such as `info,node=debug`.
@@ -33,7 +37,7 @@ pub(super) fn start_log(format: LogFormat) {
     match format {
         LogFormat::Human => {
             let is_coloured = std::io::stderr().is_terminal();
-            log.with(lines.with_target(false).with_ansi(is_coloured)).init();
+            log.with(lines.with_target(false).with_ansi(is_coloured).fmt_fields(OneLine)).init();
         }
         LogFormat::Json => log.with(lines.json().flatten_event(true)).init(),
     }
@@ -41,6 +45,17 @@ pub(super) fn start_log(format: LogFormat) {
         tracing::warn!("{trouble}; logging at level info");
     }
     end_on_panic();
+}
+
+/// Keeps each event on one line, whatever the names in it hold.
+struct OneLine;
+
+impl<'writer> FormatFields<'writer> for OneLine {
+    fn format_fields<R: RecordFields>(&self, mut out: Writer<'writer>, fields: R) -> fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        write!(out, "{}", Escaped(text))
+    }
 }
 
 fn default_filter() -> Targets {

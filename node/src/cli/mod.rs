@@ -40,6 +40,8 @@ pub use cluster_time::{describe_span, describe_time};
 #[doc(hidden)]
 pub use gateway::{console::state as console, doctor};
 pub use pages::write_pages;
+#[doc(hidden)]
+pub use server::escape;
 pub use server::shell::quoted;
 
 /// Posthaste's server: a replicated message system that stores each message once and delivers it at least once.

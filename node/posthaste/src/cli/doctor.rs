@@ -9,6 +9,7 @@ use super::output::Printer;
 use client::Client;
 use node::cli::doctor::Urgency::Now;
 use node::cli::doctor::{Examination, Finding, PATIENCE, of_queue, unseen};
+use node::cli::escape::Escaped;
 use serde_json::json;
 use std::time::UNIX_EPOCH;
 
@@ -21,9 +22,12 @@ pub(super) async fn doctor(client: &Client, printer: Printer) -> Outcome {
     }
     let rows = found.iter().map(|Finding { urgency, what, remedy }| {
         let object = json!({"urgency": urgency.name(), "finding": what, "remedy": remedy});
-        (object, vec![urgency.name().to_owned(), format!("{what}\n  {remedy}")])
+        (
+            object,
+            vec![urgency.name().to_owned(), format!("{}\n  {}", Escaped(what), Escaped(remedy))],
+        )
     });
-    printer.table(&["mend", "what is wrong, and what mends it"], rows)?;
+    printer.table_of_lines(&["mend", "what is wrong, and what mends it"], rows)?;
     match found.iter().filter(|finding| finding.urgency == Now).count() {
         0 => Ok(()),
         count => Err(Failure::Refused(format!("{count} of these cannot wait"))),

@@ -245,7 +245,10 @@ pub(super) async fn delete(client: &Client, args: DeleteArgs, printer: Printer) 
 pub(super) async fn purge(client: &Client, args: QueueArg, printer: Printer) -> Outcome {
     let purged = client.purge(&args.queue).await?;
     let value = json!({"queue": args.queue, "purged": purged});
-    Ok(printer.line(&value, &format!("{purged} messages removed from `{}`", args.queue))?)
+    Ok(printer.line(
+        &value,
+        &format!("{purged} messages removed from `{}`", escape(args.queue.as_bytes())),
+    )?)
 }
 
 pub(super) async fn nodes(client: &Client, args: NodesArgs, printer: Printer) -> Outcome {

@@ -7,6 +7,7 @@ use comfy_table::{ColumnConstraint, ContentArrangement, Row, Table, Width, prese
 use engine::hlc::Hlc;
 use engine::queue::Message;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use node::cli::escape::is_active;
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::io::{self, IsTerminal, Write};
@@ -35,15 +36,10 @@ impl Printer {
         self.json
     }
 
-    /// One fact: an object for programs or a line for people.
+    /// One fact: an object for programs or lines for people. The caller escapes line breaks in what users wrote.
     pub(super) fn line(self, value: &Value, text: &str) -> io::Result<()> {
-        let mut out = anstream::stdout().lock();
-        if self.json {
-            writeln!(out, "{value}")?
-        } else {
-            writeln!(out, "{text}")?
-        }
-        out.flush()
+        let text = if self.json { json_text(value) } else { escape_each_line(text) };
+        self.raw(format!("{text}\n").as_bytes())
     }
 
     /// A list: an object a line for programs, or a table for people. Only the last column is broken into lines where
@@ -57,14 +53,21 @@ impl Printer {
         self.list(header, rows, Last::IsCut)
     }
 
+    /// As [`table`](Self::table), with cells of several lines. The caller escapes line breaks in what users wrote.
+    pub(super) fn table_of_lines(self, header: &[&str], rows: impl Rows) -> io::Result<()> {
+        self.list(header, rows, Last::HasLines)
+    }
+
     fn list(self, header: &[&str], rows: impl Rows, last: Last) -> io::Result<()> {
-        let mut out = anstream::stdout().lock();
+        let mut out = io::stdout().lock();
         let mut cells = Vec::new();
         for (value, row) in rows {
             if self.json {
-                writeln!(out, "{value}")?;
+                writeln!(out, "{}", json_text(&value))?;
+            } else if matches!(last, Last::HasLines) {
+                cells.push(row.iter().map(|cell| escape_each_line(cell)).collect());
             } else {
-                cells.push(row);
+                cells.push(row.iter().map(|cell| escape(cell.as_bytes())).collect());
             }
         }
         if !cells.is_empty() {
@@ -90,16 +93,14 @@ impl Printer {
         if !self.json {
             return self.table(header, [(Value::Null, cells)]);
         }
-        let mut out = anstream::stdout().lock();
         // Straight to text: a map in between would sort the fields.
-        writeln!(out, "{}", serde_json::to_string(record)?)?;
-        out.flush()
+        self.raw(format!("{}\n", json_text(&serde_json::to_string(record)?)).as_bytes())
     }
 
     /// A delivery on one line, as it is to be written to standard output.
     pub(super) fn delivery(self, value: &Value, handle: &str, message: &Message) -> Vec<u8> {
         if self.json {
-            return format!("{value}\n").into();
+            return (json_text(value) + "\n").into();
         }
         let (id, body) = (message.id, escape(&message.body));
         let is_plain = AutoStream::choice(&io::stdout()) == ColorChoice::Never;
@@ -109,10 +110,7 @@ impl Printer {
 
     /// Prints a note on standard error.
     pub(super) fn note(self, value: &Value, text: &str) {
-        let mut out = anstream::stderr().lock();
-        // A failure to write to standard error cannot be reported.
-        let _written =
-            if self.json { writeln!(out, "{value}") } else { writeln!(out, "{DIM}{text}{DIM:#}") };
+        self.to_standard_error(value, &format!("{DIM}{}{DIM:#}", escape_each_line(text)));
     }
 
     /// Starts a progress display for a wait.
@@ -122,13 +120,16 @@ impl Printer {
 
     /// Prints an error on standard error.
     pub(super) fn complain(self, value: &Value, text: &str) {
-        let mut out = anstream::stderr().lock();
+        self.to_standard_error(
+            value,
+            &format!("{ERROR}error:{ERROR:#} {}", escape_each_line(text)),
+        );
+    }
+
+    fn to_standard_error(self, value: &Value, styled: &str) {
+        let text = if self.json { &json_text(value) } else { styled };
         // A failure to write to standard error cannot be reported.
-        let _written = if self.json {
-            writeln!(out, "{value}")
-        } else {
-            writeln!(out, "{ERROR}error:{ERROR:#} {text}")
-        };
+        let _written = writeln!(anstream::stderr(), "{text}");
     }
 
     fn draws_bars(self) -> bool {
@@ -155,10 +156,32 @@ impl Printer {
     }
 }
 
+fn escape_each_line(text: &str) -> String {
+    text.split('\n').map(|line| escape(line.as_bytes())).collect::<Vec<_>>().join("\n")
+}
+
+/// JSON with the same value, in which nothing commands a terminal: `serde_json` leaves DEL and all above it as they are.
+fn json_text(json: &impl ToString) -> String {
+    let text = json.to_string();
+    if !text.contains(is_active) {
+        return text;
+    }
+    let mut escaped = String::with_capacity(text.len());
+    for c in text.chars() {
+        if is_active(c) {
+            escaped.push_str(&format!("\\u{:04x}", u32::from(c)));
+        } else {
+            escaped.push(c);
+        }
+    }
+    escaped
+}
+
 /// How a table's last column overflows.
 #[derive(Clone, Copy, Debug)]
 enum Last {
     Wraps,
+    HasLines,
     IsCut,
 }
 

@@ -3,6 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use engine::ids::MessageId;
+use node::cli::escape::Escaped;
 use node::settings::{Size, Span};
 use std::time::Duration;
 
@@ -49,16 +50,10 @@ pub(super) fn parse_header(text: &str) -> Result<(String, String), String> {
 /// A body on one line: control characters and bytes that are not UTF-8 are escaped, so that no
 /// message can command a terminal.
 pub(super) fn escape(body: &[u8]) -> String {
-    let Ok(text) = std::str::from_utf8(body) else { return body.escape_ascii().to_string() };
-    let mut escaped = String::with_capacity(text.len());
-    for c in text.chars() {
-        if c.is_control() {
-            escaped.extend(c.escape_default());
-        } else {
-            escaped.push(c);
-        }
+    match std::str::from_utf8(body) {
+        Ok(text) => Escaped(text).to_string(),
+        Err(_) => body.escape_ascii().to_string(),
     }
-    escaped
 }
 
 /// Base64 with padding (RFC 4648, section 4).

@@ -1,0 +1,45 @@
+//! What users write stays text wherever it is printed.
+
+use crate::secured::{as_user, curl, done, pass_file, secure};
+use crate::support::{Cluster, assert_says, failed, free_addresses, objects};
+use engine::ids::NodeId;
+
+/// Would forge a line, clear a screen, and lose a character in a pipe.
+const NAME: &str = "x\nFORGED \u{1b}[2J\u{9b}\u{7f}\u{2028}y";
+const ESCAPED: &str = r"x\nFORGED \u{1b}[2J\u{9b}\u{7f}\u{2028}y";
+
+#[test]
+fn names_headers_and_bodies_forge_no_line_and_lose_no_character() {
+    let (mut cluster, metrics) = (Cluster::init(1), free_addresses(1).remove(0));
+    secure(&cluster);
+    cluster.start_all(&["--metrics", &metrics]);
+    let (admin, shop) = (pass_file(&cluster), cluster.file("shop.pass"));
+    done(&admin, &["user", "add", "shop", "--receive", NAME, "--out", &shop]);
+    assert_says(&failed(1, &as_user(&shop, &["send", NAME, "boots"])), ESCAPED);
+    assert_says(&cluster.process(NodeId(1)).wait_for_line("denied to the client"), ESCAPED);
+
+    done(&admin, &["queue", "set", NAME, "--max-deliveries", "1", "--dead-letter", "dead"]);
+    let sent = done(&admin, &["send", NAME, NAME, "--header", &format!("h={NAME}"), "--json"]);
+    let id = objects(&sent)[0]["id"].as_str().unwrap().to_owned();
+    for looking in [&["get", NAME, &id][..], &["browse", NAME]] {
+        let json = done(&admin, &[looking, &["--json"]].concat());
+        assert!(json.is_ascii(), "{json}");
+        let message = &objects(&json)[0];
+        for text in [&message["body"], &message["queue"], &message["headers"][0][1]] {
+            assert_eq!(text, NAME);
+        }
+    }
+
+    let token = format!("Authorization: Bearer {}", done(&admin, &["pass", "token"]).trim());
+    let page = curl(&["--insecure", "--header", &token, &format!("https://{metrics}/metrics")]);
+    assert!(page.contains(r"x\nFORGED") && !page.contains("\nFORGED"), "{page}");
+
+    let handle = done(&admin, &["receive", NAME]).split('\t').next().unwrap().to_owned();
+    assert_says(&done(&admin, &["get", NAME, &id]), ESCAPED);
+    done(&admin, &["nack", NAME, &handle]);
+    for arguments in [&["users"][..], &["list"], &["queues"], &["doctor"], &["purge", NAME]] {
+        let text = String::from_utf8(as_user(&admin, arguments).stdout).unwrap();
+        assert!(text.contains(ESCAPED) && !text.contains("\nFORGED"), "{arguments:?}: {text}");
+    }
+    assert_says(&cluster.process(NodeId(1)).wait_for_line("admin purges"), ESCAPED);
+}
