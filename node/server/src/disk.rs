@@ -246,7 +246,12 @@ impl Directory {
             Purpose::Look => OFlags::RDONLY,
         };
         let mode = Mode::RUSR | Mode::WUSR | Mode::RGRP;
-        rustix::fs::openat(&*self.handle, name.to_string(), access | OFlags::CLOEXEC, mode)
+        let name = name.to_string();
+        let file = rustix::fs::openat(&*self.handle, &name, access | OFlags::CLOEXEC, mode)?;
+        if access.contains(OFlags::CREATE) {
+            crate::ownership::give_to_owner(&self.path.join(name));
+        }
+        Ok(file)
     }
 
     /// Lowest segments first: the log is written at its end.

@@ -2,11 +2,14 @@
 //!
 //! Next: `replace` for rotating the secret, `watch` for reloading it, `security` for what is derived from it.
 
+mod check;
+mod confirm;
 mod replace;
 mod watch;
 
 use super::{Failure, STRONG, data};
 use crate::security::{Secret, Security};
+pub(super) use check::check;
 use engine::storage::Identity;
 use replace::Step;
 use server::program::program;

@@ -150,6 +150,8 @@ impl RunArgs {
         };
         errors.extend(gathered.check());
         errors.extend(misspelt());
+        let (data, files) = (gathered.settings.data.as_deref(), gathered.security.own_files());
+        errors.extend(secure::check(data, &self.secret, &files));
         // After a parse error, `data` may be in the part that could not be read.
         if gathered.errors.is_empty() && gathered.settings.data.is_none() {
             let ways = "give --data DIR, POSTHASTE_DATA, or `data` in the file of --config";
@@ -337,7 +339,7 @@ impl Setup {
     }
 }
 
-fn open_with_a_secret(data: &Path) -> Failure {
+pub(super) fn open_with_a_secret(data: &Path) -> Failure {
     format!(
         "a secret was given, and the node in {data} is one of an open cluster: leave the secret out, or stop all nodes \
          and run `{program} secure --data {quoted}` for each",
@@ -348,7 +350,7 @@ fn open_with_a_secret(data: &Path) -> Failure {
     .into()
 }
 
-fn open_with_certificates(data: &Path) -> Failure {
+pub(super) fn open_with_certificates(data: &Path) -> Failure {
     format!(
         "certificates were given, and the node in {data} is one of an open cluster, which shows none: leave them out, or \
          secure the cluster: `{program} secure --help`",

@@ -113,7 +113,8 @@ async fn pull_from_any(
         |error| Failure::Backup(format!("cannot write {}: {error}", temporary.display()));
     let mut troubles = Vec::new();
     for node in candidates(client, args) {
-        let mut file = BufWriter::new(File::create(temporary).map_err(unwritable)?);
+        let mut file =
+            BufWriter::new(super::private_file::recreate(temporary).map_err(unwritable)?);
         match pull(client, node, |bytes| file.write_all(bytes), printer).await {
             Ok(header) => {
                 file.flush().and_then(|()| file.get_ref().sync_all()).map_err(unwritable)?;

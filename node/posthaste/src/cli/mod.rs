@@ -14,6 +14,7 @@ mod metadata;
 mod outlet;
 mod output;
 mod pages;
+mod private_file;
 mod queue;
 mod queues;
 mod receive;
@@ -58,7 +59,7 @@ What to look at:
 
 Exit codes:
   0  done
-  1  rejected: nothing happened, and nothing will
+  1  rejected or denied: nothing happened, and nothing will
   2  wrong usage
   3  outcome unknown: it may or may not have happened
   4  no node, or no leader, answered in time; nothing happened
@@ -305,6 +306,7 @@ impl Shared {
             let options = Options { connect_timeout, ..options.clone() };
             match connect(options).await {
                 Ok(client) => return Ok(client),
+                Err(error) if error.denied().is_some() => return Err(error.into()),
                 Err(error) if Instant::now() + CONNECT_PAUSE >= until => {
                     let ConnectError { attempts, .. } = error;
                     return Err(ConnectError { waited: patience, attempts }.into());

@@ -4,16 +4,16 @@
 
 use super::failure::Failure;
 use super::output::Printer;
-use super::{Outcome, Shared};
+use super::{Outcome, Shared, private_file};
 use clap::{Args, Subcommand};
 use client::{Client, OperateError, Options, Pass};
 use engine::access::{ADMINISTRATOR, Rights, User, VerifiedSenders};
 use engine::ids::{LogIndex, NodeId, Position};
 use engine::wire::access::SecurityStatus;
 use serde_json::{Value, json};
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::timeout;
@@ -112,7 +112,7 @@ struct NewPassFile {
 impl Out {
     fn make(&self, name: &str) -> Result<NewPassFile, Failure> {
         let path = self.out.clone().unwrap_or_else(|| format!("{name}.pass").into());
-        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
+        let file = private_file::create(&path);
         let refused = |error| {
             let path = path.display();
             Failure::Usage(format!(
@@ -344,10 +344,15 @@ pub(super) async fn pass(shared: &Shared, command: &PassCommand, printer: Printe
     };
     let pass = read_pass(file)?;
     let (name, value) = match command {
-        PassCommand::Token => ("token", pass.token().to_string()),
-        PassCommand::Authority => {
-            ("authority", authorities(shared, &pass).await.trim_end().to_owned())
+        PassCommand::Token if pass.token().is_empty() => {
+            return Err(Failure::Refused(format!(
+                "this pass has a certificate and no token: give its `certificate` and `key` to the HTTPS client, or take \
+                 the pass that `posthaste user add` or `posthaste user renew {}` has made",
+                pass.user
+            )));
         }
+        PassCommand::Token => ("token", pass.token().to_string()),
+        PassCommand::Authority => ("authority", authorities(shared, &pass, printer).await),
         PassCommand::Aws => return aws_keys(shared, printer).await,
         PassCommand::Update => return update(shared, pass, file, printer).await,
     };
@@ -355,24 +360,23 @@ pub(super) async fn pass(shared: &Shared, command: &PassCommand, printer: Printe
 }
 
 /// What the nodes say that HTTPS clients must trust. The authority in the pass stands in for those that do not answer.
-async fn authorities(shared: &Shared, pass: &Pass) -> String {
+async fn authorities(shared: &Shared, pass: &Pass, printer: Printer) -> String {
     let connecting = timeout(AUTHORITY_TIMEOUT, shared.connect(Options::default()));
     let (mut trusted, silent) = match connecting.await {
         Ok(Ok(client)) => client.with_timeout(AUTHORITY_TIMEOUT).https_authorities().await,
         Ok(Err(_)) | Err(_) => Default::default(),
     };
     if trusted.is_empty() {
-        eprintln!(
-            "note: the cluster was not reached, so this is only the authority in the pass: it does not do for clients \
-             without Ed25519, nor after the secret is replaced"
-        );
+        let note = "no node has answered, so this is only the authority in the pass: it does not do for clients without \
+                    Ed25519, nor after the secret is replaced";
+        printer.note(&json!({"note": note}), note);
     }
     if (trusted.is_empty() || !silent.is_empty())
         && !trusted.iter().any(|it| it == pass.authority())
     {
         trusted.push(pass.authority().to_owned());
     }
-    trusted.concat()
+    trusted.concat().trim_end().to_owned()
 }
 
 /// The JSON form is the one that AWS clients expect of a `credential_process`.
@@ -391,9 +395,10 @@ async fn update(shared: &Shared, pass: Pass, file: &Path, printer: Printer) -> O
     let (authority, nodes) = client.authority().await?;
     let renewed = pass.renewed(nodes, authority).map_err(Failure::Refused)?;
     let beside = file.with_extension("new");
-    let written =
-        OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&beside);
-    written.and_then(|mut written| {
+    private_file::recreate(&beside).and_then(|mut written| {
+        // The application must still be able to read a pass that root has updated. Others may not give files away.
+        let old = file.metadata()?;
+        let _ = fchown(&written, Some(old.uid()), Some(old.gid()));
         written.write_all(renewed.to_text().as_bytes())?;
         written.sync_all()?;
         std::fs::rename(&beside, file)

@@ -19,12 +19,14 @@ mod machines;
 mod membership;
 mod metrics;
 mod moved;
+mod ownership;
 mod processes;
 mod secured;
 mod senders;
 mod server;
 mod shell;
 mod support;
+mod text;
 mod time;
 mod upgrade;
 

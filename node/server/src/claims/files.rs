@@ -175,6 +175,7 @@ impl Home {
         let checksum = self.owner.checksum(&covered).to_le_bytes();
         let temporary = self.data.join(format!("{}.tmp", kind.name));
         let mut file = File::create(&temporary)?;
+        crate::ownership::give_to_owner(&temporary);
         file.write_all(&[&checksum, &covered[..]].concat())?;
         file.sync_all()?;
         fs::rename(&temporary, self.data.join(kind.name))?;

@@ -5,6 +5,7 @@
 //! it does not exist. The OS releases them however the process ends.
 
 use super::{DirectoryError, refused};
+use crate::ownership::give_to_owner;
 use crate::program::program;
 use rustix::fs::{FlockOperation, Mode, OFlags};
 use rustix::io::Errno;
@@ -51,6 +52,7 @@ pub(super) fn lock(
         Err(errno) => return Err(refused(path, &errno)),
     }
     if purpose == Purpose::Write {
+        give_to_owner(&path.join(LOCK_FILE));
         // A full disk must not keep a node from starting.
         let holder = format!("{}\n", this_process());
         if rustix::fs::ftruncate(&file, 0).is_ok() {

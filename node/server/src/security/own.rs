@@ -3,8 +3,10 @@
 //!
 //! Peer connections use neither, so an expired certificate cannot break a quorum. Next: `keys`, which uses both.
 
+use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::CertifiedKey;
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 use yasna::{ASN1Result, BERReader, BERReaderSeq, Tag};
@@ -66,6 +68,14 @@ pub enum OwnError {
     /// A certificate was given without a key, or a key without a certificate.
     #[error("tls_certificate and tls_key go together; set both or none")]
     Half,
+    /// The files are well-formed, and TLS cannot work with them.
+    #[error("cannot use {files}: {reason}")]
+    Unusable {
+        /// The paths of the files.
+        files: String,
+        /// What is wrong with them.
+        reason: String,
+    },
 }
 
 impl OwnFiles {
@@ -91,6 +101,48 @@ impl OwnFiles {
             own.clients = certificates(file)?;
         }
         Ok(own)
+    }
+
+    /// As [`read`](Self::read), and checks that TLS can work with the files.
+    ///
+    /// # Errors
+    /// Also, the key is of an unsupported kind or not that of the certificate, or a certificate is malformed.
+    #[doc(hidden)]
+    pub fn read_usable(&self) -> Result<Own, OwnError> {
+        let own = self.read()?;
+        let unusable = |files: &[&Option<PathBuf>], error| {
+            let files: Vec<_> = files.iter().copied().flatten().map(|it| name_of(it)).collect();
+            OwnError::Unusable { files: files.join(" and "), reason: words_of(&error) }
+        };
+        if let Some((chain, key)) = &own.shown {
+            CertifiedKey::from_der(chain.clone(), key.clone_key(), &client::tls::provider())
+                .map_err(|error| unusable(&[&self.certificate, &self.key], error))?;
+        }
+        for authority in &own.clients {
+            let added = RootCertStore::empty().add(authority.clone());
+            added.map_err(|error| unusable(&[&self.clients_authority], error))?;
+        }
+        Ok(own)
+    }
+}
+
+impl Own {
+    /// When the certificate expires, in seconds since 1970.
+    #[doc(hidden)]
+    pub fn ends_at(&self) -> Option<u64> {
+        self.ends_at
+    }
+}
+
+fn words_of(error: &rustls::Error) -> String {
+    match error {
+        rustls::Error::InconsistentKeys(_) => {
+            "the key is not that of the first certificate; the node's own comes before its intermediates".to_owned()
+        }
+        rustls::Error::General(_) => {
+            "the key is none of RSA with 2,048 to 4,096 bits, P-256, P-384 and Ed25519".to_owned()
+        }
+        other => other.to_string(),
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! It grants full access. Next: `authority`, which is derived from it.
 
+use crate::ownership::give_to_owner;
 use ring::hkdf::{HKDF_SHA256, Salt};
 use std::fmt;
 use std::fs::{self, File};
@@ -264,6 +265,7 @@ pub(super) fn write_private(data: &Path, name: &str, text: &str) -> Result<(), S
     let failed = |error| SecretError::Io { file: data.join(name).display().to_string(), error };
     // It is made with mode 0600.
     let mut file = tempfile::NamedTempFile::new_in(data).map_err(failed)?;
+    give_to_owner(file.path());
     file.write_all(text.as_bytes()).map_err(failed)?;
     file.as_file().sync_all().map_err(failed)?;
     file.persist(data.join(name)).map_err(|error| failed(error.error))?;

@@ -1,9 +1,9 @@
 //! `node secure --replace`: rotates a cluster's secret while its nodes run.
 //!
 //! Every node trusts every other throughout: first all learn the new secret, then all use it, then all forget the old
-//! one. Owns the steps. Next: `watch` for how a running node notices them.
+//! one. Owns the steps. Next: `watch` for how a running node notices them, `confirm` for how that is checked.
 
-use super::watch::POLL_INTERVAL;
+use super::confirm::{Confirmation, confirm};
 use crate::cli::{Failure, STRONG};
 use crate::security::Secret;
 use server::program::program;
@@ -40,6 +40,7 @@ impl Step {
                 format!("the node in {} is not there yet: {missing}", data.display()).into()
             );
         }
+        let mut dropped = Vec::new();
         // Repeating `begin` or `switch` changes nothing.
         match self {
             Self::Begin if secrets.len() == 1 => {
@@ -58,39 +59,52 @@ impl Step {
                 Secret::keep_all(&secrets, OLD, data)?;
             }
             Self::End => {
-                secrets.truncate(1);
+                dropped = secrets.split_off(1);
                 Secret::keep_all(&secrets, "", data)?;
             }
             Self::Begin | Self::Switch => {}
         }
-        self.tell(&secrets);
+        self.tell(&secrets, &confirm(data, &secrets, &dropped)?);
         Ok(ExitCode::SUCCESS)
     }
 
-    fn tell(self, secrets: &[Secret]) {
-        let (program, seconds) = (program(), POLL_INTERVAL.as_secs());
+    fn tell(self, secrets: &[Secret], confirmation: &Confirmation) {
+        let program = program();
+        let say_done = |done: &str| match confirmation {
+            Confirmation::Taken => say!("{done}"),
+            Confirmation::NotRunning => {
+                say!("{done} The node does not run now; this holds from its next start on.")
+            }
+            Confirmation::Unknown(why) => say!(
+                "{STRONG}The file is changed, but the running node has not confirmed that{STRONG:#} ({why}). Before you go \
+                 on, look in its log for \"the secrets of this node have changed\"."
+            ),
+        };
         let next = match self {
             Self::Begin => {
                 let line = secrets[secrets.len() - 1].line();
-                say!(
-                    "The node knows the new secret. Tell it to the others, each on its machine:\n"
-                );
+                say_done("The node knows the new secret.");
+                say!("Tell it to the others, each on its machine:\n");
                 say!("  POSTHASTE_SECRET={} {program} secure --replace begin --data DIR\n", *line);
+                say!(
+                    "Once all know it, give HTTPS clients what `posthaste pass authority` prints then.\n"
+                );
                 "switch"
             }
             Self::Switch => {
-                say!("The node uses the new secret. Do the same on the others.\n");
+                say_done("The node uses the new secret.");
+                say!("Do the same on the others.\n");
                 say!(
                     "Once all do, renew each pass that was made before: `posthaste --pass FILE pass update`.\n"
                 );
                 "end"
             }
             Self::End => {
-                say!("{STRONG}The old secret opens nothing here any more.{STRONG:#}");
+                say_done("The old secret opens nothing here any more.");
                 return;
             }
         };
-        say!("A node that runs notices within {seconds} s. Once all have, on each:\n");
+        say!("Then, on each:\n");
         say!("  {program} secure --replace {next} --data DIR");
     }
 }

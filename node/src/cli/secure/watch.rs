@@ -11,7 +11,7 @@ use std::thread;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// How often the files are polled.
-pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const DAY: u64 = 86_400;
 /// From this many days before a certificate expires there is a daily warning, and later a daily error.
 const DAYS_TO_WARN: u64 = 30;
@@ -44,7 +44,7 @@ pub(in crate::cli) fn watch(
     files: OwnFiles,
 ) -> Result<(), Failure> {
     let seen = (std::fs::read(data.join("secret")).ok(), contents(&files));
-    let (own, secrets) = (files.read()?, Secret::all_of(data)?);
+    let (own, secrets) = (files.read_usable()?, Secret::all_of(data)?);
     if files != OwnFiles::default() {
         security.replace(&secrets, &own)?;
     }
@@ -97,7 +97,7 @@ impl Watcher {
     }
 
     fn take_certificates(&mut self) -> Result<(), Failure> {
-        let own = self.files.read()?;
+        let own = self.files.read_usable()?;
         self.security.replace(&self.secrets, &own)?;
         self.own = own;
         self.told_on = 0;

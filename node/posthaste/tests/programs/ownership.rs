@@ -1,0 +1,75 @@
+//! Whose files are, and who may read them. Only root can give files away, so for others that is not put to the test.
+
+use crate::secured::{done, pass_file, secure_node, start_secured};
+use crate::support::{Cluster, assert_says, failed, init_alone, run, succeeded};
+use engine::ids::NodeId;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+
+/// Gives a file to the user `nobody` if this process may, and returns its owner.
+fn give_away(path: &str) -> u32 {
+    let _ = chown(path, Some(65_534), Some(65_534));
+    fs::metadata(path).unwrap().uid()
+}
+
+#[test]
+fn what_commands_write_into_a_data_directory_belongs_to_its_owner() {
+    let mut cluster = start_secured(1);
+    let backup = cluster.file("backup");
+    done(&pass_file(&cluster), &["backup", &backup]);
+    cluster.kill_all();
+    let [made, restored, recovered] = ["made", "restored", "recovered"].map(|it| cluster.file(it));
+    let directories = [&made, &restored, &recovered];
+    let owners = directories.map(|data| fs::create_dir(data).map(|()| give_away(data)).unwrap());
+    let (from, address) = (cluster.data(NodeId(1)), &cluster.addresses[0]);
+    let confirmed = format!("--confirm-cluster={}", cluster.id);
+    succeeded(&run(&init_alone(&made, address)));
+    for arguments in [
+        &["secure", "--gradually", "--data", &made][..],
+        &["secure", "--replace", "begin", "--data", &made],
+        &["restore", &backup, "--data", &restored, "--address", address],
+        &["recover-from-lost-quorum", "--from", &from, "--data", &recovered, &confirmed],
+    ] {
+        succeeded(&run(arguments));
+    }
+    for (data, owner) in directories.into_iter().zip(owners) {
+        for file in fs::read_dir(data).unwrap().map(Result::unwrap) {
+            assert_eq!(file.metadata().unwrap().uid(), owner, "{file:?}");
+        }
+    }
+}
+
+#[test]
+fn backups_are_private_and_an_updated_pass_keeps_its_owner() {
+    let cluster = start_secured(1);
+    let (admin, backup, shop) = (pass_file(&cluster), cluster.file("b"), cluster.file("shop.pass"));
+    // What interrupted runs have left.
+    for left in ["b.tmp", "shop.new"].map(|name| cluster.file(name)) {
+        fs::write(&left, "")
+            .and(fs::set_permissions(&left, Permissions::from_mode(0o644)))
+            .unwrap();
+    }
+    done(&admin, &["backup", &backup]);
+    done(&admin, &["user", "add", "shop", "--out", &shop]);
+    let owner = give_away(&shop);
+    done(&shop, &["pass", "update"]);
+    assert_eq!(fs::metadata(&shop).unwrap().uid(), owner);
+    for file in [backup, shop] {
+        assert_eq!(fs::metadata(&file).unwrap().mode() & 0o777, 0o600, "{file}");
+    }
+}
+
+#[test]
+fn a_step_that_the_running_node_does_not_take_is_not_reported_as_done() {
+    let mut cluster = Cluster::init(1);
+    secure_node(&cluster, 1, &[]);
+    let (data, moved) = (cluster.data(NodeId(1)), cluster.file("moved"));
+    let take = |step, data| run(&["secure", "--replace", step, "--data", data]);
+    assert_says(&succeeded(&take("begin", &data)), "The node does not run now");
+    cluster.start_all(&[]);
+    let told = succeeded(&take("switch", &data));
+    assert!(told.starts_with("The node uses the new secret.\n"), "{told}");
+    // The node goes on running, and cannot read its secrets any more.
+    fs::rename(&data, &moved).unwrap();
+    assert_says(&failed(1, &take("end", &moved)), "still goes by the secrets that it had");
+}

@@ -1,0 +1,49 @@
+//! The part of `start --check` that concerns the secret and the operator's certificates. It writes nothing.
+
+use super::GivenSecret;
+use crate::cli::Failure;
+use crate::cli::start::{open_with_a_secret, open_with_certificates};
+use crate::security::{OwnFiles, Secret, SecretError};
+use std::path::Path;
+use std::time::UNIX_EPOCH;
+
+/// All that would keep a node from starting with these files and this secret.
+pub(in crate::cli) fn check(
+    data: Option<&Path>,
+    given: &GivenSecret,
+    files: &OwnFiles,
+) -> Vec<String> {
+    let checked = [check_certificates(files), check_secret(data, given, files)];
+    checked.into_iter().filter_map(|it| Some(it.err()?.to_string())).collect()
+}
+
+fn check_certificates(files: &OwnFiles) -> Result<(), Failure> {
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    // A node starts all the same: an expired certificate must not cost a majority.
+    if files.read_usable()?.ends_at().is_some_and(|end| end <= now) {
+        say!(
+            "warning: the certificate in tls_certificate has ended, and HTTPS clients will refuse it"
+        );
+    }
+    Ok(())
+}
+
+fn check_secret(data: Option<&Path>, given: &GivenSecret, files: &OwnFiles) -> Result<(), Failure> {
+    let given = given.read()?;
+    let Some(data) = data.filter(|data| data.join("identity").exists()) else { return Ok(()) };
+    let kept = match Secret::all_of(data) {
+        // Whoever checks need not be the node's user.
+        Err(SecretError::Io { .. }) => return Ok(()),
+        kept => kept?,
+    };
+    match given {
+        Some(_) if kept.is_empty() => Err(open_with_a_secret(data)),
+        Some(given) if !kept.iter().any(|kept| kept.is(&given)) => {
+            Err(SecretError::Other { file: data.join("secret").display().to_string() }.into())
+        }
+        None if kept.is_empty() && *files != OwnFiles::default() => {
+            Err(open_with_certificates(data))
+        }
+        Some(_) | None => Ok(()),
+    }
+}

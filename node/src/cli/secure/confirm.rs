@@ -1,0 +1,85 @@
+//! Asks the node that runs in a directory whether it has taken a change of its secrets.
+//!
+//! The node may be unable to read the file, and then goes on with the secrets that it had. Next: `watch` for its side.
+
+use crate::cli::{Failure, runtime};
+use crate::disk::{Directory, DirectoryError};
+use crate::security::Secret;
+use client::Pass;
+use client::tls::Trouble;
+use std::path::Path;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::time::{Instant, sleep, timeout};
+
+/// How long a node gets to take a change, and to answer one handshake.
+const PATIENCE: Duration = Duration::from_secs(10);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// What is known of the node after a change.
+pub(super) enum Confirmation {
+    Taken,
+    NotRunning,
+    /// It runs, and cannot be asked, for this reason.
+    Unknown(String),
+}
+
+/// Waits until the node uses the first of `kept`, accepts all of them, and accepts none of `dropped`.
+///
+/// # Errors
+/// The node answers, and still goes by other secrets.
+pub(super) fn confirm(
+    data: &Path,
+    kept: &[Secret],
+    dropped: &[Secret],
+) -> Result<Confirmation, Failure> {
+    if !matches!(Directory::open_to_look(data), Err(DirectoryError::Locked { .. })) {
+        return Ok(Confirmation::NotRunning);
+    }
+    runtime()?.block_on(async {
+        let until = Instant::now() + PATIENCE;
+        loop {
+            match has_taken(data, kept, dropped).await {
+                Ok(true) => return Ok(Confirmation::Taken),
+                Ok(false) | Err(_) if Instant::now() < until => sleep(PAUSE).await,
+                Ok(false) => return Err(not_taken(data)),
+                Err(why) => return Ok(Confirmation::Unknown(why.to_string())),
+            }
+        }
+    })
+}
+
+async fn has_taken(data: &Path, kept: &[Secret], dropped: &[Secret]) -> Result<bool, Failure> {
+    // The node writes this pass for the secret that it uses, with its own address first.
+    let written = Pass::read(&data.join("admin.pass"))?;
+    let address = written.nodes.first().ok_or("admin.pass names no node")?;
+    let mut is_so = kept[0].administrator(Vec::new())?.authority() == written.authority();
+    for (secrets, is_wanted) in [(kept, true), (dropped, false)] {
+        for secret in secrets {
+            let accepted = accepts(address, secret).await;
+            is_so &= accepted.map_err(|error| format!("{address}: {error}"))? == is_wanted;
+        }
+    }
+    Ok(is_so)
+}
+
+async fn accepts(address: &str, secret: &Secret) -> Result<bool, Failure> {
+    let pass = secret.administrator(Vec::new())?;
+    let handshake = async { pass.encrypt(TcpStream::connect(address).await?).await };
+    match timeout(HANDSHAKE_TIMEOUT, handshake).await? {
+        Ok(_) => Ok(true),
+        Err(error) if Trouble::of(&error) == Trouble::OtherAuthority => Ok(false),
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn not_taken(data: &Path) -> Failure {
+    format!(
+        "{file} was changed, but after {seconds} s the running node still goes by the secrets that it had; its log says \
+         why. Let its user read that file, and restart it if it does not notice; only then go on",
+        file = data.join("secret").display(),
+        seconds = PATIENCE.as_secs(),
+    )
+    .into()
+}
