@@ -68,7 +68,7 @@ impl Client {
     ///
     /// # Errors
     /// No node answered in time; the error lists the failure at each address. A pending name lookup gets up to 10 s
-    /// more, as the resolver may ask several name servers.
+    /// more, as the resolver may ask several name servers. A [denial](ConnectError::denied) is returned at once.
     pub async fn connect(addresses: &[String], options: Options) -> Result<Self, ConnectError> {
         let patience = options.connect_timeout;
         Self::connect_within(addresses, options, None, patience).await
@@ -120,11 +120,15 @@ impl Client {
         let is_up = tokio::select! {
             biased;
             is_up = wait_for(published, |news| news.cluster.cluster.is_some()) => is_up,
+            _ = wait_for(published, |news| news.denial.is_some()) => false,
             () = out_of_time(published, connect_timeout) => false,
             () = nobody_there(published, patience) => false,
         };
         if !is_up {
-            let mut attempts = ports.published.borrow().troubles.clone();
+            let Published { troubles: mut attempts, denial, .. } = published.borrow().clone();
+            if let Some(denial) = denial {
+                crate::error::mark_denial(&mut attempts, &denial);
+            }
             if attempts.is_empty() {
                 let untold = |address: &String| (address.clone(), "no answer".to_owned());
                 attempts = addresses.iter().map(untold).collect();

@@ -12,6 +12,7 @@ use engine::wire::access::read_denial;
 use engine::wire::client::{Caller, ClientFrame, Greeting, Hello, Welcome, write_client_frame};
 use engine::wire::operator::{Question, write_question};
 use engine::wire::{self, Frame, TailCheck, encode};
+use rustls::AlertDescription;
 use std::future::Future;
 use std::io;
 use std::pin::{Pin, pin};
@@ -46,17 +47,45 @@ pub(crate) struct Trouble {
     /// An immediate retry will not help: the name is unknown, the connection or access was refused, or the peer is not
     /// a node.
     pub(crate) is_nobody_there: bool,
+    /// A node has answered, and the pass is missing or does not hold there.
+    pub(crate) is_denial: bool,
 }
 
 impl Trouble {
     pub(crate) fn nobody_there(words: String) -> Self {
-        Self { words, is_nobody_there: true }
+        Self { words, is_nobody_there: true, is_denial: false }
+    }
+
+    pub(crate) fn denial(words: String) -> Self {
+        Self { words, is_nobody_there: true, is_denial: true }
+    }
+
+    /// In TLS 1.3 a client learns only at its first read that its certificate was refused.
+    fn of_greeting(error: io::Error) -> Self {
+        use AlertDescription::{
+            BadCertificate, CertificateExpired, CertificateUnknown, DecryptError, UnknownCA,
+            UnsupportedCertificate,
+        };
+        match error.get_ref().and_then(|error| error.downcast_ref()) {
+            Some(rustls::Error::AlertReceived(
+                alert @ (BadCertificate
+                | CertificateExpired
+                | CertificateUnknown
+                | DecryptError
+                | UnknownCA
+                | UnsupportedCertificate),
+            )) => Self::denial(format!(
+                "the node does not accept the certificate in this pass ({alert:?}); have a new one issued, by an authority \
+                 that the nodes trust"
+            )),
+            Some(_) | None => format!("handshake failed: {error}").into(),
+        }
     }
 }
 
 impl From<String> for Trouble {
     fn from(words: String) -> Self {
-        Self { words, is_nobody_there: false }
+        Self { words, is_nobody_there: false, is_denial: false }
     }
 }
 
@@ -80,6 +109,7 @@ pub(crate) async fn dial(
     let stream = TcpStream::connect(address.as_str()).await.map_err(|error| Trouble {
         words: format!("cannot connect: {error}"),
         is_nobody_there: error.kind() == io::ErrorKind::ConnectionRefused,
+        is_denial: false,
     })?;
     // Small frames must not wait for the acknowledgement of earlier ones.
     stream.set_nodelay(true).map_err(|error| format!("cannot set up the socket: {error}"))?;
@@ -95,7 +125,7 @@ async fn greet<S: AsyncRead + AsyncWrite + Unpin>(
     cluster: Option<ClusterId>,
     credentials: Bytes,
 ) -> Result<(Connection<S>, Welcome), Trouble> {
-    let broken = |error: io::Error| format!("handshake failed: {error}");
+    let broken = Trouble::of_greeting;
     let mut outbound = BytesMut::new();
     let hello = Hello::new(Caller::Client { cluster });
     wire::write_frame(&mut outbound, &hello, &[credentials], TailCheck::Frame);
@@ -120,8 +150,7 @@ async fn greet<S: AsyncRead + AsyncWrite + Unpin>(
         }
     };
     if let Some(denial) = read_denial(&frame) {
-        // A retry would be denied too.
-        return Err(Trouble::nobody_there(denial.to_string()));
+        return Err(Trouble::denial(denial.to_string()));
     }
     match wire::decode("a greeting", &frame.head).map_err(|error| error.to_string())? {
         Greeting::Welcome(welcome) => {

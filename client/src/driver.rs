@@ -7,6 +7,7 @@
 //! answered.
 //! Next: `sequenced` for commands, `unsequenced` for requests outside the session, `peers` for the connections.
 
+mod denial;
 mod sequenced;
 mod unsequenced;
 
@@ -47,6 +48,8 @@ pub(crate) struct Published {
     pub(crate) is_nobody_there: bool,
     /// A name lookup is pending.
     pub(crate) is_resolving: bool,
+    /// Why the cluster does not let this client in.
+    pub(crate) denial: Option<String>,
 }
 
 /// The handles' ends of the driver's channels.
@@ -155,6 +158,7 @@ impl Driver {
             self.send_session(now);
         }
         self.send_asks(now);
+        self.end_denied(now);
         self.peers.poll_write(cx, now);
         if !self.peers.events().is_empty() {
             cx.waker().wake_by_ref();
@@ -469,6 +473,7 @@ impl Driver {
             troubles: self.peers.troubles().collect(),
             is_nobody_there: self.peers.is_nobody_there(),
             is_resolving: self.peers.is_resolving(),
+            denial: self.peers.denial().map(|denial| denial.words.to_owned()),
         };
         if *self.published.borrow() != news {
             self.published.send_replace(news);

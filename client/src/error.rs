@@ -25,7 +25,8 @@ pub enum CallError {
 }
 
 impl CallError {
-    /// The reason for the denial, if the call was rejected for lack of rights.
+    /// The reason for the denial, if the call was rejected for lack of rights, or because the pass does not hold any
+    /// more. A command that was in flight when its pass ended has an [`Unknown`] outcome instead.
     #[must_use]
     pub fn denied(&self) -> Option<String> {
         match self {
@@ -181,7 +182,7 @@ impl Unknown {
     }
 }
 
-/// No node could be reached.
+/// No node could be reached, or the cluster has [denied](Self::denied) access.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConnectError {
     /// How long the client tried.
@@ -190,8 +191,19 @@ pub struct ConnectError {
     pub attempts: Vec<(String, String)>,
 }
 
+impl ConnectError {
+    /// The reason for the denial, if the pass is missing or does not hold. Trying again will not help.
+    #[must_use]
+    pub fn denied(&self) -> Option<String> {
+        self.attempts.iter().find_map(|(_, trouble)| Some(Denied::of_text(trouble)?.reason))
+    }
+}
+
 impl fmt::Display for ConnectError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(reason) = self.denied() {
+            return write!(f, "denied: {reason}");
+        }
         write!(f, "no node reached within {} ms", self.waited.as_millis())?;
         for (address, trouble) in &self.attempts {
             write!(f, "; {address}: {trouble}")?;
@@ -205,6 +217,17 @@ impl std::error::Error for ConnectError {}
 pub(crate) fn no_entropy(error: getrandom::Error) -> ConnectError {
     let attempts = vec![("entropy".to_owned(), error.to_string())];
     ConnectError { waited: Duration::ZERO, attempts }
+}
+
+pub(crate) fn denied(why: &str) -> Rejected {
+    Rejected::Malformed { reason: Denied::new(why.to_owned()).to_text() }
+}
+
+/// Words the attempts that ended in `denial` as denials are worded everywhere, for [`ConnectError::denied`].
+pub(crate) fn mark_denial(attempts: &mut [(String, String)], denial: &str) {
+    for (_, trouble) in attempts.iter_mut().filter(|(_, trouble)| trouble == denial) {
+        *trouble = Denied::new(denial.to_owned()).to_text();
+    }
 }
 
 pub(crate) fn closed(_: oneshot::error::RecvError) -> CallError {

@@ -1,6 +1,6 @@
 //! Calls that a handle passes to the driver: the request, its deadline, and the channel for its answer.
 
-use crate::error::{CallError, Rejected, Unknown};
+use crate::error::{CallError, Rejected, Unknown, denied};
 use crate::freshness::{Read, ReadFrom};
 use crate::members::Changed;
 use bytes::Bytes;
@@ -43,6 +43,21 @@ impl<R> Caller<R> {
     pub(crate) fn end_unreached(self, trouble: &str) {
         let timeout = self.timeout;
         self.end(Err(Rejected::Deadline { timeout, trouble: trouble.to_owned() }.into()));
+    }
+
+    pub(crate) fn began(&self) -> Instant {
+        self.deadline - self.timeout
+    }
+
+    /// The cluster does not let this client in, and the call has had no effect.
+    pub(crate) fn end_denied(self, why: &str) {
+        self.end(Err(denied(why).into()));
+    }
+
+    /// The cluster does not let this client in any more, and a leader may have acted before.
+    pub(crate) fn end_cut_off(self, now: Instant, why: &str) {
+        let timeout = now - self.began();
+        self.end(Err(Unknown::Deadline { timeout, trouble: why.to_owned() }.into()));
     }
 
     /// The deadline has passed and a leader may have acted.
@@ -147,6 +162,30 @@ impl Ask {
             Self::Operate { caller, .. } => caller.end_unknown(trouble),
             Self::Transfer { caller, unanswered: 0, .. } => caller.end_unreached(trouble),
             Self::Transfer { caller, .. } => caller.end_unknown(trouble),
+        }
+    }
+
+    pub(crate) fn began(&self) -> Instant {
+        match self {
+            Self::Query { caller, .. } => caller.began(),
+            Self::Watch { caller, .. } => caller.began(),
+            Self::Status { caller, .. } => caller.began(),
+            Self::Backup { caller, .. } => caller.began(),
+            Self::Change { caller, .. } => caller.began(),
+            Self::Operate { caller, .. } => caller.began(),
+            Self::Transfer { caller, .. } => caller.began(),
+        }
+    }
+
+    /// Fails the request because the cluster does not let this client in.
+    pub(crate) fn end_denied(self, now: Instant, why: &str) {
+        match self {
+            Self::Change { caller, unanswered: 1.., .. } => caller.end_cut_off(now, why),
+            Self::Operate { caller, unanswered: 1.., question: Question::Ask(_), .. } => {
+                caller.end_cut_off(now, why)
+            }
+            Self::Transfer { caller, unanswered: 1.., .. } => caller.end_cut_off(now, why),
+            ask => ask.reject(denied(why)),
         }
     }
 

@@ -173,10 +173,7 @@ impl Pass {
         let written = PassFile {
             nodes: self.nodes.clone(),
             user: self.user.clone(),
-            token: match self.certificate {
-                Some(_) => Zeroizing::default(),
-                None => self.token(),
-            },
+            token: self.token(),
             certificate: self.certificate.as_ref().map(|(certificate, _)| certificate.clone()),
             key: self.certificate.as_ref().map(|(_, key)| key.clone()),
             authority: self.authority.clone(),
@@ -198,10 +195,14 @@ impl Pass {
         }
     }
 
-    /// The user's token in hexadecimal, for other programs that authenticate with it.
+    /// The user's token in hexadecimal, for other programs that authenticate with it. Empty if the pass has a
+    /// certificate instead.
     #[must_use]
     pub fn token(&self) -> Zeroizing<String> {
-        Zeroizing::new(hex::encode(*self.token))
+        match self.certificate {
+            Some(_) => Zeroizing::default(),
+            None => Zeroizing::new(hex::encode(*self.token)),
+        }
     }
 
     /// The certificate of the cluster's authority, in PEM.
@@ -227,7 +228,7 @@ impl Pass {
                 "{address} speaks no TLS, and a pass is shown only to nodes that do; check the address, or leave the \
                  pass out if that cluster is open"
             )),
-            tls::Trouble::OtherAuthority => Trouble::nobody_there(format!(
+            tls::Trouble::OtherAuthority => Trouble::denial(format!(
                 "{address} belongs to another cluster than this pass, or its secret was replaced; check the address, or \
                  take a new pass"
             )),

@@ -97,6 +97,17 @@ struct Peer {
     state: State,
     backoff: Duration,
     trouble: Option<Trouble>,
+    /// When the latest dial began.
+    dialled_at: Instant,
+    /// When the dial began that has led to `trouble`.
+    troubled_since: Instant,
+}
+
+/// The cluster does not let this client in.
+pub(crate) struct Denial<'a> {
+    pub(crate) words: &'a str,
+    /// The nodes were asked after this, so it holds for calls that were made until then.
+    pub(crate) since: Instant,
 }
 
 /// All addresses.
@@ -250,6 +261,22 @@ impl Peers {
         !self.list.is_empty() && self.list.iter().all(is_empty)
     }
 
+    /// The cluster's denial: every address has failed, and half of them deny. One address may be another cluster's.
+    pub(crate) fn denial(&self) -> Option<Denial<'_>> {
+        let words = self.list.iter().find_map(Peer::denial)?.words;
+        let since = self.list.iter().map(|peer| peer.troubled_since).min()?;
+        let denials = self.list.iter().filter_map(Peer::denial).count();
+        let is_final =
+            2 * denials >= self.list.len() && self.list.iter().all(|peer| peer.trouble.is_some());
+        is_final.then_some(Denial { words, since })
+    }
+
+    /// The denial of one node.
+    pub(crate) fn denial_by(&self, node: NodeId) -> Option<Denial<'_>> {
+        let mut its = self.list.iter().filter(|peer| peer.node == Some(node));
+        its.find_map(Peer::denial).filter(|_| self.link_to(node).is_none())
+    }
+
     /// Whether a name lookup is pending.
     pub(crate) fn is_resolving(&self) -> bool {
         self.list.iter().any(|peer| matches!(peer.state, State::Resolving { .. }))
@@ -287,6 +314,7 @@ impl Peers {
         for at in 0..self.list.len() {
             if matches!(&self.list[at].state, State::Down { retry_at } if *retry_at <= now) {
                 self.list[at].state = State::Resolving { since: now };
+                self.list[at].dialled_at = now;
             }
             self.list[at].poll_resolver(cx, now, &self.entropy, &self.handshake);
             self.poll_dialling(at, cx, now);
@@ -393,7 +421,22 @@ impl Peer {
     fn new(address: String, is_seed: bool, node: Option<NodeId>, now: Instant) -> Self {
         let state = State::Down { retry_at: now };
         let resolver = Resolver::new(address.clone());
-        Self { address, resolver, is_seed, node, state, backoff: BACKOFF_MIN, trouble: None }
+        Self {
+            address,
+            resolver,
+            is_seed,
+            node,
+            state,
+            backoff: BACKOFF_MIN,
+            trouble: None,
+            dialled_at: now,
+            troubled_since: now,
+        }
+    }
+
+    fn denial(&self) -> Option<Denial<'_>> {
+        let trouble = self.trouble.as_ref().filter(|trouble| trouble.is_denial)?;
+        Some(Denial { words: &trouble.words, since: self.troubled_since })
     }
 
     /// Begins to dial once the addresses are known.
@@ -461,7 +504,7 @@ impl Peer {
 
     fn fail(&mut self, trouble: Trouble, now: Instant, entropy: &Entropy) {
         tracing::debug!(address = self.address, trouble = trouble.words, "connection failed");
-        self.trouble = Some(trouble);
+        (self.trouble, self.troubled_since) = (Some(trouble), self.dialled_at);
         self.state = State::Down { retry_at: now + entropy.jittered(self.backoff) };
         self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
     }
@@ -497,10 +540,14 @@ fn sum_up(mut troubles: Vec<(String, Trouble)>) -> Trouble {
     if troubles.len() == 1 {
         return troubles.remove(0).1;
     }
+    // The other addresses of the name say nothing that helps.
+    if let Some(at) = troubles.iter().position(|(_, trouble)| trouble.is_denial) {
+        return troubles.swap_remove(at).1;
+    }
     let is_nobody_there = troubles.iter().all(|(_, trouble)| trouble.is_nobody_there);
     let words: Vec<String> =
         troubles.iter().map(|(address, trouble)| format!("{address}: {}", trouble.words)).collect();
-    Trouble { words: words.join(", "), is_nobody_there }
+    Trouble { words: words.join(", "), is_nobody_there, is_denial: false }
 }
 
 #[cfg(all(test, not(feature = "sim")))]

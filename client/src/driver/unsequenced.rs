@@ -131,6 +131,13 @@ impl Asks {
         }
     }
 
+    /// Removes the unsent requests that match.
+    pub(super) fn take_waiting(&mut self, is_wanted: impl Fn(&Ask) -> bool) -> VecDeque<Ask> {
+        let (wanted, others) = self.waiting.drain(..).partition(is_wanted);
+        self.waiting = others;
+        wanted
+    }
+
     /// Removes the sent requests that match, oldest first.
     fn take_sent(&mut self, is_wanted: impl Fn(LinkId, &Ask) -> bool) -> Vec<Ask> {
         let wanted = self.sent.iter().filter(|(_, (link, ask))| is_wanted(*link, ask));

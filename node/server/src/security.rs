@@ -7,6 +7,7 @@
 
 mod access_keys;
 mod authority;
+mod certificate;
 mod counts;
 mod https;
 mod keys;
@@ -17,6 +18,9 @@ mod secret;
 
 use crate::log;
 use authority::{Authority, Holder};
+#[doc(hidden)]
+pub use certificate::HttpCertificate;
+pub(crate) use certificate::{Certificate, certified_name};
 use client::Pass;
 use client::tls::{Trouble, Wire, buffered};
 #[doc(hidden)]
@@ -109,33 +113,6 @@ pub(crate) enum Claimed {
     User(Credentials),
     /// The user of this name, if the certificate is valid for that user.
     Certified(String, Certificate),
-}
-
-/// A certificate of a client.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Certificate {
-    bytes: CertificateDer<'static>,
-    /// Whether the cluster's authority has issued it.
-    is_ours: bool,
-}
-
-impl Certificate {
-    /// The name in this certificate that authenticates `user`, if any.
-    pub(crate) fn name_of(&self, user: &User) -> Option<String> {
-        let ours = [certified_name(user)];
-        let names = if self.is_ours { &ours[..] } else { &user.rights.certificates };
-        let certificate = ParsedCertificate::try_from(&self.bytes).ok()?;
-        let holds = |name: &&String| {
-            let name = ServerName::try_from(name.as_str());
-            name.is_ok_and(|name| verify_server_name(&certificate, &name).is_ok())
-        };
-        names.iter().find(holds).cloned()
-    }
-}
-
-/// The name in a user's cluster-issued certificates. It includes the user's id, so it is void once the user is removed.
-pub(crate) fn certified_name(user: &User) -> String {
-    format!("{}.{}.user.posthaste", user.name, user.id)
 }
 
 /// What a caller presented in the TLS handshake.
@@ -340,8 +317,7 @@ impl Security {
                 }
             }
             (Caller::Client { .. }, Shown::Certificate(certificate), Some(credentials)) => {
-                let is_ours = self.keys().has_issued(certificate);
-                let certificate = Certificate { bytes: certificate.clone(), is_ours };
+                let certificate = self.certificate(certificate.clone());
                 Ok(Claimed::Certified(credentials.user.clone(), certificate))
             }
             (_, Shown::Nobody, _) if self.is_gradual() => Ok(Claimed::Nobody),

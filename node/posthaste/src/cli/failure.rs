@@ -2,7 +2,7 @@
 
 use client::{CallError, ConnectError, OperateError, QueueError, Refusal, Rejected};
 use engine::ids::MessageId;
-use engine::wire::access::Denial;
+use node::cli::escape::Escaped;
 use serde_json::{Value, json};
 use std::io;
 
@@ -87,6 +87,7 @@ impl Failure {
                 CallError::Rejected(_) => 1,
                 CallError::Unknown(_) => UNKNOWN,
             },
+            Self::Connect(error) if error.denied().is_some() => 1,
             Self::Connect(_) => 4,
             Self::Refused(_) => 1,
             Self::Nothing(_) => 5,
@@ -123,7 +124,7 @@ impl Failure {
             }
             Self::Call(error) | Self::Send(error, _) => Some(error.remedy().to_owned()),
             // The node's denial already includes the remedy.
-            Self::Connect(error) if is_denied(error) => None,
+            Self::Connect(error) if error.denied().is_some() => None,
             Self::Connect(_) => Some(
                 "name your nodes with --nodes HOST:PORT,... or in POSTHASTE_NODES; `posthasted cluster` starts some on \
                  this machine, and --connect-timeout 1m waits for those that are just starting"
@@ -158,17 +159,12 @@ impl Failure {
             Self::Call(CallError::Rejected(Rejected::Invalid(_)))
                 | Self::Send(CallError::Rejected(Rejected::Invalid(_)), _)
         );
+        let what = Escaped(self.what());
         match self.remedy().filter(|_| !is_obvious) {
-            Some(remedy) => format!("{}\n  next: {remedy}", self.what()),
-            None => self.what(),
+            Some(remedy) => format!("{what}\n  next: {remedy}"),
+            None => what.to_string(),
         }
     }
-}
-
-/// Whether a node rejected the client as unauthenticated.
-fn is_denied(error: &ConnectError) -> bool {
-    let denial = Denial::Unknown.to_string();
-    error.attempts.iter().any(|(_, trouble)| *trouble == denial)
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Client certificates instead of tokens, and certificates from an operator's own authority.
 
 use crate::secured::{as_user, curl, done, pass_file, refusal, secure, start_secured};
-use crate::support::{Cluster, assert_says, complaint, free_addresses, run, succeeded};
+use crate::support::{Cluster, assert_says, complaint, failed, free_addresses, run, succeeded};
 use client::Pass;
 use engine::ids::NodeId;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
@@ -70,21 +70,40 @@ fn operators_show_browsers_a_certificate_of_their_own_and_renew_it_while_the_nod
 }
 
 #[test]
-fn certificates_are_no_use_without_a_key_or_in_an_open_cluster() {
+fn a_check_refuses_the_certificates_and_secrets_that_a_start_refuses() {
     let cluster = Cluster::init(1);
-    let [certificate, key] = ["certificate.pem", "key.pem"].map(|name| cluster.file(name));
+    let write = |name: &str, text: &str| {
+        std::fs::write(cluster.file(name), text).unwrap();
+        cluster.file(name)
+    };
     let (chain, its_key) = Authority::new().issue("localhost", 1);
-    std::fs::write(&certificate, chain).unwrap();
-    std::fs::write(&key, its_key).unwrap();
+    let (certificate, key) = (write("certificate.pem", &chain), write("key.pem", &its_key));
+    let other_key = write("other.pem", &Authority::new().issue("localhost", 1).1);
+    let [hollow, hollow_key] = ["CERTIFICATE", "PRIVATE KEY"]
+        .map(|kind| write(kind, &format!("-----BEGIN {kind}-----\nAAAA\n-----END {kind}-----\n")));
+    let other_secret = write("secret", &succeeded(&run(&["secret"])));
     let data = cluster.data(NodeId(1));
-    let start = |flags: &[&str]| complaint(&run(&[&["start", "--data", &data], flags].concat()));
-    let told = start(&["--tls-certificate", &certificate, "--tls-key", &key]);
-    assert_says(&told, "one of an open cluster, which shows none");
+    let refused = |flags: &[&str], why: &str| {
+        for start in [&["start", "--check"][..], &["start"]] {
+            assert_says(&failed(1, &run(&[start, &["--data", &data], flags].concat())), why);
+        }
+    };
+    let pair = |certificate, key| ["--tls-certificate", certificate, "--tls-key", key];
+    refused(&pair(&certificate, &key), "one of an open cluster, which shows none");
+    refused(&["--secret-file", &other_secret], "a secret was given");
     secure(&cluster);
-    let told = start(&["--tls-certificate", &certificate]);
-    assert_says(&told, "tls_certificate and tls_key go together");
-    let told = start(&["--tls-certificate", &key, "--tls-key", &key]);
-    assert_says(&told, "key.pem is not a certificate in PEM");
+    refused(&["--secret-file", &other_secret], "has another secret");
+    refused(&["--tls-certificate", &certificate], "tls_certificate and tls_key go together");
+    refused(&pair(&key, &key), "key.pem is not a certificate in PEM");
+    refused(&pair(&certificate, &certificate), "certificate.pem is not a private key in PEM");
+    refused(&pair(&certificate, "no-such-file"), "cannot read no-such-file");
+    refused(&pair(&certificate, &other_key), "the key is not that of the first certificate");
+    refused(&pair(&certificate, &hollow_key), "the key is none of RSA");
+    refused(&pair(&hollow, &key), "CERTIFICATE and ");
+    refused(&["--tls-clients-authority", &hollow], "CERTIFICATE: ");
+    succeeded(&run(
+        &[&["start", "--check", "--data", &data][..], &pair(&certificate, &key)].concat()
+    ));
 }
 
 #[test]
@@ -104,6 +123,7 @@ fn a_certificate_ends_with_the_user_that_it_was_issued_for() {
     assert!(certify().status.success());
     assert!(complaint(&certify()).contains("cannot write the pass to"), "the file exists");
     done(&pass, &["send", "q", "boots"]);
+    assert_says(&refusal(&["--pass", &pass, "pass", "token"]), "a certificate and no token");
     assert!(done(&admin, &["receive", "q", "--json", "--take"]).contains("\"from\":\"shop\""));
     // The certificate must not work for a later user with the same name.
     done(&admin, &["user", "remove", "shop"]);
@@ -135,5 +155,6 @@ fn an_authority_of_the_operators_says_who_clients_are() {
     succeeded(&with(&authority, name));
     let told = complaint(&with(&authority, "other.example.com"));
     assert_says(&told, "`posthaste user set shop --certificate NAME`");
-    assert!(!with(&Authority::new(), name).status.success(), "nobody knows that authority");
+    let told = failed(1, &with(&Authority::new(), name));
+    assert_says(&told, "does not accept the certificate in this pass");
 }

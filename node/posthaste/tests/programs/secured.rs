@@ -51,7 +51,7 @@ pub(crate) async fn connect(cluster: &Cluster) -> Client {
 
 /// Runs a `posthaste` that must be refused access, and returns its error text.
 pub(crate) fn refusal(arguments: &[&str]) -> String {
-    failed(4, &posthaste(arguments))
+    failed(1, &posthaste(arguments))
 }
 
 #[tokio::test]
@@ -115,7 +115,7 @@ fn strangers_are_told_what_they_lack() {
     assert!(!told.contains("name your nodes"), "{told}");
     cluster.process(NodeId(1)).wait_for_line("refused the connection from 127.0.0.1:");
     let pass = pass_file(&cluster);
-    let told = refusal(&["--pass", &pass, "--nodes", &open.addresses[0], "list"]);
+    let told = failed(4, &as_user(&pass, &["--nodes", &open.addresses[0], "list"]));
     assert_says(&told, "speaks no TLS, and a pass is shown only to nodes that do");
     let told = refusal(&["--pass", &pass, "--nodes", &other.addresses[0], "list"]);
     assert_says(&told, "belongs to another cluster than this pass");
@@ -286,6 +286,37 @@ fn whoever_is_no_user_any_more_is_sent_away() {
     let told = as_user(&admin, &["user", "remove", "shop"]);
     assert_eq!(told.status.code(), Some(5));
     assert!(done(&admin, &["users"]).contains("no users but the administrator"));
+}
+
+#[tokio::test]
+async fn a_denial_ends_waits_calls_and_connects_at_once() {
+    let cluster = start_secured(3);
+    let admin = connect(&cluster).await;
+    let mut rights = engine::access::Rights::default();
+    (rights.send, rights.receive) = (vec!["*".to_owned()], vec!["*".to_owned()]);
+    let pass = admin.add_user("shop", rights).await.unwrap();
+    let day = Duration::from_secs(86_400);
+    let options = Options { timeout: day, connect_timeout: day, ..Options::default() };
+    let shop = Client::connect_as(pass.clone(), options.clone()).await.unwrap();
+    let all = async {
+        let waiting = shop.receive("q", ReceiveOptions { wait: day, ..ReceiveOptions::default() });
+        let removing = async {
+            // Commands keep their order, so the receive has found nothing once this is stored.
+            shop.send(NewMessage::to("other")).await.unwrap();
+            admin.remove_user("shop").await.unwrap();
+        };
+        let (waited, ()) = tokio::join!(biased; waiting, removing);
+        [
+            waited.unwrap_err().denied(),
+            shop.send(NewMessage::to("q")).await.unwrap_err().denied(),
+            Client::connect_as(pass, options).await.unwrap_err().denied(),
+        ]
+    };
+    for denial in tokio::time::timeout(crate::PATIENCE, all).await.unwrap() {
+        assert_says(&denial.unwrap(), "there is no user `shop` in this cluster");
+    }
+    let told = refusal(&["--nodes", &cluster.addresses[0], "--connect-timeout", "1h", "list"]);
+    assert_says(&told, "denied: this cluster serves only whom it knows");
 }
 
 #[tokio::test]

@@ -131,8 +131,9 @@ impl Link {
 
     async fn get(&mut self, target: &str) -> Result<Value, Trouble> {
         let mut request = Request::get([&self.base, target].concat()).header(HOST, &self.address);
-        if let Some(pass) = &self.pass {
-            request = request.header(AUTHORIZATION, format!("Bearer {}", *pass.token()));
+        // A pass with a certificate has shown that in the handshake.
+        if let Some(token) = self.pass.as_ref().map(Pass::token).filter(|token| !token.is_empty()) {
+            request = request.header(AUTHORIZATION, format!("Bearer {}", *token));
         }
         self.sender.ready().await?;
         let (head, mut body) =

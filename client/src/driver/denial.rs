@@ -1,0 +1,38 @@
+//! Ends the calls of a client that the cluster does not let in, instead of retrying them until their deadline.
+//!
+//! The client goes on dialling, since an administrator may change their mind. So a call ends only by a denial that is
+//! younger than it. A command that a leader may have got before keeps its unknown outcome. Next: `peers` for denials.
+
+use super::{Driver, Session};
+use crate::handover::{Ask, Caller, Route};
+use tokio::time::Instant;
+
+impl Driver {
+    pub(super) fn end_denied(&mut self, now: Instant) {
+        // A follower that lags may still keep its connection.
+        let by_leader = self.leadership.candidate().and_then(|node| self.peers.denial_by(node));
+        let by_all = self.peers.denial();
+        let Some(denial) = by_leader.as_ref().or(by_all.as_ref()) else { return };
+        let is_denied = |caller: &Caller| caller.began() <= denial.since;
+        while let Some(call) = self.waiting.pop_front() {
+            if !is_denied(&call.caller) {
+                self.waiting.push_front(call);
+                break;
+            }
+            call.caller.end_denied(denial.words);
+        }
+        if let Session::Open(window) = &mut self.session {
+            window.abandon(is_denied, |caller| caller.end_cut_off(now, denial.words));
+        }
+        let is_denied = |ask: &Ask| match ask.route() {
+            Route::Leader => ask.began() <= denial.since,
+            Route::Node(_) | Route::Anybody => {
+                by_all.as_ref().is_some_and(|denial| ask.began() <= denial.since)
+            }
+        };
+        self.asks
+            .take_waiting(is_denied)
+            .into_iter()
+            .for_each(|ask| ask.end_denied(now, denial.words));
+    }
+}

@@ -1,0 +1,71 @@
+//! Which user a client's certificate makes it. The handshake has checked already that a trusted authority issued it.
+
+use super::{Security, Shown};
+use engine::access::{Access, User};
+use rustls::client::verify_server_name;
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::server::ParsedCertificate;
+use std::sync::OnceLock;
+use zeroize::Zeroizing;
+
+/// A certificate of a client.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Certificate {
+    bytes: CertificateDer<'static>,
+    /// Whether the cluster's authority has issued it.
+    is_ours: bool,
+}
+
+impl Certificate {
+    /// The name in this certificate that authenticates `user`, if any.
+    pub(crate) fn name_of(&self, user: &User) -> Option<String> {
+        let ours = [certified_name(user)];
+        let names = if self.is_ours { &ours[..] } else { &user.rights.certificates };
+        let holds = |name: &&String| {
+            let parsed = ParsedCertificate::try_from(&self.bytes).ok();
+            let both = parsed.zip(ServerName::try_from(name.as_str()).ok());
+            both.is_some_and(|(parsed, name)| verify_server_name(&parsed, &name).is_ok())
+        };
+        names.iter().find(holds).cloned()
+    }
+}
+
+/// The name in a user's cluster-issued certificates. It includes the user's id, so it is void once the user is removed.
+pub(crate) fn certified_name(user: &User) -> String {
+    format!("{}.{}.user.posthaste", user.name, user.id)
+}
+
+/// The certificate of an HTTP connection. Unlike a native client, its holder does not say which user it is.
+#[derive(Debug)]
+pub struct HttpCertificate {
+    certificate: Certificate,
+    /// Found by the first request, so that later ones do not search all users.
+    user: OnceLock<String>,
+}
+
+impl Security {
+    pub(super) fn certificate(&self, bytes: CertificateDer<'static>) -> Certificate {
+        Certificate { is_ours: self.keys().has_issued(&bytes), bytes }
+    }
+
+    /// The certificate that an HTTP caller has shown, if any.
+    #[doc(hidden)]
+    pub fn http_certificate(&self, shown: Shown) -> Option<HttpCertificate> {
+        let Shown::Certificate(bytes) = shown else { return None };
+        Some(HttpCertificate { certificate: self.certificate(bytes), user: OnceLock::new() })
+    }
+
+    /// The user for whom a certificate holds now, and a key with which the gateway can connect as that user.
+    #[doc(hidden)]
+    pub fn certified<'a>(
+        &self,
+        shown: &HttpCertificate,
+        access: &'a Access,
+    ) -> Option<(&'a User, Zeroizing<[u8; 32]>)> {
+        let holds = |user: &&User| shown.certificate.name_of(user).is_some();
+        let known = shown.user.get().and_then(|name| access.named(name)).filter(holds);
+        let user = known.or_else(|| access.users().find(holds))?;
+        shown.user.get_or_init(|| user.name.clone());
+        Some((user, self.secret_key(user.tokens.first()?)))
+    }
+}
