@@ -16,6 +16,7 @@ use crate::options::{Cluster, Options};
 use crate::pass::Pass;
 use crate::peers::DIAL_TIMEOUT;
 use crate::unfinished::{Asked, Unfinished};
+use crate::withdrawal::Withdrawal;
 use bytes::Bytes;
 use engine::block::{BLOCK_HEADER_BYTES, LENGTH_BYTES};
 use engine::ids::{MessageId, NodeId};
@@ -26,6 +27,7 @@ use engine::wire::client::NodeStatus;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -57,6 +59,7 @@ pub struct Client {
     unfinished: Arc<Unfinished>,
     /// The client's credentials, in a secured cluster.
     pass: Option<Arc<Pass>>,
+    withdrawal: Option<Withdrawal>,
 }
 
 impl Client {
@@ -135,13 +138,29 @@ impl Client {
             }
             return Err(ConnectError { waited: start.elapsed(), attempts });
         }
-        Ok(Self { ports: Arc::new(ports), entropy, timeout, unfinished: Arc::default(), pass })
+        let (ports, unfinished) = (Arc::new(ports), Arc::default());
+        Ok(Self { ports, entropy, timeout, unfinished, pass, withdrawal: None })
     }
 
     /// The same client with another deadline for every call made through this handle.
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         Self { timeout, ..self.clone() }
+    }
+
+    /// The same client, whose calls through this handle end when they are withdrawn.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_withdrawal(&self, withdrawal: &Withdrawal) -> Self {
+        withdrawal.register(&self.ports.withdrawals);
+        Self { withdrawal: Some(withdrawal.clone()), ..self.clone() }
+    }
+
+    /// From now on keeps a connection to the leader alone, and hardly pings it while idle. For a process with thousands
+    /// of clients; it takes longer to notice a frozen leader.
+    #[doc(hidden)]
+    pub fn keep_to_leader(&self) {
+        self.ports.keeps_to_leader.store(true, Ordering::Relaxed);
     }
 
     /// Drops this handle and waits, at most `timeout`, until the background task has answered every call, closed its
@@ -282,13 +301,19 @@ impl Client {
     pub(crate) async fn watch(&self, queue: &str, until: Instant) -> Result<bool, CallError> {
         let (watches, now) = (&self.unfinished.watches, Instant::now());
         let fits = |asked: &Asked<bool>| asked.queue == queue && asked.until <= Some(until);
-        if let Some(asked) = watches.take(now, fits) {
+        // A watch that can be withdrawn is never left behind.
+        let is_resumable = self.withdrawal.is_none();
+        if let Some(asked) = watches.take(now, |asked| is_resumable && fits(asked)) {
             return watches.answer(asked).await;
         }
         let queue = queue.to_owned();
         let query = Query::Available { queue: queue.clone() };
-        let (caller, answer) = Caller::new(until.saturating_duration_since(now) + self.timeout);
+        let timeout = until.saturating_duration_since(now) + self.timeout;
+        let (caller, answer) = Caller::new(timeout, self.withdrawal.clone());
         hand_over(&self.ports.asks, Ask::Watch { query, until, caller }, self.timeout).await?;
+        if !is_resumable {
+            return answer.await.map_err(closed)?;
+        }
         let deadline = until + self.timeout;
         watches.answer(Asked { queue, what: None, until: Some(until), deadline, answer }).await
     }
@@ -457,7 +482,7 @@ impl Client {
 
     /// Hands an unsequenced request to the driver, and waits for the answer.
     pub(crate) async fn ask<R>(&self, ask: impl FnOnce(Caller<R>) -> Ask) -> Result<R, CallError> {
-        let (caller, answer) = Caller::new(self.timeout);
+        let (caller, answer) = Caller::new(self.timeout, self.withdrawal.clone());
         hand_over(&self.ports.asks, ask(caller), self.timeout).await?;
         answer.await.map_err(closed)?
     }
@@ -483,7 +508,9 @@ impl Client {
         if bytes > limits::BLOCK_BYTES_MAX {
             return Err(Rejected::TooLarge { bytes, max: limits::BLOCK_BYTES_MAX }.into());
         }
-        let (caller, answer) = Caller::new(self.timeout);
+        let (mut caller, answer) = Caller::new(self.timeout, self.withdrawal.clone());
+        // Only a receive has a reply with bodies.
+        caller.wants_late_answer = weight == BODIES_WEIGHT;
         let bytes_max = LENGTH_BYTES + COMMAND_FIXED_BYTES + bytes_max;
         let call = CommandCall { payload, bytes_max, weight, caller };
         hand_over(&self.ports.commands, call, self.timeout).await?;

@@ -24,11 +24,12 @@ use engine::api::{AskError, Rejection, Response};
 use engine::ids::{LogIndex, NodeId};
 use engine::time::{Micros, Now};
 use engine::wire::client::{ClusterView, NodeView, ServerFrame, join_response, read_server_frame};
-use engine::wire::operator::{self, Told};
+use engine::wire::operator::{self, Question, Told};
 use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
@@ -57,6 +58,9 @@ pub(crate) struct Published {
 pub(crate) struct Ports {
     pub(crate) commands: mpsc::Sender<CommandCall>,
     pub(crate) asks: mpsc::Sender<Ask>,
+    /// Tells the driver that calls were withdrawn.
+    pub(crate) withdrawals: mpsc::Sender<()>,
+    pub(crate) keeps_to_leader: Arc<AtomicBool>,
     pub(crate) published: watch::Receiver<Published>,
 }
 
@@ -74,6 +78,8 @@ pub(crate) struct Driver {
     entropy: Arc<Entropy>,
     commands: mpsc::Receiver<CommandCall>,
     asks_intake: mpsc::Receiver<Ask>,
+    withdrawals: mpsc::Receiver<()>,
+    keeps_to_leader: Arc<AtomicBool>,
     published: watch::Sender<Published>,
     peers: Peers,
     leadership: Leadership,
@@ -115,13 +121,22 @@ impl Driver {
         let (commands_in, commands) = mpsc::channel(options.window_clamped());
         let (asks_in, asks_intake) = mpsc::channel(options.window_clamped());
         let (published, published_out) = watch::channel(Published::default());
-        let ports = Ports { commands: commands_in, asks: asks_in, published: published_out };
+        let (withdrawals_in, withdrawals) = mpsc::channel(1);
+        let ports = Ports {
+            commands: commands_in,
+            asks: asks_in,
+            withdrawals: withdrawals_in,
+            keeps_to_leader: Arc::default(),
+            published: published_out,
+        };
         let driver = Self {
             peers: Peers::new(addresses, &options, pass, Arc::clone(&entropy)),
             options,
             entropy,
             commands,
             asks_intake,
+            withdrawals,
+            keeps_to_leader: ports.keeps_to_leader.clone(),
             published,
             leadership: Leadership::default(),
             target: None,
@@ -150,8 +165,12 @@ impl Driver {
         while let Some(event) = self.peers.events().pop_front() {
             self.on_event(now, event);
         }
-        self.take_calls(cx);
+        self.take_calls(cx, now);
         self.end_overdue(now);
+        if self.keeps_to_leader.load(Ordering::Relaxed) {
+            let leader = self.leadership.leader().and_then(|leader| self.peers.link_to(leader));
+            self.peers.keep_only(leader, self.is_work_left(), now);
+        }
         self.follow_leader(now);
         if self.paused_until.is_none_or(|until| until <= now) {
             self.paused_until = None;
@@ -278,7 +297,10 @@ impl Driver {
         self.paused_until = Some(now + self.entropy.jittered(REFUSED_PAUSE));
     }
 
-    fn take_calls(&mut self, cx: &mut Context<'_>) {
+    fn take_calls(&mut self, cx: &mut Context<'_>, now: Instant) {
+        while self.withdrawals.poll_recv(cx) == Poll::Ready(Some(())) {
+            self.next_overdue = Some(now);
+        }
         let mut commands_gone = false;
         while !commands_gone && self.waiting.len() < self.options.window_clamped() {
             let room = self.options.window_clamped() - self.waiting.len();
@@ -287,7 +309,8 @@ impl Driver {
                 Poll::Ready(taken) => commands_gone = taken == 0,
             }
             for call in self.intake.drain(..) {
-                self.next_overdue = Some(earlier(self.next_overdue, call.caller.deadline));
+                let end = if call.caller.is_withdrawn() { now } else { call.caller.deadline };
+                self.next_overdue = Some(earlier(self.next_overdue, end));
                 self.waiting.push_back(call);
             }
         }
@@ -300,7 +323,8 @@ impl Driver {
                     break;
                 }
                 Poll::Ready(Some(call)) => {
-                    self.next_overdue = Some(earlier(self.next_overdue, call.deadline()));
+                    let end = if call.is_over(now) { now } else { call.deadline() };
+                    self.next_overdue = Some(earlier(self.next_overdue, end));
                     self.asks.push(call);
                 }
             }
@@ -308,14 +332,14 @@ impl Driver {
         self.handles_gone = commands_gone && asks_gone;
     }
 
-    /// Fails the calls whose deadline has passed.
+    /// Fails the calls whose deadline has passed, or that were withdrawn.
     fn end_overdue(&mut self, now: Instant) {
         if self.next_overdue.is_none_or(|at| at > now) {
             return;
         }
         let trouble = self.trouble();
         for call in std::mem::take(&mut self.waiting) {
-            if call.caller.deadline <= now {
+            if call.caller.deadline <= now || call.caller.is_withdrawn() {
                 call.caller.end_unreached(&trouble);
             } else {
                 self.waiting.push_back(call);
@@ -328,7 +352,11 @@ impl Driver {
         let waiting = self.waiting.iter().map(|call| call.caller.deadline);
         let mut next = waiting.chain(self.asks.deadlines()).min();
         if let Session::Open(window) = &mut self.session {
-            window.abandon(|caller| caller.deadline <= now, |caller| caller.end_unknown(&trouble));
+            let is_over = |caller: &Caller| {
+                caller.deadline <= now || caller.is_withdrawn() && !caller.wants_late_answer
+            };
+            window.abandon(is_over, |caller| caller.end_unknown(&trouble));
+            window.withdraw(Caller::is_withdrawn);
             next = window.callers().map(|caller| caller.deadline).chain(next).min();
         }
         self.next_overdue = next;
@@ -404,6 +432,10 @@ impl Driver {
         for (link, outgoing) in self.asks.take_outbound() {
             match outgoing {
                 Outgoing::Frame(frame, tail) => peers.write(link, &frame, &[tail]),
+                // A node that is too old for this keeps the watch until it ends.
+                Outgoing::Unwatch(request) => {
+                    peers.write_question(link, request, &Question::Unwatch { request });
+                }
                 Outgoing::Question(node, request, question) => {
                     if !peers.write_question(link, request, &question) {
                         self.asks.on_too_old(node, request);

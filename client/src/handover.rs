@@ -3,6 +3,7 @@
 use crate::error::{CallError, Rejected, Unknown, denied};
 use crate::freshness::{Read, ReadFrom};
 use crate::members::Changed;
+use crate::withdrawal::Withdrawal;
 use bytes::Bytes;
 use engine::api::{AskError, BackupAnswer, BackupRequest};
 use engine::ids::NodeId;
@@ -25,13 +26,29 @@ pub(crate) struct Caller<R = Answered> {
     done: oneshot::Sender<Result<R, CallError>>,
     pub(crate) deadline: Instant,
     timeout: Duration,
+    withdrawal: Option<Withdrawal>,
+    /// Whether it still wants the answer to a command that was sent before it was withdrawn.
+    pub(crate) wants_late_answer: bool,
 }
 
 impl<R> Caller<R> {
     /// A caller that gives up after `timeout`, and the receiver for its answer.
-    pub(crate) fn new(timeout: Duration) -> (Self, oneshot::Receiver<Result<R, CallError>>) {
+    pub(crate) fn new(
+        timeout: Duration,
+        withdrawal: Option<Withdrawal>,
+    ) -> (Self, oneshot::Receiver<Result<R, CallError>>) {
         let (done, answer) = oneshot::channel();
-        (Self { done, deadline: Instant::now() + timeout, timeout }, answer)
+        let deadline = Instant::now() + timeout;
+        (Self { done, deadline, timeout, withdrawal, wants_late_answer: false }, answer)
+    }
+
+    pub(crate) fn is_withdrawn(&self) -> bool {
+        self.withdrawal.as_ref().is_some_and(Withdrawal::is_withdrawn)
+    }
+
+    /// How long it has waited, at most its timeout.
+    fn waited(&self) -> Duration {
+        self.timeout.saturating_sub(self.deadline.saturating_duration_since(Instant::now()))
     }
 
     /// Sends the answer, which is discarded if the caller no longer waits.
@@ -41,7 +58,7 @@ impl<R> Caller<R> {
 
     /// The deadline has passed before the call reached a leader, or the call has no effects.
     pub(crate) fn end_unreached(self, trouble: &str) {
-        let timeout = self.timeout;
+        let timeout = self.waited();
         self.end(Err(Rejected::Deadline { timeout, trouble: trouble.to_owned() }.into()));
     }
 
@@ -62,7 +79,7 @@ impl<R> Caller<R> {
 
     /// The deadline has passed and a leader may have acted.
     pub(crate) fn end_unknown(self, trouble: &str) {
-        let timeout = self.timeout;
+        let timeout = self.waited();
         self.end(Err(Unknown::Deadline { timeout, trouble: trouble.to_owned() }.into()));
     }
 }
@@ -131,6 +148,20 @@ impl Ask {
             Self::Operate { caller, .. } => caller.deadline,
             Self::Transfer { caller, .. } => caller.deadline,
         }
+    }
+
+    /// Whether its deadline has passed, or it was withdrawn.
+    pub(crate) fn is_over(&self, now: Instant) -> bool {
+        let is_withdrawn = match self {
+            Self::Query { caller, .. } => caller.is_withdrawn(),
+            Self::Watch { caller, .. } => caller.is_withdrawn(),
+            Self::Status { caller, .. } => caller.is_withdrawn(),
+            Self::Backup { caller, .. } => caller.is_withdrawn(),
+            Self::Change { caller, .. } => caller.is_withdrawn(),
+            Self::Operate { caller, .. } => caller.is_withdrawn(),
+            Self::Transfer { caller, .. } => caller.is_withdrawn(),
+        };
+        is_withdrawn || self.deadline() <= now
     }
 
     /// Which nodes may answer this request.

@@ -60,6 +60,7 @@ mod session;
 pub mod tls;
 mod unfinished;
 mod users;
+mod withdrawal;
 
 pub use api::{Client, Pending};
 pub use backup::{BackupError, BackupProgress};
@@ -80,3 +81,5 @@ pub use order::Order;
 pub use pass::{Pass, PassError};
 pub use queue::{Queue, QueueError, Received};
 pub use reader::Reader;
+#[doc(hidden)]
+pub use withdrawal::Withdrawal;

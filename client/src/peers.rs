@@ -34,6 +34,8 @@ const QUIET: Duration = Duration::from_millis(250);
 /// The same for a connection that has carried no call, as those to followers. It is half the silence after which a
 /// full node evicts a client.
 const QUIET_UNUSED: Duration = Duration::from_secs(1);
+/// The same for an idle client that keeps to the leader. A node drops a client after three times as much.
+const QUIET_IDLE: Duration = Duration::from_secs(10);
 /// A connection is dead if it stays silent this long after a ping.
 const PING_TIMEOUT: Duration = Duration::from_millis(750);
 
@@ -57,6 +59,8 @@ type Dialling = Pin<Box<dyn Future<Output = Result<(Connection, Welcome), Troubl
 enum State {
     /// Waiting to be dialled.
     Down { retry_at: Instant },
+    /// Not dialled until it is needed.
+    Parked,
     /// Its addresses are being looked up.
     Resolving { since: Instant },
     /// Connecting, or in the handshake.
@@ -212,7 +216,9 @@ impl Peers {
     pub(crate) fn is_written(&self, link: LinkId) -> bool {
         self.list.iter().all(|peer| match &peer.state {
             State::Up(up) => up.id != link || up.connection.outbound_bytes() == 0,
-            State::Down { .. } | State::Resolving { .. } | State::Dialling(_) => true,
+            State::Down { .. } | State::Parked | State::Resolving { .. } | State::Dialling(_) => {
+                true
+            }
         })
     }
 
@@ -305,6 +311,25 @@ impl Peers {
             if !is_covered {
                 let address = member.address.clone();
                 self.list.push(Peer::new(address, false, Some(member.node), now));
+            }
+        }
+    }
+
+    /// Closes all connections but the `leader`'s. Without one, dials all nodes for as long as there is work.
+    pub(crate) fn keep_only(&mut self, leader: Option<LinkId>, has_work: bool, now: Instant) {
+        for peer in &mut self.list {
+            match &mut peer.state {
+                State::Up(link) if Some(link.id) == leader => {
+                    link.quiet = if has_work { QUIET } else { QUIET_IDLE };
+                }
+                State::Parked if leader.is_none() && has_work => {
+                    peer.state = State::Down { retry_at: now };
+                }
+                _ if leader.is_none() && has_work => {}
+                _ => {
+                    self.events.extend(peer.link().map(|link| PeerEvent::Down { link }));
+                    peer.state = State::Parked;
+                }
             }
         }
     }
@@ -498,7 +523,9 @@ impl Peer {
     fn link(&self) -> Option<LinkId> {
         match &self.state {
             State::Up(link) => Some(link.id),
-            State::Down { .. } | State::Resolving { .. } | State::Dialling(_) => None,
+            State::Down { .. } | State::Parked | State::Resolving { .. } | State::Dialling(_) => {
+                None
+            }
         }
     }
 
@@ -512,6 +539,7 @@ impl Peer {
     fn next_deadline(&self) -> Option<Instant> {
         match &self.state {
             State::Down { retry_at } => Some(*retry_at),
+            State::Parked => None,
             State::Resolving { since } => self.resolver.next_deadline(*since),
             State::Dialling(attempt) => Some(attempt.until),
             State::Up(link) => Some(match link.pinged_at {

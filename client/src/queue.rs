@@ -167,6 +167,15 @@ impl Queue {
         }
     }
 
+    /// How far the log is committed now, for [`as_of`](Self::as_of). The queue need not exist.
+    #[doc(hidden)]
+    pub async fn read_index(&self) -> Result<LogIndex, QueueError> {
+        check_queue(&self.name).map_err(invalid)?;
+        let query = Inquiry::Describe { queue: self.name.clone() }.encode().into();
+        let read = self.client.ask(|caller| Ask::Query { query, from: ReadFrom::Leader, caller });
+        Ok(read.await?.at)
+    }
+
     async fn describe_by(&self, inquiry: Inquiry) -> Result<Description, QueueError> {
         let (outcome, details) = self.inquire(inquiry).await?;
         let Outcome::Described(mut description) = outcome else {

@@ -52,6 +52,8 @@ struct Slot<T> {
     caller: Option<T>,
     /// The command was replaced by the placeholder.
     placeholder: bool,
+    /// The command is not to be sent again, though its caller waits.
+    is_withdrawn: bool,
     /// Why a leader refused the command, if one did.
     refusal: Option<Box<Ended>>,
 }
@@ -67,6 +69,8 @@ pub(crate) enum Ended {
     NoSpace(Shortage),
     /// Refused for lack of rights; it has no effect.
     Denied(Denied),
+    /// Withdrawn before any leader applied it.
+    Withdrawn,
     /// Applied, but the reply is no longer cached.
     Forgotten,
     /// Applied, but the answer lacks bodies.
@@ -142,7 +146,12 @@ impl<T> Window<T> {
         assert!(!callers.is_empty());
         let slots: Vec<Slot<T>> = callers
             .into_iter()
-            .map(|caller| Slot { caller: Some(caller), placeholder: false, refusal: None })
+            .map(|caller| Slot {
+                caller: Some(caller),
+                placeholder: false,
+                is_withdrawn: false,
+                refusal: None,
+            })
             .collect();
         let count = slots.len() as u64;
         let first = self.next;
@@ -307,6 +316,13 @@ impl<T> Window<T> {
         }
     }
 
+    /// Never sends the commands of these callers again. They stay, and learn whether an earlier transmission was applied.
+    pub(crate) fn withdraw(&mut self, is_withdrawn: impl Fn(&T) -> bool) {
+        for slot in self.blocks.iter_mut().flat_map(|block| &mut block.slots) {
+            slot.is_withdrawn |= slot.caller.as_ref().is_some_and(&is_withdrawn);
+        }
+    }
+
     /// The callers that still wait.
     pub(crate) fn callers(&self) -> impl Iterator<Item = &T> {
         self.blocks.iter().flat_map(|block| &block.slots).filter_map(|slot| slot.caller.as_ref())
@@ -351,9 +367,12 @@ impl<T> InFlight<T> {
 
     fn replace_abandoned(&mut self, placeholder: &[u8]) {
         let mut changed = false;
-        for slot in &mut self.slots {
-            changed |= slot.caller.is_none() && !slot.placeholder;
-            slot.placeholder |= slot.caller.is_none();
+        for slot in self.slots.iter_mut().filter(|slot| !slot.placeholder) {
+            if slot.caller.is_none() || slot.is_withdrawn {
+                slot.placeholder = true;
+                slot.refusal = Some(Box::new(Ended::Withdrawn));
+                changed = true;
+            }
         }
         if changed {
             self.rebuild(placeholder);

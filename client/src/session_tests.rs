@@ -89,6 +89,26 @@ fn answer(
     }
 }
 
+#[test]
+fn a_withdrawn_command_is_not_sent_again_and_its_caller_learns_whether_it_was_applied() {
+    for (has_arrived, expected) in
+        [(true, Ended::Applied(Reply::Purged(0), Vec::new())), (false, Ended::Withdrawn)]
+    {
+        let (mut log, mut window) = Log::new(|_| false);
+        push(&mut window, 0..2);
+        let first = window.transmit(1).unwrap();
+        if has_arrived {
+            log.propose(&first);
+        }
+        window.withdraw(|caller| *caller == 0);
+        window.rewind();
+        let (again, mut ended) = (window.transmit(2).unwrap(), Vec::new());
+        answer(&mut window, 2, log.propose(&again), &mut ended);
+        assert_eq!(ended, [(0, expected), (1, Ended::Applied(Reply::Purged(1), Vec::new()))]);
+        assert_eq!(log.applied.len(), 1 + usize::from(has_arrived));
+    }
+}
+
 /// What can happen next.
 #[derive(Clone, Debug)]
 enum Step {

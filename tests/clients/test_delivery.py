@@ -11,14 +11,16 @@ from support import INVALID, PROTOCOL, Queue, bodies, entries, fails
 has_move_tasks = pytest.mark.skipif(PROTOCOL == "query", reason="this boto3 is older; see test_wire.py")
 
 
-def test_a_handle_counts_after_its_timeout_until_somebody_else_gets_the_message(queue):
+def test_a_handle_counts_after_its_timeout_and_after_somebody_else_got_the_message(queue):
     queue.send_message_batch(Entries=entries("MessageBody", "abc"))
     a, b, c = queue.receive(VisibilityTimeout=1)
     until(lambda: queue.counts() == (3, 0, 0))
     queue.delete(a), queue.hide(b, 43000)
     [again] = queue.receive()
-    queue.delete(c), queue.hide(c, 0)
-    assert (again["Body"], queue.counts()) == ("c", (0, 2, 0))
+    queue.hide(c, 0)
+    assert (again["Body"], queue.counts()) == ("c", (1, 1, 0))
+    queue.receive(), queue.delete(c)
+    assert queue.counts() == (0, 1, 0)
     queue.delete(b), queue.delete(again), queue.delete(again)
     assert queue.counts() == (0, 0, 0)
     with fails(INVALID, "Message does not exist or is not available for visibility timeout change."):

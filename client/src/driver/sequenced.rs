@@ -207,6 +207,9 @@ impl Driver {
         tracing::debug!(target: "client::driver", session = %window.session(), "session expired");
         let mut again = Vec::new();
         window.expire(request, |caller, fate| match fate {
+            Fate::NeverApplied(_) if caller.is_withdrawn() => {
+                answer_command(caller, Ended::Withdrawn)
+            }
             Fate::NeverApplied(command) => again.push(CommandCall {
                 bytes_max: LENGTH_BYTES + command.len(),
                 // The command's kind is no longer known, so assume the largest reply.
@@ -228,7 +231,7 @@ impl Driver {
 }
 
 fn answer_command(caller: Caller, ended: Ended) {
-    caller.end(match ended {
+    let answer = match ended {
         Ended::Applied(Reply::Invalid(invalid), _) | Ended::Refused(Reply::Invalid(invalid)) => {
             Err(Rejected::Invalid(invalid).into())
         }
@@ -236,10 +239,12 @@ fn answer_command(caller: Caller, ended: Ended) {
         Ended::Refused(_) => Err(Rejected::Invalid(Invalid::Undecodable).into()),
         Ended::NoSpace(shortage) => Err(Rejected::NoSpace(shortage).into()),
         Ended::Denied(denied) => Err(Rejected::Malformed { reason: denied.to_text() }.into()),
+        Ended::Withdrawn => return caller.end_unreached("the call was withdrawn"),
         Ended::Forgotten => Err(Unknown::ReplyForgotten.into()),
         Ended::BodiesMissing => {
             let reason = "it lacks message bodies".to_owned();
             Err(Unknown::Reply { reason }.into())
         }
-    });
+    };
+    caller.end(answer);
 }

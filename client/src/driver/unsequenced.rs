@@ -41,6 +41,8 @@ pub(super) enum Outgoing {
     Frame(ClientFrame, Bytes),
     /// An operator request, with its destination and request number.
     Question(NodeId, u64, Question),
+    /// Takes back the watch with this request number.
+    Unwatch(u64),
 }
 
 impl Asks {
@@ -227,22 +229,28 @@ impl Asks {
         }
     }
 
-    /// Fails the requests whose deadline has passed. `trouble` gives the reason for each route.
+    /// Fails the requests that are over. `trouble` gives the reason for each route.
     pub(super) fn end_overdue(&mut self, now: Instant, trouble: impl Fn(Route) -> String) {
         let end = |ask: Ask| {
             let trouble = trouble(ask.route());
             ask.end_overdue(&trouble);
         };
-        let held = self.held.extract_if(.., |(_, ask)| ask.deadline() <= now);
+        let held = self.held.extract_if(.., |(_, ask)| ask.is_over(now));
         held.for_each(|(_, ask)| end(ask));
         for ask in std::mem::take(&mut self.waiting) {
-            if ask.deadline() <= now {
+            if ask.is_over(now) {
                 end(ask);
             } else {
                 self.waiting.push_back(ask);
             }
         }
-        self.take_sent(|_, ask| ask.deadline() <= now).into_iter().for_each(end);
+        // A watch that stayed at the leader would be woken in the place of one that somebody waits for.
+        for (request, (link, ask)) in &self.sent {
+            if matches!(ask, Ask::Watch { caller, .. } if caller.is_withdrawn()) {
+                self.outbound.push((*link, Outgoing::Unwatch(*request)));
+            }
+        }
+        self.take_sent(|_, ask| ask.is_over(now)).into_iter().for_each(end);
     }
 
     pub(super) fn deadlines(&self) -> impl Iterator<Item = Instant> {

@@ -1,91 +1,135 @@
-//! The bound on the bytes of all requests and responses in memory, and the reading of a body within it.
+//! The bounds on the bytes of all requests and answers in memory, and the reading of a body within them.
+//!
+//! Small and large ones have pools of their own, so large ones never hold up small ones. Whoever stalls keeps his room
+//! only while nobody needs it. Next: `pool`, and `caller` for what is read from the cluster.
 
 use crate::exchange::Rejection;
+use crate::pool::{Charge, Pool};
 use bytes::Bytes;
 use hyper::StatusCode;
 use hyper::body::{Body, Incoming};
-use std::cell::Cell;
 use std::future::poll_fn;
-use std::pin::Pin;
-use std::rc::Rc;
+use std::pin::{Pin, pin};
 use std::time::Duration;
+use tokio::time::{sleep, timeout};
 
+const MIB: usize = 1 << 20;
 /// Holds a message of 1 MiB however it is escaped.
-const BODY_BYTES_MAX: usize = 8 << 20;
-/// Above this, requests are refused until responses have been written.
-const BUFFERED_BYTES_MAX: usize = 256 << 20;
+pub(crate) const BODY_BYTES_MAX: usize = 8 * MIB;
+/// The largest small request. It is also all that is read from a caller whom the head does not admit.
+pub(crate) const SMALL_BODY_BYTES: usize = 64 << 10;
+/// What a read of messages reserves at least.
+pub(crate) const FETCH_BYTES_MIN: usize = MIB;
+/// How long a request waits for room before it is refused.
+pub(crate) const ROOM_TIMEOUT: Duration = Duration::from_secs(20);
+/// A transfer has stalled if it takes this long for [`SMALL_BODY_BYTES`].
+pub(crate) const STALL: Duration = Duration::from_secs(1);
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Counts the buffered bytes of all connections.
-#[derive(Clone, Default)]
-pub(crate) struct Budget(Rc<Cell<usize>>);
+/// The pools of a gateway. A request is copied about four times on its way into the log, and a fetch twice.
+pub(crate) struct Budget {
+    /// Bodies of requests, until they are answered.
+    pub(crate) requests: Pools,
+    /// Messages on their way from the cluster.
+    pub(crate) fetches: Pools,
+    /// Answers, until the kernel has them.
+    pub(crate) answers: Pools,
+}
 
-/// Bytes that count against the budget until this is dropped.
-pub(crate) struct Charge {
-    budget: Budget,
-    bytes: usize,
+/// A pool for small holders and one for large ones.
+pub(crate) struct Pools {
+    small_bytes: usize,
+    small: Pool,
+    large: Pool,
+}
+
+impl Pools {
+    fn new(small_bytes: usize, small: usize, large: usize) -> Self {
+        Self { small_bytes, small: Pool::new(small), large: Pool::new(large) }
+    }
+
+    pub(crate) fn of(&self, bytes: usize) -> &Pool {
+        if bytes <= self.small_bytes { &self.small } else { &self.large }
+    }
+}
+
+impl Default for Budget {
+    fn default() -> Self {
+        Self {
+            requests: Pools::new(SMALL_BODY_BYTES, 16 * MIB, 24 * MIB),
+            fetches: Pools::new(FETCH_BYTES_MIN, 20 * MIB, 16 * MIB),
+            answers: Pools::new(256 << 10, 16 * MIB, 48 * MIB),
+        }
+    }
 }
 
 impl Budget {
-    pub(crate) fn charge(&self, bytes: usize) -> Charge {
-        self.0.update(|used| used + bytes);
-        Charge { budget: self.clone(), bytes }
-    }
-
-    /// Reads a whole body. Bytes count as they arrive, so a declared length reserves nothing.
-    pub(crate) async fn read(&self, body: Incoming) -> Result<(Bytes, Charge), Rejection> {
-        tokio::time::timeout(BODY_TIMEOUT, self.collect(body)).await.unwrap_or_else(|_| {
-            let reason = format!("the body did not arrive within {BODY_TIMEOUT:?}; send it again");
-            Err(Rejection::new(StatusCode::REQUEST_TIMEOUT, reason))
-        })
-    }
-
-    async fn collect(&self, mut body: Incoming) -> Result<(Bytes, Charge), Rejection> {
-        let (mut bytes, mut charge) = (Vec::new(), self.charge(0));
+    /// Reads a whole body of at most `bytes_max`. Room is reserved beforehand, so no two uploads wait for each other.
+    pub(crate) async fn read(
+        &self,
+        body: &mut Incoming,
+        bytes_max: usize,
+    ) -> Result<(Bytes, Option<Charge>), Rejection> {
+        if body.is_end_stream() {
+            return Ok((Bytes::new(), None));
+        }
+        let declared = body.size_hint().exact();
+        check_length(declared.unwrap_or(0), bytes_max)?;
+        // A body without a length counts as small until it is not.
+        let mut room = declared.map_or(SMALL_BODY_BYTES.min(bytes_max), |bytes| bytes as usize);
+        let mut charge = self.reserve(room).await?;
+        let mut bytes = Vec::with_capacity(room);
+        let (mut deadline, mut stall) = (pin!(sleep(BODY_TIMEOUT)), Box::pin(sleep(STALL)));
         loop {
-            self.check(body.size_hint().lower().saturating_add(bytes.len() as u64))?;
-            let Some(frame) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await else {
-                return Ok((bytes.into(), charge));
+            let next = poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx));
+            let frame = tokio::select! {
+                biased;
+                frame = next => frame,
+                () = &mut deadline => return Err(too_slow(format!("within {BODY_TIMEOUT:?}"))),
+                () = &mut stall => {
+                    if charge.is_contended() {
+                        return Err(too_slow("while other requests wait for its room".to_owned()));
+                    }
+                    stall.set(sleep(STALL / 4));
+                    continue;
+                }
             };
+            let Some(frame) = frame else { return Ok((bytes.into(), Some(charge))) };
             let frame = frame.map_err(|error| {
                 Rejection::new(StatusCode::BAD_REQUEST, format!("cannot read the body: {error}"))
             })?;
-            bytes.extend_from_slice(&frame.into_data().unwrap_or_default());
-            charge = self.charge(bytes.len());
+            let data = frame.into_data().unwrap_or_default();
+            let length = bytes.len() + data.len();
+            check_length(length as u64, bytes_max)?;
+            if length > room {
+                (room, charge) = (bytes_max, self.reserve(bytes_max).await?);
+            }
+            if length / SMALL_BODY_BYTES > bytes.len() / SMALL_BODY_BYTES {
+                stall.set(sleep(STALL));
+            }
+            bytes.extend_from_slice(&data);
         }
     }
 
-    fn check(&self, body_bytes: u64) -> Result<(), Rejection> {
-        if body_bytes > BODY_BYTES_MAX as u64 {
-            let reason = format!("the body has {body_bytes} bytes; send at most {BODY_BYTES_MAX}");
-            return Err(Rejection::new(StatusCode::PAYLOAD_TOO_LARGE, reason));
-        }
-        if self.0.get() > BUFFERED_BYTES_MAX {
-            let reason = format!("this node buffers over {BUFFERED_BYTES_MAX} bytes; try again");
-            return Err(Rejection::new(StatusCode::SERVICE_UNAVAILABLE, reason));
-        }
-        Ok(())
+    async fn reserve(&self, bytes: usize) -> Result<Charge, Rejection> {
+        timeout(ROOM_TIMEOUT, self.requests.of(bytes).reserve(bytes)).await.map_err(|_| {
+            let reason = format!(
+                "this node had no room for a body of {bytes} bytes within {ROOM_TIMEOUT:?}; try again, or try another node"
+            );
+            Rejection::new(StatusCode::SERVICE_UNAVAILABLE, reason)
+        })
     }
 }
 
-impl Drop for Charge {
-    fn drop(&mut self) {
-        self.budget.0.update(|used| used - self.bytes);
+fn check_length(bytes: u64, bytes_max: usize) -> Result<(), Rejection> {
+    if bytes <= bytes_max as u64 {
+        return Ok(());
     }
+    let reason = format!("the body has {bytes} bytes; send at most {bytes_max}");
+    Err(Rejection::new(StatusCode::PAYLOAD_TOO_LARGE, reason))
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn requests_are_refused_while_the_budget_is_spent() {
-        let budget = Budget::default();
-        let status = || budget.check(1).map_err(|rejection| rejection.status);
-        let _all = budget.charge(BUFFERED_BYTES_MAX);
-        let more = budget.charge(1);
-        assert_eq!(status(), Err(StatusCode::SERVICE_UNAVAILABLE));
-        drop(more);
-        assert_eq!(status(), Ok(()));
-    }
+fn too_slow(when: String) -> Rejection {
+    let reason = format!("the body did not arrive {when}; send it again");
+    Rejection::new(StatusCode::REQUEST_TIMEOUT, reason)
 }

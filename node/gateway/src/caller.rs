@@ -1,119 +1,123 @@
-//! One user's connections to the cluster, and what the listener remembers of queues for that user.
+//! Whoever sent one request: the account under which it runs, and what the request holds.
 //!
-//! The cluster sees an ordinary client, so rights, verified senders and the audit log apply unchanged.
+//! Next: `account` for what the requests of a user share, `receive` and `fence` for calls that need more care.
 
-use crate::ports::Environment;
-use client::{Client, ConnectError, Description, Options, Pass, QueueError};
-use engine::access::User;
-use engine::ids::ClusterId;
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use crate::account::{Account, Known};
+use crate::budget::{Budget, ROOM_TIMEOUT, SMALL_BODY_BYTES, STALL};
+use crate::exchange::Request;
+use crate::lifecycle::Lifecycle;
+use crate::pool::Charge;
+use client::{CallError, Client, QueueError, Rejected, Withdrawal};
+use engine::agreement::LEVEL_CALLS;
+use engine::queue::Message;
+use std::cell::Cell;
+use std::ops::Deref;
 use std::rc::Rc;
-use std::time::Duration;
-use tokio::sync::OnceCell;
-use tokio::time::Instant;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
 
-/// How long a call is held while the cluster has no leader. Below the 30 s after which the first SDKs give up.
-pub(crate) const HOLD: Duration = Duration::from_secs(25);
-/// Clients of one caller; all but the first connect only when receives overlap.
-pub(crate) const CLIENTS_MAX: usize = 4;
-/// The receives that one client keeps in flight.
-const RECEIVES_PER_CLIENT: usize = 4;
-/// The cached descriptions of one caller. The cache starts again when it is full.
-const CACHE_BYTES_MAX: usize = 4 << 20;
-/// An estimate for a description without attributes and tags.
-const DESCRIPTION_BYTES: usize = 1 << 10;
+/// An answer's bytes for one message, beside its body and headers.
+const MESSAGE_OVERHEAD_BYTES: usize = 1 << 10;
 
-/// How to connect.
-pub(crate) struct Dial {
-    pub(crate) cluster: ClusterId,
-    pub(crate) addresses: Vec<String>,
-    pub(crate) pass: Option<Pass>,
-    pub(crate) environment: Rc<Environment>,
+/// What all requests of a gateway share.
+pub(crate) struct Resources {
+    pub(crate) budget: Budget,
+    pub(crate) lifecycle: Lifecycle,
+    /// The cluster's level, as far as the node has applied it.
+    pub(crate) level: watch::Receiver<u16>,
+    /// Work that outlives its request holds a receiver, and a stop waits until none is left.
+    pub(crate) background: watch::Sender<()>,
 }
 
-impl Dial {
-    async fn connect(&self) -> Result<Client, ConnectError> {
-        let cluster = Some(self.cluster);
-        let options = Options { timeout: HOLD, cluster, ..self.environment.client_options() };
-        match &self.pass {
-            Some(pass) => Client::connect_as(pass.clone(), options).await,
-            None => Client::connect(&self.addresses, options).await,
-        }
-    }
-}
-
-/// Whoever sends a request.
 pub(crate) struct Caller {
+    /// Its calls are withdrawn when the request ends without their answers.
     pub(crate) client: Client,
-    /// `None` for callers without a pass and for the administrator, whom no rights limit.
-    pub(crate) user: Option<User>,
-    /// Empty without a pass.
-    pub(crate) name: String,
-    dial: Dial,
-    /// Each receive in flight holds a reference to its lane.
-    lanes: [Rc<OnceCell<Client>>; CLIENTS_MAX],
-    cache: RefCell<BTreeMap<String, Rc<Known>>>,
-    cache_bytes: Cell<usize>,
+    pub(crate) account: Rc<Account>,
+    pub(crate) resources: Rc<Resources>,
+    pub(crate) withdrawal: Withdrawal,
+    request_bytes: usize,
+    /// Room for the answer, until that is made.
+    room: Cell<Option<Charge>>,
 }
 
-/// A queue as it was last described. Act on it only with its revision as the precondition.
-pub(crate) struct Known {
-    pub(crate) description: Description,
-    /// When a receive last got all that it asked for, unless a later one got less.
-    pub(crate) filled_at: Cell<Option<Instant>>,
+impl Deref for Caller {
+    type Target = Account;
+
+    fn deref(&self) -> &Account {
+        &self.account
+    }
 }
 
 impl Caller {
-    pub(crate) async fn connect(dial: Dial, user: Option<User>) -> Result<Self, ConnectError> {
-        let client = dial.connect().await?;
-        let lane = |at| Rc::new(OnceCell::new_with((at == 0).then(|| client.clone())));
-        Ok(Self {
-            lanes: std::array::from_fn(lane),
-            name: dial.pass.as_ref().map(|pass| pass.user.clone()).unwrap_or_default(),
-            client,
-            user,
-            dial,
-            cache: RefCell::default(),
-            cache_bytes: Cell::new(0),
-        })
+    pub(crate) fn new(account: Rc<Account>, resources: Rc<Resources>, request: &Request) -> Self {
+        let withdrawal: Withdrawal = request.extensions().get().cloned().unwrap_or_default();
+        let client = account.client.with_withdrawal(&withdrawal);
+        let (request_bytes, room) = (request.body().len(), Cell::default());
+        Self { client, account, resources, withdrawal, request_bytes, room }
     }
 
-    /// A client with room for a receive, or else the least busy one, and a value to hold during the receive.
-    pub(crate) async fn lane(&self) -> (Client, impl Sized + use<>) {
-        let load = |lane: &&Rc<_>| Rc::strong_count(lane).max(RECEIVES_PER_CLIENT);
-        let lane = self.lanes.iter().min_by_key(load).expect("there are lanes").clone();
-        let client = lane.get_or_try_init(|| Box::pin(self.dial.connect())).await;
-        (client.unwrap_or(&self.client).clone(), lane)
-    }
-
-    pub(crate) fn cached(&self, queue: &str) -> Option<Rc<Known>> {
-        self.cache.borrow().get(queue).cloned()
+    /// Whether the cluster can tell late and repeated calls. Until all members are upgraded, calls go without that.
+    pub(crate) fn has_calls(&self) -> bool {
+        *self.resources.level.borrow() >= LEVEL_CALLS
     }
 
     /// Describes a queue linearizably, and caches the result.
     pub(crate) async fn describe(&self, queue: &str) -> Result<Rc<Known>, QueueError> {
-        let described = self.client.queue(queue).describe().await;
-        let mut cache = self.cache.borrow_mut();
-        let old = cache.remove(queue);
-        self.cache_bytes.update(|bytes| bytes - old.as_ref().map_or(0, |old| old.bytes()));
-        let filled_at = Cell::new(old.and_then(|old| old.filled_at.get()));
-        let known = Rc::new(Known { description: described?, filled_at });
-        if self.cache_bytes.get() + known.bytes() > CACHE_BYTES_MAX {
-            cache.clear();
-            self.cache_bytes.set(0);
+        self.remember(queue, self.client.queue(queue).describe().await)
+    }
+
+    /// Runs a call that brings messages of `queue` once there is room for them, and returns once there is room for an
+    /// answer that shows them. Their size is not known beforehand, so it is guessed from the queue's last ones.
+    pub(crate) async fn fetch<T, E: From<CallError>>(
+        &self,
+        queue: &str,
+        call: impl Future<Output = Result<T, E>>,
+        messages: impl for<'a> FnOnce(&'a T) -> Vec<&'a Message>,
+    ) -> Result<T, E> {
+        let (traffic, budget) = (self.traffic(queue), &self.resources.budget);
+        let guess = traffic.fetch_bytes();
+        // The queue's share comes first, so that a crowd at one queue does not stand before the others.
+        let reserved = async {
+            let share = traffic.fetches.reserve(guess).await;
+            (share, budget.fetches.of(guess).reserve(guess).await)
+        };
+        let _held = timeout(ROOM_TIMEOUT, reserved).await.map_err(|_| no_room())?;
+        let fetched = call.await?;
+        let (mut bytes, mut written) = (0, 0);
+        for message in messages(&fetched) {
+            let headers = message.headers.iter().flat_map(|(name, value)| [name, value]);
+            for part in headers.map(String::as_bytes).chain([&message.body[..]]) {
+                bytes += part.len();
+                written += escaped_bytes_max(part);
+            }
+            written += MESSAGE_OVERHEAD_BYTES;
         }
-        self.cache_bytes.update(|bytes| bytes + known.bytes());
-        cache.insert(queue.to_owned(), known.clone());
-        Ok(known)
+        if written > 0 {
+            traffic.note_fetched(bytes);
+            let room = timeout(ROOM_TIMEOUT, budget.answers.of(written).reserve(written)).await;
+            self.room.set(Some(room.map_err(|_| no_room())?));
+        }
+        Ok(fetched)
+    }
+
+    /// Completes if this request is large and others wait for its room.
+    pub(crate) async fn in_the_way(&self) {
+        if self.request_bytes <= SMALL_BODY_BYTES {
+            return std::future::pending().await;
+        }
+        while !self.resources.budget.requests.of(self.request_bytes).is_contended() {
+            sleep(STALL).await;
+        }
     }
 }
 
-impl Known {
-    fn bytes(&self) -> usize {
-        let settings = &self.description.settings;
-        let pairs = settings.attributes.iter().chain(&settings.tags);
-        let each = pairs.map(|(name, value)| size_of::<[String; 2]>() + name.len() + value.len());
-        DESCRIPTION_BYTES + each.sum::<usize>()
-    }
+/// What these bytes take at most in JSON or XML, as text or in base64.
+fn escaped_bytes_max(bytes: &[u8]) -> usize {
+    let is_escaped = |byte: &&u8| matches!(byte, ..b' ' | b'"' | b'\\' | b'&' | b'<' | b'>');
+    bytes.len() + bytes.len() / 3 + 5 * bytes.iter().filter(is_escaped).count()
+}
+
+fn no_room() -> CallError {
+    let trouble = "this node has no room for more messages in answers".to_owned();
+    Rejected::Deadline { timeout: ROOM_TIMEOUT, trouble }.into()
 }

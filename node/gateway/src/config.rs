@@ -1,5 +1,6 @@
 //! How a gateway is set up.
 
+use crate::lifecycle::Lifecycle;
 use crate::proxy::{Network, PublicUrl};
 use engine::storage::Identity;
 use server::address_book::host_of;
@@ -21,12 +22,16 @@ pub struct Config {
     pub public_url: Option<PublicUrl>,
     /// The proxies whose `Forwarded` and `X-Forwarded-*` headers count.
     pub trusted_proxies: Vec<Network>,
-    /// The sockets that it may have open. A quarter is for its connections to the cluster.
+    /// The sockets that it may have open. A third is for its connections to the cluster.
     pub descriptors_max: usize,
     /// How long a connection may wait for its next request. Above the 600 s for which balancers keep one.
     pub idle_timeout: Duration,
     /// How long a stopping node says "not ready" and still accepts, so that balancers notice.
     pub stop_delay: Duration,
+    /// How long requests are held while no leader answers. After that they are refused, so that callers go elsewhere.
+    pub failover_hold: Duration,
+    /// Where the gateway shows its state to the node's other listener.
+    pub lifecycle: Lifecycle,
 }
 
 impl Config {
@@ -39,10 +44,17 @@ impl Config {
             host_names: Vec::new(),
             public_url: None,
             trusted_proxies: Vec::new(),
-            descriptors_max: 16_384,
+            descriptors_max: 18_432,
             idle_timeout: Duration::from_secs(620),
             stop_delay: Duration::from_secs(2),
+            failover_hold: Duration::from_secs(5),
+            lifecycle: Lifecycle::default(),
         }
+    }
+
+    /// The connections of HTTP clients that it may have open.
+    pub(crate) fn connections_max(&self) -> usize {
+        self.descriptors_max - self.descriptors_max / 3
     }
 }
 

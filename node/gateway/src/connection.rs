@@ -1,15 +1,17 @@
-//! Accepts connections and serves each until it ends or stalls.
+//! Serves one connection of the HTTP port until it ends, stalls, or has to make room.
 //!
-//! Owns the bound on connections, their deadlines, and what a response holds until it is written. When a client hangs
-//! up, its request's future is dropped. Next: `budget` for the bytes, `routes` for the answers.
+//! Owns its deadlines, and what an answer holds until it is written. When a client hangs up, its request's future is
+//! dropped and its calls are withdrawn. Next: `routes` for the answers, `budget` for the bytes.
 
-use crate::budget::{Budget, Charge};
-use crate::exchange::{Arrival, Request, Response};
-use crate::poll::Leases;
+use crate::budget::STALL;
+use crate::exchange::{Arrival, Response};
+use crate::lifecycle::Phase;
+use crate::listener::Place;
+use crate::pool::Charge;
+use crate::receive::Leases;
 use crate::routes::Routes;
-use bytes::Bytes;
 use client::tls::Wire;
-use hyper::body::Incoming;
+use hyper::body::{Body, Incoming};
 use hyper::header::{CONNECTION, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -19,84 +21,88 @@ use std::convert::Infallible;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
-use tokio::time::Instant;
+use tokio::net::TcpStream;
+use tokio::time::{Instant, Sleep, sleep, sleep_until, timeout};
 
 /// For the TLS handshake and the head of the first request.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// For answering a request, and again until the next one. Longer than a long poll with a fail-over, and than SDKs and
-/// load balancers keep an idle connection.
-const STALL_TIMEOUT: Duration = Duration::from_secs(120);
+/// For answering a request, and again for writing the answer. Longer than a long poll with a fail-over.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long the rest of a refused body is read and dropped. Closing at once would reset the connection, and the client
+/// could lose the refusal (RFC 9112 §9.6).
+const LINGER: Duration = Duration::from_secs(2);
+/// How often a closing gateway looks whether a connection has become idle.
+const IDLE_CHECK_PAUSE: Duration = Duration::from_millis(50);
 /// The read buffer of a connection, which bounds the head of a request.
-const HEAD_BYTES_MAX: usize = 64 << 10;
-/// Pause after a connection could not be accepted.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+pub(crate) const HEAD_BYTES_MAX: usize = 64 << 10;
 
-struct Listener {
-    routes: Routes,
-    budget: Budget,
-    places: Arc<Semaphore>,
-}
-
-/// Connections beyond `connections_max` wait in the kernel's backlog.
-pub(crate) async fn accept_all(socket: TcpListener, routes: Routes, connections_max: usize) {
-    let places = Arc::new(Semaphore::new(connections_max));
-    let listener = Rc::new(Listener { routes, budget: Budget::default(), places });
-    loop {
-        let Ok((stream, _)) = socket.accept().await else {
-            tokio::time::sleep(ACCEPT_PAUSE).await;
-            continue;
-        };
-        let place = listener.places.clone().acquire_owned().await;
-        let connection = Connection {
-            listener: listener.clone(),
-            deadline: Cell::new(Instant::now() + FIRST_REQUEST_TIMEOUT),
-            unwritten: RefCell::default(),
-        };
-        tokio::task::spawn_local(async move {
-            tokio::select! {
-                biased;
-                // Reporting a failure is left to the HTTP client.
-                _ = connection.serve(stream) => {}
-                () = connection.stalled() => {}
-            }
-            drop(place);
-        });
-    }
-}
-
-struct Connection {
-    listener: Rc<Listener>,
+pub(crate) struct Connection {
+    routes: Rc<Routes>,
+    place: Place,
+    idle_timeout: Duration,
     deadline: Cell<Instant>,
-    /// What responses hold until the kernel has all their bytes.
+    /// Whether a part of a request has come and is not answered.
+    has_input: Cell<bool>,
+    is_body_unread: Cell<bool>,
+    /// What answers hold until the kernel has all their bytes.
     unwritten: RefCell<Vec<(Charge, Option<Leases>)>>,
 }
 
 impl Connection {
-    async fn stalled(&self) {
+    pub(crate) fn new(routes: Rc<Routes>, place: Place, idle_timeout: Duration) -> Self {
+        let deadline = Cell::new(Instant::now() + FIRST_REQUEST_TIMEOUT);
+        let (has_input, is_body_unread, unwritten) = Default::default();
+        Self { routes, place, idle_timeout, deadline, has_input, is_body_unread, unwritten }
+    }
+
+    pub(crate) async fn run(self, stream: TcpStream) {
+        tokio::select! {
+            biased;
+            // Reporting a failure is left to the HTTP client.
+            _ = self.serve(stream) => {}
+            () = self.timed_out() => {}
+            () = self.place.evicted() => {}
+            () = self.closed() => {}
+        }
+    }
+
+    async fn timed_out(&self) {
+        // The deadline may move closer, though never to less than this from then.
+        let step = self.idle_timeout.min(REQUEST_TIMEOUT);
         while Instant::now() < self.deadline.get() {
-            tokio::time::sleep_until(self.deadline.get()).await;
+            sleep_until(self.deadline.get().min(Instant::now() + step)).await;
+        }
+    }
+
+    async fn closed(&self) {
+        self.routes.gateway.resources.lifecycle.at(Phase::Closing).await;
+        while !self.place.is_idle() || self.has_input.get() {
+            sleep(IDLE_CHECK_PAUSE).await;
         }
     }
 
     async fn serve(&self, stream: TcpStream) -> io::Result<()> {
         stream.set_nodelay(true)?;
         let (local, remote) = (stream.local_addr()?, stream.peer_addr()?);
-        let wire = match &self.listener.routes.gateway.security {
+        let mut wire = match &self.routes.gateway.security {
             Some(security) => security.accept_http(stream).await?.0,
             None => Wire::Plain(stream),
         };
         let arrival = Arrival { is_encrypted: matches!(wire, Wire::Encrypted(_)), local, remote };
         let service = service_fn(|request| self.answer(request, arrival));
-        let socket = TokioIo::new(Socket { wire, connection: self });
+        let socket = TokioIo::new(Socket { wire: &mut wire, connection: self, stall: None });
         let mut http = http1::Builder::new();
-        let served = http.max_buf_size(HEAD_BYTES_MAX).serve_connection(socket, service);
-        served.await.map_err(io::Error::other)
+        // hyper would read the machine's clock.
+        http.auto_date_header(false).max_buf_size(HEAD_BYTES_MAX);
+        http.serve_connection(socket, service).await.map_err(io::Error::other)?;
+        if self.is_body_unread.get() {
+            let _in_time =
+                timeout(LINGER, tokio::io::copy(&mut wire, &mut tokio::io::sink())).await;
+        }
+        Ok(())
     }
 
     async fn answer(
@@ -104,30 +110,67 @@ impl Connection {
         request: hyper::Request<Incoming>,
         arrival: Arrival,
     ) -> Result<Response, Infallible> {
-        let Listener { routes, budget, places } = &*self.listener;
-        self.deadline.set(Instant::now() + STALL_TIMEOUT);
-        let (mut head, body) = request.into_parts();
-        routes.ingress.resolve(&mut head, arrival);
-        let (body, _charge, read) = match budget.read(body).await {
-            Ok((body, charge)) => (body, Some(charge), Ok(())),
-            Err(rejection) => (Bytes::new(), None, Err(rejection)),
-        };
-        let mut response = routes.answer(&Request::from_parts(head, body), read).await;
-        // Connections take turns while all places are taken.
-        if places.available_permits() == 0 {
+        let resources = &self.routes.gateway.resources;
+        self.place.set_busy();
+        self.deadline.set(Instant::now() + REQUEST_TIMEOUT);
+        let (head, mut body) = request.into_parts();
+        let has_body = !body.is_end_stream();
+        let (mut response, is_read) =
+            self.routes.answer(head, &mut body, arrival, &self.place).await;
+        self.is_body_unread.set(has_body && !is_read);
+        let is_stopping = resources.lifecycle.phase() > Phase::Serving;
+        if is_stopping || self.place.is_spare || self.is_body_unread.get() {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
-        let held = (budget.charge(response.body().len()), Leases::detach(&mut response));
-        self.unwritten.borrow_mut().push(held);
-        self.deadline.set(Instant::now() + STALL_TIMEOUT);
+        if response.body().capacity() > HEAD_BYTES_MAX {
+            response.body_mut().shrink_to_fit();
+        }
+        let bytes = response.body().capacity();
+        let charge = resources.budget.answers.of(bytes).charge(bytes);
+        self.unwritten.borrow_mut().push((charge, Leases::detach(&mut response)));
+        self.deadline.set(Instant::now() + REQUEST_TIMEOUT);
         Ok(response)
+    }
+
+    fn on_flushed(&self) {
+        let mut written = self.unwritten.borrow_mut();
+        if !written.is_empty() {
+            written.drain(..).filter_map(|(_, leases)| leases).for_each(Leases::keep);
+            self.has_input.set(false);
+            self.place.set_idle();
+            self.deadline.set(Instant::now() + self.idle_timeout);
+        }
     }
 }
 
-/// Tells its connection when responses are written: hyper flushes only once its own buffer is empty.
+/// Tells its connection when answers are written: hyper flushes only once its own buffer is empty.
 struct Socket<'a> {
-    wire: Wire,
+    wire: &'a mut Wire,
     connection: &'a Connection,
+    /// Runs while the client takes no bytes.
+    stall: Option<Pin<Box<Sleep>>>,
+}
+
+impl Socket<'_> {
+    /// Passes on the result of a write, or fails one that has stalled while other answers wait for its room.
+    fn watch<T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        write: Poll<io::Result<T>>,
+    ) -> Poll<io::Result<T>> {
+        if write.is_ready() {
+            self.stall = None;
+            return write;
+        }
+        let stall = self.stall.get_or_insert_with(|| Box::pin(sleep(STALL)));
+        loop {
+            ready!(stall.as_mut().poll(cx));
+            if self.connection.unwritten.borrow().iter().any(|(charge, _)| charge.is_contended()) {
+                return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+            }
+            stall.set(sleep(STALL / 4));
+        }
+    }
 }
 
 impl AsyncRead for Socket<'_> {
@@ -136,7 +179,9 @@ impl AsyncRead for Socket<'_> {
         cx: &mut Context<'_>,
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.wire).poll_read(cx, into)
+        ready!(Pin::new(&mut *self.wire).poll_read(cx, into))?;
+        self.connection.has_input.set(true);
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -146,7 +191,8 @@ impl AsyncWrite for Socket<'_> {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.wire).poll_write(cx, bytes)
+        let write = Pin::new(&mut *self.wire).poll_write(cx, bytes);
+        self.watch(cx, write)
     }
 
     fn poll_write_vectored(
@@ -154,7 +200,8 @@ impl AsyncWrite for Socket<'_> {
         cx: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.wire).poll_write_vectored(cx, parts)
+        let write = Pin::new(&mut *self.wire).poll_write_vectored(cx, parts);
+        self.watch(cx, write)
     }
 
     /// Otherwise hyper copies each body into a buffer that never shrinks.
@@ -163,13 +210,13 @@ impl AsyncWrite for Socket<'_> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(Pin::new(&mut self.wire).poll_flush(cx))?;
-        let mut written = self.connection.unwritten.borrow_mut();
-        written.drain(..).filter_map(|(_, leases)| leases).for_each(Leases::keep);
+        let flush = Pin::new(&mut *self.wire).poll_flush(cx);
+        ready!(self.watch(cx, flush))?;
+        self.connection.on_flushed();
         Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.wire).poll_shutdown(cx)
+        Pin::new(&mut *self.wire).poll_shutdown(cx)
     }
 }

@@ -1,16 +1,19 @@
-//! Authenticates requests, and keeps a [`Caller`] for each user who has come lately.
+//! Authenticates requests, and keeps an [`Account`] for each user who has come lately.
 //!
 //! Refuses credentials only after the node has caught up with the leader, so new ones work on every node at once.
-//! Accepting them grants nothing yet: the leader checks the token of the caller's connection itself.
+//! Accepting them grants nothing yet: the leader checks the token of the account's connection itself.
 
-use crate::caller::{CLIENTS_MAX, Caller, Dial, HOLD};
-use crate::exchange::token_in;
-use crate::exchange::{Rejection, Request, is_encrypted};
+use crate::account::{Account, CALL_TIMEOUT, CLIENTS_MAX, Dial};
+use crate::budget::Budget;
+use crate::caller::{Caller, Resources};
+use crate::config::Config;
+use crate::exchange::{Rejection, Request, is_encrypted, token_in};
 use crate::ports::Environment;
 use crate::view::NodeView;
 use client::{Pass, ReadFrom};
 use engine::access::{ADMINISTRATOR, Access, User};
-use engine::ids::MessageId;
+use engine::agreement::LEVEL_OPERATIONS;
+use engine::ids::{LogIndex, MessageId};
 use engine::storage::Identity;
 use engine::time::Micros;
 use engine::wire::access::Denial;
@@ -20,14 +23,21 @@ use server::security::{Security, hash};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use tokio::sync::OnceCell;
-use tokio::time::Instant;
+use std::time::Duration;
+use tokio::sync::{OnceCell, watch};
+use tokio::time::{Instant, timeout};
 use zeroize::Zeroizing;
 
 /// A client connects to every member; few clusters have more.
-const DESCRIPTORS_PER_CALLER: usize = 7 * CLIENTS_MAX;
+const DESCRIPTORS_PER_ACCOUNT: usize = 7 * CLIENTS_MAX;
+/// How many accounts connect to every member. Each further one takes a single descriptor.
+const FULL_ACCOUNTS_MAX: usize = 16;
+/// How long a request waits for the members of a new cluster to agree on operations.
+const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(10);
+const BEARER_WAY: &str = "show the token of a current pass as `Authorization: Bearer TOKEN`; `posthaste pass token` prints it";
+const ANY_WAY: &str = "show the token that `posthaste pass token` prints, or sign with the keys of `posthaste pass aws`";
 
-/// What a caller's connections show to the cluster.
+/// What an account's connections show to the cluster.
 pub(crate) struct Login {
     /// `None` for the administrator.
     pub(crate) user: Option<User>,
@@ -35,9 +45,9 @@ pub(crate) struct Login {
 }
 
 /// A token's hash, and the fingerprint of the authority that its connections trust. `None` without a pass.
-type CallerKey = Option<([u8; 32], String)>;
-/// When a caller last came, and the caller once it has connected.
-type CallerSlot = (Instant, Rc<OnceCell<Rc<Caller>>>);
+type AccountKey = Option<([u8; 32], String)>;
+/// An account, once it has connected.
+type Slot = Rc<OnceCell<Rc<Account>>>;
 
 /// The state that all routes share.
 pub(crate) struct Gateway {
@@ -47,30 +57,41 @@ pub(crate) struct Gateway {
     pub(crate) environment: Rc<Environment>,
     /// Room for the parsed batches of plain HTTP.
     pub(crate) parsed_bytes: tokio::sync::Semaphore,
-    callers: RefCell<BTreeMap<CallerKey, CallerSlot>>,
-    /// A further caller replaces the one that has been idle longest.
-    callers_max: usize,
+    pub(crate) resources: Rc<Resources>,
+    /// Each with the time of its last request.
+    accounts: RefCell<BTreeMap<AccountKey, (Instant, Slot)>>,
+    /// A further account replaces the one that has been idle longest.
+    accounts_max: usize,
+    full_accounts_max: usize,
+    /// The gateway's own account, on whose connections no caller's load lies.
+    own: RefCell<(AccountKey, Slot)>,
     started: Instant,
     log_limit: RefCell<LogLimit>,
 }
 
 impl Gateway {
-    pub(crate) fn start(
-        identity: Identity,
-        security: Option<Security>,
-        node: NodeView,
-        environment: Environment,
-        descriptors: usize,
-    ) -> Rc<Self> {
-        let (callers, callers_max) = (RefCell::default(), descriptors / DESCRIPTORS_PER_CALLER + 1);
+    pub(crate) fn start(config: &Config, node: NodeView, environment: Environment) -> Rc<Self> {
+        let descriptors = config.descriptors_max - config.connections_max();
+        let full_accounts_max =
+            (descriptors / 2 / DESCRIPTORS_PER_ACCOUNT).clamp(1, FULL_ACCOUNTS_MAX);
+        let left = descriptors.saturating_sub((full_accounts_max + 1) * DESCRIPTORS_PER_ACCOUNT);
+        let resources = Resources {
+            budget: Budget::default(),
+            lifecycle: config.lifecycle.clone(),
+            level: node.level.clone(),
+            background: watch::Sender::default(),
+        };
         let gateway = Rc::new(Self {
-            identity,
-            security,
+            identity: config.identity.clone(),
+            security: config.security.clone(),
             node,
             environment: Rc::new(environment),
             parsed_bytes: tokio::sync::Semaphore::new(crate::rest::PARSED_BYTES_MAX),
-            callers,
-            callers_max,
+            resources: Rc::new(resources),
+            accounts: RefCell::default(),
+            accounts_max: full_accounts_max + left,
+            full_accounts_max,
+            own: RefCell::default(),
             started: Instant::now(),
             log_limit: RefCell::default(),
         });
@@ -78,42 +99,90 @@ impl Gateway {
         gateway
     }
 
-    /// The time against which signatures and receipt handles are judged, in milliseconds since 1970-01-01 UTC.
-    pub(crate) fn now_millis(&self) -> u64 {
-        self.environment.wall_millis()
-    }
-
     async fn forget_changed_users(self: Rc<Self>) {
         let mut changes = self.node.access.clone();
         while changes.changed().await.is_ok() {
             let access = changes.borrow();
-            let is_current = |caller: &Rc<Caller>| match &caller.user {
+            let is_current = |account: &Rc<Account>| match &account.user {
                 Some(user) => access.user(user.id) == Some(user),
-                None => !caller.name.is_empty() || access.admits_strangers != Some(false),
+                None => !account.name.is_empty() || access.admits_strangers != Some(false),
             };
-            self.callers.borrow_mut().retain(|_, (_, slot)| slot.get().is_some_and(is_current));
+            self.accounts.borrow_mut().retain(|_, (_, slot)| slot.get().is_some_and(is_current));
+        }
+    }
+
+    /// The cluster's time, or this machine's while the node does not know better; milliseconds since 1970.
+    pub(crate) fn now_millis(&self) -> u64 {
+        self.node.cluster_millis().unwrap_or_else(|| self.environment.wall_millis())
+    }
+
+    /// A removed node learns of no change of users, and must not go on admitting them.
+    pub(crate) fn check_member(&self) -> Result<(), Rejection> {
+        match self.node.is_removed() {
+            true => Err(unavailable("this node was removed from the cluster; use another one")),
+            false => Ok(()),
+        }
+    }
+
+    /// Holds a request during the moment in which a new cluster has not agreed on its level.
+    pub(crate) async fn await_operations(&self) {
+        if *self.node.level.borrow() < LEVEL_OPERATIONS {
+            let mut level = self.node.level.clone();
+            let agreed = timeout(AGREEMENT_TIMEOUT, level.wait_for(|it| *it >= LEVEL_OPERATIONS));
+            // Otherwise the operation itself fails, and says why.
+            self.resources.lifecycle.unless_cut_off(agreed).await;
+        }
+    }
+
+    /// Refuses a request whose head shows that it cannot be admitted. `signer` is the user whom its access key names;
+    /// the signature itself covers the body.
+    pub(crate) async fn check_head(
+        &self,
+        head: &Request,
+        signer: Option<&str>,
+    ) -> Result<(), Rejection> {
+        let Some(security) = &self.security else { return Ok(()) };
+        match signer {
+            Some(name) => {
+                let find = |_: &Security, access: &Access| {
+                    (name == ADMINISTRATOR || access.named(name).is_some()).then_some(())
+                };
+                self.identify(security, head, &find, ANY_WAY).await
+            }
+            None if token_in(head.headers()).is_some() => self.caller(head).await.map(drop),
+            None => self.stranger(head, ANY_WAY).await.map(drop),
         }
     }
 
     /// The caller that a request's bearer token names.
     pub(crate) async fn caller(&self, request: &Request) -> Result<Rc<Caller>, Rejection> {
-        let way = "show the token of a current pass as `Authorization: Bearer TOKEN`; `posthaste pass token` prints it";
         let Some(token) = token_in(request.headers()) else {
-            return self.stranger(request, way).await;
+            return self.stranger(request, BEARER_WAY).await;
         };
         let find = |security: &Security, access: &Access| {
             let shown = hash(&token);
-            let user = access.users().find(|user| user.tokens.contains(&shown)).cloned();
+            let has_token = |user: &&User| user.tokens.contains(&shown);
+            // An account that is there spares the search among all users.
+            let accounts = self.accounts.borrow();
+            let account = accounts.get(&Some((shown.0, security.fingerprint())));
+            let known = account.and_then(|(_, slot)| access.user(slot.get()?.user.as_ref()?.id));
+            let user = known.filter(has_token).or_else(|| access.users().find(has_token)).cloned();
             (user.is_some() || security.is_administrator(&token))
                 .then(|| Login { user, token: token.into() })
         };
-        self.authenticate(request, &find, way).await
+        self.authenticate(request, &find, BEARER_WAY).await
     }
 
-    /// The node's own caller, who may do everything.
-    pub(crate) async fn own(&self) -> Result<Rc<Caller>, Rejection> {
+    /// The node's own account, which may do everything.
+    pub(crate) async fn own(&self) -> Result<Rc<Account>, Rejection> {
         let token = self.security.as_ref().map(Security::administrator_token);
-        self.connect(token.map(|token| Login { user: None, token })).await
+        let login = token.map(|token| Login { user: None, token });
+        let key = self.key_of(login.as_ref());
+        if self.own.borrow().0 != key {
+            self.own.replace((key, Slot::default()));
+        }
+        let slot = self.own.borrow().1.clone();
+        slot.get_or_try_init(|| Box::pin(self.dial(login, true))).await.cloned()
     }
 
     /// The caller of a request without credentials. `way` tells how to get them.
@@ -124,7 +193,7 @@ impl Gateway {
     ) -> Result<Rc<Caller>, Rejection> {
         match &self.security {
             Some(security) if !security.is_gradual() => Err(self.deny(security, request, way)),
-            Some(_) | None => self.connect(None).await,
+            Some(_) | None => self.connect(request, None).await,
         }
     }
 
@@ -135,17 +204,30 @@ impl Gateway {
         find: &dyn Fn(&Security, &Access) -> Option<Login>,
         way: &str,
     ) -> Result<Rc<Caller>, Rejection> {
-        let Some(security) = &self.security else { return self.connect(None).await };
+        let Some(security) = &self.security else { return self.connect(request, None).await };
+        self.connect(request, Some(self.identify(security, request, find, way).await?)).await
+    }
+
+    async fn identify<T>(
+        &self,
+        security: &Security,
+        request: &Request,
+        find: &dyn Fn(&Security, &Access) -> Option<T>,
+        way: &str,
+    ) -> Result<T, Rejection> {
         if !is_encrypted(request) {
             return Err(self.deny(security, request, way));
         }
-        let mut login = find(security, &self.node.access.borrow());
-        if login.is_none() {
-            let caught_up = tokio::time::timeout(HOLD, Box::pin(self.catch_up())).await;
-            caught_up.map_err(|_| unavailable("this node lags behind; try another"))??;
-            login = find(security, &self.node.access.borrow());
+        let mut found = find(security, &self.node.access.borrow());
+        if found.is_none() {
+            let caught_up = timeout(CALL_TIMEOUT, Box::pin(self.catch_up()));
+            let caught_up = self.resources.lifecycle.unless_cut_off(caught_up).await;
+            caught_up
+                .and_then(Result::ok)
+                .ok_or_else(|| unavailable("this node lags behind; try another"))??;
+            found = find(security, &self.node.access.borrow());
         }
-        self.connect(Some(login.ok_or_else(|| self.deny(security, request, way))?)).await
+        found.ok_or_else(|| self.deny(security, request, way))
     }
 
     fn deny(&self, security: &Security, request: &Request, way: &str) -> Rejection {
@@ -159,57 +241,79 @@ impl Gateway {
             Rejection::new(StatusCode::UNAUTHORIZED, format!("this cluster is secured: {way}"))
         } else {
             let reason = format!(
-                "this cluster is secured: use https://, and {way}; if TLS ends at a proxy, have that send X-Forwarded-Proto, and name it in --trusted-proxies"
+                "this cluster is secured: use https://, and {way}; if TLS ends at a proxy, have that send \
+                 X-Forwarded-Proto, and name it in --trusted-proxies"
             );
             Rejection::new(StatusCode::FORBIDDEN, reason)
         }
     }
 
-    /// Waits until this node has applied all that is committed now.
-    async fn catch_up(&self) -> Result<(), Rejection> {
+    /// How far the log is committed now.
+    pub(crate) async fn read_index(&self) -> Result<LogIndex, Rejection> {
         let leader = self.own().await?.client.reader(ReadFrom::Leader);
         // Any linearizable read tells the index.
-        let at = leader.get("-", MessageId([0; 16])).await.map_err(unavailable)?.at;
+        Ok(leader.get("-", MessageId([0; 16])).await.map_err(unavailable)?.at)
+    }
+
+    /// Waits until this node has applied all that is committed now.
+    async fn catch_up(&self) -> Result<(), Rejection> {
+        let at = self.read_index().await?;
         let lags = || self.node.inspect(move |_, replica| replica.applied_index() < at);
         while lags().await.ok_or_else(|| unavailable("this node is stopping; try another"))? {}
         Ok(())
     }
 
-    async fn connect(&self, login: Option<Login>) -> Result<Rc<Caller>, Rejection> {
-        let secured = login.as_ref().zip(self.security.as_ref());
-        let slot = self.slot(secured.map(|(login, it)| (hash(&login.token).0, it.fingerprint())));
-        slot.get_or_try_init(|| Box::pin(self.dial(login))).await.cloned()
+    async fn connect(
+        &self,
+        request: &Request,
+        login: Option<Login>,
+    ) -> Result<Rc<Caller>, Rejection> {
+        let slot = self.slot(self.key_of(login.as_ref()));
+        let dial =
+            || {
+                let accounts = self.accounts.borrow();
+                let is_full = |(_, slot): &&(_, Slot)| slot.get().is_none_or(|it| it.is_full());
+                Box::pin(self.dial(
+                    login,
+                    accounts.values().filter(is_full).count() <= self.full_accounts_max,
+                ))
+            };
+        let account = slot.get_or_try_init(dial).await?.clone();
+        Ok(Rc::new(Caller::new(account, self.resources.clone(), request)))
     }
 
-    fn slot(&self, key: CallerKey) -> Rc<OnceCell<Rc<Caller>>> {
-        let (mut callers, now) = (self.callers.borrow_mut(), Instant::now());
-        if callers.len() >= self.callers_max && !callers.contains_key(&key) {
-            let oldest = callers.values().map(|(used, _)| *used).min();
-            callers.retain(|_, (used, _)| Some(*used) != oldest);
+    fn key_of(&self, login: Option<&Login>) -> AccountKey {
+        login
+            .zip(self.security.as_ref())
+            .map(|(login, it)| (hash(&login.token).0, it.fingerprint()))
+    }
+
+    fn slot(&self, key: AccountKey) -> Slot {
+        let (mut accounts, now) = (self.accounts.borrow_mut(), Instant::now());
+        if accounts.len() >= self.accounts_max && !accounts.contains_key(&key) {
+            let oldest = accounts.values().map(|(used, _)| *used).min();
+            accounts.retain(|_, (used, _)| Some(*used) != oldest);
         }
-        let (used, slot) = callers.entry(key).or_insert_with(|| (now, Rc::default()));
+        let (used, slot) = accounts.entry(key).or_insert_with(|| (now, Rc::default()));
         *used = now;
         slot.clone()
     }
 
-    async fn dial(&self, login: Option<Login>) -> Result<Rc<Caller>, Rejection> {
+    async fn dial(&self, login: Option<Login>, is_full: bool) -> Result<Rc<Account>, Rejection> {
         let Identity { node, address, members, .. } = &self.identity;
         let others =
             members.iter().filter(|(member, _)| member != node).map(|(_, address)| address);
         let addresses: Vec<_> = [address].into_iter().chain(others).cloned().collect();
         let pass = login.as_ref().zip(self.security.as_ref()).map(|(login, security)| {
             let name = login.user.as_ref().map_or(ADMINISTRATOR, |user| &user.name).to_owned();
-            Pass::new(addresses.clone(), name, login.token.clone(), security.authority())
-                .expect("the node has made the authority's certificate")
+            let pass =
+                Pass::new(addresses.clone(), name, login.token.clone(), security.authority());
+            pass.expect("the node's own authority is a certificate")
         });
-        let dial = Dial {
-            cluster: self.identity.cluster,
-            addresses,
-            pass,
-            environment: self.environment.clone(),
-        };
-        let caller = Caller::connect(dial, login.and_then(|login| login.user)).await;
-        caller.map(Rc::new).map_err(unavailable)
+        let environment = self.environment.clone();
+        let dial = Dial { cluster: self.identity.cluster, addresses, pass, is_full, environment };
+        let account = Account::connect(dial, login.and_then(|login| login.user)).await;
+        account.map(Rc::new).map_err(unavailable)
     }
 }
 

@@ -1,55 +1,78 @@
-//! The readiness probe, which load balancers use for routing and Kubernetes for rolling updates.
+//! The probes that load balancers use for routing, and Kubernetes for restarts and rolling updates.
 //!
-//! Next: docs/operations.md, which describes it for operators.
+//! Next: docs/operations.md, which describes them for operators.
 
+use crate::exchange::{Response, respond};
+use crate::lifecycle::{Lifecycle, Phase, Reach};
+use crate::view::NodeView;
 use engine::engine::Status;
 use engine::ids::LogIndex;
+use hyper::StatusCode;
+use std::time::Duration;
+use tokio::time::timeout;
 
 /// A healthy node lags only by the entries in flight. Beyond this it is catching up, and a quorum should not depend on
 /// it.
 const LAG_ENTRIES_MAX: u64 = 1_000;
+/// How long readiness waits for a turn of the node's loop.
+const TURN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Whether a node is ready to serve clients.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Health {
-    /// `remark` is appended to "ready" in the response.
-    Ready {
-        remark: &'static str,
-    },
-    NotReady {
-        reason: String,
-    },
+/// If this fails, a restart may help.
+pub(crate) async fn liveness(node: &NodeView) -> Response {
+    if !node.is_open() {
+        return plain(StatusCode::OK, "alive: the node is starting");
+    }
+    node.inspect(|_, _| ()).await.map_or_else(stopping, |()| plain(StatusCode::OK, "alive"))
 }
 
-impl Health {
-    /// `leader_commit` is the highest commit index that the node has heard from a leader.
-    pub(crate) fn of(status: &Status, leader_commit: LogIndex) -> Self {
-        let commit = status.commit_index.max(leader_commit);
-        let lag = commit.0.saturating_sub(status.applied_index.0);
-        let reason = if status.is_removed {
-            "the node was removed from the cluster; stop it".to_owned()
-        } else if status.leader.is_none() {
-            "the node knows no leader; is a majority of the members up and within its reach?"
-                .to_owned()
-        } else if status.missing > 0 {
-            format!("the node lacks {} entries and gets them from the others", status.missing)
-        } else if lag > LAG_ENTRIES_MAX {
-            format!("the node catches up: entry {} of {commit}", status.applied_index)
-        } else if !status.is_fit {
-            "the node's disk, its clock or its state machine does not keep up; see its log"
-                .to_owned()
-        } else {
-            // A node that is short of space serves everything but sends. It must stay ready, so that receivers can free
-            // the space.
-            let remark = if status.room.shortage.is_some() {
-                ", but the cluster refuses sends for want of disk space"
-            } else if status.room.is_short {
-                ", but short of disk space"
-            } else {
-                ""
-            };
-            return Self::Ready { remark };
-        };
-        Self::NotReady { reason }
+/// Whether this node should get clients.
+pub(crate) async fn readiness(node: &NodeView, gateway: &Lifecycle) -> Response {
+    let not_ready =
+        |why: &str| plain(StatusCode::SERVICE_UNAVAILABLE, &format!("not ready: {why}"));
+    if !node.is_open() {
+        return not_ready("the node is starting; see its log");
     }
+    let leader_commit = node.leader_commit();
+    let judged = node.inspect(move |_, replica| judge(&replica.status(), leader_commit));
+    match timeout(TURN_TIMEOUT, judged).await {
+        _ if gateway.phase() > Phase::Serving => not_ready("the node is stopping"),
+        Err(_) => not_ready(&format!("the node's loop has not turned for {TURN_TIMEOUT:?}")),
+        Ok(None) => stopping(),
+        Ok(Some(Err(why))) => not_ready(&why),
+        Ok(Some(Ok(_))) if node.is_mute() || gateway.reach() != Reach::Reached => not_ready(
+            "the node gets no answer from the leader; can it connect to the other members?",
+        ),
+        Ok(Some(Ok(remark))) => plain(StatusCode::OK, &format!("ready{remark}")),
+    }
+}
+
+/// What to append to "ready", or why the node is not. `leader_commit` is the highest that it has heard of.
+fn judge(status: &Status, leader_commit: LogIndex) -> Result<&'static str, String> {
+    let commit = status.commit_index.max(leader_commit);
+    let lag = commit.0.saturating_sub(status.applied_index.0);
+    Err(if status.is_removed {
+        "the node was removed from the cluster; stop it".to_owned()
+    } else if status.leader.is_none() {
+        "the node knows no leader; is a majority of the members up and within its reach?".to_owned()
+    } else if status.missing > 0 {
+        format!("the node lacks {} entries and gets them from the others", status.missing)
+    } else if lag > LAG_ENTRIES_MAX {
+        format!("the node catches up: entry {} of {commit}", status.applied_index)
+    } else if !status.is_fit {
+        "the node's disk, its clock or its state machine does not keep up; see its log".to_owned()
+    } else if status.room.shortage.is_some() {
+        // It serves everything but sends, and must stay ready, so that receivers can free the space.
+        return Ok(", but the cluster refuses sends for want of disk space");
+    } else {
+        return Ok(if status.room.is_short { ", but short of disk space" } else { "" });
+    })
+}
+
+pub(crate) fn stopping() -> Response {
+    plain(StatusCode::SERVICE_UNAVAILABLE, "the node is stopping")
+}
+
+/// An answer of one line.
+pub(crate) fn plain(status: StatusCode, line: &str) -> Response {
+    respond(status, "text/plain; charset=utf-8", format!("{line}\n"))
 }

@@ -4,12 +4,18 @@
 //! restart would miss. Time, entropy and sockets come through [`Ports`], so the simulator runs the same code.
 //! Programs use this through the crate `node`; all of it may change.
 //!
-//! Next: `service` for a gateway's life, `connection` for sockets and bounds, `routes` for who answers, `gateway` for
-//! who asks.
+//! | for | read |
+//! |---|---|
+//! | start and stop; readiness | `service`, `lifecycle`; `reach`, `health` |
+//! | a request's way | `listener`, `connection`, `routes`, then `sqs`, `rest` or [`console`] |
+//! | who asks | `gateway`, `account`, `caller` |
+//! | calls whose caller may go | `poll`, `receive`, `fence` |
+//! | bounds on memory | `budget`, `pool`, `traffic` |
 
 #[cfg(feature = "sim")]
 extern crate madsim_tokio as tokio;
 
+mod account;
 mod budget;
 mod caller;
 mod config;
@@ -18,28 +24,35 @@ pub mod console;
 #[doc(hidden)]
 pub mod doctor;
 mod exchange;
+mod fence;
 #[doc(hidden)]
 pub mod fuzzing;
 mod gateway;
 mod guard;
 mod health;
-#[cfg(not(feature = "sim"))]
+mod lifecycle;
+mod listener;
 pub mod metrics;
 mod observers;
 mod poll;
+mod pool;
 mod ports;
 #[cfg(not(feature = "sim"))]
 mod process;
 mod proxy;
+mod reach;
+mod receive;
 mod rest;
 mod routes;
 mod service;
 mod sqs;
+mod traffic;
 mod view;
 
 pub use config::{Config, url};
+pub use lifecycle::Lifecycle;
 pub use ports::Ports;
 #[cfg(not(feature = "sim"))]
-pub use process::spawn;
+pub use process::{spawn, spawn_metrics};
 pub use proxy::{Network, PublicUrl};
 pub use service::{Attachment, Service, prepare};

@@ -27,6 +27,10 @@ impl Observer for All {
         self.0.iter_mut().for_each(|observer| observer.on_view(view));
     }
 
+    fn on_leader_link(&mut self, is_up: bool) {
+        self.0.iter_mut().for_each(|observer| observer.on_leader_link(is_up));
+    }
+
     fn on_turn(&mut self, now: Now, replica: &Replica<Queues>) {
         self.0.iter_mut().for_each(|observer| observer.on_turn(now, replica));
     }

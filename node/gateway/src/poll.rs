@@ -1,104 +1,130 @@
-//! Long polls, and the return of messages that never reached their receiver.
+//! Long polls.
 //!
-//! A receive is an entry of the log, so a poll reads first and sleeps on a watch. Only a busy queue is received from
-//! without looking.
+//! A receive is an entry of the log, so a poll reads first and then sleeps. Only a busy queue is received from without
+//! looking. Of a user's polls for one queue, one watches it at the leader; so polls that hang up leave nothing behind.
+//! Next: `receive`, `traffic`.
 
 use crate::caller::Caller;
-use crate::exchange::Response;
-use client::{Handle, Precondition, Queue, QueueError, ReceiveMode, Received, Refusal, Settlement};
+use crate::lifecycle::Phase;
+use crate::receive::{self, Leases, Receive};
+use crate::traffic::Traffic;
+use client::{Precondition, QueueError, Received, Refusal};
 use engine::access::Right;
-use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::sync::MutexGuard;
+use tokio::time::{Instant, sleep_until};
 
 /// A queue counts as busy for this long after a receive got all that it asked for.
 const BUSY_SPAN: Duration = Duration::from_secs(1);
+/// A watcher that is woken so soon after its predecessor got messages wakes further polls.
+const BURST_SPAN: Duration = Duration::from_millis(20);
+/// How long after its end a poll waits for the leader to say that its watch has ended.
+const WATCH_SLACK: Duration = Duration::from_millis(500);
 
-/// A receive that may wait.
-pub(crate) struct Poll<'a> {
-    pub(crate) queue: &'a str,
-    pub(crate) precondition: Precondition,
-    pub(crate) max: u32,
-    pub(crate) mode: ReceiveMode,
-    pub(crate) wait: Duration,
-}
+/// Counts a poll among those of its queue.
+struct Counted<'a>(&'a Traffic);
 
-/// Leases whose receiver does not have them yet. Dropping them releases their messages.
-#[derive(Default)]
-#[must_use]
-pub(crate) struct Leases(Option<(Queue, Vec<(Handle, Settlement)>)>);
-
-impl Leases {
-    /// Keeps the leases if this response is written.
-    pub(crate) fn attach(self, response: &mut Response) {
-        if self.0.is_some() {
-            response.extensions_mut().insert(Arc::new(self));
-        }
-    }
-
-    pub(crate) fn detach(response: &mut Response) -> Option<Self> {
-        response.extensions_mut().remove::<Arc<Self>>().and_then(Arc::into_inner)
-    }
-
-    /// Releases the messages. If that fails, the leases end by themselves.
-    pub(crate) async fn release(mut self) {
-        if let Some((queue, releases)) = self.0.take() {
-            let _ = queue.settle(&releases).await;
-        }
-    }
-
-    pub(crate) fn keep(mut self) {
-        self.0 = None;
-    }
-}
-
-impl Drop for Leases {
+impl Drop for Counted<'_> {
     fn drop(&mut self) {
-        if let Some((queue, releases)) = self.0.take() {
-            tokio::spawn(async move { queue.settle(&releases).await });
-        }
+        self.0.polls.update(|polls| polls - 1);
     }
 }
 
-/// Returns as soon as there are messages, or without any once the wait is over.
+/// Returns as soon as there are messages, or without any once the wait is over or the gateway stops.
 pub(crate) async fn receive(
     caller: &Caller,
-    poll: &Poll<'_>,
+    receive: Receive<'_>,
+    wait: Duration,
 ) -> Result<(Vec<Received>, Leases), QueueError> {
-    let until = Instant::now() + poll.wait;
-    let mut is_due = is_worth_receiving(caller, poll).await?;
-    // Receives keep a queue that ends when unused, so its poll repeats them in time.
-    let unused = caller.cached(poll.queue).and_then(|it| it.description.settings.unused_millis_max);
-    let sleep_max = unused.map_or(poll.wait, |millis| Duration::from_millis(millis.div_ceil(2)));
+    let (until, traffic) = (Instant::now() + wait, caller.traffic(receive.queue));
+    traffic.polls.update(|polls| polls + 1);
+    let _counted = Counted(&traffic);
+    let mut is_due = is_worth_receiving(caller, receive).await?;
+    // Receives keep a queue that ends when unused, so its polls repeat them in time.
+    let unused =
+        caller.cached(receive.queue).and_then(|it| it.description.settings.unused_millis_max);
+    let sleep_max = unused.map_or(wait, |millis| Duration::from_millis(millis.div_ceil(2)));
+    let mut watcher = None;
     loop {
         if is_due || unused.is_some() {
-            let (messages, leases) = receive_now(caller, poll).await?;
-            if let Some(known) = caller.cached(poll.queue) {
-                known.filled_at.set((messages.len() == poll.max as usize).then(Instant::now));
+            let more = match watcher {
+                Some(_) => wake_more(caller, receive, &traffic).await,
+                None => 0,
+            };
+            let (messages, leases) = receive::now(caller, receive).await?;
+            let got_at = (!messages.is_empty()).then(Instant::now);
+            if let Some(known) = caller.cached(receive.queue) {
+                known.filled_at.set(got_at.filter(|_| messages.len() == receive.max as usize));
+            }
+            if watcher.is_some() {
+                traffic.burst.set(got_at.map(|at| (at, 2 * more + 1)));
             }
             if !messages.is_empty() {
                 return Ok((messages, leases));
             }
         }
-        let left = until.saturating_duration_since(Instant::now());
-        if left < Duration::from_millis(1) {
-            tokio::time::sleep_until(until).await;
+        if until.saturating_duration_since(Instant::now()) < Duration::from_millis(1) {
+            sleep_until(until).await;
             return Ok(Default::default());
         }
-        is_due = caller.client.queue(poll.queue).wait(left.min(sleep_max)).await?;
+        is_due = tokio::select! {
+            biased;
+            () = caller.resources.lifecycle.at(Phase::Stopping) => break,
+            woken = sleep(caller, receive.queue, &traffic, &mut watcher, until, sleep_max) => woken?,
+            () = caller.in_the_way() => break,
+            () = sleep_until(until + WATCH_SLACK) => break,
+        };
     }
+    // Takes its watch back.
+    caller.withdrawal.withdraw();
+    Ok(Default::default())
 }
 
-async fn is_worth_receiving(caller: &Caller, poll: &Poll<'_>) -> Result<bool, QueueError> {
-    let filled_at = caller.cached(poll.queue).and_then(|known| known.filled_at.get());
+/// Whether a message may have come by `until`. The poll stays the `watcher` once it has become that.
+async fn sleep<'a>(
+    caller: &Caller,
+    queue: &str,
+    traffic: &'a Traffic,
+    watcher: &mut Option<MutexGuard<'a, ()>>,
+    until: Instant,
+    sleep_max: Duration,
+) -> Result<bool, QueueError> {
+    if watcher.is_none() {
+        tokio::select! {
+            biased;
+            turn = traffic.watcher.lock() => *watcher = Some(turn),
+            () = traffic.wake.notified() => return Ok(true),
+            () = sleep_until(until) => return Ok(false),
+        }
+    }
+    let left = until.saturating_duration_since(Instant::now());
+    caller.client.queue(queue).wait(left.min(sleep_max)).await
+}
+
+/// In a burst, wakes sleepers for the messages that the watcher will leave, and returns how many. They would otherwise
+/// take their turns one commit after another.
+async fn wake_more(caller: &Caller, receive: Receive<'_>, traffic: &Traffic) -> usize {
+    let burst = traffic.burst.get().filter(|(at, _)| at.elapsed() < BURST_SPAN);
+    let Some((_, more_max)) = burst.filter(|_| traffic.polls.get() > 1) else { return 0 };
+    let Ok(known) = caller.describe(receive.queue).await else { return 0 };
+    let receives = known.description.info.available.div_ceil(receive.max.into()) as usize;
+    let more = receives.min(traffic.polls.get()).saturating_sub(1).min(more_max);
+    (0..more).for_each(|_| traffic.wake.notify_one());
+    more
+}
+
+async fn is_worth_receiving(caller: &Caller, receive: Receive<'_>) -> Result<bool, QueueError> {
+    let Receive { queue, precondition, .. } = receive;
+    let filled_at = caller.cached(queue).and_then(|known| known.filled_at.get());
     // It is for the leader to deny a receive, also from an empty queue.
-    let is_denied = caller.user.iter().any(|user| user.check(Right::Receive, poll.queue).is_err());
-    if is_denied || filled_at.is_some_and(|at| at.elapsed() < BUSY_SPAN) {
+    let is_denied = caller.user.iter().any(|user| user.check(Right::Receive, queue).is_err());
+    // The messages of a receive that is repeated are not available.
+    if is_denied || receive.id.is_some() || filled_at.is_some_and(|at| at.elapsed() < BUSY_SPAN) {
         return Ok(true);
     }
-    match (caller.describe(poll.queue).await, poll.precondition) {
+    match (caller.describe(queue).await, precondition) {
         (Ok(known), Precondition::Revision(wanted)) if known.description.revision != wanted => {
-            Err(QueueError::Refused { queue: poll.queue.to_owned(), refusal: Refusal::Changed })
+            Err(QueueError::Refused { queue: queue.to_owned(), refusal: Refusal::Changed })
         }
         (Ok(known), _) => Ok(known.description.is_ready),
         (Err(QueueError::Refused { refusal: Refusal::NoQueue, .. }), Precondition::None) => {
@@ -106,22 +132,4 @@ async fn is_worth_receiving(caller: &Caller, poll: &Poll<'_>) -> Result<bool, Qu
         }
         (Err(error), _) => Err(error),
     }
-}
-
-/// Receives in a task of its own, which outlives a request that is dropped and then releases what it got.
-async fn receive_now(
-    caller: &Caller,
-    &Poll { queue, precondition, max, mode, .. }: &Poll<'_>,
-) -> Result<(Vec<Received>, Leases), QueueError> {
-    let (client, lane) = caller.lane().await;
-    let queue = client.queue(queue).provided(precondition);
-    let task = tokio::task::spawn_local(async move {
-        let messages = queue.receive(max, mode).await?;
-        drop(lane);
-        let release = |it: &Received| (it.delivery.handle, Settlement::Release { delay_millis: 0 });
-        let held = (mode != ReceiveMode::Take && !messages.is_empty())
-            .then(|| (queue.provided(Precondition::None), messages.iter().map(release).collect()));
-        Ok((messages, Leases(held)))
-    });
-    task.await.expect("a receive does not panic, and nobody aborts it")
 }

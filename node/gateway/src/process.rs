@@ -1,9 +1,15 @@
-//! A gateway in a real process: its thread, and the operating system behind its ports.
+//! The listeners in a real process: their threads, and the operating system behind their ports.
 
 use crate::config::Config;
+use crate::lifecycle::Lifecycle;
+use crate::metrics;
 use crate::ports::Ports;
 use crate::service::{Attachment, prepare};
-use server::{Failure, descriptors};
+use server::runtime::{Runtime, runtime};
+use server::security::Security;
+use server::{Failure, Observer, descriptors};
+use std::io;
+use std::sync::{Arc, OnceLock};
 use tokio::net::TcpListener;
 use tokio::task::LocalSet;
 
@@ -11,13 +17,8 @@ use tokio::task::LocalSet;
 pub fn spawn(address: &str, mut config: Config) -> Result<Attachment, Failure> {
     let refused =
         |error| format!("cannot serve HTTP at {address}: {error}; give a free address with --sqs");
-    let runtime = server::runtime::runtime()?;
-    let listener = std::net::TcpListener::bind(address).map_err(refused)?;
-    listener.set_nonblocking(true).map_err(refused)?;
-    let listener = {
-        let _context = runtime.enter();
-        TcpListener::from_std(listener).map_err(refused)?
-    };
+    let runtime = runtime()?;
+    let listener = bind(&runtime, address).map_err(refused)?;
     tracing::info!(target: "node::http", "serving SQS and HTTP at {}", listener.local_addr().map_err(refused)?);
     let mut seed = [0; 32];
     getrandom::fill(&mut seed).map_err(|error| format!("the system gives no entropy: {error}"))?;
@@ -30,4 +31,34 @@ pub fn spawn(address: &str, mut config: Config) -> Result<Attachment, Failure> {
     let serve = move || LocalSet::new().block_on(&runtime, service.run(ports));
     std::thread::Builder::new().name("http".to_owned()).spawn(serve).map_err(refused)?;
     Ok(attachment)
+}
+
+/// Serves metrics and probes at `address` until the process ends. The observer must be attached to the node.
+///
+/// It has a thread of its own, so that a node that opens a long log is not killed for failing its liveness probe.
+pub fn spawn_metrics(
+    address: &str,
+    security: Arc<OnceLock<Security>>,
+    lifecycle: Lifecycle,
+) -> Result<Box<dyn Observer>, Failure> {
+    let refused = |error| {
+        format!("cannot offer metrics at {address}: {error}; give a free address with --metrics")
+    };
+    let runtime = runtime()?;
+    let listener = bind(&runtime, address).map_err(refused)?;
+    let (endpoint, observer) = metrics::Endpoint::new(security, lifecycle);
+    let serve = move || LocalSet::new().block_on(&runtime, endpoint.run(listener));
+    std::thread::Builder::new().name("metrics".to_owned()).spawn(serve).map_err(refused)?;
+    Ok(observer)
+}
+
+/// Listens with a long backlog, which the standard library cannot set when it binds.
+fn bind(runtime: &Runtime, address: &str) -> io::Result<TcpListener> {
+    /// All clients of a failed node come at once, and one that finds the backlog full retries only after a second.
+    const BACKLOG: i32 = 4_096;
+    let listener = std::net::TcpListener::bind(address)?;
+    rustix::net::listen(&listener, BACKLOG)?;
+    listener.set_nonblocking(true)?;
+    let _context = runtime.enter();
+    TcpListener::from_std(listener)
 }

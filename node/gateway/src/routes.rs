@@ -1,21 +1,45 @@
-//! Decides who answers a request.
+//! A request's way: probes at once; all others are admitted by their head, read, and given to whoever answers them.
 
+use crate::budget::{BODY_BYTES_MAX, SMALL_BODY_BYTES};
 use crate::console::Console;
-use crate::exchange::{Rejection, Request, Response, respond};
+use crate::exchange::{Arrival, Rejection, Request, Response};
 use crate::gateway::Gateway;
 use crate::guard::Guard;
-use crate::health::Health;
+use crate::listener::Place;
+use crate::pool::Charge;
 use crate::proxy::Ingress;
-use crate::{rest, sqs};
-use hyper::StatusCode;
+use crate::{health, rest, sqs};
+use bytes::Bytes;
+use client::Withdrawal;
+use hyper::body::{Body, Incoming};
+use hyper::header::{DATE, HeaderValue, RETRY_AFTER};
+use hyper::http::request::Parts;
+use hyper::{Method, StatusCode};
+use std::cell::RefCell;
+use std::pin::pin;
 use std::rc::Rc;
+use std::time::{Duration, UNIX_EPOCH};
+
+/// The last second that a `Date` header can express.
+const DATE_SECONDS_MAX: u64 = 253_402_300_799;
 
 /// The state of all routes.
 pub(crate) struct Routes {
     pub(crate) gateway: Rc<Gateway>,
-    pub(crate) ingress: Ingress,
+    ingress: Ingress,
     guard: Guard,
     console: Rc<Console>,
+    /// The latest `Date`, and its second.
+    date: RefCell<Option<(u64, HeaderValue)>>,
+}
+
+/// Withdraws a request's calls if its future is dropped before it has an answer.
+struct Unanswered(Option<Withdrawal>);
+
+impl Drop for Unanswered {
+    fn drop(&mut self) {
+        self.0.iter().for_each(Withdrawal::withdraw);
+    }
 }
 
 impl Routes {
@@ -25,42 +49,118 @@ impl Routes {
         ingress: Ingress,
         guard: Guard,
     ) -> Self {
-        Self { gateway, ingress, guard, console }
+        Self { gateway, ingress, guard, console, date: RefCell::default() }
     }
 
-    /// Answers a request, or says why its body was not `read`.
-    pub(crate) async fn answer(&self, request: &Request, read: Result<(), Rejection>) -> Response {
-        if request.uri().path() == "/readyz" {
-            return match self.gateway.node.health().await {
-                Some(Health::Ready { remark }) => {
-                    respond(StatusCode::OK, "text/plain", format!("ready{remark}\n"))
+    /// The answer to a request, and whether its body was read.
+    pub(crate) async fn answer(
+        &self,
+        mut head: Parts,
+        body: &mut Incoming,
+        arrival: Arrival,
+        place: &Place,
+    ) -> (Response, bool) {
+        self.ingress.resolve(&mut head, arrival);
+        let mut request = Request::from_parts(head, Bytes::new());
+        let (mut response, is_read) = match self.probe(&request).await {
+            Some(response) => (response, false),
+            None => match self.read(&request, body, place).await {
+                Ok((bytes, _charge)) => {
+                    *request.body_mut() = bytes;
+                    (self.serve(&mut request).await, true)
                 }
-                Some(Health::NotReady { reason }) => respond(
-                    StatusCode::SERVICE_UNAVAILABLE,
-                    "text/plain",
-                    format!("not ready: {reason}\n"),
-                ),
-                None => respond(
-                    StatusCode::SERVICE_UNAVAILABLE,
-                    "text/plain",
-                    "the node is stopping\n".to_owned(),
-                ),
-            };
+                Err(rejection) => (self.route(&request, Err(rejection)).await, false),
+            },
+        };
+        if response.status() == StatusCode::SERVICE_UNAVAILABLE {
+            response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
         }
-        let is_sqs = sqs::claims(request);
-        match read.and_then(|()| self.guard.check(request, is_sqs)) {
-            admitted if is_sqs => sqs::answer(&self.gateway, request, admitted).await,
-            Ok(()) => self.route(request).await,
-            Err(rejection) => rejection.into_response(),
+        response.headers_mut().insert(DATE, self.date());
+        (response, is_read)
+    }
+
+    /// Probes are for anybody, under any name: a balancer has no credentials.
+    async fn probe(&self, request: &Request) -> Option<Response> {
+        let Gateway { node, resources, .. } = &*self.gateway;
+        let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
+        match request.uri().path() {
+            // These are names of queues too.
+            _ if !is_read || sqs::claims(request) => None,
+            "/healthz" => Some(health::liveness(node).await),
+            "/readyz" => Some(health::readiness(node, &resources.lifecycle).await),
+            _ => None,
         }
     }
 
-    /// Answers a request that is not for SQS.
-    async fn route(&self, request: &Request) -> Response {
-        let answer = match self.console.answer(request).await {
-            Some(answer) => answer,
-            None => rest::answer(&self.gateway, request).await,
+    async fn read(
+        &self,
+        head: &Request,
+        body: &mut Incoming,
+        place: &Place,
+    ) -> Result<(Bytes, Option<Charge>), Rejection> {
+        if place.is_spare {
+            let reason = format!(
+                "all {} connections of this node are busy; try again, or try another node",
+                place.max()
+            );
+            return Err(Rejection::new(StatusCode::SERVICE_UNAVAILABLE, reason));
+        }
+        let bytes_max = match sqs::claims(head) {
+            true => BODY_BYTES_MAX,
+            false => rest::body_bytes_max(head.method(), head.uri().path()),
         };
-        answer.unwrap_or_else(Rejection::into_response)
+        if body.size_hint().upper().is_none_or(|bytes| bytes > SMALL_BODY_BYTES as u64) {
+            Box::pin(self.gateway.check_head(head, sqs::signer(head).as_deref())).await?;
+        }
+        self.gateway.resources.budget.read(body, bytes_max).await
+    }
+
+    /// Answers a whole request. Its calls end with it, or when the gateway is cut off; then it says how they ended.
+    async fn serve(&self, request: &mut Request) -> Response {
+        let withdrawal = Withdrawal::default();
+        request.extensions_mut().insert(withdrawal.clone());
+        let mut unanswered = Unanswered(Some(withdrawal.clone()));
+        let lifecycle = &self.gateway.resources.lifecycle;
+        let mut routed = pin!(self.route(request, Ok(())));
+        let response = match lifecycle.unless_cut_off(&mut routed).await {
+            Some(response) => response,
+            None => {
+                withdrawal.withdraw();
+                routed.await
+            }
+        };
+        unanswered.0 = None;
+        response
+    }
+
+    /// Answers a request, or says in its protocol why its body was not `read`.
+    async fn route(&self, request: &Request, read: Result<(), Rejection>) -> Response {
+        let is_sqs = sqs::claims(request);
+        let admitted = read.and_then(|()| self.guard.check(request, is_sqs));
+        if is_sqs {
+            let admitted = admitted.and_then(|()| self.gateway.check_member());
+            return sqs::answer(&self.gateway, request, admitted).await;
+        }
+        let answer = async {
+            admitted?;
+            if let Some(answer) = self.console.answer(request).await {
+                return answer;
+            }
+            self.gateway.check_member()?;
+            rest::answer(&self.gateway, request).await
+        };
+        answer.await.unwrap_or_else(Rejection::into_response)
+    }
+
+    /// SDKs correct their clocks by this, so it is the time against which signatures are checked.
+    fn date(&self) -> HeaderValue {
+        let second = (self.gateway.now_millis() / 1_000).min(DATE_SECONDS_MAX);
+        let mut date = self.date.borrow_mut();
+        date.take_if(|(known, _)| *known != second);
+        let (_, value) = date.get_or_insert_with(|| {
+            let text = httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_secs(second));
+            (second, HeaderValue::try_from(text).expect("a date is ASCII"))
+        });
+        value.clone()
     }
 }

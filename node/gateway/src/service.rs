@@ -1,67 +1,109 @@
 //! A gateway's life: its two halves, and how it starts and stops with its node.
+//!
+//! The gateway stops first, so that its node is there for the last requests. It says that it is not ready and goes on
+//! accepting until balancers have noticed. Then it closes the socket, finishes what runs, gives back the messages that
+//! nobody got, and lets the node stop.
 
 use crate::config::Config;
+use crate::connection::Connection;
 use crate::console::{self, Console};
 use crate::gateway::Gateway;
 use crate::guard::Guard;
+use crate::lifecycle::{Lifecycle, Phase, Reach};
+use crate::listener::Places;
 use crate::ports::{Environment, Ports};
 use crate::proxy::Ingress;
 use crate::routes::Routes;
 use crate::view::{self, NodeView};
-use crate::{connection, observers};
+use crate::{observers, reach};
 use server::Observer;
 use std::fmt;
 use std::rc::Rc;
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+
+/// How long after the socket has closed an idle connection may still bring a request.
+const IDLE_GRACE: Duration = Duration::from_secs(1);
+/// How long requests may run after that. Longer than they are held without a leader.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The half that serves. It may move to another thread before it runs.
 pub struct Service {
     config: Config,
     node: NodeView,
     start_console: Box<dyn FnOnce(Rc<Gateway>) -> Rc<Console> + Send>,
+    /// Dropping it lets the node stop.
+    running: oneshot::Sender<()>,
 }
 
 /// The half that goes to the node.
 #[must_use]
 pub struct Attachment {
     observers: Vec<Box<dyn Observer>>,
+    lifecycle: Lifecycle,
+    stopped: oneshot::Receiver<()>,
 }
 
 /// Makes a gateway.
 pub fn prepare(config: Config) -> (Service, Attachment) {
     let (node, publisher) = view::open();
     let (recorder, start_console) = console::prepare();
-    let service = Service { config, node, start_console: Box::new(start_console) };
-    (service, Attachment { observers: vec![recorder, publisher] })
+    let (lifecycle, (running, stopped)) = (config.lifecycle.clone(), oneshot::channel());
+    lifecycle.set_reach(Reach::Lost);
+    let service = Service { config, node, start_console: Box::new(start_console), running };
+    (service, Attachment { observers: vec![recorder, publisher], lifecycle, stopped })
 }
 
 impl Service {
-    /// Serves until the node has stopped. Spawns local tasks, so real tokio must run it in a `LocalSet`.
+    /// Serves until the node is told to stop. Spawns local tasks, so real tokio must run it in a `LocalSet`.
     pub async fn run(self, ports: Ports) {
-        let Config {
-            identity,
-            security,
-            host_names,
-            descriptors_max,
-            public_url,
-            trusted_proxies,
-            ..
-        } = self.config;
-        let names = host_names.iter().chain([&identity.address]).map(String::as_str);
+        let Self { config, node, start_console, running } = self;
+        let names = config.host_names.iter().chain([&config.identity.address]).map(String::as_str);
         let guard = Guard::new(&Vec::from_iter(names));
-        let ingress = Ingress::new(public_url, trusted_proxies);
-        let environment = Environment::new(ports.seed, ports.wall_millis);
+        let ingress = Ingress::new(config.public_url.clone(), config.trusted_proxies.clone());
         let gateway =
-            Gateway::start(identity, security, self.node, environment, descriptors_max / 4);
-        let routes = Routes::new((self.start_console)(gateway.clone()), gateway, ingress, guard);
-        connection::accept_all(ports.listener, routes, descriptors_max - descriptors_max / 4).await;
+            Gateway::start(&config, node, Environment::new(ports.seed, ports.wall_millis));
+        tokio::task::spawn_local(reach::probe(gateway.clone(), config.failover_hold));
+        let resources = gateway.resources.clone();
+        let routes = Rc::new(Routes::new(start_console(gateway.clone()), gateway, ingress, guard));
+        let (places, lifecycle) = (Places::new(config.connections_max()), &config.lifecycle);
+
+        let close = async {
+            lifecycle.at(Phase::Stopping).await;
+            if places.is_used() {
+                sleep(config.stop_delay).await;
+            }
+        };
+        let serve =
+            |stream, place| Connection::new(routes.clone(), place, config.idle_timeout).run(stream);
+        places.accept_all(ports.listener, close, serve).await;
+        let _is_empty = timeout(IDLE_GRACE, places.emptied()).await;
+        lifecycle.advance(Phase::Closing);
+        let drained = async {
+            places.emptied().await;
+            // Without a leader nothing can be given back.
+            lifecycle.unless_cut_off(resources.background.closed()).await;
+        };
+        if timeout(DRAIN_TIMEOUT, drained).await.is_err() {
+            tracing::warn!(target: "node::http", "HTTP requests still run after {DRAIN_TIMEOUT:?}; stopping without their answers");
+        }
+        drop(running);
     }
 }
 
 impl Attachment {
-    /// The ports of a node that shows its state to the gateway, and stops in step with it.
-    pub fn attach<D, C>(mut self, mut ports: server::Ports<D, C>) -> server::Ports<D, C> {
-        self.observers.extend(ports.observer);
-        ports.observer = Some(observers::combine(self.observers));
+    /// The ports of a node that shows its state to the gateway, and stops after it.
+    pub fn attach<D, C>(self, mut ports: server::Ports<D, C>) -> server::Ports<D, C> {
+        let Self { mut observers, lifecycle, stopped } = self;
+        observers.extend(ports.observer);
+        ports.observer = Some(observers::combine(observers));
+        let told_to_stop = ports.shutdown;
+        ports.shutdown = Box::pin(async move {
+            told_to_stop.await;
+            lifecycle.advance(Phase::Stopping);
+            let _dropped = stopped.await;
+        });
         ports
     }
 }

@@ -1,21 +1,22 @@
-//! What the listener's thread sees of its own node's replica, which may lag behind the leader.
+//! What a listener's thread sees of its own node's replica, which may lag behind the leader.
 
-use crate::health::Health;
 use engine::access::Access;
-use engine::agreement::LEVEL_OPERATIONS;
+use engine::engine::Status;
 use engine::ids::LogIndex;
-use engine::queue::Queues;
+use engine::queue::{Queues, Reply};
 use engine::raft::{Body, Message};
-use engine::replica::{Input, Replica};
-use engine::time::Now;
+use engine::replica::{Effect, Event, Input, Replica};
+use engine::storage::disk::{DiskOp, Lane};
+use engine::time::{Micros, Now};
 use server::Observer;
-use std::time::Duration;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::Instant;
 
 /// Inspections that wait for the node's next turn; further ones wait for a place.
 const INSPECTIONS_MAX: usize = 64;
-/// How long a request waits for the members to agree on operations.
-const AGREEMENT_PATIENCE: Duration = Duration::from_secs(10);
+const CLOCK_INTERVAL: Micros = Micros::from_millis(250);
 
 type Inspection = Box<dyn FnOnce(Now, &Replica<Queues>) + Send>;
 
@@ -23,31 +24,46 @@ type Inspection = Box<dyn FnOnce(Now, &Replica<Queues>) + Send>;
 pub(crate) struct NodeView {
     /// The users, as far as the node has applied them.
     pub(crate) access: watch::Receiver<Access>,
-    level: watch::Receiver<u16>,
-    leader_commit: watch::Receiver<LogIndex>,
+    pub(crate) level: watch::Receiver<u16>,
+    /// A moment and the cluster's time then, if the node knows that.
+    clock: watch::Receiver<Option<(Instant, u64)>>,
+    facts: Arc<Facts>,
     inspections: mpsc::Sender<Inspection>,
+}
+
+/// What the node's loop has seen, and its replica does not keep.
+#[derive(Default)]
+struct Facts {
+    is_open: AtomicBool,
+    is_removed: AtomicBool,
+    is_mute: AtomicBool,
+    leader_commit: AtomicU64,
+    flushes: AtomicU64,
 }
 
 /// The node's side.
 struct Publisher {
     access: watch::Sender<Access>,
     level: watch::Sender<u16>,
-    leader_commit: watch::Sender<LogIndex>,
+    clock: watch::Sender<Option<(Instant, u64)>>,
+    clock_due: Micros,
+    facts: Arc<Facts>,
     inspections: mpsc::Receiver<Inspection>,
 }
 
 /// A view, and the observer that feeds it.
 pub(crate) fn open() -> (NodeView, Box<dyn Observer>) {
-    let (access, level) = (watch::Sender::default(), watch::Sender::default());
     let (inspections, pending) = mpsc::channel(INSPECTIONS_MAX);
-    let leader_commit = watch::Sender::default();
+    let (access, level, clock, clock_due, facts) = Default::default();
+    let publisher = Publisher { access, level, clock, clock_due, facts, inspections: pending };
     let view = NodeView {
-        access: access.subscribe(),
-        level: level.subscribe(),
-        leader_commit: leader_commit.subscribe(),
+        access: publisher.access.subscribe(),
+        level: publisher.level.subscribe(),
+        clock: publisher.clock.subscribe(),
+        facts: publisher.facts.clone(),
         inspections,
     };
-    (view, Box::new(Publisher { access, level, leader_commit, inspections: pending }))
+    (view, Box::new(publisher))
 }
 
 impl NodeView {
@@ -62,35 +78,64 @@ impl NodeView {
         seen.await.ok()
     }
 
-    /// The node's own judgement of its health. `None` if it has stopped.
-    pub(crate) async fn health(&self) -> Option<Health> {
-        let leader_commit = *self.leader_commit.borrow();
-        self.inspect(move |_, replica| Health::of(&replica.status(), leader_commit)).await
+    /// Whether recovery has finished and the loop runs.
+    pub(crate) fn is_open(&self) -> bool {
+        self.facts.is_open.load(Ordering::Relaxed)
     }
 
-    /// The level on which the members have agreed, as far as this node knows.
-    pub(crate) fn level(&self) -> u16 {
-        *self.level.borrow()
+    pub(crate) fn is_removed(&self) -> bool {
+        self.facts.is_removed.load(Ordering::Relaxed)
     }
 
-    /// Holds a request during the moment in which a new cluster has not agreed on its level.
-    pub(crate) async fn await_operations(&self) {
-        if *self.level.borrow() < LEVEL_OPERATIONS {
-            let mut level = self.level.clone();
-            let agreed = level.wait_for(|level| *level >= LEVEL_OPERATIONS);
-            // After a timeout the operation itself fails, and says why.
-            let _ = tokio::time::timeout(AGREEMENT_PATIENCE, agreed).await;
-        }
+    /// Whether the node hears a leader to which it cannot connect.
+    pub(crate) fn is_mute(&self) -> bool {
+        self.facts.is_mute.load(Ordering::Relaxed)
+    }
+
+    /// The highest commit index that the node has heard from a leader.
+    pub(crate) fn leader_commit(&self) -> LogIndex {
+        LogIndex(self.facts.leader_commit.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn flushes(&self) -> u64 {
+        self.facts.flushes.load(Ordering::Relaxed)
+    }
+
+    /// The cluster's time in milliseconds since 1970, if the node knows it.
+    pub(crate) fn cluster_millis(&self) -> Option<u64> {
+        self.clock.borrow().map(|(then, millis)| millis + then.elapsed().as_millis() as u64)
     }
 }
 
 impl Observer for Publisher {
+    fn on_open(&mut self, status: &Status) {
+        self.facts.is_removed.store(status.is_removed, Ordering::Relaxed);
+        self.facts.is_open.store(true, Ordering::Relaxed);
+    }
+
     fn on_input(&mut self, _: Now, input: &Input) {
         if let Input::Peer { message: Message { body: Body::Append { commit, .. }, .. }, .. } =
             input
         {
-            self.leader_commit.send_modify(|known| *known = (*known).max(*commit));
+            self.facts.leader_commit.fetch_max(commit.0, Ordering::Relaxed);
         }
+    }
+
+    fn on_effect(&mut self, _: Now, effect: &Effect<Reply>) {
+        match effect {
+            Effect::Disk(job) if job.lane == Lane::Write => {
+                let is_flush = job.ops.iter().any(|op| matches!(op, DiskOp::Sync { .. }));
+                self.facts.flushes.fetch_add(is_flush.into(), Ordering::Relaxed);
+            }
+            Effect::Event(Event::Removed { .. }) => {
+                self.facts.is_removed.store(true, Ordering::Relaxed)
+            }
+            _ => {}
+        }
+    }
+
+    fn on_leader_link(&mut self, is_up: bool) {
+        self.facts.is_mute.store(!is_up, Ordering::Relaxed);
     }
 
     fn on_turn(&mut self, now: Now, replica: &Replica<Queues>) {
@@ -99,6 +144,11 @@ impl Observer for Publisher {
         }
         if *self.level.borrow() != replica.agreement().level {
             self.level.send_replace(replica.agreement().level);
+        }
+        if now.monotonic >= self.clock_due {
+            self.clock_due = now.monotonic + CLOCK_INTERVAL;
+            let time = replica.cluster_time(now);
+            self.clock.send_replace(time.map(|it| (Instant::now(), it.claim.middle().as_millis())));
         }
         for _ in 0..INSPECTIONS_MAX {
             let Ok(inspection) = self.inspections.try_recv() else { break };

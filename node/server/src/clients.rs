@@ -10,7 +10,7 @@ use crate::log_limit::LogLimit;
 use crate::outbound::Outbound;
 use bytes::BytesMut;
 use engine::access::{Denied, TokenHash, Who};
-use engine::api::{AskError, Token};
+use engine::api::{AskError, Bounded, Rejection, Token};
 use engine::ids::UserId;
 use engine::time::Micros;
 use engine::wire::access::{Denial, write_denial};
@@ -176,9 +176,19 @@ impl Clients {
 
     /// Who waits for the answer to `token`, and at which address.
     pub(crate) fn caller(&self, token: Token) -> Option<(Who, SocketAddr)> {
+        self.client_of(token).map(|client| (client.standing.who(), client.address))
+    }
+
+    /// A refusal for a read, if so much waits for its client that more would soon get it cut off.
+    pub(crate) fn congestion(&self, token: Token) -> Option<Rejection> {
+        let (used, max) = self.client_of(token)?.outbound.congestion()?;
+        Some(Rejection::Full { what: Bounded::WaitingBytes, used: used as u64, max: max as u64 })
+    }
+
+    fn client_of(&self, token: Token) -> Option<&Client> {
         let (generation, slot) = split(token);
         let call = self.calls.get(slot).filter(|place| place.generation == generation)?.call?;
-        self.connections.get(&call.connection).map(|client| (client.standing.who(), client.address))
+        self.connections.get(&call.connection)
     }
 
     /// The token that a user's client has shown.
@@ -290,6 +300,14 @@ impl Clients {
             }
         }
         assert_eq!(forgotten.len(), client.unanswered);
+    }
+
+    /// Ends a client's call without an answer, and returns its token if it had none yet.
+    pub(crate) fn forget(&mut self, connection: ConnectionId, request: u64) -> Option<Token> {
+        let is_meant = |call: Call| (call.connection, call.request) == (connection, request);
+        let slot = self.calls.iter().position(|place| place.call.is_some_and(is_meant))?;
+        let token = join(self.calls[slot].generation, slot);
+        self.end_call(token).map(|_| token)
     }
 
     /// A token for a call; `None` if the connection is gone already.

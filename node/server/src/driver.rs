@@ -414,7 +414,14 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         Ok(())
     }
 
-    fn respond(&mut self, token: Token, response: Response<ReplyOf<S>>) {
+    fn respond(&mut self, token: Token, mut response: Response<ReplyOf<S>>) {
+        // A few bytes of reads can ask for any number of megabytes. The client repeats those that are refused.
+        if let Response::Answer { bodies, .. } | Response::Stale { bodies, .. } = &response
+            && !bodies.is_empty()
+            && let Some(full) = self.clients.congestion(token)
+        {
+            response = Response::Rejected(full);
+        }
         if let Response::Rejected(Rejection::Malformed { reason }) = &response
             && let Some(denied) = Denied::of_text(reason)
         {
@@ -554,6 +561,8 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         self.watch_wall_clock();
         let view = self.peers.view(self.now.monotonic, &self.replica.status());
         self.service.on_view(&view);
+        let is_mute = |leader| leader != self.node && !self.peers.is_connected(leader);
+        self.service.on_leader_link(!view.leader.is_some_and(is_mute));
         if view != self.view {
             self.view = view;
             self.clients.broadcast(&ServerFrame::View(self.view.clone()));

@@ -93,6 +93,13 @@ impl Outbound {
         Ok(())
     }
 
+    /// The queued bytes and half the bound, if they are more than that.
+    pub(crate) fn congestion(&self) -> Option<(usize, usize)> {
+        let pending = self.lock();
+        let (waiting, half) = (pending.bytes.len() + pending.writing, self.bytes_max / 2);
+        (waiting > half).then_some((waiting, half))
+    }
+
     /// A connection was made: starts empty.
     pub(crate) fn reopen(&self) {
         let mut pending = self.lock();

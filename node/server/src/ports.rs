@@ -81,6 +81,12 @@ pub trait Observer: Send + 'static {
         let _ = view;
     }
 
+    /// Along with [`on_view`](Self::on_view): false if the node hears a leader to which it cannot connect.
+    #[doc(hidden)]
+    fn on_leader_link(&mut self, is_up: bool) {
+        let _ = is_up;
+    }
+
     /// A turn of the driver is over and its effects are performed; the replica may be inspected.
     fn on_turn(&mut self, now: Now, replica: &Replica<Queues>) {
         let _ = (now, replica);

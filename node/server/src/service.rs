@@ -66,6 +66,9 @@ pub(crate) trait Service: Send + 'static {
     /// See [`Observer::on_view`].
     fn on_view(&mut self, _view: &ClusterView) {}
 
+    /// See [`Observer::on_leader_link`].
+    fn on_leader_link(&mut self, _is_up: bool) {}
+
     /// See [`Observer::on_turn`].
     fn on_turn(&mut self, _now: Now, _replica: &Replica<Self::Machine>) {}
 }
@@ -132,6 +135,12 @@ impl Service for QueueService {
     fn on_view(&mut self, view: &ClusterView) {
         if let Some(observer) = &mut self.0 {
             observer.on_view(view);
+        }
+    }
+
+    fn on_leader_link(&mut self, is_up: bool) {
+        if let Some(observer) = &mut self.0 {
+            observer.on_leader_link(is_up);
         }
     }
 

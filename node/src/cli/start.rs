@@ -16,7 +16,7 @@ use crate::settings::{
 };
 use crate::{NodeConfig, Observer, Ports};
 use engine::storage::Identity;
-use gateway::metrics;
+use gateway::Lifecycle;
 use server::program::program;
 use server::shell::{quoted, variable};
 use std::env;
@@ -25,6 +25,7 @@ use std::net::ToSocketAddrs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 use tokio::sync::oneshot;
 
 /// The environment variable for `--config`.
@@ -85,6 +86,8 @@ pub(super) struct Setup {
     observer: Option<Box<dyn Observer>>,
     /// Known once there is an identity.
     secured: Arc<OnceLock<Security>>,
+    /// Tells the endpoint whether the gateway is ready.
+    lifecycle: Lifecycle,
     pub(super) places: Places,
 }
 
@@ -200,6 +203,7 @@ impl RunArgs {
             stop_with_parent,
             observer: None,
             secured: Arc::default(),
+            lifecycle: Lifecycle::default(),
             places: Places::default(),
         })
     }
@@ -283,7 +287,11 @@ impl Setup {
 
     fn offer_metrics(&mut self) -> Result<(), Failure> {
         if let (None, Some(address)) = (&self.observer, &self.settings.metrics) {
-            self.observer = Some(metrics::offer(address, self.secured.clone())?);
+            self.observer = Some(gateway::spawn_metrics(
+                address,
+                self.secured.clone(),
+                self.lifecycle.clone(),
+            )?);
         }
         Ok(())
     }
@@ -327,6 +335,9 @@ impl Setup {
         if let Some(address) = &self.http.sqs {
             let mut http = gateway::Config::new(config.identity.clone(), security.clone());
             self.http.apply(&mut http);
+            http.lifecycle = self.lifecycle;
+            // A fail-over may take two rounds, each of up to twice the timeout.
+            http.failover_hold += 4 * Duration::from_micros(config.election_timeout.0);
             ports = gateway::spawn(address, http)?.attach(ports);
         }
         let mut options = self.time.options();

@@ -18,17 +18,27 @@ pub(super) async fn page(call: Call<'_>) -> Answer {
     let after = call.parameters.text("after").map(place).transpose()?;
     let max = call.parameters.number("max", 1..=MESSAGES_PER_RECEIVE_MAX as u32)?;
     let body_max = call.parameters.number("body_max", 0..=u32::MAX)?.unwrap_or(u32::MAX);
-    let found = reader.browse(queue, after, max.unwrap_or(PAGE_DEFAULT) as usize).await?.value;
-    // A short page need not be the last: its bytes are limited too.
-    let last = found.last().map(|last| last.place);
-    let has_more = last.is_some() && !reader.browse(queue, last, 1).await?.value.is_empty();
-    let mut page = json!({"next": last.filter(|_| has_more).map(|place| place.to_string())});
+    let browse = async {
+        let found = reader.browse(queue, after, max.unwrap_or(PAGE_DEFAULT) as usize).await?.value;
+        // A short page need not be the last: its bytes are limited too.
+        let last = found.last().map(|last| last.place);
+        let has_more = last.is_some() && !reader.browse(queue, last, 1).await?.value.is_empty();
+        Ok::<_, Rejection>((found, last.filter(|_| has_more)))
+    };
+    let fetched =
+        call.caller.fetch(queue, browse, |(found, _)| found.iter().map(|it| &it.message).collect());
+    let (found, next) = fetched.await?;
+    let mut page = json!({"next": next.map(|place| place.to_string())});
     page["messages"] = describe(&call, &found, body_max as usize).await?.into();
     ok(&page)
 }
 
 pub(super) async fn get(call: Call<'_>) -> Answer {
-    let found = call.caller.client.get(call.queue.name(), message_id(call.id)?).await?;
+    let get = call.caller.client.get(call.queue.name(), message_id(call.id)?);
+    let found = call
+        .caller
+        .fetch(call.queue.name(), get, |found| found.iter().map(|it| &it.message).collect())
+        .await?;
     ok(&describe(&call, &[found.ok_or_else(|| missing(&call))?], usize::MAX).await?[0])
 }
 

@@ -51,8 +51,11 @@ impl Call<'_> {
 
     /// A reader as fresh as the parameter `stale` asks for.
     pub(super) fn reader(&self) -> Result<Reader, Rejection> {
-        let from = if self.parameters.flag("stale")? { ReadFrom::Stale } else { ReadFrom::Leader };
-        Ok(self.caller.client.reader(from))
+        Ok(match self.parameters.flag("stale")? {
+            // The caller's own client withdraws every call while there is no leader.
+            true => self.caller.account.client.reader(ReadFrom::Stale),
+            false => self.caller.client.reader(ReadFrom::Leader),
+        })
     }
 }
 

@@ -5,7 +5,8 @@ use super::call::Call;
 use super::json::{self, Bounded};
 use super::parameters::Parameters;
 use crate::exchange::Rejection;
-use crate::poll::{self, Poll};
+use crate::poll;
+use crate::receive::Receive;
 use client::{Handle, Precondition, ReceiveMode, Received, Settled, Settlement};
 use engine::limits::{LEASE_MILLIS_DEFAULT, LEASE_MILLIS_MAX, MESSAGES_PER_RECEIVE_MAX};
 use hyper::StatusCode;
@@ -40,8 +41,9 @@ pub(super) async fn receive(call: Call<'_>) -> Answer {
         (true, None) => ReceiveMode::Take,
         (true, Some(_)) => return Err(bad_request("give `take` or `lease`, not both")),
     };
-    let poll = Poll { queue: call.queue.name(), precondition: Precondition::None, max, mode, wait };
-    let (received, leases) = poll::receive(call.caller, &poll).await?;
+    let receive =
+        Receive { queue: call.queue.name(), precondition: Precondition::None, max, mode, id: None };
+    let (received, leases) = poll::receive(call.caller, receive, wait).await?;
     let messages = Value::from_iter(received.iter().map(|it| delivery(it, mode)));
     let mut response = ok(&Value::from_iter([("messages", messages)]))?;
     leases.attach(&mut response);

@@ -63,7 +63,6 @@ const ROUTES: &[Route] = &[
 
 /// The largest body of a request that has no mark of SQS in its head. Only below `/queues/` is it less than SQS takes:
 /// elsewhere a body may be an unsigned form.
-#[allow(dead_code, reason = "connections do not ask yet")]
 pub(crate) fn body_bytes_max(method: &Method, path: &str) -> usize {
     match ROUTES.iter().find(|route| route.0 == method.as_str() && fits(route.1, path)) {
         Some((.., body, _)) => body.bytes_max(),
@@ -95,7 +94,7 @@ pub(crate) async fn answer(gateway: &Gateway, request: &Request) -> Answer {
     let segment = |at| path.split('/').nth(at).unwrap_or_default();
     let queue = caller.client.queue(queue_name(segment(2))?);
     if !parameters.flag("stale")? {
-        gateway.node.await_operations().await;
+        gateway.await_operations().await;
     }
     body.check_right(&caller, &queue).await?;
     handler(Call {

@@ -4,7 +4,8 @@ use super::answer::{Answer, bad_request, ok, with_status};
 use super::call::Call;
 use super::settings::{apply, with_settings};
 use crate::exchange::{Rejection, header};
-use client::{Precondition, QueueSettings, Redrive, RedriveState};
+use crate::fence;
+use client::{Precondition, Queue, QueueSettings, Redrive, RedriveState};
 use engine::queue::QueueInfo;
 use hyper::StatusCode;
 use hyper::header::IF_NONE_MATCH;
@@ -25,15 +26,18 @@ pub(super) async fn create(call: Call<'_>) -> Answer {
     let mut settings = QueueSettings::default();
     call.parse(|body| apply(body, &mut settings))?;
     let value = with_settings(json!({}), &settings);
-    call.queue.create(settings).await.map_err(|error| match Rejection::from(error) {
-        // RFC 9110 §13.1.2.
-        exists
-            if exists.status == StatusCode::CONFLICT
-                && header(call.request, IF_NONE_MATCH) == Some("*") =>
-        {
-            Rejection::new(StatusCode::PRECONDITION_FAILED, exists.reason)
+    let create = async |queue: Queue| queue.create(settings.clone()).await;
+    fence::change(call.caller, call.queue.name(), create).await.map_err(|error| {
+        match Rejection::from(error) {
+            // RFC 9110 §13.1.2.
+            exists
+                if exists.status == StatusCode::CONFLICT
+                    && header(call.request, IF_NONE_MATCH) == Some("*") =>
+            {
+                Rejection::new(StatusCode::PRECONDITION_FAILED, exists.reason)
+            }
+            other => other,
         }
-        other => other,
     })?;
     Ok(with_status(StatusCode::CREATED, &value))
 }
@@ -49,24 +53,30 @@ pub(super) async fn describe(call: Call<'_>) -> Answer {
 
 pub(super) async fn change(call: Call<'_>) -> Answer {
     call.parse(|body| apply(body, &mut QueueSettings::default()))?;
-    let changed = call.queue.update(|it| apply(call.body, it).expect("they were applied above"));
+    let update = async |queue: Queue| {
+        queue.update(|it| apply(call.body, it).expect("they were applied above")).await
+    };
+    let changed = fence::change(call.caller, call.queue.name(), update);
     ok(&with_settings(json!({}), &changed.await?))
 }
 
 pub(super) async fn delete(call: Call<'_>) -> Answer {
     call.check_no_body()?;
-    ok(&json!({"removed": call.queue.delete().await?}))
+    let delete = async |queue: Queue| queue.delete().await;
+    ok(&json!({"removed": fence::change(call.caller, call.queue.name(), delete).await?}))
 }
 
 pub(super) async fn purge(call: Call<'_>) -> Answer {
     call.check_no_body()?;
-    ok(&json!({"removed": call.queue.provided(Precondition::Exists).purge().await?}))
+    let queue = fence::as_of_now(call.caller, call.queue.name()).await?;
+    ok(&json!({"removed": queue.provided(Precondition::Exists).purge().await?}))
 }
 
 pub(super) async fn redrive(call: Call<'_>) -> Answer {
     call.check_no_body()?;
     let per_second = call.parameters.number("per_second", 1..=4_096)?;
-    ok(&progress(&call.queue.redrive(call.parameters.text("to"), per_second).await?))
+    let start = async |queue: Queue| queue.redrive(call.parameters.text("to"), per_second).await;
+    ok(&progress(&fence::change(call.caller, call.queue.name(), start).await?))
 }
 
 pub(super) async fn cancel_redrive(Call { queue, id, .. }: Call<'_>) -> Answer {

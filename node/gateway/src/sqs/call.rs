@@ -9,7 +9,8 @@ use super::input::Value;
 use super::names::{self, ACCOUNT, Seal, escaped};
 use super::output::{Output, Protocol};
 use super::signature::Signature;
-use crate::caller::{Caller, HOLD, Known};
+use crate::account::{CALL_TIMEOUT, Known};
+use crate::caller::Caller;
 use crate::exchange::Request;
 use crate::gateway::Gateway;
 use crate::proxy;
@@ -104,7 +105,7 @@ impl<'a> Call<'a> {
 
     /// Whether an action lost a race with a change of settings, and has time to run again.
     pub(super) fn should_repeat(&self, error: &Error) -> bool {
-        error.kind == Kind::ConcurrentModification && self.began.elapsed() < 2 * HOLD
+        error.kind == Kind::ConcurrentModification && self.began.elapsed() < 2 * CALL_TIMEOUT
     }
 
     /// Runs an action, which must have had no effect if it fails with status 400.

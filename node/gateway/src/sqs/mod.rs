@@ -12,6 +12,7 @@ mod form;
 pub(crate) mod fuzzing;
 mod identity;
 mod input;
+mod invocation;
 mod moves;
 mod names;
 mod output;
@@ -25,6 +26,7 @@ mod signature;
 use crate::exchange::{Rejection, Request, Response, header, is_signed};
 use crate::gateway::Gateway;
 use call::Call;
+use engine::wire::access::ACCESS_KEY_PREFIX;
 use error::{Error, Kind, Result};
 use hyper::Method;
 use hyper::header::{ACCEPT, CONTENT_TYPE, HeaderValue};
@@ -43,6 +45,11 @@ pub(crate) fn claims(request: &Request) -> bool {
         || is_signed(request)
         || !request.uri().path().starts_with("/queues/")
             && forms_of(request).into_iter().any(names_action)
+}
+
+/// The user whom a request's access key names.
+pub(crate) fn signer(request: &Request) -> Option<String> {
+    Signature::of(request).access_key().strip_prefix(ACCESS_KEY_PREFIX).map(str::to_owned)
 }
 
 /// Answers a request, or says in its protocol why it was not `admitted`.
@@ -115,7 +122,7 @@ async fn serve(
         })?,
     };
     let action = action.strip_prefix("AmazonSQS.").unwrap_or(action);
-    gateway.node.await_operations().await;
+    gateway.await_operations().await;
     let (caller, input, cluster) = (&*caller, &input, gateway.identity.cluster);
     let call =
         Call { gateway, request, caller, cluster, signature, protocol, action, input, began };

@@ -2,10 +2,12 @@
 
 use super::call::Call;
 use super::error::{Error, Kind, Result};
+use super::invocation::{Effect, effect, once};
 use super::names::queue_in;
 use super::output::Output;
-use crate::caller::Known;
-use client::{Redrive, RedriveState};
+use crate::account::Known;
+use crate::fence;
+use client::{Description, Redrive, RedriveState};
 use std::rc::Rc;
 
 const HANDLE: &str = "TaskHandle";
@@ -25,10 +27,13 @@ pub(super) async fn start<'a>(call: &Call<'a>) -> Result<Output<'a>> {
         }
         to = Some(other.info.name.clone());
     }
-    let queue = call.caller.client.queue(&source.info.name);
-    let redrive = queue.redrive(to.as_deref(), per_second).await?;
+    let start = async |queue| once(call, queue).redrive(to.as_deref(), per_second).await;
+    let id = match effect(call, fence::change(call.caller, &source.info.name, start).await)? {
+        Effect::Now(redrive) => redrive.id,
+        Effect::Earlier(id) => id,
+    };
     let mut output = call.output();
-    output.text(HANDLE, &handle(call, queue.name(), &redrive));
+    output.text(HANDLE, &handle(call, &source.info.name, id));
     Ok(output)
 }
 
@@ -37,7 +42,7 @@ pub(super) async fn list<'a>(call: &Call<'a>) -> Result<Output<'a>> {
     let source = &queue_of(call, "SourceArn").await?.description;
     let (mut output, redrives) = (call.output(), source.redrives.iter().take(max as usize));
     output.list(["Results", "ListMessageMoveTasksResultEntry"], redrives, |output, redrive| {
-        output.object(|output| write(call, output, &source.info.name, redrive));
+        output.object(|output| write(call, output, source, redrive));
     });
     Ok(output)
 }
@@ -47,15 +52,21 @@ pub(super) async fn cancel<'a>(call: &Call<'a>) -> Result<Output<'a>> {
     let task = content.split_once(' ').and_then(|(id, queue)| Some((id.parse().ok()?, queue)));
     let (id, queue) =
         task.ok_or_else(|| Error::invalid("Value for parameter TaskHandle is invalid."))?;
-    let redrive =
-        match call.caller.client.queue(queue).cancel_redrive(id).await.map_err(Error::from) {
-            Err(error) if error.kind == Kind::QueueDoesNotExist => {
-                Err(Error::no_resource("SourceArn"))
-            }
-            cancelled => cancelled,
-        };
+    let cancelled = once(call, call.caller.client.queue(queue)).cancel_redrive(id).await;
+    let moved = match effect(call, cancelled) {
+        Ok(Effect::Now(redrive)) => redrive.moved,
+        Ok(Effect::Earlier(_)) => {
+            let known = call.find(queue).await?.ok_or_else(|| Error::no_resource("SourceArn"))?;
+            let redrive = known.description.redrives.iter().find(|redrive| redrive.id == id);
+            redrive.ok_or_else(|| Error::no_resource(HANDLE))?.moved
+        }
+        Err(error) if error.kind == Kind::QueueDoesNotExist => {
+            return Err(Error::no_resource("SourceArn"));
+        }
+        Err(error) => return Err(error),
+    };
     let mut output = call.output();
-    output.literal(MOVED, redrive?.moved);
+    output.literal(MOVED, moved);
     Ok(output)
 }
 
@@ -64,24 +75,21 @@ async fn queue_of(call: &Call<'_>, parameter: &str) -> Result<Rc<Known>> {
     call.find(&name).await?.ok_or_else(|| Error::no_resource(parameter))
 }
 
-fn handle(call: &Call<'_>, source: &str, redrive: &Redrive) -> String {
-    call.seal(HANDLE).close(format!("{} {source}", redrive.id))
+fn handle(call: &Call<'_>, source: &str, id: u64) -> String {
+    call.seal(HANDLE).close(format!("{id} {source}"))
 }
 
-fn write(call: &Call<'_>, output: &mut Output<'_>, source: &str, redrive: &Redrive) {
+fn write(call: &Call<'_>, output: &mut Output<'_>, queue: &Description, redrive: &Redrive) {
+    let source = &queue.info.name;
     let status = match redrive.state {
         RedriveState::Running => {
-            output.text(HANDLE, &handle(call, source, redrive));
+            output.text(HANDLE, &handle(call, source, redrive.id));
             "RUNNING"
         }
         RedriveState::Completed => "COMPLETED",
         RedriveState::Cancelled => "CANCELLED",
         RedriveState::Failed => {
-            let reason = match redrive.to {
-                Some(_) => &Kind::QueueDoesNotExist.code(),
-                None => "CouldNotDetermineMessageSource",
-            };
-            output.text("FailureReason", reason);
+            output.text("FailureReason", &failure_reason(queue, redrive));
             "FAILED"
         }
     };
@@ -92,4 +100,18 @@ fn write(call: &Call<'_>, output: &mut Output<'_>, source: &str, redrive: &Redri
     output.literal(MOVED, redrive.moved);
     output.literal("ApproximateNumberOfMessagesToMove", redrive.total);
     output.literal("StartedTimestamp", redrive.started.millis());
+}
+
+/// Amazon's code, and which messages were left if their source is gone.
+fn failure_reason(queue: &Description, redrive: &Redrive) -> String {
+    let skipped = queue.redrive_skipped.iter().find(|skipped| skipped.redrive == redrive.id);
+    match (&redrive.to, skipped.and_then(|it| Some((it.count, it.source.as_ref()?)))) {
+        (Some(_), _) => Kind::QueueDoesNotExist.code(),
+        (None, None) => "CouldNotDetermineMessageSource".to_owned(),
+        (None, Some((count, source))) => format!(
+            "CouldNotDetermineMessageSource: {count} message(s) stay in {}, as their source, such as {source}, does not \
+             exist. Create it, or give a DestinationArn.",
+            queue.info.name
+        ),
+    }
 }

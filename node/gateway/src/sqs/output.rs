@@ -4,7 +4,7 @@ use super::content::is_allowed;
 use super::error::{Error, Kind};
 use super::identity;
 use crate::exchange::{Response, respond};
-use crate::poll::Leases;
+use crate::receive::Leases;
 use hyper::StatusCode;
 use hyper::header::HeaderValue;
 use std::fmt::Display;

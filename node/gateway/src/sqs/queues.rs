@@ -4,9 +4,11 @@ use super::attributes::{self, REDRIVE_ALLOW_POLICY, REDRIVE_POLICY};
 use super::call::Call;
 use super::error::{Error, Kind, Result};
 use super::input::Value;
+use super::invocation::{effect, once, unless_made_earlier};
 use super::names::{WORD_BYTES_MAX, is_word, queue_in};
 use super::output::Output;
-use client::{Precondition, QueueSettings, ReadFrom};
+use crate::fence;
+use client::{Precondition, QueueError, QueueSettings, ReadFrom, Refusal};
 use engine::limits;
 use engine::queue::QueueInfo;
 
@@ -26,9 +28,10 @@ pub(super) async fn create<'a>(call: &Call<'a>) -> Result<Output<'a>> {
         check_name(name, settings.grouped)?;
         check_dead_letter_queue(call, name, &settings).await?;
         add_tags(call, &mut settings)?;
-        match call.caller.client.queue(name).create(settings).await.map_err(Error::from) {
+        let queue = once(call, fence::as_of_now(call.caller, name).await?);
+        match effect(call, queue.create(settings).await) {
             Err(error) if call.should_repeat(&error) => {}
-            created => return created.map(|()| url_output(call, name)),
+            created => return created.map(|_| url_output(call, name)),
         }
     };
     let Some(different) = attributes::first_different(call, &known.description)? else {
@@ -37,9 +40,10 @@ pub(super) async fn create<'a>(call: &Call<'a>) -> Result<Output<'a>> {
     // An invalid attribute is reported as such.
     attributes::set(call, &mut known.description.settings.clone())
         .or_else(|_| attributes::initial(call).map(drop))?;
-    Err(Kind::QueueNameExists.because(format!(
+    let refusal = Kind::QueueNameExists.because(format!(
         "A queue already exists with the same name and a different value for attribute {different}"
-    )))
+    ));
+    unless_made_earlier(call, name, refusal).await.map(|()| url_output(call, name))
 }
 
 fn check_name(name: &str, is_fifo: bool) -> Result<()> {
@@ -101,12 +105,14 @@ fn url_output<'a>(call: &Call<'a>, name: &str) -> Output<'a> {
 }
 
 pub(super) async fn delete<'a>(call: &Call<'a>) -> Result<Output<'a>> {
-    call.caller.client.queue(call.queue_name()?).delete().await?;
+    let delete = async |queue| once(call, queue).delete().await;
+    effect(call, fence::change(call.caller, &call.queue_name()?, delete).await)?;
     Ok(call.done())
 }
 
 pub(super) async fn purge<'a>(call: &Call<'a>) -> Result<Output<'a>> {
-    call.caller.client.queue(call.queue_name()?).provided(Precondition::Exists).purge().await?;
+    let queue = once(call, fence::as_of_now(call.caller, &call.queue_name()?).await?);
+    effect(call, queue.provided(Precondition::Exists).purge().await)?;
     Ok(call.done())
 }
 
@@ -123,14 +129,31 @@ pub(super) async fn update<'a>(
     change: fn(&Call<'_>, &mut QueueSettings) -> Result<()>,
 ) -> Result<Output<'a>> {
     loop {
-        let known = call.describe().await?;
-        let mut settings = known.description.settings.clone();
-        change(call, &mut settings)?;
-        check_dead_letter_queue(call, &known.description.info.name, &settings).await?;
-        match call.unchanged(&known.description).set(settings).await.map_err(Error::from) {
+        match try_update(call, change).await {
+            Ok(()) => break,
             Err(error) if call.should_repeat(&error) => {}
-            set => return set.map(|()| call.done()),
+            Err(refusal) => break unless_made_earlier(call, &call.queue_name()?, refusal).await?,
         }
+    }
+    Ok(call.done())
+}
+
+async fn try_update(
+    call: &Call<'_>,
+    change: fn(&Call<'_>, &mut QueueSettings) -> Result<()>,
+) -> Result<()> {
+    let queue = once(call, fence::as_of_now(call.caller, &call.queue_name()?).await?);
+    let known = call.describe().await?;
+    let mut settings = known.description.settings.clone();
+    change(call, &mut settings)?;
+    check_dead_letter_queue(call, queue.name(), &settings).await?;
+    let is_so_already = settings == known.description.settings;
+    match queue.provided(Precondition::Revision(known.description.revision)).set(settings).await {
+        // True whoever has made the call before, as forked workers do that all set up their queue.
+        Err(QueueError::Refused { refusal: Refusal::Repeated { .. }, .. }) if is_so_already => {
+            Ok(())
+        }
+        set => effect(call, set).map(drop),
     }
 }
 

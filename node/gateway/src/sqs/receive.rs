@@ -4,13 +4,16 @@ use super::attributes::{VISIBILITY, WAIT};
 use super::call::Call;
 use super::content::{self, Attribute, DEDUPLICATION_HEADER, Digest, TRACE_HEADER};
 use super::error::Result;
+use super::invocation::id_of;
 use super::names::{ACCOUNT, Receipt, Seal, check_id, sequence_number};
 use super::output::Output;
-use crate::poll::{self, Poll};
+use crate::poll;
+use crate::receive::{Receive, settle};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use client::{Delivery, Description, GROUP_HEADER, Precondition, ReceiveMode, Received};
-use engine::agreement::LEVEL_CALLS;
+use client::{
+    Delivery, Description, GROUP_HEADER, Precondition, ReceiveMode, Received, Settlement,
+};
 use std::borrow::Cow;
 use std::time::Duration;
 
@@ -32,24 +35,29 @@ pub(super) async fn receive<'a>(call: &Call<'a>, queue: &Description) -> Result<
     let visibility = input.number("VisibilityTimeout", VISIBILITY.range())?;
     let visibility = u64::from(visibility.unwrap_or(VISIBILITY.of(settings)));
     let wait = input.number("WaitTimeSeconds", WAIT.range())?.unwrap_or(WAIT.of(settings));
-    check_id("ReceiveRequestAttemptId", input.text("ReceiveRequestAttemptId")?)?;
+    let attempt_id = input.text("ReceiveRequestAttemptId")?;
+    check_id("ReceiveRequestAttemptId", attempt_id)?;
+    let attempt_id = attempt_id.filter(|_| settings.grouped && call.caller.has_calls());
     let mut system_names = input.texts("MessageSystemAttributeNames")?;
     system_names.extend(input.texts("AttributeNames")?);
     let (seal, patterns) = (call.seal(&queue.info.name), input.texts("MessageAttributeNames")?);
     let lease_millis = (visibility * 1_000).max(1);
     let format = Format { call, queue, seal, lease_millis, system_names, patterns };
-    let poll = Poll {
+    let receive = Receive {
         queue: &queue.info.name,
         precondition: Precondition::Revision(queue.revision),
         max: input.number("MaxNumberOfMessages", 1..=10)?.unwrap_or(1),
         mode: ReceiveMode::Lease { millis: lease_millis },
-        wait: Duration::from_secs(wait.into()).saturating_sub(call.began.elapsed()),
+        id: attempt_id.map(|id| id_of([call.caller.name.as_bytes(), id.as_bytes()])),
     };
-    let (messages, leases) = poll::receive(call.caller, &poll).await?;
+    let wait = Duration::from_secs(wait.into()).saturating_sub(call.began.elapsed());
+    let (messages, leases) = poll::receive(call.caller, receive, wait).await?;
     let mut output = call.output();
-    if visibility == 0 {
-        // The client's next receive could come before even the shortest lease has ended.
-        leases.release().await;
+    if visibility == 0 && !messages.is_empty() {
+        // The client's next receive could come before even the shortest lease has ended. If this fails, it has.
+        let release = Settlement::Release { delay_millis: 0 };
+        let _ = settle(&call.caller.client.queue(receive.queue), &messages, release).await;
+        leases.keep();
     } else {
         output.leases = leases;
     }
@@ -96,7 +104,7 @@ impl Format<'_> {
 
     fn receipt_handle(&self, delivery: &Delivery) -> String {
         // The handle may go to any member.
-        let is_understood = self.call.gateway.node.level() >= LEVEL_CALLS;
+        let is_understood = self.call.caller.has_calls();
         let received_millis =
             is_understood.then(|| delivery.leased_until.millis().saturating_sub(self.lease_millis));
         self.seal.close_receipt(Receipt { handle: delivery.handle, received_millis })
@@ -114,7 +122,10 @@ impl Format<'_> {
         let Delivery { handle, message, attempt, .. } = delivery;
         let header = |name| message.headers.iter().find(|it| it.0 == name).map(|it| it.1.clone());
         let sender = if message.from.is_empty() { ACCOUNT } else { &message.from };
-        let is_dead_letter = message.to != self.queue.info.name;
+        let source = match self.call.caller.has_calls() {
+            true => received.source.as_ref(),
+            false => Some(&message.to).filter(|to| **to != self.queue.info.name),
+        };
         let is_fifo = self.queue.settings.grouped;
         let mut all = Vec::new();
         let mut add = |name, value: &dyn Fn() -> Option<String>| {
@@ -127,9 +138,9 @@ impl Format<'_> {
         add("ApproximateFirstReceiveTimestamp", &|| Some(first_delivered.millis().to_string()));
         add("ApproximateReceiveCount", &|| Some(attempt.to_string()));
         add("AWSTraceHeader", &|| header(TRACE_HEADER));
-        add("DeadLetterQueueSourceArn", &|| is_dead_letter.then(|| self.call.arn(&message.to)));
+        add("DeadLetterQueueSourceArn", &|| source.map(|source| self.call.arn(source)));
         add("MessageGroupId", &|| header(GROUP_HEADER));
-        add("MessageDeduplicationId", &|| match is_dead_letter && is_fifo {
+        add("MessageDeduplicationId", &|| match source.is_some() && is_fifo {
             // Tools send a dead letter back under this id, and its source may still remember the first.
             true => Some(uuid::Uuid::from_bytes(message.id.0).to_string()),
             false => header(DEDUPLICATION_HEADER),

@@ -5,13 +5,15 @@ use super::call::{Call, Entry};
 use super::content::{Attribute, DEDUPLICATION_HEADER, Digest, TRACE_HEADER, check_characters};
 use super::error::{Error, Kind, Result};
 use super::input::Value;
-use super::names::{check_id, sequence_number, uuid_of};
+use super::invocation::Invocation;
+use super::names::{check_id, sequence_number};
 use super::output::Output;
 use crate::exchange::header;
-use client::{Accepted, Description, GROUP_HEADER, NewMessage, QueueSettings, SendOptions};
+use client::{
+    Accepted, Description, GROUP_HEADER, NewMessage, Precondition, QueueSettings, SendOptions,
+};
 use engine::ids::MessageId;
 use ring::digest::{SHA256, digest};
-use xxhash_rust::xxh3::xxh3_128;
 
 const BATCH_BYTES_MAX: usize = 1 << 20;
 const DEDUPLICATION_WINDOW_MILLIS: u64 = 5 * 60 * 1_000;
@@ -37,15 +39,19 @@ struct Digests {
 
 pub(super) async fn send<'a>(call: &Call<'a>, queue: &Description) -> Result<Output<'a>> {
     let (rules, entries) = (Rules::of(&queue.settings), call.entries()?);
-    let invocation = invocation_of(call, &queue.info.name);
-    let (mut messages, mut checked, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let invocation = Invocation::of(call);
+    let (mut messages, mut valid, mut checked, mut bytes) = (Vec::new(), Vec::new(), Vec::new(), 0);
     for entry in &entries {
         rules.require_fifo_ids(call, entry.input)?;
         checked.push(rules.content(entry.input, &mut bytes).and_then(|(mut message, digests)| {
             let options = rules.options(entry.input, &mut message)?;
-            message.id = invocation.map(|invocation| message_id(invocation, entry, &digests.body));
+            let delay = entry.input.text("DelaySeconds")?.unwrap_or_default();
+            let group = options.group.as_deref().unwrap_or_default();
+            let names = [&queue.info.name, entry.id, group, delay];
+            message.id = invocation.map(|invocation| invocation.message_id(names, &message));
             // After the id is made: tracers and balancers give each attempt another header.
             add_trace_header(call, &mut message);
+            valid.push((entry, message.id));
             messages.push((message, options));
             Ok(digests)
         }));
@@ -56,9 +62,13 @@ pub(super) async fn send<'a>(call: &Call<'a>, queue: &Description) -> Result<Out
         )));
     }
     let mut accepted = match messages.is_empty() {
-        true => call.confirm(queue).await.map(|()| Vec::new())?.into_iter(),
-        false => call.unchanged(queue).send_many(messages).await?.into_iter(),
+        true => call.confirm(queue).await.map(|()| Vec::new())?,
+        false => call.unchanged(queue).send_many(messages).await?,
     };
+    if invocation.is_some_and(|it| it.is_first) && accepted.iter().any(|it| it.sent.duplicate) {
+        Box::pin(store_anew(call, queue, &valid, &mut accepted)).await?;
+    }
+    let mut accepted = accepted.into_iter();
     let mut with_receipt = |digests| (digests, accepted.next().expect("one for each message"));
     let mut results: Vec<_> = checked.into_iter().map(|it| it.map(&mut with_receipt)).collect();
     if call.is_batch() {
@@ -67,6 +77,32 @@ pub(super) async fn send<'a>(call: &Call<'a>, queue: &Description) -> Result<Out
     let mut output = call.output();
     rules.write(&mut output, &results.remove(0)?);
     Ok(output)
+}
+
+/// Stores the entries of a first attempt whose ids were known, under fresh ids. Its caller still waits, and so has not
+/// repeated it: what is stored under those ids is another call's.
+async fn store_anew(
+    call: &Call<'_>,
+    queue: &Description,
+    entries: &[(&Entry<'_>, Option<MessageId>)],
+    accepted: &mut [Accepted],
+) -> Result<()> {
+    let (rules, mut messages, mut places) = (Rules::of(&queue.settings), Vec::new(), Vec::new());
+    for ((entry, id), place) in entries.iter().zip(accepted) {
+        if place.sent.duplicate && Some(place.id) == *id {
+            let (mut message, _) = rules.content(entry.input, &mut 0)?;
+            let options = rules.options(entry.input, &mut message)?;
+            add_trace_header(call, &mut message);
+            messages.push((message, options));
+            places.push(place);
+        }
+    }
+    if !messages.is_empty() {
+        let queue = call.caller.client.queue(&queue.info.name).provided(Precondition::Exists);
+        let stored = queue.send_many(messages).await?;
+        places.into_iter().zip(stored).for_each(|(place, stored)| *place = stored);
+    }
+    Ok(())
 }
 
 /// `X-Amzn-Trace-Id` becomes the `AWSTraceHeader` of a message that has none.
@@ -78,21 +114,6 @@ fn add_trace_header(call: &Call<'_>, message: &mut NewMessage) {
     {
         message.headers.push((TRACE_HEADER.to_owned(), trace.to_owned()));
     }
-}
-
-/// Names a call of an SDK through all its retries. PHP's spells the header differently.
-fn invocation_of(call: &Call<'_>, queue: &str) -> Option<u128> {
-    let spellings = ["amz-sdk-invocation-id", "aws-sdk-invocation-id"];
-    let id = spellings.into_iter().find_map(|name| header(call.request, name))?;
-    let parts = [id, call.signature.access_key(), queue];
-    (!id.is_empty()).then(|| xxh3_128(parts.join("\n").as_bytes()))
-}
-
-/// The engine stores one message for each id. The body counts, so that a client that reuses an invocation id for
-/// another message does not lose it.
-fn message_id(invocation: u128, entry: &Entry<'_>, body: &Digest) -> MessageId {
-    let parts = [&invocation.to_le_bytes(), body.as_str().as_bytes(), entry.id.as_bytes()];
-    MessageId(uuid_of(xxh3_128(&parts.concat()).to_le_bytes()).into_bytes())
 }
 
 impl Rules {

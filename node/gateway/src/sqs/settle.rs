@@ -3,9 +3,10 @@
 use super::attributes::VISIBILITY;
 use super::call::{Call, Entry};
 use super::error::{Error, Result};
+use super::invocation::Invocation;
 use super::names::Receipt;
 use super::output::Output;
-use client::{Description, Settled, Settlement};
+use client::{Description, Handle, QueueError, Refusal, Settled, Settlement};
 
 pub(super) async fn settle<'a>(call: &Call<'a>, queue: &Description) -> Result<Output<'a>> {
     let (entries, seal) = (call.entries()?, call.seal(&queue.info.name));
@@ -17,13 +18,17 @@ pub(super) async fn settle<'a>(call: &Call<'a>, queue: &Description) -> Result<O
         let settlement = if is_delete { Settlement::Acknowledge } else { visibility(entry)? };
         let receipt = seal.open_receipt(handle)?;
         check_total(receipt, settlement, now_millis)?;
-        deliveries.push((receipt.handle, settlement));
+        deliveries.push((receipt.handle, for_any_handle(call, settlement)));
         Ok(handle)
     };
     let checked: Vec<Result<&str>> = entries.iter().map(check).collect();
     let mut settled = match deliveries.is_empty() {
         true => call.confirm(queue).await.map(|()| Vec::new())?.into_iter(),
-        false => call.unchanged(queue).settle(&deliveries).await?.into_iter(),
+        false => match Invocation::of(call).filter(|_| !is_delete && call.caller.has_calls()) {
+            Some(invocation) => Box::pin(hide_once(call, queue, invocation, deliveries)).await?,
+            None => call.unchanged(queue).settle(&deliveries).await?,
+        }
+        .into_iter(),
     };
     let mut judge = |handle| {
         let reason = match settled.next().expect("one for each delivery") {
@@ -40,6 +45,41 @@ pub(super) async fn settle<'a>(call: &Call<'a>, queue: &Description) -> Result<O
         return Ok(call.batch_output(&entries, &results, |_, ()| {}));
     }
     results.remove(0).map(|()| call.done())
+}
+
+/// On Amazon's standard queues every handle that a message has had works, also after others have received it.
+fn for_any_handle(call: &Call<'_>, settlement: Settlement) -> Settlement {
+    match settlement {
+        _ if !call.caller.has_calls() => settlement,
+        Settlement::Acknowledge => Settlement::Remove,
+        Settlement::Extend { lease_millis } => Settlement::Hide { millis: lease_millis },
+        _ => Settlement::Hide { millis: 0 },
+    }
+}
+
+/// Changes visibilities so that a late copy cannot undo what came after the call. Each entry has an id of its own, so
+/// that a repetition learns of each how it ended.
+async fn hide_once(
+    call: &Call<'_>,
+    queue: &Description,
+    invocation: Invocation,
+    deliveries: Vec<(Handle, Settlement)>,
+) -> Result<Vec<Settled>> {
+    let start = |delivery: (Handle, Settlement)| {
+        let millis = if let Settlement::Hide { millis } = delivery.1 { millis } else { 0 };
+        let id = invocation.entry_id([delivery.0.to_string().as_bytes(), &millis.to_le_bytes()]);
+        let queue = call.unchanged(queue).once(id);
+        // Tasks, so that all entries go into one block.
+        tokio::task::spawn_local(async move { queue.settle(&[delivery]).await })
+    };
+    let mut settled = Vec::new();
+    for task in Vec::from_iter(deliveries.into_iter().map(start)) {
+        settled.push(match task.await.expect("a settlement does not panic") {
+            Err(QueueError::Refused { refusal: Refusal::Repeated { .. }, .. }) => Settled::Done,
+            one => one?[0],
+        });
+    }
+    Ok(settled)
 }
 
 /// A message stays hidden for at most 12 hours from its receive, counted in whole seconds.

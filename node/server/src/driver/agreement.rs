@@ -12,6 +12,7 @@ use engine::access::User;
 use engine::agreement::{Agreement, LEVEL_SETTINGS, ReplicatedSettings};
 use engine::api::{AskError, Rejection};
 use engine::limits::{self, Limits};
+use engine::replica::Input;
 use engine::time::Micros;
 use engine::wire::operator::{Question, Told};
 
@@ -89,6 +90,11 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             Question::Holders(tokens) => {
                 let tokens = tokens.iter().take(limits::MESSAGES_PER_RECEIVE_MAX);
                 Told::Holders(tokens.map(|token| self.holder(*token)).collect())
+            }
+            // It has no answer.
+            Question::Unwatch { request } => {
+                let forgotten = self.clients.forget(connection, *request);
+                return forgotten.into_iter().for_each(|token| self.step(Input::Forget { token }));
             }
             Question::Http => Told::Http(self.http_url.clone()),
             Question::Users => {

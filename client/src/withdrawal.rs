@@ -1,0 +1,47 @@
+//! Takes back the calls that were made for somebody who has gone, as the gateway's are when an HTTP client hangs up.
+//!
+//! A withdrawn call ends as at its deadline: what was not sent never is, and what was sent is not sent again. Only a
+//! receive that was sent still gets its answer, so that its messages can be given back. Next: `driver`.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::mpsc;
+
+/// Ends calls before their deadline; see [`Client::with_withdrawal`](crate::Client::with_withdrawal).
+#[derive(Clone, Debug, Default)]
+pub struct Withdrawal(Arc<Shared>);
+
+#[derive(Debug, Default)]
+struct Shared {
+    is_withdrawn: AtomicBool,
+    /// Wakes each driver that may have such calls.
+    drivers: Mutex<Vec<mpsc::Sender<()>>>,
+}
+
+impl Withdrawal {
+    /// Withdraws all present and future calls.
+    pub fn withdraw(&self) {
+        self.0.is_withdrawn.store(true, Ordering::Release);
+        for driver in self.drivers().drain(..) {
+            // A full channel has a wake-up already, and a closed one has no calls.
+            let _ = driver.try_send(());
+        }
+    }
+
+    /// Whether [`withdraw`](Self::withdraw) was called.
+    #[must_use]
+    pub fn is_withdrawn(&self) -> bool {
+        self.0.is_withdrawn.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn register(&self, driver: &mpsc::Sender<()>) {
+        let mut drivers = self.drivers();
+        if !drivers.iter().any(|known| known.same_channel(driver)) {
+            drivers.push(driver.clone());
+        }
+    }
+
+    fn drivers(&self) -> MutexGuard<'_, Vec<mpsc::Sender<()>>> {
+        self.0.drivers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,153 @@
+//! One user's connections to the cluster, and what the listener remembers of queues for that user.
+//!
+//! The cluster sees an ordinary client, so rights, verified senders and the audit log apply unchanged.
+
+use crate::ports::Environment;
+use crate::traffic::Traffic;
+use client::{Client, ConnectError, Description, Options, Pass, QueueError};
+use engine::access::User;
+use engine::ids::ClusterId;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::sync::OnceCell;
+use tokio::time::Instant;
+
+/// How long a call may take. Below the 30 s after which the first SDKs give up.
+pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(25);
+/// Clients of one account; all but the first connect only when receives overlap.
+pub(crate) const CLIENTS_MAX: usize = 4;
+/// The receives that one client keeps in flight.
+const RECEIVES_PER_CLIENT: usize = 4;
+/// The cached descriptions of one account. The cache starts again when it is full.
+const CACHE_BYTES_MAX: usize = 4 << 20;
+/// Queues without a request whose traffic is remembered.
+const IDLE_TRAFFIC_MAX: usize = 1_024;
+/// An estimate for a description without attributes and tags.
+const DESCRIPTION_BYTES: usize = 1 << 10;
+
+/// How to connect.
+pub(crate) struct Dial {
+    pub(crate) cluster: ClusterId,
+    pub(crate) addresses: Vec<String>,
+    pub(crate) pass: Option<Pass>,
+    /// Whether to connect to every member, with several clients; otherwise one client keeps to the leader.
+    pub(crate) is_full: bool,
+    pub(crate) environment: Rc<Environment>,
+}
+
+impl Dial {
+    async fn connect(&self) -> Result<Client, ConnectError> {
+        let cluster = Some(self.cluster);
+        let options =
+            Options { timeout: CALL_TIMEOUT, cluster, ..self.environment.client_options() };
+        match &self.pass {
+            Some(pass) => Client::connect_as(pass.clone(), options).await,
+            None => Client::connect(&self.addresses, options).await,
+        }
+    }
+}
+
+/// What all requests of one user share.
+pub(crate) struct Account {
+    pub(crate) client: Client,
+    /// `None` for callers without a pass and for the administrator, whom no rights limit.
+    pub(crate) user: Option<User>,
+    /// Empty without a pass.
+    pub(crate) name: String,
+    dial: Dial,
+    /// Each receive in flight holds a reference to its lane.
+    lanes: [Rc<OnceCell<Client>>; CLIENTS_MAX],
+    cache: RefCell<BTreeMap<String, Rc<Known>>>,
+    cache_bytes: Cell<usize>,
+    traffic: RefCell<BTreeMap<String, Rc<Traffic>>>,
+    traffic_max: Cell<usize>,
+}
+
+/// A queue as it was last described. Act on it only with its revision as the precondition.
+pub(crate) struct Known {
+    pub(crate) description: Description,
+    /// When a receive last got all that it asked for, unless a later one got less.
+    pub(crate) filled_at: Cell<Option<Instant>>,
+}
+
+impl Account {
+    pub(crate) async fn connect(dial: Dial, user: Option<User>) -> Result<Self, ConnectError> {
+        let client = dial.connect().await?;
+        if !dial.is_full {
+            client.keep_to_leader();
+        }
+        let lane =
+            |at| Rc::new(OnceCell::new_with((at == 0 || !dial.is_full).then(|| client.clone())));
+        Ok(Self {
+            lanes: std::array::from_fn(lane),
+            name: dial.pass.as_ref().map(|pass| pass.user.clone()).unwrap_or_default(),
+            client,
+            user,
+            dial,
+            cache: RefCell::default(),
+            cache_bytes: Cell::new(0),
+            traffic: RefCell::default(),
+            traffic_max: Cell::new(IDLE_TRAFFIC_MAX),
+        })
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.dial.is_full
+    }
+
+    /// A client with room for a receive, or else the least busy one, and a value to hold during the receive.
+    pub(crate) async fn lane(&self) -> (Client, impl Sized + use<>) {
+        let load = |lane: &&Rc<_>| Rc::strong_count(lane).max(RECEIVES_PER_CLIENT);
+        let lane = self.lanes.iter().min_by_key(load).expect("there are lanes").clone();
+        let client = lane.get_or_try_init(|| Box::pin(self.dial.connect())).await;
+        (client.unwrap_or(&self.client).clone(), lane)
+    }
+
+    pub(crate) fn cached(&self, queue: &str) -> Option<Rc<Known>> {
+        self.cache.borrow().get(queue).cloned()
+    }
+
+    /// What this user's requests for a queue share.
+    pub(crate) fn traffic(&self, queue: &str) -> Rc<Traffic> {
+        let mut all = self.traffic.borrow_mut();
+        if let Some(traffic) = all.get(queue) {
+            return traffic.clone();
+        }
+        if all.len() >= self.traffic_max.get() {
+            all.retain(|_, traffic| Rc::strong_count(traffic) > 1);
+            self.traffic_max.set(all.len() + IDLE_TRAFFIC_MAX);
+        }
+        all.entry(queue.to_owned()).or_default().clone()
+    }
+
+    /// Caches the result of a linearizable read.
+    pub(crate) fn remember(
+        &self,
+        queue: &str,
+        described: Result<Description, QueueError>,
+    ) -> Result<Rc<Known>, QueueError> {
+        let mut cache = self.cache.borrow_mut();
+        let old = cache.remove(queue);
+        self.cache_bytes.update(|bytes| bytes - old.as_ref().map_or(0, |old| old.bytes()));
+        let filled_at = Cell::new(old.and_then(|old| old.filled_at.get()));
+        let known = Rc::new(Known { description: described?, filled_at });
+        if self.cache_bytes.get() + known.bytes() > CACHE_BYTES_MAX {
+            cache.clear();
+            self.cache_bytes.set(0);
+        }
+        self.cache_bytes.update(|bytes| bytes + known.bytes());
+        cache.insert(queue.to_owned(), known.clone());
+        Ok(known)
+    }
+}
+
+impl Known {
+    fn bytes(&self) -> usize {
+        let settings = &self.description.settings;
+        let pairs = settings.attributes.iter().chain(&settings.tags);
+        let each = pairs.map(|(name, value)| size_of::<[String; 2]>() + name.len() + value.len());
+        DESCRIPTION_BYTES + each.sum::<usize>()
+    }
+}

@@ -1,0 +1,34 @@
+//! Makes a change of a queue harmless if it arrives late.
+//!
+//! A command that is on the wire cannot be taken back, and may be applied long after its caller has gone, repeated the
+//! call elsewhere, and sent new messages. So it carries the point in the log at which its caller was still there, and
+//! touches nothing that came later. Next: `sqs::invocation` for calls that have an id as well.
+
+use crate::account::CALL_TIMEOUT;
+use crate::caller::Caller;
+use client::{Queue, QueueError, Refusal};
+use tokio::time::Instant;
+
+/// A handle whose changes apply to the queue as it is now.
+pub(crate) async fn as_of_now(caller: &Caller, queue: &str) -> Result<Queue, QueueError> {
+    // Even below the level of fences: a caller who goes while no leader answers leaves nothing on the wire.
+    let queue = caller.client.queue(queue);
+    let index = queue.read_index().await?;
+    Ok(if caller.has_calls() { queue.as_of(index) } else { queue })
+}
+
+/// Runs a change as of now, and again if the queue was created or deleted in between.
+pub(crate) async fn change<T>(
+    caller: &Caller,
+    queue: &str,
+    change: impl AsyncFn(Queue) -> Result<T, QueueError>,
+) -> Result<T, QueueError> {
+    let deadline = Instant::now() + CALL_TIMEOUT;
+    loop {
+        match change(as_of_now(caller, queue).await?).await {
+            Err(QueueError::Refused { refusal: Refusal::Changed, .. })
+                if Instant::now() < deadline => {}
+            done => return done,
+        }
+    }
+}

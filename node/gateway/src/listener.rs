@@ -1,0 +1,159 @@
+//! Accepts connections, within a bound that idle ones cannot use up.
+//!
+//! At the bound the connection that has been idle longest makes room. If none is idle, a few spare places remain, so
+//! that health probes are answered. Next: `connection` and `metrics`, which serve what is accepted.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout};
+
+const SPARE_PLACES: usize = 8;
+/// A connection that has been idle for less than this may have a request on its way.
+const IDLE_MIN: Duration = Duration::from_millis(100);
+/// Pause while there is no place, or after a connection could not be accepted.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
+/// The listener closes once no connection has come for this long, or after so many more.
+const LAST_ACCEPT_TIMEOUT: Duration = Duration::from_millis(1);
+const LAST_ACCEPTS_MAX: usize = 4_096;
+
+/// The connections of one listener.
+#[derive(Default)]
+pub(crate) struct Places {
+    max: usize,
+    open: Cell<usize>,
+    /// Since when each idle connection is idle, and how to end it; the oldest first.
+    idle: RefCell<BTreeMap<u64, (Instant, Rc<Notify>)>>,
+    idle_last: Cell<u64>,
+    left: Notify,
+}
+
+/// The place of one connection. It begins as idle.
+pub(crate) struct Place {
+    places: Rc<Places>,
+    idle_as: Cell<Option<u64>>,
+    eviction: Rc<Notify>,
+    /// Whether it is beyond the bound.
+    pub(crate) is_spare: bool,
+}
+
+impl Places {
+    pub(crate) fn new(max: usize) -> Rc<Self> {
+        Rc::new(Self { max, ..Self::default() })
+    }
+
+    /// Spawns `serve` for each connection until `close` completes, and then closes the socket.
+    pub(crate) async fn accept_all<F: Future + 'static>(
+        self: &Rc<Self>,
+        socket: TcpListener,
+        close: impl Future<Output = ()>,
+        serve: impl Fn(TcpStream, Place) -> F,
+    ) {
+        let admit = |stream| {
+            let is_spare = self.open.get() >= self.max && !self.evict();
+            let served = serve(stream, Place::new(self.clone(), is_spare));
+            tokio::task::spawn_local(async { drop(served.await) });
+        };
+        let mut close = pin!(close);
+        loop {
+            tokio::select! {
+                biased;
+                () = &mut close => break,
+                stream = self.accept(&socket) => admit(stream),
+            }
+        }
+        // The kernel resets what it has accepted and we have not, and proxies do not repeat a request that they wrote.
+        for _ in 0..LAST_ACCEPTS_MAX {
+            let Ok(stream) = timeout(LAST_ACCEPT_TIMEOUT, self.accept(&socket)).await else {
+                break;
+            };
+            admit(stream);
+        }
+    }
+
+    async fn accept(&self, socket: &TcpListener) -> TcpStream {
+        loop {
+            if self.open.get() >= self.max + SPARE_PLACES {
+                self.evict();
+                let _in_time = timeout(ACCEPT_PAUSE, self.left.notified()).await;
+            } else if let Ok((stream, _)) = socket.accept().await {
+                return stream;
+            } else {
+                sleep(ACCEPT_PAUSE).await;
+            }
+        }
+    }
+
+    fn evict(&self) -> bool {
+        let mut idle = self.idle.borrow_mut();
+        let oldest = idle.first_entry().filter(|oldest| oldest.get().0.elapsed() >= IDLE_MIN);
+        oldest.map(|oldest| oldest.remove().1.notify_one()).is_some()
+    }
+
+    /// Whether anybody has ever connected.
+    pub(crate) fn is_used(&self) -> bool {
+        self.idle_last.get() > 0
+    }
+
+    /// Completes when no connection is open.
+    pub(crate) async fn emptied(&self) {
+        while self.open.get() > 0 {
+            self.left.notified().await;
+        }
+    }
+}
+
+impl Place {
+    fn new(places: Rc<Places>, is_spare: bool) -> Self {
+        places.open.update(|open| open + 1);
+        let place = Self { places, idle_as: Cell::new(None), eviction: Rc::default(), is_spare };
+        place.set_idle();
+        place
+    }
+
+    /// The connection waits for a request, so nothing is lost if it ends.
+    pub(crate) fn set_idle(&self) {
+        if !self.is_idle() {
+            let number = self.places.idle_last.get() + 1;
+            self.places.idle_last.set(number);
+            self.places.idle.borrow_mut().insert(number, (Instant::now(), self.eviction.clone()));
+            self.idle_as.set(Some(number));
+        }
+    }
+
+    pub(crate) fn set_busy(&self) {
+        if let Some(number) = self.idle_as.take() {
+            self.places.idle.borrow_mut().remove(&number);
+        }
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        self.idle_as.get().is_some()
+    }
+
+    /// Completes when the connection is idle and has to make room.
+    pub(crate) async fn evicted(&self) {
+        self.eviction.notified().await;
+        // A request may have come since it was chosen.
+        while !self.is_idle() {
+            self.eviction.notified().await;
+        }
+    }
+
+    /// The bound, for an error.
+    pub(crate) fn max(&self) -> usize {
+        self.places.max
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        self.set_busy();
+        self.places.open.update(|open| open - 1);
+        self.places.left.notify_waiters();
+    }
+}

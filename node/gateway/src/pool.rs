@@ -1,0 +1,132 @@
+//! A bounded number of bytes, which requests reserve and give back.
+//!
+//! Unlike a semaphore it serves the smallest waiter first, and tells its holders that somebody waits, so that those who
+//! stall can be ended. Next: `budget` for the pools that there are.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::task::{Poll, Waker};
+
+#[derive(Clone)]
+pub(crate) struct Pool(Rc<State>);
+
+struct State {
+    bytes_max: usize,
+    used: Cell<usize>,
+    waiters: RefCell<BTreeMap<Ticket, Waker>>,
+    tickets: Cell<u64>,
+}
+
+/// The bytes wanted, and the order of arrival.
+type Ticket = (usize, u64);
+
+/// Bytes that count against a pool until this is dropped.
+pub(crate) struct Charge {
+    pool: Pool,
+    bytes: usize,
+}
+
+/// A place among the waiters.
+struct Waiting<'a>(&'a Pool, Ticket);
+
+impl Pool {
+    pub(crate) fn new(bytes_max: usize) -> Self {
+        let (used, waiters, tickets) = Default::default();
+        Self(Rc::new(State { bytes_max, used, waiters, tickets }))
+    }
+
+    /// Waits for room. More than the pool holds is granted when it is empty.
+    pub(crate) async fn reserve(&self, bytes: usize) -> Charge {
+        let state = &self.0;
+        let waiting = Waiting(self, (bytes, state.tickets.replace(state.tickets.get() + 1)));
+        poll_fn(|cx| {
+            let mut waiters = state.waiters.borrow_mut();
+            let is_first = waiters.keys().next().is_none_or(|first| *first >= waiting.1);
+            if is_first && state.used.get() + bytes.min(state.bytes_max) <= state.bytes_max {
+                return Poll::Ready(());
+            }
+            waiters.insert(waiting.1, cx.waker().clone());
+            Poll::Pending
+        })
+        .await;
+        self.charge(bytes)
+    }
+
+    /// Counts bytes that are in memory already, even beyond the bound.
+    pub(crate) fn charge(&self, bytes: usize) -> Charge {
+        self.0.used.update(|used| used + bytes);
+        Charge { pool: self.clone(), bytes }
+    }
+
+    /// Whether somebody waits, or more is held than the bound.
+    pub(crate) fn is_contended(&self) -> bool {
+        self.0.used.get() > self.0.bytes_max || !self.0.waiters.borrow().is_empty()
+    }
+
+    fn wake_first(&self) {
+        self.0.waiters.borrow().values().take(1).for_each(Waker::wake_by_ref);
+    }
+}
+
+impl Charge {
+    pub(crate) fn is_contended(&self) -> bool {
+        self.pool.is_contended()
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.pool.0.used.update(|used| used - self.bytes);
+        self.pool.wake_first();
+    }
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        if self.0.0.waiters.borrow_mut().remove(&self.1).is_some() {
+            self.0.wake_first();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::pin::{Pin, pin};
+    use std::task::Context;
+
+    fn granted(reservation: Pin<&mut impl Future<Output = Charge>>) -> Option<Charge> {
+        match reservation.poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(charge) => Some(charge),
+            Poll::Pending => None,
+        }
+    }
+
+    #[test]
+    fn the_smallest_waiter_is_served_first_and_holders_learn_that_somebody_waits() {
+        let pool = Pool::new(10);
+        let all = pool.charge(10);
+        assert!(!all.is_contended());
+        let (mut large, mut small) = (pin!(pool.reserve(9)), pin!(pool.reserve(2)));
+        assert!(granted(large.as_mut()).is_none() && granted(small.as_mut()).is_none());
+        assert!(all.is_contended());
+        drop(all);
+        assert!(granted(large.as_mut()).is_none());
+        let small = granted(small).expect("it is first");
+        assert!(granted(large.as_mut()).is_none());
+        drop(small);
+        assert!(granted(large).is_some() && !pool.is_contended());
+    }
+
+    #[test]
+    fn more_than_the_bound_is_granted_alone_and_a_waiter_that_leaves_holds_up_nobody() {
+        let pool = Pool::new(10);
+        let huge = granted(pin!(pool.reserve(99))).expect("the pool is empty");
+        let mut gone = Box::pin(pool.reserve(1));
+        assert!(granted(gone.as_mut()).is_none());
+        drop((gone, huge));
+        assert!(granted(pin!(pool.reserve(10))).is_some());
+    }
+}

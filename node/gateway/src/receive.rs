@@ -1,0 +1,128 @@
+//! One receive, and the return of messages that never reached their receiver.
+//!
+//! A receive runs in a task that outlives its request: a command that was sent may be applied at any later time. The
+//! task gives the messages back unless it hears that their answer was written. Next: `poll`, which waits for messages.
+
+use crate::account::CALL_TIMEOUT;
+use crate::caller::Caller;
+use crate::exchange::Response;
+use client::{
+    CallError, CallId, Precondition, Queue, QueueError, ReceiveMode, Received, Settled, Settlement,
+    Unknown,
+};
+use engine::limits::LEASE_MILLIS_DEFAULT;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout};
+
+/// How long the task waits for the answer, and again for the return. After that the leases end by themselves.
+const TASK_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// What to receive.
+#[derive(Clone, Copy)]
+pub(crate) struct Receive<'a> {
+    pub(crate) queue: &'a str,
+    pub(crate) precondition: Precondition,
+    pub(crate) max: u32,
+    pub(crate) mode: ReceiveMode,
+    /// A receive that is repeated under this id gets the same messages.
+    pub(crate) id: Option<CallId>,
+}
+
+/// Leases whose receiver does not have them yet. Dropping them gives their messages back.
+#[derive(Default)]
+#[must_use]
+pub(crate) struct Leases(Option<oneshot::Sender<()>>);
+
+impl Leases {
+    /// Keeps the leases if this response is written.
+    pub(crate) fn attach(self, response: &mut Response) {
+        if self.0.is_some() {
+            response.extensions_mut().insert(Arc::new(self));
+        }
+    }
+
+    pub(crate) fn detach(response: &mut Response) -> Option<Self> {
+        response.extensions_mut().remove::<Arc<Self>>().and_then(Arc::into_inner)
+    }
+
+    pub(crate) fn keep(self) {
+        // The task is gone only if the gateway is.
+        let _ = self.0.map(|task| task.send(()));
+    }
+}
+
+/// Receives without waiting.
+pub(crate) async fn now(
+    caller: &Caller,
+    receive: Receive<'_>,
+) -> Result<(Vec<Received>, Leases), QueueError> {
+    // A take that came late would destroy messages that nobody gets. So it leases, and removes what it has in hand.
+    let is_take = receive.mode == ReceiveMode::Take;
+    let lease = ReceiveMode::Lease { millis: LEASE_MILLIS_DEFAULT };
+    let leased = lease_in_task(
+        caller,
+        Receive { mode: if is_take { lease } else { receive.mode }, ..receive },
+    );
+    let fetched = caller.fetch(receive.queue, leased, |(all, _)| {
+        all.iter().map(|it| &it.delivery.message).collect()
+    });
+    let (mut messages, leases) = fetched.await?;
+    if !is_take || messages.is_empty() {
+        return Ok((messages, leases));
+    }
+    let removed =
+        settle(&caller.client.queue(receive.queue), &messages, Settlement::Acknowledge).await?;
+    let mut is_removed = removed.into_iter().map(|settled| settled == Settled::Done);
+    messages.retain(|_| is_removed.next() == Some(true));
+    leases.keep();
+    Ok((messages, Leases::default()))
+}
+
+/// Settles all these messages in the same way.
+pub(crate) async fn settle(
+    queue: &Queue,
+    messages: &[Received],
+    settlement: Settlement,
+) -> Result<Vec<Settled>, QueueError> {
+    queue.settle(&Vec::from_iter(messages.iter().map(|it| (it.delivery.handle, settlement)))).await
+}
+
+async fn lease_in_task(
+    caller: &Caller,
+    Receive { queue, precondition, max, mode, id }: Receive<'_>,
+) -> Result<(Vec<Received>, Leases), QueueError> {
+    let (client, lane) = caller.lane().await;
+    let client = client.with_timeout(TASK_TIMEOUT);
+    let source = client.with_withdrawal(&caller.withdrawal).queue(queue).provided(precondition);
+    let source = id.into_iter().fold(source, Queue::once);
+    let give_back = match caller.has_calls() {
+        true => Settlement::Return,
+        false => Settlement::Release { delay_millis: 0 },
+    };
+    let (queue, busy) = (client.queue(queue), caller.resources.background.subscribe());
+    let (answer, answered) = oneshot::channel();
+    tokio::task::spawn_local(async move {
+        let received = source.receive(max, mode).await;
+        drop(lane);
+        let unseen = received.iter().flatten().filter(|it| !it.is_repeated);
+        let returns = Vec::from_iter(unseen.map(|it| (it.delivery.handle, give_back)));
+        let (keep, kept) = oneshot::channel();
+        let leases = Leases((!returns.is_empty()).then_some(keep));
+        drop(answer.send(received.map(|messages| (messages, leases))));
+        if !returns.is_empty() && kept.await.is_err() {
+            // If this fails, the leases end by themselves.
+            let _ = queue.settle(&returns).await;
+        }
+        drop(busy);
+    });
+    let began = Instant::now();
+    let answered = timeout(CALL_TIMEOUT, answered);
+    if let Some(Ok(Ok(received))) = caller.resources.lifecycle.unless_cut_off(answered).await {
+        return received;
+    }
+    caller.withdrawal.withdraw();
+    let trouble = "no leader answers this node; what the receive gets is given back".to_owned();
+    Err(CallError::from(Unknown::Deadline { timeout: began.elapsed(), trouble }).into())
+}

@@ -1,0 +1,117 @@
+//! One call of an SDK, through all its attempts.
+//!
+//! SDKs repeat a call under its invocation id. But a process that was forked, or restored from a snapshot, gives the
+//! same ids to other calls. So all of a request counts, and two first attempts are never one call. Next: `send` for
+//! messages, `fence` for late copies of calls without an id.
+
+use super::call::Call;
+use super::error::{Error, Result};
+use super::names::uuid_of;
+use crate::exchange::header;
+use client::{CallId, NewMessage, Precondition, Queue, QueueError, QueueSettings, Refusal};
+use engine::ids::MessageId;
+use xxhash_rust::xxh3::Xxh3Default;
+
+/// What a request says about its call.
+#[derive(Clone, Copy)]
+pub(super) struct Invocation {
+    id: CallId,
+    /// Whether it says that no attempt went before. Older SDKs do not count theirs.
+    pub(super) is_first: bool,
+}
+
+/// How a change ended that did not fail.
+pub(super) enum Effect<T> {
+    Now(T),
+    /// An earlier attempt made it. Holds the id of its move task, if it has one.
+    Earlier(u64),
+}
+
+impl Invocation {
+    pub(super) fn of(call: &Call<'_>) -> Option<Self> {
+        // PHP's SDK spells the header differently.
+        let spellings = ["amz-sdk-invocation-id", "aws-sdk-invocation-id"];
+        let id = spellings.into_iter().find_map(|name| header(call.request, name))?;
+        let counters = header(call.request, "amz-sdk-request").unwrap_or_default();
+        let is_first = counters.split(';').any(|counter| counter.trim() == "attempt=1");
+        let parts = [id, call.signature.access_key(), call.action];
+        (!id.is_empty()).then(|| Self { id: id_of(parts.map(str::as_bytes)), is_first })
+    }
+
+    /// The id of one entry of the call.
+    pub(super) fn entry_id<'a>(&'a self, entry: impl IntoIterator<Item = &'a [u8]>) -> CallId {
+        id_of([&self.id.0[..]].into_iter().chain(entry))
+    }
+
+    /// The id of a message that its sender has addressed with these `names`.
+    pub(super) fn message_id(&self, names: [&str; 4], message: &NewMessage) -> MessageId {
+        let headers = message.headers.iter().flat_map(|(name, value)| [name.as_str(), value]);
+        let texts = names.into_iter().chain(headers);
+        let id = self.entry_id(texts.map(str::as_bytes).chain([&message.body[..]]));
+        MessageId(uuid_of(id.0).into_bytes())
+    }
+}
+
+/// A hash of these parts and of where each ends.
+pub(super) fn id_of<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> CallId {
+    let mut hash = Xxh3Default::new();
+    for part in parts {
+        hash.update(&(part.len() as u64).to_le_bytes());
+        hash.update(part);
+    }
+    CallId(hash.digest128().to_le_bytes())
+}
+
+/// The id under which the log remembers a change of a queue.
+fn change_id(call: &Call<'_>) -> Option<CallId> {
+    let query = call.request.uri().query().unwrap_or_default();
+    // Each attempt of a call that is signed in its URL has another signature.
+    let parameters = query.split('&').filter(|pair| !pair.starts_with("X-Amz-")).map(str::as_bytes);
+    let invocation = Invocation::of(call).filter(|_| call.caller.has_calls())?;
+    Some(invocation.entry_id(parameters.chain([&call.request.body()[..]])))
+}
+
+/// The queue, for a change that all attempts of this call make once.
+pub(super) fn once(call: &Call<'_>, queue: Queue) -> Queue {
+    change_id(call).into_iter().fold(queue, Queue::once)
+}
+
+/// Reads the result of a change that was made [`once`].
+pub(super) fn effect<T>(call: &Call<'_>, result: Result<T, QueueError>) -> Result<Effect<T>> {
+    match result {
+        Ok(value) => Ok(Effect::Now(value)),
+        // This is another call under the same id, or a late first attempt whose hang-up a proxy has hidden. To make the
+        // change could destroy messages, and to report success could be false.
+        Err(QueueError::Refused { refusal: Refusal::Repeated { .. }, .. }) if is_first(call) => {
+            Err(Error::invalid(
+                "An equal call was made under this amz-sdk-invocation-id already, so this one has changed nothing. \
+                 Call again, and create the SDK's client after a fork, not before.",
+            ))
+        }
+        Err(QueueError::Refused { refusal: Refusal::Repeated { result }, .. }) => {
+            Ok(Effect::Earlier(result))
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Forgives a refusal of a change of settings if an earlier attempt has made the change, and so may be the cause.
+pub(super) async fn unless_made_earlier(
+    call: &Call<'_>,
+    queue: &str,
+    refusal: Error,
+) -> Result<()> {
+    let id = change_id(call).filter(|_| !is_first(call) && refusal.kind.status().is_client_error());
+    let Some(id) = id else { return Err(refusal) };
+    // No queue has this revision, so nothing changes; the id is looked up first.
+    let queue = call.caller.client.queue(queue).once(id).provided(Precondition::Revision(u64::MAX));
+    match queue.set(QueueSettings::default()).await {
+        Err(QueueError::Refused { refusal: Refusal::Repeated { .. }, .. }) => Ok(()),
+        Err(QueueError::Call(error)) if error.denied().is_none() => Err(error.into()),
+        _ => Err(refusal),
+    }
+}
+
+fn is_first(call: &Call<'_>) -> bool {
+    Invocation::of(call).is_some_and(|invocation| invocation.is_first)
+}
