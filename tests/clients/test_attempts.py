@@ -3,6 +3,7 @@
 import contextlib
 import http.client
 import json
+import os
 import signal
 import socket
 import uuid
@@ -101,6 +102,7 @@ def test_what_waits_for_a_leader_is_dropped_with_its_request(cluster, sqs):
     queue.delete(*queue.receive(1))
     for node in (2, 3):
         cluster.processes[node].send_signal(signal.SIGSTOP)
+        os.waitpid(cluster.processes[node].pid, os.WUNTRACED)
     try:
         calls = [("PurgeQueue", {}), ("DeleteQueue", {}), ("ReceiveMessage", {"VisibilityTimeout": 900})]
         waiting = [begin(cluster.ports[1], action, queue, "", 1, **members) for action, members in calls]
