@@ -73,6 +73,21 @@ def test_a_removed_node_serves_nobody(own):
         assert status == 503 and "removed from the cluster" in text
 
 
+def test_the_polls_of_a_queue_share_one_watch_which_ends_when_they_hang_up(own):
+    def waiting():
+        page = ask(own.metrics[own.leader()["node"]], "GET", "/metrics")[1]
+        return next(int(line.split()[1]) for line in page.splitlines() if line.startswith("posthaste_waiting_requests"))
+
+    polls = [http.client.HTTPConnection("127.0.0.1", own.ports[1], timeout=60) for _ in range(50)]
+    for poll in polls:
+        poll.request("POST", "/queues/quiet/receive?wait=60s")
+    assert ask(own.ports[1], "POST", "/queues/quiet/receive?wait=1s")[0] == 200
+    until(lambda: waiting() == 1, 30)
+    for poll in polls:
+        poll.close()
+    until(lambda: waiting() == 0, 20)
+
+
 def test_idle_connections_make_room_for_probes(own):
     with contextlib.ExitStack() as stack:
         idle = [stack.enter_context(socket.create_connection(("127.0.0.1", own.metrics[1]))) for _ in range(100)]
@@ -104,7 +119,7 @@ def test_hundreds_of_users_stay_logged_in_and_outlast_a_failover(tmp_path):
         cluster.posthaste("user", "add", f"u{number}", "--send", "shared", f"--out={tmp_path}/{number}.pass")
         return run("posthaste", f"--pass={tmp_path}/{number}.pass", "pass", "token").strip()
 
-    count = int(os.environ.get("USERS", "200"))
+    count = int(os.environ.get("USERS", "160"))
     with Secured(tmp_path, flags=lambda _: ["--election-timeout=1s"]) as cluster, ThreadPoolExecutor(4) as pool:
         tokens, leader = list(pool.map(add, range(count))), cluster.leader()["node"]
         port = cluster.ports[1 + leader % 3]

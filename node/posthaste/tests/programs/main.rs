@@ -275,6 +275,17 @@ fn a_client_that_never_reads_is_cut_off() {
     cluster.process(NodeId(1)).wait_for_line("it does not read, and");
 }
 
+#[tokio::test]
+async fn a_client_that_reads_is_not_cut_off_however_much_it_asks_for_at_once() {
+    let (_cluster, client) =
+        Cluster::with_client(1, &["--connection-outbound-bytes-max", "1MiB"]).await;
+    client.send(NewMessage::to(QUEUE).body(vec![7; 300_000])).await.unwrap();
+    let browse = |client: Client| tokio::spawn(async move { client.browse(QUEUE, None, 1).await });
+    for page in Vec::from_iter((0..40).map(|_| browse(client.clone()))) {
+        assert_eq!(page.await.unwrap().unwrap()[0].message.body.len(), 300_000);
+    }
+}
+
 #[test]
 fn a_node_told_to_stop_exits_with_success_and_one_that_loses_its_parent_too() {
     let mut cluster = Cluster::start(1, &[]);
