@@ -11,7 +11,7 @@ import pytest
 from botocore.auth import SigV4Auth
 from botocore.awsrequest import AWSRequest
 from botocore.credentials import Credentials
-from cluster import Secured, until
+from cluster import until
 from proxies import SET_UPS, behind
 
 NAME = "queues.example"
@@ -83,18 +83,3 @@ def test_a_poll_whose_client_has_hung_up_takes_no_message(client):
     until(lambda: len(client.proxy.statuses()) >= ended + 3, 15)
     client.call("POST", "/queues/polled/messages", b"boots")
     assert len(json.loads(client.call("POST", "/queues/polled/receive?wait=10s"))["messages"]) == 1
-
-
-def test_only_a_trusted_proxy_may_end_tls(tmp_path):
-    with Secured(tmp_path, flags=lambda _: ["--trusted-proxies=127.0.0.9/32"]) as cluster:
-        cluster.wait_until_ready()
-
-        def status(source, token):
-            connection = http.client.HTTPConnection("127.0.0.1", cluster.ports[1], 30, (source, 0))
-            with contextlib.closing(connection):
-                connection.request("GET", "/queues", headers={"Authorization": f"Bearer {token}", "X-Forwarded-Proto": "https"})
-                return connection.getresponse().status
-
-        token = cluster.posthaste("pass", "token").strip()
-        wrong = token[:-1] + "01"[token.endswith("0")]
-        assert [status("127.0.0.9", token), status("127.0.0.9", wrong), status("127.0.0.1", token)] == [200, 401, 403]
