@@ -21,6 +21,7 @@ use std::convert::Infallible;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -87,12 +88,20 @@ impl Connection {
     async fn serve(&self, stream: TcpStream) -> io::Result<()> {
         stream.set_nodelay(true)?;
         let (local, remote) = (stream.local_addr()?, stream.peer_addr()?);
-        let mut wire = match &self.routes.gateway.security {
-            Some(security) => security.accept_http(stream).await?.0,
-            None => Wire::Plain(stream),
+        let (mut wire, certificate) = match &self.routes.gateway.security {
+            Some(security) => {
+                let (wire, shown) = security.accept_http(stream).await?;
+                (wire, security.http_certificate(shown).map(Arc::new))
+            }
+            None => (Wire::Plain(stream), None),
         };
         let arrival = Arrival { is_encrypted: matches!(wire, Wire::Encrypted(_)), local, remote };
-        let service = service_fn(|request| self.answer(request, arrival));
+        let service = service_fn(|mut request: hyper::Request<Incoming>| {
+            if let Some(certificate) = &certificate {
+                request.extensions_mut().insert(certificate.clone());
+            }
+            self.answer(request, arrival)
+        });
         let socket = TokioIo::new(Socket { wire: &mut wire, connection: self, stall: None });
         let mut http = http1::Builder::new();
         // hyper would read the machine's clock.

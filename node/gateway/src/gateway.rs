@@ -19,10 +19,11 @@ use engine::time::Micros;
 use engine::wire::access::Denial;
 use hyper::StatusCode;
 use server::log_limit::LogLimit;
-use server::security::{Security, hash};
+use server::security::{HttpCertificate, Security, hash};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OnceCell, watch};
 use tokio::time::{Instant, timeout};
@@ -149,15 +150,20 @@ impl Gateway {
                 };
                 self.identify(security, head, &find, ANY_WAY).await
             }
-            None if token_in(head.headers()).is_some() => self.caller(head).await.map(drop),
+            None if token_in(head.headers()).is_some() || certificate_of(head).is_some() => {
+                self.caller(head).await.map(drop)
+            }
             None => self.stranger(head, ANY_WAY).await.map(drop),
         }
     }
 
-    /// The caller that a request's bearer token names.
+    /// The caller that a request's bearer token names, or else the certificate of its connection.
     pub(crate) async fn caller(&self, request: &Request) -> Result<Rc<Caller>, Rejection> {
         let Some(token) = token_in(request.headers()) else {
-            return self.stranger(request, BEARER_WAY).await;
+            return match certificate_of(request) {
+                Some(certificate) => self.certified(request, certificate).await,
+                None => self.stranger(request, BEARER_WAY).await,
+            };
         };
         let find = |security: &Security, access: &Access| {
             let shown = hash(&token);
@@ -171,6 +177,25 @@ impl Gateway {
                 .then(|| Login { user, token: token.into() })
         };
         self.authenticate(request, &find, BEARER_WAY).await
+    }
+
+    async fn certified(
+        &self,
+        request: &Request,
+        certificate: &HttpCertificate,
+    ) -> Result<Rc<Caller>, Rejection> {
+        let find = |security: &Security, access: &Access| {
+            let (user, token) = security.certified(certificate, access)?;
+            Some(Login { user: Some(user.clone()), token })
+        };
+        // While callers without a pass are let in, so is one whose certificate names no user.
+        let is_stranger =
+            |it: &Security| it.is_gradual() && find(it, &self.node.access.borrow()).is_none();
+        if self.security.as_ref().is_some_and(is_stranger) {
+            return self.connect(request, None).await;
+        }
+        let way = "this certificate is that of no user; show that of a current pass, or a token as `Authorization: Bearer TOKEN`";
+        self.authenticate(request, &find, way).await
     }
 
     /// The node's own account, which may do everything.
@@ -312,9 +337,18 @@ impl Gateway {
         });
         let environment = self.environment.clone();
         let dial = Dial { cluster: self.identity.cluster, addresses, pass, is_full, environment };
+        // The administrator's token is this node's own, so a denial of it is not the caller's fault.
+        let is_administrator = login.as_ref().is_some_and(|login| login.user.is_none());
         let account = Account::connect(dial, login.and_then(|login| login.user)).await;
-        account.map(Rc::new).map_err(unavailable)
+        account.map(Rc::new).map_err(|error| match error.denied() {
+            Some(reason) if !is_administrator => Rejection::new(StatusCode::UNAUTHORIZED, reason),
+            Some(_) | None => unavailable(error),
+        })
     }
+}
+
+fn certificate_of(request: &Request) -> Option<&HttpCertificate> {
+    request.extensions().get::<Arc<HttpCertificate>>().map(Arc::as_ref)
 }
 
 fn unavailable(reason: impl ToString) -> Rejection {

@@ -42,6 +42,8 @@ pub(crate) struct Clients {
     log_limit: LogLimit,
     /// A separate limit, so that audit lines cannot suppress refusals in the log.
     audit_limit: LogLimit,
+    /// And another, so that logins cannot suppress changes.
+    login_limit: LogLimit,
     calls: Vec<Slot>,
     /// Slots of `calls` without a call.
     vacant: Vec<u32>,
@@ -128,6 +130,7 @@ impl Clients {
             silent_when_full_at: Micros::ZERO,
             log_limit: LogLimit::default(),
             audit_limit: LogLimit::default(),
+            login_limit: LogLimit::default(),
             calls: Vec::new(),
             vacant: Vec::new(),
         }
@@ -202,6 +205,14 @@ impl Clients {
         let Some((_, address)) = self.caller(token) else { return };
         if let Some(suppressed) = self.log_limit.admit(now) {
             tracing::warn!(target: "audit", suppressed, "denied to the client at {address}: {}", Escaped(denied));
+        }
+    }
+
+    /// Writes a login to the audit log.
+    pub(crate) fn audit_login(&mut self, now: Micros, connection: ConnectionId, user: &str) {
+        let Some(client) = self.connections.get(&connection) else { return };
+        if let Some(suppressed) = self.login_limit.admit(now) {
+            tracing::info!(target: "audit", suppressed, "{user} comes in from {}", client.address);
         }
     }
 

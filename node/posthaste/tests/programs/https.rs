@@ -1,7 +1,7 @@
 //! TLS as HTTP callers speak it, judged by OpenSSL with its strict checks, which are those of Python 3.13.
 
-use crate::secured::{done, pass_file, secure, secure_node};
-use crate::support::{Cluster, assert_says, free_addresses};
+use crate::secured::{curl, done, pass_file, secure, secure_node};
+use crate::support::{Cluster, assert_says, free_addresses, run, succeeded, until};
 use client::Pass;
 use engine::ids::NodeId;
 use std::io::Write;
@@ -91,4 +91,41 @@ fn callers_that_take_the_authorities_after_begin_live_through_the_replacement_of
     }
     assert_eq!(before.clone() + &done(&admin, &["pass", "authority"]), both);
     assert_says(&request(&addresses[0], &before, &[]).unwrap_err(), "unable to get local issuer");
+}
+
+#[tokio::test]
+async fn a_pass_with_a_certificate_opens_http_and_top_while_its_user_exists() {
+    let (cluster, addresses) = start(1);
+    let (admin, data) = (pass_file(&cluster), cluster.data(NodeId(1)));
+    let [token, pass, pem] = ["token.pass", "shop.pass", "shop.pem"].map(|name| cluster.file(name));
+    done(&admin, &["user", "add", "shop", "--send", "q", "--observe", "--out", &token]);
+    succeeded(&run(&["pass", "--data", &data, "--user", "shop", "--out", &pass]));
+    assert_says(&done(&pass, &["top", "--json"]), &cluster.id.to_string());
+
+    let text = std::fs::read_to_string(&pass).unwrap();
+    let field = |name| text.split(&format!("{name} = \"\"\"")).nth(1).unwrap().split('"').next();
+    std::fs::write(&pem, ["certificate", "key"].map(|name| field(name).unwrap()).concat()).unwrap();
+    let send = |queue: &str| {
+        let url = format!("https://{}/queues/{queue}/messages", addresses[0]);
+        curl(&["--insecure", "--cert", &pem, "--data", "boots", &url])
+    };
+    assert_says(&send("q"), " 20");
+    assert_says(&done(&admin, &["receive", "q", "--json"]), "\"from\":\"shop\"");
+    assert_says(&send("other"), "`shop` may not send to `other`");
+    done(&admin, &["user", "remove", "shop"]);
+    until("the certificate is refused", async || send("q").ends_with(" 401")).await;
+    assert_says(&send("q"), "this certificate is that of no user");
+}
+
+#[test]
+fn the_poll_of_a_user_who_is_removed_is_denied() {
+    let (mut cluster, addresses) = start(3);
+    let (admin, shop) = (pass_file(&cluster), cluster.file("shop.pass"));
+    done(&admin, &["user", "add", "shop", "--receive", "q", "--out", &shop]);
+    let token = format!("Authorization: Bearer {}", done(&shop, &["pass", "token"]).trim());
+    let url = format!("https://{}/queues/q/receive?wait=20s", addresses[0]);
+    let poll = std::thread::spawn(move || curl(&["--insecure", "-XPOST", "-H", &token, &url]));
+    cluster.process(NodeId(1)).wait_for_line("shop comes in");
+    done(&admin, &["user", "remove", "shop"]);
+    assert_says(&poll.join().unwrap(), "there is no user `shop` in this cluster");
 }

@@ -289,6 +289,18 @@ fn whoever_is_no_user_any_more_is_sent_away() {
 }
 
 #[tokio::test]
+async fn logins_crowd_no_change_out_of_the_audit_log() {
+    let mut cluster = start_secured(1);
+    let admin = connect(&cluster).await;
+    admin.add_user("ann", Default::default()).await.unwrap();
+    for _ in 0..30 {
+        connect(&cluster).await;
+    }
+    admin.remove_user("ann").await.unwrap();
+    cluster.process(NodeId(1)).wait_for_line("admin removes the user `ann`");
+}
+
+#[tokio::test]
 async fn a_denial_ends_waits_calls_and_connects_at_once() {
     let cluster = start_secured(3);
     let admin = connect(&cluster).await;

@@ -4,7 +4,6 @@
 //! leader. So a new pass works on every node at once. Next: `security` for the earlier checks.
 
 use super::Driver;
-use super::audit::Deed;
 use crate::clients::{Newcomer, Proof, Standing};
 use crate::connection::ConnectionId;
 use crate::ports::{ClockPort, DiskPort};
@@ -63,7 +62,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         let welcome = self.welcome(newcomer.protocol);
         let connection = newcomer.connection;
         self.clients.on_opened(self.now.monotonic, newcomer, standing, welcome);
-        self.audit(connection, &Deed::ComeIn);
+        self.audit_login(connection);
     }
 
     fn standing_of(&self, claimed: &Claimed) -> Result<Standing, Denial> {

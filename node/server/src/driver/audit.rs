@@ -6,7 +6,7 @@ use super::Driver;
 use crate::connection::ConnectionId;
 use crate::ports::{ClockPort, DiskPort};
 use crate::service::Service;
-use engine::access::{AccessChange, Denied, User, Who};
+use engine::access::{Access, AccessChange, Denied, User, Who};
 use engine::api::{Ask, BackupRequest, Request};
 use engine::block::Block;
 use engine::ids::NodeId;
@@ -15,7 +15,6 @@ use std::fmt;
 
 /// An action of a client.
 pub(super) enum Deed<'a> {
-    ComeIn,
     Request(&'a Request),
     Ask(&'a Ask),
 }
@@ -24,7 +23,7 @@ impl Deed<'_> {
     /// Whether the action is audited. Message traffic is not.
     fn is_noted(&self) -> bool {
         match self {
-            Self::ComeIn | Self::Ask(_) => true,
+            Self::Ask(_) => true,
             // The first piece of a backup.
             Self::Request(Request::Backup(BackupRequest::State { offset, .. })) => *offset == 0,
             Self::Request(request) => {
@@ -37,7 +36,6 @@ impl Deed<'_> {
 impl fmt::Display for Deed<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::ComeIn => f.write_str("comes in"),
             Self::Request(Request::Change(change)) => write!(f, "changes the members: {change:?}"),
             Self::Request(Request::Transfer { to: Some(NodeId(node)) }) => {
                 write!(f, "lets node {node} lead")
@@ -79,7 +77,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             Deed::Request(Request::Change(_) | Request::Transfer { .. }) => {
                 self.will_execute(connection, User::check_administer)
             }
-            Deed::ComeIn | Deed::Ask(_) | Deed::Request(_) => true,
+            Deed::Ask(_) | Deed::Request(_) => true,
         };
         if deed.is_noted() && is_done {
             self.note_deed(connection, deed);
@@ -96,13 +94,23 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         self.replica.raft().is_leader() && self.replica.check(who, check).is_ok()
     }
 
+    pub(super) fn audit_login(&mut self, connection: ConnectionId) {
+        if self.dialling.security.is_some() {
+            let name = name_of(self.clients.who(connection), self.replica.access());
+            self.clients.audit_login(self.now.monotonic, connection, name);
+        }
+    }
+
     fn note_deed(&mut self, connection: ConnectionId, deed: &dyn fmt::Display) {
-        let access = self.replica.access();
-        let name = match self.clients.who(connection) {
-            Who::Anybody => "somebody",
-            Who::Administrator => "admin",
-            Who::User(id) => access.user(id).map_or("a former user", |user| user.name.as_str()),
-        };
+        let name = name_of(self.clients.who(connection), self.replica.access());
         self.clients.audit(self.now.monotonic, connection, &format_args!("{name} {deed}"));
+    }
+}
+
+fn name_of(who: Who, access: &Access) -> &str {
+    match who {
+        Who::Anybody => "somebody",
+        Who::Administrator => "admin",
+        Who::User(id) => access.user(id).map_or("a former user", |user| user.name.as_str()),
     }
 }

@@ -162,7 +162,9 @@ fn derived_key(secret: &Secret, label: &str) -> Result<KeyPair, Error> {
 pub(super) fn fresh_key(holder: Holder, secret: &Secret, name: &str) -> Result<KeyPair, Error> {
     match holder {
         _ if cfg!(feature = "sim") => derived_key(secret, name),
-        Holder::Node | Holder::User => KeyPair::generate_for(&PKCS_ED25519),
+        Holder::Node => KeyPair::generate_for(&PKCS_ED25519),
+        // A generated key is in version 2 of PKCS #8, which OpenSSL cannot read.
+        Holder::User => derived_key(&Secret::mint().map_err(|_| Error::RingUnspecified)?, name),
         Holder::HttpListener => KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256),
     }
 }
