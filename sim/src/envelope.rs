@@ -6,7 +6,7 @@
 //! never reach a node, because the worlds encode and decode requests here.
 
 use engine::hlc::Hlc;
-use engine::ids::MessageId;
+use engine::ids::{MessageId, Position};
 use engine::queue::{Action, Command, Inquiry, Invalid, Message, Operation, Outcome, Query, Reply};
 
 /// The envelope of an operation.
@@ -79,6 +79,17 @@ pub fn describe(queue: &str) -> Query {
     Query::Browse { queue: queue.to_owned(), after: None, max: 0 }
 }
 
+/// The envelope of [`Inquiry::DescribeInDetail`].
+#[doc(hidden)]
+#[must_use]
+pub fn describe_in_detail(queue: &str) -> Query {
+    Query::Browse { queue: queue.to_owned(), after: Some(Position::default()), max: 0 }
+}
+
+pub(crate) fn is_detailed(query: &Query) -> bool {
+    matches!(query, Query::Browse { after: Some(_), max: 0, .. })
+}
+
 /// The queue that an envelope asks about; `None` for an ordinary query.
 #[must_use]
 pub fn described(query: &Query) -> Option<&str> {
@@ -90,6 +101,9 @@ pub fn described(query: &Query) -> Option<&str> {
 #[must_use]
 pub fn encode_query(query: &Query) -> Vec<u8> {
     match described(query) {
+        Some(queue) if is_detailed(query) => {
+            Inquiry::DescribeInDetail { queue: queue.to_owned() }.encode()
+        }
         Some(queue) => Inquiry::Describe { queue: queue.to_owned() }.encode(),
         None => query.encode(),
     }
@@ -102,11 +116,16 @@ pub fn encode_query(query: &Query) -> Vec<u8> {
 pub fn decode_query(bytes: &[u8]) -> Result<Query, Invalid> {
     match Inquiry::decode(bytes) {
         Some(Inquiry::Describe { queue }) => Ok(describe(&queue)),
+        Some(Inquiry::DescribeInDetail { queue }) => Ok(describe_in_detail(&queue)),
         _ => Query::decode(bytes),
     }
 }
 
 /// A reply in full for an explanation, with an outcome decoded.
 pub(crate) fn readable(reply: &Reply) -> String {
-    Outcome::of(reply).map_or_else(|| format!("{reply:?}"), |outcome| format!("{outcome:?}"))
+    match Outcome::with_details_of(reply) {
+        Some((outcome, details)) if details.is_empty() => format!("{outcome:?}"),
+        Some((outcome, details)) => format!("{outcome:?} with {details:?}"),
+        None => format!("{reply:?}"),
+    }
 }

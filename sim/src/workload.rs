@@ -16,7 +16,7 @@ use crate::scenario::tape::ask::FIRST_ROOM;
 use crate::scenario::tape::task::Task;
 use crate::streams::Stream;
 use engine::hlc::Hlc;
-use engine::ids::{LeaseToken, MessageId, Position};
+use engine::ids::{LeaseToken, LogIndex, MessageId, Position};
 use engine::queue::{Command, Held, Message, Query, Reply, order_by_sent_at};
 use std::collections::{HashMap, VecDeque};
 
@@ -59,6 +59,8 @@ pub struct Generator {
     sent: VecDeque<(u64, Id)>,
     held: VecDeque<(String, Held)>,
     known: HashMap<String, tasks::Known, FixedHash>,
+    /// The newest entry in the receipts of its operations.
+    index_last: LogIndex,
     /// Whether this seed orders queues by `sent_at`.
     orders: bool,
     sent_at: Hlc,
@@ -112,6 +114,7 @@ impl Generator {
             sent: VecDeque::new(),
             held: VecDeque::new(),
             known: HashMap::default(),
+            index_last: LogIndex::ZERO,
             orders: workload.mix.configure_weight() > 0
                 && Stream::new(seed, "ordered queues").one_in(3),
             sent_at: Hlc::ZERO,

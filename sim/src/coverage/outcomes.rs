@@ -6,7 +6,7 @@ use engine::queue::{Invalid, Outcome, RedriveState, Refusal, Reply, Settled};
 /// An outcome's name, and how to recognise it.
 type Case = (&'static str, fn(&Outcome) -> bool);
 
-const CASES: [Case; 23] = [
+const CASES: [Case; 24] = [
     ("settings stored", |it| *it == Outcome::Done),
     ("message stored", |it| has_sent(it, false)),
     ("message known", |it| has_sent(it, true)),
@@ -30,6 +30,7 @@ const CASES: [Case; 23] = [
     ("refused: no destination", |it| *it == Outcome::Refused(Refusal::NoDestination)),
     ("refused: redrive running", |it| *it == Outcome::Refused(Refusal::RedriveRunning)),
     ("refused: no redrive", |it| *it == Outcome::Refused(Refusal::NoRedrive)),
+    ("refused: repeated", |it| matches!(it, Outcome::Refused(Refusal::Repeated { .. }))),
 ];
 
 /// The names of the bits of [`seen`], from the lowest.

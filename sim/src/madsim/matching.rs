@@ -10,7 +10,7 @@ use crate::envelope;
 use crate::history::Action;
 use crate::real_nodes::library::{self, is_placeholder};
 use engine::hlc::Hlc;
-use engine::queue::{Command, Reply};
+use engine::queue::{Action as QueueAction, Command, Invalid, Reply};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Who an effect belongs to.
@@ -22,7 +22,7 @@ enum Owner {
     Call(usize),
     /// An empty attempt of this waiting receive, which may own any number of such effects.
     EmptyAttempt(usize),
-    /// A placeholder that the client library sent for an abandoned command.
+    /// See [`is_of_library`].
     Library,
 }
 
@@ -56,7 +56,7 @@ impl<'a> Matched<'a> {
             }
         }
         for (ordinal, effect) in effects.iter().enumerate() {
-            if is_placeholder(&effect.command) {
+            if is_of_library(effect) {
                 matched.owners[ordinal] = Owner::Library;
             } else {
                 groups.entry(content(&effect.command)).or_default().effects.push(ordinal);
@@ -172,9 +172,26 @@ impl<'a> Matched<'a> {
     }
 }
 
-/// A command as its caller gave it, before the client stamped its messages.
+/// Whether the client library sent a command of its own accord: in place of an abandoned one, or as a first try of a
+/// receive, which it repeats without asking for details.
+fn is_of_library(Effect { command, reply, .. }: &Effect) -> bool {
+    let is_too_new = *reply == Reply::Invalid(Invalid::Undecodable);
+    let is_own = envelope::open(command).is_some_and(|it| match it.action {
+        QueueAction::Receive { .. } => {
+            is_too_new && it.options.is_detailed && it.options.once.is_none()
+        }
+        _ => false,
+    });
+    is_own || is_placeholder(command)
+}
+
+/// A command as its caller gave it, before the client stamped its messages or asked for details.
 fn content(command: &Command) -> Vec<u8> {
     let mut command = command.clone();
+    if let Some(mut operation) = envelope::open(&command) {
+        operation.options.is_detailed = false;
+        command = envelope::wrap(&operation);
+    }
     envelope::change_messages(&mut command, |message| message.sent_at = Hlc::ZERO);
     envelope::encode(&command)
 }

@@ -30,12 +30,14 @@
 //! | nothing is stored or applied above a node's level | `levels` | records, agreements |
 //! | equal state at equal index | `digests` | state digests |
 //! | nothing acknowledged is lost | `nothing_lost` | replayed model, final queues |
+//! | conservation: every departure has a reason, as `nothing-lost` | `conservation` | committed log, through `replay` |
 //! | no lost wake-ups | `wake_ups` | watches, queues |
 //! | nobody refuses its own disk without an excuse | `excuses` | refusals, damage |
 //! | progress after healing | `progress` | final states |
 
 mod asked;
 pub mod committed;
+mod conservation;
 pub mod digests;
 pub mod durable;
 pub mod exactly_once;

@@ -38,8 +38,9 @@ pub(crate) fn check_all_pages(
 ) -> Result<(), Violation> {
     check(at_us, node, model, &query)?;
     for queue in model.queues.queue_names() {
-        let describe = envelope::describe(queue);
-        compare(at_us, node, model, &describe, &query(&describe))?;
+        for describe in [envelope::describe(queue), envelope::describe_in_detail(queue)] {
+            compare(at_us, node, model, &describe, &query(&describe))?;
+        }
         let page = |after| Query::Browse { queue: queue.to_owned(), after, max: PAGE_MAX };
         let mut found = query(&page(None));
         while let Reply::Browsed(messages) = &found

@@ -4,22 +4,25 @@
 //! `engine::queue`, with which it shares only types: messages are in ordered maps by position, and nothing is linked or
 //! cached. Optimised only where it stays simple: deadlines are sorted, queues have numbers and running counts, and ids
 //! are in a hash table.
-//! Next: `queue` for one queue; `commands`, `operations`, `lifecycle` and `reads` for the requests; `model` adds the
-//! sessions.
+//! Next: `queue` for one queue; `commands`, `operations`, `calls`, `lifecycle` and `reads` for the requests; `model`
+//! adds the sessions.
 
+mod calls;
 mod commands;
+mod journal;
 mod lifecycle;
 mod operations;
 mod queue;
 mod reads;
 
+pub(crate) use journal::{Departure, Fact};
 pub(crate) use queue::ROOM;
 
 use crate::envelope;
 use crate::fixed_hash::FixedHash;
 use engine::agreement::{
-    Agreement, LEVEL_LASTING_ROOMS, LEVEL_MIN, LEVEL_OPERATIONS, LEVEL_SETTINGS, LEVEL_TIME,
-    ReplicatedSettings,
+    Agreement, LEVEL_CALLS, LEVEL_LASTING_ROOMS, LEVEL_MIN, LEVEL_OPERATIONS, LEVEL_SETTINGS,
+    LEVEL_TIME, ReplicatedSettings,
 };
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, Position};
@@ -71,6 +74,11 @@ pub struct QueueModel {
     place_next: Position,
     token_last: LeaseToken,
     window_millis: u64,
+    /// The latest entry.
+    index: LogIndex,
+    calls: calls::Calls,
+    /// What has happened to messages since it was last taken, if anybody takes it.
+    journal: Option<Vec<(Position, Fact)>>,
 }
 
 impl QueueModel {
@@ -96,13 +104,16 @@ impl QueueModel {
             place_next: Position::default(),
             token_last: LeaseToken::ZERO,
             window_millis,
+            index: LogIndex::ZERO,
+            calls: calls::Calls::default(),
+            journal: None,
         }
     }
 
     /// Advances log time to `now` for the entry at `index`: expired leases and delays end, a redrive goes on, unused
     /// queues end, and ids leave the window.
     pub fn advance(&mut self, index: LogIndex, now: Hlc) {
-        self.now = now;
+        (self.index, self.now) = (index, now);
         // Dead letters are placed after all messages of the previous entry.
         self.place_next = Position { index: LogIndex(index.0 - 1), offset: 1 << 31 };
         while let Some((_, position, queue)) =
@@ -133,7 +144,7 @@ impl QueueModel {
     }
 
     /// Messages in all queues.
-    fn waiting(&self) -> u64 {
+    pub(crate) fn waiting(&self) -> u64 {
         self.queues.iter().map(|queue| queue.messages.len() as u64).sum()
     }
 
@@ -143,6 +154,9 @@ impl QueueModel {
         self.window_millis = dedup_window_millis;
         self.gone_max = remembered_ids_max;
         self.are_ids_per_queue = agreement.level >= LEVEL_SETTINGS;
+        if !self.has_calls() && agreement.level >= LEVEL_CALLS {
+            self.calls.since = self.index;
+        }
         self.level = agreement.level;
         self.find_rooms();
     }
@@ -175,6 +189,7 @@ impl QueueModel {
         if self.has_operations() {
             let queue = &mut self.queues[number];
             (queue.created, queue.modified) = (self.now, self.now);
+            queue.created_in = self.index;
         }
         number
     }
@@ -187,6 +202,10 @@ impl QueueModel {
 
     fn has_operations(&self) -> bool {
         self.level >= LEVEL_OPERATIONS
+    }
+
+    pub(crate) fn has_calls(&self) -> bool {
+        self.level >= LEVEL_CALLS
     }
 
     /// The place in its queue of the message at `position`.
@@ -236,6 +255,9 @@ impl QueueModel {
             return self.remove(queue, position);
         };
         from.dead_lettered_total += 1;
+        if self.has_calls() {
+            self.message_mut(queue, position).source = Some(queue);
+        }
         let to = self.find_or_create(&dead_letter);
         self.move_to_end(queue, position, to);
     }
@@ -247,14 +269,17 @@ impl QueueModel {
         if self.queues[queue].is_room {
             // Leaving a waiting room does not count as a delivery.
             message.attempts = 0;
+            message.source = None;
         }
+        (message.previous, message.is_seen, message.age_from) = (None, false, Hlc::ZERO);
         message.attempts_before = message.attempts;
-        (message.arrival, message.lapsed) = (self.now, None);
+        (message.arrival, message.arrived_in, message.lapsed) = (self.now, self.index, None);
         let known = self.ids.get_mut(&message.name).expect("waiting messages' ids are known");
         known.queue = to;
         self.queues[to].sent_total += 1;
         self.queues[to].insert(self.place_next, message);
         self.place_next.offset += 1;
+        self.note_arrival(to, position);
     }
 
     /// Drops the oldest available messages of queues that exceed their limits, most overdue first, up to the budget of
@@ -274,7 +299,7 @@ impl QueueModel {
 
     /// Applies a command, or the operation in an [`envelope`], and returns the expected reply.
     pub fn apply(&mut self, context: CommandContext, command: &Command) -> Reply {
-        self.now = context.log_time;
+        (self.index, self.now) = (context.index, context.log_time);
         self.place_next = Position { index: context.index, offset: context.offset };
         let reply = match envelope::open(command) {
             Some(operation) => self.perform(context, &operation),
@@ -285,6 +310,7 @@ impl QueueModel {
     }
 
     fn set_holder(&mut self, queue: QueueNumber, position: Position, holder: Holder) {
+        self.note_holder(position, holder);
         let place = self.place(position);
         let before = self.queues[queue].set_holder(place, holder);
         if let Some(until) = before.until() {
@@ -296,6 +322,7 @@ impl QueueModel {
     }
 
     fn remove(&mut self, queue: QueueNumber, position: Position) {
+        self.note_departure(queue, position);
         let place = self.letters.remove(&position).unwrap_or(position);
         let message = self.queues[queue].remove(place);
         if let Some(until) = message.holder.until() {

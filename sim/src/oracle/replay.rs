@@ -7,6 +7,7 @@
 //! latest.
 
 use super::asked::Asked;
+use super::conservation::Ledger;
 use super::model::{BlockReply, CommandReply, Effective, Model, ReplyNumber};
 use super::queues::QueueModel;
 use super::{Rule, Violation};
@@ -172,6 +173,7 @@ impl State {
 pub struct Replay {
     state: State,
     asked: Asked,
+    ledger: Ledger,
     /// What each operation of the history did, if it took effect.
     effects: Vec<Option<PlacedEffect>>,
     /// The operations that took effect, in log order and so indexed by reply number.
@@ -211,8 +213,11 @@ impl Replay {
     /// A replay before the first entry. The limits must match those of the engines.
     #[must_use]
     pub fn new(dedup_window_millis: u64, sessions_max: usize) -> Self {
+        let mut state = State::new(dedup_window_millis, sessions_max);
+        state.model.queues.take_journal();
         Self {
-            state: State::new(dedup_window_millis, sessions_max),
+            state,
+            ledger: Ledger::default(),
             asked: Asked::new(),
             effects: Vec::new(),
             took_effect: Vec::new(),
@@ -255,7 +260,8 @@ impl Replay {
     /// Applies the entries committed since the last call.
     ///
     /// # Errors
-    /// An entry holds a malformed block, or a command that nobody sent or that has already taken effect.
+    /// An entry holds a malformed block, or a command that nobody sent or that has already taken effect, or a
+    /// message leaves without a reason.
     pub fn follow(&mut self, history: &History, log: &CommittedLog) -> Result<(), Violation> {
         self.follow_to(history, log, log.last_index())
     }
@@ -315,13 +321,18 @@ impl Replay {
         self.effects.resize(history.operations.len(), None);
         self.state.model.reserve(history.operations.len());
         self.given_before.push(self.given.len());
-        let Self { state, asked, effects, took_effect, given, opened, .. } = self;
+        let Self { state, asked, ledger, effects, took_effect, given, opened, .. } = self;
+        ledger.begin_entry(entry.index, entry.stamp);
         let apply = |queues: &mut QueueModel, effective: Effective<'_>| {
             let Effective { name, context, bytes, reply } = effective;
             let (id, command) = asked.command(history, entry.index, name, bytes)?;
             took_effect.push(id);
             match effects[id].replace(PlacedEffect { index: entry.index, reply }) {
-                None => Ok(queues.apply(context, command)),
+                None => {
+                    ledger.book(queues, None)?;
+                    let reply = queues.apply(context, command);
+                    ledger.book(queues, Some((command, &reply))).map(|()| reply)
+                }
                 Some(before) => Err(took_effect_twice(history, id, [before.index, entry.index])),
             }
         };
@@ -332,7 +343,8 @@ impl Replay {
                 let is_known = took_effect == results.len();
                 given.push(Given { block, results, is_known });
             }
-        })
+        })?;
+        ledger.end_entry(&mut state.model.queues)
     }
 
     /// Checks an answer to a block: its entry must hold the block, and give these results.

@@ -14,7 +14,7 @@ use engine::queue::{
     Accepted, Action, Command, Delivered, Held, Message, Operation, Outcome, ReceiveMode, Reply,
     SendOptions, Settled, Settlement,
 };
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// When a request may have taken effect.
 #[derive(Clone, Copy, Debug)]
@@ -69,6 +69,8 @@ pub(super) struct Seen {
     settlements: HashMap<(Position, LeaseToken), Vec<(Span, Settlement)>, FixedHash>,
     /// Operations on whole queues, and purges by command.
     pub(super) changes: Vec<(Span, Operation)>,
+    /// See [`shared`]. Their deliveries and settlements are left out.
+    shared: BTreeSet<Position>,
 }
 
 impl Seen {
@@ -76,6 +78,7 @@ impl Seen {
     pub(super) fn of(history: &History) -> Option<Self> {
         history.operations.iter().find_map(|it| envelope::contents(command(it)?))?;
         let (mut seen, mut returns, mut floor) = (Self::default(), Returns::default(), Hlc::ZERO);
+        seen.shared = history.operations.iter().flat_map(shared).collect();
         for (id, request) in history.operations.iter().enumerate() {
             floor = returns.before(request).fold(floor, Hlc::max);
             let reply = request.reply().map(|(_, reply)| reply);
@@ -92,6 +95,9 @@ impl Seen {
                     }
                 }
             }
+            if let history::Outcome::Replied { reply, .. } = &mut plain.outcome {
+                seen.leave_out_shared(&plain.action, reply);
+            }
             let stamps = plain.sent().iter().map(|sent| Some(sent.receipt.stamp));
             let shown = stamps.chain(seen.deliveries[delivered..].iter().map(|it| it.at)).max();
             returns.expect(request, shown.flatten().unwrap_or(Hlc::ZERO));
@@ -101,6 +107,31 @@ impl Seen {
             seen.plain.operations.push(plain);
         }
         Some(seen)
+    }
+
+    fn leave_out_shared(&self, action: &history::Action, reply: &mut Reply) {
+        match (action, reply) {
+            (_, Reply::Received { token, deliveries, .. }) => {
+                let count = deliveries.len();
+                deliveries.retain(|it| !self.shared.contains(&it.position));
+                if deliveries.is_empty() && count > 0 {
+                    *token = LeaseToken::ZERO;
+                }
+            }
+            (
+                history::Action::Command(
+                    Command::Acknowledge { held, .. }
+                    | Command::Nack { held, .. }
+                    | Command::Extend { held, .. },
+                ),
+                Reply::Settled(each),
+            ) => {
+                for (held, is_done) in held.iter().zip(each) {
+                    *is_done &= !self.shared.contains(&held.position);
+                }
+            }
+            _ => {}
+        }
     }
 
     /// The send that stored a message, if it was answered.
@@ -158,7 +189,7 @@ impl Seen {
         operation: Operation,
         reply: Option<&Reply>,
     ) -> Option<(Command, Reply)> {
-        let Operation { action, queue, .. } = operation;
+        let Operation { action, queue, options, .. } = operation;
         match (action, reply.map(Outcome::of)) {
             (_, Some(None | Some(Outcome::Refused(_)))) => {}
             (Action::Send(all), Some(Some(Outcome::Sent(each)))) => {
@@ -196,7 +227,7 @@ impl Seen {
             (Action::Settle(all), _) => {
                 all.into_iter().for_each(|(held, how)| self.note_settlement(span, held, how))
             }
-            (action, _) => self.changes.push((span, Operation::new(queue, action))),
+            (action, _) => self.changes.push((span, Operation::new(queue, action).with(options))),
         }
         None
     }
@@ -232,12 +263,32 @@ impl Seen {
                 ReceiveMode::Take => first_delivered.get(ordinal).copied(),
             };
             let (queue, held) = (queue.to_owned(), Held { position, token });
-            self.deliveries.push(Delivery { span, queue, held, attempt, at, until });
+            if !self.shared.contains(&position) {
+                self.deliveries.push(Delivery { span, queue, held, attempt, at, until });
+            }
         }
     }
 
     fn note_settlement(&mut self, span: Span, held: Held, how: Settlement) {
         self.settlements.entry((held.position, held.token)).or_default().push((span, how));
+    }
+}
+
+/// The messages that a request may have put into more than one hand, or whose delivery it may have undone. The rules on
+/// leases and first deliveries do not hold for them; the reference model judges them.
+fn shared(request: &history::Operation) -> Vec<Position> {
+    let Some(operation) = command(request).and_then(envelope::open) else { return Vec::new() };
+    match (operation.action, request.reply().and_then(|(_, reply)| Outcome::of(reply))) {
+        (Action::Settle(all), _) => {
+            let is_sharing = |how| {
+                matches!(how, Settlement::Return | Settlement::Remove | Settlement::Hide { .. })
+            };
+            all.iter().filter(|(_, how)| is_sharing(*how)).map(|(held, _)| held.position).collect()
+        }
+        (_, Some(Outcome::Received { handouts, .. })) if operation.options.once.is_some() => {
+            handouts.iter().map(|handout| handout.delivered.position).collect()
+        }
+        _ => Vec::new(),
     }
 }
 

@@ -18,7 +18,12 @@ pub(super) fn check(seen: &Seen) -> Result<(), Violation> {
     by_key.iter().try_for_each(|((queue, key), sends)| {
         let purges = seen.changes_of(queue, |it| matches!(it, Action::Purge | Action::Delete));
         let timers = seen.changes_of(queue, |it| may_delete(it) && *it != Action::Delete);
-        check_swallowed(key, sends, &purges)?;
+        // A purge up to a point in the log may spare a key.
+        let is_bounded = |purge: &Span| {
+            seen.changes.iter().any(|(span, it)| span.id == purge.id && it.options.as_of.is_some())
+        };
+        let whole: Vec<Span> = purges.iter().copied().filter(|it| !is_bounded(it)).collect();
+        check_swallowed(key, sends, &whole)?;
         check_stored(key, sends, &purges, &timers)
     })
 }

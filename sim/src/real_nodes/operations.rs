@@ -3,7 +3,10 @@
 //! Next: `library`, which does the same for commands and queries.
 
 use client::{CallError, Client, Delivery, Handle, Queue, QueueError, Received};
-use engine::queue::{Action, Delivered, Handout, Invalid, Message, Operation, Outcome, Reply};
+use engine::queue::{
+    Action, Delivered, Detail, Handout, Invalid, Message, Operation, Outcome, Reply,
+};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Runs an operation, after waiting up to `wait` for a message. Also returns the messages that it received.
@@ -13,30 +16,37 @@ pub(super) async fn perform(
     wait: Duration,
 ) -> Result<(Reply, Vec<Message>), CallError> {
     let queue = client.queue(operation.queue).provided(operation.precondition);
+    let queue = operation.options.once.into_iter().fold(queue, Queue::once);
+    let queue = operation.options.as_of.into_iter().fold(queue, Queue::as_of);
     if !wait.is_zero() {
         // The receive follows in any case, so that each call is one command in the log.
         let _ = queue.wait(wait).await;
     }
-    let mut messages = Vec::new();
-    Ok((reply(act(&queue, operation.action, &mut messages).await)?, messages))
+    let mut all = Vec::new();
+    let outcome = act(&queue, operation.action, &mut all).await;
+    let reply = reply(outcome, &details(&all))?;
+    Ok((reply, all.into_iter().map(|it| it.delivery.message).collect()))
 }
 
 /// Describes a queue. The library does not say from which entry the answer is.
 pub(crate) async fn describe(client: &Client, queue: &str) -> Result<Reply, CallError> {
-    reply(client.queue(queue).describe().await.map(|it| Outcome::Described(Box::new(it))))
+    reply(client.queue(queue).describe().await.map(|it| Outcome::Described(Box::new(it))), &[])
 }
 
 async fn act(
     queue: &Queue,
     action: Action,
-    messages: &mut Vec<Message>,
+    all: &mut Vec<Received>,
 ) -> Result<Outcome, QueueError> {
     match action {
         Action::Send(all) => {
             let all = all.into_iter().map(|(message, options)| (message.into(), options));
             queue.send_many(all.collect()).await.map(Outcome::Sent)
         }
-        Action::Receive { max, mode } => Ok(received(queue.receive(max, mode).await?, messages)),
+        Action::Receive { max, mode } => {
+            *all = queue.receive(max, mode).await?;
+            Ok(received(all))
+        }
         Action::Settle(all) => {
             let all: Vec<_> = all.into_iter().map(|(held, how)| (Handle(held), how)).collect();
             queue.settle(&all).await.map(Outcome::Settled)
@@ -53,23 +63,32 @@ async fn act(
     }
 }
 
-fn received(all: Vec<Received>, messages: &mut Vec<Message>) -> Outcome {
+fn details(all: &[Received]) -> Vec<Detail> {
+    let mut sources = BTreeMap::<String, Vec<u32>>::new();
+    for (at, source) in (0..).zip(all).filter_map(|(at, it)| Some((at, it.source.clone()?))) {
+        sources.entry(source).or_default().push(at);
+    }
+    let sources = sources.into_iter().map(|(queue, handouts)| Detail::Source { queue, handouts });
+    let repeated = all.iter().any(|it| it.is_repeated).then_some(Detail::Repeated);
+    repeated.into_iter().chain(sources).collect()
+}
+
+fn received(all: &[Received]) -> Outcome {
     let (mut token, mut until, mut handouts) = <(_, _, Vec<_>)>::default();
-    for Received { delivery, stamp, first_delivered, .. } in all {
-        let Delivery { handle: Handle(held), message, attempt, leased_until } = delivery;
+    for &Received { ref delivery, stamp, first_delivered, .. } in all {
+        let Delivery { handle: Handle(held), ref message, attempt, leased_until } = *delivery;
         // Encoding it again checks that the message came whole, with all its headers.
         let len = u32::try_from(message.encode().len()).expect("messages are short");
         let delivered = Delivered { position: held.position, len, attempt };
         handouts.push(Handout { delivered, stamp, first_delivered });
-        messages.push(message);
         (token, until) = (held.token, leased_until);
     }
     Outcome::Received { token, until, handouts }
 }
 
-fn reply(result: Result<Outcome, QueueError>) -> Result<Reply, CallError> {
+fn reply(result: Result<Outcome, QueueError>, details: &[Detail]) -> Result<Reply, CallError> {
     match result {
-        Ok(outcome) => Ok(outcome.to_reply()),
+        Ok(outcome) => Ok(outcome.to_reply_with(details)),
         Err(QueueError::Refused { refusal, .. }) => Ok(Outcome::Refused(refusal).to_reply()),
         Err(QueueError::TooOld) => Ok(Reply::Invalid(Invalid::Undecodable)),
         Err(QueueError::Call(error)) => Err(error),

@@ -17,13 +17,15 @@
 //! | `n2 crash 3 after 2 leaves kept first=312 lost` | what the third power failure of node 2 leaves of unsynced writes: the first, 312 bytes of the second, and no more |
 //!
 //! A client's request is an [`Ask`](crate::workload::Ask). One that begins with `on q0` is an operation on that queue,
-//! optionally `if-exists`, or `if-unchanged` since the client's last `describe`. Parts in brackets may be left out:
+//! optionally `if-exists`, or `if-unchanged` since the client's last `describe`. Then may follow `once 3` for the id of
+//! a call, `as-of 2` for two entries before the newest receipt that the client has seen, and `detailed`. Parts in
+//! brackets may be left out:
 //!
 //! | after `on q0` | what it says |
 //! |---|---|
 //! | `send m0.3 [9 bytes] [wide] [after 5 ms] [group a] [key k for 50 ms] [and m0.4]` | `wide` adds many and long headers |
 //! | `receive 3 [for 200 ms] [within 50 ms]` | a take or a lease, and how long to watch first |
-//! | `settle acknowledge [and release after 0 ms] [and extend by 9 ms]` | one for each lease, the newest first |
+//! | `settle acknowledge [and release after 0 ms] [and extend by 9 ms]` | one for each lease, the newest first; also `return`, `remove` and `hide for 9 ms` |
 //! | `create [grouped] [paused] [unused 300 ms] [limit 2 deliveries then q1]` | likewise `update` |
 //! | `redrive [to q1] [rate 5]`, `cancel` | the rate is in messages a second |
 //! | `purge`, `delete`, `describe` | |

@@ -6,11 +6,12 @@
 
 use super::{Ask, Generator, Intent, Letter, Limit, queue_name};
 use crate::envelope;
-use crate::scenario::tape::task::{Guard, Parcel, Settings, Task, Verb};
+use crate::scenario::tape::task::{Call, Guard, Parcel, Settings, Task, Verb};
 use crate::streams::Stream;
+use engine::ids::LogIndex;
 use engine::queue::{
-    Action, GROUP_HEADER, Held, Message, Operation, Outcome, Precondition, QueueSettings,
-    ReceiveMode, Reply, SendOptions, Settlement,
+    Action, CallId, CallOptions, GROUP_HEADER, Held, Message, Operation, Outcome, Precondition,
+    QueueSettings, ReceiveMode, Reply, SendOptions, Settlement,
 };
 use std::collections::hash_map::Entry;
 
@@ -31,7 +32,44 @@ impl Generator {
         let queue = self.task_queue();
         let guard =
             [Guard::None, Guard::Exists, Guard::Unchanged][self.stream.weighted(&[16, 3, 1])];
-        Task { queue, guard, verb: self.verb(queue) }.to_ask()
+        let mut task = Task { queue, guard, call: Call::default(), verb: self.verb(queue) };
+        if Stream::new(self.seed, "calls").one_in(2) {
+            self.vary(&mut task);
+        }
+        task.to_ask()
+    }
+
+    /// Adds what gateways use, and age limits that delays and leases outlast. The few ids of calls meet by chance, as
+    /// repetitions do.
+    fn vary(&self, Task { call, verb, .. }: &mut Task) {
+        let stream = &mut Stream::decision(self.seed, "call", [self.client, self.operations]);
+        let once = stream.pick(&[None, None, None, None, Some(0), Some(1), Some(2)]);
+        let as_of = stream.one_in(2).then(|| stream.pick(&[0, 0, 3, 30]));
+        *call = match verb {
+            Verb::Send(_) | Verb::Describe => Call::default(),
+            Verb::Receive { .. } => Call { once, as_of: None, is_detailed: true },
+            _ => Call { once, as_of, is_detailed: false },
+        };
+        match verb {
+            Verb::Settle(all) => {
+                for how in all {
+                    let hide = Settlement::Hide { millis: stream.pick(&[0, 20, 500]) };
+                    *how = stream.pick(&[
+                        *how,
+                        *how,
+                        *how,
+                        Settlement::Return,
+                        Settlement::Remove,
+                        hide,
+                    ]);
+                }
+            }
+            Verb::Create(settings) | Verb::Update(settings) if stream.one_in(4) => {
+                settings.limit = Some(Limit::Millis(stream.skewed(1, 300)));
+            }
+            Verb::Cancel if stream.one_in(2) => *verb = Verb::Purge,
+            _ => {}
+        }
     }
 
     fn task_queue(&mut self) -> u64 {
@@ -154,11 +192,18 @@ impl Generator {
             Verb::Cancel => Action::CancelRedrive { id: known.redrive },
             Verb::Describe => return Some(Intent::Query(envelope::describe(&queue))),
         };
-        let then = envelope::wrap(&Operation::new(&queue, action).provided(match task.guard {
-            Guard::None => Precondition::None,
-            Guard::Exists => Precondition::Exists,
-            Guard::Unchanged => Precondition::Revision(known.revision),
-        }));
+        let mut options = CallOptions::default();
+        options.once = task.call.once.map(|number| CallId([number; 16]));
+        options.as_of =
+            task.call.as_of.map(|back| LogIndex(self.index_last.0.saturating_sub(back)));
+        options.is_detailed = task.call.is_detailed;
+        let then = envelope::wrap(&Operation::new(&queue, action).with(options).provided(
+            match task.guard {
+                Guard::None => Precondition::None,
+                Guard::Exists => Precondition::Exists,
+                Guard::Unchanged => Precondition::Revision(known.revision),
+            },
+        ));
         Some(match task.verb {
             Verb::Receive { watch_ms: Some(timeout_ms), .. } => {
                 Intent::Watch { queue, timeout_ms, then }
@@ -200,8 +245,14 @@ impl Generator {
                 handouts.iter().for_each(|it| self.hold(&queue, it.delivered.position, token));
             }
             (Action::Settle(all), Some(Outcome::Settled(_))) => {
-                let ended = all.iter().filter(|(_, how)| !matches!(how, Settlement::Extend { .. }));
+                let ended = all.iter().filter(|(_, how)| {
+                    !matches!(how, Settlement::Extend { .. } | Settlement::Hide { .. })
+                });
                 self.let_go(&ended.map(|(held, _)| *held).collect::<Vec<Held>>());
+            }
+            (_, Some(Outcome::Sent(all))) => {
+                let indexes = all.iter().map(|it| it.sent.receipt.position.index);
+                self.index_last = indexes.fold(self.index_last, LogIndex::max);
             }
             (_, Some(Outcome::Redrive(it))) => self.known.entry(queue).or_default().redrive = it.id,
             _ => {}

@@ -144,14 +144,20 @@ impl QueueModel {
             attempts: 0,
             attempts_before: 0,
             arrival: receipt.stamp,
+            arrived_in: self.index,
             holder: Holder::Nobody,
             group: options.group.clone(),
             first_delivered: None,
             lapsed: None,
+            previous: None,
+            is_seen: false,
+            source: None,
+            age_from: Hlc::ZERO,
         };
         let at = room.unwrap_or(queue);
         self.queues[at].sent_total += 1;
         self.queues[at].insert(receipt.position, waiting);
+        self.note_arrival(at, receipt.position);
         if room.is_some() {
             self.hold_in_room(at, &receipt, message.sent_at);
         } else if options.delay_millis > 0 {
@@ -220,7 +226,9 @@ impl QueueModel {
         self.token_last = self.token_last.next();
         let (token, until) = (self.token_last, self.now.after_millis(millis));
         for Handout { delivered, first_delivered, .. } in &handouts {
+            let has_calls = self.has_calls();
             let message = self.message_mut(queue, delivered.position);
+            (message.previous, message.is_seen) = (message.lapsed.filter(|_| has_calls), false);
             message.attempts = delivered.attempt;
             if notes_time {
                 message.first_delivered = Some(*first_delivered);

@@ -3,7 +3,8 @@
 use super::QueueModel;
 use super::queue::{Queue, QueueNumber, ROOM};
 use engine::hlc::Hlc;
-use engine::queue::{Outcome, QueueSettings, Redrive, RedriveState, Refusal, Retention};
+use engine::ids::Position;
+use engine::queue::{Outcome, QueueSettings, Redrive, RedriveState, Refusal, Retention, Skipped};
 
 /// The redrives that a description shows.
 const REDRIVES_MAX: usize = 10;
@@ -72,6 +73,7 @@ impl QueueModel {
             count += self.purge(&name);
             if let Some(number) = self.numbers.remove(&name) {
                 self.queues[number] = Queue::named(&name);
+                self.note_deletion(&name);
             }
         }
         self.find_rooms();
@@ -109,7 +111,9 @@ impl QueueModel {
         let (total, state) = (queue.counts.available, RedriveState::Running);
         queue.redrives.insert(0, Redrive { id, to, per_second, started, total, moved: 0, state });
         queue.redrives.truncate(REDRIVES_MAX);
-        queue.redrive_at = Some(started);
+        queue.skipped.retain(|it| queue.redrives.iter().any(|kept| kept.id == it.redrive));
+        (queue.redrive_at, queue.skipped_last) = (Some(started), None);
+        queue.redriven_in = self.index;
         Ok(Outcome::Redrive(queue.redrives[0].clone()))
     }
 
@@ -143,25 +147,47 @@ impl QueueModel {
             Some((queue.redrive_at.filter(|at| *at <= self.now)?, queue.redrives[0].id, *from))
         });
         let Some((.., from)) = due.min() else { return };
-        let Redrive { to, per_second, total, moved, .. } = self.queues[from].redrives[0].clone();
-        let left = (total - moved).min(self.queues[from].counts.available);
-        let count = left.min(per_second.unwrap_or(MOVES_PER_ENTRY_MAX).into());
-        for _ in 0..count {
-            let oldest = self.queues[from].available().next().expect("they were counted");
-            let ((_, sent_to), position) = (oldest.name, oldest.receipt.position);
-            let to = to.as_ref().or(sent_to.map(|queue| &self.queues[queue].name));
-            let Some(to) = to.and_then(|to| self.destination(from, to)) else {
+        let queue = &self.queues[from];
+        let Redrive { id, to, per_second, total, moved, .. } = queue.redrives[0].clone();
+        let skipped = queue.skipped.iter().find(|it| it.redrive == id).map_or(0, |it| it.count);
+        let later = queue
+            .available()
+            .filter(|it| Some(self.place(it.receipt.position)) > queue.skipped_last);
+        let left = later.take((total - moved - skipped) as usize);
+        let left: Vec<_> = left.map(|it| (it.receipt.position, it.source.or(it.name.1))).collect();
+        let count = left.len().min(per_second.unwrap_or(MOVES_PER_ENTRY_MAX) as usize);
+        for &(position, source) in &left[..count] {
+            let name = to.clone().or_else(|| source.map(|queue| self.queues[queue].name.clone()));
+            if let Some(to) = name.as_ref().and_then(|name| self.destination(from, name)) {
+                let message = self.message_mut(from, position);
+                (message.attempts, message.first_delivered) = (0, None);
+                self.move_to_end(from, position, to);
+                self.queues[from].redrives[0].moved += 1;
+            } else if to.is_none() && self.has_calls() {
+                self.skip(from, position, name.filter(|name| !self.numbers.contains_key(name)));
+            } else {
                 return self.end_redrive(from, RedriveState::Failed);
-            };
-            let message = self.message_mut(from, position);
-            (message.attempts, message.first_delivered) = (0, None);
-            self.move_to_end(from, position, to);
-            self.queues[from].redrives[0].moved += 1;
+            }
         }
         let pause_millis = if per_second.is_some() { 1_000 } else { 0 };
         self.queues[from].redrive_at = Some(self.now.after_millis(pause_millis));
-        if count == left {
-            self.end_redrive(from, RedriveState::Completed);
+        if count == left.len() {
+            let is_whole = self.queues[from].skipped_last.is_none();
+            self.end_redrive(
+                from,
+                if is_whole { RedriveState::Completed } else { RedriveState::Failed },
+            );
         }
+    }
+
+    /// The running redrive leaves a message behind, whose source may be the deleted queue `gone`.
+    fn skip(&mut self, from: QueueNumber, position: Position, gone: Option<String>) {
+        let place = self.place(position);
+        let queue = &mut self.queues[from];
+        if queue.skipped_last.replace(place).is_none() {
+            queue.skipped.insert(0, Skipped::new(queue.redrives[0].id));
+        }
+        let skipped = &mut queue.skipped[0];
+        (skipped.count, skipped.source) = (skipped.count + 1, skipped.source.take().or(gone));
     }
 }

@@ -5,8 +5,8 @@ use super::commands::{encoded_len, number, text};
 use super::queue::{Holder, QueueNumber, ROOM};
 use engine::ids::Position;
 use engine::queue::{
-    Accepted, Action, Held, Invalid, Message, Operation, Outcome, Precondition, Receipt, Refusal,
-    Reply, SendOptions, Sent, Settled, Settlement,
+    Accepted, Action, CallOptions, Detail, Held, Invalid, Message, Operation, Outcome,
+    Precondition, Receipt, Refusal, Reply, SendOptions, Sent, Settled, Settlement,
 };
 use engine::state_machine::CommandContext;
 
@@ -20,20 +20,41 @@ fn options_len(options: &SendOptions) -> u32 {
     (number(options.delay_millis) + 1 + group + 1 + key) as u32
 }
 
+fn needs_calls(operation: &Operation) -> bool {
+    let is_new = |(_, how): &(Held, Settlement)| {
+        matches!(how, Settlement::Return | Settlement::Remove | Settlement::Hide { .. })
+    };
+    operation.options != CallOptions::default()
+        || matches!(&operation.action, Action::Settle(all) if all.iter().any(is_new))
+}
+
 impl QueueModel {
     pub(super) fn perform(&mut self, context: CommandContext, operation: &Operation) -> Reply {
-        if !self.has_operations() {
+        let Operation { action, queue: name, options, .. } = operation;
+        if !self.has_operations() || !self.has_calls() && needs_calls(operation) {
             return Reply::Invalid(Invalid::Undecodable);
         }
-        self.try_perform(context, operation).unwrap_or_else(Outcome::Refused).to_reply()
+        let mut details = Vec::new();
+        let call = options.once.filter(|_| !matches!(action, Action::Receive { .. }));
+        let outcome = call
+            .map_or(Ok(()), |call| self.refuse_repeated(name, call))
+            .and_then(|()| self.try_perform(context, operation, &mut details));
+        if let (Some(call), Ok(outcome)) = (call, &outcome) {
+            self.remember_call(name, call, outcome);
+        }
+        details.retain(|_| options.is_detailed);
+        outcome.unwrap_or_else(Outcome::Refused).to_reply_with(&details)
     }
 
     fn try_perform(
         &mut self,
         context: CommandContext,
         operation: &Operation,
+        details: &mut Vec<Detail>,
     ) -> Result<Outcome, Refusal> {
-        let Operation { action, queue: name, precondition, .. } = operation;
+        let Operation { action, queue: name, precondition, options, .. } = operation;
+        let as_of = options.as_of.filter(|as_of| *as_of < context.index);
+        as_of.map_or(Ok(()), |as_of| self.refuse_outdated(name, action, as_of))?;
         if name.starts_with(ROOM) {
             return Err(Refusal::Reserved);
         }
@@ -53,15 +74,19 @@ impl QueueModel {
                 Outcome::Sent(self.send_with_options(context, all))
             }
             Action::Receive { max, mode } => {
-                let (token, until, handouts) = self.receive(name, *max, *mode, true);
-                Outcome::Received { token, until, handouts }
+                let outcome;
+                (outcome, *details) = self.receive_once(name, (*max, *mode), options.once);
+                outcome
             }
             Action::Settle(all) => {
                 let settle =
                     |&(held, how)| queue.map_or(Settled::Gone, |it| self.settle_one(it, held, how));
                 Outcome::Settled(all.iter().map(settle).collect())
             }
-            Action::Purge => Outcome::Removed(self.purge(name)),
+            Action::Purge => Outcome::Removed(match queue.ok().zip(as_of) {
+                Some((queue, as_of)) => self.purge_as_of(queue, as_of),
+                None => self.purge(name),
+            }),
             Action::Create(_) if queue.is_ok() => return Err(Refusal::Exists),
             Action::Create(settings) => {
                 let queue = self.find_or_create(name);
@@ -106,23 +131,35 @@ impl QueueModel {
     }
 
     fn settle_one(&mut self, queue: QueueNumber, held: Held, how: Settlement) -> Settled {
-        let Held { position, token } = held;
+        let position = held.position;
         let Some(message) = self.message(queue, position) else { return Settled::Gone };
-        let counts = match (message.holder, message.lapsed) {
-            (Holder::Receiver { token: current, .. }, _) => token == current,
+        let is_grouped = self.queues[queue].settings.grouped;
+        let last = match (message.holder, message.lapsed) {
+            (Holder::Receiver { token, .. }, _) => Some(token),
             // No lease of it is known in this queue: it has left and come back.
             (Holder::Nobody, None) => return Settled::Gone,
-            (Holder::Nobody | Holder::Delay { .. }, last) => {
-                last == Some(token) && !self.queues[queue].settings.grouped
-            }
+            (Holder::Nobody | Holder::Delay { .. }, last) => last.filter(|_| !is_grouped),
+        };
+        let takes_any = !is_grouped && matches!(how, Settlement::Remove | Settlement::Hide { .. });
+        let Some(token) = last.filter(|last| takes_any || *last == held.token) else {
+            return Settled::Expired;
         };
         match how {
-            _ if !counts => return Settled::Expired,
-            Settlement::Acknowledge => self.remove(queue, position),
+            Settlement::Acknowledge | Settlement::Remove => self.remove(queue, position),
             Settlement::Release { delay_millis } => self.release(queue, position, delay_millis),
-            Settlement::Extend { lease_millis } => {
+            Settlement::Hide { millis: 0 } => self.release(queue, position, 0),
+            Settlement::Extend { lease_millis } | Settlement::Hide { millis: lease_millis } => {
                 let until = self.now.after_millis(lease_millis);
                 self.set_holder(queue, position, Holder::Receiver { token, until });
+            }
+            Settlement::Return if message.is_seen => return Settled::Expired,
+            Settlement::Return => {
+                let message = self.message_mut(queue, position);
+                message.attempts -= 1;
+                message.first_delivered = message.first_delivered.filter(|_| message.attempts > 0);
+                message.lapsed = message.previous.take();
+                message.is_seen = message.lapsed.is_some();
+                self.set_holder(queue, position, Holder::Nobody);
             }
             other => panic!("the reference model does not know {other:?}"),
         }

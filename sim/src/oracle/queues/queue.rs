@@ -1,8 +1,8 @@
 //! One queue of the reference model: its messages in order, who holds them, and which a receive gets.
 
 use engine::hlc::Hlc;
-use engine::ids::{LeaseToken, MessageId, Position};
-use engine::queue::{QueueSettings, Receipt, Redrive, Retention};
+use engine::ids::{LeaseToken, LogIndex, MessageId, Position};
+use engine::queue::{QueueSettings, Receipt, Redrive, Retention, Skipped};
 use std::collections::BTreeMap;
 
 /// Name prefix of an ordered queue's waiting room. A listing shows waiting rooms only if it starts at or after
@@ -40,11 +40,20 @@ pub(super) struct Waiting {
     pub(super) attempts_before: u32,
     /// When it came to this queue.
     pub(super) arrival: Hlc,
+    pub(super) arrived_in: LogIndex,
     pub(super) holder: Holder,
     pub(super) group: Option<String>,
     pub(super) first_delivered: Option<Hlc>,
     /// The token of its last lease in this queue, if that ended while the cluster had operations.
     pub(super) lapsed: Option<LeaseToken>,
+    /// The token of the lease before its last.
+    pub(super) previous: Option<LeaseToken>,
+    /// Whether its last delivery cannot be returned.
+    pub(super) is_seen: bool,
+    /// The queue in which it last failed.
+    pub(super) source: Option<QueueNumber>,
+    /// When its age began anew, if it did.
+    pub(super) age_from: Hlc,
 }
 
 /// An index into the model's queues.
@@ -73,6 +82,11 @@ pub(super) struct Queue {
     pub(super) revision: u64,
     pub(super) created: Hlc,
     pub(super) modified: Hlc,
+    /// The entries that created it and that started its last redrive.
+    pub(super) created_in: LogIndex,
+    pub(super) redriven_in: LogIndex,
+    /// When and where in the log its last pause ended.
+    pub(super) resumed: (Hlc, Position),
     /// When it has been unused for too long.
     pub(super) ends_at: Option<Hlc>,
     /// The ready groups in their order, each with the place of its first message.
@@ -81,6 +95,9 @@ pub(super) struct Queue {
     pub(super) keys: Vec<(String, Hlc, MessageId, Receipt)>,
     /// The newest first.
     pub(super) redrives: Vec<Redrive>,
+    /// What they left behind, and the place of the last such message of the newest.
+    pub(super) skipped: Vec<Skipped>,
+    pub(super) skipped_last: Option<Position>,
     /// When the running redrive moves its next messages.
     pub(super) redrive_at: Option<Hlc>,
     /// Whether this is another queue's waiting room.

@@ -5,14 +5,16 @@ use super::queue::{BEFORE_ROOMS, Counts, Queue, QueueNumber, ROOM, Waiting};
 use crate::envelope;
 use engine::ids::Position;
 use engine::limits::DELIVERY_BYTES_TARGET;
-use engine::queue::{Browsed, Description, Invalid, Outcome, Query, QueueInfo, Refusal, Reply};
+use engine::queue::{
+    Browsed, Description, Detail, Invalid, Outcome, Query, QueueInfo, Refusal, Reply,
+};
 
 impl QueueModel {
     /// The expected reply to a read, or to the inquiry in an [`envelope`].
     #[must_use]
     pub fn query(&self, query: &Query) -> Reply {
         if let Some(queue) = envelope::described(query) {
-            return self.describe(queue);
+            return self.describe(queue, envelope::is_detailed(query));
         }
         match query {
             Query::Get { queue, id } => {
@@ -55,8 +57,8 @@ impl QueueModel {
         Some(&self.queues[*self.numbers.get(name)?])
     }
 
-    fn describe(&self, name: &str) -> Reply {
-        if !self.has_operations() {
+    fn describe(&self, name: &str, is_detailed: bool) -> Reply {
+        if !self.has_operations() || is_detailed && !self.has_calls() {
             return Reply::Invalid(Invalid::Undecodable);
         }
         let Some(&number) = self.numbers.get(name).filter(|_| !name.starts_with(ROOM)) else {
@@ -66,7 +68,9 @@ impl QueueModel {
         (it.settings, it.redrives) = (queue.settings.clone(), queue.redrives.clone());
         (it.revision, it.created, it.modified) = (queue.revision, queue.created, queue.modified);
         it.is_ready = self.ready_count(name) > 0;
-        Outcome::Described(Box::new(it)).to_reply()
+        let skipped = queue.skipped.iter().filter(|_| is_detailed).cloned();
+        Outcome::Described(Box::new(it))
+            .to_reply_with(&Vec::from_iter(skipped.map(Detail::Skipped)))
     }
 
     fn info(&self, number: QueueNumber) -> QueueInfo {

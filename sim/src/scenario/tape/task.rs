@@ -16,7 +16,18 @@ const TEXT: u64 = u64::MAX;
 pub(crate) struct Task {
     pub(crate) queue: u64,
     pub(crate) guard: Guard,
+    pub(crate) call: Call,
     pub(crate) verb: Verb,
+}
+
+/// The options of a task's operation.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) struct Call {
+    /// The number of its id, which all clients share.
+    pub(crate) once: Option<u8>,
+    /// How many entries before the last that the client knows of.
+    pub(crate) as_of: Option<u64>,
+    pub(crate) is_detailed: bool,
 }
 
 /// A task's precondition.
@@ -96,6 +107,11 @@ impl Task {
         let queue = words.number("q")?;
         let guard =
             GUARDS.iter().find(|(word, _)| words.takes(word)).map_or(Guard::None, |it| it.1);
+        let call = Call {
+            once: words.takes("once").then(|| words.number("")).transpose()?,
+            as_of: words.takes("as-of").then(|| words.number("")).transpose()?,
+            is_detailed: words.takes("detailed"),
+        };
         let verb = match words.word("what is done")? {
             "send" => Verb::Send(list(words, Parcel::read)?),
             "receive" => Verb::Receive {
@@ -116,7 +132,7 @@ impl Task {
             "describe" => Verb::Describe,
             word => return Err(words.wrong(&format!("no client knows how to {word:?} a queue"))),
         };
-        Ok(Self { queue, guard, verb })
+        Ok(Self { queue, guard, call, verb })
     }
 }
 
@@ -143,7 +159,13 @@ fn read_settlement(words: &mut Words<'_>) -> Result<Settlement, String> {
         "acknowledge" => Settlement::Acknowledge,
         "release" => Settlement::Release { delay_millis: millis(words, "after")? },
         "extend" => Settlement::Extend { lease_millis: millis(words, "by")? },
-        word => return Err(words.wrong(&format!("{word:?} is not acknowledge, release or extend"))),
+        "return" => Settlement::Return,
+        "remove" => Settlement::Remove,
+        "hide" => Settlement::Hide { millis: millis(words, "for")? },
+        word => {
+            let known = "acknowledge, release, extend, return, remove or hide";
+            return Err(words.wrong(&format!("{word:?} is not {known}")));
+        }
     })
 }
 
@@ -152,6 +174,9 @@ fn settlement_text(settlement: &Settlement) -> String {
         Settlement::Acknowledge => "acknowledge".to_owned(),
         Settlement::Release { delay_millis } => format!("release after {delay_millis} ms"),
         Settlement::Extend { lease_millis } => format!("extend by {lease_millis} ms"),
+        Settlement::Return => "return".to_owned(),
+        Settlement::Remove => "remove".to_owned(),
+        Settlement::Hide { millis } => format!("hide for {millis} ms"),
         other => unreachable!("no task has {other:?}"),
     }
 }
@@ -219,6 +244,10 @@ impl fmt::Display for Task {
         if let Some((word, _)) = GUARDS.iter().find(|(_, guard)| *guard == self.guard) {
             write!(f, "{word} ")?;
         }
+        let Call { once, as_of, is_detailed } = self.call;
+        once.map_or(Ok(()), |number| write!(f, "once {number} "))?;
+        as_of.map_or(Ok(()), |back| write!(f, "as-of {back} "))?;
+        f.write_str(if is_detailed { "detailed " } else { "" })?;
         let joined = |all: Vec<String>| all.join(" and ");
         match &self.verb {
             Verb::Send(all) => write!(f, "send {}", joined(all.iter().map(Parcel::text).collect())),

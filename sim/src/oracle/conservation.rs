@@ -1,0 +1,283 @@
+//! Conservation: each acknowledged message is still there, or a receiver acknowledged or took it, or it left by a
+//! command or a limit that its users chose. And no limit takes a message before receivers have had their chance.
+//!
+//! The reference model and the engine can agree on a loss. So this rule takes from the model only what has happened to
+//! each message, keeps books of its own, and demands a reason for every departure. The other rules hold the nodes to
+//! that model. Below [`LEVEL_CALLS`](engine::agreement::LEVEL_CALLS) any limit that is exceeded is a reason: old logs
+//! replay as they were applied. Next: `replay`, the caller.
+
+use super::queues::{Departure, Fact, QueueModel, ROOM};
+use super::{Rule, Violation};
+use crate::envelope;
+use engine::hlc::Hlc;
+use engine::ids::{LogIndex, Position};
+use engine::queue::{Action, Command, Outcome, ReceiveMode, Reply, Sent, Settled, Settlement};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A message's queue, its group, and a number that rises with every arrival.
+type Seat = (usize, Option<String>, u64);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum State {
+    Available,
+    Leased,
+    Delayed,
+}
+
+/// What the books say of a message that is in a queue.
+#[derive(Clone, Debug)]
+struct Account {
+    seat: Seat,
+    state: State,
+    /// When and with which entry it came to its queue.
+    arrived: (Hlc, LogIndex),
+    /// When a receive could first have had it, since it came or was last delayed.
+    offered: Option<Hlc>,
+    /// When it last became available.
+    available_since: Hlc,
+    /// The step in which its last hold ended, and what that was.
+    freed: Option<(u64, State)>,
+}
+
+/// The books of all queues.
+#[derive(Clone, Default, Debug)]
+pub(super) struct Ledger {
+    accounts: BTreeMap<Position, Account>,
+    /// The seats of the messages that are leased or delayed.
+    held: BTreeSet<Seat>,
+    /// Available messages that no receive could have had yet.
+    unoffered: BTreeSet<Position>,
+    arrivals: u64,
+    /// Counts the passings of time and the commands.
+    step: u64,
+    now: Hlc,
+    index: LogIndex,
+    has_calls: bool,
+}
+
+impl Ledger {
+    /// Called before the model applies an entry.
+    pub(super) fn begin_entry(&mut self, index: LogIndex, now: Hlc) {
+        (self.index, self.now) = (index, now);
+    }
+
+    /// Books what has happened since the last call: by a command with its reply, or else by the passing of time.
+    pub(super) fn book(
+        &mut self,
+        model: &mut QueueModel,
+        cause: Option<(&Command, &Reply)>,
+    ) -> Result<(), Violation> {
+        self.step += 1;
+        let facts = model.take_journal();
+        let is_booked = |sent: &Sent| facts.iter().any(|(it, _)| *it == sent.receipt.position);
+        let stored = cause.map_or_else(Vec::new, |(_, reply)| sent(reply));
+        if let Some(sent) = stored.iter().find(|sent| !sent.duplicate && !is_booked(sent)) {
+            return Err(self.broken(sent.receipt.position, "was acknowledged and came to no queue"));
+        }
+        let removal = cause.and_then(|(command, reply)| Removal::of(command, reply));
+        for (position, fact) in facts {
+            let account = self.close(position);
+            let account = match (fact, account) {
+                (Fact::Arrived { queue, group }, _) => self.open(queue, group),
+                (_, None) => return Err(self.broken(position, "changed, and is in no queue")),
+                (Fact::Leased, Some(it)) => {
+                    Account { state: State::Leased, offered: it.offered.or(Some(self.now)), ..it }
+                }
+                (Fact::Delayed, Some(it)) => Account { state: State::Delayed, offered: None, ..it },
+                (Fact::Freed, Some(it)) if it.state == State::Available => {
+                    Account { freed: Some((self.step, it.state)), ..it }
+                }
+                (Fact::Freed, Some(it)) => {
+                    let freed = Some((self.step, it.state));
+                    Account { state: State::Available, available_since: self.now, freed, ..it }
+                }
+                (Fact::Departed(departure), Some(it)) => {
+                    if !removal.as_ref().is_some_and(|by| by.takes(position, &it, &departure)) {
+                        self.check_limits(&it, &departure).map_err(|why| {
+                            self.broken(position, &format!("left {:?} {why}", departure.queue))
+                        })?;
+                    }
+                    continue;
+                }
+            };
+            self.enter(position, account);
+        }
+        Ok(())
+    }
+
+    /// Notes which messages a receive could get now, and that none has vanished.
+    pub(super) fn end_entry(&mut self, model: &mut QueueModel) -> Result<(), Violation> {
+        self.book(model, None)?;
+        let Self { accounts, held, unoffered, now, .. } = self;
+        unoffered.retain(|position| {
+            let account = accounts.get_mut(position).expect("it has an account");
+            let (queue, group, _) = &account.seat;
+            let settings = model.settings(*queue);
+            let mut held_before = held.range((*queue, group.clone(), 0)..account.seat.clone());
+            let is_withheld = settings.paused || settings.grouped && held_before.next().is_some();
+            account.offered = (!is_withheld).then_some(*now);
+            is_withheld
+        });
+        if model.has_calls() && !core::mem::replace(&mut self.has_calls, true) {
+            // So far every age has counted from the arrival.
+            for account in self.accounts.values_mut().filter(|it| it.offered.is_some()) {
+                account.offered = Some(account.arrived.0);
+            }
+        }
+        let (booked, there) = (self.accounts.len() as u64, model.waiting());
+        if booked == there {
+            return Ok(());
+        }
+        let explanation = format!(
+            "conservation: {booked} messages should be in the queues after entry {}, and {there} are",
+            self.index
+        );
+        Err(Violation::new(Rule::NothingLost, 0, explanation))
+    }
+
+    fn open(&mut self, queue: usize, group: Option<String>) -> Account {
+        self.arrivals += 1;
+        Account {
+            seat: (queue, group, self.arrivals),
+            state: State::Available,
+            arrived: (self.now, self.index),
+            offered: None,
+            available_since: self.now,
+            freed: None,
+        }
+    }
+
+    fn enter(&mut self, position: Position, account: Account) {
+        if account.state != State::Available {
+            self.held.insert(account.seat.clone());
+        } else if account.offered.is_none() {
+            self.unoffered.insert(position);
+        }
+        self.accounts.insert(position, account);
+    }
+
+    fn close(&mut self, position: Position) -> Option<Account> {
+        let account = self.accounts.remove(&position)?;
+        self.held.remove(&account.seat);
+        self.unoffered.remove(&position);
+        Some(account)
+    }
+
+    /// Whether a limit is a reason for a departure; if not, what is wrong with it.
+    fn check_limits(&self, account: &Account, departure: &Departure) -> Result<(), String> {
+        let Departure { limits, available, bytes, deliveries, is_grouped, .. } = departure;
+        let just_freed = account.freed.filter(|(step, _)| *step == self.step).map(|(_, from)| from);
+        let is_spent = limits.max_deliveries.is_some_and(|max| *deliveries >= max);
+        if is_spent && limits.dead_letter.is_none() && just_freed.is_some() {
+            return Ok(());
+        }
+        if account.state != State::Available {
+            return Err(format!("while it was {:?}", account.state));
+        }
+        let is_over = |max: Option<u64>, has: &u64| max.is_some_and(|max| *has > max);
+        if is_over(limits.max_messages, available) || is_over(limits.max_bytes, bytes) {
+            // A full queue must lose something, but not what has only just come in sight.
+            let has_had_longer = |it: &Account| {
+                let is_here = it.seat.0 == account.seat.0 && it.state == State::Available;
+                is_here && it.available_since < self.now
+            };
+            let is_new = just_freed == Some(State::Delayed) && account.offered.is_none();
+            let is_unfair = self.has_calls && is_new && !is_grouped;
+            return match is_unfair && self.accounts.values().any(has_had_longer) {
+                true => {
+                    Err("when its delay ended, to make room for messages that had waited".into())
+                }
+                false => Ok(()),
+            };
+        }
+        let max =
+            limits.max_age_millis.ok_or("although nobody asked for that, and within all limits")?;
+        match if self.has_calls { account.offered } else { Some(account.arrived.0) } {
+            None => Err(format!("for its age of {max} ms, before anybody could have had it")),
+            Some(since) if self.now < since.after_millis(max) => Err(format!(
+                "for its age of {max} ms at {}, and was to be had only from {since}",
+                self.now
+            )),
+            Some(_) if self.has_calls && just_freed.is_some() && *deliveries <= 1 => {
+                Err(format!("for its age of {max} ms, when its first receiver let go of it"))
+            }
+            Some(_) => Ok(()),
+        }
+    }
+
+    fn broken(&self, position: Position, what: &str) -> Violation {
+        let explanation =
+            format!("conservation: in entry {} the message at {position} {what}", self.index);
+        Violation::new(Rule::NothingLost, 0, explanation)
+    }
+}
+
+fn sent(reply: &Reply) -> Vec<Sent> {
+    match (reply, Outcome::of(reply)) {
+        (Reply::SentOne(sent), _) => vec![*sent],
+        (Reply::SentMany(all), _) => all.clone(),
+        (_, Some(Outcome::Sent(all))) => all.iter().map(|accepted| accepted.sent).collect(),
+        _ => Vec::new(),
+    }
+}
+
+/// What a command was asked to remove, and says that it did.
+enum Removal<'a> {
+    Positions(BTreeSet<Position>),
+    Ids(&'a str, &'a [engine::ids::MessageId]),
+    /// All that a queue had got by this entry.
+    Queue(String, Option<LogIndex>),
+}
+
+impl<'a> Removal<'a> {
+    fn of(command: &'a Command, reply: &Reply) -> Option<Self> {
+        if let Some(operation) = envelope::open(command) {
+            return Some(match (operation.action, Outcome::of(reply)?) {
+                (
+                    Action::Receive { mode: ReceiveMode::Take, .. },
+                    Outcome::Received { handouts, .. },
+                ) => Self::Positions(handouts.iter().map(|it| it.delivered.position).collect()),
+                (Action::Settle(all), Outcome::Settled(each)) => {
+                    let done = all.iter().zip(each).filter(|(_, it)| *it == Settled::Done);
+                    let removes = |how| matches!(how, Settlement::Acknowledge | Settlement::Remove);
+                    let removed = done.filter(|((_, how), _)| removes(*how));
+                    Self::Positions(removed.map(|((held, _), _)| held.position).collect())
+                }
+                (Action::Purge, Outcome::Removed(_)) => {
+                    Self::Queue(operation.queue, operation.options.as_of)
+                }
+                (Action::Delete, Outcome::Removed(_)) => Self::Queue(operation.queue, None),
+                _ => return None,
+            });
+        }
+        Some(match (command, reply) {
+            (
+                Command::Receive { mode: ReceiveMode::Take, .. },
+                Reply::Received { deliveries, .. },
+            ) => Self::Positions(deliveries.iter().map(|it| it.position).collect()),
+            (Command::Acknowledge { held, .. }, Reply::Settled(each)) => {
+                let done = held.iter().zip(each).filter(|(_, is_done)| **is_done);
+                Self::Positions(done.map(|(held, _)| held.position).collect())
+            }
+            (Command::Delete { queue, ids }, _) => Self::Ids(queue, ids),
+            (Command::Purge { queue }, _) => Self::Queue(queue.clone(), None),
+            _ => return None,
+        })
+    }
+
+    fn takes(&self, position: Position, account: &Account, departure: &Departure) -> bool {
+        let is_in = |queue: &str| {
+            departure.queue == queue || departure.queue.strip_prefix(ROOM) == Some(queue)
+        };
+        match self {
+            Self::Positions(all) => all.contains(&position),
+            Self::Ids(queue, ids) => is_in(queue) && ids.contains(&departure.id),
+            Self::Queue(queue, as_of) => {
+                is_in(queue) && as_of.is_none_or(|it| account.arrived.1 <= it)
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

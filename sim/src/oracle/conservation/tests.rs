@@ -1,0 +1,79 @@
+//! The rule accepts what the queues do, and rejects queues that do something else than a client asked for.
+
+use super::Ledger;
+use crate::oracle::queues::QueueModel;
+use crate::scenario::Workload;
+use crate::workload::{Generator, Intent};
+use engine::agreement::{Agreement, LEVEL_CALLS, LEVEL_OPERATIONS};
+use engine::hlc::Hlc;
+use engine::ids::{LogIndex, Term};
+use engine::limits::Limits;
+use engine::state_machine::CommandContext;
+
+/// Runs tasks on one queue of a model at `level`, 10 ms apart, and judges it by the promises of the newest level. For
+/// `asked => done`, the queues do `done`.
+fn judge(level: u16, script: &str) -> Result<(), String> {
+    let (mut model, mut ledger) = (QueueModel::new(1_000), Ledger::default());
+    let mut generator = Generator::new(1, 0, &Workload::default());
+    let mut agreement = Agreement::newest(&Limits::default());
+    agreement.level = level;
+    model.agree(&agreement);
+    model.take_journal();
+    ledger.has_calls = true;
+    (1..)
+        .zip(script.split("; "))
+        .try_for_each(|(step, line)| {
+            let tasks = <[&str; 2]>::from(line.split_once(" => ").unwrap_or((line, line)));
+            let [asked, done] = tasks.map(|task| {
+                match generator.intent(&format!("on q0 {task}").parse().expect(task)) {
+                    Some(Intent::Command(command)) => command,
+                    other => panic!("{task}: {other:?}"),
+                }
+            });
+            let (index, log_time) = (LogIndex(step), Hlc::from_millis(10 * step));
+            ledger.begin_entry(index, log_time);
+            model.advance(index, log_time);
+            ledger.book(&mut model, None)?;
+            let reply =
+                model.apply(CommandContext { term: Term(1), index, log_time, offset: 0 }, &done);
+            generator.learn(&asked, &reply);
+            ledger.book(&mut model, Some((&asked, &reply)))?;
+            ledger.end_entry(&mut model)
+        })
+        .map_err(|violation| violation.explanation)
+}
+
+#[test]
+fn the_losses_of_the_level_before_are_noticed() {
+    let wait = "cancel; cancel; cancel; cancel";
+    for (script, why) in [
+        ("create limit 15 ms; send m0.1 after 30 ms", "before anybody"),
+        ("create limit 15 ms; send m0.1 after 10 ms", "only from"),
+        (
+            "create limit 35 ms; send m0.1; receive 1 for 99 ms; settle release after 30 ms",
+            "before anybody",
+        ),
+        ("create limit 15 ms; send m0.1; receive 1 for 30 ms", "its first receiver"),
+        ("create paused limit 15 ms; send m0.1", "before anybody"),
+        ("create grouped limit 15 ms; send m0.1; receive 1 for 99 ms; send m0.2", "before anybody"),
+        ("create limit 1 messages; send m0.1 after 30 ms; send m0.2", "to make room"),
+    ] {
+        let script = format!("{script}; {wait}");
+        let explanation = judge(LEVEL_OPERATIONS, &script).expect_err(&script);
+        assert!(explanation.contains(why), "{script}: {explanation}");
+        assert_eq!(judge(LEVEL_CALLS, &script), Ok(()), "{script}");
+    }
+}
+
+#[test]
+fn a_removal_that_nobody_asked_for_is_noticed() {
+    for script in [
+        "send m0.1; cancel => purge",
+        "send m0.1; receive 1 for 99 ms => receive 1",
+        "send m0.1; receive 1 for 99 ms; settle release after 0 ms => settle acknowledge",
+        "send m0.1; send m0.2; as-of 1 purge => purge",
+    ] {
+        let explanation = judge(LEVEL_CALLS, script).expect_err(script);
+        assert!(explanation.contains("left \"q0\""), "{script}: {explanation}");
+    }
+}

@@ -1,0 +1,160 @@
+//! Calls with an id, and calls that apply up to a point in the log, in the reference model.
+
+use super::QueueModel;
+use super::queue::{Holder, QueueNumber, Waiting};
+use engine::hlc::Hlc;
+use engine::ids::{LeaseToken, LogIndex, Position};
+use engine::limits::RECEIVE_REPEAT_MILLIS;
+use engine::queue::{
+    Action, CallId, Delivered, Detail, Handout, Outcome, ReceiveMode, Refusal, Settled,
+};
+use std::collections::BTreeMap;
+use xxhash_rust::xxh3::xxh3_64;
+
+/// A call's queue and id.
+type Name = (String, CallId);
+
+/// What the queues remember of calls and deletions.
+#[derive(Clone, Default, Debug)]
+pub(super) struct Calls {
+    /// The entry that raised the level. Anything may have happened in it.
+    pub(super) since: LogIndex,
+    /// Until when each is remembered, and its result.
+    done: BTreeMap<Name, (Hlc, u64)>,
+    /// Until when each is remembered, its token and its messages.
+    receives: BTreeMap<Name, (Hlc, LeaseToken, Vec<Position>)>,
+    /// The last deletion in each bucket of names.
+    deletions: BTreeMap<u8, LogIndex>,
+}
+
+fn bucket(name: &str) -> u8 {
+    xxh3_64(name.as_bytes()).to_le_bytes()[0]
+}
+
+impl QueueModel {
+    pub(super) fn refuse_repeated(&self, name: &str, call: CallId) -> Result<(), Refusal> {
+        match self.calls.done.get(&(name.to_owned(), call)) {
+            Some(&(until, result)) if self.now < until => Err(Refusal::Repeated { result }),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn remember_call(&mut self, name: &str, call: CallId, outcome: &Outcome) {
+        let result = match outcome {
+            Outcome::Settled(all) if !all.contains(&Settled::Done) => return,
+            Outcome::Removed(count) => *count,
+            Outcome::Redrive(redrive) => redrive.id,
+            _ => 0,
+        };
+        let until = self.now.after_millis(self.window_millis);
+        self.calls.done.insert((name.to_owned(), call), (until, result));
+    }
+
+    pub(super) fn note_deletion(&mut self, name: &str) {
+        self.calls.deletions.insert(bucket(name), self.index);
+    }
+
+    pub(super) fn refuse_outdated(
+        &self,
+        name: &str,
+        action: &Action,
+        as_of: LogIndex,
+    ) -> Result<(), Refusal> {
+        let changed = match (action, self.numbers.get(name).map(|it| &self.queues[*it])) {
+            (Action::StartRedrive { .. }, Some(queue)) => queue.created_in.max(queue.redriven_in),
+            (Action::Delete | Action::Create(_) | Action::Update(_), Some(queue)) => {
+                queue.created_in
+            }
+            (Action::Create(_) | Action::Update(_) | Action::StartRedrive { .. }, None) => {
+                self.calls.deletions.get(&bucket(name)).copied().unwrap_or_default()
+            }
+            _ => return Ok(()),
+        };
+        if changed.max(self.calls.since) > as_of { Err(Refusal::Changed) } else { Ok(()) }
+    }
+
+    /// Removes the messages and keys that a queue and its waiting room had got by the entry at `as_of`.
+    pub(super) fn purge_as_of(&mut self, queue: QueueNumber, as_of: LogIndex) -> u64 {
+        self.queues[queue].keys.retain(|(.., receipt)| receipt.position.index > as_of);
+        let mut count = 0;
+        for queue in [queue].into_iter().chain(self.rooms.get(&queue).copied()) {
+            while let Some(first) = self.queues[queue].messages.values().next()
+                && first.arrived_in <= as_of
+            {
+                self.remove(queue, first.receipt.position);
+                count += 1;
+            }
+        }
+        count
+    }
+
+    /// A receive by an operation, and its details.
+    pub(super) fn receive_once(
+        &mut self,
+        name: &str,
+        (max, mode): (u32, ReceiveMode),
+        call: Option<CallId>,
+    ) -> (Outcome, Vec<Detail>) {
+        let call = call.map(|call| (name.to_owned(), call));
+        let queue = self.numbers.get(name).copied();
+        let repeated = queue.zip(call.as_ref()).and_then(|(it, call)| self.repeat(it, call, mode));
+        // Taken messages are gone afterwards.
+        let sources: BTreeMap<Position, String> = queue.map_or_else(BTreeMap::new, |queue| {
+            let letters = self.letters.keys().filter_map(|it| self.message(queue, *it));
+            letters.filter_map(|it| Some((it.receipt.position, self.source(queue, it)?))).collect()
+        });
+        let mut details = Vec::from_iter(repeated.as_ref().map(|_| Detail::Repeated));
+        let (token, until, handouts) =
+            repeated.unwrap_or_else(|| self.receive(name, max, mode, true));
+        let positions: Vec<Position> = handouts.iter().map(|it| it.delivered.position).collect();
+        if let Some(call) = call.filter(|_| details.is_empty() && token != LeaseToken::ZERO) {
+            let until = self.now.after_millis(RECEIVE_REPEAT_MILLIS);
+            self.calls.receives.insert(call, (until, token, positions.clone()));
+        }
+        let mut by_source = BTreeMap::<String, Vec<u32>>::new();
+        for (at, position) in (0..).zip(positions) {
+            if let Some(source) = sources.get(&position) {
+                by_source.entry(source.clone()).or_default().push(at);
+            }
+        }
+        details.extend(
+            by_source.into_iter().map(|(queue, handouts)| Detail::Source { queue, handouts }),
+        );
+        (Outcome::Received { token, until, handouts }, details)
+    }
+
+    /// The name of the other queue in which a message of `queue` failed.
+    fn source(&self, queue: QueueNumber, message: &Waiting) -> Option<String> {
+        let source = message.source.or(message.name.1.filter(|_| message.attempts_before > 0));
+        source.filter(|source| *source != queue).map(|source| self.queues[source].name.clone())
+    }
+
+    /// Hands out the messages of an earlier attempt again, if it holds them all.
+    fn repeat(
+        &mut self,
+        queue: QueueNumber,
+        call: &Name,
+        mode: ReceiveMode,
+    ) -> Option<(LeaseToken, Hlc, Vec<Handout>)> {
+        let ReceiveMode::Lease { millis } = mode else { return None };
+        let (end, token, positions) = self.calls.receives.get(call)?.clone();
+        let is_held = |position: &Position| {
+            let holder = self.message(queue, *position).map(|message| message.holder);
+            matches!(holder, Some(Holder::Receiver { token: current, .. }) if current == token)
+        };
+        if end <= self.now || self.queues[queue].settings.paused || !positions.iter().all(is_held) {
+            return None;
+        }
+        self.queues[queue].touch(self.now);
+        let until = self.now.after_millis(millis);
+        let hand_out = |position| {
+            self.set_holder(queue, position, Holder::Receiver { token, until });
+            let message = self.message_mut(queue, position);
+            message.is_seen = true;
+            let delivered = Delivered { position, len: message.len, attempt: message.attempts };
+            let first_delivered = message.first_delivered.expect("an operation delivered it");
+            Handout { delivered, stamp: message.receipt.stamp, first_delivered }
+        };
+        Some((token, until, positions.into_iter().map(hand_out).collect()))
+    }
+}

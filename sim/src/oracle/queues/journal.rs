@@ -1,0 +1,85 @@
+//! What happens to each message of the reference model, as bare facts. Next: `oracle::conservation`, which judges them.
+
+use super::QueueModel;
+use super::queue::{Counts, Holder, QueueNumber};
+use engine::ids::{MessageId, Position};
+use engine::queue::{QueueSettings, Retention};
+
+/// A change of a message.
+#[derive(Clone, Debug)]
+pub(crate) enum Fact {
+    /// It was sent or moved to the end of a queue.
+    Arrived {
+        queue: QueueNumber,
+        group: Option<String>,
+    },
+    Leased,
+    Delayed,
+    /// Its lease or delay has ended.
+    Freed,
+    Departed(Box<Departure>),
+}
+
+/// A message that leaves the queues, and its queue just before.
+#[derive(Clone, Debug)]
+pub(crate) struct Departure {
+    pub(crate) id: MessageId,
+    pub(crate) queue: String,
+    pub(crate) limits: Retention,
+    pub(crate) is_grouped: bool,
+    /// The number and the size of the available messages.
+    pub(crate) available: u64,
+    pub(crate) bytes: u64,
+    /// Its deliveries by this queue.
+    pub(crate) deliveries: u32,
+}
+
+impl QueueModel {
+    /// The facts since the last call. The first call begins the journal.
+    pub(crate) fn take_journal(&mut self) -> Vec<(Position, Fact)> {
+        self.journal.replace(Vec::new()).unwrap_or_default()
+    }
+
+    pub(crate) fn settings(&self, queue: QueueNumber) -> &QueueSettings {
+        &self.queues[queue].settings
+    }
+
+    fn note(&mut self, position: Position, fact: impl FnOnce(&Self) -> Fact) {
+        if let Some(mut journal) = self.journal.take() {
+            journal.push((position, fact(self)));
+            self.journal = Some(journal);
+        }
+    }
+
+    pub(super) fn note_arrival(&mut self, queue: QueueNumber, position: Position) {
+        self.note(position, |model| {
+            let group = model.message(queue, position).and_then(|message| message.group.clone());
+            Fact::Arrived { queue, group }
+        });
+    }
+
+    pub(super) fn note_holder(&mut self, position: Position, holder: Holder) {
+        self.note(position, |_| match holder {
+            Holder::Nobody => Fact::Freed,
+            Holder::Receiver { .. } => Fact::Leased,
+            Holder::Delay { .. } => Fact::Delayed,
+        });
+    }
+
+    pub(super) fn note_departure(&mut self, queue: QueueNumber, position: Position) {
+        self.note(position, |model| {
+            let message = model.message(queue, position).expect("the caller found the message");
+            let queue = &model.queues[queue];
+            let Counts { available, bytes, .. } = queue.counts;
+            Fact::Departed(Box::new(Departure {
+                id: message.name.0,
+                queue: queue.name.clone(),
+                limits: queue.settings.retention.clone(),
+                is_grouped: queue.settings.grouped,
+                available,
+                bytes,
+                deliveries: message.attempts - message.attempts_before,
+            }))
+        });
+    }
+}
