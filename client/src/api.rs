@@ -257,7 +257,8 @@ impl Client {
             if !deliveries.is_empty() || now >= until {
                 return Ok(deliveries);
             }
-            if !self.watch(queue, until.min(now + WATCH_MAX)).await? && Instant::now() >= until {
+            let is_ready = self.queue(queue).watch_in_use(until.min(now + WATCH_MAX)).await?;
+            if !is_ready && Instant::now() >= until {
                 return Ok(Vec::new());
             }
         }

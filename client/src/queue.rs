@@ -26,6 +26,9 @@ const ACCEPTED_WEIGHT: usize = 2;
 /// The weight of an outcome that may name a queue.
 const NAMING_WEIGHT: usize = 10;
 
+/// The least time before a waiting client touches its queue, and between two touches.
+const TOUCH_PAUSE_MIN: Duration = Duration::from_millis(100);
+
 /// Why a call on a [`Queue`] failed.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -275,11 +278,47 @@ impl Queue {
         })
     }
 
-    /// Waits at most `wait` for a message that a receive would get, and returns whether one came. Writes nothing to the
-    /// log. Each message wakes one waiter, and another receiver may be quicker.
+    /// Waits at most `wait` for a message that a receive would get, and returns whether one came. Each message wakes one
+    /// waiter, and another receiver may be quicker. Writes to the log only to keep a queue that would end unused.
     pub async fn wait(&self, wait: Duration) -> Result<bool, QueueError> {
         let wait = Duration::from_millis(millis(wait).min(limits::RETENTION_MILLIS_MAX));
-        Ok(self.client.watch(&self.name, Instant::now() + wait).await?)
+        Ok(self.watch_in_use(Instant::now() + wait).await?)
+    }
+
+    /// Watches the queue, and keeps it from ending meanwhile: the log knows nothing of a watch.
+    pub(crate) async fn watch_in_use(&self, until: Instant) -> Result<bool, CallError> {
+        let keep = async {
+            // Most watches of a busy queue end sooner, and cost no read.
+            tokio::time::sleep(TOUCH_PAUSE_MIN).await;
+            while let Some(pause) = Box::pin(self.touch_if_it_ends()).await {
+                tokio::time::sleep(pause).await;
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            is_ready = self.client.watch(&self.name, until) => is_ready,
+            never = keep => never,
+        }
+    }
+
+    /// Uses a queue that is deleted when unused. Returns when to do that again, unless there is no need or no way.
+    async fn touch_if_it_ends(&self) -> Option<Duration> {
+        let touched = async {
+            let inquiry = Inquiry::Describe { queue: self.name.clone() };
+            let unused_millis_max = self.describe_by(inquiry).await?.settings.unused_millis_max;
+            if unused_millis_max.is_some() {
+                self.client.queue(&self.name).perform(Action::Touch).await?;
+            }
+            Ok(unused_millis_max)
+        };
+        match touched.await {
+            Ok(millis) => Some(Duration::from_millis(millis? / 3).max(TOUCH_PAUSE_MIN)),
+            Err(QueueError::Call(
+                CallError::Unknown(_) | CallError::Rejected(Rejected::Deadline { .. }),
+            )) => Some(TOUCH_PAUSE_MIN),
+            Err(_) => None,
+        }
     }
 
     /// Receives up to `max` messages, without waiting. If the future is dropped, leased messages return when their lease

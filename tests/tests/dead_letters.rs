@@ -199,13 +199,16 @@ fn a_snapshot_tells_where_a_dead_letter_was_sent_to() {
     queues.agree();
     queues.send("orders", 1);
     fail(&mut queues, "orders", 2);
-    let mut bytes = queues.snapshot();
-    // Two earlier deliveries; originally sent to the second queue.
-    assert!(bytes.ends_with(&[2, 1]), "{bytes:?}");
-    *bytes.last_mut().unwrap() = 2;
-    let what = "where a dead letter was sent to";
-    let error = queues.feeder.machine.restore(&bytes).unwrap_err();
-    assert!(matches!(error, RestoreError::Damaged { what: found, .. } if found == what), "{error}");
+    let sound = queues.snapshot();
+    // Two earlier deliveries; sent to the second queue, and failed in the same, which is counted from 1 there.
+    assert!(sound.ends_with(&[2, 1, 2]), "{sound:?}");
+    for (back, what) in [(2, "where a dead letter was sent to"), (1, "where a dead letter failed")]
+    {
+        let mut bytes = sound.clone();
+        bytes[sound.len() - back] += 1;
+        let error = queues.feeder.machine.restore(&bytes).unwrap_err();
+        assert!(matches!(error, RestoreError::Damaged { what: it, .. } if it == what), "{error}");
+    }
 }
 
 #[test]

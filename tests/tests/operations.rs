@@ -1,5 +1,9 @@
 //! The promises of operations on queues, one case each. Random mixes are compared with the reference model elsewhere.
 
+mod calls;
+mod lasting;
+
+use engine::agreement::{LEVEL_MAX, LEVEL_OPERATIONS};
 use engine::hlc::Hlc;
 use engine::limits::Limits;
 use engine::queue::{
@@ -17,6 +21,7 @@ struct Subject {
     queues: CheckedQueues,
     /// The outcome of each send; a message's number is its index.
     sent: Vec<Accepted>,
+    level: u16,
 }
 
 fn encoded(operation: &Operation) -> Vec<u8> {
@@ -38,15 +43,24 @@ fn plain() -> SendOptions {
 impl Subject {
     /// With a queue `q`.
     fn with(change: impl FnOnce(&mut QueueSettings)) -> Self {
-        let mut subject = Self { queues: CheckedQueues::new(Limits::default()), sent: Vec::new() };
-        subject.queues.agree();
+        Self::at(LEVEL_MAX, change)
+    }
+
+    fn at(level: u16, change: impl FnOnce(&mut QueueSettings)) -> Self {
+        let queues = CheckedQueues::new(Limits::default());
+        let mut subject = Self { queues, sent: Vec::new(), level };
+        subject.queues.agree_on(level);
         assert_eq!(subject.act("q", Action::Create(settings(change))), Outcome::Done);
         subject
     }
 
     /// With `count` messages that went from `q` to `dead`.
     fn with_dead_letters(count: u32) -> Self {
-        let mut subject = Self::with(|it| {
+        Self::with_dead_letters_at(LEVEL_MAX, count)
+    }
+
+    fn with_dead_letters_at(level: u16, count: u32) -> Self {
+        let mut subject = Self::at(level, |it| {
             it.retention.max_deliveries = Some(1);
             it.retention.dead_letter = Some("dead".into());
         });
@@ -57,13 +71,18 @@ impl Subject {
     }
 
     fn perform(&mut self, operation: &Operation) -> Outcome {
+        let reply = self.reply(operation);
+        Outcome::of(&reply).unwrap_or_else(|| panic!("{reply:?}"))
+    }
+
+    fn reply(&mut self, operation: &Operation) -> Reply {
         let restored = self.queues.restored();
         assert_eq!(restored.feeder.machine.digest(), self.queues.feeder.machine.digest());
         self.queues = restored;
-        self.queues.agree();
+        self.queues.agree_on(self.level);
         let reply = self.queues.feeder.apply(&encoded(operation));
         self.queues.feeder.machine.check_invariants();
-        Outcome::of(&reply).unwrap_or_else(|| panic!("{reply:?}"))
+        reply
     }
 
     fn act(&mut self, queue: &str, action: Action) -> Outcome {
@@ -237,7 +256,11 @@ fn an_unused_queue_with_messages_asks_for_at_most_an_entry_a_second() {
 
 #[test]
 fn an_id_of_a_deleted_queue_keeps_its_own_receipt_beside_one_of_level_1() {
-    let mut it = Subject { queues: CheckedQueues::new(Limits::default()), sent: Vec::new() };
+    let mut it = Subject {
+        queues: CheckedQueues::new(Limits::default()),
+        sent: Vec::new(),
+        level: LEVEL_MAX,
+    };
     it.queues.send("old", 0);
     it.queues.agree();
     let own = it.send(plain()).sent.receipt;
@@ -287,8 +310,8 @@ fn below_their_level_operations_are_answered_as_older_builds_answer_them() {
 }
 
 /// Groups, a key, a delay, a lapsed lease, a tombstone, an ending and a running redrive.
-fn one_of_each() -> Subject {
-    let mut it = Subject::with_dead_letters(2);
+fn one_of_each(level: u16) -> Subject {
+    let mut it = Subject::with_dead_letters_at(level, 2);
     let grouped = settings(|it| {
         (it.grouped, it.unused_millis_max) = (true, Some(9_000));
         it.tags.insert("team".into(), "shop".into());
@@ -339,7 +362,7 @@ fn hex(bytes: &[u8]) -> String {
 /// Logs and snapshots hold these bytes: a snapshot, then each operation and its remembered reply.
 #[test]
 fn the_formats_stay_as_they_were_released() {
-    let mut queues = one_of_each().queues;
+    let mut queues = one_of_each(LEVEL_OPERATIONS).queues;
     let mut lines = vec![hex(&queues.snapshot())];
     for operation in every_action() {
         let mut reply = Vec::new();
@@ -359,14 +382,16 @@ fn with_one_byte_changed(bytes: &[u8]) -> impl Iterator<Item = Vec<u8>> {
 #[test]
 fn a_damaged_snapshot_is_refused_or_gives_a_state_that_works() {
     let mut accepted = 0;
-    for bytes in with_one_byte_changed(&one_of_each().queues.snapshot()) {
+    let snapshots =
+        [one_of_each(LEVEL_OPERATIONS), calls::one_of_each()].map(|it| it.queues.snapshot());
+    for bytes in snapshots.iter().flat_map(|bytes| with_one_byte_changed(bytes)) {
         let mut queues = CheckedQueues::new(Limits::default());
         if queues.feeder.machine.restore(&bytes).is_ok() {
             accepted += 1;
             // Later than all that a snapshot may contain.
             let context = &mut queues.feeder.context;
             (context.index.0, context.term.0, context.log_time) = (1 << 63, 1 << 63, Hlc(1 << 63));
-            for operation in every_action() {
+            for operation in [calls::every_action(), every_action()].concat() {
                 queues.wait(1_000);
                 queues.feeder.apply(&operation);
             }
@@ -377,8 +402,12 @@ fn a_damaged_snapshot_is_refused_or_gives_a_state_that_works() {
 
 #[test]
 fn a_damaged_operation_is_invalid_or_decodes_and_leaves_a_sound_state() {
-    let before = one_of_each().queues;
-    for bytes in every_action().iter().flat_map(|bytes| with_one_byte_changed(bytes)) {
+    let before = calls::one_of_each().queues;
+    for bytes in [every_action(), calls::every_action()]
+        .concat()
+        .iter()
+        .flat_map(|bytes| with_one_byte_changed(bytes))
+    {
         let mut queues = before.restored();
         queues.wait(1);
         let is_valid = queues.feeder.machine.validate(&bytes).is_ok();

@@ -61,6 +61,7 @@ impl Queues {
             | Action::Receive { .. }
             | Action::Settle(_)
             | Action::Purge
+            | Action::Touch
             | Action::CancelRedrive { .. } => LogIndex::ZERO,
         };
         if changed > as_of { Err(Refusal::Changed) } else { Ok(()) }

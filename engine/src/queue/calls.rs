@@ -133,3 +133,55 @@ impl Queues {
         handed
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::protocol::command::{Command, ReceiveMode};
+    use super::super::protocol::operation::{Action, CallOptions, Operation};
+    use super::*;
+    use crate::agreement::Agreement;
+    use crate::host::Feeder;
+    use crate::ids::LogIndex;
+    use crate::limits::Limits;
+    use crate::queue::tests::{encoded, message};
+    use crate::state_machine::StateMachine;
+
+    /// Queues that remember three calls, and three messages of receives.
+    fn small() -> Feeder<Queues> {
+        let mut queues = Queues::new(&Limits::default());
+        queues.agree(LogIndex(1), &Agreement::newest(&Limits::default()));
+        queues.calls = Calls::new(3);
+        Feeder::new(queues)
+    }
+
+    fn call(feeder: &mut Feeder<Queues>, id: u8, action: Action) -> Outcome {
+        let options = CallOptions { once: Some(CallId([id; 16])), ..CallOptions::default() };
+        let mut bytes = Vec::new();
+        Operation::new("q", action).with(options).encode_into(&mut bytes);
+        feeder.begin_entry(feeder.context.log_time.after_millis(1));
+        Outcome::of(&feeder.apply(&bytes)).expect("an outcome")
+    }
+
+    #[test]
+    fn at_the_bound_the_oldest_call_is_forgotten_and_the_new_one_takes_effect() {
+        let feeder = &mut small();
+        (1..=4).for_each(|id| assert_eq!(call(feeder, id, Action::Purge), Outcome::Removed(0)));
+        let repeated = Outcome::Refused(Refusal::Repeated { result: 0 });
+        (2..=4).for_each(|id| assert_eq!(call(feeder, id, Action::Purge), repeated));
+        assert_eq!(call(feeder, 1, Action::Purge), Outcome::Removed(0));
+        assert_eq!(feeder.machine.counts_of_calls(), [3, 0]);
+    }
+
+    #[test]
+    fn receives_count_against_the_bound_with_all_their_messages() {
+        let feeder = &mut small();
+        feeder.begin_entry(Hlc::from_millis(1));
+        feeder.apply(&encoded(&Command::Send { messages: (0..4).map(message).collect() }));
+        let mut count = |id| {
+            let receive = Action::Receive { max: 2, mode: ReceiveMode::Lease { millis: 1_000 } };
+            let Outcome::Received { handouts, .. } = call(feeder, id, receive) else { return 9 };
+            handouts.len()
+        };
+        assert_eq!([1, 1, 2, 2, 1].map(&mut count), [2, 2, 2, 2, 0]);
+    }
+}

@@ -7,7 +7,7 @@
 use super::life::Life;
 use super::line::{Line, watch_key};
 use super::machine::Queues;
-use super::messages::NO_LINE;
+use super::messages::{NO_LINE, SlotNo};
 use super::order::{is_room, room_of};
 use super::protocol::command::Retention;
 use super::protocol::operation::QueueSettings;
@@ -175,9 +175,13 @@ impl Queues {
             true => line.dead_letter,
             false => retention.dead_letter.as_deref().map(|name| self.find_or_create_line(name)),
         };
+        if self.has_calls && was_paused && !settings.paused {
+            self.lines[number as usize].history.resumed = (self.now, self.place_next);
+        }
         self.set_limits(number, retention, dead_letter);
         self.change_life(number, |life| life.settings = Some(Arc::new(settings)));
         self.revise(number);
+        self.schedule_drop(number);
         if was_paused && available > 0 {
             self.wake(number);
             self.lines[number as usize].woken = available;
@@ -202,6 +206,14 @@ impl Queues {
         }
     }
 
+    /// Notes that a receiver has settled a message, and so may be about to ask for the next.
+    #[inline]
+    pub(super) fn touch_by_settling(&mut self, number: SlotNo) {
+        if self.has_calls {
+            self.touch(self.messages[number].queue);
+        }
+    }
+
     #[cold]
     fn postpone_ending(&mut self, line: u32) {
         let life = &self.lines[line as usize].life;
@@ -211,12 +223,12 @@ impl Queues {
         }
     }
 
-    /// Deletes the queues that have been unused for their time and are empty.
+    /// Deletes the queues that have been unused for their time, and are empty and not needed.
     pub(super) fn end_unused(&mut self) {
         for _ in 0..ENDINGS_PER_ENTRY_MAX {
             let due = self.catalog.endings.first().filter(|timer| timer.0 <= self.now);
             let Some(&(_, _, line)) = due else { break };
-            if self.is_empty(line) {
+            if self.is_empty(line) && !(self.has_calls && self.is_needed(line)) {
                 self.delete_queue(line);
             } else {
                 let millis = self.lines[line as usize].life.unused_millis_max().unwrap_or(0);
@@ -224,6 +236,20 @@ impl Queues {
                 self.change_life(line, |life| life.ends_at = Some(ends_at));
             }
         }
+    }
+
+    /// Whether a queue is paused, or messages may come to it from another: as dead letters, or by a redrive. Without
+    /// it they would have nowhere to go, or would bring it back without its settings.
+    fn is_needed(&self, number: u32) -> bool {
+        let line = &self.lines[number as usize];
+        let room = self.find_queue(&room_of(&line.name)).map(|room| &self.lines[room as usize]);
+        let by_its_room = u64::from(room.is_some_and(|room| room.dead_letter == Some(number)));
+        let is_destination = |(_, _, from): &Timer| {
+            self.lines[*from as usize].life.redrives[0].to.as_deref() == Some(&*line.name)
+        };
+        line.life.is_paused()
+            || line.references > by_its_room
+            || self.catalog.redrives.iter().any(is_destination)
     }
 
     /// Whether neither a queue nor its waiting room has a message.

@@ -86,7 +86,7 @@ impl Queues {
     /// The `letter` has the next place.
     pub(super) fn move_withheld(&mut self, number: SlotNo, to: u32, letter: Letter) {
         self.leave_group(number);
-        self.messages.forget_leases(number);
+        self.messages.forget_queue(number);
         let wait = self.messages[number].clone();
         self.lines[wait.queue as usize].unlink(&mut self.messages, number, &wait);
         self.place_next.offset += 1;

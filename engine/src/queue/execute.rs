@@ -272,7 +272,10 @@ impl Queues {
         let line = self.find_line(queue);
         let each = held.iter().map(|held| {
             let of_queue = |hold: &Hold| Some(self.messages[hold.slot].queue) == line;
-            self.leases.settle(held, now, of_queue).map(|hold| then(self, hold)).is_some()
+            let Some(hold) = self.leases.settle(held, now, of_queue) else { return false };
+            self.touch_by_settling(hold.slot);
+            then(self, hold);
+            true
         });
         Reply::Settled(each.collect())
     }

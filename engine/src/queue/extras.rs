@@ -1,6 +1,6 @@
 //! What only some messages have: a group, the time of the first delivery, a lease that may be settled late.
 //!
-//! Extras take 48 bytes, allocated for a whole chunk of messages once one of them has any.
+//! Extras take 56 bytes, allocated for a whole chunk of messages once one of them has any.
 
 use super::messages::{Messages, SlotNo, State};
 use crate::encoding;
@@ -18,19 +18,21 @@ pub(super) struct Extras {
     pub(super) first_delivered: Hlc,
     /// The token of its last lease, once that has ended. Changed only by [`Messages::set_lapsed`].
     pub(super) lapsed: LeaseToken,
-    /// The token of the lease before the last, which counts again if the last is returned. Since level 8, like the next.
+    /// The token of the lease before the last, which counts again if the last is returned. Since level 8, like the rest.
     pub(super) previous: LeaseToken,
     /// Whether somebody may have seen the last delivery although its receiver has not, so that it cannot be returned.
     pub(super) is_seen: bool,
+    /// When its age began anew; see `age`.
+    pub(super) reborn: Hlc,
 }
 
 impl Extras {
     /// Appends the fields that the level has, for snapshots and digests.
     pub(super) fn write(&self, has_calls: bool, out: &mut Vec<u8>) {
-        let Self { group, turn, first_delivered, lapsed, previous, is_seen } = self;
+        let Self { group, turn, first_delivered, lapsed, previous, is_seen, reborn } = self;
         encoding::encode_into(&(group, turn, first_delivered, lapsed), out);
         if has_calls {
-            encoding::encode_into(&(previous, is_seen), out);
+            encoding::encode_into(&(previous, is_seen, reborn), out);
         }
     }
 
@@ -40,8 +42,9 @@ impl Extras {
     ) -> Result<Self, RestoreError> {
         let what = "a message's extras";
         let (group, turn, first_delivered, lapsed) = reader.value(what)?;
-        let (previous, is_seen) = if has_calls { reader.value(what)? } else { Default::default() };
-        Ok(Self { group, turn, first_delivered, lapsed, previous, is_seen })
+        let (previous, is_seen, reborn) =
+            if has_calls { reader.value(what)? } else { Default::default() };
+        Ok(Self { group, turn, first_delivered, lapsed, previous, is_seen, reborn })
     }
 }
 
@@ -54,10 +57,12 @@ impl Messages {
         }
     }
 
-    /// Forgets the leases of a message that leaves its queue.
-    pub(super) fn forget_leases(&mut self, number: SlotNo) {
+    /// Forgets the leases and the age of a message that moves to another queue.
+    pub(super) fn forget_queue(&mut self, number: SlotNo) {
         self.set_lapsed(number, LeaseToken::ZERO);
-        self.begin_lease(number);
+        self.change_extras(number, |extras| {
+            (extras.previous, extras.is_seen, extras.reborn) = Default::default();
+        });
     }
 
     pub(super) fn extras(&self, number: SlotNo) -> Extras {

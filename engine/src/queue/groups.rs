@@ -7,6 +7,7 @@
 //! A group is a keyed hash of its name. If two names collide, their messages are delivered in one order, which keeps
 //! the order of each. A message in a grouped queue costs about 90 more bytes.
 
+use super::line::Line;
 use super::machine::Queues;
 use super::messages::{SlotNo, State};
 use crate::ids::Position;
@@ -30,6 +31,11 @@ impl Groups {
         self.ready.len() as u64
     }
 
+    /// The first message of each ready group.
+    pub(super) fn firsts(&self) -> impl Iterator<Item = SlotNo> {
+        self.ready.values().copied()
+    }
+
     /// The next message of the same group.
     fn after(&self, member: Member) -> Option<SlotNo> {
         let mut later = self.members.range((Bound::Excluded(member), Bound::Unbounded));
@@ -50,6 +56,11 @@ impl Queues {
 
     fn member(&self, number: SlotNo) -> Member {
         (self.messages.extras(number).group, self.messages.place(number))
+    }
+
+    /// The message after this one in its group, if its queue is grouped.
+    pub(super) fn next_in_group(&self, number: SlotNo) -> Option<SlotNo> {
+        self.lines[self.messages[number].queue as usize].groups.as_ref()?.after(self.member(number))
     }
 
     /// The next message that a receive gets. `last` begins as `None`, and tracks the group that the receive is taking.
@@ -84,6 +95,7 @@ impl Queues {
     pub(super) fn leave_group(&mut self, number: SlotNo) {
         let line = self.messages[number].queue;
         if self.lines[line as usize].groups.is_some() {
+            self.hand_on_age(number);
             self.regroup(line, number, false);
         }
     }
@@ -93,13 +105,15 @@ impl Queues {
     fn regroup(&mut self, line: u32, number: SlotNo, stays: bool) {
         let member = self.member(number);
         let Self { messages, lines, turn_last, .. } = self;
-        let groups = lines[line as usize].groups.as_mut().expect("the queue is grouped");
+        let Line { groups, aging, .. } = &mut lines[line as usize];
+        let groups = groups.as_mut().expect("the queue is grouped");
         match stays {
             true => groups.members.insert(member, number),
             false => groups.members.remove(&member),
         };
         if groups.ready.remove(&messages.extras(number).turn).is_some() {
             messages.change_extras(number, |extras| extras.turn = 0);
+            aging.remove(&messages.birth(number));
         }
         if let Some(first) = groups.first(member.0)
             && messages[first].state() == State::Available
@@ -108,7 +122,11 @@ impl Queues {
             *turn_last += 1;
             messages.change_extras(first, |extras| extras.turn = *turn_last);
             groups.ready.insert(*turn_last, first);
+            aging.insert(messages.birth(first), first);
             self.wake(line);
+            if self.has_calls {
+                self.schedule_drop(line);
+            }
         }
     }
 

@@ -29,6 +29,7 @@ impl Queues {
             in_queues += line.len();
             held += line.leased + line.delayed;
             self.check_holds(number);
+            line.check_ages(&self.messages);
             let is_placed = self.has_operations || line.ends_with_the_fresh(&self.messages);
             assert!(is_placed, "fresh_messages_are_the_end");
             let derived = line.life.is_grouped().then(|| self.derive_groups(number));

@@ -38,6 +38,8 @@ pub(super) struct History {
     pub(super) redriven: LogIndex,
     /// The keys of messages up to this entry have ended.
     pub(super) keys_purged: LogIndex,
+    /// When and where in the log its last pause ended.
+    pub(super) resumed: (Hlc, Position),
     /// What its remembered redrives left behind, the newest first.
     pub(super) skipped: Vec<Skipped>,
     /// The place of the last message that the last redrive left behind.

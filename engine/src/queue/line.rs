@@ -5,6 +5,7 @@
 //! available before the cursor keeps its place, and is noted as *returned*. Never looks at time.
 //! Next: `leases` for when messages return, `dead_letters` for messages from another queue.
 
+use super::age::Birth;
 use super::groups::Groups;
 use super::keys::Mask;
 use super::life::{History, Life};
@@ -34,6 +35,12 @@ pub(super) struct Line {
     fresh: SlotNo,
     /// Available messages before the cursor, by their places.
     returned: BTreeMap<Position, SlotNo>,
+    /// A second cursor, which also passes the messages whose age has begun anew. Those from here on that are not among
+    /// the `aging` are in the order of their ages.
+    eldest: SlotNo,
+    /// Available messages that were withheld before, and may be out of that order. In a grouped queue, the first of
+    /// each ready group instead.
+    pub(super) aging: BTreeMap<Birth, SlotNo>,
     /// A sparse index into the list, so that a browse need not walk from the front. When a milestone is removed, its
     /// successor replaces it.
     milestones: BTreeMap<Position, SlotNo>,
@@ -76,8 +83,9 @@ pub(super) fn watch_key(name: &str) -> u64 {
 impl Line {
     /// A line whose queue does not exist, or not yet.
     pub(super) fn tombstone(name: Arc<str>, mask: Mask) -> Self {
-        let (key, life, [first, last, fresh]) = (watch_key(&name), Life::deleted(), [NO_SLOT; 3]);
-        Self { name, key, mask, first, last, fresh, life, ..Self::default() }
+        let (key, life, [first, last, fresh, eldest]) =
+            (watch_key(&name), Life::deleted(), [NO_SLOT; 4]);
+        Self { name, key, mask, first, last, fresh, eldest, life, ..Self::default() }
     }
 
     /// False for a tombstone that is not needed, or has anything of a queue.
@@ -140,6 +148,7 @@ impl Line {
     pub(super) fn push(&mut self, messages: &mut Messages, number: SlotNo, queue: u32, len: u32) {
         messages.begin_waiting(number, Wait::sent(queue, len, self.last));
         self.count_fresh(number, len);
+        self.note_eldest(number);
         self.append(messages, number);
     }
 
@@ -149,6 +158,7 @@ impl Line {
         let wait = &mut messages[number];
         (wait.previous, wait.next) = (self.last, NO_SLOT);
         self.count_fresh(number, wait.len);
+        self.note_eldest(number);
         self.append(messages, number);
     }
 
@@ -186,6 +196,19 @@ impl Line {
         }
     }
 
+    #[inline]
+    fn note_eldest(&mut self, number: SlotNo) {
+        if self.eldest == NO_SLOT {
+            self.eldest = number;
+        }
+    }
+
+    fn note_aging(&mut self, messages: &Messages, number: SlotNo) {
+        if self.groups.is_none() {
+            self.aging.insert(messages.birth(number), number);
+        }
+    }
+
     fn count_fresh(&mut self, number: SlotNo, len: u32) {
         if self.fresh == NO_SLOT {
             self.fresh = number;
@@ -207,6 +230,10 @@ impl Line {
         }
         if slot.is_fresh() && state == State::Available {
             self.count_fresh(number, slot.len);
+            match messages.is_reborn(number) {
+                true => self.note_aging(messages, number),
+                false => self.note_eldest(number),
+            }
         } else {
             if state == State::Available {
                 self.put_back(messages, number);
@@ -237,7 +264,8 @@ impl Line {
     /// Empties the queue. The returned closure unlinks and yields the former messages one by one.
     pub(super) fn detach_all(&mut self) -> impl FnMut(&mut Messages) -> Option<SlotNo> + use<> {
         let mut next = core::mem::replace(&mut self.first, NO_SLOT);
-        (self.last, self.fresh) = (NO_SLOT, NO_SLOT);
+        (self.last, self.fresh, self.eldest) = (NO_SLOT, NO_SLOT, NO_SLOT);
+        self.aging.clear();
         self.returned.clear();
         self.milestones.clear();
         self.is_milestone_due = false;
@@ -272,6 +300,57 @@ impl Line {
         } else {
             self.returned.remove(&messages.place(number));
         }
+        if !self.aging.is_empty() {
+            self.withhold_aging(messages, number);
+        } else if number == self.eldest {
+            self.advance_eldest(messages, |_| false);
+        }
+    }
+
+    #[inline(never)]
+    fn withhold_aging(&mut self, messages: &Messages, number: SlotNo) {
+        let is_grouped = self.groups.is_some();
+        if !is_grouped {
+            self.aging.remove(&messages.birth(number));
+        }
+        if number == self.eldest {
+            self.advance_eldest(messages, |next| !is_grouped && messages.is_reborn(next));
+        }
+    }
+
+    #[inline]
+    fn advance_eldest(&mut self, messages: &Messages, is_passed: impl Fn(SlotNo) -> bool) {
+        self.eldest = messages[self.eldest].next;
+        while self.eldest != NO_SLOT
+            && (messages[self.eldest].state() != State::Available || is_passed(self.eldest))
+        {
+            self.eldest = messages[self.eldest].next;
+        }
+    }
+
+    /// Of the messages that may be dropped for their age, the one whose age began first.
+    pub(super) fn longest_waiting(&self, messages: &Messages) -> Option<(Birth, SlotNo)> {
+        let in_order = (self.eldest != NO_SLOT && self.groups.is_none()).then_some(self.eldest);
+        let in_order = in_order.map(|number| (messages.birth(number), number));
+        let aging = self.aging.first_key_value().map(|(birth, number)| (*birth, *number));
+        in_order.into_iter().chain(aging).min()
+    }
+
+    /// Checks that [`longest_waiting`](Self::longest_waiting) can rely on what it reads.
+    pub(super) fn check_ages(&self, messages: &Messages) {
+        let may_be_dropped = |number: &SlotNo| match self.groups {
+            Some(_) => messages.extras(*number).turn != 0,
+            None => messages[*number].state() == State::Available,
+        };
+        let all = self.after(messages, None).filter(may_be_dropped);
+        let oldest = all.map(|number| (messages.birth(number), number)).min();
+        assert!(oldest == self.longest_waiting(messages), "the_oldest_is_known");
+        let is_current =
+            |(birth, number)| may_be_dropped(number) && messages.birth(*number) == birth;
+        assert!(
+            self.aging.iter().map(|(birth, it)| (*birth, it)).all(is_current),
+            "the_oldest_is_known"
+        );
     }
 
     /// Shows a withheld message to receives again.
@@ -280,6 +359,7 @@ impl Line {
         if self.fresh == NO_SLOT || place < messages.place(self.fresh) {
             self.returned.insert(place, number);
         }
+        self.note_aging(messages, number);
     }
 
     /// Unlinks a message that has left this queue; `wait` is its last record here.

@@ -220,6 +220,9 @@ impl Queues {
 
     /// Returns a message whose hold has ended to its old place.
     pub(super) fn make_available(&mut self, number: SlotNo) {
+        if self.has_calls {
+            self.age_after_hold(number);
+        }
         self.set_state(number, State::Available);
         let line = self.messages[number].queue;
         self.lines[line as usize].put_back(&self.messages, number);

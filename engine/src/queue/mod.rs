@@ -24,6 +24,7 @@
 //! - Teach it to the reference model (`sim::oracle::queues`), and let `sim::workload` draw it. Simulated clusters mix
 //!   only the first and the newest level, so test the step from the previous level separately.
 
+mod age;
 mod as_of;
 mod calls;
 mod catalog;

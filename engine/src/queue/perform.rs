@@ -51,10 +51,10 @@ impl Queues {
         as_of.map_or(Ok(()), |as_of| self.refuse_outdated(queue, &action, as_of))?;
         let line = self.admit(queue, precondition)?;
         let existing = line.ok_or(Refusal::NoQueue);
+        self.place_next = position;
         let outcome = match action {
             Action::Send(_) | Action::Receive { .. } => unreachable!("both are done above"),
             Action::Settle(all) => {
-                self.place_next = position;
                 let settle = |(held, settlement)| self.settle_one(line, held, settlement);
                 Outcome::Settled(all.into_iter().map(settle).collect())
             }
@@ -73,6 +73,10 @@ impl Queues {
                 Outcome::Redrive(self.start_redrive(existing?, to, per_second)?)
             }
             Action::CancelRedrive { id } => Outcome::Redrive(self.cancel_redrive(existing?, id)?),
+            Action::Touch => {
+                self.touch(existing?);
+                Outcome::Done
+            }
         };
         if let Some(key) = key {
             self.remember_call(key, position, &outcome);

@@ -159,7 +159,9 @@ impl Queues {
             let groups = self.derive_groups(line);
             let groups = groups
                 .ok_or_else(|| reader.damaged("other groups than the ready ones have turns"))?;
-            self.lines[line as usize].groups = Some(Box::new(groups));
+            let line = &mut self.lines[line as usize];
+            line.aging = groups.firsts().map(|first| (self.messages.birth(first), first)).collect();
+            line.groups = Some(Box::new(groups));
         }
         self.schedule_drop(line);
         Ok(())
@@ -243,6 +245,7 @@ impl Queues {
             .check(read.lapsed <= token_max, "a message is back from a lease that it never had")?;
         let token_max = if wait.attempts() > 1 { self.token_last } else { LeaseToken::ZERO };
         reader.check(read.previous <= token_max, "a message has more leases than deliveries")?;
+        reader.check(read.reborn.0 <= STAMP_MAX, "a message's age begins at no possible time")?;
         self.messages.set_lapsed(number, read.lapsed);
         self.messages.change_extras(number, |extras| *extras = read);
         Ok(())

@@ -4,12 +4,14 @@
 //! nor dropped until it returns. The oldest available message is due at once while its queue is over a size limit, and
 //! otherwise when it reaches the age limit. Messages are dropped in order of due time, then of place, across all
 //! queues. So the log alone determines the drops, even when more are due than one entry may drop.
-//! Next: `machine` for the removal.
+//! Next: `age` for when a message's age begins, `machine` for the removal.
 //!
 //! One ordered set holds the limited queues, each under a lower bound of its due time. Receives do not update the set:
 //! a stale bound is corrected when it is reached.
 
+use super::line::Line;
 use super::machine::Queues;
+use super::messages::SlotNo;
 use super::protocol::command::Retention;
 use super::protocol::reply::Reply;
 use crate::hlc::Hlc;
@@ -47,6 +49,12 @@ impl Excess {
     }
 }
 
+fn is_too_full(line: &Line) -> bool {
+    let Retention { max_bytes, max_messages, .. } = *line.retention();
+    let is_over = |max: Option<u64>, has: u64| max.is_some_and(|max| has > max);
+    is_over(max_messages, line.available) || is_over(max_bytes, line.bytes)
+}
+
 impl Queues {
     /// Sets a queue's limits, creating the queue if needed.
     pub(super) fn configure(&mut self, queue: &str, retention: Retention) -> Reply {
@@ -74,14 +82,27 @@ impl Queues {
     /// When the oldest available message of a queue is due.
     fn due(&self, line: u32) -> Option<Due> {
         let line = &self.lines[line as usize];
-        let Retention { max_age_millis, max_bytes, max_messages, .. } = *line.retention();
-        let number = line.first_available()?;
-        let place = self.messages.place(number);
-        let is_over = |max: Option<u64>, has: u64| max.is_some_and(|max| has > max);
-        if is_over(max_messages, line.available) || is_over(max_bytes, line.bytes) {
-            return Some((Hlc::ZERO, place));
+        let first = line.first_available()?;
+        if is_too_full(line) {
+            return Some((Hlc::ZERO, self.messages.place(first)));
         }
-        Some((self.messages.arrival(number).after_millis(max_age_millis?), place))
+        let max_age_millis = line.retention().max_age_millis?;
+        let (since, place) = match self.has_calls {
+            false => (self.messages.arrival(first), self.messages.place(first)),
+            true if line.life.is_paused() => return None,
+            true => line.longest_waiting(&self.messages)?.0.max(line.history.resumed),
+        };
+        Some((since.after_millis(max_age_millis), place))
+    }
+
+    /// The message that a queue loses when it is due. A grouped queue that is too full loses them in order, since it
+    /// may have no ready group.
+    fn next_to_drop(&self, line: u32) -> Option<SlotNo> {
+        let line = &self.lines[line as usize];
+        match !self.has_calls || line.groups.is_some() && is_too_full(line) {
+            true => line.first_available(),
+            false => line.longest_waiting(&self.messages).map(|(_, number)| number),
+        }
     }
 
     fn register(&mut self, number: u32, due: Option<Due>) {
@@ -128,9 +149,8 @@ impl Queues {
             assert!(due.is_none_or(|due| due >= known), "nothing is due unnoticed");
             if due == Some(known) {
                 self.excess.budget -= 1;
-                let line = &mut self.lines[line as usize];
-                line.dropped_total += 1;
-                let number = line.first_available().expect("the message that is due");
+                self.lines[line as usize].dropped_total += 1;
+                let number = self.next_to_drop(line).expect("the message that is due");
                 self.remove_message(number);
             }
             self.register(line, self.due(line));

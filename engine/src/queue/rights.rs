@@ -50,7 +50,9 @@ fn check_operation(user: &User, operation: &OperationView<'_>) -> Result<(), Den
     };
     match action {
         Action::Send(_) => unreachable!("a send is parsed as a view"),
-        Action::Receive { .. } | Action::Settle(_) => user.check(Right::Receive, queue),
+        Action::Receive { .. } | Action::Settle(_) | Action::Touch => {
+            user.check(Right::Receive, queue)
+        }
         Action::Purge | Action::Delete | Action::CancelRedrive { .. } => {
             check_manage(user, queue, None)
         }
@@ -125,8 +127,8 @@ pub(super) fn check_query(user: &User, query: &[u8]) -> Result<(), Denied> {
 #[allow(clippy::unwrap_used, reason = "a test may fail")]
 mod tests {
     use super::super::{
-        Command, Message, Operation, QueueSettings, Queues, ReceiveMode, Retention,
-        order_by_sent_at,
+        CallId, CallOptions, Command, Message, Operation, QueueSettings, Queues, ReceiveMode,
+        Retention, order_by_sent_at,
     };
     use super::*;
     use crate::access::Rights;
@@ -198,6 +200,7 @@ mod tests {
                 (Some(Right::Send), send("shop", queue)),
                 (Some(Right::Receive), Action::Receive { max: 1, mode: ReceiveMode::Take }),
                 (Some(Right::Receive), Action::Settle(Vec::new())),
+                (Some(Right::Receive), Action::Touch),
                 (Some(Right::Manage), Action::Purge),
                 (Some(Right::Manage), Action::Delete),
                 (Some(Right::Manage), Action::Create(Default::default())),
@@ -209,13 +212,18 @@ mod tests {
             ];
             let (user, is_own) = (user_with(right), queue == "a");
             for (needed, action) in actions {
-                let mut bytes = Vec::new();
-                Operation::new(queue, action).encode_into(&mut bytes);
-                let may = check_command(&user, &bytes).is_ok();
-                assert_eq!(may, is_own && needed == Some(right), "{right:?}: {bytes:?}");
+                let once = Some(CallId([1; 16])).filter(|_| !matches!(action, Action::Send(_)));
+                for options in [CallOptions::default(), CallOptions { once, ..Default::default() }]
+                {
+                    let mut bytes = Vec::new();
+                    Operation::new(queue, action.clone()).with(options).encode_into(&mut bytes);
+                    let may = check_command(&user, &bytes).is_ok();
+                    assert_eq!(may, is_own && needed == Some(right), "{right:?}: {bytes:?}");
+                }
             }
             let may = |inquiry: Inquiry| check_query(&user, &inquiry.encode()).is_ok();
             assert_eq!(may(Inquiry::Describe { queue: queue.into() }), is_own);
+            assert_eq!(may(Inquiry::DescribeInDetail { queue: queue.into() }), is_own);
             let leases = Inquiry::Leases { queue: queue.into(), positions: Vec::new() };
             assert_eq!(may(leases), is_own && matches!(right, Right::Receive | Right::Manage));
         }

@@ -24,6 +24,7 @@ impl Queues {
             Ok(hold) => hold,
             Err(settled) => return settled,
         };
+        self.touch_by_settling(hold.slot);
         match settlement {
             Settlement::Acknowledge | Settlement::Remove => drop(self.remove_withheld(hold.slot)),
             Settlement::Release { delay_millis } => self.nack(self.now, hold, delay_millis),
@@ -105,6 +106,9 @@ impl Queues {
             return Err(Settled::Expired);
         }
         self.withhold(slot);
+        if self.messages[slot].state() == State::Delayed {
+            self.restart_age(slot, self.now);
+        }
         self.messages.set_lapsed(slot, LeaseToken::ZERO);
         self.set_state(slot, State::Leased);
         Ok(Hold { position, until: self.now, token, slot })

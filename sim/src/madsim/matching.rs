@@ -172,15 +172,16 @@ impl<'a> Matched<'a> {
     }
 }
 
-/// Whether the client library sent a command of its own accord: in place of an abandoned one, or as a first try of a
-/// receive, which it repeats without asking for details.
+/// Whether the client library sent a command of its own accord: in place of an abandoned one, to keep a queue
+/// while it waits, or as a first try of a receive,
+/// which it repeats without asking for details.
 fn is_of_library(Effect { command, reply, .. }: &Effect) -> bool {
     let is_too_new = *reply == Reply::Invalid(Invalid::Undecodable);
     let is_own = envelope::open(command).is_some_and(|it| match it.action {
         QueueAction::Receive { .. } => {
             is_too_new && it.options.is_detailed && it.options.once.is_none()
         }
-        _ => false,
+        action => action == QueueAction::Touch,
     });
     is_own || is_placeholder(command)
 }

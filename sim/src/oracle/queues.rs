@@ -7,6 +7,7 @@
 //! Next: `queue` for one queue; `commands`, `operations`, `calls`, `lifecycle` and `reads` for the requests; `model`
 //! adds the sessions.
 
+mod age;
 mod calls;
 mod commands;
 mod journal;
@@ -264,6 +265,7 @@ impl QueueModel {
 
     /// Moves an available message to the end of the queue `to`.
     fn move_to_end(&mut self, queue: QueueNumber, position: Position, to: QueueNumber) {
+        self.hand_on_age(queue, position);
         let place = self.letters.insert(position, self.place_next).unwrap_or(position);
         let mut message = self.queues[queue].remove(place);
         if self.queues[queue].is_room {
@@ -287,9 +289,9 @@ impl QueueModel {
     fn drop_excess(&mut self, now: Hlc) {
         while self.drops_left > 0 {
             let limited = self.limited.iter();
-            let excess =
-                limited.filter_map(|queue| Some((self.queues[*queue].excess(now)?, *queue)));
-            let Some(((_, place), queue)) = excess.min() else { return };
+            let excess = limited.filter_map(|queue| Some((self.due(*queue)?, *queue)));
+            let due = excess.min().filter(|(((at, _), _), _)| *at <= now);
+            let Some(((_, place), queue)) = due else { return };
             let position = self.queues[queue].messages[&place].receipt.position;
             self.remove(queue, position);
             self.queues[queue].dropped_total += 1;
@@ -311,6 +313,7 @@ impl QueueModel {
 
     fn set_holder(&mut self, queue: QueueNumber, position: Position, holder: Holder) {
         self.note_holder(position, holder);
+        self.age_with_holder(queue, position, holder);
         let place = self.place(position);
         let before = self.queues[queue].set_holder(place, holder);
         if let Some(until) = before.until() {
@@ -323,6 +326,7 @@ impl QueueModel {
 
     fn remove(&mut self, queue: QueueNumber, position: Position) {
         self.note_departure(queue, position);
+        self.hand_on_age(queue, position);
         let place = self.letters.remove(&position).unwrap_or(position);
         let message = self.queues[queue].remove(place);
         if let Some(until) = message.holder.until() {

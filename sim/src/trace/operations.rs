@@ -4,8 +4,10 @@ use super::format::{id, reply};
 use crate::scenario::tape::task::options_text;
 use engine::queue::{Action, Operation, Outcome, Precondition, QueueSettings, ReceiveMode, Reply};
 
-pub(super) fn operation(Operation { action, queue, precondition, .. }: &Operation) -> String {
-    let what = match action {
+pub(super) fn operation(
+    Operation { action, queue, precondition, options, .. }: &Operation,
+) -> String {
+    let mut what = match action {
         Action::Send(all) => match &all[..] {
             [(message, options)] => format!("send {}{}", id(message.id), options_text(options)),
             many => format!("send {} messages", many.len()),
@@ -26,6 +28,8 @@ pub(super) fn operation(Operation { action, queue, precondition, .. }: &Operatio
         Action::CancelRedrive { id } => format!("cancel redrive {id}"),
         other => format!("{other:?}").to_lowercase(),
     };
+    what.extend(options.once.map(|call| format!(", once as call {}", call.0[0])));
+    what.extend(options.as_of.map(|index| format!(", as of entry {index}")));
     match precondition {
         Precondition::None => format!("on {queue} {what}"),
         Precondition::Revision(revision) => format!("on {queue} {what}, if at revision {revision}"),

@@ -47,8 +47,6 @@ struct Model {
     queues: QueueModel,
     /// By the position of their message.
     bodies: BTreeMap<Position, Body>,
-    /// The log time of each entry.
-    stamps: BTreeMap<LogIndex, Hlc>,
     /// Whether any queue was ever given limits.
     is_configured: bool,
 }
@@ -56,11 +54,10 @@ struct Model {
 impl Model {
     fn new() -> Self {
         let queues = QueueModel::new(WINDOW_MILLIS);
-        Self { queues, bodies: BTreeMap::new(), stamps: BTreeMap::new(), is_configured: false }
+        Self { queues, bodies: BTreeMap::new(), is_configured: false }
     }
 
     fn advance(&mut self, index: LogIndex, now: Hlc) {
-        self.stamps.insert(index, now);
         self.queues.advance(index, now);
     }
 
@@ -129,21 +126,12 @@ impl Model {
         reply
     }
 
-    /// When a message came to its place. One whose last lease ran out is placed at the end of the entry before.
-    fn arrival(&self, place: Position) -> Hlc {
-        self.stamps[&if place.offset >= 1 << 31 { place.index.next() } else { place.index }]
-    }
-
     /// When the first lease or delay ends, an available message becomes too old, or a queue's timer is due.
     fn next_deadline(&self) -> Option<Hlc> {
-        let of_queue = |info: QueueInfo| {
-            let too_old =
-                |place| Some(self.arrival(place).after_millis(info.retention.max_age_millis?));
-            let messages = self.browse(&info.name).into_iter();
-            messages.filter_map(|it| it.unavailable_until.or_else(|| too_old(it.place))).min()
-        };
         let all = self.list(Some(before_waiting_rooms())).into_iter();
-        all.filter_map(of_queue).chain(self.queues.next_timer()).min()
+        let holds =
+            all.flat_map(|info| self.browse(&info.name)).filter_map(|it| it.unavailable_until);
+        holds.chain(self.queues.next_drop()).chain(self.queues.next_timer()).min()
     }
 }
 
@@ -475,6 +463,7 @@ impl Run {
             assert_eq!(self.machine.watch(&watch.encode()) == Watched::Ready, is_available);
             check(watch);
             check(envelope::describe(name));
+            check(envelope::describe_in_detail(name));
         }
     }
 

@@ -1,14 +1,14 @@
-//! Histories that mix operations with commands on the same queues, and that begin at level 1, 6 or 7.
+//! Histories that mix operations with commands on the same queues, and that begin at level 1, 6, 7 or 8.
 //!
 //! `PROPTEST_CASES=100000 cargo test --release --test suites queue_model::operations` runs many more.
 
 use super::{QUEUES, Run, Step, WINDOW_MILLIS, check_damage, check_pieces, limits, message, step};
-use engine::agreement::{LEVEL_LASTING_ROOMS, LEVEL_OPERATIONS};
+use engine::agreement::{LEVEL_CALLS, LEVEL_LASTING_ROOMS, LEVEL_OPERATIONS};
 use engine::hlc::Hlc;
-use engine::ids::{LeaseToken, Position};
+use engine::ids::{LeaseToken, LogIndex, Position};
 use engine::queue::{
-    Action, Command, Held, Message, Operation, Outcome, Precondition, Query, QueueSettings, Queues,
-    ReceiveMode, Reply, SendOptions, Settlement, order_by_sent_at,
+    Action, CallId, CallOptions, Command, Held, Message, Operation, Outcome, Precondition, Query,
+    QueueSettings, Queues, ReceiveMode, Reply, SendOptions, Settlement, order_by_sent_at,
 };
 use engine::state_machine::{StateMachine, Watched};
 use proptest::collection::vec;
@@ -44,14 +44,14 @@ pub(super) fn draw(run: &Run, seed: u64) -> Command {
         _ => Default::default(),
     };
     let count = 0..stream.between(1, 4);
-    let action = match stream.weighted(&[24, 24, 20, 1, 1, 9, 3, 6, 2, 2]) {
+    let action = match stream.weighted(&[24, 24, 20, 2, 1, 9, 3, 6, 2, 1, 2]) {
         0 => Action::Send(count.map(|_| sending(stream, run, queue, settings.grouped)).collect()),
         1 => {
             let lease = ReceiveMode::Lease { millis: stream.skewed(1, 60) };
             let mode = if stream.one_in(6) { ReceiveMode::Take } else { lease };
             Action::Receive { max: count.end as u32, mode }
         }
-        2 => Action::Settle(count.map(|_| settlement(stream, &run.received)).collect()),
+        2 => Action::Settle(count.map(|_| settlement(stream, run)).collect()),
         3 => Action::Purge,
         4 => Action::Create(changed(stream, name, settings)),
         5 => Action::Update(changed(stream, name, settings)),
@@ -61,6 +61,7 @@ pub(super) fn draw(run: &Run, seed: u64) -> Command {
             per_second: stream.pick(&[None, None, Some(1), Some(3)]),
         },
         8 => Action::CancelRedrive { id: redrive.map_or(0, |it| it.id - stream.between(0, 1)) },
+        9 => Action::Touch,
         _ => return order_by_sent_at(name, stream.pick(&[None, Some(5), Some(30)])),
     };
     let revision = Precondition::Revision(revision + stream.pick(&[0, 0, 1]));
@@ -68,7 +69,19 @@ pub(super) fn draw(run: &Run, seed: u64) -> Command {
         [Precondition::None, Precondition::Exists, revision][stream.weighted(&[8, 1, 1])];
     let name =
         if stream.one_in(50) && !matches!(action, Action::Send(_)) { "\0sent at\0a" } else { name };
-    envelope::wrap(&Operation::new(name, action).provided(precondition))
+    let mut options = CallOptions::default();
+    if !matches!(action, Action::Send(_)) && uses_calls(stream, run) {
+        options.once = stream.one_in(2).then(|| CallId([stream.below(3) as u8; 16]));
+        let as_of = LogIndex((run.context.index.0 + 1).saturating_sub(stream.skewed(0, 30)));
+        options.as_of = stream.one_in(2).then_some(as_of);
+        options.is_detailed = !stream.one_in(4);
+    }
+    envelope::wrap(&Operation::new(name, action).provided(precondition).with(options))
+}
+
+/// Often at the level of calls, and now and then too early.
+fn uses_calls(stream: &mut Stream, run: &Run) -> bool {
+    stream.one_in(if run.agreement.is_some_and(|it| it.level >= LEVEL_CALLS) { 2 } else { 30 })
 }
 
 fn sending(
@@ -96,7 +109,8 @@ fn sending(
     (message, options)
 }
 
-fn settlement(stream: &mut Stream, received: &[Held]) -> (Held, Settlement) {
+fn settlement(stream: &mut Stream, run: &Run) -> (Held, Settlement) {
+    let received = &run.received;
     let never = Held { position: Position::default(), token: LeaseToken(1) };
     let mut held = *received.iter().rev().nth(stream.skewed(0, 15) as usize).unwrap_or(&never);
     if stream.one_in(10) {
@@ -104,6 +118,13 @@ fn settlement(stream: &mut Stream, received: &[Held]) -> (Held, Settlement) {
     }
     let release = Settlement::Release { delay_millis: stream.pick(&[0, 0, 3, 40]) };
     let extend = Settlement::Extend { lease_millis: stream.skewed(1, 60) };
+    if uses_calls(stream, run) {
+        let hide = Settlement::Hide { millis: stream.pick(&[0, 3, 40]) };
+        return (
+            held,
+            stream.pick(&[Settlement::Return, Settlement::Return, Settlement::Remove, hide]),
+        );
+    }
     (held, stream.pick(&[Settlement::Acknowledge, release, release, extend]))
 }
 
@@ -115,7 +136,8 @@ fn changed(stream: &mut Stream, queue: &str, mut settings: QueueSettings) -> Box
     settings.attributes.insert(stream.below(3).to_string(), "set".into());
     let retention = &mut settings.retention;
     [retention.max_age_millis, retention.max_bytes, retention.max_messages] =
-        [100, 600, 10].map(|max| stream.one_in(8).then(|| stream.between(1, max)));
+        [(100, 3), (600, 8), (10, 8)]
+            .map(|(max, odds)| stream.one_in(odds).then(|| stream.between(1, max)));
     if stream.one_in(2) {
         retention.max_deliveries = Some(stream.pick(&[1, 1, 2, 3]));
         retention.dead_letter = Some(stream.pick(&QUEUES).to_owned()).filter(|it| it != queue);
@@ -133,14 +155,18 @@ fn mixed(len_max: usize) -> impl Strategy<Value = Vec<Step>> {
     vec(step, 0..len_max)
 }
 
-/// Steps at level 1 and at level 6, or none, and then many at the level of operations.
+/// Steps at each of the levels 1, 6 and 7, or none, and then many at level 7 or 8.
 fn rising() -> impl Strategy<Value = Vec<Step>> {
     let early = || prop::option::of(mixed(50));
-    (early(), early(), mixed(150)).prop_map(|(first, sixth, rest)| {
-        let agree = |level| vec![Step::Agree { window_millis: WINDOW_MILLIS, level }];
-        let sixth = sixth.map(|steps| [agree(LEVEL_LASTING_ROOMS), steps].concat());
-        [first.unwrap_or_default(), sixth.unwrap_or_default(), agree(LEVEL_OPERATIONS), rest]
-            .concat()
+    let last = prop_oneof![1 => Just(LEVEL_OPERATIONS), 3 => Just(LEVEL_CALLS)];
+    (early(), early(), early(), last, mixed(150)).prop_map(|(first, sixth, seventh, last, rest)| {
+        let at = |level, steps: Option<Vec<Step>>| {
+            let agree = Step::Agree { window_millis: WINDOW_MILLIS, level };
+            steps.map(|steps| [vec![agree], steps].concat())
+        };
+        let later =
+            [at(LEVEL_LASTING_ROOMS, sixth), at(LEVEL_OPERATIONS, seventh), at(last, Some(rest))];
+        first.into_iter().chain(later.into_iter().flatten()).flatten().collect()
     })
 }
 

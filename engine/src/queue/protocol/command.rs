@@ -100,7 +100,8 @@ pub enum Command {
 /// The fields are final; the [module](crate::queue) says how to add a setting.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Encode, Decode)]
 pub struct Retention {
-    /// Dropped this long after the message came to the queue, in log time; 1 ms to 100 years.
+    /// Dropped this long after a receive could first have had the message, in log time; 1 ms to 100 years. Below level
+    /// 8, after it came to the queue.
     pub max_age_millis: Option<u64>,
     /// Dropped while the encoded messages together have more bytes than this, at least 1.
     pub max_bytes: Option<u64>,

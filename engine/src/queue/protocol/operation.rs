@@ -134,14 +134,18 @@ pub enum Action {
         /// Its [`Redrive::id`].
         id: u64,
     },
+    /// Counts as a use of an existing queue; see [`QueueSettings::unused_millis_max`]. Gives [`Outcome::Done`]. Since
+    /// level 8.
+    #[doc(hidden)]
+    Touch,
 }
 
 /// How one message is sent.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub struct SendOptions {
-    /// The message becomes available after this long, at most 14 days. Its place and age count from the send, and it
-    /// skips the waiting room of a queue that is ordered by send time.
+    /// The message becomes available after this long, at most 14 days. Its place counts from the send and its age
+    /// from then. It skips the waiting room of a queue that is ordered by send time.
     pub delay_millis: u64,
     /// The message's group, 1 to 512 bytes; only for a [grouped](QueueSettings::grouped) queue.
     pub group: Option<String>,
@@ -216,11 +220,12 @@ pub struct QueueSettings {
     /// group, the group goes to the end of the ready ones. A receive takes the first ready group's messages up to one
     /// that is leased or delayed, then those of the next group.
     pub grouped: bool,
-    /// Whether receives get nothing. Sends, settlements, limits and redrives go on.
+    /// Whether receives get nothing. Sends, settlements, redrives and all limits but that of age go on.
     pub paused: bool,
-    /// The queue is deleted this long (1 ms to 100 years) after its last stored send, receive or change of settings. If
-    /// it has messages then, the time starts again, and lasts at least a second. A watch is no use; a client that waits
-    /// in a receive repeats it every 30 s.
+    /// The queue is deleted this long (1 ms to 100 years) after its last stored send, receive, settlement or change of
+    /// settings. The time starts again, and lasts at least a second, if the queue then has messages, is paused, is named
+    /// as a dead-letter queue or by a running redrive, or has dead letters elsewhere. A watch is no use, so a client that
+    /// waits touches the queue in time. Below level 8 only messages keep it, and settlements and waiting are no use.
     pub unused_millis_max: Option<u64>,
     /// Kept for gateways, such as the one for SQS, and never interpreted. At most 64 KiB together with the tags.
     pub attributes: BTreeMap<String, String>,

@@ -153,13 +153,13 @@ impl Operation {
         encoding::decode("an operation", rest).map_err(|_| Invalid::Undecodable)
     }
 
-    /// Decodes an operation that acts on a whole queue; `None` for a send, a receive, a settlement or other bytes.
+    /// Decodes an operation that acts on a whole queue; `None` for a send, a receive, a settlement, a touch or other bytes.
     #[must_use]
     pub fn of_queue(bytes: &[u8]) -> Option<Self> {
         let operation = (!Self::is_send(bytes)).then(|| Self::decode(bytes).ok())??;
         let is_of_messages = matches!(
             operation.action,
-            Action::Send(_) | Action::Receive { .. } | Action::Settle(_)
+            Action::Send(_) | Action::Receive { .. } | Action::Settle(_) | Action::Touch
         );
         (!is_of_messages).then_some(operation)
     }
@@ -308,6 +308,7 @@ impl<'a> OperationView<'a> {
             matches!(settlement, Settlement::Return | Settlement::Remove | Settlement::Hide { .. })
         };
         self.options != CallOptions::default()
+            || matches!(self.action, ActionView::Other(Action::Touch))
             || matches!(&self.action, ActionView::Other(Action::Settle(all)) if all.iter().any(is_new))
     }
 
@@ -374,7 +375,11 @@ fn check_action(queue: &str, action: &Action) -> Result<(), Invalid> {
             to.iter().try_for_each(|to| check_queue_name(to.as_bytes()))?;
             per_second.iter().try_for_each(|count| check_messages(u64::from(*count)))
         }
-        Action::Send(_) | Action::Purge | Action::Delete | Action::CancelRedrive { .. } => Ok(()),
+        Action::Send(_)
+        | Action::Purge
+        | Action::Delete
+        | Action::CancelRedrive { .. }
+        | Action::Touch => Ok(()),
     }
 }
 

@@ -208,7 +208,7 @@ async fn redrive(client: &Client, args: RedriveArgs, printer: Printer) -> Outcom
     };
     let (value, text) = redrive_facts(&ended);
     let remedy = match ended.state {
-        RedriveState::Failed => "the next message has no queue to go to; name one with --to",
+        RedriveState::Failed => "the others have no queue to go to; name one with --to",
         RedriveState::Cancelled if !args.cancel => "another client stopped it",
         _ => return report(printer, &args.queue, value, &format!("redrive {text}")),
     };

@@ -267,6 +267,7 @@ impl QueueModel {
                 Some(Holder::Nobody | Holder::Delay { .. }) | None => false,
             };
             if is_held {
+                self.touch_by_settling(queue);
                 then(self, queue, held);
             }
             is_held

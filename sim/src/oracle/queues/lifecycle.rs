@@ -34,6 +34,9 @@ impl QueueModel {
         {
             self.find_or_create(dead_letter);
         }
+        if self.has_calls() && self.queues[queue].settings.paused && !settings.paused {
+            self.queues[queue].resumed = (self.now, self.place_next);
+        }
         self.queues[queue].settings = settings.clone();
         self.note_timed(queue);
         self.revise(queue);
@@ -66,6 +69,26 @@ impl QueueModel {
         both.all(|queue| self.queues[*queue].messages.is_empty())
     }
 
+    /// Whether a queue is paused, or is where dead letters or redriven messages may go.
+    fn is_needed(&self, queue: QueueNumber) -> bool {
+        let (name, queue) = (Some(&self.queues[queue].name), Some(queue));
+        let needs_it = |other: &Queue| {
+            let is_its_room = other.name.strip_prefix(ROOM) == name.map(String::as_str);
+            (other.settings.paused && Some(&other.name) == name)
+                || (other.settings.retention.dead_letter.as_ref() == name && !is_its_room)
+                || (other.redrive_at.is_some() && other.redrives[0].to.as_ref() == name)
+                || other.messages.values().any(|it| it.name.1 == queue || it.source == queue)
+        };
+        self.queues.iter().any(needs_it)
+    }
+
+    /// Notes that a receiver has settled a message of this queue.
+    pub(super) fn touch_by_settling(&mut self, queue: QueueNumber) {
+        if self.has_calls() {
+            self.queues[queue].touch(self.now);
+        }
+    }
+
     /// Deletes a queue and its waiting room. Returns the number of their messages.
     pub(super) fn delete(&mut self, queue: QueueNumber) -> u64 {
         let (name, mut count) = (self.queues[queue].name.clone(), 0);
@@ -81,12 +104,14 @@ impl QueueModel {
     }
 
     pub(super) fn end_unused(&mut self) {
-        for queue in self.timed.clone() {
+        let mut timed = self.timed.clone();
+        timed.sort_by_key(|queue| (self.queues[*queue].ends_at, self.queues[*queue].revision));
+        for queue in timed {
             if self.queues[queue].ends_at.is_some_and(|at| at <= self.now) {
                 let it = &mut self.queues[queue];
                 it.touch(self.now);
                 it.ends_at = it.ends_at.max(Some(self.now.after_millis(RECHECK_MILLIS_MIN)));
-                if self.is_empty(queue) {
+                if self.is_empty(queue) && !(self.has_calls() && self.is_needed(queue)) {
                     self.delete(queue);
                 }
             }

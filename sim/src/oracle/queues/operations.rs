@@ -25,6 +25,7 @@ fn needs_calls(operation: &Operation) -> bool {
         matches!(how, Settlement::Return | Settlement::Remove | Settlement::Hide { .. })
     };
     operation.options != CallOptions::default()
+        || operation.action == Action::Touch
         || matches!(&operation.action, Action::Settle(all) if all.iter().any(is_new))
 }
 
@@ -98,6 +99,10 @@ impl QueueModel {
                 self.start_redrive(queue?, to.clone(), *per_second)?
             }
             Action::CancelRedrive { id } => self.cancel_redrive(queue?, *id)?,
+            Action::Touch => {
+                self.queues[queue?].touch(self.now);
+                Outcome::Done
+            }
             other => panic!("the reference model does not know {other:?}"),
         })
     }
@@ -163,6 +168,7 @@ impl QueueModel {
             }
             other => panic!("the reference model does not know {other:?}"),
         }
+        self.touch_by_settling(queue);
         Settled::Done
     }
 }

@@ -2,7 +2,7 @@
 
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, MessageId, Position};
-use engine::queue::{QueueSettings, Receipt, Redrive, Retention, Skipped};
+use engine::queue::{QueueSettings, Receipt, Redrive, Skipped};
 use std::collections::BTreeMap;
 
 /// Name prefix of an ordered queue's waiting room. A listing shows waiting rooms only if it starts at or after
@@ -180,21 +180,5 @@ impl Queue {
         self.count(holder, len, 1);
         self.regroup(group);
         before
-    }
-
-    /// If a limit requires dropping the oldest available message: since when, and its place.
-    pub(super) fn excess(&self, now: Hlc) -> Option<(Hlc, Position)> {
-        let mut available =
-            self.messages.iter().filter(|(_, message)| message.holder == Holder::Nobody);
-        let (place, first) = available.next()?;
-        let Retention { max_age_millis, max_bytes, max_messages, .. } = self.settings.retention;
-        let Counts { available, bytes, .. } = self.counts;
-        let is_over_limit = max_bytes.is_some_and(|max| bytes > max)
-            || max_messages.is_some_and(|max| available > max);
-        if is_over_limit {
-            return Some((Hlc::ZERO, *place));
-        }
-        let since = first.arrival.after_millis(max_age_millis?);
-        (since <= now).then_some((since, *place))
     }
 }

@@ -74,3 +74,11 @@ async fn a_redrive_says_how_far_it_came() {
     run(&cluster, 5, "queue redrive dead --cancel").await;
     assert_eq!(json(&cluster, "queue show q").await["available"], 2);
 }
+
+#[tokio::test]
+async fn a_queue_that_ends_when_unused_stays_while_a_receiver_waits() {
+    let cluster = start().await;
+    let wait = "posthaste receive q --wait 8s";
+    run(&cluster, 5, &format!("queue create q --max-unused 4s --tag a=1 && {wait}")).await;
+    assert_eq!(json(&cluster, "queue show q").await["tags"], json!({"a": "1"}));
+}

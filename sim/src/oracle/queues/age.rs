@@ -1,0 +1,81 @@
+//! The ages of the reference model's messages, and which message a limit drops next.
+
+use super::QueueModel;
+use super::queue::{Counts, Holder, QueueNumber};
+use engine::hlc::Hlc;
+use engine::ids::Position;
+use engine::queue::Retention;
+
+impl QueueModel {
+    /// When the next message is dropped, if nothing else happens.
+    #[must_use]
+    pub fn next_drop(&self) -> Option<Hlc> {
+        self.limited.iter().filter_map(|queue| Some(self.due(*queue)?.0.0)).min()
+    }
+
+    /// When a queue's next drop is due, with a place that orders equal times; and the place of the message.
+    pub(super) fn due(&self, queue: QueueNumber) -> Option<((Hlc, Position), Position)> {
+        let queue = &self.queues[queue];
+        let Retention { max_age_millis, max_bytes, max_messages, .. } = queue.settings.retention;
+        let Counts { available, bytes, .. } = queue.counts;
+        let is_too_full = max_bytes.is_some_and(|max| bytes > max)
+            || max_messages.is_some_and(|max| available > max);
+        let mut available = queue.messages.iter().filter(|(_, it)| it.holder == Holder::Nobody);
+        let first = *available.next().filter(|_| is_too_full || max_age_millis.is_some())?.0;
+        let birth = |place: Position| {
+            let message = &queue.messages[&place];
+            (message.arrival.max(message.age_from), place)
+        };
+        let oldest = if !self.has_calls() || queue.settings.grouped && is_too_full {
+            birth(first)
+        } else if queue.settings.grouped {
+            queue.ready.iter().map(|(_, place)| birth(*place)).min()?
+        } else {
+            // No message is older than its arrival, and arrivals are in order.
+            let mut oldest = birth(first);
+            while let Some((place, _)) = available.next().filter(|(_, it)| it.arrival < oldest.0) {
+                oldest = oldest.min(birth(*place));
+            }
+            oldest
+        };
+        if is_too_full {
+            return Some(((Hlc::ZERO, first), oldest.1));
+        }
+        let (since, place) = oldest.max(queue.resumed);
+        let is_aging = !(self.has_calls() && queue.settings.paused);
+        is_aging.then_some(((since.after_millis(max_age_millis?), place), oldest.1))
+    }
+
+    /// A message is about to get a new holder: its age may begin anew, and that of the next of its group.
+    pub(super) fn age_with_holder(&mut self, queue: QueueNumber, position: Position, new: Holder) {
+        if !self.has_calls() {
+            return;
+        }
+        let (now, max_age) = (self.now, self.queues[queue].settings.retention.max_age_millis);
+        let message = self.message_mut(queue, position);
+        let birth = message.arrival.max(message.age_from);
+        let is_too_old = max_age.is_some_and(|max| birth.after_millis(max) <= now);
+        let is_from_first =
+            new == Holder::Nobody && message.attempts - message.attempts_before <= 1;
+        if matches!(message.holder, Holder::Delay { .. }) || is_from_first && is_too_old {
+            message.age_from = now;
+        }
+        if new == Holder::Nobody {
+            self.hand_on_age(queue, position);
+        }
+    }
+
+    /// A message is about to leave or be freed: the next of its group could not be had before.
+    pub(super) fn hand_on_age(&mut self, queue: QueueNumber, position: Position) {
+        if !self.has_calls() || !self.queues[queue].settings.grouped {
+            return;
+        }
+        let place = self.place(position);
+        let mut messages = self.queues[queue].messages.range_mut(place..).map(|(_, it)| it);
+        let message = messages.next().expect("the caller found the message");
+        let at = if message.holder == Holder::Nobody { message.age_from } else { self.now };
+        if let Some(next) = messages.find(|other| other.group == message.group) {
+            next.age_from = next.age_from.max(at);
+        }
+    }
+}
