@@ -6,7 +6,6 @@ use clap::{Parser, Subcommand};
 use mimalloc::MiMalloc;
 use sim::cli::{World, bench, corpus, replay, report, run, shrink};
 use sim::corpus::Corpus;
-use sim::scenario::Scenario;
 use sim::{check, mutants};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -57,6 +56,9 @@ enum Command {
         /// The corpus directory of the sweep, if it used one.
         #[arg(long, value_name = "DIR")]
         corpus: Option<PathBuf>,
+        /// The world to draw for: the gateway world has scenarios of its own.
+        #[arg(long, value_enum, default_value = "lockstep")]
+        world: World,
     },
     /// Choose the scenarios that sweeps start from: the few that together cover the most states.
     Corpus(corpus::Arguments),
@@ -88,7 +90,7 @@ fn main() -> ExitCode {
         Command::Check(arguments) => Ok(check::command::check(&arguments)),
         Command::Mutants(arguments) => mutants::command::run(&arguments),
         Command::Bench(what) => Ok(bench::run(what)),
-        Command::Show { seed, corpus } => show(seed, corpus.as_deref()),
+        Command::Show { seed, corpus, world } => show(seed, corpus.as_deref(), world),
         Command::Corpus(arguments) => corpus::run(&arguments),
     };
     match result {
@@ -101,10 +103,10 @@ fn main() -> ExitCode {
     }
 }
 
-fn show(seed: u64, corpus: Option<&Path>) -> Result<bool, String> {
+fn show(seed: u64, corpus: Option<&Path>, world: World) -> Result<bool, String> {
     let scenario = match corpus {
         Some(directory) => Corpus::read(directory)?.vary(seed),
-        None => Scenario::from_seed(seed),
+        None => world.draw(seed),
     };
     print!("{}", scenario.to_text());
     Ok(true)

@@ -8,6 +8,7 @@
 
 mod draw;
 mod fault;
+mod gateway;
 mod levels;
 mod mix;
 mod mutate;

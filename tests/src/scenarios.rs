@@ -78,7 +78,7 @@ pub fn run_well<R>(
         Err(message) => Some(message.clone()),
     };
     if let Some(failure) = failure {
-        panic!("{failure}\n{}\n{}", scenario.to_text(), commands(&subject(scenario), world));
+        panic!("{failure}\n{}\n{}", scenario.to_text(), commands(&subject(scenario, world), world));
     }
     run.expect("it did not panic")
 }
@@ -90,8 +90,8 @@ fn commands(subject: &str, world: World) -> String {
 }
 
 /// The command-line argument for a scenario: its seed if that generates it, otherwise a temporary file.
-fn subject(scenario: &Scenario) -> String {
-    if *scenario == Scenario::from_seed(scenario.seed) {
+fn subject(scenario: &Scenario, world: World) -> String {
+    if *scenario == world.draw(scenario.seed) {
         return scenario.seed.to_string();
     }
     let test = std::thread::current().name().unwrap_or("scenario").replace("::", "-");

@@ -13,6 +13,7 @@ mod crash_points;
 mod dead_letters;
 mod faults;
 mod full_disk;
+mod gateway_world;
 mod hlc;
 mod imports;
 mod lockstep;

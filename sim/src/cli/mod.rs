@@ -29,6 +29,8 @@ pub enum World {
     Lockstep,
     /// The real node and client on a simulated network; needs the feature `sim`.
     Madsim,
+    /// As madsim, with each node's gateway and with HTTP clients; needs the feature `sim`.
+    Gateway,
     /// Real processes of the real node, in real time; not in builds with the feature `sim`.
     Processes,
 }
@@ -40,6 +42,7 @@ impl World {
         match self {
             Self::Lockstep => "lockstep",
             Self::Madsim => "madsim",
+            Self::Gateway => "gateway",
             Self::Processes => "processes",
         }
     }
@@ -49,7 +52,7 @@ impl World {
     pub const fn build_flags(self) -> &'static str {
         match self {
             Self::Lockstep | Self::Processes => "",
-            Self::Madsim => " --features sim",
+            Self::Madsim | Self::Gateway => " --features sim",
         }
     }
 
@@ -70,6 +73,15 @@ impl World {
         format!("cargo run --release{flags} --bin sim -- {verb} {subject} --world {world}")
     }
 
+    /// The scenario that a seed draws in this world.
+    #[must_use]
+    pub fn draw(self, seed: u64) -> Scenario {
+        match self {
+            Self::Gateway => Scenario::for_gateway(seed),
+            Self::Lockstep | Self::Madsim | Self::Processes => Scenario::from_seed(seed),
+        }
+    }
+
     /// How this world runs a scenario.
     ///
     /// # Errors
@@ -79,6 +91,8 @@ impl World {
         Ok(match self {
             #[cfg(feature = "sim")]
             Self::Madsim => crate::madsim::run_scenario,
+            #[cfg(feature = "sim")]
+            Self::Gateway => crate::madsim::gateway::run_scenario,
             _ => lockstep::run_scenario,
         })
     }
@@ -94,10 +108,13 @@ impl World {
             Self::Madsim => {
                 Ok(|scenario, trace| crate::madsim::run_traced(scenario, trace).outcome)
             }
+            #[cfg(feature = "sim")]
+            Self::Gateway => Ok(crate::madsim::gateway::run_traced),
             #[cfg(not(feature = "sim"))]
-            Self::Madsim => Err("this build has no madsim world; run it with \
-                                 `cargo run --release --features sim --bin sim -- ...`"
-                .to_owned()),
+            Self::Madsim | Self::Gateway => Err(format!(
+                "this build has no {} world; run it with `cargo run --release --features sim --bin sim -- ...`",
+                self.name()
+            )),
             Self::Processes => Err("runs on real processes take their own course and cannot be \
                                     replayed; run it with `sim run --world processes`, or replay \
                                     it in another world"
@@ -139,7 +156,7 @@ impl Subject {
     /// The file cannot be read, is not a valid scenario, or cannot run in this world.
     pub fn scenario(&self, world: World) -> Result<Scenario, String> {
         match self {
-            Self::Seed(seed) => Ok(Scenario::from_seed(*seed)),
+            Self::Seed(seed) => Ok(world.draw(*seed)),
             Self::File(file) => read_scenario(file, world),
         }
     }
@@ -184,8 +201,8 @@ fn read_scenario(file: &Path, world: World) -> Result<Scenario, String> {
     let text =
         std::fs::read_to_string(file).map_err(|error| format!("cannot read {name}: {error}"))?;
     let scenario = Scenario::parse(&text).map_err(|error| format!("{name}: {error}"))?;
-    if scenario.tape.is_some() && world == World::Madsim {
-        return Err(format!("{name} has a tape, which the madsim world cannot follow"));
+    if scenario.tape.is_some() && matches!(world, World::Madsim | World::Gateway) {
+        return Err(format!("{name} has a tape, which the {} world cannot follow", world.name()));
     }
     Ok(scenario)
 }

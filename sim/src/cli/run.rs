@@ -7,7 +7,6 @@ use crate::coverage::Coverage;
 use crate::outcome::{Counts, Outcome};
 #[cfg(all(feature = "processes", not(feature = "sim")))]
 use crate::processes::command;
-use crate::scenario::Scenario;
 use crate::sweep::{self, Seeds, Shard};
 use crate::terminal::hundredths;
 use crate::watchdog::Watchdog;
@@ -217,7 +216,7 @@ fn run_seeds(seeds: &Seeds, arguments: &Arguments) -> Result<Totals, String> {
     let corpus = arguments.corpus.as_deref().map(Corpus::read).transpose()?;
     let draw = |seed| match &corpus {
         Some(corpus) => corpus.vary(seed),
-        None => Scenario::from_seed(seed),
+        None => world.draw(seed),
     };
     let bar = progress_bar(seeds.count());
     let watchdog = watchdog(arguments, &bar);
@@ -304,7 +303,7 @@ fn run_processes(arguments: Arguments) -> Result<bool, String> {
     };
     let seeds = seeds.map(|range| Seeds { range, shard });
     let seeds = (0..).map_while(|ordinal| seeds.as_ref()?.at(ordinal));
-    let drawn = seeds.map(|seed| (format!("seed {seed}"), Scenario::from_seed(seed)));
+    let drawn = seeds.map(|seed| (format!("seed {seed}"), World::Processes.draw(seed)));
     command::run(one.into_iter().chain(drawn), &node, json, until_failure)
 }
 

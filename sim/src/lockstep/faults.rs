@@ -25,7 +25,7 @@ impl<T: Subject> World<'_, T> {
             }
             Fault::Crash { node } => self.crash(node, true),
             Fault::CrashAll => (1..=machines).for_each(|node| self.crash(node, true)),
-            Fault::Kill { node } => self.crash(node, false),
+            Fault::Kill { node } | Fault::Stop { node } => self.crash(node, false),
             Fault::Restart { node } => T::start_node(self, node)?,
             Fault::Resume { node } => self.resume(node),
             Fault::ClockRate { node, ppm } => self.set_clock_rate(node, ppm),

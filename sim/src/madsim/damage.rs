@@ -8,6 +8,7 @@ use crate::damage_budget::{self, Copy, Needs, Place, Promises};
 use crate::disk::Fate;
 use crate::real_nodes::ordinal;
 use crate::trace::Party;
+use engine::agreement::LEVEL_MAX;
 use engine::engine::Config;
 use engine::ids::{NodeId, Term};
 use engine::raft::LogPosition;
@@ -16,6 +17,10 @@ use engine::storage::disk::DiskOp;
 impl World {
     /// Whether the node's disk may be damaged in any way now. If so, marks it as struck and forgives its past votes.
     pub(super) fn strike(&mut self, node: u64) -> bool {
+        // A level needs every member's word, and a node that refuses its disk never gives it.
+        if self.has_gateways && self.agreed < LEVEL_MAX {
+            return false;
+        }
         if let Err(refusal) = self.may_damage(node) {
             self.tell(Party::Node(node), format_args!("is not damaged: {refusal}"));
             return false;

@@ -22,6 +22,9 @@ use std::time::Duration;
 /// Number of consecutive writes that are tried for a misdirection.
 const MISDIRECTS_MAX: u32 = 20;
 
+/// How often a restart looks whether an orderly stop has ended, in milliseconds.
+const RESTART_POLL_MS: u64 = 50;
+
 /// Highest latency after the repair: no leader can be elected if a round trip takes
 /// longer than the election timeout.
 const HEALED_LATENCY_MAX: Duration = Duration::from_millis(2);
@@ -58,6 +61,7 @@ impl Faults {
         self.shared.lock().event(kind::FAULT, 0, [number as u64, 0]);
         self.shared.lock().trace_step(Party::World, || What::Fault(format::fault(fault)));
         let now_us = self.shared.lock().now_us();
+        self.shared.lock().injected.push((now_us, fault.clone()));
         match *fault {
             Fault::Partition { .. }
             | Fault::OneWay { .. }
@@ -88,6 +92,10 @@ impl Faults {
             }
             Fault::CrashAll => (1..=self.nodes.len() as u64).for_each(|node| self.crash(node)),
             Fault::Kill { node } => self.kill(node),
+            Fault::Stop { node } => self.on(node, |it| it.ask_to_stop(now_us)),
+            Fault::Restart { node } if self.on(node, |it| it.is_stopping()) => {
+                return vec![(RESTART_POLL_MS, fault.clone())];
+            }
             Fault::Restart { node } => self.restart(node),
             Fault::Pause { node } => self.pause(node),
             Fault::Resume { node } => self.resume(node),
@@ -267,18 +275,18 @@ impl Faults {
         }
     }
 
-    /// Restarts nodes whose disk failure surfaced only after the repair, and upgrades nodes whose build is too old for
-    /// the cluster.
+    /// Restarts nodes whose disk failure or orderly stop ended them only after the repair, and upgrades nodes whose
+    /// build is too old for the cluster.
     pub(super) fn restart_failed_or_outdated(&mut self) {
         for node in 1..=self.nodes.len() as u64 {
             let (id, life, process) = self.on(node, |it| (it.id, it.life, it.process.clone()));
-            let level = self.shared.lock().scenario.level(id, life);
+            let level = self.shared.lock().level(id, life);
             let is_too_old = level < self.shared.lock().agreed;
             if is_too_old && process == Process::Running {
                 self.kill(node);
                 self.restart(node);
             }
-            if let Process::DiskFailed(_) = process {
+            if let Process::DiskFailed(_) | Process::Stopped = process {
                 self.restart(node);
             }
         }

@@ -5,10 +5,15 @@
 
 use super::world::{Port, Shared};
 use madsim_tokio::sync::Notify;
+use madsim_tokio::time::sleep;
 use node::{Room, WindowPort};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// The bandwidth of a connection: 4 Gbit/s.
+const BYTES_PER_MILLISECOND: usize = 500_000;
 
 /// Bytes that nodes have written and relays have not read, by the caller's address.
 #[derive(Debug, Default)]
@@ -58,6 +63,21 @@ impl Drop for Reader {
 impl WindowPort for Port {
     fn room(&self, caller: SocketAddr, wanted: usize) -> Room {
         Box::pin(wait_for_room(self.clone(), caller, wanted))
+    }
+}
+
+/// Limits how fast a node writes, so that large answers queue up even without a relay.
+#[derive(Debug)]
+pub(super) struct Bandwidth;
+
+impl WindowPort for Bandwidth {
+    fn room(&self, _: SocketAddr, wanted: usize) -> Room {
+        Box::pin(async move {
+            if wanted > BYTES_PER_MILLISECOND {
+                sleep(Duration::from_millis(1)).await;
+            }
+            wanted.min(BYTES_PER_MILLISECOND)
+        })
     }
 }
 

@@ -5,13 +5,15 @@ use std::net::IpAddr;
 
 /// The port on which every simulated node listens.
 const PORT: u16 = 7_400;
+/// The port of its gateway.
+const HTTP_PORT: u16 = 9_324;
 
 /// Each kind of host has the addresses `10.0.SUBNET.NUMBER`, numbered from 1.
 #[derive(Clone, Copy)]
 pub(super) enum Subnet {
     Nodes = 0,
     Clients = 1,
-    /// The operator and the stranger.
+    /// The operator, the stranger and the load balancer.
     Visitors = 2,
     TimeServers = 3,
     /// A user's story and programs.
@@ -42,6 +44,11 @@ impl Subnet {
 /// Where a node is reached.
 pub(super) fn address(node: u64) -> String {
     format!("{}:{PORT}", Subnet::Nodes.ip(node))
+}
+
+/// Where a node's gateway is reached.
+pub(super) fn http_address(node: u64) -> String {
+    format!("{}:{HTTP_PORT}", Subnet::Nodes.ip(node))
 }
 
 /// Where a node listens if it is behind a relay.

@@ -13,6 +13,7 @@ use crate::scenario::{CLUSTER, GROUP, Scenario};
 use crate::streams::Stream;
 use engine::ids::{LogIndex, NodeId, Term};
 use engine::storage::{Identity, Store};
+use madsim_tokio::sync::oneshot;
 use node::NodeConfig;
 use std::sync::Arc;
 
@@ -29,6 +30,8 @@ pub(super) enum Process {
     PowerLost,
     /// It was killed.
     Killed,
+    /// It has stopped in order.
+    Stopped,
     /// It stopped by itself, because a fault made its disk fail.
     DiskFailed(String),
     /// It refuses to run on its damaged disk.
@@ -44,6 +47,14 @@ pub(super) struct Seen {
     pub(super) contents: Arc<Contents>,
 }
 
+/// An orderly stop, in microseconds.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Stop {
+    pub(super) asked_us: u64,
+    /// When the next life began.
+    pub(super) restarted_us: Option<u64>,
+}
+
 #[derive(Debug)]
 pub(super) struct Machine {
     pub(super) id: NodeId,
@@ -51,6 +62,10 @@ pub(super) struct Machine {
     pub(super) life: u64,
     /// Start of the latest life, in microseconds.
     began_us: u64,
+    /// Asks the process to stop in order.
+    stop: Option<oneshot::Sender<()>>,
+    /// The lives that were asked to stop in order.
+    pub(super) stops: Vec<Stop>,
     /// Its wall clock and steady clock.
     pub(super) clock: Clock,
     pub(super) disk: SimDisk,
@@ -95,6 +110,8 @@ impl Machine {
             id,
             life: 0,
             began_us: 0,
+            stop: None,
+            stops: Vec::new(),
             clock: Clock::new(0, skew_us).of_machine(scenario.seed, id.0),
             disk,
             process: Process::Killed,
@@ -117,6 +134,9 @@ impl Machine {
     pub(super) fn begin_life(&mut self, scenario: &Scenario, now_us: u64) -> (NodeConfig, u64) {
         self.life += 1;
         self.began_us = now_us;
+        if let Some(stop) = self.stops.last_mut() {
+            stop.restarted_us.get_or_insert(now_us);
+        }
         self.process = Process::Running;
         self.seen = None;
         self.fails_next_operation = false;
@@ -129,6 +149,24 @@ impl Machine {
         config.lease_drift_ppm = engine.lease_drift_ppm;
         config.limits = engine.limits;
         (config, seed)
+    }
+
+    /// Completes when this life is asked to stop.
+    pub(super) fn shutdown(&mut self) -> impl Future<Output = ()> + use<> {
+        let (stop, asked) = oneshot::channel();
+        self.stop = Some(stop);
+        async {
+            if asked.await.is_err() {
+                std::future::pending().await
+            }
+        }
+    }
+
+    /// Asks the process to stop in order, unless it is dead or was asked before.
+    pub(super) fn ask_to_stop(&mut self, now_us: u64) {
+        if self.is_alive() && self.stop.take().is_some_and(|stop| stop.send(()).is_ok()) {
+            self.stops.push(Stop { asked_us: now_us, restarted_us: None });
+        }
     }
 
     /// The current life, unless the process has restarted since `since_us`.
@@ -168,6 +206,11 @@ impl Machine {
         matches!(self.process, Process::Running | Process::Paused)
     }
 
+    /// Whether the process was asked to stop, and has not ended yet.
+    pub(super) fn is_stopping(&self) -> bool {
+        self.is_alive() && self.stops.last().is_some_and(|stop| stop.restarted_us.is_none())
+    }
+
     /// Whether the node refuses to run on its damaged disk.
     pub(super) fn is_excused(&self) -> bool {
         matches!(self.process, Process::Refuses(_))
@@ -196,6 +239,7 @@ impl Machine {
     pub(super) fn state(&self) -> NodeState {
         match (&self.process, &self.seen) {
             (Process::Refuses(excuse), _) => NodeState::Excused(*excuse),
+            _ if self.is_stopping() => NodeState::Down { reason: "stopping".to_owned() },
             (Process::Running, Some(seen)) => seen.state.clone(),
             (process, _) => NodeState::Down { reason: format!("{process:?}") },
         }

@@ -1,9 +1,10 @@
-//! A node's process: the real `node::run_with` on the ports of a simulated machine.
+//! A node's process: the real `node::run_with` on the ports of a simulated machine, and its gateway if it has one.
 //!
 //! Owns the start of each life, and judges a process that ends by itself. Next: `faults`, which kills and restarts it.
 
 use super::disk::DiskOfMachine;
-use super::hosts::{Subnet, address_behind};
+use super::flow_control::Bandwidth;
+use super::hosts::{Subnet, address_behind, http_address};
 use super::machine::Process;
 use super::watcher::Watcher;
 use super::world::{Port, Shared, World, kind};
@@ -11,12 +12,16 @@ use super::{tcp_faults, time_servers};
 use crate::oracle::excuses::{self, Excuse};
 use crate::oracle::{Rule, Violation};
 use crate::real_nodes::ordinal;
+use crate::streams::Stream;
 use crate::trace::Sign;
 use engine::ids::NodeId;
-use madsim::task::NodeId as Host;
+use madsim::runtime::Handle;
+use madsim::task::{NodeId as Host, spawn_local};
+use madsim_tokio::net::TcpListener;
 use node::claims::Claims;
 use node::security::Security;
 use node::{ClockPort, NodeError, Ports, RunOptions, Wall};
+use rand::RngExt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,14 +37,14 @@ pub(super) fn start_all(shared: &Shared) -> Vec<Host> {
 
 /// One life of a node's process.
 async fn live(shared: Shared, node: u64) {
-    let (config, ports, options, relay) = {
+    let (config, mut ports, options, relay) = {
         let world = &mut *shared.lock();
         let port = Port { shared: shared.clone(), node };
         let now_us = world.now_us();
         let (mut config, seed) = world.machines[ordinal(node)].begin_life(&world.scenario, now_us);
         let life = world.machine(node).life;
         let mut options = RunOptions::default();
-        options.level_max = world.scenario.level(NodeId(node), life);
+        options.level_max = world.level(NodeId(node), life);
         options.time_servers = time_servers::names(world.time_servers.len());
         options.security = world.secret.as_ref().map(|secret| {
             Security::new(secret, &config.identity, false).expect("deriving keys needs no entropy")
@@ -51,7 +56,7 @@ async fn live(shared: Shared, node: u64) {
             claims: Claims::default(),
             clock: port.clone(),
             seed,
-            shutdown: Box::pin(std::future::pending()),
+            shutdown: Box::pin(world.machine(node).shutdown()),
             window: (world.scenario.streams.window_bytes > 0)
                 .then(|| Arc::new(port.clone()) as Arc<_>),
             observer: Some(Box::new(Watcher::new(&shared, NodeId(node), life)) as Box<_>),
@@ -63,6 +68,12 @@ async fn live(shared: Shared, node: u64) {
         (config, ports, options, relay)
     };
     let relay = relay.map(madsim_tokio::spawn);
+    let has_gateway = shared.lock().has_gateways;
+    if has_gateway {
+        let config = ::gateway::Config::new(config.identity.clone(), options.security.clone());
+        ports.window.get_or_insert_with(|| Arc::new(Bandwidth));
+        ports = start_gateway(Port { shared: shared.clone(), node }, config).await.attach(ports);
+    }
     let result = node::run_with(config, ports, options).await;
     relay.inspect(|relay| relay.abort());
     let mut world = shared.lock();
@@ -70,9 +81,29 @@ async fn live(shared: Shared, node: u64) {
     world.event(kind::STOP, node, [3, 0]);
     let result = end(&mut world, node, result);
     world.judge(result);
+    drop(world);
+    if has_gateway {
+        // madsim would keep the HTTP port bound, and callers must be refused.
+        Handle::current().kill(madsim::plugin::node());
+    }
 }
 
-/// Handles a process that exited by itself, which is allowed only after a disk fault.
+/// Starts the gateway of a node's process.
+async fn start_gateway(port: Port, config: ::gateway::Config) -> ::gateway::Attachment {
+    let listener = TcpListener::bind(http_address(port.node)).await;
+    let listener = listener.expect("the address is this machine's own");
+    let seed = {
+        let mut world = port.shared.lock();
+        let life = world.machine(port.node).life;
+        Stream::decision(world.scenario.seed, "gateway", [port.node, life]).rng().random()
+    };
+    let wall_millis = Arc::new(move || port.clone().wall().time.as_millis());
+    let (service, attachment) = ::gateway::prepare(config);
+    spawn_local(service.run(::gateway::Ports::new(listener, seed, wall_millis)));
+    attachment
+}
+
+/// Handles a process that exited by itself, which is allowed only on request or after a disk fault.
 fn end(world: &mut World, node: u64, result: Result<(), NodeError>) -> Result<(), Violation> {
     let now_us = world.now_us();
     let machine = world.machine(node);
@@ -94,6 +125,10 @@ fn end(world: &mut World, node: u64, result: Result<(), NodeError>) -> Result<()
             Ok(())
         }
         Err(error) => violation(format!("node {node} stopped, and its disk is sound: {error}")),
+        Ok(()) if machine.is_stopping() => {
+            machine.end_life(Process::Stopped);
+            Ok(())
+        }
         Ok(()) => violation(format!("node {node} stopped, and nobody asked it to")),
     }
 }

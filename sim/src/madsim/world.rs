@@ -21,7 +21,7 @@ use crate::oracle::true_time::TrueTime;
 use crate::oracle::{Rule, Violation};
 use crate::outcome::{Counts, Outcome, Verdict};
 use crate::real_nodes::{lock, ordinal};
-use crate::scenario::Scenario;
+use crate::scenario::{Fault, Scenario};
 use crate::streams::Stream;
 use crate::trace::{Party, Sign, Step, Trace, What};
 use client::{Client, Options};
@@ -75,6 +75,10 @@ pub(super) struct World {
     pub(super) time_servers: TimeServers,
     /// The cluster's secret, if it is secured.
     pub(super) secret: Option<Secret>,
+    /// Whether each node runs its gateway.
+    pub(super) has_gateways: bool,
+    /// The faults and repairs injected so far, each with its time in microseconds.
+    pub(super) injected: Vec<(u64, Fault)>,
     /// The first rule that did not hold.
     pub(super) violation: Option<Violation>,
 }
@@ -110,6 +114,8 @@ impl Shared {
             windows: Windows::default(),
             time_servers,
             secret: None,
+            has_gateways: false,
+            injected: Vec::new(),
             violation: None,
         })))
     }
@@ -175,6 +181,11 @@ impl World {
     /// The machine of a node.
     pub(super) fn machine(&mut self, node: u64) -> &mut Machine {
         &mut self.machines[ordinal(node)]
+    }
+
+    /// The highest level that a node speaks in a life. Old builds have no gateway.
+    pub(super) fn level(&self, node: NodeId, life: u64) -> u16 {
+        if self.has_gateways { LEVEL_MAX } else { self.scenario.level(node, life) }
     }
 
     /// The machines of the newest committed membership.

@@ -127,7 +127,7 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
 fn kind_of(finder: &Finder) -> u8 {
     match finder {
         Finder::Lockstep | Finder::Check(_) => 0,
-        Finder::Madsim => 1,
+        Finder::Madsim | Finder::Gateway => 1,
         Finder::Test(_) => 2,
     }
 }
@@ -135,7 +135,7 @@ fn kind_of(finder: &Finder) -> u8 {
 fn product_of(finder: &Finder) -> Product<'_> {
     match finder {
         Finder::Lockstep | Finder::Check(_) => Product::Sim,
-        Finder::Madsim => Product::SimWithMadsim,
+        Finder::Madsim | Finder::Gateway => Product::SimWithMadsim,
         Finder::Test(suite) => Product::Test(suite),
     }
 }

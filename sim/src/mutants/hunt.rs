@@ -125,7 +125,9 @@ fn children_cpu_s(errors: &str) -> f64 {
 /// The program cannot be run, or ends without a result.
 pub fn search(program: &Path, finder: &Finder, start: u64, seeds_max: u64) -> Result<Trial, Error> {
     match finder {
-        Finder::Lockstep | Finder::Madsim => sweep(program, finder, start, seeds_max),
+        Finder::Lockstep | Finder::Madsim | Finder::Gateway => {
+            sweep(program, finder, start, seeds_max)
+        }
         Finder::Check(profile) => {
             let arguments = ["check", "--profile", profile, "--threads", "1"];
             let child = Child::run(program, &arguments, CPU_S_MAX)?;

@@ -5,7 +5,7 @@
 //!
 //! Stands for: the project, and what happened.
 //! Seen by: the rules that should see it, by their names.
-//! Found by: lockstep | madsim | check PROFILE | test SUITE | test PACKAGE/MODULE
+//! Found by: lockstep | madsim | gateway | check PROFILE | test SUITE | test PACKAGE/MODULE
 //! Short form: yes                                            (if it is one of the few for every build)
 //! ```
 //!
@@ -21,6 +21,8 @@ pub enum Finder {
     Lockstep,
     /// Seeds in the madsim world.
     Madsim,
+    /// Seeds in the gateway world.
+    Gateway,
     /// A profile of the model check.
     Check(String),
     /// A test suite of the package `tests`, or the unit tests of another, as in `server/security`.
@@ -34,6 +36,7 @@ impl Finder {
         match (kind, name, words.next()) {
             ("lockstep", None, None) => Some(Self::Lockstep),
             ("madsim", None, None) => Some(Self::Madsim),
+            ("gateway", None, None) => Some(Self::Gateway),
             ("check", Some(profile), None) => Some(Self::Check(profile.to_owned())),
             ("test", Some(suite), None) => Some(Self::Test(suite.to_owned())),
             _ => None,
@@ -43,7 +46,7 @@ impl Finder {
     /// Whether the search runs and counts seeds.
     #[must_use]
     pub const fn has_seeds(&self) -> bool {
-        matches!(self, Self::Lockstep | Self::Madsim)
+        matches!(self, Self::Lockstep | Self::Madsim | Self::Gateway)
     }
 
     /// The finder's name in a patch header.
@@ -52,6 +55,7 @@ impl Finder {
         match self {
             Self::Lockstep => "lockstep".to_owned(),
             Self::Madsim => "madsim".to_owned(),
+            Self::Gateway => "gateway".to_owned(),
             Self::Check(profile) => format!("check {profile}"),
             Self::Test(suite) => format!("test {suite}"),
         }
@@ -103,7 +107,7 @@ impl Mutant {
             found.map(|(_, value)| value.clone()).filter(|value| !value.is_empty())
         };
         let finder = find("Found by:").ok_or_else(|| {
-            wrong("write `Found by: lockstep`, `madsim`, `check PROFILE` or `test SUITE` before the diff")
+            wrong("write `Found by: lockstep`, `madsim`, `gateway`, `check PROFILE` or `test SUITE` before the diff")
         })?;
         Ok(Self {
             name: name.to_owned(),

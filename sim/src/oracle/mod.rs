@@ -124,6 +124,22 @@ pub enum Rule {
     Recovery,
     /// An invariant of a user's application; see `sim::app` and `sim::state_machine`.
     Application,
+    /// HTTP: each acknowledged message is still there, was deleted, or left by a limit or command of its users.
+    Conservation,
+    /// HTTP: a call takes no effect after it was answered.
+    NoLateEffect,
+    /// HTTP: different calls are not taken for repetitions of one.
+    DistinctCalls,
+    /// HTTP: a message is hidden for its delay and its visibility timeout, and available otherwise.
+    Visibility,
+    /// HTTP: the counts of messages and of deliveries are right.
+    Counts,
+    /// HTTP: an orderly stop is announced, and loses no answer.
+    OrderlyStop,
+    /// HTTP: a node that says that it is ready serves.
+    ReadyServes,
+    /// HTTP: one caller's load or stall holds up no other.
+    Isolation,
     /// The cluster makes progress once all faults have ended.
     Progress,
 }
@@ -154,6 +170,14 @@ impl fmt::Display for Rule {
             Self::ResolvedOnce => "resolved-once",
             Self::Recovery => "recovery",
             Self::Application => "application",
+            Self::Conservation => "conservation",
+            Self::NoLateEffect => "no-late-effect",
+            Self::DistinctCalls => "distinct-calls",
+            Self::Visibility => "visibility",
+            Self::Counts => "counts",
+            Self::OrderlyStop => "orderly-stop",
+            Self::ReadyServes => "ready-serves",
+            Self::Isolation => "isolation",
             Self::Progress => "progress",
         })
     }

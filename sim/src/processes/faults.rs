@@ -96,7 +96,7 @@ impl Faults {
                 self.replace("crash_all, by SIGKILL");
                 self.members.iter_mut().for_each(Member::kill);
             }
-            Fault::Kill { node } => self.member(node).kill(),
+            Fault::Kill { node } | Fault::Stop { node } => self.member(node).kill(),
             Fault::Restart { node } => self.member(node).start()?,
             Fault::Pause { node } => self.member(node).pause(),
             Fault::Resume { node } => self.member(node).resume(),

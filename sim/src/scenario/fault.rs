@@ -121,6 +121,12 @@ pub enum Fault {
         /// The id of the affected node.
         node: u64,
     },
+    /// The process is asked to stop in order, as by SIGTERM. Only the madsim and gateway worlds let it finish; the
+    /// others kill it.
+    Stop {
+        /// The id of the affected node.
+        node: u64,
+    },
     /// A crashed node comes back.
     Restart {
         /// The id of the affected node.
@@ -343,6 +349,7 @@ impl Fault {
             | Self::CrashAtWrite { node, .. }
             | Self::TurnSlow { node, .. }
             | Self::Kill { node }
+            | Self::Stop { node }
             | Self::Restart { node }
             | Self::Pause { node }
             | Self::Resume { node }

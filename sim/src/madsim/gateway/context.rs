@@ -1,0 +1,133 @@
+//! What the HTTP clients of a run share: the history, what the balancer knows, and the phase of the run.
+
+use super::super::world::{Shared, World};
+use super::history::{Conditions, History, Limits, NEVER, SECOND_US, Stop};
+use crate::real_nodes::lock;
+use crate::real_nodes::pause::pause_us;
+use crate::scenario::{DiskSettings, Fault, Network};
+use crate::streams::Stream;
+use client::Pass;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+/// How often a client looks whether the run has reached a phase, in microseconds.
+const POLL_INTERVAL_US: u64 = 50_000;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Phase {
+    /// The queues are being created.
+    SettingUp,
+    Working,
+    /// Everything is repaired, and clients finish their last calls.
+    Finishing,
+    Drained,
+}
+
+#[derive(Debug)]
+pub(super) struct State {
+    pub(super) history: History,
+    pub(super) phase: Phase,
+    /// Calls begun so far.
+    pub(super) calls: usize,
+    /// The nodes that said that they are ready when the balancer last asked.
+    pub(super) ready: Vec<u64>,
+    pub(super) has_greedy_caller: bool,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Context {
+    pub(super) shared: Shared,
+    pub(super) seed: u64,
+    pub(super) machines: u64,
+    pub(super) limits: Limits,
+    /// The administrator's pass, if the cluster is secured.
+    pub(super) pass: Option<Arc<Pass>>,
+    state: Arc<Mutex<State>>,
+}
+
+impl Context {
+    pub(super) fn new(shared: &Shared) -> Self {
+        let addresses = shared.addresses();
+        let world = shared.lock();
+        let (seed, machines) = (world.scenario.seed, world.scenario.machines());
+        let stream = &mut Stream::new(seed, "queue limits");
+        let limits = Limits {
+            receives_max: stream.pick(&[1, 1, 2, 3]),
+            age_us: stream.pick(&[2, 3]) * SECOND_US,
+        };
+        let pass = world.secret.as_ref().map(|secret| {
+            Arc::new(secret.administrator(addresses).expect("deriving keys needs no entropy"))
+        });
+        let state = State {
+            history: History { limits, calls: Vec::new(), probes: Vec::new() },
+            phase: Phase::SettingUp,
+            calls: 0,
+            ready: Vec::new(),
+            has_greedy_caller: false,
+        };
+        let state = Arc::new(Mutex::new(state));
+        Self { shared: shared.clone(), seed, machines, limits, pass, state }
+    }
+
+    /// Never keep the guard across an await.
+    pub(super) fn lock(&self) -> MutexGuard<'_, State> {
+        lock(&self.state)
+    }
+
+    pub(super) fn now_us(&self) -> u64 {
+        self.shared.lock().now_us()
+    }
+
+    pub(super) fn phase(&self) -> Phase {
+        self.lock().phase
+    }
+
+    /// Moves on to a phase, unless the run is beyond it.
+    pub(super) fn enter(&self, phase: Phase) {
+        let mut state = self.lock();
+        state.phase = state.phase.max(phase);
+    }
+
+    pub(super) async fn reached(&self, phase: Phase) {
+        while self.phase() < phase {
+            pause_us(POLL_INTERVAL_US).await;
+        }
+    }
+
+    /// What was done to the cluster so far.
+    pub(super) fn conditions(&self) -> Conditions {
+        let has_greedy_caller = self.lock().has_greedy_caller;
+        let world = self.shared.lock();
+        let stops = world.machines.iter().flat_map(|machine| {
+            machine.stops.iter().map(|stop| Stop {
+                node: machine.id.0,
+                asked_us: stop.asked_us,
+                restarted_us: stop.restarted_us.unwrap_or(NEVER),
+            })
+        });
+        Conditions {
+            nodes: world.scenario.nodes,
+            calm_until_us: first_other(&world, |fault| {
+                matches!(fault, Fault::Stop { .. } | Fault::Restart { .. })
+            }),
+            steady_until_us: first_other(&world, |fault| {
+                matches!(fault, Fault::Mute { .. } | Fault::Deafen { .. } | Fault::OneWay { .. })
+            })
+            .min(world.scenario.healed_us()),
+            are_clocks_sound: !world.injected.iter().any(|(_, fault)| fault.is_of_clocks()),
+            has_greedy_caller,
+            stops: stops.collect(),
+        }
+    }
+}
+
+/// When the first fault came that is not `allowed`; at once if the network, the disks or the membership are unsettled.
+fn first_other(world: &World, allowed: impl Fn(&Fault) -> bool) -> u64 {
+    let scenario = &world.scenario;
+    let is_sound = scenario.network == Network::default()
+        && scenario.disk == DiskSettings::default()
+        && !scenario.streams.are_rough()
+        && scenario.admin.pause_ms == 0
+        && scenario.spares == 0;
+    let first = world.injected.iter().find(|(_, fault)| !allowed(fault));
+    if is_sound { first.map_or(NEVER, |(at_us, _)| *at_us) } else { 0 }
+}

@@ -1,0 +1,81 @@
+//! The course of a run: start the nodes and their HTTP clients, break, repair, drain, judge.
+
+use super::super::admin::Admin;
+use super::super::course::Stage;
+use super::super::faults::Faults;
+use super::super::hosts::Subnet;
+use super::super::world::{Shared, World};
+use super::super::{process, time_servers};
+use super::context::{Context, Phase};
+use super::sdk::{Dialect, Habits, Sdk};
+use super::workload::Workload;
+use super::{balancer, greedy, judge};
+use crate::outcome::Outcome;
+use crate::scenario::Scenario;
+use crate::streams::Stream;
+use crate::trace::Trace;
+use madsim::runtime::NodeHandle;
+use node::security::Secret;
+
+/// Limit on clients, each of which is a machine.
+const CLIENTS_MAX: u64 = 50;
+
+pub(super) async fn run(scenario: Scenario, trace: Trace) -> Outcome {
+    let shared = Shared::new(scenario.clone(), trace);
+    shared.lock().has_gateways = true;
+    shared.lock().secret = is_secured(&scenario).then(|| Secret::from([5; 32]));
+    let nodes = process::start_all(&shared);
+    let context = Context::new(&shared);
+    let hosts = start_clients(&context, &scenario);
+    let admin = Admin::start(&shared);
+    time_servers::start(&shared);
+    let faults = Faults::new(&shared, nodes, hosts.iter().chain([&admin.host]));
+
+    let deadline_us = scenario.end_us();
+    let on_repair = || context.enter(Phase::Finishing);
+    let obstacles = |world: &World| Ok(world.obstacles(&[], context.phase() == Phase::Drained));
+    let stage = Stage { shared: shared.clone(), scenario, faults, admin };
+    let result = stage.play(deadline_us, on_repair, obstacles).await;
+
+    let (conditions, state) = (context.conditions(), context.lock());
+    let result = result.and_then(|()| judge::check(&state.history, &conditions));
+    let mut outcome = shared.lock().outcome(result);
+    let answered = state.history.calls.iter().filter(|call| call.reply.is_some());
+    (outcome.counts.operations, outcome.counts.answered) =
+        (state.calls as u64, answered.count() as u64);
+    // Sockets that madsim never frees may keep the world alive, and a reader waits until its trace is dropped.
+    shared.lock().trace = Trace::hash_only();
+    outcome
+}
+
+/// Never with flow control, which counts bytes as they are written.
+fn is_secured(scenario: &Scenario) -> bool {
+    Stream::new(scenario.seed, "secured").one_in(4) && scenario.streams.window_bytes == 0
+}
+
+/// Starts the clients, the one who sets up and drains, the greedy one and the balancer. Returns their hosts.
+fn start_clients(context: &Context, scenario: &Scenario) -> Vec<NodeHandle> {
+    let count = scenario.workload.clients.min(CLIENTS_MAX);
+    let host = |client| Subnet::Clients.host(client + 1, &format!("c{client}"));
+    let mut hosts = Vec::from_iter((0..count).map(host));
+    let workload = Workload::new(context, scenario);
+    let work = |(client, host): (u64, &NodeHandle)| host.spawn(workload.clone().work(client));
+    let workers = Vec::from_iter((0..).zip(&hosts).map(work));
+
+    let (owner, greedy) = (host(count), host(count + 1));
+    let mut sdk = Sdk::new(context, count, Habits::careful(Dialect::Plain));
+    owner.spawn(async move {
+        workload.set_up(&mut sdk).await;
+        for worker in workers {
+            worker.await.expect("a client that panics ends the run");
+        }
+        workload.drain(&mut sdk).await;
+    });
+    greedy.spawn(greedy::act(context.clone()));
+    let balancer = Subnet::Visitors.host(3, "balancer");
+    for node in 1..=context.machines {
+        balancer.spawn(balancer::watch(context.clone(), node));
+    }
+    hosts.extend([owner, greedy, balancer]);
+    hosts
+}

@@ -1,0 +1,83 @@
+//! A caller who takes more than its share. Its own requests are not judged: the others must be served meanwhile.
+
+use super::context::{Context, Phase};
+use super::http::{Connection, Request};
+use crate::real_nodes::pause::pause_us;
+use crate::scenario::Scenario;
+use crate::streams::Stream;
+use std::io;
+
+const QUEUE: &str = "/queues/bulk";
+/// Four messages of this size fill a page.
+const BODY_BYTES: usize = 1_000_000;
+/// Their answers are well beyond the 64 MiB that a node keeps for one connection.
+const BROWSES: usize = 24;
+const STALLS: usize = 12;
+/// How long connections stay stalled, in microseconds.
+const STALL_US: u64 = 3_000_000;
+
+/// Acts once in some seeds, at one node.
+pub(super) async fn act(context: Context) {
+    let stream = &mut Stream::new(context.seed, "greedy caller");
+    let (reads, stalls) = (Scenario::has_greedy_reader(context.seed), stream.one_in(6));
+    if !reads && !stalls {
+        return;
+    }
+    context.reached(Phase::Working).await;
+    context.lock().has_greedy_caller = true;
+    let node = stream.between(1, context.machines);
+    // A connection that fails only ends its part of the load.
+    if reads {
+        let _ = browse(&context, node, stream).await;
+    }
+    if stalls {
+        let _ = stall(&context, node, stream).await;
+    }
+}
+
+fn request(
+    context: &Context,
+    node: u64,
+    method: &'static str,
+    path: &str,
+    body: String,
+) -> Request {
+    Request::new(method, format!("{QUEUE}{path}"), body).to(node).bearing(context.pass.as_deref())
+}
+
+async fn open(context: &Context, node: u64, count: usize) -> io::Result<Vec<Connection>> {
+    let mut connections = Vec::new();
+    for _ in 0..count {
+        connections.push(Connection::open(node, context.pass.as_deref()).await?);
+    }
+    Ok(connections)
+}
+
+/// Asks for many pages of large messages at once, and reads only some of the answers.
+async fn browse(context: &Context, node: u64, stream: &mut Stream) -> io::Result<()> {
+    let mut connections = open(context, node, BROWSES).await?;
+    let send = request(context, node, "POST", "/messages", "x".repeat(BODY_BYTES));
+    for _ in 0..4 {
+        connections[0].exchange(&send).await?;
+    }
+    // The gateway fetches whole bodies all the same, and is spared from writing them as JSON.
+    let browse = request(context, node, "GET", "/messages?body_max=100", String::new()).encode();
+    for connection in &mut connections {
+        connection.write(&browse).await?;
+    }
+    for connection in &mut connections[..stream.below(BROWSES) + 1] {
+        connection.read().await?;
+    }
+    connections[0].exchange(&request(context, node, "DELETE", "", String::new())).await.map(drop)
+}
+
+/// Begins uploads, and stops each after any of its bytes.
+async fn stall(context: &Context, node: u64, stream: &mut Stream) -> io::Result<()> {
+    let mut connections = open(context, node, STALLS).await?;
+    let upload = request(context, node, "POST", "/messages", "x".repeat(20_000)).encode();
+    for connection in &mut connections {
+        connection.write(&upload[..stream.skewed(0, upload.len() as u64 - 1) as usize]).await?;
+    }
+    pause_us(STALL_US).await;
+    Ok(())
+}

@@ -1,0 +1,299 @@
+//! What HTTP clients asked and were told, in the terms of SQS. All times are simulated microseconds.
+//!
+//! Plain data, which names no type of the product. Next: `sdk`, which records it, and `judge`, which reads it.
+
+use std::fmt;
+
+/// The time of what never happens.
+pub(super) const NEVER: u64 = u64::MAX;
+pub(super) const SECOND_US: u64 = 1_000_000;
+
+/// The queues of a run, each with its own way to lose messages.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Queue {
+    /// Messages leave only when they are deleted.
+    Standard,
+    /// Is purged.
+    Purged,
+    /// Is deleted and created again. Only SQS is used on it, since a plain send creates its queue.
+    Recreated,
+    Fifo,
+    /// Moves a message to [`DeadLetters`](Self::DeadLetters) after [`Limits::receives_max`] deliveries.
+    Redriven,
+    DeadLetters,
+    /// Drops a message after [`Limits::age_us`].
+    Aging,
+}
+
+impl Queue {
+    /// A queue comes before its dead-letter queue.
+    pub(super) const ALL: [Self; 7] = [
+        Self::Standard,
+        Self::Purged,
+        Self::Recreated,
+        Self::Fifo,
+        Self::Redriven,
+        Self::DeadLetters,
+        Self::Aging,
+    ];
+
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Standard => "standard",
+            Self::Purged => "purged",
+            Self::Recreated => "recreated",
+            Self::Fifo => "ordered.fifo",
+            Self::Redriven => "redriven",
+            Self::DeadLetters => "dead-letters",
+            Self::Aging => "aging",
+        }
+    }
+
+    /// The queue to which this one's messages were sent.
+    pub(super) fn origin(self) -> Self {
+        if self == Self::DeadLetters { Self::Redriven } else { self }
+    }
+}
+
+/// The limits that the queues' users chose.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Limits {
+    pub(super) receives_max: u64,
+    pub(super) age_us: u64,
+}
+
+/// What a sender puts into a message. In a FIFO queue it is also the deduplication id.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct Content {
+    pub(super) body: u64,
+    /// A message attribute.
+    pub(super) customer: u64,
+    pub(super) group: Option<u64>,
+}
+
+impl Content {
+    /// The body as text, with characters that JSON, forms and XML must escape.
+    pub(super) fn text(self) -> String {
+        format!("{} <&\"é+>{}", self.body, "x".repeat(self.body as usize % 7 * 40))
+    }
+
+    /// The content of a delivered message; `None` if nobody can have sent it.
+    pub(super) fn parse(text: &str, customer: &str, group: Option<&str>) -> Option<Self> {
+        let content = Self {
+            body: text.split(' ').next()?.parse().ok()?,
+            customer: customer.parse().ok()?,
+            group: group.map(str::parse).transpose().ok()?,
+        };
+        (content.text() == text).then_some(content)
+    }
+}
+
+impl fmt::Display for Content {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.body, self.customer)?;
+        self.group.map_or(Ok(()), |group| write!(f, "-{group}"))
+    }
+}
+
+/// An entry of a send.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Entry {
+    pub(super) content: Content,
+    pub(super) delay_s: u64,
+}
+
+/// A message as a receiver got it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Delivery {
+    pub(super) id: String,
+    pub(super) content: Content,
+    pub(super) handle: String,
+    pub(super) receive_count: u64,
+}
+
+/// What a receiver does with a message.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Settlement {
+    Delete,
+    ChangeVisibility {
+        timeout_s: u64,
+    },
+    /// Plain HTTP only.
+    Nack {
+        delay_s: u64,
+    },
+}
+
+/// What a call asks of its queue.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Action {
+    Send(Vec<Entry>),
+    Receive {
+        max: u64,
+        visibility_s: u64,
+        wait_s: u64,
+    },
+    Settle(Settlement, Vec<Delivery>),
+    Purge,
+    DeleteQueue,
+    CreateQueue,
+    /// Sets `MaximumMessageSize`, which affects no message here, to a value that no other call sets.
+    SetAttribute(u64),
+    Describe,
+}
+
+/// A final answer.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Reply {
+    /// A message id for each entry.
+    Sent(Vec<String>),
+    Received(Vec<Delivery>),
+    /// Whether each entry succeeded.
+    Settled(Vec<bool>),
+    Described(Description),
+    Done,
+    NoQueue,
+    /// The call has no effect, since its invocation id was used before.
+    Refused,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Description {
+    pub(super) available: u64,
+    pub(super) in_flight: u64,
+    pub(super) delayed: u64,
+    /// `MaximumMessageSize`; plain HTTP does not show it.
+    pub(super) attribute: Option<u64>,
+}
+
+impl Description {
+    pub(super) const fn total(self) -> u64 {
+        self.available + self.in_flight + self.delayed
+    }
+}
+
+/// What tells a server that several attempts are one call.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Invocation {
+    pub(super) id: u64,
+    /// Whether each attempt says its number, in `amz-sdk-request`.
+    pub(super) is_numbered: bool,
+}
+
+/// How an attempt ended for its client.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum End {
+    Answered {
+        status: u16,
+        closes: bool,
+    },
+    /// The client stopped waiting.
+    GaveUp,
+    /// The connection was refused, or ended before the answer.
+    Broken,
+}
+
+/// One HTTP request.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Attempt {
+    pub(super) node: u64,
+    /// When its connection was opened; earlier than `began_us` if that was kept alive.
+    pub(super) connected_us: u64,
+    pub(super) began_us: u64,
+    /// When its last byte was written, if it was.
+    pub(super) written_us: Option<u64>,
+    pub(super) ended_us: u64,
+    /// When the node could see that nobody waits any more. Later than `ended_us` if the hang-up was held back.
+    pub(super) closed_us: u64,
+    pub(super) end: End,
+}
+
+/// A call of an SDK, with all its attempts.
+#[derive(Clone, Debug)]
+pub(super) struct Call {
+    /// Its number in the trace.
+    pub(super) number: usize,
+    pub(super) queue: Queue,
+    pub(super) action: Action,
+    pub(super) invocation: Option<Invocation>,
+    /// At least one.
+    pub(super) attempts: Vec<Attempt>,
+    /// The answer to the last attempt, unless the client gave up.
+    pub(super) reply: Option<Reply>,
+}
+
+/// A request for `/readyz`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Probe {
+    pub(super) node: u64,
+    pub(super) began_us: u64,
+    pub(super) ended_us: u64,
+    pub(super) is_ready: bool,
+}
+
+/// An orderly stop.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Stop {
+    pub(super) node: u64,
+    pub(super) asked_us: u64,
+    pub(super) restarted_us: u64,
+}
+
+/// What the operator did to the cluster, which decides what its callers may expect.
+#[derive(Clone, Debug)]
+pub(super) struct Conditions {
+    pub(super) nodes: u64,
+    /// Before this, nothing has happened but orderly stops.
+    pub(super) calm_until_us: u64,
+    /// Before this, nothing has happened but cuts between nodes, and none was repaired.
+    pub(super) steady_until_us: u64,
+    pub(super) are_clocks_sound: bool,
+    pub(super) has_greedy_caller: bool,
+    pub(super) stops: Vec<Stop>,
+}
+
+/// A whole run. It ends with a drain, which deletes messages until every queue says that it is empty.
+#[derive(Clone, Debug)]
+pub(super) struct History {
+    pub(super) limits: Limits,
+    /// In the order in which they ended.
+    pub(super) calls: Vec<Call>,
+    /// In the order in which they ended.
+    pub(super) probes: Vec<Probe>,
+}
+
+impl fmt::Display for Action {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Send(entries) => {
+                f.write_str("Send")?;
+                entries.iter().try_for_each(|it| write!(f, " {} (in {} s)", it.content, it.delay_s))
+            }
+            Self::Settle(settlement, deliveries) => {
+                write!(f, "{settlement:?}")?;
+                deliveries.iter().try_for_each(|delivery| write!(f, " {delivery}"))
+            }
+            other => write!(f, "{other:?}"),
+        }
+    }
+}
+
+impl fmt::Display for Reply {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self::Received(deliveries) = self else { return write!(f, "{self:?}") };
+        f.write_str("Received")?;
+        deliveries.iter().try_for_each(|delivery| write!(f, " {delivery}"))
+    }
+}
+
+impl fmt::Display for Delivery {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} ({}, delivery {})", self.content, self.id, self.receive_count)
+    }
+}
+
+impl fmt::Display for Call {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "call {} ({}: {})", self.number, self.queue.name(), self.action)
+    }
+}

@@ -1,0 +1,111 @@
+//! Conservation: each acknowledged message is still there, was deleted by a receiver, or left by a limit or a command
+//! that its users chose.
+//!
+//! The final drain shows what is still there. A message that may leave by its age has left by then, so the counts and
+//! the empty receives on the way show whether it was available before.
+
+use super::super::history::{Action, Call, Description, Queue, Reply};
+use super::model::{Message, Model};
+use super::sends::copies_max;
+use crate::oracle::{Rule, Violation};
+
+/// A long poll that ends empty in calm conditions vouches for this much of its end, in microseconds.
+const WAKE_UP_US: u64 = 300_000;
+
+pub(super) fn check(model: &Model<'_>) -> Result<(), Violation> {
+    let end_us = model.effects.iter().map(|call| call.ended_us()).fold(0, u64::max);
+    if let Some(message) = model.messages.values().find(|it| !model.may_have_left(it, end_us)) {
+        return Err(loss(model, message, end_us, "nobody deleted it, and the queue is empty"));
+    }
+    for call in model.effects.iter().map(|effect| effect.call()) {
+        match (&call.action, &call.reply) {
+            (_, Some(Reply::Described(description))) => check_counts(model, call, *description)?,
+            (Action::Receive { .. }, Some(Reply::Received(got))) if got.is_empty() => {
+                check_empty(model, call)?;
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+fn loss(model: &Model<'_>, message: &Message<'_>, at_us: u64, witness: &str) -> Violation {
+    let (stored_us, delay_us) = (message.stored_us(), message.delay_us);
+    let what =
+        format!("{message} was stored by {stored_us} us with a delay of {delay_us} us; {witness}");
+    match model.late_removal(message.queue, message.sent_us) {
+        Some(late) => {
+            let what =
+                format!("{what}; {} had ended before the send, and may have run late", late.call());
+            Violation::new(Rule::NoLateEffect, at_us, what)
+        }
+        None => Violation::new(Rule::Conservation, at_us, what),
+    }
+}
+
+/// When it was last delivered.
+fn last_seen_us(message: &Message<'_>) -> u64 {
+    message.seen.iter().map(|seen| seen.until_us).fold(0, u64::max)
+}
+
+fn check_counts(model: &Model<'_>, call: &Call, told: Description) -> Result<(), Violation> {
+    let (from_us, until_us) = (call.last().began_us, call.ended_us());
+    let messages = || model.messages.values().filter(|it| it.queue == call.queue);
+    let fail = |rule, what| {
+        Err(Violation::new(rule, until_us, format!("{call} is told {told:?}, {what}")))
+    };
+
+    let present = Vec::from_iter(messages().filter(|it| model.is_present(it, from_us, until_us)));
+    if told.total() < present.len() as u64 {
+        let count = present.len();
+        let Some(lost) = present.into_iter().rfind(|it| last_seen_us(it) < from_us) else {
+            return fail(Rule::Counts, format!("and {count} messages are there"));
+        };
+        let witness =
+            format!("it is one of {count} that must be there when {call} is told {told:?}");
+        return Err(loss(model, lost, until_us, &witness));
+    }
+    let available = present.iter().filter(|it| model.is_available(it, from_us, until_us)).count();
+    if told.available < available as u64 {
+        return fail(Rule::Counts, format!("and {available} messages are available"));
+    }
+
+    let offers = model.offers.iter().filter(|(_, offer)| offer.queue == call.queue.origin());
+    let stored: usize = offers.map(|(content, _)| copies_max(model, *content, until_us)).sum();
+    let all = model.messages.values().filter(|it| it.queue == call.queue.origin());
+    let gone = all.filter(|it| model.remover(it, call.queue, from_us).is_some()).count();
+    let max = stored.saturating_sub(gone) as u64;
+    if told.total() > max {
+        return fail(Rule::Counts, format!("and at most {max} messages can be there"));
+    }
+    Ok(())
+}
+
+fn check_empty(model: &Model<'_>, call: &Call) -> Result<(), Violation> {
+    let (attempt, conditions) = (call.last(), model.conditions);
+    let until_us = attempt.ended_us;
+    let mut stops = conditions
+        .stops
+        .iter()
+        .filter(|it| it.asked_us <= until_us && attempt.began_us <= it.restarted_us);
+    let is_calm = until_us < conditions.calm_until_us && stops.clone().next().is_none();
+    // A node that stops answers polls empty, whatever there is.
+    if stops.any(|stop| stop.node == attempt.node) || call.queue == Queue::DeadLetters {
+        return Ok(());
+    }
+    let from_us = if is_calm {
+        attempt.began_us.max(until_us.saturating_sub(WAKE_UP_US))
+    } else {
+        attempt.began_us
+    };
+    let mut messages = model.messages.values().filter(|it| it.queue == call.queue);
+    let Some(message) = messages.find(|it| model.is_available(it, from_us, until_us)) else {
+        return Ok(());
+    };
+    let witness = format!("it must be available when {call} gets nothing");
+    let is_lost = last_seen_us(message) < from_us;
+    Err(match is_lost {
+        true => loss(model, message, until_us, &witness),
+        false => Violation::new(Rule::Visibility, until_us, format!("{message}: {witness}")),
+    })
+}

@@ -1,0 +1,113 @@
+//! Deliveries: none of a message that is hidden or gone, each counted once, and in a FIFO group in order.
+
+use super::super::history::{Action, Queue, Reply};
+use super::model::{Message, Model, Seen, Settled};
+use crate::oracle::{Rule, Violation};
+
+pub(super) fn check(model: &Model<'_>) -> Result<(), Violation> {
+    for message in model.messages.values() {
+        for seen in &message.seen {
+            let found = removed(model, message, seen)
+                .or_else(|| miscounted(model, message, seen))
+                .or_else(|| hidden(model, message, seen))
+                .or_else(|| overtaking(model, message, seen));
+            if let Some((rule, what)) = found {
+                let what = format!("{} gets {}, {what}", seen.receive.call(), seen.delivery);
+                return Err(Violation::new(rule, seen.until_us, what));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The rule that a delivery breaks, and how.
+type Finding = Option<(Rule, String)>;
+
+fn removed<'a>(model: &Model<'a>, message: &Message<'a>, seen: &Seen<'_>) -> Finding {
+    if let Some(remover) = model.remover(message, seen.receive.queue, seen.from_us) {
+        return Some((Rule::Linearizability, format!("after {} has succeeded", remover.call())));
+    }
+    let mut dead = message.seen_in(Queue::DeadLetters);
+    (seen.receive.queue == Queue::Redriven && dead.any(|dead| dead.until_us <= seen.from_us))
+        .then(|| (Rule::Linearizability, "which is a dead letter by now".to_owned()))
+}
+
+fn miscounted(model: &Model<'_>, message: &Message<'_>, seen: &Seen<'_>) -> Finding {
+    let (queue, count) = (seen.receive.queue, seen.delivery.receive_count);
+    let (max, limit) = (model.deliveries_max(message, seen.until_us), model.limits.receives_max);
+    let is_other = |other: &&Seen<'_>| !std::ptr::eq(other.delivery, seen.delivery);
+    let is_not_lower = |other: &&Seen<'_>| {
+        let theirs = other.delivery.receive_count;
+        theirs == count || theirs > count && other.until_us <= seen.from_us
+    };
+    let what = if let Some(other) = message.seen_in(queue).filter(is_other).find(is_not_lower) {
+        format!("and {} got {}", other.receive.call(), other.delivery)
+    } else if queue == Queue::DeadLetters {
+        (max < limit).then(|| format!("a dead letter after at most {max} of {limit} deliveries"))?
+    } else if queue == Queue::Redriven && count > limit {
+        format!("beyond the limit of {limit} deliveries")
+    } else {
+        (count == 0 || count > max).then(|| format!("after at most {max} deliveries"))?
+    };
+    Some((Rule::Counts, what))
+}
+
+fn hidden(model: &Model<'_>, message: &Message<'_>, seen: &Seen<'_>) -> Finding {
+    let due_us = message.sent_us + message.delay_us;
+    if model.is_surely_before(seen.until_us, due_us) {
+        return Some((Rule::Visibility, format!("which is delayed until {due_us} us")));
+    }
+    let is_earlier = |other: &&Seen<'_>| other.delivery.receive_count < seen.delivery.receive_count;
+    message.seen_in(seen.receive.queue).filter(is_earlier).find_map(|earlier| {
+        let until_us = hidden_until_us(model, message, earlier, seen.until_us);
+        let holder = earlier.receive.call();
+        let what = || format!("which is hidden for {holder} until {until_us} us");
+        model.is_surely_before(seen.until_us, until_us).then(|| (Rule::Visibility, what()))
+    })
+}
+
+/// The earliest end of a delivery's visibility timeout, with the changes that were asked for before `at_us`.
+fn hidden_until_us(model: &Model<'_>, message: &Message<'_>, seen: &Seen<'_>, at_us: u64) -> u64 {
+    let changes = message.settlements.iter().filter(|it| it.effect.began_us() <= at_us);
+    let changes = Vec::from_iter(changes.filter_map(|it| Some((it, it.hides_us?))));
+    let earliest_us = |from_us: u64, span_us: u64| {
+        let later = changes.iter().filter(|(it, _)| it.effect.horizon_us() >= from_us);
+        let ends = later.map(|(it, hides_us)| it.effect.began_us().max(from_us) + hides_us);
+        ends.fold(from_us + span_us, u64::min)
+    };
+    let until_us = earliest_us(seen.from_us, seen.visibility_us);
+    let is_in_time = |it: &Settled<'_>| {
+        it.is_sure
+            && it.effect.queue == seen.receive.queue
+            && seen.until_us <= it.effect.began_us()
+            && model.is_surely_before(it.effect.ended_us(), until_us)
+    };
+    let extensions = changes.iter().filter(|(it, _)| is_in_time(it));
+    extensions
+        .map(|(it, hides_us)| earliest_us(it.effect.began_us(), *hides_us))
+        .fold(until_us, u64::max)
+}
+
+/// In a FIFO group, each earlier message is deleted, or comes earlier in the same answer.
+fn overtaking(model: &Model<'_>, message: &Message<'_>, seen: &Seen<'_>) -> Finding {
+    let group = message.key.0.group?;
+    let Some(Reply::Received(answer)) = &seen.receive.reply else { return None };
+    let ahead = answer.iter().take_while(|it| !std::ptr::eq(*it, seen.delivery));
+    let ahead = Vec::from_iter(ahead.map(|it| it.content));
+    let batch = match &model.offers[&message.key.0].sends[..] {
+        [send] => Some(&send.call().action),
+        _ => None,
+    };
+    let batch = if let Some(Action::Send(entries)) = batch { &entries[..] } else { &[] };
+    let batch = batch.iter().map(|it| it.content).take_while(|it| *it != message.key.0);
+    let batch = Vec::from_iter(batch);
+    let is_overtaken = |other: &&Message<'_>| {
+        let content = other.key.0;
+        content.group == Some(group)
+            && (other.stored_us() < message.sent_us || batch.contains(&content))
+            && !ahead.contains(&content)
+            && !model.may_have_left(other, seen.until_us)
+    };
+    let other = model.messages.values().find(is_overtaken)?;
+    Some((Rule::QueueOrder, format!("while the earlier {other} is still there")))
+}

@@ -1,0 +1,147 @@
+//! When, and how often, a call can take effect.
+//!
+//! A call with an invocation id takes effect once, and not after it was answered. The exception is a send's first
+//! attempt whose hang-up the node could not see: that may be another caller's, and is stored anew. Without an id, each
+//! attempt that was written and not answered may take effect at any later time.
+
+use super::super::history::{Action, Attempt, Call, End, NEVER, Reply, SECOND_US};
+use std::ops::Deref;
+
+/// A call, with what follows from its attempts.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Effect<'a> {
+    call: &'a Call,
+    /// Whether a wholly equal call has the same invocation id.
+    pub(super) has_twin: bool,
+    /// Whether the server could not tell it from such a call, so that its answer may be that call's.
+    pub(super) may_be_merged: bool,
+}
+
+impl<'a> Effect<'a> {
+    pub(super) fn of(call: &'a Call, calls: &[Call]) -> Self {
+        let is_twin = |other: &&Call| {
+            other.number != call.number
+                && call.invocation.is_some()
+                && (other.invocation, other.queue) == (call.invocation, call.queue)
+                && other.action == call.action
+        };
+        let twins = Vec::from_iter(calls.iter().filter(is_twin));
+        let may_be_merged = twins.iter().any(|twin| call.may_merge_with(twin));
+        Self { call, has_twin: !twins.is_empty(), may_be_merged }
+    }
+
+    pub(super) const fn call(&self) -> &'a Call {
+        self.call
+    }
+
+    /// Whether it was answered with success, and that answer was its own.
+    pub(super) fn is_sure(&self) -> bool {
+        self.is_acknowledged() && !self.may_be_merged
+    }
+
+    /// Whether it can have had any effect.
+    pub(super) fn is_possible(&self) -> bool {
+        self.is_acknowledged() || self.lost().next().is_some()
+    }
+
+    /// How often it can have taken effect.
+    pub(super) fn effects_max(&self) -> usize {
+        let written = self.lost().count() + usize::from(self.is_acknowledged());
+        match self.invocation {
+            Some(_) => written.min(1 + usize::from(self.hides_first_hang_up())),
+            None => written,
+        }
+    }
+
+    /// Whether its invocation id leaves no copy that could take effect after the answer.
+    fn is_sealed(&self) -> bool {
+        self.invocation.is_some()
+            && self.is_acknowledged()
+            && !self.hides_first_hang_up()
+            && !(self.has_twin && matches!(self.action, Action::Send(_)))
+    }
+
+    /// The last moment at which it can take effect.
+    pub(super) fn horizon_us(&self) -> u64 {
+        // Whatever late copy remains of these was bounded while its caller waited, and finds its work done.
+        let is_bounded = matches!(self.action, Action::DeleteQueue | Action::CreateQueue)
+            && self.reply.is_some()
+            && self.closed_us() <= self.ended_us();
+        if self.lost().next().is_none() || self.is_sealed() || is_bounded {
+            self.ended_us()
+        } else {
+            NEVER
+        }
+    }
+
+    /// A purge or a deletion of the queue spares what is sent after this moment.
+    pub(super) fn reach_us(&self) -> u64 {
+        match self.action {
+            Action::Purge => self.horizon_us().min(self.closed_us()),
+            _ => self.horizon_us(),
+        }
+    }
+}
+
+impl Deref for Effect<'_> {
+    type Target = Call;
+
+    fn deref(&self) -> &Call {
+        self.call
+    }
+}
+
+impl Call {
+    pub(super) fn began_us(&self) -> u64 {
+        self.attempts[0].began_us
+    }
+
+    pub(super) fn last(&self) -> &Attempt {
+        self.attempts.last().expect("a call has an attempt")
+    }
+
+    pub(super) fn ended_us(&self) -> u64 {
+        self.last().ended_us
+    }
+
+    /// How long the server may wait before it answers.
+    pub(in super::super) const fn wait_us(&self) -> u64 {
+        match self.action {
+            Action::Receive { wait_s, .. } => wait_s * SECOND_US,
+            _ => 0,
+        }
+    }
+
+    /// The attempts that were written, and got no final answer.
+    pub(super) fn lost(&self) -> impl Iterator<Item = &Attempt> {
+        let count = self.attempts.len() - usize::from(self.reply.is_some());
+        self.attempts[..count].iter().filter(|attempt| attempt.written_us.is_some())
+    }
+
+    /// Whether two calls under one invocation id may be taken for one, if they ask for the same.
+    pub(super) fn may_merge_with(&self, other: &Self) -> bool {
+        let is_plainly_first = |call: &Self| {
+            call.attempts.len() == 1 && call.invocation.is_some_and(|it| it.is_numbered)
+        };
+        self.invocation.is_some()
+            && self.invocation == other.invocation
+            && !(is_plainly_first(self) && is_plainly_first(other))
+    }
+
+    fn is_acknowledged(&self) -> bool {
+        self.reply.as_ref().is_some_and(|reply| !matches!(reply, Reply::NoQueue | Reply::Refused))
+    }
+
+    fn closed_us(&self) -> u64 {
+        self.attempts.iter().map(|attempt| attempt.closed_us).fold(0, u64::max)
+    }
+
+    fn hides_first_hang_up(&self) -> bool {
+        let first = &self.attempts[0];
+        matches!(self.action, Action::Send(_))
+            && self.invocation.is_some_and(|it| it.is_numbered)
+            && first.end == End::GaveUp
+            && first.written_us.is_some()
+            && first.closed_us > first.ended_us
+    }
+}

@@ -1,0 +1,41 @@
+//! The rules of the gateway world: what callers were told, held against a plain model of SQS.
+//!
+//! Reads the [`History`] and what the operator did, and nothing of nodes or of the product's code. Calls overlap and
+//! lose their answers, so each rule asks what *must* be true and what *may* be, and fails only if no order of events
+//! explains an answer.
+//!
+//! | rule | file |
+//! |---|---|
+//! | `integrity`, `exactly-once`, `distinct-calls` | `sends` |
+//! | `conservation`, `counts` of messages, `visibility` of what is available | `conservation` |
+//! | `visibility` of what is hidden, `counts` of deliveries, `queue-order` | `deliveries` |
+//! | `no-late-effect` and `linearizability` of queues and attributes | `queues` |
+//! | `orderly-stop`, `ready-serves`, `isolation` | `service` |
+//!
+//! Next: `effects` for when a call can take effect, `model` for what follows for a message.
+
+mod conservation;
+mod deliveries;
+mod effects;
+mod model;
+mod queues;
+mod sends;
+mod service;
+#[cfg(test)]
+mod tests;
+
+pub(super) use service::check_served;
+
+use super::history::{Conditions, History};
+use crate::oracle::Violation;
+use model::Model;
+
+/// Checks all rules over a whole run.
+pub(super) fn check(history: &History, conditions: &Conditions) -> Result<(), Violation> {
+    let model = Model::new(history, conditions);
+    sends::check(&model)?;
+    conservation::check(&model)?;
+    deliveries::check(&model)?;
+    queues::check(&model)?;
+    service::check(history, conditions)
+}

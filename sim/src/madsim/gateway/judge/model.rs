@@ -1,0 +1,319 @@
+//! The model of SQS: for each stored message, when it must be in its queue, must be available, or must be gone.
+//!
+//! Next: `conservation` and `deliveries`, which hold answers against it.
+
+use super::super::history::{
+    Action, Attempt, Conditions, Content, Delivery, History, Limits, NEVER, Queue, Reply,
+    SECOND_US, Settlement,
+};
+use super::effects::Effect;
+use std::collections::BTreeMap;
+use std::fmt;
+
+/// How far the cluster's timers may be from true time: machines' clocks are up to 0.1 s off in either direction.
+const CLOCK_ERROR_US: u64 = 300_000;
+/// The time in which a sound node sees a hang-up, and ends what it did for that caller.
+const HANG_UP_US: u64 = 50_000;
+/// The same around an orderly stop, in which the leader may change.
+const HANG_UP_AT_STOP_US: u64 = 5 * SECOND_US;
+
+/// All that was asked of the queues.
+pub(super) struct Model<'a> {
+    pub(super) limits: Limits,
+    pub(super) conditions: &'a Conditions,
+    pub(super) effects: Vec<Effect<'a>>,
+    /// The calls that can have stored each content, with the queue and the delay.
+    pub(super) offers: BTreeMap<Content, Offer<'a>>,
+    /// The messages that somebody was told of.
+    pub(super) messages: BTreeMap<Key<'a>, Message<'a>>,
+    lost_receives: Vec<LostReceive>,
+    /// The purges and the deletions of queues.
+    removals: Vec<Effect<'a>>,
+}
+
+pub(super) struct Offer<'a> {
+    pub(super) queue: Queue,
+    pub(super) delay_us: u64,
+    pub(super) sends: Vec<Effect<'a>>,
+}
+
+/// A content and a message id. A FIFO queue stores a content once, whatever ids its repetitions are told.
+pub(super) type Key<'a> = (Content, Option<&'a str>);
+
+fn key(content: Content, id: &str) -> Key<'_> {
+    (content, content.group.is_none().then_some(id))
+}
+
+/// One stored copy of a content.
+pub(super) struct Message<'a> {
+    pub(super) key: Key<'a>,
+    /// The queue to which it was sent.
+    pub(super) queue: Queue,
+    /// It was not stored before this.
+    pub(super) sent_us: u64,
+    pub(super) delay_us: u64,
+    /// When a sender was first told that it is stored.
+    pub(super) acknowledged_us: u64,
+    pub(super) seen: Vec<Seen<'a>>,
+    pub(super) settlements: Vec<Settled<'a>>,
+}
+
+/// A delivery, which happened during the attempt that brought it.
+#[derive(Clone, Copy)]
+pub(super) struct Seen<'a> {
+    pub(super) receive: Effect<'a>,
+    pub(super) delivery: &'a Delivery,
+    pub(super) from_us: u64,
+    pub(super) until_us: u64,
+    pub(super) visibility_us: u64,
+}
+
+/// A settlement that can have taken effect.
+#[derive(Clone, Copy)]
+pub(super) struct Settled<'a> {
+    pub(super) effect: Effect<'a>,
+    /// For how long it hides the message; `None` if it deletes it.
+    pub(super) hides_us: Option<u64>,
+    pub(super) is_sure: bool,
+}
+
+/// A receive that was written and not answered, so that nobody knows which messages it took.
+struct LostReceive {
+    queue: Queue,
+    began_us: u64,
+    /// It counts as a delivery only of messages that were sent before this.
+    counts_until_us: u64,
+    hides_until_us: u64,
+}
+
+impl<'a> Model<'a> {
+    pub(super) fn new(history: &'a History, conditions: &'a Conditions) -> Self {
+        let calls = &history.calls;
+        let effects = Vec::from_iter(calls.iter().map(|call| Effect::of(call, calls)));
+        let mut model = Self {
+            limits: history.limits,
+            conditions,
+            effects: effects.clone(),
+            offers: BTreeMap::new(),
+            messages: BTreeMap::new(),
+            lost_receives: Vec::new(),
+            removals: Vec::new(),
+        };
+        let possible = || effects.iter().copied().filter(Effect::is_possible);
+        possible().for_each(|effect| model.add_offers(effect));
+        possible().for_each(|effect| model.add(effect));
+        model
+    }
+
+    fn add_offers(&mut self, effect: Effect<'a>) {
+        let Action::Send(entries) = &effect.action else { return };
+        for entry in entries {
+            let (queue, delay_us) = (effect.queue, entry.delay_s * SECOND_US);
+            let offer = self.offers.entry(entry.content);
+            offer.or_insert(Offer { queue, delay_us, sends: Vec::new() }).sends.push(effect);
+        }
+    }
+
+    fn add(&mut self, effect: Effect<'a>) {
+        let call = effect.call();
+        match (&call.action, &call.reply) {
+            (Action::Send(entries), Some(Reply::Sent(ids))) => {
+                for (entry, id) in entries.iter().zip(ids) {
+                    let Some(message) = self.message(entry.content, id) else { continue };
+                    message.acknowledged_us = message.acknowledged_us.min(call.ended_us());
+                }
+            }
+            (Action::Receive { visibility_s, .. }, reply) => {
+                let visibility_us = visibility_s * SECOND_US;
+                call.lost().for_each(|lost| self.add_lost_receive(call.queue, lost, visibility_us));
+                let Some(Reply::Received(deliveries)) = reply else { return };
+                let (from_us, until_us) = (call.last().began_us, call.ended_us());
+                for delivery in deliveries {
+                    let Some(message) = self.message(delivery.content, &delivery.id) else {
+                        continue;
+                    };
+                    message.seen.push(Seen {
+                        receive: effect,
+                        delivery,
+                        from_us,
+                        until_us,
+                        visibility_us,
+                    });
+                }
+            }
+            (Action::Settle(settlement, deliveries), reply) => {
+                let hides_us = match *settlement {
+                    Settlement::Delete => None,
+                    Settlement::ChangeVisibility { timeout_s: seconds }
+                    | Settlement::Nack { delay_s: seconds } => Some(seconds * SECOND_US),
+                };
+                for (at, delivery) in deliveries.iter().enumerate() {
+                    let is_sure = matches!(reply, Some(Reply::Settled(results)) if results[at]);
+                    if (is_sure || call.lost().next().is_some())
+                        && let Some(message) = self.message(delivery.content, &delivery.id)
+                    {
+                        message.settlements.push(Settled { effect, hides_us, is_sure });
+                    }
+                }
+            }
+            (Action::Purge | Action::DeleteQueue, _) => self.removals.push(effect),
+            (
+                Action::Send(_) | Action::CreateQueue | Action::SetAttribute(_) | Action::Describe,
+                _,
+            ) => {}
+        }
+    }
+
+    /// `None` if nobody sent this content.
+    fn message(&mut self, content: Content, id: &'a str) -> Option<&mut Message<'a>> {
+        let (offer, key) = (self.offers.get(&content)?, key(content, id));
+        Some(self.messages.entry(key).or_insert_with(|| Message {
+            key,
+            queue: offer.queue,
+            sent_us: offer.sends.iter().map(|send| send.began_us()).fold(NEVER, u64::min),
+            delay_us: offer.delay_us,
+            acknowledged_us: NEVER,
+            seen: Vec::new(),
+            settlements: Vec::new(),
+        }))
+    }
+
+    /// While nothing is broken, a receive ends when its caller hangs up, and what it could not write is given back.
+    fn add_lost_receive(&mut self, queue: Queue, attempt: &Attempt, visibility_us: u64) {
+        let Attempt { began_us, closed_us, .. } = *attempt;
+        let mut stops = self.conditions.stops.iter();
+        let is_at_stop =
+            stops.any(|it| it.asked_us <= closed_us + HANG_UP_US && began_us <= it.restarted_us);
+        let ends_us = closed_us + if is_at_stop { HANG_UP_AT_STOP_US } else { HANG_UP_US };
+        let (counts_until_us, hides_until_us) =
+            match ends_us + SECOND_US < self.conditions.calm_until_us {
+                true => (closed_us + HANG_UP_US, ends_us + visibility_us),
+                false => (NEVER, NEVER),
+            };
+        self.lost_receives.push(LostReceive { queue, began_us, counts_until_us, hides_until_us });
+    }
+
+    /// Whether a timer that was to run until `due_us` must still be running at `at_us`.
+    pub(super) const fn is_surely_before(&self, at_us: u64, due_us: u64) -> bool {
+        self.conditions.are_clocks_sound && at_us + CLOCK_ERROR_US < due_us
+    }
+
+    /// Whether a timer that was to run until `due_us` must have fired by `at_us`. It needs a leader that commits.
+    const fn is_surely_after(&self, at_us: u64, due_us: u64) -> bool {
+        let is_calm = at_us < self.conditions.calm_until_us;
+        is_calm && due_us.saturating_add(2 * CLOCK_ERROR_US) < at_us
+    }
+
+    /// How often a message can have been delivered from the queue to which it was sent.
+    pub(super) fn deliveries_max(&self, message: &Message<'_>, until_us: u64) -> u64 {
+        let seen = message.seen_in(message.queue).filter(|seen| seen.from_us <= until_us);
+        let lost = self.lost_receives.iter().filter(|lost| {
+            lost.queue == message.queue
+                && lost.began_us <= until_us
+                && message.sent_us <= lost.counts_until_us
+        });
+        (seen.count() + lost.count()) as u64
+    }
+
+    /// Whether a receiver can have deleted a message, or a user's command or limit can have dropped it.
+    pub(super) fn may_have_left(&self, message: &Message<'_>, until_us: u64) -> bool {
+        let seen_us = message.seen.iter().map(|seen| seen.from_us).fold(0, u64::max);
+        let deletes = |it: &Settled<'_>| it.hides_us.is_none() && it.effect.began_us() <= until_us;
+        let removes = |it: &Effect<'_>| {
+            it.queue == message.queue
+                && it.began_us() <= until_us
+                && message.sent_us <= it.reach_us()
+                && seen_us <= it.horizon_us()
+        };
+        let aged_us = message.age_begins_us() + self.limits.age_us;
+        message.settlements.iter().any(deletes)
+            || self.removals.iter().any(removes)
+            || message.queue == Queue::Aging && !self.is_surely_before(until_us, aged_us)
+    }
+
+    /// Whether a message must be in the queue to which it was sent, all the time between two moments.
+    pub(super) fn is_present(&self, message: &Message<'_>, from_us: u64, until_us: u64) -> bool {
+        let may_be_dead = message.queue == Queue::Redriven
+            && self.deliveries_max(message, until_us) >= self.limits.receives_max;
+        message.stored_us() <= from_us && !may_be_dead && !self.may_have_left(message, until_us)
+    }
+
+    /// Whether it must also be available all that time. In a FIFO queue others may hold it back.
+    pub(super) fn is_available(&self, message: &Message<'_>, from_us: u64, until_us: u64) -> bool {
+        let is_clear = |began_us: u64, hides_until_us: u64| {
+            until_us < began_us || self.is_surely_after(from_us, hides_until_us)
+        };
+        let is_due = message.delay_us == 0
+            || self.is_surely_after(from_us, message.stored_us().saturating_add(message.delay_us));
+        let is_settlement_clear = |it: &Settled<'_>| {
+            is_clear(
+                it.effect.began_us(),
+                it.effect.horizon_us().saturating_add(it.hides_us.unwrap_or(0)),
+            )
+        };
+        let mut lost = self.lost_receives.iter().filter(|lost| lost.queue == message.queue);
+        message.queue != Queue::Fifo
+            && is_due
+            && self.is_present(message, from_us, until_us)
+            && message.seen.iter().all(|it| is_clear(it.from_us, it.until_us + it.visibility_us))
+            && message.settlements.iter().all(is_settlement_clear)
+            && lost.all(|it| {
+                it.hides_until_us < message.sent_us || is_clear(it.began_us, it.hides_until_us)
+            })
+    }
+
+    /// The call that must have taken a message out of `queue` before a moment, if there is one.
+    pub(super) fn remover(
+        &self,
+        message: &Message<'a>,
+        queue: Queue,
+        at_us: u64,
+    ) -> Option<Effect<'a>> {
+        let deletes = message.settlements.iter().filter(|it| it.is_sure && it.hides_us.is_none());
+        let removals = self.removals.iter().copied();
+        let removals = removals.filter(|it| it.is_sure() && message.stored_us() <= it.began_us());
+        let mut all = deletes.map(|it| it.effect).chain(removals);
+        all.find(|it| it.queue == queue && it.ended_us() <= at_us)
+    }
+
+    /// A purge or deletion that should have spared a message, and has an attempt that may have run late.
+    pub(super) fn late_removal(&self, queue: Queue, sent_us: u64) -> Option<Effect<'a>> {
+        let is_suspect = |it: &&Effect<'_>| it.queue == queue && it.lost().next().is_some();
+        self.removals.iter().filter(is_suspect).rfind(|it| it.reach_us() < sent_us).copied()
+    }
+}
+
+impl<'a> Message<'a> {
+    /// By this moment it must have been stored.
+    pub(super) fn stored_us(&self) -> u64 {
+        self.seen.iter().map(|seen| seen.until_us).fold(self.acknowledged_us, u64::min)
+    }
+
+    /// Its age counts from the end of its last delay, since nobody can have had it during one.
+    fn age_begins_us(&self) -> u64 {
+        let nack_ends = self.settlements.iter().filter_map(|nack| {
+            let Action::Settle(Settlement::Nack { delay_s: 1.. }, _) = nack.effect.action else {
+                return None;
+            };
+            let began_us = nack.effect.began_us();
+            let may_shorten = |it: &Settled<'_>| {
+                it.effect.number != nack.effect.number && it.effect.horizon_us() >= began_us
+            };
+            let holds = nack.is_sure && !self.settlements.iter().any(may_shorten);
+            holds.then_some(began_us + nack.hides_us?)
+        });
+        nack_ends.fold(self.sent_us + self.delay_us, u64::max)
+    }
+
+    pub(super) fn seen_in(&self, queue: Queue) -> impl Iterator<Item = &Seen<'a>> {
+        self.seen.iter().filter(move |seen| seen.receive.queue == queue)
+    }
+}
+
+impl fmt::Display for Message<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (content, id) = self.key;
+        write!(f, "message {content} of the queue {}", self.queue.name())?;
+        id.map_or(Ok(()), |id| write!(f, " ({id})"))
+    }
+}

@@ -1,0 +1,137 @@
+//! Service: an orderly stop loses no answer, a node that says ready serves, and no caller holds up another.
+//!
+//! These are promises about time, so they are judged only under [`Conditions`] in which a network can keep them.
+
+use super::super::history::{
+    Attempt, Call, Conditions, End, History, NEVER, Probe, SECOND_US, Stop,
+};
+use crate::oracle::{Rule, Violation};
+
+/// The time in which a sound cluster answers, beyond the wait of a long poll.
+const ANSWER_US: u64 = SECOND_US;
+/// The same while another node stops, which may be the leader.
+const ANSWER_AT_STOP_US: u64 = 3 * SECOND_US;
+/// For this long a node that was asked to stop takes new requests, so that balancers can notice.
+const STOP_GRACE_US: u64 = 1_900_000;
+/// The time in which a node begins its stop.
+const STOP_NOTICE_US: u64 = 20_000;
+/// A node that has said ready for this long after a request must have served it.
+const READY_US: u64 = 4 * SECOND_US;
+
+pub(super) fn check(history: &History, conditions: &Conditions) -> Result<(), Violation> {
+    for call in &history.calls {
+        for attempt in &call.attempts {
+            check_served(conditions, &history.probes, call, attempt)?;
+            check_ready(conditions, &history.probes, call, attempt)?;
+        }
+    }
+    conditions.stops.iter().try_for_each(|stop| check_announced(history, conditions, stop))
+}
+
+/// Whether an attempt was refused, lost its connection, or had no answer `limit_us` after it was written.
+fn is_unserved(call: &Call, attempt: &Attempt, limit_us: u64) -> bool {
+    let due_us = attempt.written_us.map_or(NEVER, |at_us| at_us + call.wait_us() + limit_us);
+    attempt.ended_us > due_us
+        || match attempt.end {
+            End::Answered { status, .. } => status >= 500 || matches!(status, 408 | 429),
+            End::Broken => true,
+            End::GaveUp => false,
+        }
+}
+
+/// When a node first said that it is ready, in the life that began at `life_us`.
+fn ready_us(probes: &[Probe], node: u64, life_us: u64) -> u64 {
+    let mut ready =
+        probes.iter().filter(|it| it.node == node && it.is_ready && it.ended_us >= life_us);
+    ready.next().map_or(NEVER, |probe| probe.ended_us)
+}
+
+/// While nothing is broken, every request is served in time by a node that has said ready, until it stops accepting.
+/// Needs nothing that comes after the attempt.
+pub(in super::super) fn check_served(
+    conditions: &Conditions,
+    probes: &[Probe],
+    call: &Call,
+    attempt: &Attempt,
+) -> Result<(), Violation> {
+    let Attempt { node, connected_us, began_us, ended_us, .. } = *attempt;
+    let own = || conditions.stops.iter().filter(|stop| stop.node == node);
+    let life_us =
+        own().map(|stop| stop.restarted_us).rfind(|at_us| *at_us <= began_us).unwrap_or(0);
+    let own_stop = own().find(|stop| stop.asked_us >= life_us && stop.asked_us <= ended_us);
+    let is_accepting = own_stop.is_none_or(|stop| began_us <= stop.asked_us + STOP_GRACE_US);
+    let is_out = |stop: &&Stop| {
+        stop.asked_us <= ended_us && began_us <= ready_us(probes, stop.node, stop.restarted_us)
+    };
+    let out = conditions.stops.iter().filter(is_out).count() as u64;
+    let has_majority = 2 * out < conditions.nodes;
+    let is_promised = ended_us < conditions.calm_until_us
+        && connected_us >= life_us
+        && began_us >= ready_us(probes, node, life_us)
+        && is_accepting
+        && (has_majority || attempt.end == End::Broken);
+    if !is_promised
+        || !is_unserved(call, attempt, if out > 0 { ANSWER_AT_STOP_US } else { ANSWER_US })
+    {
+        return Ok(());
+    }
+    let (rule, when) = match (out, conditions.has_greedy_caller) {
+        (1.., _) => (Rule::OrderlyStop, "while a node stops in order"),
+        (0, true) => (Rule::Isolation, "beside a greedy caller"),
+        (0, false) => (Rule::ReadyServes, "while nothing is broken"),
+    };
+    Err(Violation::new(rule, ended_us, format!("{call} is not served {when}: {attempt:?}")))
+}
+
+/// While links between nodes stay cut, a node serves a request or stops saying that it is ready.
+fn check_ready(
+    conditions: &Conditions,
+    probes: &[Probe],
+    call: &Call,
+    attempt: &Attempt,
+) -> Result<(), Violation> {
+    let Some(written_us) = attempt.written_us else { return Ok(()) };
+    let until_us = written_us + call.wait_us() + READY_US;
+    let of_node = || probes.iter().filter(|probe| probe.node == attempt.node);
+    let before = of_node().rfind(|probe| probe.ended_us <= attempt.began_us);
+    let mut during =
+        of_node().filter(|it| it.ended_us > attempt.began_us && it.began_us <= until_us);
+    let is_ready = before.is_some_and(|probe| probe.is_ready) && during.all(|probe| probe.is_ready);
+    if until_us < conditions.steady_until_us && is_unserved(call, attempt, READY_US) && is_ready {
+        let what = format!(
+            "{call} is not served by a node that says ready until {until_us} us: {attempt:?}"
+        );
+        return Err(Violation::new(Rule::ReadyServes, until_us, what));
+    }
+    Ok(())
+}
+
+/// A node that stops does not say ready, and closes each connection with its answer.
+fn check_announced(
+    history: &History,
+    conditions: &Conditions,
+    stop: &Stop,
+) -> Result<(), Violation> {
+    let is_during = |node, began_us, ended_us: u64| {
+        node == stop.node
+            && began_us > stop.asked_us + STOP_NOTICE_US
+            && ended_us < stop.restarted_us.min(conditions.calm_until_us)
+    };
+    let fail = |at_us, what: &str| {
+        let what =
+            format!("node {} was asked to stop at {} us, and {what}", stop.node, stop.asked_us);
+        Err(Violation::new(Rule::OrderlyStop, at_us, what))
+    };
+    let mut probes = history.probes.iter();
+    if let Some(probe) =
+        probes.find(|it| it.is_ready && is_during(it.node, it.began_us, it.ended_us))
+    {
+        return fail(probe.ended_us, "says that it is ready");
+    }
+    let attempts = history.calls.iter().flat_map(|call| &call.attempts);
+    let mut kept = attempts.filter(|it| matches!(it.end, End::Answered { closes: false, .. }));
+    match kept.find(|it| is_during(it.node, it.began_us, it.ended_us)) {
+        Some(attempt) => fail(attempt.ended_us, "answers without `Connection: close`"),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,44 @@
+//! The gateway world: the madsim world in which each node runs its gateway, and all clients speak HTTP.
+//!
+//! The nodes, their faults and the rules about consensus are those of the madsim world. What callers are promised is
+//! judged from what they were told alone. Sockets here have no send window, so a caller who does not read never
+//! blocks the gateway's writes.
+//!
+//! Next: `course` for the phases of a run, `workload` for what clients ask, `sdk` for how they ask it, `history` for
+//! what is recorded, `judge` for the rules.
+
+mod balancer;
+mod context;
+mod course;
+mod greedy;
+mod history;
+mod http;
+mod judge;
+mod plain;
+mod sdk;
+mod signature;
+mod sqs;
+mod workload;
+
+use crate::outcome::Outcome;
+use crate::scenario::Scenario;
+use crate::trace::Trace;
+
+/// Runs a scenario, such as one of [`Scenario::for_gateway`]. Of its workload only `clients` and `pause_us` count.
+///
+/// # Panics
+/// If a node or a gateway panics. See [`crate::sweep::guarded`].
+#[must_use]
+pub fn run_scenario(scenario: &Scenario) -> Outcome {
+    run_traced(scenario, Trace::hash_only())
+}
+
+/// Runs a scenario and writes to `trace`.
+///
+/// # Panics
+/// As [`run_scenario`].
+#[must_use]
+pub fn run_traced(scenario: &Scenario, trace: Trace) -> Outcome {
+    super::simulate(scenario.clone(), |scenario| course::run(scenario, trace))
+        .unwrap_or_else(|message| panic!("{message}"))
+}

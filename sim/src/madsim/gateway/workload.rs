@@ -1,0 +1,276 @@
+//! What HTTP clients ask for: they set the queues up, work on them, and drain them at the end.
+//!
+//! Each seed uses its own few queues, and each client has its own habits. Next: `sdk` for how calls are made.
+
+use super::context::{Context, Phase};
+use super::history::{
+    Action, Content, Delivery, Entry, Invocation, Queue, Reply, SECOND_US, Settlement,
+};
+use super::sdk::{Dialect, Habits, Sdk};
+use super::sqs::Protocol;
+use crate::real_nodes::lock;
+use crate::real_nodes::pause::pause_us;
+use crate::scenario::Scenario;
+use crate::streams::Stream;
+use std::sync::{Arc, Mutex};
+
+/// Deliveries that a client keeps for later; it forgets older ones.
+const HELD_MAX: usize = 8;
+/// Pause of the drain while messages are hidden, in microseconds.
+const DRAIN_PAUSE_US: u64 = 300_000;
+/// Values of the attribute begin here, far above the size of any message.
+const ATTRIBUTE_MIN: u64 = 10_000;
+
+/// What the clients of a seed have in common.
+#[derive(Clone, Debug)]
+pub(super) struct Workload {
+    context: Context,
+    /// A queue comes before its dead-letter queue.
+    queues: Vec<Queue>,
+    /// Mean pause between two calls of a client.
+    pause_us: u64,
+    /// Weights of a send, a receive, a description, a change of the attribute, and a purge or deletion.
+    weights: [u32; 5],
+    /// Probability that a client repeats the invocation id of another, as after a fork, in parts per million.
+    fork_ppm: u32,
+    /// No queue is purged or deleted after this, so that no later command excuses the loss of a message.
+    removes_until_us: u64,
+    latest: Arc<Mutex<Latest>>,
+}
+
+#[derive(Default, Debug)]
+struct Latest {
+    /// The last number that went into a message, an attribute or an invocation id.
+    number: u64,
+    /// The last call of SQS with an invocation id, and its client.
+    call: Option<(u64, Invocation, Queue, Action)>,
+}
+
+impl Workload {
+    pub(super) fn new(context: &Context, scenario: &Scenario) -> Self {
+        let stream = &mut Stream::new(context.seed, "http workload");
+        let origins = Vec::from_iter(Queue::ALL.into_iter().filter(|it| it.origin() == *it));
+        let chosen = Vec::from_iter((0..stream.between(1, 3)).map(|_| stream.pick(&origins)));
+        let queues = Queue::ALL.into_iter().filter(|it| chosen.contains(&it.origin())).collect();
+        let weights =
+            [40, stream.pick(&[5, 20, 40]), 10, stream.pick(&[0, 4]), stream.pick(&[5, 20])];
+        let fork_ppm = stream.pick(&[0, 0, 100_000]);
+        Self {
+            context: context.clone(),
+            queues,
+            pause_us: scenario.workload.pause_us,
+            removes_until_us: scenario.healed_us() * stream.between(25, 75) / 100,
+            weights,
+            fork_ppm,
+            latest: Arc::default(),
+        }
+    }
+
+    fn next_number(&self) -> u64 {
+        let mut latest = lock(&self.latest);
+        latest.number += 1;
+        latest.number
+    }
+
+    /// Creates the queues.
+    pub(super) async fn set_up(&self, sdk: &mut Sdk) {
+        while self.context.lock().ready.is_empty() {
+            pause_us(20_000).await;
+        }
+        for queue in self.queues.iter().rev().copied() {
+            let is_plain = queue == Queue::Aging;
+            sdk.habits.dialect =
+                if is_plain { Dialect::Plain } else { Dialect::Sqs(Protocol::Json) };
+            while sdk.call(queue, Action::CreateQueue, None).await.is_none() {}
+        }
+        self.context.enter(Phase::Working);
+    }
+
+    /// Receives and deletes until each queue says that it is empty.
+    pub(super) async fn drain(&self, sdk: &mut Sdk) {
+        sdk.habits.dialect = Dialect::Sqs(Protocol::Json);
+        for queue in self.queues.iter().copied() {
+            loop {
+                match sdk.call(queue, Action::Describe, None).await {
+                    Some(Reply::NoQueue) => break,
+                    Some(Reply::Described(it)) if it.total() == 0 => break,
+                    _ => {}
+                }
+                let receive = Action::Receive { max: 10, visibility_s: 2, wait_s: 0 };
+                while let Some(Reply::Received(deliveries)) =
+                    sdk.call(queue, receive.clone(), None).await
+                    && !deliveries.is_empty()
+                {
+                    sdk.call(queue, Action::Settle(Settlement::Delete, deliveries), None).await;
+                }
+                pause_us(DRAIN_PAUSE_US).await;
+            }
+        }
+        self.context.enter(Phase::Drained);
+    }
+
+    /// The life of a client.
+    pub(super) async fn work(self, client: u64) {
+        self.context.reached(Phase::Working).await;
+        let mut worker = Worker::new(self, client);
+        while worker.workload.context.phase() == Phase::Working {
+            pause_us(worker.stream.between(0, 2 * worker.workload.pause_us)).await;
+            worker.step().await;
+        }
+    }
+}
+
+struct Worker {
+    workload: Workload,
+    client: u64,
+    sdk: Sdk,
+    stream: Stream,
+    sends_id: bool,
+    numbers_attempts: bool,
+    /// Deliveries that it may settle later, perhaps too late.
+    held: Vec<(Queue, Delivery)>,
+}
+
+impl Worker {
+    fn new(workload: Workload, client: u64) -> Self {
+        let mut stream = Stream::of(workload.context.seed, "http client", client);
+        let (json, query) = (Dialect::Sqs(Protocol::Json), Dialect::Sqs(Protocol::Query));
+        let dialect = stream.pick(&[json, json, json, query, Dialect::Plain]);
+        let habits = Habits {
+            dialect: if workload.queues == [Queue::Recreated] { json } else { dialect },
+            uses_balancer: stream.one_in(2),
+            keeps_alive: !stream.one_in(6),
+            attempts_max: stream.pick(&[1, 3, 3, 5, 5]),
+            timeout_us: stream.pick(&[300_000, 300_000, 1_200_000, 1_200_000, 7 * SECOND_US]),
+            hang_up_ppm: stream.pick(&[0, 0, 20_000, 200_000]),
+            linger_ppm: stream.pick(&[0, 0, 300_000]),
+            slow_upload_ppm: stream.pick(&[0, 0, 50_000]),
+        };
+        let sdk = Sdk::new(&workload.context, client, habits);
+        let (sends_id, numbers_attempts) = (!stream.one_in(4), !stream.one_in(4));
+        Self { workload, client, sdk, stream, sends_id, numbers_attempts, held: Vec::new() }
+    }
+
+    fn is_plain(&self) -> bool {
+        self.sdk.habits.dialect == Dialect::Plain
+    }
+
+    async fn step(&mut self) {
+        if let Some((invocation, queue, action)) = self.fork() {
+            self.sdk.call(queue, action, Some(invocation)).await;
+            return;
+        }
+        if !self.held.is_empty() && self.stream.one_in(5) {
+            let (queue, delivery) = self.held.remove(self.stream.below(self.held.len()));
+            return self.settle(queue, vec![delivery]).await;
+        }
+        let queue = self.stream.pick(&self.workload.queues);
+        if self.is_plain() && queue == Queue::Recreated {
+            return;
+        }
+        let may_remove = self.workload.context.now_us() < self.workload.removes_until_us;
+        match (self.stream.weighted(&self.workload.weights), queue) {
+            (0, _) => {
+                let entries = self.draw_entries(queue);
+                self.call(queue.origin(), Action::Send(entries)).await;
+            }
+            (1, _) => self.receive(queue).await,
+            (3, _) if !self.is_plain() => {
+                let value = ATTRIBUTE_MIN + self.workload.next_number();
+                self.call(queue, Action::SetAttribute(value)).await;
+            }
+            (4, Queue::Purged) if may_remove => drop(self.call(queue, Action::Purge).await),
+            (4, Queue::Recreated) if may_remove => {
+                self.call(queue, Action::DeleteQueue).await;
+                self.call(queue, Action::CreateQueue).await;
+            }
+            _ => {
+                if self.call(queue, Action::Describe).await == Some(Reply::NoQueue) {
+                    self.call(queue, Action::CreateQueue).await;
+                }
+            }
+        }
+    }
+
+    async fn call(&mut self, queue: Queue, action: Action) -> Option<Reply> {
+        let has_id = self.sends_id && (!self.is_plain() || matches!(action, Action::Send(_)));
+        let is_numbered = self.numbers_attempts && !self.is_plain();
+        let invocation =
+            has_id.then(|| Invocation { id: self.workload.next_number(), is_numbered });
+        if let Some(invocation) = invocation.filter(|_| !self.is_plain()) {
+            lock(&self.workload.latest).call =
+                Some((self.client, invocation, queue, action.clone()));
+        }
+        self.sdk.call(queue, action, invocation).await
+    }
+
+    /// Sometimes another client's last call, with the same id: wholly equal, or with other attributes or groups.
+    fn fork(&mut self) -> Option<(Invocation, Queue, Action)> {
+        if self.is_plain() || !self.stream.chance(self.workload.fork_ppm) {
+            return None;
+        }
+        let latest = lock(&self.workload.latest).call.clone();
+        let (_, invocation, queue, mut action) = latest.filter(|it| it.0 != self.client)?;
+        let other = self.workload.next_number();
+        match (&mut action, self.stream.below(3)) {
+            (Action::Send(entries), 0) => {
+                entries.iter_mut().for_each(|it| it.content.customer = other)
+            }
+            (Action::Send(entries), 1) => {
+                for group in entries.iter_mut().filter_map(|it| it.content.group.as_mut()) {
+                    *group += 1;
+                }
+            }
+            (Action::SetAttribute(value), _) => *value = ATTRIBUTE_MIN + other,
+            (Action::Settle(..), _) => return None,
+            _ => {}
+        }
+        Some((invocation, queue, action))
+    }
+
+    fn draw_entries(&mut self, queue: Queue) -> Vec<Entry> {
+        let count = self.stream.pick(&[1, 1, 1, 2, 4]);
+        let entry = |_| {
+            let group = (queue == Queue::Fifo).then(|| self.stream.between(0, 2));
+            let content = Content { body: self.workload.next_number(), customer: 0, group };
+            Entry { content, delay_s: self.draw_delay_s(queue) }
+        };
+        (0..count).map(entry).collect()
+    }
+
+    /// In the aging queue some delays are beyond its limit.
+    fn draw_delay_s(&mut self, queue: Queue) -> u64 {
+        match queue {
+            Queue::Fifo => 0,
+            Queue::Aging => self.stream.pick(&[0, 0, 1, 4]),
+            _ => self.stream.pick(&[0, 0, 0, 0, 1, 2]),
+        }
+    }
+
+    async fn receive(&mut self, queue: Queue) {
+        let action = Action::Receive {
+            max: self.stream.pick(&[1, 1, 3, 10]),
+            visibility_s: self.stream.pick(&[0, 1, 1, 1, 2, 2, 3]),
+            wait_s: self.stream.pick(&[0, 0, 0, 1, 2]),
+        };
+        let Some(Reply::Received(deliveries)) = self.call(queue, action).await else { return };
+        if self.stream.one_in(3) {
+            self.held.extend(deliveries.into_iter().map(|delivery| (queue, delivery)));
+            self.held.drain(..self.held.len().saturating_sub(HELD_MAX));
+        } else if !deliveries.is_empty() {
+            self.settle(queue, deliveries).await;
+        }
+    }
+
+    async fn settle(&mut self, queue: Queue, deliveries: Vec<Delivery>) {
+        let settlement = match self.stream.weighted(&[6, 2, 1]) {
+            0 => Settlement::Delete,
+            2 if self.is_plain() => Settlement::Nack { delay_s: self.draw_delay_s(queue) },
+            _ => Settlement::ChangeVisibility { timeout_s: self.stream.pick(&[0, 0, 1, 3]) },
+        };
+        if settlement != Settlement::Delete {
+            self.held.push((queue, deliveries[0].clone()));
+        }
+        self.call(queue, Action::Settle(settlement, deliveries)).await;
+    }
+}

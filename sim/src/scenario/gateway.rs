@@ -1,0 +1,156 @@
+//! Draws the scenarios of the gateway world.
+//!
+//! Its rules about service hold only while little is broken, so most seeds have one kind of fault on a sound network.
+//! Next: `madsim::gateway` for its clients, which follow from the seed.
+
+use super::{Admin, EngineSettings, Fault, Scenario, TimedFault, Workload};
+use crate::streams::Stream;
+
+/// Longest fault phase, in milliseconds.
+const FAULTS_MS_MAX: u64 = 10_000;
+/// Time before the first fault.
+const QUIET_START_MS: u64 = 1_000;
+/// Time for the backoff of connections, for delays and visibility timeouts, and for the final drain.
+const HEALING_MS: u64 = 90_000;
+/// Time from one orderly stop to the next, in which a node stops and is back.
+const STOP_INTERVAL_MS: u64 = 4_000;
+
+impl Scenario {
+    /// The scenario of a seed in the gateway world.
+    #[must_use]
+    pub fn for_gateway(seed: u64) -> Self {
+        let stream = &mut Stream::new(seed, "gateway scenario");
+        let mut scenario = match stream.weighted(&[8, 6, 4, 2]) {
+            _ if Self::has_greedy_reader(seed) => Self::sound(seed, stream, 4_000),
+            0 => Self::rough(seed, stream),
+            1 => Self::sound(seed, stream, 10_000).with_cuts(stream),
+            2 => Self::sound(seed, stream, 10_000).with_stops(stream),
+            _ => Self::sound(seed, stream, 8_000),
+        };
+        scenario.healing_ms = HEALING_MS;
+        let clients = stream.between(3, 6);
+        let pause_us = clients * stream.pick(&[20_000, 40_000, 80_000]);
+        scenario.workload = Workload { clients, pause_us, ..Workload::default() };
+        scenario.faults.retain(|timed| timed.at_ms < scenario.faults_ms);
+        scenario.faults.sort_by_key(|timed| timed.at_ms);
+        scenario
+    }
+
+    /// Whether a caller of this seed asks for 100 MB at once, which makes a run several times as expensive.
+    pub(crate) fn has_greedy_reader(seed: u64) -> bool {
+        Stream::new(seed, "greedy reader").one_in(30)
+    }
+
+    /// A cluster in which nothing breaks.
+    fn sound(seed: u64, stream: &mut Stream, faults_ms: u64) -> Self {
+        let election_timeout_ms = stream.pick(&[150, 400, 400, 400]);
+        let mut engine = EngineSettings {
+            election_timeout_ms,
+            heartbeat_interval_ms: election_timeout_ms / 5,
+            ..EngineSettings::default()
+        };
+        if !Self::has_greedy_reader(seed) {
+            stream.maybe_pick(3, &mut engine.snapshot_log_bytes, &[8_000, 64_000]);
+        }
+        Self {
+            seed,
+            nodes: stream.pick(&[3, 3, 3, 3, 3, 5]),
+            spares: 0,
+            faults_ms,
+            healing_ms: HEALING_MS,
+            engine,
+            workload: Default::default(),
+            admin: Admin::default(),
+            network: Default::default(),
+            streams: Default::default(),
+            disk: Default::default(),
+            turns: Default::default(),
+            faults: Vec::new(),
+            tape: None,
+        }
+    }
+
+    /// The seed's scenario of the other worlds, with orderly stops. Clocks stay sound, so that timeouts can be judged.
+    fn rough(seed: u64, stream: &mut Stream) -> Self {
+        let mut scenario = Self::from_seed(seed);
+        scenario.faults_ms = scenario.faults_ms.min(FAULTS_MS_MAX);
+        scenario.faults.retain(|timed| !timed.fault.is_of_clocks());
+        // Mostly the queues are set up by then.
+        scenario.faults.iter_mut().for_each(|timed| timed.at_ms += QUIET_START_MS);
+        scenario.faults_ms += QUIET_START_MS;
+        let (engine, usual) = (&mut scenario.engine, EngineSettings::default());
+        engine.body_bytes_max = usual.body_bytes_max;
+        engine.dedup_window_millis = usual.dedup_window_millis;
+        engine.sessions_max = usual.sessions_max;
+        engine.waiting_requests_max = usual.waiting_requests_max;
+        engine.election_timeout_ms = engine.election_timeout_ms.min(1_000);
+        engine.heartbeat_interval_ms = engine.heartbeat_interval_ms.min(200);
+        if stream.one_in(2) { scenario.with_stops(stream) } else { scenario }
+    }
+
+    /// Cuts one node after the other off from its peers, in one direction or both. Clients still reach it.
+    fn with_cuts(mut self, stream: &mut Stream) -> Self {
+        let mut at_ms = stream.between(1_200, 2_500);
+        while at_ms + 2_000 < self.faults_ms {
+            let node = stream.between(1, self.nodes);
+            let (is_mute, is_deaf) = stream.pick(&[(true, true), (true, false), (false, true)]);
+            let cuts = [(is_mute, Fault::Mute { node }), (is_deaf, Fault::Deafen { node })];
+            cuts.into_iter()
+                .filter(|(is_cut, _)| *is_cut)
+                .for_each(|(_, cut)| self.add(at_ms, cut));
+            at_ms += stream.between(1_000, 6_000);
+            self.add(at_ms, Fault::Heal);
+            at_ms += stream.between(500, 4_000);
+        }
+        self
+    }
+
+    /// Restarts one node after the other, in order.
+    fn with_stops(mut self, stream: &mut Stream) -> Self {
+        let mut at_ms = stream.between(1_200, 3_000);
+        while at_ms < self.faults_ms {
+            let node = stream.between(1, self.machines());
+            self.add(at_ms, Fault::Stop { node });
+            self.add(at_ms + stream.between(1, 1_000), Fault::Restart { node });
+            at_ms += STOP_INTERVAL_MS + stream.between(0, 1_000);
+        }
+        self
+    }
+
+    fn add(&mut self, at_ms: u64, fault: Fault) {
+        self.faults.push(TimedFault { at_ms, fault });
+    }
+}
+
+impl Fault {
+    /// Whether it makes a clock wrong, or right again.
+    pub(crate) const fn is_of_clocks(&self) -> bool {
+        matches!(
+            self,
+            Self::TimeServer { .. }
+                | Self::ClockJump { .. }
+                | Self::ClockRate { .. }
+                | Self::ClockFreeze { .. }
+                | Self::ClockRepair { .. }
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn scenarios_can_be_written_and_read_and_some_have_only_orderly_stops() {
+        let scenarios: Vec<Scenario> = (0..200).map(Scenario::for_gateway).collect();
+        for scenario in &scenarios {
+            assert_eq!(&Scenario::parse(&scenario.to_text()).expect("it can be run"), scenario);
+        }
+        let is_orderly =
+            |it: &TimedFault| matches!(it.fault, Fault::Stop { .. } | Fault::Restart { .. });
+        let has_only_stops =
+            |it: &&Scenario| !it.faults.is_empty() && it.faults.iter().all(is_orderly);
+        let count = scenarios.iter().filter(has_only_stops).count();
+        assert!((25..70).contains(&count), "{count} of 200");
+    }
+}

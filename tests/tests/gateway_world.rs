@@ -1,0 +1,49 @@
+//! The real gateway on simulated nodes, judged by what its HTTP clients were told.
+//!
+//! The rules are those of `sim::madsim::gateway`. Nothing waits for real time, and every failure is reproducible.
+
+#![cfg(feature = "sim")]
+
+use sim::cli::World;
+use sim::madsim::gateway::run_scenario;
+use sim::outcome::Outcome;
+use sim::scenario::{Fault, Scenario};
+use tests::scenarios::run_well;
+
+/// Runs a scenario that must pass.
+fn run(scenario: &Scenario) -> Outcome {
+    run_well(scenario, World::Gateway, run_scenario, |outcome| &outcome.verdict)
+}
+
+/// The first scenario whose faults are all of one kind.
+fn first_with(is_of_kind: fn(&Fault) -> bool) -> Scenario {
+    let is_such = |it: &Scenario| {
+        it.faults.len() >= 2 && it.faults.iter().all(|timed| is_of_kind(&timed.fault))
+    };
+    (0..200).map(Scenario::for_gateway).find(is_such).expect("a fifth of all seeds are")
+}
+
+#[test]
+fn a_short_sweep_is_clean_and_replays_to_the_bit() {
+    let mut answered = 0;
+    for scenario in (0..6).map(Scenario::for_gateway) {
+        let outcome = run(&scenario);
+        assert_eq!(run_scenario(&scenario), outcome, "seed {}", scenario.seed);
+        answered += outcome.counts.answered;
+    }
+    assert!(answered > 300, "only {answered} calls were answered");
+}
+
+#[test]
+fn orderly_restarts_lose_no_answer() {
+    let scenario = first_with(|fault| matches!(fault, Fault::Stop { .. } | Fault::Restart { .. }));
+    let counts = run(&scenario).counts;
+    assert!(counts.lives > scenario.nodes, "no node was restarted");
+}
+
+#[test]
+fn calls_at_a_node_that_is_cut_off_take_no_effect_after_their_answer() {
+    let is_cut = |it: &Fault| matches!(it, Fault::Mute { .. } | Fault::Deafen { .. } | Fault::Heal);
+    let counts = run(&first_with(is_cut)).counts;
+    assert!(counts.answered > 20, "only {} calls were answered", counts.answered);
+}
