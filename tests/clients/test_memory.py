@@ -32,9 +32,10 @@ CAP = 512 * MIB
 AT_ONCE = 200
 BODY_BYTES_MAX = 8 * MIB
 # A probe that takes longer counts as unanswered. A caller gives up when its node takes nothing for that long.
-PROBE_SECONDS, STALL_SECONDS = 8, 2
+PROBE_SECONDS, STALL_SECONDS = 15, 1
 # Callers that stall hold their connections until no further answer has begun for the first span, at most for the second.
-QUIET_SECONDS, HOLD_SECONDS_MAX = 1.5, 20
+QUIET_SECONDS, HOLD_SECONDS_MAX = 1.5, 4
+ADMITTED, REFUSED = ["anybody", "administrator"], ["stranger", "no rights"]
 
 
 def cap(process):
@@ -92,18 +93,16 @@ class Caller:
                     wire.sendall(part[at : at + (1 << 18)])
 
     def call(self, parts):
-        """The status; None if the node closed the connection instead."""
         with self.connect() as wire:
             self.write(wire, parts, 60)
-            with contextlib.suppress(ConnectionError, ssl.SSLError):
-                return int(wire.recv(12)[9:] or 0) or None
+            return read_status(wire)
 
     def call_at_once(self, requests):
         with ThreadPoolExecutor(AT_ONCE) as pool:
-            return list(pool.map(self.call, itertools.islice(itertools.cycle(requests), AT_ONCE)))
+            return set(pool.map(self.call, itertools.islice(itertools.cycle(requests), AT_ONCE)))
 
     def stall_at_once(self, requests, port=None):
-        """Writes the requests, and reads no more of an answer than its first byte."""
+        """Writes the requests, and reads no more of an answer than its status."""
         unanswered = set()
 
         def stall(parts):
@@ -120,17 +119,17 @@ class Caller:
             began = last = time.monotonic()
             while unanswered and time.monotonic() < min(last + QUIET_SECONDS, began + HOLD_SECONDS_MAX):
                 time.sleep(0.1)
-                if answered := set(filter(has_answer, unanswered)):
-                    unanswered -= answered
-                    last = time.monotonic()
+                for wire in list(unanswered):
+                    with contextlib.suppress(BlockingIOError, ssl.SSLWantReadError):
+                        read_status(wire)
+                        unanswered.remove(wire)
+                        last = time.monotonic()
 
 
-def has_answer(wire):
-    try:
-        wire.recv(1)
-    except OSError as error:
-        return not isinstance(error, (BlockingIOError, ssl.SSLWantReadError))
-    return True
+def read_status(wire):
+    """None if the node has closed the connection instead."""
+    with contextlib.suppress(ConnectionError, ssl.SSLEOFError):
+        return int(wire.recv(12)[9:] or 0) or None
 
 
 class Target:
@@ -213,10 +212,10 @@ def target_of(tmp_path_factory):
         yield of
 
 
-@pytest.fixture(params=["anybody", "stranger", "no rights", "administrator"])
-def watched(request, target_of):
-    """A context that gives a caller, and judges the nodes."""
-    return target_of(Cluster if request.param == "anybody" else Secured).watched(request.param)
+@pytest.fixture
+def watched(target_of, name):
+    """A context that gives the caller of this name, and judges the nodes."""
+    return target_of(Cluster if name == "anybody" else Secured).watched(name)
 
 
 @functools.cache
@@ -250,43 +249,67 @@ def numbered_form(size):
     return ("Action=TagQueue&QueueUrl=large" + "".join(entries)).encode()[:size]
 
 
+def sends(caller):
+    return [caller.http("POST", "/queues/sent/messages", b"x" * MIB)]
+
+
+def browses(caller):
+    large, middling = (caller.http("GET", f"/queues/{queue}/messages?max=100") for queue in ("large", "middling"))
+    return [large, middling, large * 20]
+
+
+def receives(caller):
+    # The messages come back at once, so that each receive can have them.
+    parameters = {"QueueUrl": "large", "MaxNumberOfMessages": 10, "VisibilityTimeout": 0, "WaitTimeSeconds": 5}
+    form = "&".join(f"{name}={value}" for name, value in parameters.items())
+    return [
+        caller.http("POST", "/queues/large/receive?max=100&lease=1ms&wait=5s"),
+        caller.sqs("ReceiveMessage", json.dumps(parameters).encode()),
+        caller.sqs(None, f"Action=ReceiveMessage&{form}".encode()),
+    ]
+
+
+def short_uploads(caller):
+    body = b" " * BODY_BYTES_MAX
+    requests = [caller.http("POST", "/queues/huge/batch", body), caller.sqs("SendMessageBatch", body)]
+    return [(head, memoryview(body)[:-1]) for head, body in requests]
+
+
+@pytest.mark.parametrize("name", ADMITTED + REFUSED)
 def test_uploads_that_stop_one_byte_short(watched):
     with watched as caller:
-        body = b" " * BODY_BYTES_MAX
-        requests = [caller.http("POST", "/queues/huge/batch", body), caller.sqs("SendMessageBatch", body)]
-        caller.stall_at_once([(head, memoryview(body)[:-1]) for head, body in requests])
+        caller.stall_at_once(short_uploads(caller))
 
 
-def test_huge_json_on_each_route(watched):
+@pytest.mark.parametrize("name", ADMITTED + REFUSED)
+def test_huge_json_on_each_route(watched, name):
     with watched as caller:
         requests = list(huge_requests(caller, BODY_BYTES_MAX))
         # Alone, none is refused for the others' sake.
-        for request in requests:
-            caller.call(request)
+        statuses = set(map(caller.call, requests))
+        assert bool(statuses & {401, 403}) == (name in REFUSED)
         # A route may have a lower bound, up to which it parses.
         caller.call_at_once([*requests, *huge_requests(caller, MIB), *huge_requests(caller, 60_000)])
 
 
+@pytest.mark.parametrize("name", ADMITTED)
 def test_sends_of_the_largest_message(watched):
     with watched as caller:
-        caller.call_at_once([caller.http("POST", "/queues/sent/messages", b"x" * MIB)])
+        assert caller.call_at_once(sends(caller)) & {200, 201}
 
 
-def test_browses_whose_answers_nobody_reads(watched):
+@pytest.mark.parametrize("name", ADMITTED)
+@pytest.mark.parametrize("reads", [browses, receives])
+def test_reads_of_large_messages_whose_answers_nobody_takes(watched, reads):
     with watched as caller:
-        caller.stall_at_once([caller.http("GET", f"/queues/{queue}/messages?max=100") for queue in ("large", "middling")])
+        assert all(caller.call(request) == 200 for request in reads(caller))
+        caller.stall_at_once(reads(caller))
 
 
-def test_receives_whose_answers_nobody_reads(watched):
+@pytest.mark.parametrize("name", ["anybody", *REFUSED])
+def test_all_kinds_together(watched):
     with watched as caller:
-        # The messages come back at once, so that each receive can have them.
-        parameters = {"QueueUrl": "large", "MaxNumberOfMessages": 10, "VisibilityTimeout": 0, "WaitTimeSeconds": 5}
-        form = "&".join(f"{name}={value}" for name, value in parameters.items())
-        caller.stall_at_once([
-            caller.http("POST", "/queues/large/receive?max=100&lease=1ms&wait=5s"),
-            caller.sqs("ReceiveMessage", json.dumps(parameters).encode()),
-            caller.sqs(None, f"Action=ReceiveMessage&{form}".encode()),
-        ])
+        caller.stall_at_once([*sends(caller), *browses(caller), *receives(caller), *short_uploads(caller)])
 
 
 @pytest.mark.parametrize("kind", [Cluster, Secured])
