@@ -183,6 +183,11 @@ impl<T> Window<T> {
         Some(block.bytes.clone())
     }
 
+    /// Whether `request` is the latest transmission of an unanswered block.
+    pub(crate) fn awaits(&self, request: u64) -> bool {
+        self.position_of(request).is_some()
+    }
+
     /// Handles the results of a block.
     pub(crate) fn on_applied(
         &mut self,

@@ -129,6 +129,10 @@ impl Driver {
             return self.on_opened(response);
         }
         let Session::Open(window) = &mut self.session else { return Ok(()) };
+        // A late answer to a read that has ended, or to a superseded transmission, says nothing about the session.
+        if !window.awaits(request) {
+            return Ok(());
+        }
         let progress = match response {
             Response::Applied { results, bodies, .. } => {
                 window.on_applied(request, results, bodies, answer_command)
