@@ -58,6 +58,9 @@ impl Faults {
 
     /// Injects a fault or its repair.
     pub(super) fn inject(&mut self, number: usize, fault: &Fault) -> FollowUps {
+        if matches!(*fault, Fault::Restart { node } if self.on(node, |it| it.is_stopping())) {
+            return vec![(RESTART_POLL_MS, fault.clone())];
+        }
         self.shared.lock().event(kind::FAULT, 0, [number as u64, 0]);
         self.shared.lock().trace_step(Party::World, || What::Fault(format::fault(fault)));
         let now_us = self.shared.lock().now_us();
@@ -93,9 +96,6 @@ impl Faults {
             Fault::CrashAll => (1..=self.nodes.len() as u64).for_each(|node| self.crash(node)),
             Fault::Kill { node } => self.kill(node),
             Fault::Stop { node } => self.on(node, |it| it.ask_to_stop(now_us)),
-            Fault::Restart { node } if self.on(node, |it| it.is_stopping()) => {
-                return vec![(RESTART_POLL_MS, fault.clone())];
-            }
             Fault::Restart { node } => self.restart(node),
             Fault::Pause { node } => self.pause(node),
             Fault::Resume { node } => self.resume(node),
