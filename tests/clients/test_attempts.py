@@ -172,7 +172,7 @@ def test_a_dead_letter_names_the_queue_in_which_it_failed_and_one_without_a_way_
 
     def move(source, **options):
         sqs.start_message_move_task(SourceArn=source.arn, **options)
-        tasks = lambda: sqs.list_message_move_tasks(SourceArn=source.arn)["Results"]  # noqa: E731
+        tasks = lambda: sqs.list_message_move_tasks(SourceArn=source.arn)["Results"]
         return until(lambda: next((it for it in tasks() if it["Status"] != "RUNNING"), None))
 
     dead, first = Queue.create(sqs), Queue.create(sqs)
