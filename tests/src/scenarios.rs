@@ -48,10 +48,15 @@ pub fn with_operations(seed: u64) -> Scenario {
     scenario
 }
 
-/// The outcomes of operations that no client of these runs saw.
+/// The outcomes of operations that no client of these runs saw. Makes four runs, and more while any is missing.
 pub fn unseen(runs: impl Iterator<Item = Outcome>) -> Vec<&'static str> {
     let mut coverage = Coverage::default();
-    runs.for_each(|run| coverage.merge(&run.coverage));
+    for (count, run) in (1..).zip(runs) {
+        coverage.merge(&run.coverage);
+        if count >= 4 && coverage.outcomes().all(|(_, is_seen)| is_seen) {
+            break;
+        }
+    }
     coverage.outcomes().filter(|(_, is_seen)| !is_seen).map(|(name, _)| name).collect()
 }
 

@@ -24,7 +24,7 @@ fn drawn_clusters_keep_every_rule_and_recover() {
 
 #[test]
 fn operations_keep_every_rule_and_have_every_outcome() {
-    let runs = (0..4).map(|seed| run_lockstep(&with_operations(seed)).outcome);
+    let runs = (0..12).map(|seed| run_lockstep(&with_operations(seed)).outcome);
     assert_eq!(unseen(runs), [""; 0]);
 }
 

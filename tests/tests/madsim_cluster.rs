@@ -349,9 +349,9 @@ fn disks_that_lie_about_syncs_are_found_out() {
 
 #[test]
 fn operations_through_the_library_have_every_outcome_and_replay_to_the_bit() {
-    let runs: Vec<_> = (0..3).map(|seed| run(&with_operations(seed)).outcome).collect();
-    assert_eq!(run_scenario(&with_operations(0)), runs[0]);
-    assert_eq!(unseen(runs.into_iter()), [""; 0]);
+    let mut runs = (0..12).map(|seed| run(&with_operations(seed)).outcome).peekable();
+    assert_eq!(Some(&run_scenario(&with_operations(0))), runs.peek());
+    assert_eq!(unseen(runs), [""; 0]);
 }
 
 #[test]
