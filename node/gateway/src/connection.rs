@@ -128,7 +128,7 @@ impl Connection {
             self.routes.answer(head, &mut body, arrival, &self.place).await;
         self.is_body_unread.set(has_body && !is_read);
         let is_stopping = resources.lifecycle.phase() > Phase::Serving;
-        if is_stopping || self.place.is_spare || self.is_body_unread.get() {
+        if is_stopping || self.place.is_contended() || self.is_body_unread.get() {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         if response.body().capacity() > HEAD_BYTES_MAX {

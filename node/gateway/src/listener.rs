@@ -1,7 +1,7 @@
 //! Accepts connections, within a bound that idle ones cannot use up.
 //!
-//! At the bound the connection that has been idle longest makes room. If none is idle, a few spare places remain, so
-//! that health probes are answered. Next: `connection` and `metrics`, which serve what is accepted.
+//! At the bound the connection that has been idle longest makes room. If none is idle, a few spare places remain, on
+//! which health probes are answered and other requests wait for their turn. Next: `connection` and `metrics`, which serve what is accepted.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -26,6 +26,8 @@ const LAST_ACCEPTS_MAX: usize = 4_096;
 pub(crate) struct Places {
     max: usize,
     open: Cell<usize>,
+    /// How many of the open ones are on spare places.
+    spare: Cell<usize>,
     /// Since when each idle connection is idle, and how to end it; the oldest first.
     idle: RefCell<BTreeMap<u64, (Instant, Rc<Notify>)>>,
     idle_last: Cell<u64>,
@@ -37,8 +39,7 @@ pub(crate) struct Place {
     places: Rc<Places>,
     idle_as: Cell<Option<u64>>,
     eviction: Rc<Notify>,
-    /// Whether it is beyond the bound.
-    pub(crate) is_spare: bool,
+    is_spare: Cell<bool>,
 }
 
 impl Places {
@@ -54,8 +55,7 @@ impl Places {
         serve: impl Fn(TcpStream, Place) -> F,
     ) {
         let admit = |stream| {
-            let is_spare = self.open.get() >= self.max && !self.evict();
-            let served = serve(stream, Place::new(self.clone(), is_spare));
+            let served = serve(stream, Place::new(self.clone()));
             tokio::task::spawn_local(async { drop(served.await) });
         };
         let mut close = pin!(close);
@@ -88,10 +88,10 @@ impl Places {
         }
     }
 
-    fn evict(&self) -> bool {
+    fn evict(&self) {
         let mut idle = self.idle.borrow_mut();
         let oldest = idle.first_entry().filter(|oldest| oldest.get().0.elapsed() >= IDLE_MIN);
-        oldest.map(|oldest| oldest.remove().1.notify_one()).is_some()
+        oldest.into_iter().for_each(|oldest| oldest.remove().1.notify_one());
     }
 
     /// Whether anybody has ever connected.
@@ -108,7 +108,12 @@ impl Places {
 }
 
 impl Place {
-    fn new(places: Rc<Places>, is_spare: bool) -> Self {
+    fn new(places: Rc<Places>) -> Self {
+        let is_spare = Cell::new(places.open.get() >= places.max);
+        if is_spare.get() {
+            places.evict();
+            places.spare.update(|spare| spare + 1);
+        }
         places.open.update(|open| open + 1);
         let place = Self { places, idle_as: Cell::new(None), eviction: Rc::default(), is_spare };
         place.set_idle();
@@ -144,6 +149,24 @@ impl Place {
         }
     }
 
+    /// Completes when the connection is within the bound.
+    pub(crate) async fn admitted(&self) {
+        let places = &self.places;
+        while self.is_spare.get() {
+            if places.open.get() - places.spare.get() < places.max {
+                self.is_spare.set(false);
+                places.spare.update(|spare| spare - 1);
+            } else if timeout(IDLE_MIN, places.left.notified()).await.is_err() {
+                places.evict();
+            }
+        }
+    }
+
+    /// Whether connections are beyond the bound, so that all should take turns.
+    pub(crate) fn is_contended(&self) -> bool {
+        self.places.open.get() > self.places.max
+    }
+
     /// The bound, for an error.
     pub(crate) fn max(&self) -> usize {
         self.places.max
@@ -154,6 +177,7 @@ impl Drop for Place {
     fn drop(&mut self) {
         self.set_busy();
         self.places.open.update(|open| open - 1);
+        self.places.spare.update(|spare| spare - usize::from(self.is_spare.get()));
         self.places.left.notify_waiters();
     }
 }

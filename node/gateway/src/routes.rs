@@ -1,6 +1,6 @@
 //! A request's way: probes at once; all others are admitted by their head, read, and given to whoever answers them.
 
-use crate::budget::{BODY_BYTES_MAX, SMALL_BODY_BYTES};
+use crate::budget::{BODY_BYTES_MAX, ROOM_TIMEOUT, SMALL_BODY_BYTES};
 use crate::console::Console;
 use crate::exchange::{Arrival, Rejection, Request, Response};
 use crate::gateway::Gateway;
@@ -19,6 +19,7 @@ use std::cell::RefCell;
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::{Duration, UNIX_EPOCH};
+use tokio::time::timeout;
 
 /// The last second that a `Date` header can express.
 const DATE_SECONDS_MAX: u64 = 253_402_300_799;
@@ -98,7 +99,7 @@ impl Routes {
         body: &mut Incoming,
         place: &Place,
     ) -> Result<(Bytes, Option<Charge>), Rejection> {
-        if place.is_spare {
+        if timeout(ROOM_TIMEOUT, place.admitted()).await.is_err() {
             let reason = format!(
                 "all {} connections of this node are busy; try again, or try another node",
                 place.max()
