@@ -93,12 +93,14 @@ impl HttpSettings {
     }
 
     /// The public URL, of settings that have passed their check.
+    #[cfg(not(feature = "sim"))]
     pub(crate) fn parsed_public_url(&self) -> Option<PublicUrl> {
         self.public_url.as_ref()?.parse().ok()
     }
 
     /// The URL that the node at `address` tells `posthaste top` and the other nodes' consoles. With TLS that is not the
     /// public one: `top` trusts only the cluster's authority, and a proxy may have another.
+    #[cfg(not(feature = "sim"))]
     pub(crate) fn told_url(&self, address: &str, is_secured: bool) -> Option<String> {
         let own = gateway::url(self.sqs.as_ref()?, address, is_secured);
         let public = self.parsed_public_url().map(|url| url.to_string());
@@ -106,6 +108,7 @@ impl HttpSettings {
     }
 
     /// Applies settings that have passed their check.
+    #[cfg(not(feature = "sim"))]
     pub(crate) fn apply(&self, config: &mut gateway::Config) {
         config.public_url = self.parsed_public_url();
         let networks = self.trusted_proxies.iter().flatten();
