@@ -154,6 +154,15 @@ def test_polls_that_have_hung_up_take_nothing_from_those_that_wait(cluster, clie
         assert sorted(body for poll in polls for body in bodies(poll.result())) == list("123456789")
 
 
+def test_a_hang_up_is_seen_behind_a_pipelined_request(cluster, queue):
+    poll = f"POST /queues/{queue.name}/receive?wait=60s HTTP/1.1\r\nHost: localhost\r\n\r\n".encode()
+    with socket.create_connection(("127.0.0.1", cluster.ports[1]), timeout=30) as connection:
+        connection.sendall(3 * poll)
+        assert queue.receive() == []
+        connection.shutdown(socket.SHUT_WR)
+        assert connection.recv(1) == b""
+
+
 def test_a_fifo_receive_that_is_repeated_gets_the_same_messages(clients, fifo):
     fifo.send("first", MessageGroupId="g"), fifo.send("second", MessageGroupId="g")
     lost = fifo.receive(ReceiveRequestAttemptId="a")

@@ -10,6 +10,7 @@ use crate::listener::Place;
 use crate::pool::Charge;
 use crate::receive::Leases;
 use crate::routes::Routes;
+use bytes::{Buf, BytesMut};
 use client::tls::Wire;
 use hyper::body::{Body, Incoming};
 use hyper::header::{CONNECTION, HeaderValue};
@@ -19,12 +20,12 @@ use hyper_util::rt::TokioIo;
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
 use std::io::{self, IoSlice};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep, sleep_until, timeout};
 
@@ -102,7 +103,7 @@ impl Connection {
             }
             self.answer(request, arrival)
         });
-        let socket = TokioIo::new(Socket { wire: &mut wire, connection: self, stall: None });
+        let socket = TokioIo::new(Socket::new(&mut wire, self));
         let mut http = http1::Builder::new();
         // hyper would read the machine's clock.
         http.auto_date_header(false).max_buf_size(HEAD_BYTES_MAX);
@@ -158,9 +159,32 @@ struct Socket<'a> {
     connection: &'a Connection,
     /// Runs while the client takes no bytes.
     stall: Option<Pin<Box<Sleep>>>,
+    /// Whether hyper waits for input, and so will see a hang-up itself.
+    is_reading: bool,
+    read_ahead: BytesMut,
 }
 
-impl Socket<'_> {
+impl<'a> Socket<'a> {
+    fn new(wire: &'a mut Wire, connection: &'a Connection) -> Self {
+        Self { wire, connection, stall: None, is_reading: false, read_ahead: BytesMut::new() }
+    }
+
+    /// Fails if the client has hung up on a request that runs. hyper does not look while it holds a pipelined request.
+    fn check_hang_up(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        let Connection { place, unwritten, .. } = self.connection;
+        if self.is_reading || place.is_idle() || !unwritten.borrow().is_empty() {
+            return Ok(());
+        }
+        while self.read_ahead.len() < HEAD_BYTES_MAX {
+            match pin!(self.wire.read_buf(&mut self.read_ahead)).poll(cx)? {
+                Poll::Ready(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+                Poll::Ready(_) => {}
+                Poll::Pending => break,
+            }
+        }
+        Ok(())
+    }
+
     /// Passes on the result of a write, or fails one that has stalled while other answers wait for its room.
     fn watch<T>(
         &mut self,
@@ -188,7 +212,15 @@ impl AsyncRead for Socket<'_> {
         cx: &mut Context<'_>,
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        ready!(Pin::new(&mut *self.wire).poll_read(cx, into))?;
+        if self.read_ahead.is_empty() {
+            let read = Pin::new(&mut *self.wire).poll_read(cx, into);
+            self.is_reading = read.is_pending();
+            ready!(read)?;
+        } else {
+            let count = self.read_ahead.len().min(into.remaining());
+            into.put_slice(&self.read_ahead[..count]);
+            self.read_ahead.advance(count);
+        }
         self.connection.has_input.set(true);
         Poll::Ready(Ok(()))
     }
@@ -222,7 +254,8 @@ impl AsyncWrite for Socket<'_> {
         let flush = Pin::new(&mut *self.wire).poll_flush(cx);
         ready!(self.watch(cx, flush))?;
         self.connection.on_flushed();
-        Poll::Ready(Ok(()))
+        // hyper flushes whenever it is woken.
+        Poll::Ready(self.check_hang_up(cx))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
