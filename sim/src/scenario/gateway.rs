@@ -29,7 +29,7 @@ impl Scenario {
         };
         scenario.healing_ms = HEALING_MS;
         let clients = stream.between(3, 6);
-        let pause_us = clients * stream.pick(&[20_000, 40_000, 80_000]);
+        let pause_us = clients * stream.pick(&[30_000, 60_000, 120_000]);
         scenario.workload = Workload { clients, pause_us, ..Workload::default() };
         scenario.faults.retain(|timed| timed.at_ms < scenario.faults_ms);
         scenario.faults.sort_by_key(|timed| timed.at_ms);

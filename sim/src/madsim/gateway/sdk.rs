@@ -23,6 +23,8 @@ use xxhash_rust::xxh3::xxh3_64;
 const BACKOFF_US: u64 = 50_000;
 /// Longest time for which a hang-up is held back, in microseconds.
 const LINGER_US_MAX: u64 = 4 * SECOND_US;
+/// Longest wait for an attempt at a chosen node, in microseconds.
+const AIMED_US_MAX: u64 = 300_000;
 /// Longest pause in the middle of a request, in microseconds.
 const UPLOAD_PAUSE_US_MAX: u64 = 700_000;
 
@@ -69,6 +71,8 @@ pub(super) struct Sdk {
     context: Context,
     client: u64,
     pub(super) habits: Habits,
+    /// The node for the next attempt, which it soon gives up.
+    pub(super) aim: Option<u64>,
     stream: Stream,
     /// An idle connection to each node, and when it was opened.
     pool: BTreeMap<u64, (Connection, u64)>,
@@ -77,7 +81,7 @@ pub(super) struct Sdk {
 impl Sdk {
     pub(super) fn new(context: &Context, client: u64, habits: Habits) -> Self {
         let stream = Stream::of(context.seed, "sdk", client);
-        Self { context: context.clone(), client, habits, stream, pool: BTreeMap::new() }
+        Self { context: context.clone(), client, habits, aim: None, stream, pool: BTreeMap::new() }
     }
 
     /// Makes a call, and returns its final answer unless all attempts fail.
@@ -121,12 +125,15 @@ impl Sdk {
     async fn attempt(&mut self, call: &Call) -> (Attempt, Option<Response>) {
         let Habits { uses_balancer, keeps_alive, timeout_us, .. } = self.habits;
         let (context, stream) = (&self.context, &mut self.stream);
-        let node = match uses_balancer {
-            true => balancer::choose(context, stream),
-            false => stream.between(1, context.machines),
+        let aim = self.aim.take();
+        let node = match aim {
+            Some(node) => node,
+            None if uses_balancer => balancer::choose(context, stream),
+            None => stream.between(1, context.machines),
         };
         let wait_us = call.wait_us();
         let patience_us = match stream.chance(self.habits.hang_up_ppm) {
+            _ if aim.is_some() => stream.between(10_000, AIMED_US_MAX),
             true if wait_us > 0 && stream.one_in(2) => stream.between(0, wait_us),
             true => stream.between(0, 15_000),
             false => timeout_us + wait_us,

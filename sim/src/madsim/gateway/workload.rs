@@ -10,7 +10,7 @@ use super::sdk::{Dialect, Habits, Sdk};
 use super::sqs::Protocol;
 use crate::real_nodes::lock;
 use crate::real_nodes::pause::pause_us;
-use crate::scenario::Scenario;
+use crate::scenario::{Fault, Scenario};
 use crate::streams::Stream;
 use std::sync::{Arc, Mutex};
 
@@ -33,8 +33,6 @@ pub(super) struct Workload {
     weights: [u32; 5],
     /// Probability that a client repeats the invocation id of another, as after a fork, in parts per million.
     fork_ppm: u32,
-    /// No queue is purged or deleted after this, so that no later command excuses the loss of a message.
-    removes_until_us: u64,
     latest: Arc<Mutex<Latest>>,
 }
 
@@ -42,6 +40,10 @@ pub(super) struct Workload {
 struct Latest {
     /// The last number that went into a message, an attribute or an invocation id.
     number: u64,
+    /// No queue is purged or deleted after this, so that no later command excuses the loss of a message.
+    removes_until_us: u64,
+    /// The injected faults that clients have looked at.
+    faults_seen: usize,
     /// The last call of SQS with an invocation id, and its client.
     call: Option<(u64, Invocation, Queue, Action)>,
 }
@@ -55,14 +57,15 @@ impl Workload {
         let weights =
             [40, stream.pick(&[5, 20, 40]), 10, stream.pick(&[0, 4]), stream.pick(&[5, 20])];
         let fork_ppm = stream.pick(&[0, 0, 100_000]);
+        let removes_until_us = scenario.healed_us() * stream.between(25, 75) / 100;
+        let latest = Latest { removes_until_us, ..Latest::default() };
         Self {
             context: context.clone(),
             queues,
             pause_us: scenario.workload.pause_us,
-            removes_until_us: scenario.healed_us() * stream.between(25, 75) / 100,
             weights,
             fork_ppm,
-            latest: Arc::default(),
+            latest: Arc::new(Mutex::new(latest)),
         }
     }
 
@@ -70,6 +73,21 @@ impl Workload {
         let mut latest = lock(&self.latest);
         latest.number += 1;
         latest.number
+    }
+
+    /// A node that was cut off or paused since the last look.
+    fn newly_struck(&self) -> Option<u64> {
+        let world = self.context.shared.lock();
+        let seen = std::mem::replace(&mut lock(&self.latest).faults_seen, world.injected.len());
+        world.injected[seen..].iter().rev().find_map(|(_, fault)| match *fault {
+            Fault::Mute { node } | Fault::Deafen { node } | Fault::Pause { node } => Some(node),
+            Fault::OneWay { from: node, .. } | Fault::CutPair { one: node, .. } => Some(node),
+            _ => None,
+        })
+    }
+
+    fn may_remove(&self) -> bool {
+        self.context.now_us() < lock(&self.latest).removes_until_us
     }
 
     /// Creates the queues.
@@ -156,6 +174,11 @@ impl Worker {
     }
 
     async fn step(&mut self) {
+        if !self.is_plain()
+            && let Some(node) = self.workload.newly_struck()
+        {
+            return self.change_at(node).await;
+        }
         if let Some((invocation, queue, action)) = self.fork() {
             self.sdk.call(queue, action, Some(invocation)).await;
             return;
@@ -168,27 +191,49 @@ impl Worker {
         if self.is_plain() && queue == Queue::Recreated {
             return;
         }
-        let may_remove = self.workload.context.now_us() < self.workload.removes_until_us;
         match (self.stream.weighted(&self.workload.weights), queue) {
             (0, _) => {
                 let entries = self.draw_entries(queue);
                 self.call(queue.origin(), Action::Send(entries)).await;
             }
             (1, _) => self.receive(queue).await,
-            (3, _) if !self.is_plain() => {
-                let value = ATTRIBUTE_MIN + self.workload.next_number();
-                self.call(queue, Action::SetAttribute(value)).await;
-            }
-            (4, Queue::Purged) if may_remove => drop(self.call(queue, Action::Purge).await),
-            (4, Queue::Recreated) if may_remove => {
-                self.call(queue, Action::DeleteQueue).await;
-                self.call(queue, Action::CreateQueue).await;
+            (3, _) if !self.is_plain() => self.set_attribute(queue).await,
+            (4, Queue::Purged | Queue::Recreated) if self.workload.may_remove() => {
+                self.remove(queue).await;
             }
             _ => {
                 if self.call(queue, Action::Describe).await == Some(Reply::NoQueue) {
                     self.call(queue, Action::CreateQueue).await;
                 }
             }
+        }
+    }
+
+    /// Changes a queue at a node that does not know yet that it is cut off, which leaves a late copy on the wire. Chance
+    /// alone seldom hits that moment.
+    async fn change_at(&mut self, node: u64) {
+        self.sdk.aim = Some(node);
+        let mut queues = self.workload.queues.iter().copied();
+        match queues.find(|queue| matches!(queue, Queue::Purged | Queue::Recreated)) {
+            Some(queue) if self.workload.may_remove() => {
+                lock(&self.workload.latest).removes_until_us = 0;
+                self.remove(queue).await;
+            }
+            _ => self.set_attribute(self.workload.queues[0]).await,
+        }
+    }
+
+    async fn set_attribute(&mut self, queue: Queue) {
+        let value = ATTRIBUTE_MIN + self.workload.next_number();
+        self.call(queue, Action::SetAttribute(value)).await;
+    }
+
+    async fn remove(&mut self, queue: Queue) {
+        if queue == Queue::Purged {
+            self.call(queue, Action::Purge).await;
+        } else {
+            self.call(queue, Action::DeleteQueue).await;
+            self.call(queue, Action::CreateQueue).await;
         }
     }
 
