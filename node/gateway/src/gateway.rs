@@ -35,6 +35,7 @@ const DESCRIPTORS_PER_ACCOUNT: usize = 7 * CLIENTS_MAX;
 const FULL_ACCOUNTS_MAX: usize = 16;
 /// How long a request waits for the members of a new cluster to agree on operations.
 const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(10);
+const AGREEMENT_PAUSE: Duration = Duration::from_millis(20);
 const BEARER_WAY: &str = "show the token of a current pass as `Authorization: Bearer TOKEN`; `posthaste pass token` prints it";
 const ANY_WAY: &str = "show the token that `posthaste pass token` prints, or sign with the keys of `posthaste pass aws`";
 
@@ -128,8 +129,12 @@ impl Gateway {
     /// Holds a request during the moment in which a new cluster has not agreed on its level.
     pub(crate) async fn await_operations(&self) {
         if *self.node.level.borrow() < LEVEL_OPERATIONS {
-            let mut level = self.node.level.clone();
-            let agreed = timeout(AGREEMENT_TIMEOUT, level.wait_for(|it| *it >= LEVEL_OPERATIONS));
+            // Polled, since a `watch` wakes several requests in an order that no simulation can replay.
+            let agreed = timeout(AGREEMENT_TIMEOUT, async {
+                while *self.node.level.borrow() < LEVEL_OPERATIONS {
+                    tokio::time::sleep(AGREEMENT_PAUSE).await;
+                }
+            });
             // Otherwise the operation itself fails, and says why.
             self.resources.lifecycle.unless_cut_off(agreed).await;
         }

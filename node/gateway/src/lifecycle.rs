@@ -2,8 +2,8 @@
 //!
 //! Next: `service` for the order of a stop, `reach` for the probe, `health` for what balancers are told.
 
-use std::sync::Arc;
-use tokio::sync::watch;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::Notify;
 
 /// How far a gateway is in stopping. It only advances.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
@@ -34,36 +34,68 @@ pub struct Lifecycle(Arc<Channels>);
 /// Two channels, so that a change of reach does not wake every idle connection.
 #[derive(Debug, Default)]
 struct Channels {
-    phase: watch::Sender<Phase>,
-    reach: watch::Sender<Reach>,
+    phase: Signal<Phase>,
+    reach: Signal<Reach>,
+}
+
+/// A value that tasks can wait for. Tokio's `watch` wakes several in a random order, which no simulation can replay.
+#[derive(Debug, Default)]
+struct Signal<T> {
+    value: Mutex<T>,
+    changed: Notify,
+}
+
+impl<T: Copy + PartialEq> Signal<T> {
+    fn lock(&self) -> MutexGuard<'_, T> {
+        self.value.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn update(&self, change: impl FnOnce(T) -> T) {
+        let mut value = self.lock();
+        let new = change(*value);
+        if std::mem::replace(&mut *value, new) != new {
+            drop(value);
+            self.changed.notify_waiters();
+        }
+    }
+
+    async fn wait_for(&self, is_awaited: impl Fn(T) -> bool) {
+        loop {
+            // Hears every change from now on, though it is not polled yet.
+            let changed = self.changed.notified();
+            if is_awaited(*self.lock()) {
+                return;
+            }
+            changed.await;
+        }
+    }
 }
 
 impl Lifecycle {
     pub(crate) fn phase(&self) -> Phase {
-        *self.0.phase.borrow()
+        *self.0.phase.lock()
     }
 
     pub(crate) fn advance(&self, phase: Phase) {
-        self.0.phase.send_modify(|present| *present = phase.max(*present));
+        self.0.phase.update(|present| phase.max(present));
     }
 
     /// Completes in this phase or a later one.
     pub(crate) async fn at(&self, phase: Phase) {
-        // Cannot fail: this holds the sender.
-        let _ = self.0.phase.subscribe().wait_for(|present| *present >= phase).await;
+        self.0.phase.wait_for(|present| present >= phase).await;
     }
 
     pub(crate) fn reach(&self) -> Reach {
-        *self.0.reach.borrow()
+        *self.0.reach.lock()
     }
 
     pub(crate) fn set_reach(&self, reach: Reach) {
-        self.0.reach.send_if_modified(|present| std::mem::replace(present, reach) != reach);
+        self.0.reach.update(|_| reach);
     }
 
     /// Completes once requests are to be refused for want of a leader.
     pub(crate) async fn cut_off(&self) {
-        let _ = self.0.reach.subscribe().wait_for(|reach| *reach == Reach::CutOff).await;
+        self.0.reach.wait_for(|reach| reach == Reach::CutOff).await;
     }
 
     /// Runs `work`; `None` if the gateway is cut off before it completes.
