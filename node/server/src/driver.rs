@@ -265,6 +265,8 @@ struct Driver<D, C, S: Service> {
     admission: Admission,
     time_servers: TimeServers,
     is_wall_wrong: bool,
+    /// Until when commands are put off while log time is a guess.
+    awaits_time_until: Option<Micros>,
     holders: Holders,
     http_url: Option<String>,
 }
@@ -339,6 +341,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             admission: Admission::default(),
             time_servers: TimeServers::default(),
             is_wall_wrong: false,
+            awaits_time_until: None,
             holders: Holders::default(),
             http_url: None,
         })
