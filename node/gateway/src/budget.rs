@@ -20,6 +20,8 @@ pub(crate) const BODY_BYTES_MAX: usize = 8 * MIB;
 pub(crate) const SMALL_BODY_BYTES: usize = 64 << 10;
 /// What a read of messages reserves at least.
 pub(crate) const FETCH_BYTES_MIN: usize = MIB;
+/// The memory of all batches of plain HTTP in flight, beyond twice their bodies. A further one waits, unparsed.
+pub(crate) const PARSED_BYTES_MAX: usize = 32 * MIB;
 /// How long a request waits for room before it is refused.
 pub(crate) const ROOM_TIMEOUT: Duration = Duration::from_secs(20);
 /// A transfer has stalled if it takes this long for [`SMALL_BODY_BYTES`].

@@ -4,7 +4,7 @@
 //! Accepting them grants nothing yet: the leader checks the token of the account's connection itself.
 
 use crate::account::{Account, CALL_TIMEOUT, CLIENTS_MAX, Dial};
-use crate::budget::Budget;
+use crate::budget::{Budget, PARSED_BYTES_MAX};
 use crate::caller::{Caller, Resources};
 use crate::config::Config;
 use crate::exchange::{Rejection, Request, is_encrypted, token_in};
@@ -88,7 +88,7 @@ impl Gateway {
             security: config.security.clone(),
             node,
             environment: Rc::new(environment),
-            parsed_bytes: tokio::sync::Semaphore::new(crate::rest::PARSED_BYTES_MAX),
+            parsed_bytes: tokio::sync::Semaphore::new(PARSED_BYTES_MAX),
             resources: Rc::new(resources),
             accounts: RefCell::default(),
             accounts_max: full_accounts_max + left,

@@ -1,7 +1,7 @@
 //! A request's way: probes at once; all others are admitted by their head, read, and given to whoever answers them.
 
 use crate::budget::{BODY_BYTES_MAX, ROOM_TIMEOUT, SMALL_BODY_BYTES};
-use crate::console::Console;
+use crate::console::{self, Console};
 use crate::exchange::{Arrival, Rejection, Request, Response};
 use crate::gateway::Gateway;
 use crate::guard::Guard;
@@ -148,7 +148,7 @@ impl Routes {
                 return answer;
             }
             self.gateway.check_member()?;
-            rest::answer(&self.gateway, request).await
+            rest::answer(&self.gateway, request, console::serves(request.uri().path())).await
         };
         answer.await.unwrap_or_else(Rejection::into_response)
     }

@@ -9,7 +9,7 @@ mod watch;
 
 use super::{Failure, STRONG, data};
 use crate::security::{Secret, Security};
-pub(super) use check::check;
+pub(super) use check::{check, open_with_a_secret, open_with_certificates};
 use engine::storage::Identity;
 use replace::Step;
 use server::program::program;

@@ -18,7 +18,7 @@ use crate::{NodeConfig, Observer, Ports};
 use engine::storage::Identity;
 use gateway::Lifecycle;
 use server::program::program;
-use server::shell::{quoted, variable};
+use server::shell::variable;
 use std::env;
 use std::ffi::OsString;
 use std::net::ToSocketAddrs;
@@ -252,13 +252,13 @@ impl Setup {
 
     fn security(&self, identity: &Identity) -> Result<Option<Security>, Failure> {
         match (Secret::of(&self.data)?, self.secret.read()?) {
-            (None, Some(_)) => return Err(open_with_a_secret(&self.data)),
+            (None, Some(_)) => return Err(secure::open_with_a_secret(&self.data)),
             // `keep` fails unless the directory already has this secret.
             (Some(_), Some(given)) => given.keep(&self.data)?,
             (Some(_), None) => {}
             (None, None) => {
                 if self.security.own_files() != OwnFiles::default() {
-                    return Err(open_with_certificates(&self.data));
+                    return Err(secure::open_with_certificates(&self.data));
                 }
                 if !self.security.insecure.unwrap_or_default() {
                     let listen = self.settings.listen.as_deref().unwrap_or(&identity.address);
@@ -348,27 +348,6 @@ impl Setup {
         tracing::info!("stopped");
         Ok(ExitCode::SUCCESS)
     }
-}
-
-pub(super) fn open_with_a_secret(data: &Path) -> Failure {
-    format!(
-        "a secret was given, and the node in {data} is one of an open cluster: leave the secret out, or stop all nodes \
-         and run `{program} secure --data {quoted}` for each",
-        data = data.display(),
-        program = program(),
-        quoted = quoted(data),
-    )
-    .into()
-}
-
-pub(super) fn open_with_certificates(data: &Path) -> Failure {
-    format!(
-        "certificates were given, and the node in {data} is one of an open cluster, which shows none: leave them out, or \
-         secure the cluster: `{program} secure --help`",
-        data = data.display(),
-        program = program(),
-    )
-    .into()
 }
 
 /// Warns if other machines can reach a node of an open cluster.

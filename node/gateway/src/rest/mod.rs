@@ -17,9 +17,7 @@ mod send;
 mod settings;
 
 pub(crate) use parameters::Parameters;
-pub(crate) use send::PARSED_BYTES_MAX;
 
-use crate::console;
 use crate::exchange::{Rejection, Request, Response, respond};
 use crate::gateway::Gateway;
 use crate::proxy;
@@ -71,8 +69,8 @@ pub(crate) fn body_bytes_max(method: &Method, path: &str) -> usize {
     }
 }
 
-/// Answers any request, if only with the way to the routes.
-pub(crate) async fn answer(gateway: &Gateway, request: &Request) -> Answer {
+/// Answers any request, if only with the way to the routes. `is_page` says that the console has a GET for its path.
+pub(crate) async fn answer(gateway: &Gateway, request: &Request, is_page: bool) -> Answer {
     let path = request.uri().path();
     // The HTTP library drops the body of a response to HEAD.
     let method = if request.method() == Method::HEAD { "GET" } else { request.method().as_str() };
@@ -86,7 +84,7 @@ pub(crate) async fn answer(gateway: &Gateway, request: &Request) -> Answer {
     let Some((_, _, names, body, handler)) =
         ROUTES.iter().find(|route| route.0 == method && fits(route.1, path))
     else {
-        return Ok(no_route(method, path));
+        return Ok(no_route(method, path, is_page));
     };
     let caller = gateway.caller(request).await?;
     headers::check(request, *body)?;
@@ -132,10 +130,10 @@ fn queue_name(segment: &str) -> Result<String, Rejection> {
 }
 
 /// Tells which methods a path has, as the answer to `OPTIONS` or as a refusal.
-fn no_route(method: &str, path: &str) -> Response {
+fn no_route(method: &str, path: &str, is_page: bool) -> Response {
     let routes = ROUTES.iter().filter(|route| path == "*" || fits(route.1, path));
     let mut methods = BTreeSet::from_iter(routes.map(|route| route.0));
-    if methods.contains("GET") || path == OPENAPI_PATH || console::serves(path) {
+    if methods.contains("GET") || path == OPENAPI_PATH || is_page {
         methods.extend(["GET", "HEAD"]);
     }
     if methods.is_empty() {
@@ -160,6 +158,7 @@ fn no_route(method: &str, path: &str) -> Response {
 #[allow(clippy::unwrap_used, reason = "a test may fail")]
 mod tests {
     use super::*;
+    use crate::console;
     use serde_json::Value;
 
     #[test]

@@ -5,6 +5,7 @@ use super::call::{Call, message_id};
 use super::headers::{self, Idempotent};
 use super::json::{self, Bounded};
 use super::parameters::millis;
+use crate::budget::PARSED_BYTES_MAX;
 use crate::exchange::Rejection;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -17,8 +18,6 @@ use std::marker::PhantomData;
 
 /// As in SQS.
 const KEY_WINDOW_MILLIS_DEFAULT: u64 = 5 * 60 * 1_000;
-/// The memory of all batches in flight, beyond twice their bodies. A further one waits, unparsed.
-pub(crate) const PARSED_BYTES_MAX: usize = 32 << 20;
 /// A batch that takes no more than this never waits.
 const PARSED_BYTES_FREE: usize = 64 << 10;
 /// What a message and a header take in memory besides their text, with their allocations and receipts.

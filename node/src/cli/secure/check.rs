@@ -2,8 +2,9 @@
 
 use super::GivenSecret;
 use crate::cli::Failure;
-use crate::cli::start::{open_with_a_secret, open_with_certificates};
 use crate::security::{OwnFiles, Secret, SecretError};
+use server::program::program;
+use server::shell::quoted;
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
@@ -46,4 +47,25 @@ fn check_secret(data: Option<&Path>, given: &GivenSecret, files: &OwnFiles) -> R
         }
         Some(_) | None => Ok(()),
     }
+}
+
+pub(in crate::cli) fn open_with_a_secret(data: &Path) -> Failure {
+    format!(
+        "a secret was given, and the node in {data} is one of an open cluster: leave the secret out, or stop all nodes \
+         and run `{program} secure --data {quoted}` for each",
+        data = data.display(),
+        program = program(),
+        quoted = quoted(data),
+    )
+    .into()
+}
+
+pub(in crate::cli) fn open_with_certificates(data: &Path) -> Failure {
+    format!(
+        "certificates were given, and the node in {data} is one of an open cluster, which shows none: leave them out, or \
+         secure the cluster: `{program} secure --help`",
+        data = data.display(),
+        program = program(),
+    )
+    .into()
 }
