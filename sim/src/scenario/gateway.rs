@@ -98,7 +98,9 @@ impl Scenario {
             cuts.into_iter()
                 .filter(|(is_cut, _)| *is_cut)
                 .for_each(|(_, cut)| self.add(at_ms, cut));
-            at_ms += stream.between(1_000, 6_000);
+            // Connections outlive a short cut, and then deliver what was written to them.
+            let (ms_min, ms_max) = stream.pick(&[(400, 1_000), (1_000, 6_000)]);
+            at_ms += stream.between(ms_min, ms_max);
             self.add(at_ms, Fault::Heal);
             at_ms += stream.between(500, 4_000);
         }
