@@ -52,7 +52,7 @@ use engine::hlc::Hlc;
 use engine::ids::{ClusterId, LogIndex, NodeId};
 use engine::limits;
 use engine::queue::Queues;
-use engine::raft::Membership;
+use engine::raft::{Body, Membership, Message};
 use engine::replica::{Effect, Event, Input, Replica};
 use engine::state_machine::StateMachine;
 use engine::storage::Identity;
@@ -265,7 +265,7 @@ struct Driver<D, C, S: Service> {
     admission: Admission,
     time_servers: TimeServers,
     is_wall_wrong: bool,
-    /// Until when commands are put off while log time is a guess.
+    /// Until when a restarted node waits for the time.
     awaits_time_until: Option<Micros>,
     holders: Holders,
     http_url: Option<String>,
@@ -406,6 +406,9 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         self.service.on_effect(self.now, &effect);
         match effect {
             Effect::Disk(job) => self.disk.submit(job),
+            // Like a lost message; the next timeout asks again.
+            Effect::Send { message: Message { body: Body::PreVoteRequest { .. }, .. }, .. }
+                if self.awaits_time() => {}
             Effect::Send { to, message } => self.peers.send(self.now.monotonic, to, &message),
             Effect::Respond { token, response } => {
                 if !self.is_handover(token, &response) && !self.is_about_users(token, &response) {

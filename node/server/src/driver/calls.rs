@@ -9,11 +9,7 @@ use bytes::Bytes;
 use engine::access::{User, Who};
 use engine::api::{Rejection, Request, Response};
 use engine::replica::Input;
-use engine::time::Micros;
 use engine::wire::client::{Call, ClientFrame, NodeStatus, ServerFrame};
-
-/// How long a leader puts commands off for want of the time. The voters may never agree on one.
-const TIME_TIMEOUT: Micros = Micros::from_secs(2);
 
 impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     pub(super) fn on_client_frame(
@@ -46,7 +42,10 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             // The client picks another node from its view of the cluster.
             return self.respond(token, Response::Rejected(Rejection::ShuttingDown));
         }
-        if matches!(asked, Request::Propose(_)) && self.awaits_time() {
+        if matches!(asked, Request::Propose(_))
+            && self.awaits_time()
+            && self.replica.raft().is_leader()
+        {
             return self.respond(token, Response::Rejected(Rejection::NotLeader { leader: None }));
         }
         self.audit(connection, &Deed::Request(&asked));
@@ -55,17 +54,6 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             return self.step(Input::Client { token, request: asked });
         }
         self.replica.request_of(self.now, who, (token, asked), &mut self.effects);
-    }
-
-    /// Whether this node was elected after a restart, and does not know the time yet. Its log time goes on from the stamp
-    /// on its disk, and will leap over the outage: a lease or a delay that began now would end with that leap.
-    fn awaits_time(&mut self) -> bool {
-        if self.replica.is_log_time_settled() || !self.replica.raft().is_leader() {
-            self.awaits_time_until = None;
-            return false;
-        }
-        let until = *self.awaits_time_until.get_or_insert(self.now.monotonic + TIME_TIMEOUT);
-        self.now.monotonic < until && self.replica.cluster_time(self.now).is_none()
     }
 
     fn tell_status(&mut self, connection: ConnectionId, request: u64) {

@@ -5,9 +5,33 @@ use crate::log;
 use crate::ports::{ClockPort, DiskPort};
 use crate::service::Service;
 use crate::time_servers::{self, TimeServers};
+use engine::agreement::LEVEL_TIME;
+use engine::ids::NodeId;
+use engine::time::Micros;
 use engine::timekeeping::TimeEffect;
 
+/// How long a restarted node waits for the time. The voters may never agree on one.
+const TIME_TIMEOUT: Micros = Micros::from_secs(2);
+
 impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
+    /// Whether this node has restarted, and should neither seek election nor take commands before it knows the time.
+    ///
+    /// As a leader it would go on from the stamp on its disk, and its followers would take that for the present. Log time
+    /// would later leap over the outage, and end the leases, delays and ages that began in between.
+    pub(super) fn awaits_time(&mut self) -> bool {
+        if self.replica.is_log_time_settled() || self.replica.agreement().level < LEVEL_TIME {
+            return false;
+        }
+        let voters = self.replica.raft().membership().incoming();
+        let is_reached = |voter: &&NodeId| **voter == self.node || self.peers.is_connected(**voter);
+        if voters.iter().filter(is_reached).count() <= voters.len() / 2 {
+            // The wait is bounded only once there are enough voters to tell the time.
+            self.awaits_time_until = None;
+        }
+        let until = *self.awaits_time_until.get_or_insert(self.now.monotonic + TIME_TIMEOUT);
+        self.now.monotonic < until && self.replica.cluster_time(self.now).is_none()
+    }
+
     pub(super) fn ask_for_time(&mut self, servers: &[String]) {
         self.replica.set_time_servers(servers.iter().map(|name| time_servers::interval(name)));
         self.time_servers = TimeServers::new(servers, &self.dialling.inbox);
