@@ -45,9 +45,11 @@ fn calls_at_a_node_that_is_cut_off_take_no_effect_after_their_answer() {
     assert!(counts.answered > 20, "only {} calls were answered", counts.answered);
 }
 
-/// In this seed a restarted leader went on from the stamp on its disk, and log time leapt later.
+/// In these seeds a restarted leader went on from the stamp on its disk, and log time leapt later.
 #[test]
 fn no_lease_or_age_ends_early_after_a_restart() {
-    let counts = run(&Scenario::for_gateway(1444)).counts;
-    assert!(counts.answered > 0, "no call was answered");
+    for seed in [119, 1444] {
+        let counts = run(&Scenario::for_gateway(seed)).counts;
+        assert!(counts.answered > 0, "seed {seed} had no call answered");
+    }
 }
