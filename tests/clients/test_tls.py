@@ -1,6 +1,7 @@
 """Clients that are strict about certificates, or know only some of TLS."""
 
 import http.client
+import shutil
 import socket
 import ssl
 import subprocess
@@ -101,7 +102,8 @@ def test_the_sdk_for_javascript_reaches_a_secured_node(cluster, tmp_path):
     code = code.replace("https://queues.example:9324", cluster.url(1, "https"))
     assert NAME not in code
     variables = variables_of_a_client(tmp_path)
-    command = ["node", "--input-type=module", "--eval", code]
+    # On the PATH of the manual, our own `node` may hide Node.js.
+    command = [shutil.which("node"), "--input-type=module", "--eval", code]
     # An import looks for packages beside its module.
     subprocess.run(command, check=True, timeout=120, env=variables, cwd=f"{variables['NODE_PATH']}/..")
     assert sqs.receive_message(QueueUrl=url)["Messages"][0]["Body"] == "one pair of boots"
