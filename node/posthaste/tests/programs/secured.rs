@@ -345,7 +345,8 @@ async fn strangers_are_sent_away_by_all_nodes_at_once_and_by_none_while_one_woul
     // The setting is also stored in the directory, where nodes read it before recovering the log.
     for node in 1..=3 {
         let plain = format!("{}/plain", cluster.data(NodeId(node)));
-        assert!(!Path::new(&plain).exists());
+        // A follower applies the entry after the leader has answered.
+        until("the node has stored the setting", async || !Path::new(&plain).exists()).await;
     }
     done(&admin, &["security", "relax"]);
     assert!(stranger.members().await.is_ok());
