@@ -14,6 +14,8 @@ pub mod agreement;
 pub mod api;
 pub mod backup;
 pub mod block;
+#[doc(hidden)]
+pub mod bound;
 mod damage;
 mod encoding;
 pub mod engine;

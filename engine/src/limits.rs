@@ -3,6 +3,9 @@
 //! Each constant documents what happens when it is reached. The limits that a deployment may lower are fields of
 //! [`Limits`], with the constant as their default.
 
+#[doc(hidden)]
+pub mod bounds;
+
 use crate::time::Micros;
 
 /// Largest body that can ever be configured, bytes. A larger body is refused as invalid.
@@ -34,6 +37,8 @@ pub const QUEUE_LABELS_BYTES_MAX: usize = 64 * 1024;
 pub const MESSAGES_PER_SEND_MAX: usize = 4_096;
 /// Most messages in one receive, browse or acknowledgement command.
 pub const MESSAGES_PER_RECEIVE_MAX: usize = 4_096;
+/// The maximum number of messages that retention drops per entry: a millisecond's work. Later entries drop the rest.
+pub const DROPS_PER_ENTRY_MAX: u32 = 4_096;
 /// Most commands in one block, and so in one client's call.
 pub const COMMANDS_PER_BLOCK_MAX: usize = 4_096;
 /// Largest block of commands, bytes: one body of the largest size plus its overhead.

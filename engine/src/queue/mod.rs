@@ -60,6 +60,7 @@ mod table;
 #[cfg(test)]
 pub(crate) mod tests;
 
+pub use crate::limits::DROPS_PER_ENTRY_MAX;
 pub use machine::Queues;
 pub use order::{
     ORDER_WINDOW_MILLIS_MAX, ORDERED_NAME_BYTES_MAX, before_waiting_rooms, order_by_sent_at,
@@ -77,4 +78,3 @@ pub use protocol::outcome::{
 };
 pub use protocol::reply::{Browsed, Delivered, Invalid, QueueInfo, Receipt, Reply, Sent};
 pub use query::Summary;
-pub use retention::DROPS_PER_ENTRY_MAX;

@@ -16,10 +16,8 @@ use super::protocol::command::Retention;
 use super::protocol::reply::Reply;
 use crate::hlc::Hlc;
 use crate::ids::Position;
+use crate::limits::bounds::DROPS_PER_ENTRY_MAX;
 use alloc::collections::BTreeSet;
-
-/// The maximum number of messages that retention drops per entry: a millisecond's work. Later entries drop the rest.
-pub const DROPS_PER_ENTRY_MAX: u32 = 4_096;
 
 /// When the oldest available message of a queue is to be dropped, and its place.
 pub(super) type Due = (Hlc, Position);
@@ -33,8 +31,8 @@ pub(super) struct Excess {
 }
 
 impl Excess {
-    pub(super) const fn new() -> Self {
-        Self { due: BTreeSet::new(), budget: DROPS_PER_ENTRY_MAX }
+    pub(super) fn new() -> Self {
+        Self { due: BTreeSet::new(), budget: DROPS_PER_ENTRY_MAX.get() }
     }
 
     /// The earliest time at which a drop may be due.
@@ -45,7 +43,8 @@ impl Excess {
 
     /// Resets the budget at the start of an entry.
     pub(super) fn renew_budget(&mut self) {
-        self.budget = DROPS_PER_ENTRY_MAX;
+        DROPS_PER_ENTRY_MAX.note_if(self.budget == 0);
+        self.budget = DROPS_PER_ENTRY_MAX.get();
     }
 }
 

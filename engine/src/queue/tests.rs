@@ -3,8 +3,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
+use super::DROPS_PER_ENTRY_MAX;
 use super::machine::EXPIRIES_PER_ADVANCE_MAX;
-use super::retention::DROPS_PER_ENTRY_MAX;
 use super::*;
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, LogIndex, MessageId, Position, Term};

@@ -27,7 +27,8 @@ use engine::agreement::{
 };
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, Position};
-use engine::queue::{Command, DROPS_PER_ENTRY_MAX, Receipt, Reply, Retention};
+use engine::limits::bounds::DROPS_PER_ENTRY_MAX;
+use engine::queue::{Command, Receipt, Reply, Retention};
 use engine::state_machine::CommandContext;
 use queue::{Holder, Name, Queue, QueueNumber, Waiting};
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
@@ -93,7 +94,7 @@ impl QueueModel {
             serial_last: 0,
             now: Hlc::ZERO,
             limited: Vec::new(),
-            drops_left: DROPS_PER_ENTRY_MAX,
+            drops_left: DROPS_PER_ENTRY_MAX.get(),
             are_ids_per_queue: false,
             level: LEVEL_MIN,
             rooms: BTreeMap::new(),
@@ -124,7 +125,7 @@ impl QueueModel {
         }
         self.continue_redrive();
         self.end_unused();
-        self.drops_left = DROPS_PER_ENTRY_MAX;
+        self.drops_left = DROPS_PER_ENTRY_MAX.get();
         self.drop_excess(now);
         while let Some((stamp, name)) = self.window.front().copied() {
             if stamp.after_millis(self.window_millis) >= now && !self.are_too_many_gone() {

@@ -1,0 +1,51 @@
+//! The bounds that the simulated run on this thread has lowered, and those that it has reached.
+
+// For the thread-local alone: a simulated run has one thread, and a sweep has several runs.
+extern crate std;
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use core::cell::RefCell;
+
+#[derive(Default)]
+struct Run {
+    values: BTreeMap<&'static str, u64>,
+    reached: BTreeSet<&'static str>,
+}
+
+std::thread_local! {
+    static RUN: RefCell<Option<Run>> = const { RefCell::new(None) };
+}
+
+/// Keeps bounds lowered on this thread until it is dropped.
+#[must_use]
+pub struct Lowered {
+    outer: Option<Run>,
+}
+
+impl Lowered {
+    /// Gives the named bounds these values, and all others their defaults.
+    pub fn new(values: impl IntoIterator<Item = (&'static str, u64)>) -> Self {
+        let run = Run { values: values.into_iter().collect(), ..Run::default() };
+        Self { outer: RUN.replace(Some(run)) }
+    }
+
+    /// The names of the bounds that were reached so far, lowered or not.
+    #[must_use]
+    pub fn reached(&self) -> BTreeSet<&'static str> {
+        RUN.with_borrow(|run| run.as_ref().map(|run| run.reached.clone()).unwrap_or_default())
+    }
+}
+
+impl Drop for Lowered {
+    fn drop(&mut self) {
+        RUN.set(self.outer.take());
+    }
+}
+
+pub(super) fn value_of(name: &str) -> Option<u64> {
+    RUN.with_borrow(|run| run.as_ref()?.values.get(name).copied())
+}
+
+pub(super) fn note_reached(name: &'static str) {
+    RUN.with_borrow_mut(|run| run.as_mut().map(|run| run.reached.insert(name)));
+}
