@@ -8,6 +8,7 @@ use crate::pass::Pass;
 use crate::tls::Wire;
 use bytes::{Buf, Bytes, BytesMut};
 use engine::ids::ClusterId;
+use engine::limits::bounds::network as bounds;
 use engine::wire::access::read_denial;
 use engine::wire::client::{Caller, ClientFrame, Greeting, Hello, Welcome, write_client_frame};
 use engine::wire::operator::{Question, write_question};
@@ -24,10 +25,6 @@ use tokio::net::TcpStream;
 /// The size of a quiet connection's read buffer. It grows to twice the longest read.
 const READ_BYTES_MIN: usize = 2 * 1024;
 const READ_BYTES_MAX: usize = 256 * 1024;
-/// Reads before other connections and callers get their turn.
-const READS_PER_TURN: usize = 8;
-/// An outbound buffer that grew beyond this is freed once it is empty.
-const KEPT_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// A connection after its handshake.
 #[derive(Debug)]
@@ -186,7 +183,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         cx: &mut Context<'_>,
         frames: &mut Vec<Frame>,
     ) -> Result<(), String> {
-        for _ in 0..READS_PER_TURN {
+        for reads in 1..=bounds::CLIENT_READS_PER_TURN.get() {
+            bounds::CLIENT_READS_PER_TURN.note(reads);
             while let Some(frame) =
                 wire::take_frame(&mut self.inbound).map_err(|error| error.to_string())?
             {
@@ -241,7 +239,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         if self.is_flushed {
             return Ok(());
         }
-        if self.outbound.capacity() > KEPT_BYTES_MAX {
+        if bounds::CLIENT_BUFFER_KEPT_BYTES.is_exceeded_by(self.outbound.capacity()) {
             self.outbound = BytesMut::new();
         }
         if let Poll::Ready(flushed) = Pin::new(&mut self.stream).poll_flush(cx) {

@@ -43,7 +43,7 @@ impl Default for Options {
 impl Options {
     /// The window within its bounds.
     pub(crate) fn window_clamped(&self) -> usize {
-        self.window.clamp(1, limits::SESSION_WINDOW)
+        self.window.clamp(1, limits::bounds::SESSION_WINDOW.get())
     }
 }
 

@@ -23,7 +23,7 @@ pub struct Declared {
     pub name: &'static str,
     /// The value in real builds.
     pub default: u64,
-    /// The lowest value at which the code still has to work.
+    /// The lowest value at which the code still has to work. For a setting it is the default.
     pub lowest: u64,
 }
 
@@ -41,6 +41,12 @@ impl<T: Copy + Ord + TryFrom<u64>> Bound<T> {
             return value;
         }
         self.default
+    }
+
+    /// Tells a simulated run if `amount` has reached the bound.
+    #[inline]
+    pub fn note(self, amount: T) {
+        self.is_reached_by(amount);
     }
 
     /// Whether `amount` has reached the bound.
@@ -72,11 +78,12 @@ impl<T: Copy + Ord + TryFrom<u64>> Bound<T> {
     }
 }
 
-/// Declares a crate's bounds as `NAME: type = default, lowest value;`, and `DECLARED`, which lists them.
+/// Declares a crate's bounds as `NAME: type = default, lowest value;`, and `DECLARED`, which lists them. A bound
+/// without `lowest` is a setting: scenarios lower it as operators do, and the code reports through `note_if` alone.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! bounds {
-    ($($(#[$doc:meta])* $name:ident: $type:ty = $default:expr, lowest $lowest:expr;)*) => {
+    ($($(#[$doc:meta])* $name:ident: $type:ty = $default:expr $(, lowest $lowest:expr)?;)*) => {
         $(
             $(#[$doc])*
             pub const $name: $crate::bound::Bound<$type> =
@@ -88,7 +95,7 @@ macro_rules! bounds {
             $crate::bound::Declared {
                 name: stringify!($name),
                 default: { let default: $type = $default; default as u64 },
-                lowest: { let lowest: $type = $lowest; lowest as u64 },
+                lowest: { let all: &[$type] = &[$($lowest,)? $default]; all[0] as u64 },
             },
         )*];
     };

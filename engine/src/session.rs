@@ -11,7 +11,7 @@ use crate::api::CommandError;
 use crate::encoding;
 use crate::hlc::Hlc;
 use crate::ids::{Sequence, SessionId, UserId};
-use crate::limits::{self, Limits};
+use crate::limits::{self, Limits, bounds};
 use crate::state_machine::{RestoreError, SnapshotReader};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -99,10 +99,11 @@ impl<R: Clone> Session<R> {
     /// If `sequence` is not the expected one, which [`check`](Self::check) accepts.
     pub fn record(&mut self, sequence: Sequence, reply: R) {
         assert!(sequence == self.expected, "only the expected command is applied");
-        if self.replies.len() == limits::SESSION_WINDOW {
+        if self.replies.len() >= bounds::SESSION_WINDOW.get() {
             self.replies.pop_front();
         }
         self.replies.push_back(reply);
+        bounds::SESSION_WINDOW.note(self.replies.len());
         self.expected = sequence.next();
     }
 
@@ -117,7 +118,7 @@ impl<R: Clone> Session<R> {
             _ => drop(self.replies.drain(..acked)),
         }
         // Release the memory of a past backlog. Halving amortises the cost of moving the remaining replies.
-        if self.replies.capacity() > REPLIES_KEPT_MIN
+        if bounds::REPLY_CAPACITY_KEPT.is_exceeded_by(self.replies.capacity())
             && self.replies.len() < self.replies.capacity() / 4
         {
             self.replies.shrink_to(self.replies.capacity() / 2);
@@ -131,9 +132,6 @@ const SNAPSHOT_VERSION_OWNED: u8 = 2;
 
 /// No counter reaches this in a cluster's lifetime; a greater value means a damaged snapshot.
 const COUNTER_MAX: u64 = 1 << 62;
-
-/// Capacity for replies that is never given back while the session is open.
-const REPLIES_KEPT_MIN: usize = 64;
 
 /// The number of a slot; [`NONE`] is none.
 type Number = u32;
@@ -250,7 +248,7 @@ impl<R: Clone> Sessions<R> {
 
     /// Inserts a session as the most recently active, evicting the least recently active if the table is full.
     fn insert(&mut self, session: Session<R>) {
-        if self.table.len() >= self.sessions_max {
+        if bounds::SESSIONS_MAX.note_if(self.table.len() >= self.sessions_max) {
             self.remove(self.least_recent);
         }
         let id = session.id;

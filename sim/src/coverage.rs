@@ -8,11 +8,14 @@
 
 mod outcomes;
 
+use crate::bounds;
 use crate::clocks::Clocks;
 use crate::history::History;
 use core::fmt;
+use engine::bound::Declared;
 use engine::engine::RoleName;
 use engine::raft::{AppendOutcome, Body, Message, Raft};
+use std::collections::BTreeSet;
 
 /// The kind of a message, split by the values that affect the receiver's decision.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -241,12 +244,14 @@ impl fmt::Display for State {
     }
 }
 
-/// A set of reached states, and the outcomes of operations and the clock accuracy of the same runs.
+/// A set of reached states, and the outcomes of operations, the bounds and the clock accuracy of the same runs.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Coverage {
     /// One bit per state; empty until a state is added.
     words: Vec<u64>,
     outcomes: u64,
+    /// The names of the bounds that were reached.
+    bounds: BTreeSet<&'static str>,
     clocks: Clocks,
 }
 
@@ -277,6 +282,17 @@ impl Coverage {
         outcomes::names().enumerate().map(|(at, name)| (name, self.outcomes >> at & 1 == 1))
     }
 
+    /// Adds the bounds that the run on this thread has reached.
+    pub(crate) fn with_reached_bounds(mut self) -> Self {
+        self.bounds.extend(engine::bound::lowered::reached());
+        self
+    }
+
+    /// The names of the bounds in `table` that no run has reached.
+    pub(crate) fn unreached_bounds(&self, table: &[Declared]) -> Vec<&'static str> {
+        table.iter().map(|bound| bound.name).filter(|name| !self.bounds.contains(name)).collect()
+    }
+
     /// The clock accuracy of the runs.
     #[must_use]
     pub fn clocks(&self) -> &Clocks {
@@ -294,6 +310,7 @@ impl Coverage {
     pub fn merge(&mut self, other: &Self) {
         self.clocks.merge(&other.clocks);
         self.outcomes |= other.outcomes;
+        self.bounds.extend(&other.bounds);
         self.words.resize(self.words.len().max(other.words.len()), 0);
         for (word, others) in self.words.iter_mut().zip(&other.words) {
             *word |= others;
@@ -326,7 +343,8 @@ impl Coverage {
         State::all().filter(|state| state.is_impossible().is_none()).count()
     }
 
-    /// A list of all states, one a line: reached, missed, or impossible and why. Then the outcomes of operations.
+    /// A list of all states, one a line: reached, missed, or impossible and why. Then the outcomes of operations, and
+    /// the bounds.
     #[must_use]
     pub fn report(&self) -> String {
         let mut report = format!("{} of {} states reached\n", self.len(), Self::possible());
@@ -341,6 +359,10 @@ impl Coverage {
         }
         for (name, is_seen) in self.outcomes() {
             report.push_str(&format!("{:<10} {name}\n", if is_seen { "seen" } else { "unseen" }));
+        }
+        for name in bounds::all().map(|bound| bound.name) {
+            let word = if self.bounds.contains(name) { "hit" } else { "not hit" };
+            report.push_str(&format!("{word:<10} {name}\n"));
         }
         report
     }

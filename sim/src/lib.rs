@@ -19,12 +19,13 @@
 //! | scenario | [`scenario`] and its [`line_parser`]; requests of clients ([`workload`]) and the operator ([`admin`]) |
 //! | worlds | [`lockstep`], `madsim`, `processes` |
 //! | rules | [`history`] with its [`envelope`]s, [`oracle`], [`outcome`] |
-//! | many runs | [`sweep`], [`watchdog`], [`coverage`], [`clocks`], [`corpus`], and the command line, [`cli`] |
+//! | many runs | [`sweep`], [`watchdog`], [`coverage`] with its `bounds`, [`clocks`], [`corpus`], and the command line, [`cli`] |
 //! | explaining a failure | [`trace`], [`report`], [`shrink`], [`determinism`] |
 //! | tools to skip | the model [`check`], planted bugs ([`mutants`]), [`bench`](mod@bench) |
 
 pub mod admin;
 pub mod bench;
+mod bounds;
 pub mod check;
 pub mod cli;
 pub mod clocks;

@@ -6,6 +6,7 @@
 //! [`Scenario::healing_ms`] the cluster must have converged.
 //! Next: [`draw`](Scenario::from_seed) makes one of a seed, `lockstep` runs it.
 
+mod bounds;
 mod draw;
 mod fault;
 mod gateway;
@@ -365,6 +366,7 @@ impl Scenario {
         for node in self.faults.iter().flat_map(|timed| timed.fault.nodes()) {
             within("faults.node", node, 1..=self.machines(), a_node)?;
         }
+        self.check_bounds()?;
         for operation in self.tape.iter().flat_map(|tape| &tape.operations) {
             let (client, clients) = (operation.client, 0..workload.clients);
             within("the client of an operation", client, clients, "below `workload.clients`")?;

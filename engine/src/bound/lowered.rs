@@ -28,18 +28,18 @@ impl Lowered {
         let run = Run { values: values.into_iter().collect(), ..Run::default() };
         Self { outer: RUN.replace(Some(run)) }
     }
-
-    /// The names of the bounds that were reached so far, lowered or not.
-    #[must_use]
-    pub fn reached(&self) -> BTreeSet<&'static str> {
-        RUN.with_borrow(|run| run.as_ref().map(|run| run.reached.clone()).unwrap_or_default())
-    }
 }
 
 impl Drop for Lowered {
     fn drop(&mut self) {
         RUN.set(self.outer.take());
     }
+}
+
+/// The names of the bounds that this thread's run has reached so far, lowered or not.
+#[must_use]
+pub fn reached() -> BTreeSet<&'static str> {
+    RUN.with_borrow(|run| run.as_ref().map(|run| run.reached.clone()).unwrap_or_default())
 }
 
 pub(super) fn value_of(name: &str) -> Option<u64> {

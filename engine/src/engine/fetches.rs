@@ -7,7 +7,7 @@
 use super::{APPLY_BYTES_PER_TURN, Effect, Effects, Engine, Fetch, FetchId, SnapshotRead};
 use crate::api::{Response, Token};
 use crate::ids::{LogIndex, NodeId};
-use crate::limits;
+use crate::limits::{self, bounds};
 use crate::record::Record;
 use crate::state_machine::{BodyRef, StateMachine};
 use crate::time::{Micros, Now};
@@ -347,10 +347,10 @@ impl<S: StateMachine> Engine<S> {
             // Raft retries at the next turn.
             return self.raft.on_fetched(follower, Vec::new(), &mut self.outputs);
         }
-        let last = LogIndex(first.0 + limits::APPEND_RECORDS_MAX as u64 - 1);
+        let last = LogIndex(first.0 + bounds::APPEND_RECORDS_MAX.get() as u64 - 1);
         let end = last.min(self.raft.durable_index()).next();
         let purpose = Purpose::Follower(follower);
-        effects.push(self.fetches.entries(purpose, first..end, limits::APPEND_BYTES_TARGET));
+        effects.push(self.fetches.entries(purpose, first..end, bounds::APPEND_BYTES_TARGET.get()));
     }
 
     #[cold]

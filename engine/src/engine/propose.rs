@@ -7,7 +7,7 @@ use super::{Effects, Engine, Served, not_leader, respond_all};
 use crate::api::{Bounded, Rejection, Response, Token};
 use crate::block::{Block, BlockKind, LENGTH_BYTES};
 use crate::ids::{LogIndex, NodeId, UserId};
-use crate::limits;
+use crate::limits::bounds;
 use crate::record::{EntryKind, RecordBuilder};
 use crate::state_machine::StateMachine;
 use crate::time::Now;
@@ -72,14 +72,14 @@ impl<S: StateMachine> Engine<S> {
     pub(super) fn propose(&mut self, now: Now, token: Token, bytes: &[u8]) -> Served<S> {
         let max = self.limits.uncommitted_bytes_max as u64;
         let used = (self.proposals.uncommitted_bytes + self.proposals.batch.payload_len()) as u64;
-        if used >= max {
+        if bounds::UNCOMMITTED_BYTES_MAX.note_if(used >= max) {
             let what = Bounded::UncommittedBytes;
             return Err(Response::Rejected(Rejection::Full { what, used, max }));
         }
         self.check_block(now, bytes)?;
         let would_be = self.proposals.batch.payload_len() + LENGTH_BYTES + bytes.len();
-        if would_be > limits::RECORD_PAYLOAD_BYTES_MAX {
-            self.seal(now);
+        if bounds::BATCH_BYTES_MAX.is_exceeded_by(would_be) {
+            self.seal_open_batch(now);
         }
         let len = u32::try_from(bytes.len()).expect("a checked block fits a record");
         let payload = self.proposals.batch.payload_mut();
@@ -87,7 +87,8 @@ impl<S: StateMachine> Engine<S> {
         payload.extend_from_slice(bytes);
         self.proposals.tokens.push_back(token);
         self.proposals.batch_blocks += 1;
-        if self.proposals.batch.payload_len() >= self.limits.batch_bytes_target {
+        let is_full = self.proposals.batch.payload_len() >= self.limits.batch_bytes_target;
+        if bounds::BATCH_BYTES_TARGET.note_if(is_full) {
             self.seal(now);
         }
         Ok(())
@@ -122,7 +123,7 @@ impl<S: StateMachine> Engine<S> {
         let settled_index = self.raft.durable_index().max(self.raft.commit_index());
         // Until the log reaches an installed snapshot, it ends before the commit index.
         let unsettled = self.raft.last_index().0.saturating_sub(settled_index.0);
-        let is_disk_busy = unsettled >= limits::UNSETTLED_RECORDS_MAX;
+        let is_disk_busy = bounds::UNSETTLED_RECORDS_MAX.is_reached_by(unsettled);
         if !is_disk_busy {
             self.seal_open_batch(now);
         }

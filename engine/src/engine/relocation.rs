@@ -29,7 +29,7 @@ use super::{Effect, Effects, Engine};
 use crate::block;
 use crate::encoding::reader::Reader;
 use crate::ids::{LogIndex, Position};
-use crate::limits::RECORD_PAYLOAD_BYTES_MAX;
+use crate::limits::{RECORD_PAYLOAD_BYTES_MAX, bounds};
 use crate::record::{EntryKind, Record, RecordBuilder};
 use crate::state_machine::{BodyRef, CommandContext, StateMachine};
 use crate::time::{Micros, Now};
@@ -40,12 +40,6 @@ use bytes::Bytes;
 const PAYLOAD_VERSION: u8 = 1;
 /// The header before each body in a payload.
 const ITEM_HEADER_BYTES: usize = 16;
-
-/// A relocation entry is closed at this size, so that it does not noticeably delay clients' entries.
-const ENTRY_BYTES_TARGET: usize = 256 * 1024;
-
-/// The most sparse entries per pass; newer ones are left to the next pass.
-const SPARSE_MAX: usize = 65_536;
 
 /// An entry is sparse if less than 1/`SPARSE` of its bytes is live.
 const SPARSE: u64 = 2;
@@ -103,7 +97,7 @@ impl Relocation {
     /// The payload of the next entry.
     fn fill(&mut self, payload: &mut Vec<u8>) {
         payload.push(PAYLOAD_VERSION);
-        while payload.len() < ENTRY_BYTES_TARGET
+        while !bounds::RELOCATION_BYTES_TARGET.is_reached_by(payload.len())
             && let Some((from, body)) = self.bodies.pop_front()
         {
             self.bodies_bytes -= ITEM_HEADER_BYTES + body.len();
@@ -207,7 +201,7 @@ impl<S: StateMachine> Engine<S> {
         for (index, dead_bytes) in sparse {
             self.relocation.dead_bytes += dead_bytes;
             self.relocation.sparse.insert(*index);
-            if self.relocation.sparse.len() > SPARSE_MAX {
+            if bounds::SPARSE_ENTRIES_MAX.is_exceeded_by(self.relocation.sparse.len()) {
                 self.relocation.sparse.pop_last();
             }
         }
@@ -226,7 +220,8 @@ impl<S: StateMachine> Engine<S> {
     /// Reads the next sparse entry, or appends the bodies collected so far.
     fn move_bodies(&mut self, now: Now, effects: &mut Effects<S>) {
         let relocation = &mut self.relocation;
-        let has_room = relocation.bodies_bytes < ENTRY_BYTES_TARGET && relocation.budget_bytes > 0;
+        let has_room = relocation.bodies_bytes < bounds::RELOCATION_BYTES_TARGET.get()
+            && relocation.budget_bytes > 0;
         let next = if has_room { relocation.sparse.pop_first() } else { None };
         if let Some(index) = next {
             let Some(record) = self.in_memory(index).cloned() else {

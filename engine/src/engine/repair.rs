@@ -15,7 +15,7 @@ use super::index_set::IndexSet;
 use super::repair_count::RepairCount;
 use super::{Effect, Effects, Engine, Event};
 use crate::ids::{LogIndex, NodeId, Term};
-use crate::limits;
+use crate::limits::bounds;
 use crate::raft::{Body, Message, Recovered};
 use crate::record::Record;
 use crate::state_machine::StateMachine;
@@ -128,7 +128,7 @@ impl Repair {
     }
 
     fn has_room(&self) -> bool {
-        self.archiving_bytes < limits::INFLIGHT_BYTES_MAX
+        !bounds::REPAIR_WAITING_BYTES_MAX.is_reached_by(self.archiving_bytes)
     }
 
     /// The entries to ask `node` for, at most one request's worth; `urgent` ones first.
@@ -137,13 +137,14 @@ impl Repair {
             let is_absent = self.absent.get(index).is_some_and(|it| it.nodes.contains(&node));
             *index <= last && !is_absent && !self.archiving.contains_key(index)
         };
+        let count_max = bounds::RECORDS_REQUEST_MAX.get();
         let urgent = urgent.iter().copied().filter(|index| self.missing.contains(*index));
-        let mut wanted: Vec<LogIndex> =
-            urgent.filter(is_wanted).take(limits::RECORDS_REQUEST_MAX).collect();
+        let mut wanted: Vec<LogIndex> = urgent.filter(is_wanted).take(count_max).collect();
         if wanted.is_empty() {
             let all = self.missing.iter_from(LogIndex::ZERO).take_while(|index| *index <= last);
-            wanted = all.filter(is_wanted).take(limits::RECORDS_REQUEST_MAX).collect();
+            wanted = all.filter(is_wanted).take(count_max).collect();
         }
+        bounds::RECORDS_REQUEST_MAX.note(wanted.len());
         wanted
     }
 }

@@ -6,7 +6,7 @@
 use super::fetches::{Purpose, take_run};
 use super::{Effect, Effects, Engine};
 use crate::ids::{LogIndex, NodeId};
-use crate::limits;
+use crate::limits::bounds;
 use crate::raft::{Body, Message};
 use crate::record::Record;
 use crate::state_machine::StateMachine;
@@ -60,7 +60,7 @@ impl<S: StateMachine> Engine<S> {
     fn continue_serving(&mut self, to: NodeId, mut serving: Serving, effects: &mut Effects<S>) {
         while let Some(index) = serving.indices.get(serving.done).copied() {
             // Stop when the message is full, or at an entry not known to be committed, which may still be replaced.
-            let is_full = serving.bytes >= limits::APPEND_BYTES_TARGET;
+            let is_full = bounds::APPEND_BYTES_TARGET.is_reached_by(serving.bytes);
             if index > self.raft.commit_index() || is_full {
                 break;
             }
@@ -71,7 +71,7 @@ impl<S: StateMachine> Engine<S> {
             } else {
                 let mut rest = serving.indices[serving.done..].iter().peekable();
                 let run = take_run(&mut rest).expect("`index` is left");
-                let bytes_max = limits::APPEND_BYTES_TARGET - serving.bytes;
+                let bytes_max = bounds::APPEND_BYTES_TARGET.get() - serving.bytes;
                 self.serving.under_way.insert(to, serving);
                 return effects.push(self.fetches.entries(Purpose::Member(to), run, bytes_max));
             }

@@ -1,4 +1,7 @@
-//! The engine's bounds and rations that the simulator lowers; see [`Bound`](crate::bound::Bound).
+//! The bounds and rations that the simulator lowers; see [`Bound`](crate::bound::Bound). Here are the engine's.
+
+pub mod gateway;
+pub mod network;
 
 crate::bounds! {
     // ---- Work in one turn or entry. What is left waits for the next.
@@ -6,7 +9,47 @@ crate::bounds! {
     /// Messages that one entry drops for the limits of their queues.
     DROPS_PER_ENTRY_MAX: u32 = super::DROPS_PER_ENTRY_MAX, lowest 1;
 
+    // ---- Sessions and deliveries.
+
+    /// Sessions before the idlest is expired.
+    SESSIONS_MAX: usize = super::SESSIONS_MAX;
+    /// Commands of one session that may be unanswered; also the replies remembered for it.
+    SESSION_WINDOW: usize = super::SESSION_WINDOW, lowest 1;
+    /// Capacity for replies that is never given back while the session is open.
+    REPLY_CAPACITY_KEPT: usize = 64, lowest 0;
+    /// Body bytes in one reply to receive or browse; further messages wait for the next call.
+    DELIVERY_BYTES_TARGET: usize = super::DELIVERY_BYTES_TARGET, lowest 100;
+    /// Deadlines in one part of their list: 6 KiB, which bounds the bytes shifted by a change in the middle.
+    DEADLINES_PER_PART_MAX: usize = 256, lowest 4;
+
     // ---- State.
+
+    // ---- Consensus.
+
+    /// A batch takes no further block once it has this many payload bytes.
+    BATCH_BYTES_TARGET: usize = super::BATCH_BYTES_TARGET;
+    /// A block that would take a batch beyond this many bytes begins the next.
+    BATCH_BYTES_MAX: usize = super::RECORD_PAYLOAD_BYTES_MAX, lowest 100;
+    /// Uncommitted bytes at which a leader refuses further commands.
+    UNCOMMITTED_BYTES_MAX: usize = super::UNCOMMITTED_BYTES_MAX;
+    /// Once this many records are neither durable on the leader nor committed, small batches wait and grow.
+    UNSETTLED_RECORDS_MAX: u64 = super::UNSETTLED_RECORDS_MAX, lowest 1;
+    /// Recent records kept in memory, bytes.
+    LOG_CACHE_BYTES_MAX: usize = super::LOG_CACHE_BYTES_MAX;
+    /// Entries in flight to one follower.
+    INFLIGHT_ENTRIES_MAX: u64 = super::INFLIGHT_ENTRIES_MAX;
+    /// Bytes in flight to one follower.
+    INFLIGHT_BYTES_MAX: usize = super::INFLIGHT_BYTES_MAX;
+    /// Records in one append message.
+    APPEND_RECORDS_MAX: usize = super::APPEND_RECORDS_MAX, lowest 1;
+    /// A message with records takes no further one once it has this many bytes.
+    APPEND_BYTES_TARGET: usize = super::APPEND_BYTES_TARGET, lowest 100;
+    /// Unconfirmed read rounds whose start is kept for the lease. An older one extends no lease.
+    READ_ROUNDS_MAX: usize = 64, lowest 1;
+    /// Voters after a change.
+    VOTERS_MAX: usize = super::VOTERS_MAX, lowest 1;
+    /// Members after a change.
+    MEMBERS_MAX: usize = super::MEMBERS_MAX, lowest 1;
 
     // ---- Replication.
 
@@ -14,7 +57,54 @@ crate::bounds! {
 
     // ---- Reading bodies.
 
+    // ---- Repair, cleaning and relocation.
+
+    /// Records in one repair request.
+    RECORDS_REQUEST_MAX: usize = super::RECORDS_REQUEST_MAX, lowest 1;
+    /// Repair asks for nothing while this many bytes wait to be written.
+    REPAIR_WAITING_BYTES_MAX: usize = super::INFLIGHT_BYTES_MAX, lowest 100;
+    /// A flush carries repairs up to this many bytes, or up to the size of its new entries if that is more.
+    REPAIRED_BYTES_PER_FLUSH: u64 = 1024 * 1024, lowest 100;
+    /// Bytes that segments may hold beyond the log plus twice the archive, before cleaning begins.
+    SLACK_BYTES: u64 = super::SLACK_BYTES;
+    /// Bytes of live records that one job of cleaning reads.
+    CLEANING_READ_BYTES_MAX: u64 = 1024 * 1024, lowest 100;
+    /// Read operations in one job of cleaning.
+    CLEANING_READS_MAX: usize = 64, lowest 1;
+    /// Cleaning starts no read while this many bytes wait to be written: enough for a large flush.
+    CLEANING_WAITING_BYTES_MAX: u64 = 4 * 1024 * 1024, lowest 100;
+    /// A flush may always carry this many moved bytes, so that cleaning also progresses on an idle node.
+    MOVED_BYTES_PER_FLUSH: u64 = 64 * 1024, lowest 100;
+    /// A relocation entry is closed at this size, so that it does not noticeably delay clients' entries. It has to
+    /// outweigh a record's header, or it would be sparse itself.
+    RELOCATION_BYTES_TARGET: usize = 256 * 1024, lowest 400;
+    /// Sparse entries in one pass of relocation; newer ones are left to the next pass.
+    SPARSE_ENTRIES_MAX: usize = 65_536, lowest 1;
+
     // ---- Storage.
+
+    /// The size of a segment file.
+    SEGMENT_BYTES_MAX: u64 = super::SEGMENT_BYTES_MAX;
+    /// A larger flush gets no filler: writing its bytes twice would cost more than the sync saves.
+    FILLED_FLUSH_BYTES_MAX: u64 = 32 * 1024, lowest 256;
+    /// Filler at the end of a segment, bytes.
+    FILLER_BYTES_MAX: u64 = 256 * 1024, lowest 256;
+    /// Places of archived records in one chunk; a full chunk is split.
+    PLACES_PER_CHUNK_MAX: usize = 512, lowest 4;
+    /// Bytes that recovery reads at a time.
+    SCAN_WINDOW_BYTES: usize = 4 * 1024 * 1024, lowest 200;
+    /// The greatest step from one segment's number to the next. A directory with a greater one is refused.
+    SEGMENT_GAP_MAX: u64 = 1 << 16, lowest 1;
+    /// Consecutive missing entries that are kept as holes. After a larger gap the log restarts.
+    HOLE_ENTRIES_MAX: u64 = 1 << 20, lowest 1;
+    /// Places of damage that recovery reports.
+    RECOVERY_DAMAGES_MAX: usize = 1_000, lowest 1;
+    /// The target duration of one scrub of the whole store, milliseconds.
+    SCRUB_ROUND_MILLIS: u64 = super::SCRUB_ROUND.as_millis(), lowest 500;
+    /// Bytes that one job of scrubbing reads.
+    SCRUB_PIECE_BYTES: usize = super::SCRUB_PIECE_BYTES, lowest 512;
+    /// Damaged headers that scrubbing remembers, so that each is reported once. Further ones are not reported.
+    SCRUB_DAMAGES_MAX: usize = 1_000, lowest 1;
 
     // ---- Time.
 }

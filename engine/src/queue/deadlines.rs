@@ -7,13 +7,11 @@
 
 use crate::hlc::Hlc;
 use crate::ids::Position;
+use crate::limits::bounds;
 use alloc::collections::VecDeque;
 
 /// When the hold on a message ends. The position makes each deadline unique.
 pub(super) type Deadline = (Hlc, Position);
-
-/// 6 KiB per part, which bounds the bytes shifted by a change in the middle.
-const PART_LEN_MAX: usize = 256;
 
 /// The deadlines of all holds.
 #[derive(Debug)]
@@ -49,7 +47,7 @@ impl Deadlines {
         let at = self.part_of(&deadline);
         let part = &mut self.parts[at];
         let is_last = part.back() < Some(&deadline);
-        if part.len() == PART_LEN_MAX {
+        if bounds::DEADLINES_PER_PART_MAX.is_reached_by(part.len()) {
             return self.insert_into_full(at, deadline);
         }
         if is_last {
@@ -63,9 +61,10 @@ impl Deadlines {
     fn insert_into_full(&mut self, at: usize, deadline: Deadline) {
         let part = &mut self.parts[at];
         let place = place_in(part, &deadline);
-        let mut second = VecDeque::with_capacity(PART_LEN_MAX);
-        if place < PART_LEN_MAX {
-            second.extend(part.drain(PART_LEN_MAX / 2..));
+        let len = part.len();
+        let mut second = VecDeque::with_capacity(len);
+        if place < len {
+            second.extend(part.drain(len / 2..));
         }
         match place.checked_sub(part.len()) {
             Some(place) => second.insert(place, deadline),
@@ -87,7 +86,7 @@ impl Deadlines {
             part.remove(place);
         }
         self.len -= 1;
-        if part.len() < PART_LEN_MAX / 4 {
+        if part.len() < bounds::DEADLINES_PER_PART_MAX.get() / 4 {
             self.join(at);
         }
         true
@@ -98,7 +97,9 @@ impl Deadlines {
         let small = self.parts[at].len();
         if self.parts.len() > 1 && small == 0 {
             self.parts.remove(at);
-        } else if at > 0 && self.parts[at - 1].len() + small <= PART_LEN_MAX / 2 {
+        } else if at > 0
+            && self.parts[at - 1].len() + small <= bounds::DEADLINES_PER_PART_MAX.get() / 2
+        {
             let part = self.parts.remove(at).expect("the part exists");
             self.parts[at - 1].extend(part);
         }
@@ -159,7 +160,7 @@ mod tests {
                 prop_assert_eq!(deadlines.len(), set.len());
             }
             let parts = deadlines.parts.len();
-            prop_assert!(parts <= 1 + set.len() * 8 / PART_LEN_MAX, "{parts} for {}", set.len());
+            prop_assert!(parts <= 1 + set.len() * 8 / bounds::DEADLINES_PER_PART_MAX.get(), "{parts} for {}", set.len());
             while let Some(first) = set.pop_first() {
                 prop_assert_eq!(deadlines.first(), Some(first));
                 prop_assert!(deadlines.remove(first));

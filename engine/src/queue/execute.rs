@@ -16,7 +16,7 @@ use super::protocol::operation_codec::{OperationView, TAG_OPERATION};
 use super::protocol::reply::{Delivered, Invalid, Receipt, Reply, Sent};
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, MessageId, Position};
-use crate::limits;
+use crate::limits::{self, bounds};
 use crate::state_machine::CommandContext;
 use alloc::vec::Vec;
 use hashbrown::hash_table::Entry;
@@ -208,7 +208,8 @@ impl Queues {
         while let Some(number) = self.next_to_deliver(line, &mut last) {
             let wait = &self.messages[number];
             bytes += wait.len as usize;
-            let is_full = bytes > limits::DELIVERY_BYTES_TARGET && !deliveries.is_empty();
+            let is_full =
+                bounds::DELIVERY_BYTES_TARGET.is_exceeded_by(bytes) && !deliveries.is_empty();
             if is_full || deliveries.len() == max as usize {
                 break;
             }

@@ -11,7 +11,7 @@ use super::protocol::outcome::{Description, Detail, Lease, Outcome, Refusal};
 use super::protocol::reply::{Browsed, Invalid, QueueInfo, Reply};
 use crate::hlc::Hlc;
 use crate::ids::{MessageId, Position};
-use crate::limits;
+use crate::limits::{self, bounds};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::ops::Bound;
@@ -161,7 +161,7 @@ impl Queues {
         let mut bytes = 0;
         for number in self.lines[line as usize].after(&self.messages, after).take(max as usize) {
             bytes += self.messages[number].len as usize;
-            if bytes > limits::DELIVERY_BYTES_TARGET && !found.is_empty() {
+            if bounds::DELIVERY_BYTES_TARGET.is_exceeded_by(bytes) && !found.is_empty() {
                 break;
             }
             moved.extend(self.messages.moved_to(number).map(|place| (found.len(), place)));

@@ -10,6 +10,7 @@ use super::persist::{HardState, IoId, Persist, Recovered};
 use super::snapshot::{Reset, SnapshotMeta};
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, LogPosition, Term, term_in_runs};
+use crate::limits::bounds;
 use crate::record::{EntryKind, Record};
 use crate::time::Micros;
 use alloc::boxed::Box;
@@ -245,7 +246,9 @@ impl Log {
     /// is read back when needed.
     pub(super) fn trim_cache(&mut self, bytes_max: usize) {
         // The index is counted, not read: the oldest record has long left the processor's cache.
-        while self.cache_bytes > bytes_max && self.cache_first() <= self.durable_index {
+        while bounds::LOG_CACHE_BYTES_MAX.note_if(self.cache_bytes > bytes_max)
+            && self.cache_first() <= self.durable_index
+        {
             let record = self.cache.pop_front().expect("checked by the loop");
             self.cache_bytes -= record.bytes().len();
         }

@@ -7,7 +7,7 @@
 
 use crate::encoding::{self, WireError};
 use crate::ids::NodeId;
-use crate::limits::{MEMBERS_MAX, VOTERS_MAX};
+use crate::limits::{MEMBERS_MAX, VOTERS_MAX, bounds};
 use alloc::string::String;
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
@@ -314,7 +314,8 @@ impl Membership {
             next.keep_departing(self);
         }
         let (voters, members) = (next.voters.len(), next.members.len());
-        if voters > VOTERS_MAX || members > MEMBERS_MAX {
+        if bounds::VOTERS_MAX.is_exceeded_by(voters) || bounds::MEMBERS_MAX.is_exceeded_by(members)
+        {
             return Err(ChangeError::TooMany { voters: voters as u64, members: members as u64 });
         }
         Ok(next)

@@ -5,7 +5,7 @@
 use super::message::Standing;
 use super::snapshot::SnapshotMeta;
 use crate::ids::{LogIndex, NodeId};
-use crate::limits::Limits;
+use crate::limits::{Limits, bounds};
 use crate::time::Micros;
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -219,7 +219,9 @@ impl Progress {
         match &self.flow {
             Flow::Probe | Flow::Snapshot(_) => false,
             Flow::Replicate(window) => {
-                self.room_entries(limits) > 0 && window.bytes < limits.inflight_bytes_max
+                !bounds::INFLIGHT_ENTRIES_MAX.note_if(self.room_entries(limits) == 0)
+                    && !bounds::INFLIGHT_BYTES_MAX
+                        .note_if(window.bytes >= limits.inflight_bytes_max)
             }
         }
     }

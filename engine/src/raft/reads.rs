@@ -9,12 +9,10 @@ use super::message::Body;
 use super::role::{ReadRequest, ReadRound, Reader, Role};
 use super::{Output, Raft};
 use crate::ids::{LogIndex, NodeId, Token};
+use crate::limits::bounds;
 use crate::time::Micros;
 use alloc::vec;
 use alloc::vec::Vec;
-
-/// How many rounds' start times are kept for the lease. A leader steps down long before that many are unconfirmed.
-const ROUNDS_REMEMBERED_MAX: usize = 64;
 
 impl Raft {
     /// Asks to read linearizably; the token comes back in [`Output::ReadsReady`] or
@@ -76,7 +74,7 @@ impl Raft {
         reads.round += 1;
         if has_leases {
             reads.begun.push_back((reads.round, now));
-            if reads.begun.len() > ROUNDS_REMEMBERED_MAX {
+            if bounds::READ_ROUNDS_MAX.is_exceeded_by(reads.begun.len()) {
                 reads.begun.pop_front();
             }
         }

@@ -9,7 +9,7 @@ use super::role::Role;
 use super::snapshot::SnapshotMeta;
 use super::{Output, Raft};
 use crate::ids::{LogIndex, LogPosition, NodeId};
-use crate::limits;
+use crate::limits::bounds;
 use crate::record::Record;
 use crate::time::Micros;
 use alloc::boxed::Box;
@@ -74,9 +74,10 @@ impl Raft {
                 out.push(Output::Fetch { follower: to, first });
                 return;
             }
-            let records_max = progress.room_entries(limits).min(limits::APPEND_RECORDS_MAX);
-            let bytes_max = limits::APPEND_BYTES_TARGET.min(limits.inflight_bytes_max);
+            let records_max = progress.room_entries(limits).min(bounds::APPEND_RECORDS_MAX.get());
+            let bytes_max = bounds::APPEND_BYTES_TARGET.get().min(limits.inflight_bytes_max);
             let run = self.log.cached_run(first, records_max, bytes_max);
+            bounds::APPEND_RECORDS_MAX.note(run.len());
             self.send_records(to, run, out);
         }
     }

@@ -6,7 +6,7 @@
 use super::{Effect, Effects, Event, Replica};
 use crate::engine::{self, Fetch, SnapshotRead};
 use crate::ids::LogIndex;
-use crate::limits;
+use crate::limits::bounds;
 use crate::record::Record;
 use crate::state_machine::StateMachine;
 use crate::storage::disk::{DiskError, DiskOp, FileName};
@@ -104,13 +104,15 @@ impl<S: StateMachine> Replica<S> {
             return;
         }
         let id = self.next_job();
+        let round = Micros::from_millis(bounds::SCRUB_ROUND_MILLIS.get());
         let Some((job, plan)) = self.store.plan_scrub(id) else {
-            self.scrub_at = Some(now.monotonic + SCRUB_REST);
+            bounds::SCRUB_ROUND_MILLIS.note_if(true);
+            self.scrub_at = Some(now.monotonic + SCRUB_REST.min(round));
             return;
         };
-        let share = u128::from(plan.kept_bytes()) * u128::from(limits::SCRUB_ROUND.0)
+        let share = u128::from(plan.kept_bytes()) * u128::from(round.0)
             / u128::from(self.store.scrubbed_bytes().max(1));
-        let by_round = u64::try_from(share).map_or(limits::SCRUB_ROUND, Micros);
+        let by_round = u64::try_from(share).map_or(round, Micros);
         // The rate limit also counts the gaps that are read between records.
         let read_bytes: u64 = job.ops.iter().map(read_len).sum();
         let by_rate = Micros(read_bytes * 1_000_000 / self.scrub_bytes_per_second);

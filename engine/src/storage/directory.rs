@@ -10,12 +10,10 @@ use super::identity::Identity;
 use super::log::Vote;
 use super::prefix::if_intact;
 use crate::ids::LogIndex;
+use crate::limits::bounds;
 use alloc::collections::BTreeMap;
 use bytes::Bytes;
 use core::ops::RangeInclusive;
-
-/// Most consecutive missing segments. A directory with a larger gap is refused.
-const SEGMENTS_MISSING_MAX: u64 = 1 << 16;
 
 /// The files of a directory with their lengths, each kind in ascending order.
 pub(super) struct Files(BTreeMap<FileName, u64>);
@@ -58,7 +56,7 @@ impl Files {
         let mut numbers = self.segments().map(|(number, _)| number);
         let first = numbers.find(|it| *it >= SEGMENT_FIRST).ok_or(missing(SEGMENT_FIRST))?;
         let last = numbers.try_fold(first, |before, number| {
-            if number - before > SEGMENTS_MISSING_MAX {
+            if bounds::SEGMENT_GAP_MAX.is_exceeded_by(number - before) {
                 Err(missing(before + 1))
             } else {
                 Ok(number)

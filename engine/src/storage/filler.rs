@@ -16,16 +16,13 @@
 //! only where no whole flush is.
 
 use super::format::FLUSH_ALIGNMENT;
+use crate::limits::bounds;
 use bytes::Bytes;
 
 /// The second half of each unit. Its last byte is rare at the end of a message: no UTF-8 has it.
 const MARK: [u8; 32] = *b"Posthaste: nothing written yet.\xff";
-/// A larger flush gets no filler: writing its bytes twice would cost more than the sync saves.
-const FLUSH_BYTES_MAX: u64 = 32 * 1024;
 /// Filler is written for this many more flushes of the same size.
 const FLUSHES_AHEAD: u64 = 32;
-/// The most filler at the end of a segment.
-const BYTES_MAX: u64 = 256 * 1024;
 
 static UNITS: [[[u8; 32]; 2]; 256] = [[[0; 32], MARK]; 256];
 
@@ -43,10 +40,11 @@ pub(super) fn is_left_in(flush: &[u8]) -> bool {
 
 /// Bytes of filler for a flush that grows its file, if there is `room` for so many behind it.
 pub(super) fn bytes_after(flush_bytes: u64, room: u64) -> u64 {
-    if flush_bytes > FLUSH_BYTES_MAX {
+    if bounds::FILLED_FLUSH_BYTES_MAX.is_exceeded_by(flush_bytes) {
         return 0;
     }
-    (flush_bytes * FLUSHES_AHEAD).min(BYTES_MAX).min(room - room % FLUSH_ALIGNMENT as u64)
+    let bytes = bounds::FILLER_BYTES_MAX.cap(flush_bytes * FLUSHES_AHEAD).min(room);
+    bytes - bytes % FLUSH_ALIGNMENT as u64
 }
 
 /// So many bytes of filler, as parts of a write.

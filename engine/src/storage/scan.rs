@@ -24,13 +24,12 @@ use super::prefix::if_intact;
 use crate::damage::Damage;
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Term};
+use crate::limits::bounds;
 use crate::record::{EntryKind, RECORD_HEADER_BYTES, Record, RecordError};
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// Bytes that are read at a time.
-const WINDOW_BYTES: usize = 4 * 1024 * 1024;
 /// An aligned run of this many zeros may be an unwritten part of a torn flush. Sector sizes are multiples of it.
 const BLANK_BYTES: usize = 32;
 
@@ -145,7 +144,7 @@ impl<'a, D: Disk> Window<'a, D> {
         if start < self.offset || end > self.offset + self.bytes.len() {
             // Free the buffer first, so that the read can reuse its memory.
             self.bytes = Bytes::new();
-            let len = (end - start).max(WINDOW_BYTES).min(self.len - start);
+            let len = bounds::SCAN_WINDOW_BYTES.cap(self.len - start).max(end - start);
             let op = DiskOp::Read { file: self.file, offset: start as u64, len };
             self.bytes = self.disk.perform(&op)?;
             self.offset = start;

@@ -7,6 +7,7 @@ use crate::traffic::Traffic;
 use client::{Client, ConnectError, Description, Options, Pass, QueueError};
 use engine::access::User;
 use engine::ids::ClusterId;
+use engine::limits::bounds::gateway as bounds;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -20,10 +21,6 @@ pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(25);
 pub(crate) const CLIENTS_MAX: usize = 4;
 /// The receives that one client keeps in flight.
 const RECEIVES_PER_CLIENT: usize = 4;
-/// The cached descriptions of one account. The cache starts again when it is full.
-const CACHE_BYTES_MAX: usize = 4 << 20;
-/// Queues without a request whose traffic is remembered.
-const IDLE_TRAFFIC_MAX: usize = 1_024;
 /// An estimate for a description without attributes and tags.
 const DESCRIPTION_BYTES: usize = 1 << 10;
 
@@ -89,7 +86,7 @@ impl Account {
             cache: RefCell::default(),
             cache_bytes: Cell::new(0),
             traffic: RefCell::default(),
-            traffic_max: Cell::new(IDLE_TRAFFIC_MAX),
+            traffic_max: Cell::new(bounds::IDLE_TRAFFIC_MAX.get()),
         })
     }
 
@@ -115,9 +112,9 @@ impl Account {
         if let Some(traffic) = all.get(queue) {
             return traffic.clone();
         }
-        if all.len() >= self.traffic_max.get() {
+        if bounds::IDLE_TRAFFIC_MAX.note_if(all.len() >= self.traffic_max.get()) {
             all.retain(|_, traffic| Rc::strong_count(traffic) > 1);
-            self.traffic_max.set(all.len() + IDLE_TRAFFIC_MAX);
+            self.traffic_max.set(all.len() + bounds::IDLE_TRAFFIC_MAX.get());
         }
         all.entry(queue.to_owned()).or_default().clone()
     }
@@ -133,7 +130,9 @@ impl Account {
         self.cache_bytes.update(|bytes| bytes - old.as_ref().map_or(0, |old| old.bytes()));
         let filled_at = Cell::new(old.and_then(|old| old.filled_at.get()));
         let known = Rc::new(Known { description: described?, filled_at });
-        if self.cache_bytes.get() + known.bytes() > CACHE_BYTES_MAX {
+        if bounds::DESCRIPTION_CACHE_BYTES_MAX
+            .is_exceeded_by(self.cache_bytes.get() + known.bytes())
+        {
             cache.clear();
             self.cache_bytes.set(0);
         }

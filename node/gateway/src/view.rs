@@ -3,6 +3,7 @@
 use engine::access::Access;
 use engine::engine::Status;
 use engine::ids::LogIndex;
+use engine::limits::bounds::gateway as bounds;
 use engine::queue::{Queues, Reply};
 use engine::raft::{Body, Message};
 use engine::replica::{Effect, Event, Input, Replica};
@@ -14,8 +15,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-/// Inspections that wait for the node's next turn; further ones wait for a place.
-const INSPECTIONS_MAX: usize = 64;
 const CLOCK_INTERVAL: Micros = Micros::from_millis(250);
 
 type Inspection = Box<dyn FnOnce(Now, &Replica<Queues>) + Send>;
@@ -53,7 +52,7 @@ struct Publisher {
 
 /// A view, and the observer that feeds it.
 pub(crate) fn open() -> (NodeView, Box<dyn Observer>) {
-    let (inspections, pending) = mpsc::channel(INSPECTIONS_MAX);
+    let (inspections, pending) = mpsc::channel(bounds::INSPECTIONS_MAX.get());
     let (access, level, clock, clock_due, facts) = Default::default();
     let publisher = Publisher { access, level, clock, clock_due, facts, inspections: pending };
     let view = NodeView {
@@ -150,8 +149,9 @@ impl Observer for Publisher {
             let time = replica.cluster_time(now);
             self.clock.send_replace(time.map(|it| (Instant::now(), it.claim.middle().as_millis())));
         }
-        for _ in 0..INSPECTIONS_MAX {
+        for count in 1..=bounds::INSPECTIONS_MAX.get() {
             let Ok(inspection) = self.inspections.try_recv() else { break };
+            bounds::INSPECTIONS_MAX.note(count);
             inspection(now, replica);
         }
     }

@@ -12,6 +12,7 @@ use bytes::BytesMut;
 use engine::access::{Denied, TokenHash, Who};
 use engine::api::{AskError, Bounded, Rejection, Token};
 use engine::ids::UserId;
+use engine::limits::bounds::network as bounds;
 use engine::time::Micros;
 use engine::wire::access::{Denial, write_denial};
 use engine::wire::client::{Greeting, Refusal, ServerFrame, Welcome};
@@ -145,7 +146,8 @@ impl Clients {
         welcome: Welcome,
     ) {
         let Newcomer { connection, address, outbound, .. } = newcomer;
-        if self.connections.len() >= self.connections_max && !self.make_room(now) {
+        let is_full = self.connections.len() >= self.connections_max;
+        if bounds::CLIENT_CONNECTIONS_MAX.note_if(is_full) && !self.make_room(now) {
             let refusal = Refusal::Full { max: self.connections_max as u64 };
             // They all come back again and again.
             if let Some(suppressed) = self.log_limit.admit(now) {

@@ -1,5 +1,6 @@
 //! The configuration that a node needs to run. `settings` reads it from flags, environment and file.
 
+use engine::limits::bounds::network as bounds;
 use engine::limits::{self, Limits};
 use engine::raft::Membership;
 use engine::storage::Identity;
@@ -43,8 +44,8 @@ impl NodeConfig {
             priority: 0,
             lease_drift_ppm: None,
             limits: Limits::default(),
-            client_connections_max: limits::CLIENT_CONNECTIONS_MAX,
-            connection_outbound_bytes_max: limits::CONNECTION_OUTBOUND_BYTES_MAX,
+            client_connections_max: bounds::CLIENT_CONNECTIONS_MAX.get(),
+            connection_outbound_bytes_max: bounds::CONNECTION_OUTBOUND_BYTES_MAX.get(),
         }
     }
 

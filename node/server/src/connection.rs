@@ -10,6 +10,7 @@ use crate::peers::DialerId;
 use crate::security::Claimed;
 use bytes::{Bytes, BytesMut};
 use engine::ids::NodeId;
+use engine::limits::bounds::network as bounds;
 use engine::wire::client::{ClientFrame, read_client_frame};
 use engine::wire::operator::{self, Question};
 use engine::wire::peer::Said;
@@ -107,6 +108,7 @@ impl InboxRoom {
         let bytes: usize = frames.iter().map(|frame| frame.head.len() + frame.tail.len()).sum();
         let wanted = u32::try_from(bytes.div_ceil(1024)).unwrap_or(u32::MAX);
         let wanted = wanted.min(self.kilobytes_max);
+        bounds::INBOX_BYTES_MAX.note_if(self.kilobytes.available_permits() <= wanted as usize);
         let permit = self.kilobytes.clone().acquire_many_owned(wanted).await;
         TakenRoom { _permit: permit.expect("the semaphore stays open") }
     }

@@ -51,6 +51,7 @@ use engine::engine::RoleName;
 use engine::hlc::Hlc;
 use engine::ids::{ClusterId, LogIndex, NodeId};
 use engine::limits;
+use engine::limits::bounds::network as bounds;
 use engine::queue::Queues;
 use engine::raft::{Body, Membership, Message};
 use engine::replica::{Effect, Event, Input, Replica};
@@ -69,10 +70,6 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 
-/// Batches of frames that may wait for the driver; then connections stop reading.
-const INBOX_BATCHES_MAX: usize = 1_024;
-/// Batches and disk reports taken in one turn, so that a flood cannot keep a turn from ending.
-const TURN_INPUTS_MAX: usize = 1_024;
 /// How often the stopped driver yields, so that connection tasks can write their queued bytes.
 const LAST_TURNS: usize = 8;
 
@@ -161,7 +158,7 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     let listener = listener::bind(&config.listen).await?;
     let Shares { clients, handshakes } = descriptors::share(config.client_connections_max);
     config.client_connections_max = clients;
-    let (inbox, mut inbound) = mpsc::channel(INBOX_BATCHES_MAX);
+    let (inbox, mut inbound) = mpsc::channel(bounds::INBOX_BATCHES_MAX.get());
     let (done, mut disk_done) = mpsc::unbounded_channel();
     let mut shutdown = ports.shutdown;
     let claims = Arc::new(ports.claims);
@@ -185,8 +182,9 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     }
     let _listening = driver.start_listening(listener, &config, handshakes);
 
-    let mut batches = Vec::with_capacity(TURN_INPUTS_MAX);
-    let mut reports = Vec::with_capacity(TURN_INPUTS_MAX);
+    let inputs_max = bounds::TURN_INPUTS_MAX.get();
+    let mut batches = Vec::with_capacity(inputs_max);
+    let mut reports = Vec::with_capacity(inputs_max);
     let mut timer = pin!(sleep_until(Instant::now()));
     let mut is_asked_to_stop = false;
     driver.turn()?;
@@ -206,20 +204,22 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
         tokio::select! {
             biased;
             () = &mut shutdown, if driver.stopping.is_none() => is_asked_to_stop = true,
-            _ = disk_done.recv_many(&mut reports, TURN_INPUTS_MAX) => {}
-            _ = inbound.recv_many(&mut batches, TURN_INPUTS_MAX) => {}
+            _ = disk_done.recv_many(&mut reports, inputs_max) => {}
+            _ = inbound.recv_many(&mut batches, inputs_max) => {}
             () = &mut timer, if deadline.is_some() => {}
         }
-        while reports.len() < TURN_INPUTS_MAX
+        while reports.len() < inputs_max
             && let Ok(report) = disk_done.try_recv()
         {
             reports.push(report);
         }
-        while batches.len() < TURN_INPUTS_MAX
+        while batches.len() < inputs_max
             && let Ok(batch) = inbound.try_recv()
         {
             batches.push(batch);
         }
+        bounds::TURN_INPUTS_MAX.note(batches.len());
+        bounds::INBOX_BATCHES_MAX.note(batches.len());
         driver.begin_turn();
         reports.drain(..).for_each(|report| driver.step(Input::Disk(report)));
         batches.drain(..).for_each(|batch| driver.on_inbound(batch));

@@ -23,6 +23,7 @@ use crate::window::Window;
 use bytes::{BufMut, BytesMut};
 use client::tls::Wire;
 use engine::ids::NodeId;
+use engine::limits::bounds::network as bounds;
 use engine::record::ChecksumSeed;
 use engine::storage::Identity;
 use engine::time::Micros;
@@ -41,8 +42,6 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// Bytes that may be queued for the driver, separately for clients and for peers; then connections stop reading.
-const INBOX_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// The shortest interval between signs of life to a sending peer.
 const HEARD_EVERY: Duration = Duration::from_millis(250);
 /// Pause after the system refused a connection, which it does when it is out of descriptors.
@@ -110,8 +109,8 @@ pub(crate) async fn accept_all(
         checksum_seed: ChecksumSeed::of(identity.cluster, identity.group),
         node: dialling.clone(),
         outbound_bytes_max: config.connection_outbound_bytes_max,
-        client_room: InboxRoom::new(INBOX_BYTES_MAX),
-        peer_room: InboxRoom::new(INBOX_BYTES_MAX),
+        client_room: InboxRoom::new(bounds::INBOX_BYTES_MAX.get()),
+        peer_room: InboxRoom::new(bounds::INBOX_BYTES_MAX.get()),
         started: Instant::now(),
         log_limit: Mutex::default(),
     });

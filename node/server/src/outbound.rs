@@ -5,6 +5,7 @@
 
 use crate::window::Window;
 use bytes::BytesMut;
+use engine::limits::bounds::network as bounds;
 use std::sync::{Mutex, MutexGuard};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::Notify;
@@ -83,7 +84,7 @@ impl Outbound {
             return Ok(());
         }
         let waiting = pending.bytes.len() + pending.writing;
-        if waiting >= self.bytes_max {
+        if bounds::CONNECTION_OUTBOUND_BYTES_MAX.note_if(waiting >= self.bytes_max) {
             return Err(Overflow { waiting });
         }
         write(&mut pending.bytes);

@@ -12,6 +12,7 @@ use crate::outbound::Outbound;
 use crate::task::AbortOnDrop;
 use engine::engine::Status;
 use engine::ids::{GroupId, NodeId};
+use engine::limits::bounds::network as bounds;
 use engine::raft::{Membership, Message};
 use engine::time::Micros;
 use engine::timekeeping::TimeMessage;
@@ -29,8 +30,6 @@ const STRANGER_GRACE: Micros = Micros::from_secs(5);
 const UNCALLED_MAX: Micros = Micros::from_secs(10);
 /// The first interval at which a moved leader asks peers to confirm its address; doubles each time.
 const ASK_INTERVAL_MIN: Micros = Micros::from_secs(1);
-/// How many addresses of non-members are remembered; the least recently seen is evicted.
-const STRANGERS_MAX: usize = 16;
 
 /// The other nodes.
 #[derive(Debug)]
@@ -177,7 +176,7 @@ impl Peers {
 
     fn remember(&mut self, now: Micros, node: NodeId, address: String) {
         self.strangers.insert(node, Stranger { address, seen_at: now });
-        if self.strangers.len() > STRANGERS_MAX {
+        if bounds::STRANGERS_MAX.is_exceeded_by(self.strangers.len()) {
             let oldest = self.strangers.iter().min_by_key(|(_, stranger)| stranger.seen_at);
             let oldest = oldest.map(|(node, _)| *node).expect("the map is not empty");
             self.strangers.remove(&oldest);
@@ -264,7 +263,7 @@ impl Peers {
 
     fn call_back(&mut self, now: Micros, to: NodeId) {
         let called = self.peers.values().filter(|peer| peer.until.is_some()).count();
-        if called >= STRANGERS_MAX {
+        if bounds::STRANGERS_MAX.is_reached_by(called) {
             return;
         }
         if let Some(stranger) = self.strangers.get_mut(&to) {

@@ -195,12 +195,12 @@ fn strangers_are_bounded_and_members_are_none() {
     peers.on_called(START, NodeId(2), "10.9.9.9:1".to_owned());
     peers.on_called(START, NodeId(1), "10.9.9.9:1".to_owned());
     assert!(peers.strangers.is_empty());
-    for node in 0..2 * STRANGERS_MAX as u64 {
+    for node in 0..2 * bounds::STRANGERS_MAX.get() as u64 {
         let now = START + Micros(node);
         peers.on_called(now, NodeId(100 + node), address(1));
         peers.send(now, NodeId(100 + node), &vote());
     }
-    assert_eq!(peers.strangers.len(), STRANGERS_MAX);
+    assert_eq!(peers.strangers.len(), bounds::STRANGERS_MAX.get());
     assert!(!peers.strangers.contains_key(&NodeId(100)), "the oldest are forgotten");
-    assert_eq!(called(&peers).len(), 2 + STRANGERS_MAX);
+    assert_eq!(called(&peers).len(), 2 + bounds::STRANGERS_MAX.get());
 }

@@ -11,12 +11,14 @@ pub mod report;
 pub mod run;
 pub mod shrink;
 
+use crate::bounds;
 use crate::lockstep;
 use crate::outcome::Outcome;
 use crate::report::Traced;
 use crate::scenario::Scenario;
 use crate::terminal::{print_line, progress_bar, threads};
 use clap::{Args, ValueEnum};
+use engine::bound::Declared;
 use serde_json::json;
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -36,6 +38,16 @@ pub enum World {
 }
 
 impl World {
+    /// The bounds that a sweep of this world has to reach: those of the code that it adds to the worlds before it.
+    const fn bounds(self) -> &'static [Declared] {
+        match self {
+            Self::Lockstep => bounds::OF_ENGINE,
+            Self::Madsim => bounds::OF_NETWORK,
+            Self::Gateway => bounds::OF_GATEWAY,
+            Self::Processes => &[],
+        }
+    }
+
     /// The world's name on the command line.
     #[must_use]
     pub const fn name(self) -> &'static str {

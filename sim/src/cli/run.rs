@@ -48,7 +48,7 @@ pub struct Arguments {
     /// Start from the scenarios in this directory, such as sim/corpus: most seeds mutate one of them.
     #[arg(long, value_name = "DIR", requires = "seeds")]
     corpus: Option<PathBuf>,
-    /// Write to this file which states of the protocol were reached and which were not.
+    /// Write to this file which states of the protocol and which bounds were reached and which were not.
     #[arg(long, value_name = "FILE")]
     coverage: Option<PathBuf>,
     /// Stop at the first seed that fails.
@@ -85,7 +85,7 @@ pub fn run(arguments: Arguments) -> Result<bool, String> {
     };
     let wall_s = began.elapsed().as_secs_f64();
     if arguments.json {
-        print_line(&totals.summary(wall_s));
+        print_line(&totals.summary(arguments.world, wall_s));
     } else {
         // `run_one` has already printed the verdict of a single run.
         if arguments.subject.is_none() {
@@ -93,6 +93,9 @@ pub fn run(arguments: Arguments) -> Result<bool, String> {
         }
         print_line(&totals.figures(wall_s));
         totals.clocks().map(|clocks| print_line(&clocks));
+        if arguments.subject.is_none() {
+            print_line(&totals.bounds(arguments.world));
+        }
     }
     if let Some(file) = &arguments.coverage {
         fs::write(file, totals.coverage.report())
@@ -165,6 +168,15 @@ impl Totals {
         ))
     }
 
+    /// A readable list of the bounds that were not reached.
+    fn bounds(&self, world: World) -> String {
+        let unreached = self.coverage.unreached_bounds(world.bounds());
+        match unreached[..] {
+            [] => "  every bound of this world was reached".to_owned(),
+            _ => format!("  bounds not reached: {}", unreached.join(", ")),
+        }
+    }
+
     /// A readable summary of the work done.
     fn figures(&self, wall_s: f64) -> String {
         let Counts { events, simulated_us, operations, answered, .. } = self.counts;
@@ -175,7 +187,7 @@ impl Totals {
     }
 
     /// All totals as one line of JSON.
-    fn summary(&self, wall_s: f64) -> String {
+    fn summary(&self, world: World, wall_s: f64) -> String {
         let Counts { events, simulated_us, operations, answered, .. } = self.counts;
         let Counts { entries, leaders, changes, installs, .. } = self.counts;
         let Counts { lives, damaged, excused, .. } = self.counts;
@@ -188,6 +200,7 @@ impl Totals {
             "events_per_s": (events as f64 / wall_s).round(),
             "simulated_per_wall": (simulated_us as f64 / 1e6 / wall_s).round(),
             "states": self.coverage.len(),
+            "bounds_not_reached": self.coverage.unreached_bounds(world.bounds()),
             "operations": operations,
             "answered": answered,
             "entries": entries,

@@ -152,7 +152,8 @@ impl<'s, T: Subject> World<'s, T> {
 
     /// Runs to convergence, or to the first violation.
     pub(super) fn run(&mut self) -> Checked {
-        for (ordinal, fault) in self.scenario.faults.iter().enumerate() {
+        let faults = self.scenario.faults.iter().enumerate();
+        for (ordinal, fault) in faults.filter(|(_, timed)| !timed.fault.is_condition()) {
             self.events.push(fault.at_ms * 1_000, Event::Fault(ordinal));
         }
         self.events.push(self.scenario.healed_us(), Event::Repair);
@@ -212,7 +213,7 @@ impl<'s, T: Subject> World<'s, T> {
             verdict,
             trace_hash: self.trace.hash(),
             counts,
-            coverage,
+            coverage: coverage.with_reached_bounds(),
         }
     }
 

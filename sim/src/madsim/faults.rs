@@ -124,6 +124,7 @@ impl Faults {
             Fault::DiskMisdirect { node } => self.on(node, |it| it.misdirects = MISDIRECTS_MAX),
             Fault::DiskLies { node, lies } => self.on(node, |it| it.set_lying(lies)),
             Fault::DiskVanish { node } => self.vanish(node),
+            Fault::LowerBound { .. } => unreachable!("conditions are not injected"),
         }
         Vec::new()
     }

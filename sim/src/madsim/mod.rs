@@ -75,7 +75,10 @@ fn simulate<F: Future<Output: Send + 'static>>(
     course: impl FnOnce(Scenario) -> F + Send + 'static,
 ) -> Result<F::Output, String> {
     let config = ::madsim::Config { net: network(&scenario), ..Default::default() };
-    let run = || Runtime::with_seed_and_config(scenario.seed, config).block_on(course(scenario));
+    let run = || {
+        let _lowered = scenario.lower_bounds();
+        Runtime::with_seed_and_config(scenario.seed, config).block_on(course(scenario))
+    };
     // A thread of its own: madsim seeds the hash maps of a thread once, at its first runtime.
     let ended = std::thread::spawn(|| sweep::guarded(run)).join();
     ended.map_err(|_| "the thread of a run ended without a word: no result and no panic message")?

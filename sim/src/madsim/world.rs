@@ -258,7 +258,7 @@ impl World {
                 damaged: self.machines.iter().filter(|machine| machine.is_struck).count() as u64,
                 excused: self.machines.iter().filter(|machine| machine.is_excused()).count() as u64,
             },
-            coverage: Coverage::default().with_clocks(&self.true_time.clocks),
+            coverage: Coverage::default().with_clocks(&self.true_time.clocks).with_reached_bounds(),
         }
     }
 }

@@ -13,7 +13,7 @@ use engine::api::CommandError;
 use engine::block::{Block, BlockKind};
 use engine::hlc::Hlc;
 use engine::ids::{Sequence, SessionId};
-use engine::limits::SESSION_WINDOW;
+use engine::limits::bounds::SESSION_WINDOW;
 use engine::queue::{Command, Reply};
 use engine::state_machine::CommandContext;
 use std::collections::{BTreeMap, VecDeque};
@@ -51,7 +51,7 @@ impl SessionModel {
     fn remember(&mut self, reply: ReplyNumber) {
         self.expected = self.expected.next();
         self.replies.push_back(reply);
-        if self.replies.len() > SESSION_WINDOW {
+        if self.replies.len() > SESSION_WINDOW.get() {
             self.replies.pop_front();
         }
     }

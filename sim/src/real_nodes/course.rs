@@ -34,9 +34,10 @@ pub(crate) trait Course {
     /// The fault phase.
     async fn run_faults(&mut self) -> Result<(), Self::Halt> {
         let timed = self.scenario().faults.iter().enumerate();
+        let mut next_number = timed.len();
+        let timed = timed.filter(|(_, timed)| !timed.fault.is_condition());
         let timed = timed.map(|(number, timed)| ((timed.at_ms, number), timed.fault.clone()));
         let mut due: BTreeMap<(u64, usize), Fault> = timed.collect();
-        let mut next_number = due.len();
         while let Some(((at_ms, number), fault)) = due.pop_first()
             && at_ms < self.scenario().faults_ms
         {

@@ -56,6 +56,7 @@ impl Scenario {
         let percent = Stream::new(seed, "operations").pick(&[0, 0, 0, 0, 0, 30, 60, 90]);
         scenario.workload.mix.set_operations_percent(percent);
         scenario.make_room();
+        scenario.draw_bounds();
         scenario
     }
 
@@ -404,7 +405,10 @@ mod tests {
         }
         let three = scenarios.iter().filter(|scenario| scenario.nodes == 3).count();
         assert!(three > 250, "{three} of 500 have three nodes");
-        let calm = scenarios.iter().filter(|scenario| scenario.faults.is_empty()).count();
+        let calm = scenarios
+            .iter()
+            .filter(|it| it.faults.iter().all(|timed| timed.fault.is_condition()))
+            .count();
         assert!(calm > 0, "some seeds break nothing");
     }
 

@@ -233,6 +233,13 @@ pub enum Fault {
         /// The id of the affected node.
         node: u64,
     },
+    /// A [condition](Self::is_condition): a bound or ration of the code has a lower value, on all nodes.
+    LowerBound {
+        /// The bound's name, as `sim run --coverage` lists it.
+        name: String,
+        /// Its value.
+        value: u64,
+    },
 }
 
 /// A point in the life of a leader.
@@ -328,6 +335,12 @@ pub fn follow_time_server(nodes: &[u64], by_ms: i64, slew_ppm: u32) -> Vec<(u64,
 }
 
 impl Fault {
+    /// Whether it holds for the whole run, whatever its time, and is never repaired. Worlds read it at their start.
+    #[must_use]
+    pub const fn is_condition(&self) -> bool {
+        matches!(self, Self::LowerBound { .. })
+    }
+
     /// The nodes that it names.
     #[must_use]
     pub fn nodes(&self) -> Vec<u64> {
@@ -339,6 +352,7 @@ impl Fault {
             Self::Ambush { .. } | Self::StrikeLeader { .. } | Self::Heal | Self::CrashAll => {
                 Vec::new()
             }
+            Self::LowerBound { .. } => Vec::new(),
             Self::Bridge { node }
             | Self::Lag { node, .. }
             | Self::Rejoin { node }

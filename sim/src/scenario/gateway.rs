@@ -33,6 +33,7 @@ impl Scenario {
         scenario.workload = Workload { clients, pause_us, ..Workload::default() };
         scenario.faults.retain(|timed| timed.at_ms < scenario.faults_ms);
         scenario.faults.sort_by_key(|timed| timed.at_ms);
+        scenario.draw_bounds();
         scenario
     }
 

@@ -10,6 +10,7 @@
 use super::copies::MOVED_PER_OWN_BYTE;
 use super::places::Places;
 use crate::ids::LogIndex;
+use crate::limits::bounds;
 use crate::record::{ChecksumSeed, Record};
 use crate::storage::disk::{DiskOp, FileName};
 use crate::storage::log::{Log, Slot};
@@ -17,13 +18,6 @@ use crate::storage::read::{is_within_reach, record_at};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::iter::repeat_n;
-
-/// Bytes of live records that one read for cleaning fetches.
-const READ_BYTES_MAX: u64 = 1024 * 1024;
-/// Cleaning starts no read while this many bytes wait to be written: enough for a large flush.
-const WAITING_BYTES_MAX: u64 = 4 * READ_BYTES_MAX;
-/// Most read operations in one cleaning job.
-const READ_OPS_MAX: usize = 64;
 
 /// Live records of the oldest segment that a job reads.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -55,7 +49,9 @@ impl CleaningPlan {
                     last.entries += 1;
                 }
                 Some(_) | None => {
-                    if plan.reads.len() == READ_OPS_MAX || bytes > READ_BYTES_MAX {
+                    if bounds::CLEANING_READS_MAX.is_reached_by(plan.reads.len())
+                        || bounds::CLEANING_READ_BYTES_MAX.is_exceeded_by(bytes)
+                    {
                         plan.entries.truncate(at);
                         break;
                     }
@@ -128,7 +124,7 @@ impl Cleaning {
     ) -> Option<CleaningPlan> {
         let segment = log.segments().first();
         if self.is_reading
-            || waiting_bytes >= WAITING_BYTES_MAX
+            || bounds::CLEANING_WAITING_BYTES_MAX.is_reached_by(waiting_bytes)
             || !log.can_spare_oldest()
             || places.first_segment() != Some(segment)
             || !self.is_due(log, places)
@@ -139,10 +135,11 @@ impl Cleaning {
             self.segment = segment;
             self.next = LogIndex::ZERO;
         }
-        let mut found = places.in_segment(segment, self.next, READ_BYTES_MAX);
+        let bytes_max = bounds::CLEANING_READ_BYTES_MAX.get();
+        let mut found = places.in_segment(segment, self.next, bytes_max);
         if found.is_empty() && waiting_bytes == 0 && is_idle {
             // All records that were read have moved, so the remaining ones were archived behind the read position.
-            found = places.in_segment(segment, LogIndex::ZERO, READ_BYTES_MAX);
+            found = places.in_segment(segment, LogIndex::ZERO, bytes_max);
         }
         found.truncate(self.entries_max.take().unwrap_or(usize::MAX));
         let plan = CleaningPlan::of(segment, found);
@@ -170,7 +167,7 @@ impl Cleaning {
     fn is_due(&mut self, log: &Log, places: &Places) -> bool {
         let archived = places.bytes();
         let bytes_max = log.entries().bytes() + 2 * archived + self.slack_bytes;
-        if log.segments().bytes() > bytes_max {
+        if bounds::SLACK_BYTES.note_if(log.segments().bytes() > bytes_max) {
             return true;
         }
         if log.segments().bytes() + archived / MOVED_PER_OWN_BYTE <= bytes_max {

@@ -5,6 +5,7 @@
 
 use super::places::Places;
 use crate::ids::LogIndex;
+use crate::limits::bounds;
 use crate::record::Record;
 use crate::storage::log::{Entries, Slot};
 use alloc::collections::VecDeque;
@@ -13,10 +14,6 @@ use alloc::vec::Vec;
 /// Bytes of moved records that a flush carries per byte of new entries: during cleaning, copies make up two thirds of
 /// the writes.
 pub(super) const MOVED_PER_OWN_BYTE: u64 = 2;
-/// A flush may always carry this many moved bytes, so that cleaning also progresses on an idle node.
-const MOVED_BYTES_MIN: u64 = 64 * 1024;
-/// A flush carries repairs up to this many bytes, or up to the size of its new entries if that is more.
-const REPAIRED_BYTES_MIN: u64 = 1024 * 1024;
 
 /// A record that is to be written again.
 #[derive(Debug)]
@@ -100,13 +97,15 @@ impl Copies {
         let mut copies = Vec::new();
         let mut bytes = 0;
         while let Some((record, from)) = self.peek() {
-            let share = match from {
-                Some(_) => MOVED_BYTES_MIN.max(MOVED_PER_OWN_BYTE * records_bytes),
-                None => REPAIRED_BYTES_MIN.max(records_bytes),
+            let (ration, share) = match from {
+                Some(_) => (bounds::MOVED_BYTES_PER_FLUSH, MOVED_PER_OWN_BYTE * records_bytes),
+                None => (bounds::REPAIRED_BYTES_PER_FLUSH, records_bytes),
             };
             let with_this = bytes + record.bytes().len() as u64;
             let is_first = bytes == 0 && (records_bytes == 0 || with_this <= room);
-            if !is_first && with_this > room.min(share) {
+            if !is_first
+                && (with_this > room || (with_this > share && ration.is_exceeded_by(with_this)))
+            {
                 break;
             }
             let is_wanted = from.is_none() || places.slot(record.index()) == from;

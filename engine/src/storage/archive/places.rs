@@ -9,12 +9,10 @@
 
 use super::packed_places::{Item, Items};
 use crate::ids::LogIndex;
+use crate::limits::bounds;
 use crate::storage::log::{Entries, Slot};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-
-/// Most items in a chunk; a full chunk is split.
-const CHUNK_ITEMS_MAX: usize = 512;
 
 /// Entries that are neighbours in the order of their indices.
 #[derive(Clone, Debug)]
@@ -162,12 +160,14 @@ impl Places {
                 chunk.segment_min = chunk.segment_min.min(slot.segment());
                 self.count_out(replaced);
             }
-            Err(place) if chunk.items.len() < CHUNK_ITEMS_MAX => {
+            Err(place) if !bounds::PLACES_PER_CHUNK_MAX.is_reached_by(chunk.items.len()) => {
                 chunk.items.insert(place, Item { delta, slot });
                 chunk.segment_min = chunk.segment_min.min(slot.segment());
             }
             // No split at the end, so that inserting in order leaves full chunks.
-            Err(CHUNK_ITEMS_MAX) => self.chunks.insert(at + 1, Chunk::of(index, slot)),
+            Err(place) if place == chunk.items.len() => {
+                self.chunks.insert(at + 1, Chunk::of(index, slot))
+            }
             Err(_) => {
                 let later = chunk.split();
                 self.chunks.insert(at + 1, later);
@@ -236,10 +236,11 @@ impl Places {
             self.chunks.remove(at);
             return;
         }
-        if len > CHUNK_ITEMS_MAX / 4 {
+        let len_max = bounds::PLACES_PER_CHUNK_MAX.get();
+        if len > len_max / 4 {
             return;
         }
-        let has_room = |chunk: &Chunk| chunk.items.len() + len <= CHUNK_ITEMS_MAX / 2;
+        let has_room = |chunk: &Chunk| chunk.items.len() + len <= len_max / 2;
         if at > 0 && has_room(&self.chunks[at - 1]) {
             let last = self.chunks[at].index(self.chunks[at].items.get(len - 1));
             if self.chunks[at - 1].delta(last).is_some() {

@@ -24,7 +24,7 @@ use super::format::{
 };
 use super::snapshots::Snapshots;
 use crate::ids::LogIndex;
-use crate::limits::{Limits, SEGMENT_BYTES_MAX};
+use crate::limits::{Limits, SEGMENT_BYTES_MAX, bounds};
 use crate::raft::{HardState, IoId, LogPosition, Persist, Reset};
 use crate::record::Record;
 use alloc::collections::VecDeque;
@@ -239,7 +239,8 @@ impl Log {
         ops.reserve_exact(FLUSH_OPS);
         let flush_bytes = format::flush_bytes(batch.records_bytes + records_bytes(copies));
         let is_full = self.segments.tail_bytes() > SEGMENT_HEADER_BYTES as u64
-            && self.segments.tail_bytes() + flush_bytes > self.segment_bytes_max;
+            && bounds::SEGMENT_BYTES_MAX
+                .note_if(self.segments.tail_bytes() + flush_bytes > self.segment_bytes_max);
         if is_full || batch.reset.is_some() {
             let mark = batch.reset.map(|reset| self.writer.reset(reset, snapshots));
             self.writer.begin_segment(mark, &self.owner, &mut self.segments, ops);

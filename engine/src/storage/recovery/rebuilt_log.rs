@@ -6,6 +6,7 @@
 use crate::damage::Damage;
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Term};
+use crate::limits::bounds;
 use crate::raft::Membership;
 use crate::storage::archive::Places;
 use crate::storage::disk::FileName;
@@ -14,9 +15,6 @@ use crate::storage::format::{EntrySpan, FlushHeader, ResetMark};
 use crate::storage::log::{Entries, Slot};
 use crate::storage::scan::{ScannedFlush, ScannedRecord};
 use alloc::vec::Vec;
-
-/// Most consecutive missing entries that are kept as holes. After a larger gap the log restarts.
-const HOLE_ENTRIES_MAX: u64 = 1 << 20;
 
 pub(super) struct RebuiltLog {
     /// With holes where records are missing.
@@ -159,7 +157,8 @@ impl RebuiltLog {
     pub(super) fn end_with_holes(&mut self, span: EntrySpan) {
         self.truncate(span.first);
         if span.first < self.entries.first()
-            || span.end().0 > self.entries.end().0 + HOLE_ENTRIES_MAX
+            || bounds::HOLE_ENTRIES_MAX
+                .is_exceeded_by(span.end().0.saturating_sub(self.entries.end().0))
         {
             self.restart(span.first, None);
         }

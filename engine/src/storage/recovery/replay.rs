@@ -11,6 +11,7 @@ use super::rebuilt_log::RebuiltLog;
 use super::tail::{Tail, close_damaged_tail, cut_and_sync_tail};
 use crate::damage::{Damage, Damaged};
 use crate::ids::LogIndex;
+use crate::limits::bounds;
 use crate::storage::directory::{Files, perform_unless_full, read_file, read_replaceable};
 use crate::storage::disk::{Disk, DiskOp, FileName};
 use crate::storage::error::StorageError;
@@ -20,9 +21,6 @@ use crate::storage::format::{
 use crate::storage::log::{Contradiction, Index, IndexDraft, Segments};
 use crate::storage::scan::{Expected, Found, Scan, ScannedFlush};
 use alloc::vec::Vec;
-
-/// Most places of damage that are remembered.
-const DAMAGED_MAX: usize = 1_000;
 
 /// What the vote file and the snapshots say.
 #[derive(Clone, Copy)]
@@ -234,7 +232,7 @@ impl<'a> Replay<'a> {
 
     fn note_damage(&mut self, segment: u64, offset: u64, damage: Damage) {
         self.index = IndexDraft::none();
-        if self.damaged.len() < DAMAGED_MAX {
+        if !bounds::RECOVERY_DAMAGES_MAX.is_reached_by(self.damaged.len()) {
             self.damaged.push(Damaged { file: FileName::Segment(segment), offset, damage });
         }
     }

@@ -10,7 +10,7 @@
 use super::plan::{ScrubPlan, Scrubbed};
 use crate::damage::{Damage, Damaged};
 use crate::ids::LogIndex;
-use crate::limits::SCRUB_PIECE_BYTES;
+use crate::limits::bounds;
 use crate::storage::archive::Places;
 use crate::storage::disk::{DiskOp, FileName};
 use crate::storage::format::{
@@ -21,8 +21,6 @@ use alloc::collections::{BTreeSet, VecDeque};
 
 /// After a flush of at least this many bytes, only the header of the next one is read.
 const FLUSH_BYTES_LARGE: u64 = 64 * 1024;
-/// Most damaged locations that are remembered, so that each is reported once. Further ones are not reported.
-const KNOWN_MAX: usize = 1_000;
 
 /// The progress of the header scrub.
 #[derive(Debug, Default)]
@@ -84,8 +82,12 @@ impl Headers {
             self.begin(segment);
         }
         let Headers { offset, is_short, .. } = *self;
-        let len = if is_short { FLUSH_HEADER_BYTES } else { SCRUB_PIECE_BYTES };
-        let len = len.min(usize::try_from(bytes.saturating_sub(offset)).unwrap_or(usize::MAX));
+        let left = usize::try_from(bytes.saturating_sub(offset)).unwrap_or(usize::MAX);
+        let len = if is_short {
+            left.min(FLUSH_HEADER_BYTES)
+        } else {
+            bounds::SCRUB_PIECE_BYTES.cap(left)
+        };
         let op = DiskOp::Read { file: FileName::Segment(segment), offset, len };
         Some((op, ScrubPlan::Headers { segment, offset, len: len as u64, bytes }))
     }
@@ -156,8 +158,8 @@ impl Headers {
 
     /// Reports a damaged header, once.
     fn report_header(&mut self, offset: u64, damage: Damage) -> Scrubbed {
-        self.is_new_damage =
-            self.known.len() < KNOWN_MAX && self.known.insert((self.segment, offset));
+        self.is_new_damage = !bounds::SCRUB_DAMAGES_MAX.is_reached_by(self.known.len())
+            && self.known.insert((self.segment, offset));
         if !self.is_new_damage {
             return Scrubbed::Whole;
         }

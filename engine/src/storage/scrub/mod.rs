@@ -18,7 +18,7 @@ use super::log::{Index, Log, Vote};
 use super::snapshots::Snapshots;
 use crate::damage::{Damage, Damaged};
 use crate::ids::LogIndex;
-use crate::limits::SCRUB_PIECE_BYTES;
+use crate::limits::bounds::SCRUB_PIECE_BYTES;
 use crate::record::Record;
 use bytes::Bytes;
 use core::mem::replace;
@@ -86,7 +86,8 @@ impl Scrub {
         }
         let end = self.round.end.take().unwrap_or(LogIndex(u64::MAX));
         if let Some(first) = next_kept(log, archive, self.round.next) {
-            let plan = archive.plan_read(log, first..end.max(first.next()), SCRUB_PIECE_BYTES)?;
+            let plan =
+                archive.plan_read(log, first..end.max(first.next()), SCRUB_PIECE_BYTES.get())?;
             self.round.next = plan.end();
             return Some((Job::read(id, [plan.op()]), ScrubPlan::Entries(plan)));
         }

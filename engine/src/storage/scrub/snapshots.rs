@@ -4,7 +4,7 @@
 
 use super::plan::{ScrubPlan, Scrubbed};
 use crate::ids::LogIndex;
-use crate::limits::SCRUB_PIECE_BYTES;
+use crate::limits::bounds::SCRUB_PIECE_BYTES;
 use crate::storage::disk::{Job, JobId};
 use crate::storage::snapshots::Snapshots;
 use alloc::boxed::Box;
@@ -43,9 +43,9 @@ impl SnapshotScrub {
             self.digest = Some(Box::new(Xxh3::new()));
         }
         let offset = self.read;
-        let len = (bytes - offset).min(SCRUB_PIECE_BYTES as u64);
+        let len = (bytes - offset).min(SCRUB_PIECE_BYTES.get() as u64);
         let head = if offset == 0 { snapshots.read_head(index) } else { None };
-        let piece = snapshots.read(index, offset, SCRUB_PIECE_BYTES)?;
+        let piece = snapshots.read(index, offset, SCRUB_PIECE_BYTES.get())?;
         let job = Job::read(id, head.into_iter().chain([piece]));
         Some((job, ScrubPlan::Snapshot { index, offset, len }))
     }

@@ -9,13 +9,11 @@ use crate::service::{ReplyOf, Service};
 use engine::access::Who;
 use engine::api::{Response, Token};
 use engine::ids::{LeaseToken, Position};
+use engine::limits::bounds::network as bounds;
 use engine::queue::Held;
 use engine::wire::operator::Holder;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
-
-/// The length of each list; both together take 2 MiB at most.
-const RECEIVES_MAX: usize = 16_384;
 
 impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     pub(super) fn note_holder(&mut self, token: Token, response: &Response<ReplyOf<S>>) {
@@ -70,7 +68,8 @@ impl Holders {
 
 /// Returns the receive that had to make room.
 fn insert(list: &mut VecDeque<Receive>, receive: Receive) -> Option<Receive> {
-    let oldest = if list.len() == RECEIVES_MAX { list.pop_front() } else { None };
+    let oldest =
+        if bounds::HOLDERS_MAX.is_reached_by(list.len()) { list.pop_front() } else { None };
     let is_earlier = |other: &Receive| other.last.token <= receive.last.token;
     if list.back().is_none_or(is_earlier) {
         list.push_back(receive);
@@ -96,6 +95,9 @@ mod tests {
             holders.note(Receive { last, who: Who::Anybody, address }, |it| it.index.0 == 7);
         }
         let known = [7, 8, 99_998, 99_999].map(|token| holders.find(LeaseToken(token)).is_some());
-        assert_eq!((known, holders.recent.len()), ([true, false, true, true], RECEIVES_MAX));
+        assert_eq!(
+            (known, holders.recent.len()),
+            ([true, false, true, true], bounds::HOLDERS_MAX.get())
+        );
     }
 }

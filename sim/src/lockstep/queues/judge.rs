@@ -309,6 +309,7 @@ mod tests {
     fn a_finished_run_is_judged_as_it_was() {
         let scenario = Scenario::from_seed(1);
         let Run { mut history, log, .. } = run_traced(&scenario, Trace::hash_only());
+        let _lowered = scenario.lower_bounds();
         assert_eq!(judge_again(&scenario.engine, &mut history, &log), Ok(()));
         let answer = history.answers.iter_mut().rfind(|answer| !answer.results.is_empty());
         answer.expect("clients were answered").results.clear();

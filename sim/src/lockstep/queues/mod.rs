@@ -107,6 +107,7 @@ struct QueueTest {
 
 /// Runs a scenario to its end, and checks the whole run.
 pub(super) fn run(scenario: &Scenario, trace: Trace, recorder: &Recorder) -> Run {
+    let _lowered = scenario.lower_bounds();
     let clients = (0..scenario.workload.clients).map(|id| Client::new(scenario, id, recorder));
     let stalls = |tape: &Tape| tape.stalls.iter().map(|stall| (stall.job, stall.by_us)).collect();
     let own = QueueTest {

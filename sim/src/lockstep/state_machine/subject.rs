@@ -58,6 +58,7 @@ pub(super) fn run<S: StateMachine>(
     draw: &mut dyn FnMut(&mut Stream) -> Operation,
 ) -> Outcome {
     let Simulation { scenario, make, invariant } = simulation;
+    let _lowered = scenario.lower_bounds();
     let clients = (0..scenario.workload.clients).map(|id| Client::new(scenario, id)).collect();
     let reference = Reference::new(make(REFERENCE), &scenario.limits(), invariant);
     let own = MachineTest { make, draw, clients, reference, counts: Counts::default() };

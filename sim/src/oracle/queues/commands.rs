@@ -4,7 +4,7 @@ use super::queue::{Holder, QueueNumber, Waiting};
 use super::{KnownId, QueueModel};
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, MessageId, Position};
-use engine::limits::DELIVERY_BYTES_TARGET;
+use engine::limits::bounds::DELIVERY_BYTES_TARGET;
 use engine::queue::{
     Command, Delivered, Handout, Held, Message, Receipt, ReceiveMode, Reply, SendOptions, Sent,
 };
@@ -212,7 +212,7 @@ impl QueueModel {
         for message in self.queues[queue].deliverable().take(max as usize) {
             let Waiting { receipt: Receipt { position, stamp, .. }, len, attempts, .. } = *message;
             bytes += len as usize;
-            if bytes > DELIVERY_BYTES_TARGET && !handouts.is_empty() {
+            if bytes > DELIVERY_BYTES_TARGET.get() && !handouts.is_empty() {
                 break;
             }
             let delivered = Delivered { position, len, attempt: attempts + 1 };

@@ -4,7 +4,7 @@ use super::QueueModel;
 use super::queue::{BEFORE_ROOMS, Counts, Queue, QueueNumber, ROOM, Waiting};
 use crate::envelope;
 use engine::ids::Position;
-use engine::limits::DELIVERY_BYTES_TARGET;
+use engine::limits::bounds::DELIVERY_BYTES_TARGET;
 use engine::queue::{
     Browsed, Description, Detail, Invalid, Outcome, Query, QueueInfo, Refusal, Reply,
 };
@@ -35,7 +35,7 @@ impl QueueModel {
                         continue;
                     }
                     bytes += message.len as usize;
-                    let is_full = bytes > DELIVERY_BYTES_TARGET && !found.is_empty();
+                    let is_full = bytes > DELIVERY_BYTES_TARGET.get() && !found.is_empty();
                     if is_full || found.len() == *max as usize {
                         break;
                     }

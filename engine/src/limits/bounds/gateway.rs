@@ -1,0 +1,10 @@
+//! The bounds of the HTTP gateway, which the gateway world reaches.
+
+crate::bounds! {
+    /// The cached descriptions of one account's queues, bytes. The cache starts again when it is full.
+    DESCRIPTION_CACHE_BYTES_MAX: usize = 4 << 20, lowest 1 << 10;
+    /// Queues without a request whose traffic is remembered.
+    IDLE_TRAFFIC_MAX: usize = 1_024, lowest 1;
+    /// Inspections that one turn of the node answers; further ones wait.
+    INSPECTIONS_MAX: usize = 64, lowest 1;
+}

@@ -1,0 +1,29 @@
+//! The bounds of the server and the client library, which the madsim world reaches.
+
+use crate::limits;
+
+crate::bounds! {
+    // ---- Server.
+
+    /// Batches of frames that may wait for the driver; then connections stop reading.
+    INBOX_BATCHES_MAX: usize = 1_024, lowest 1;
+    /// Bytes that may wait for the driver, separately for clients and for peers; then connections stop reading.
+    INBOX_BYTES_MAX: usize = 64 * 1024 * 1024, lowest 1024;
+    /// Batches and disk reports taken in one turn, so that a flood cannot keep a turn from ending.
+    TURN_INPUTS_MAX: usize = 1_024, lowest 1;
+    /// Bytes that wait to be written to one connection, unless the node is configured otherwise.
+    CONNECTION_OUTBOUND_BYTES_MAX: usize = limits::CONNECTION_OUTBOUND_BYTES_MAX, lowest 4 * 1024;
+    /// Connections of clients to one node, unless the node is configured otherwise.
+    CLIENT_CONNECTIONS_MAX: usize = limits::CLIENT_CONNECTIONS_MAX, lowest 2;
+    /// Receives in each list of lease holders; both lists together take 2 MiB at most.
+    HOLDERS_MAX: usize = 16_384, lowest 1;
+    /// Addresses of non-members that are remembered; the least recently seen is evicted.
+    STRANGERS_MAX: usize = 16, lowest 1;
+
+    // ---- Client.
+
+    /// Reads of a connection before other connections and callers get their turn.
+    CLIENT_READS_PER_TURN: usize = 8, lowest 1;
+    /// An outbound buffer that grew beyond this is freed once it is empty.
+    CLIENT_BUFFER_KEPT_BYTES: usize = 4 * 1024 * 1024, lowest 64;
+}

@@ -1,0 +1,30 @@
+//! The bounds and rations of the simulated code.
+//!
+//! Next: `scenario::bounds` for how seeds lower them, `coverage` for which were reached.
+
+use engine::bound::Declared;
+
+pub(crate) use engine::limits::bounds::DECLARED as OF_ENGINE;
+pub(crate) use engine::limits::bounds::gateway::DECLARED as OF_GATEWAY;
+pub(crate) use engine::limits::bounds::network::DECLARED as OF_NETWORK;
+
+pub(crate) fn all() -> impl Iterator<Item = &'static Declared> {
+    [OF_ENGINE, OF_NETWORK, OF_GATEWAY].into_iter().flatten()
+}
+
+pub(crate) fn named(name: &str) -> Option<&'static Declared> {
+    all().find(|bound| bound.name == name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_bound_has_a_name_of_its_own_and_is_only_lowered() {
+        for bound in all() {
+            assert_eq!(all().filter(|other| other.name == bound.name).count(), 1, "{bound:?}");
+            assert!(bound.lowest <= bound.default, "{bound:?}");
+        }
+    }
+}

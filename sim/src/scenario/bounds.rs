@@ -1,0 +1,124 @@
+//! Which bounds and rations of the code a scenario lowers, as FoundationDB's simulator varies its knobs.
+//!
+//! Each bound draws from a stream of its own, so a new one changes no other. Next: `engine::bound`.
+
+use super::{Fault, Scenario, ScenarioError, TimedFault, within};
+use crate::bounds;
+use crate::streams::Stream;
+use engine::bound::Declared;
+use engine::bound::lowered::Lowered;
+
+/// A lowered bound is at most this many times its lowest value.
+const SPREAD: u64 = 32;
+
+impl Scenario {
+    /// A third of all scenarios lower a quarter of the bounds, half of those as far as they go.
+    pub(super) fn draw_bounds(&mut self) {
+        if !Stream::new(self.seed, "bounds").one_in(3) {
+            return;
+        }
+        for bound in bounds::all() {
+            let stream = &mut Stream::new(self.seed, bound.name);
+            let lowest = self.lowest(bound);
+            if lowest < bound.default && stream.one_in(4) {
+                let highest = (SPREAD * lowest.max(1)).min(bound.default - 1);
+                let value = if stream.one_in(2) { lowest } else { stream.skewed(lowest, highest) };
+                self.lower(bound.name, value);
+            }
+        }
+    }
+
+    /// Lowers a bound for the whole run, unless it is lower already.
+    pub(crate) fn lower(&mut self, name: &str, value: u64) {
+        for timed in &mut self.faults {
+            if let Fault::LowerBound { name: other, value: old } = &mut timed.fault
+                && other == name
+            {
+                *old = value.min(*old);
+                return;
+            }
+        }
+        let fault = Fault::LowerBound { name: name.to_owned(), value };
+        let at = self.faults.partition_point(|timed| timed.at_ms == 0);
+        self.faults.insert(at, TimedFault { at_ms: 0, fault });
+    }
+
+    /// Puts the scenario's bounds into force on this thread, until the result is dropped.
+    pub(crate) fn lower_bounds(&self) -> Lowered {
+        // Whoever changes the workload of a drawn scenario need not know of its bounds.
+        Lowered::new(self.lowered_bounds().filter_map(|(name, value)| {
+            bounds::named(name).map(|bound| (bound.name, value.max(self.lowest(bound))))
+        }))
+    }
+
+    pub(crate) fn lowered_bounds(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.faults.iter().filter_map(|timed| match &timed.fault {
+            Fault::LowerBound { name, value } => Some((name.as_str(), *value)),
+            _ => None,
+        })
+    }
+
+    /// The lowest value of a bound that leaves room for what this scenario does.
+    fn lowest(&self, bound: &Declared) -> u64 {
+        let needed = match bound.name {
+            "SESSION_WINDOW" => self.workload.window.max(self.workload.block_commands_max) as u64,
+            "VOTERS_MAX" | "MEMBERS_MAX" => self.nodes,
+            // Each client has a connection to each node, and so have the operator and the probe.
+            "CLIENT_CONNECTIONS_MAX" => self.workload.clients + 2,
+            _ => 0,
+        };
+        needed.clamp(bound.lowest, bound.default)
+    }
+
+    pub(super) fn check_bounds(&self) -> Result<(), ScenarioError> {
+        for (name, value) in self.lowered_bounds() {
+            let field = "the value of a lowered bound";
+            let Some(bound) = bounds::named(name) else {
+                let range = "that of a bound whose name `sim run --coverage FILE` lists";
+                return Err(ScenarioError::Range { field, value, range });
+            };
+            let range = "from the bound's `lowest` to its default";
+            within(bound.name, value, bound.lowest..=bound.default, range)?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_bound_that_is_no_setting_is_lowered_by_some_seed() {
+        let scenarios: Vec<Scenario> = (0..300).map(Scenario::from_seed).collect();
+        for bound in bounds::all().filter(|bound| bound.lowest < bound.default) {
+            let lowers = |it: &Scenario| it.lowered_bounds().any(|(name, _)| name == bound.name);
+            assert!(scenarios.iter().any(lowers), "{}", bound.name);
+        }
+    }
+
+    #[test]
+    fn a_bound_is_lowered_for_the_run_alone() {
+        let bound = engine::limits::bounds::DROPS_PER_ENTRY_MAX;
+        let mut scenario = Scenario::from_seed(0);
+        scenario.lower("DROPS_PER_ENTRY_MAX", 1);
+        let lowered = scenario.lower_bounds();
+        assert_eq!(bound.cap(5), 1);
+        assert!(engine::bound::lowered::reached().contains("DROPS_PER_ENTRY_MAX"));
+        drop(lowered);
+        assert_eq!(bound.cap(5), 5);
+    }
+
+    #[test]
+    fn a_file_with_an_unknown_bound_or_too_low_a_value_is_refused() {
+        let parse = |name: &str, value: u64| {
+            Scenario::parse(&format!(
+                "seed = 1\nnodes = 3\nfaults_ms = 1000\nhealing_ms = 5000\n\
+                 [[faults]]\nat_ms = 0\nfault = \"lower_bound\"\nname = \"{name}\"\nvalue = {value}\n"
+            ))
+        };
+        assert!(parse("DROPS_PER_ENTRY_MAX", 1).is_ok());
+        assert!(parse("DROPS_PER_ENTRY_MAX", 0).is_err());
+        assert!(parse("NO_SUCH_MAX", 1).is_err());
+    }
+}
