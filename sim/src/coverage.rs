@@ -7,6 +7,9 @@
 //!  [`corpus`](crate::corpus), which keeps scenarios with high coverage.
 
 mod outcomes;
+mod strains;
+
+pub(crate) use strains::Strain;
 
 use crate::bounds;
 use crate::clocks::Clocks;
@@ -252,6 +255,7 @@ pub struct Coverage {
     outcomes: u64,
     /// The names of the bounds that were reached.
     bounds: BTreeSet<&'static str>,
+    strains: u64,
     clocks: Clocks,
 }
 
@@ -311,6 +315,7 @@ impl Coverage {
         self.clocks.merge(&other.clocks);
         self.outcomes |= other.outcomes;
         self.bounds.extend(&other.bounds);
+        self.strains |= other.strains;
         self.words.resize(self.words.len().max(other.words.len()), 0);
         for (word, others) in self.words.iter_mut().zip(&other.words) {
             *word |= others;
@@ -357,7 +362,7 @@ impl Coverage {
             };
             report.push_str(&line);
         }
-        for (name, is_seen) in self.outcomes() {
+        for (name, is_seen) in self.outcomes().chain(self.strains()) {
             report.push_str(&format!("{:<10} {name}\n", if is_seen { "seen" } else { "unseen" }));
         }
         for name in bounds::all().map(|bound| bound.name) {

@@ -265,6 +265,12 @@ impl SimDisk {
         self.names.get(&file).map(|inode| self.files[inode].len() as u64)
     }
 
+    /// How many bytes an operation would read now.
+    pub(crate) fn bytes_read_by(&self, op: &DiskOp) -> u64 {
+        let DiskOp::Read { file, offset, len } = *op else { return 0 };
+        self.len_of(file).map_or(0, |end| end.saturating_sub(offset).min(len as u64))
+    }
+
     /// A file's contents, copied first if another disk shares them.
     fn contents_mut(&mut self, inode: u64) -> &mut Contents {
         Arc::make_mut(self.files.get_mut(&inode).expect("a file outlives its names and operations"))

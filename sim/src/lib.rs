@@ -62,6 +62,7 @@ pub mod sweep;
 mod terminal;
 pub mod trace;
 pub mod watchdog;
+mod wire;
 pub mod workload;
 
 #[doc(hidden)]

@@ -62,7 +62,10 @@ fn panicked(message: &str) -> String {
 
 impl From<Violation> for Verdict {
     fn from(violation: Violation) -> Self {
-        let is_liveness = violation.rule == Rule::Progress;
+        let is_liveness = matches!(
+            violation.rule,
+            Rule::Progress | Rule::FailOver | Rule::CatchUp | Rule::CallsServed
+        );
         if is_liveness { Self::Liveness(violation) } else { Self::Safety(violation) }
     }
 }

@@ -14,6 +14,7 @@ mod levels;
 mod mix;
 mod mutate;
 mod network;
+mod physics;
 mod plan;
 mod point;
 mod streams;
@@ -22,6 +23,10 @@ pub mod tape;
 pub use fault::{Blow, Fault, Moment, TimedFault, follow_time_server};
 pub use mix::Mix;
 pub use network::{Network, PoorLink, Shape};
+#[cfg(any(test, feature = "sim"))]
+pub(crate) use physics::Link;
+pub use physics::PHYSICS_SEEDS;
+pub(crate) use physics::Physics;
 pub use point::{Point, Points};
 pub use streams::Streams;
 

@@ -42,6 +42,8 @@ pub enum Intent {
 const HELD_MAX: usize = 64;
 /// Queues that a client asks for at once.
 const QUEUES_PER_PAGE: u32 = 100;
+/// The longest wait for a message, in milliseconds.
+const WATCH_MS_MAX: u64 = 3_000;
 /// Ids that a client remembers in order to send, get and delete them again.
 const IDS_MAX: usize = 64;
 
@@ -184,7 +186,7 @@ impl Generator {
             9 => Ask::Browse { queue, max: self.count(), is_further: self.stream.one_in(3) },
             10 => Ask::List,
             11 => {
-                let timeout_ms = self.stream.between(1, self.workload.request_timeout_ms);
+                let timeout_ms = self.watch_ms();
                 let is_take = self.stream.one_in(3);
                 Ask::Watch { timeout_ms, then: self.receive(queue, is_take) }
             }
@@ -390,6 +392,10 @@ impl Generator {
             }
         };
         Ask::Limit { queue, limit }
+    }
+
+    fn watch_ms(&mut self) -> u64 {
+        self.stream.between(1, self.workload.request_timeout_ms.min(WATCH_MS_MAX))
     }
 
     fn count(&mut self) -> u32 {

@@ -90,7 +90,8 @@ impl World {
     pub fn draw(self, seed: u64) -> Scenario {
         match self {
             Self::Gateway => Scenario::for_gateway(seed),
-            Self::Lockstep | Self::Madsim | Self::Processes => Scenario::from_seed(seed),
+            Self::Lockstep | Self::Madsim => Scenario::from_seed(seed),
+            Self::Processes => Scenario::without_physics(seed),
         }
     }
 

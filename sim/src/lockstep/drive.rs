@@ -10,6 +10,7 @@ use crate::oracle::durable::Durable;
 use crate::scenario::Scenario;
 use crate::scenario::tape::{Damage, Recorder};
 use crate::streams::Stream;
+use crate::wire::{Wire, busy_us};
 use engine::ids::NodeId;
 use engine::storage::disk::{Disk, DiskOp, Job, JobDone, JobId, Lane};
 use engine::storage::{Identity, Store};
@@ -89,6 +90,8 @@ pub(super) struct Drive {
     jobs: Vec<Job>,
     /// When the write lane is free.
     write_lane_free_us: u64,
+    /// The bytes that are being read.
+    reads: Wire,
     /// Whether a job was made to fail, or all syncs of the scenario lie.
     has_failed: bool,
 }
@@ -116,6 +119,7 @@ impl Drive {
             stream: Stream::of(scenario.seed, "node", id.0),
             jobs: Vec::new(),
             write_lane_free_us: 0,
+            reads: Wire::default(),
             has_failed: scenario.disk.lying_sync,
         }
     }
@@ -131,6 +135,7 @@ impl Drive {
         let Faults { slow_us, misdirects, .. } = self.faults;
         self.faults = Faults { slow_us, misdirects, ..Faults::default() };
         self.write_lane_free_us = 0;
+        self.reads = Wire::default();
     }
 
     /// Ends all active and pending faults.
@@ -140,6 +145,15 @@ impl Drive {
         self.faults = Faults::default();
         if self.is_lying {
             self.set_lying(false);
+        }
+    }
+
+    /// How long the bytes take that a job reads, behind those of earlier jobs. A rate of 0 is no limit.
+    pub(super) fn reads_us(&mut self, now_us: u64, job: &Job, bytes_per_second: u64) -> u64 {
+        let bytes = job.ops.iter().map(|op| self.disk.bytes_read_by(op)).sum();
+        match busy_us(bytes, bytes_per_second) {
+            0 => 0,
+            busy_us => self.reads.carry(now_us, busy_us).end - now_us,
         }
     }
 

@@ -21,6 +21,8 @@ const HEALED_LATENCY_US_MAX: u64 = 2_000;
 #[derive(Clone, Debug)]
 pub(super) struct Links {
     settings: Network,
+    /// Whether messages travel on wires, which keep their order unless one straggles.
+    has_wires: bool,
     seed: u64,
     /// The fates from the tape, where unlisted messages arrive normally; `None` if fates are drawn.
     fates: Option<BTreeMap<MessageName, Fate>>,
@@ -60,8 +62,10 @@ impl Links {
         let fates = scenario.tape.as_ref().map(|tape| {
             tape.messages.iter().map(|MessageFate { name, fate }| (*name, *fate)).collect()
         });
+        let has_wires = scenario.physics().has_links();
         Self {
             settings: scenario.network.clone(),
+            has_wires,
             seed: scenario.seed,
             fates,
             recorder: recorder.clone(),
@@ -189,7 +193,10 @@ impl Links {
         }
         let mut ways = Stream::decision(self.seed, "way", name.numbers());
         let poor = self.poor_link(from, to);
-        let mut way_us = || lag_us + self.settings.draw_way_us(poor, &mut ways);
+        let mut way_us = || match self.has_wires {
+            true => lag_us + latency_us_min,
+            false => lag_us + self.settings.draw_way_us(poor, &mut ways),
+        };
         let fate = match &self.fates {
             Some(fates) => fates.get(&name).copied().unwrap_or(Fate::CALM),
             None => self.draw_fate(name),

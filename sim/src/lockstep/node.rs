@@ -146,12 +146,21 @@ pub(super) struct Driver {
     pub(super) deadline_us: Option<u64>,
     /// Its loop is busy with the last turn until then.
     pub(super) busy_until_us: u64,
+    /// The work of the last turn is done then, and its messages leave.
+    pub(super) works_until_us: u64,
     /// Consecutive turns that came without any input and changed nothing.
     pub(super) idle_turns: u32,
     arrivals: Vec<Arrival>,
     /// The client and request number of each unanswered token.
     tokens: BTreeMap<Token, (u64, u64)>,
     forgotten: BTreeSet<Token>,
+}
+
+impl Driver {
+    /// When the loop can turn again.
+    pub(super) fn free_us(&self) -> u64 {
+        self.busy_until_us.max(self.works_until_us)
+    }
 }
 
 /// What the oracles remember about one node.
@@ -345,7 +354,7 @@ impl<S: StateMachine> Node<S> {
             0 => 0,
             _ => Stream::decision(self.seed, "turn", turn).between(0, delay_us_max),
         };
-        Some((now_us + delay_us).max(self.driver.busy_until_us))
+        Some((now_us + delay_us).max(self.driver.free_us()))
     }
 
     /// The time of the replica's next deadline, if it is earlier than the scheduled one.

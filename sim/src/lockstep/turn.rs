@@ -47,7 +47,7 @@ impl<T: Subject> World<'_, T> {
         if !machine.is_running() || machine.driver.has_turn {
             return Ok(());
         }
-        if machine.driver.busy_until_us > now_us || !T::TURNS_AT_DEADLINE {
+        if machine.driver.free_us() > now_us || !T::TURNS_AT_DEADLINE {
             self.schedule_turn(node);
             return Ok(());
         }
@@ -138,6 +138,8 @@ impl<T: Subject> World<'_, T> {
         let tell = |index, term| machine.writes(now_us, index, term);
         self.committed.saw_job(now_us, self.record_seed, &job, tell)?;
         let latency_us = latency_us + machine.others_jobs_us(job.lane);
+        let rate = self.physics.read_bytes_per_second;
+        let latency_us = latency_us + machine.drive.reads_us(now_us, &job, rate);
         let at_us = machine.drive.submit(now_us, latency_us, job);
         self.events.push(at_us, Event::DiskDone { node, life, job: id });
         Ok(())

@@ -13,9 +13,9 @@ use crate::oracle::digests::Digests;
 use crate::oracle::{Rule, Violation};
 use crate::outcome::{Counts, Outcome, Verdict};
 use crate::scenario::tape::Recorder;
-use crate::scenario::{CLUSTER, Fault, GROUP, Scenario};
+use crate::scenario::{CLUSTER, Fault, GROUP, Physics, Scenario};
 use crate::streams::Stream;
-use crate::trace::{Party, Step, Trace, What};
+use crate::trace::{Party, Step, Trace, What, format};
 use engine::api::{Response, Token};
 use engine::ids::NodeId;
 use engine::raft::{Membership, Message};
@@ -115,6 +115,7 @@ pub(super) trait Subject: Sized {
 /// A cluster and everything around it.
 pub(super) struct World<'s, T: Subject> {
     pub(super) scenario: &'s Scenario,
+    pub(super) physics: Physics,
     pub(super) now_us: u64,
     pub(super) events: EventQueue<Event<T::Event>>,
     pub(super) links: Links,
@@ -136,6 +137,7 @@ impl<'s, T: Subject> World<'s, T> {
         let nodes = (1..=scenario.machines()).map(|id| Node::new(scenario, NodeId(id), recorder));
         Self {
             scenario,
+            physics: scenario.physics(),
             now_us: 0,
             events: EventQueue::default(),
             links: Links::new(scenario, recorder),
@@ -155,6 +157,9 @@ impl<'s, T: Subject> World<'s, T> {
         let faults = self.scenario.faults.iter().enumerate();
         for (ordinal, fault) in faults.filter(|(_, timed)| !timed.fault.is_condition()) {
             self.events.push(fault.at_ms * 1_000, Event::Fault(ordinal));
+        }
+        for timed in self.scenario.faults.iter().filter(|timed| timed.fault.is_physics()) {
+            self.tell_plain(Party::World, || What::Fault(format::fault(&timed.fault)));
         }
         self.events.push(self.scenario.healed_us(), Event::Repair);
         (1..=self.scenario.machines()).try_for_each(|node| T::start_node(self, node))?;

@@ -13,7 +13,7 @@ use crate::real_nodes::library::{self, Request};
 use crate::real_nodes::operations;
 use crate::trace::{Party, What, format};
 use crate::workload::is_intact;
-use client::{CallError, Client, Options};
+use client::{CallError, Client, Options, Rejected};
 use engine::access::ADMINISTRATOR;
 use engine::queue::{Message, Reply};
 use madsim::runtime::{Handle, NodeHandle};
@@ -89,6 +89,12 @@ impl Caller for Recorded {
                 }
             },
         };
+        if let Err(
+            error @ (CallError::Unknown(_) | CallError::Rejected(Rejected::Deadline { .. })),
+        ) = &result
+        {
+            self.check_excused(number, error);
+        }
         let end = result.unwrap_or_else(|error| match error {
             CallError::Rejected(rejected) => End::NoEffect(rejected.to_string()),
             CallError::Unknown(_) => End::Unknown,
@@ -139,6 +145,19 @@ impl Recorded {
         world.trace_step(Party::Client(self.client), || What::IsTold { operation, what: words() });
         let now_us = world.now_us();
         world.calls[operation].conclude(now_us, end);
+    }
+
+    /// A slow link is no reason for a call to go unserved.
+    fn check_excused(&self, operation: usize, error: &CallError) {
+        let mut world = self.shared.lock();
+        if world.scenario.is_faultless() {
+            let Call { action, invoked_us, .. } = &world.calls[operation];
+            let (client, action, at_ms) = (self.client, format::action(action), invoked_us / 1_000);
+            let what = format!(
+                "nothing is broken, and client {client}'s call of {at_ms} ms ({action}) ends with: {error}"
+            );
+            world.violate(Rule::CallsServed, what);
+        }
     }
 
     fn check_intact(&self, Message { id, body, .. }: &Message) {

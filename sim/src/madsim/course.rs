@@ -14,7 +14,7 @@ use crate::oracle::{Violation, check_history, nothing_lost};
 use crate::real_nodes::course::{Course, FollowUps};
 use crate::real_nodes::verdict::{conclude, look_up};
 use crate::scenario::{EngineSettings, Fault, Scenario};
-use crate::trace::Trace;
+use crate::trace::{Party, Trace, What, format};
 use madsim_tokio::time::sleep;
 use node::security::Secret;
 use std::sync::Arc;
@@ -71,6 +71,11 @@ impl Stage {
             }
             Ok(found)
         };
+        for timed in self.scenario.faults.iter().filter(|timed| timed.fault.is_physics()) {
+            self.shared
+                .lock()
+                .trace_step(Party::World, || What::Fault(format::fault(&timed.fault)));
+        }
         let mut result = self.run_faults().await;
         if result.is_ok() {
             self.faults.repair();

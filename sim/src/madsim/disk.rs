@@ -8,6 +8,7 @@ use super::world::{Port, kind};
 use crate::real_nodes::ordinal;
 use crate::real_nodes::pause::pause_us;
 use crate::scenario::{CLUSTER, GROUP};
+use crate::wire::busy_us;
 use bytes::Bytes;
 use engine::record::{ChecksumSeed, Record};
 use engine::storage::disk::{Disk, DiskError, DiskOp, FileName, Job, JobDone, Lane};
@@ -70,7 +71,7 @@ impl Port {
     async fn perform_job(&self, job: Job, done: &UnboundedSender<JobDone>) {
         let mut reads = Vec::new();
         for (at, op) in job.ops.iter().enumerate() {
-            pause_us(self.latency_us()).await;
+            pause_us(self.latency_us(op)).await;
             match self.perform_faulty(op) {
                 Ok(bytes) if op.brings_bytes() => reads.push(bytes),
                 Ok(_) => {}
@@ -86,9 +87,15 @@ impl Port {
         drop(done.send(report));
     }
 
-    fn latency_us(&self) -> u64 {
+    fn latency_us(&self, op: &DiskOp) -> u64 {
         let world = &mut *self.shared.lock();
-        world.machines[ordinal(self.node)].disk_latency_us(&world.scenario, world.is_healed)
+        let (now_us, machine) = (world.now_us(), &mut world.machines[ordinal(self.node)]);
+        let rate = world.physics.read_bytes_per_second;
+        let reads_us = match busy_us(machine.disk.bytes_read_by(op), rate) {
+            0 => 0,
+            busy_us => machine.reads.carry(now_us, busy_us).end - now_us,
+        };
+        reads_us + machine.disk_latency_us(&world.scenario, world.is_healed)
     }
 
     fn perform_faulty(&self, op: &DiskOp) -> Result<Bytes, DiskError> {

@@ -124,7 +124,11 @@ impl Faults {
             Fault::DiskMisdirect { node } => self.on(node, |it| it.misdirects = MISDIRECTS_MAX),
             Fault::DiskLies { node, lies } => self.on(node, |it| it.set_lying(lies)),
             Fault::DiskVanish { node } => self.vanish(node),
-            Fault::LowerBound { .. } => unreachable!("conditions are not injected"),
+            Fault::LowerBound { .. }
+            | Fault::PeerLinks { .. }
+            | Fault::ClientLinks { .. }
+            | Fault::DiskReads { .. }
+            | Fault::WorkPrice { .. } => unreachable!("conditions are not injected"),
         }
         Vec::new()
     }

@@ -11,6 +11,7 @@ use crate::oracle::progress::NodeState;
 use crate::real_nodes::verdict::Contents;
 use crate::scenario::{CLUSTER, GROUP, Scenario};
 use crate::streams::Stream;
+use crate::wire::Wire;
 use engine::ids::{LogIndex, NodeId, Term};
 use engine::storage::{Identity, Store};
 use madsim_tokio::sync::oneshot;
@@ -76,6 +77,12 @@ pub(super) struct Machine {
     pub(super) durable: (Option<Term>, LogIndex),
     /// Disk operations take this much longer.
     pub(super) disk_slow_us: u64,
+    /// The bytes that its disk is reading.
+    pub(super) reads: Wire,
+    /// Work for which it has not stood still yet, in microseconds.
+    pub(super) work_owed_us: u64,
+    /// Whether it stands still for its work.
+    pub(super) is_working: bool,
     /// Whether the next write or sync fails.
     pub(super) fails_next_operation: bool,
     /// Whether a fault has ever made its disk fail.
@@ -118,6 +125,9 @@ impl Machine {
             seen: None,
             durable: (None, LogIndex::ZERO),
             disk_slow_us: 0,
+            reads: Wire::default(),
+            work_owed_us: 0,
+            is_working: false,
             fails_next_operation: false,
             has_broken_disk: scenario.disk.lying_sync,
             misdirects: 0,
@@ -140,6 +150,7 @@ impl Machine {
         self.process = Process::Running;
         self.seen = None;
         self.fails_next_operation = false;
+        (self.work_owed_us, self.is_working) = (0, false);
         let seed = self.stream.next_u64();
         let engine = scenario.engine_config(self.id, address, seed);
         let mut config = NodeConfig::new(self.identity.clone());

@@ -1,7 +1,7 @@
 //! TCP faults: latency, fragmentation, stalls, resets, half-open connections and bit flips.
 //!
 //! Owns a relay in front of each node, which runs on the node's machine and dies with its process. All connections pass
-//! through it, so unmodified nodes and clients meet faults that madsim's network lacks: latency per link, frames that
+//! through it, so unmodified nodes and clients meet faults that madsim's network lacks: latency and rate per link, frames that
 //! arrive byte by byte, a reset in mid-frame, a stream that goes silent without closing, and bit flips that pass TCP's
 //! checksum. Bytes are never skipped or reordered. Next: `faults` for faults of whole links.
 
@@ -9,8 +9,9 @@ use super::flow_control::Reader;
 use super::hosts::{address, address_behind, node_at};
 use super::world::Port;
 use crate::real_nodes::pause::pause_until;
-use crate::scenario::{Network, PoorLink, Scenario, Streams};
+use crate::scenario::{Link, Network, PoorLink, Scenario, Streams};
 use crate::streams::Stream;
+use crate::wire::Wire;
 use bytes::Bytes;
 use madsim_tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
 use madsim_tokio::net::{TcpListener, TcpStream};
@@ -22,6 +23,8 @@ use std::time::Duration;
 
 /// Bytes read at a time.
 const BUFFER_BYTES: usize = 4 * 1024;
+/// The payload of a packet, in which a link with a rate delivers, in bytes.
+const PACKET_BYTES: u64 = 1_448;
 /// Limit on pieces in flight in one direction of a connection; reading pauses at the limit.
 const PIECES_MAX: usize = 256;
 /// How often a half-open stream checks whether the network was repaired.
@@ -33,7 +36,7 @@ const HEALED_WAY_US_MAX: u64 = 1_000;
 
 /// Whether the scenario has faults that only relays can inject.
 pub(super) fn needs_relays(scenario: &Scenario) -> bool {
-    scenario.streams.are_rough() || scenario.network.is_uneven()
+    scenario.streams.are_rough() || scenario.network.is_uneven() || scenario.physics().has_links()
 }
 
 /// Accepts connections at a node's address for one life of its process, and passes each on to the node.
@@ -60,8 +63,11 @@ async fn join(port: Port, from: Option<u64>, caller: TcpStream, seed: u64) -> io
     let (from_caller, to_caller) = split(caller);
     let (from_callee, to_callee) = split(callee);
     let Scenario { streams, network, .. } = shared.lock().scenario.clone();
+    let link = shared.lock().physics.link(node, from);
     let pipe = |name, poor: Option<&PoorLink>, reader| Pipe {
         reader,
+        link,
+        wire: Wire::default(),
         port: port.clone(),
         settings: streams.clone(),
         poor: poor.copied(),
@@ -88,6 +94,9 @@ struct Pipe {
     network: Network,
     /// What is wrong with the link, if anything.
     poor: Option<PoorLink>,
+    /// The rate and round trip of the link, if it has any.
+    link: Option<Link>,
+    wire: Wire,
     stream: Stream,
     /// A separate stream for bit flips, so that they do not change the other random decisions.
     flips: Stream,
@@ -109,7 +118,9 @@ impl Pipe {
         mut from: impl AsyncRead + Unpin,
         way: mpsc::Sender<(Instant, Bytes)>,
     ) -> io::Result<()> {
-        let mut buffer = vec![0; BUFFER_BYTES];
+        // madsim hands over one piece a millisecond, so a fast link needs larger ones.
+        let is_thin = self.link.is_some_and(|link| link.busy_us(PACKET_BYTES) > 2_000);
+        let mut buffer = vec![0; if is_thin { PACKET_BYTES as usize } else { BUFFER_BYTES }];
         loop {
             let count = from.read(&mut buffer).await?;
             if count == 0 {
@@ -117,7 +128,8 @@ impl Pipe {
             }
             self.inject_faults(&mut buffer[..count]).await?;
             self.reader.iter().for_each(|reader| reader.take(count));
-            let due = Instant::now() + Duration::from_micros(self.draw_way_us());
+            let due =
+                Instant::now() + Duration::from_micros(self.draw_way_us() + self.carry_us(count));
             // Fragmentation is normal for TCP, so it continues after the repair.
             let is_cut = count > 1 && self.stream.chance(self.settings.cut_ppm);
             let cut = if is_cut { 1 + self.stream.below(count - 1) } else { count };
@@ -127,6 +139,14 @@ impl Pipe {
                 way.send((due, piece)).await.map_err(|_| io::ErrorKind::BrokenPipe)?;
             }
         }
+    }
+
+    /// How long the next bytes take on the link, behind the earlier ones.
+    fn carry_us(&mut self, bytes: usize) -> u64 {
+        let Some(link) = self.link else { return 0 };
+        let world = &mut *self.port.shared.lock();
+        let now_us = world.now_us();
+        self.wire.carry(now_us, link.busy_us(bytes as u64)).end - now_us + link.way_us()
     }
 
     /// The delay of the next bytes. A retransmission after loss costs a round trip, doubled for each further one.
@@ -214,6 +234,8 @@ mod tests {
                 settings: scenario.streams,
                 network: scenario.network,
                 poor: None,
+                link: None,
+                wire: Wire::default(),
                 stream: Stream::new(1, "test"),
                 flips: Stream::new(1, "flips"),
             };

@@ -9,9 +9,11 @@ use crate::oracle::committed::{Applied, Indices};
 use crate::oracle::digests::Digests;
 use crate::oracle::log_time::Pace;
 use crate::oracle::progress::NodeState;
+use crate::oracle::timeliness::Turn;
 use crate::oracle::true_time::Moment;
 use crate::oracle::wake_ups::WakeUps;
 use crate::oracle::{Rule, Violation, quorums};
+use crate::real_nodes::ordinal;
 use crate::real_nodes::verdict::{Contents, LIST, browses};
 use crate::trace::{NodeState as NodeNumbers, Party, Role, What, format};
 use engine::api::Request;
@@ -117,6 +119,12 @@ impl Watcher {
         let are_servers_sound = world.time_servers.are_sound();
         let moment = Moment { at_us: now_us, truth, now, is_steady_sound, are_servers_sound };
         world.true_time.turned(&moment, replica)?;
+        let life_of = |node: NodeId| {
+            let machine = &world.machines[ordinal(node.0)];
+            (machine.is_alive() && !machine.is_stopping()).then_some(machine.life)
+        };
+        let turn = Turn { at_us: now_us, node: self.node, replica, work: 0 };
+        world.timeliness.turned(&turn, life_of, world.committed.log())?;
         if has_applied && Digests::is_due(indices.applied, replica.machine().message_count()) {
             replica.machine().check_invariants();
             let digest = replica.machine().digest();
@@ -248,6 +256,7 @@ impl Watcher {
             }
             Event::Installed { index, term, hlc } => {
                 world.event(kind::OTHER, node, [5, index.0]);
+                world.timeliness.installed(self.node);
                 let applied = Applied { index: *index, term: *term, stamp: *hlc };
                 let result = world.committed.installed(world.now_us(), self.node, applied);
                 world.judge(result);
@@ -279,6 +288,12 @@ impl Observer for Watcher {
                 self.wake_ups.asked(*token, query);
             }
             Input::Forget { token } => self.wake_ups.forgotten(*token),
+            Input::Peer { from, message } if matches!(message.body, Body::Snapshot { .. }) => {
+                let world = &mut *self.shared.lock();
+                let (now_us, receiver) = (world.now_us(), (self.node, self.life));
+                let result = world.timeliness.received(now_us, *from, receiver, message);
+                world.judge(result);
+            }
             _ => {}
         }
     }

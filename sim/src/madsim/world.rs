@@ -7,7 +7,6 @@ use super::calls::Call;
 use super::flow_control::Windows;
 use super::hosts::address;
 use super::machine::Machine;
-use crate::coverage::Coverage;
 use crate::history::ChangeAnswer;
 use crate::lockstep::clock::EPOCH_US;
 use crate::lockstep::time_servers::TimeServers;
@@ -17,11 +16,12 @@ use crate::oracle::leaders::Leaders;
 use crate::oracle::progress::{ClientState, obstacles};
 use crate::oracle::quorums::Votes;
 use crate::oracle::snapshots::Snapshots;
+use crate::oracle::timeliness::Timeliness;
 use crate::oracle::true_time::TrueTime;
 use crate::oracle::{Rule, Violation};
 use crate::outcome::{Counts, Outcome, Verdict};
 use crate::real_nodes::{lock, ordinal};
-use crate::scenario::{Fault, Scenario};
+use crate::scenario::{Fault, Physics, Scenario};
 use crate::streams::Stream;
 use crate::trace::{Party, Sign, Step, Trace, What};
 use client::{Client, Options};
@@ -52,6 +52,7 @@ pub(super) mod kind {
 #[derive(Debug)]
 pub(super) struct World {
     pub(super) scenario: Scenario,
+    pub(super) physics: Physics,
     origin: Instant,
     pub(super) machines: Vec<Machine>,
     pub(super) is_healed: bool,
@@ -67,6 +68,9 @@ pub(super) struct World {
     pub(super) votes: Votes,
     pub(super) snapshots: Snapshots,
     pub(super) true_time: TrueTime,
+    pub(super) timeliness: Timeliness,
+    /// The host that wakes nodes when their work is done.
+    pub(super) work_timer: Option<madsim::task::NodeId>,
     pub(super) calls: Vec<Call>,
     pub(super) changes: Vec<ChangeAnswer>,
     pub(super) trace: Trace,
@@ -95,6 +99,9 @@ impl Shared {
         let founders = scenario.founders(NodeId(1), address);
         let time_servers = TimeServers::of(scenario.seed).without_leap_second();
         Self(Arc::new(Mutex::new(World {
+            physics: scenario.physics(),
+            timeliness: Timeliness::new(&scenario),
+            work_timer: None,
             scenario,
             origin: Instant::now(),
             machines,
@@ -258,7 +265,12 @@ impl World {
                 damaged: self.machines.iter().filter(|machine| machine.is_struck).count() as u64,
                 excused: self.machines.iter().filter(|machine| machine.is_excused()).count() as u64,
             },
-            coverage: Coverage::default().with_clocks(&self.true_time.clocks).with_reached_bounds(),
+            coverage: self
+                .timeliness
+                .coverage()
+                .clone()
+                .with_clocks(&self.true_time.clocks)
+                .with_reached_bounds(),
         }
     }
 }

@@ -33,6 +33,11 @@
 //! | conservation: every departure has a reason, as `nothing-lost` | `conservation` | committed log, through `replay` |
 //! | no lost wake-ups | `wake_ups` | watches, queues |
 //! | nobody refuses its own disk without an excuse | `excuses` | refusals, damage |
+//! | no needless election, quick fail-over | `timeliness::elections` | terms, leaders, lives |
+//! | a transfer moves at most 1.5 times its size | `timeliness::transfers` | chunks that arrive |
+//! | a member on a link with room catches up | `timeliness::catch_up` | committed log, applied indices |
+//! | no turn exceeds its ration | `timeliness` | the work of turns |
+//! | every call is served on slow links | `madsim::clients` | the client library's results |
 //! | progress after healing | `progress` | final states |
 
 mod asked;
@@ -65,6 +70,7 @@ mod send_keys;
 pub mod snapshots;
 pub mod stale_reads;
 pub mod stamps;
+pub(crate) mod timeliness;
 pub mod true_time;
 pub mod wake_ups;
 mod withheld;
@@ -142,6 +148,18 @@ pub enum Rule {
     Isolation,
     /// The cluster makes progress once all faults have ended.
     Progress,
+    /// A leader stays in office unless something breaks.
+    NeedlessElection,
+    /// A cluster that starts or loses its leader soon has one, however far apart its members are.
+    FailOver,
+    /// No turn does more work than its ration.
+    Ration,
+    /// A transfer moves at most 1.5 times the size of its snapshot.
+    TransferSize,
+    /// A member on a link that is faster than the writes catches up.
+    CatchUp,
+    /// While nothing breaks, every call is served, however slow the links are.
+    CallsServed,
 }
 
 impl fmt::Display for Rule {
@@ -179,6 +197,12 @@ impl fmt::Display for Rule {
             Self::ReadyServes => "ready-serves",
             Self::Isolation => "isolation",
             Self::Progress => "progress",
+            Self::NeedlessElection => "needless-election",
+            Self::FailOver => "fail-over",
+            Self::Ration => "ration",
+            Self::TransferSize => "transfer-size",
+            Self::CatchUp => "catch-up",
+            Self::CallsServed => "calls-served",
         })
     }
 }

@@ -130,7 +130,11 @@ impl Faults {
             Fault::DiskMisdirect { .. } => self.skip("disk_misdirect"),
             Fault::DiskLies { .. } => self.skip("disk_lies"),
             Fault::DiskVanish { .. } => self.skip("disk_vanish"),
-            Fault::LowerBound { .. } => unreachable!("conditions are not injected"),
+            Fault::LowerBound { .. }
+            | Fault::PeerLinks { .. }
+            | Fault::ClientLinks { .. }
+            | Fault::DiskReads { .. }
+            | Fault::WorkPrice { .. } => unreachable!("conditions are not injected"),
             // These repair faults that were skipped.
             Fault::ClockRepair { .. } | Fault::DiskFree { .. } => {}
         }

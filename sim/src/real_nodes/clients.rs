@@ -192,7 +192,9 @@ impl<C: Caller> Clients<C> {
         let mut workload = scenario.workload.clone();
         workload.pause_us = workload.pause_us.max(PAUSE_US_MIN * workload.clients);
         let actors = (0..count).map(|number| actor(number, workload.clone())).collect();
-        let probe = actor(count, Workload { request_timeout_ms: 1_000, ..Workload::default() });
+        // On a thin link the probe's takes may last as long as all sends together.
+        let request_timeout_ms = if scenario.physics().has_links() { 30_000 } else { 1_000 };
+        let probe = actor(count, Workload { request_timeout_ms, ..Workload::default() });
         let has_operations = workload.mix.operations_percent() > 0 || scenario.tape.is_some();
         Arc::new(Self {
             actors,

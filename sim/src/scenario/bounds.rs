@@ -14,7 +14,8 @@ const SPREAD: u64 = 32;
 impl Scenario {
     /// A third of all scenarios lower a quarter of the bounds, half of those as far as they go.
     pub(super) fn draw_bounds(&mut self) {
-        if !Stream::new(self.seed, "bounds").one_in(3) {
+        // With any bound at its lowest, a cluster cannot be held to times.
+        if !Stream::new(self.seed, "bounds").one_in(3) || self.is_gentle() {
             return;
         }
         for bound in bounds::all() {

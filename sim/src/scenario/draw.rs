@@ -14,6 +14,11 @@ impl Scenario {
     /// The scenario of a seed.
     #[must_use]
     pub fn from_seed(seed: u64) -> Self {
+        Self::without_physics(seed).with_physics()
+    }
+
+    /// The scenario of a seed, for those whose clients or machines cannot follow physics.
+    pub(crate) fn without_physics(seed: u64) -> Self {
         let mut shape = Stream::new(seed, "shape");
         let nodes = [3, 3, 3, 3, 5, 5, 1, 2, 4][shape.weighted(&[4, 4, 4, 4, 3, 3, 1, 1, 1])];
         let faults_ms = shape.skewed(3_000, 20_000);

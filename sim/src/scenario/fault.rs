@@ -240,6 +240,33 @@ pub enum Fault {
         /// Its value.
         value: u64,
     },
+    /// A [condition](Self::is_condition): each connection between nodes has this round trip and rate.
+    PeerLinks {
+        /// The round trip of an idle connection, in milliseconds.
+        round_trip_ms: u64,
+        /// The rate in each direction; 0 for no limit.
+        bytes_per_second: u64,
+        /// The only node whose links these are; without it, all nodes.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        node: Option<u64>,
+    },
+    /// A [condition](Self::is_condition): each connection of a client has this round trip and rate.
+    ClientLinks {
+        /// The round trip of an idle connection, in milliseconds.
+        round_trip_ms: u64,
+        /// The rate in each direction; 0 for no limit.
+        bytes_per_second: u64,
+    },
+    /// A [condition](Self::is_condition): each disk reads at this rate, on top of its latency.
+    DiskReads {
+        /// The rate, which all reads of a node share; 0 for no limit.
+        bytes_per_second: u64,
+    },
+    /// A [condition](Self::is_condition): a node is busy for as long as the work of its turn costs.
+    WorkPrice {
+        /// The time that one unit of work takes, in nanoseconds. A unit is about one message in the state.
+        unit_ns: u64,
+    },
 }
 
 /// A point in the life of a leader.
@@ -338,7 +365,13 @@ impl Fault {
     /// Whether it holds for the whole run, whatever its time, and is never repaired. Worlds read it at their start.
     #[must_use]
     pub const fn is_condition(&self) -> bool {
-        matches!(self, Self::LowerBound { .. })
+        self.is_physics() || matches!(self, Self::LowerBound { .. })
+    }
+
+    /// Whether it is a condition that makes things take time.
+    pub(crate) const fn is_physics(&self) -> bool {
+        use Fault::{ClientLinks, DiskReads, PeerLinks, WorkPrice};
+        matches!(self, PeerLinks { .. } | ClientLinks { .. } | DiskReads { .. } | WorkPrice { .. })
     }
 
     /// The nodes that it names.
@@ -353,6 +386,10 @@ impl Fault {
                 Vec::new()
             }
             Self::LowerBound { .. } => Vec::new(),
+            Self::PeerLinks { node, .. } => Vec::from_iter(*node),
+            Self::ClientLinks { .. } | Self::DiskReads { .. } | Self::WorkPrice { .. } => {
+                Vec::new()
+            }
             Self::Bridge { node }
             | Self::Lag { node, .. }
             | Self::Rejoin { node }

@@ -3,6 +3,7 @@
 //! Its rules about service hold only while little is broken, so most seeds have one kind of fault on a sound network.
 //! Next: `madsim::gateway` for its clients, which follow from the seed.
 
+use super::physics::has_physics;
 use super::{Admin, EngineSettings, Fault, Scenario, TimedFault, Workload};
 use crate::streams::Stream;
 
@@ -22,6 +23,7 @@ impl Scenario {
         let stream = &mut Stream::new(seed, "gateway scenario");
         let mut scenario = match stream.weighted(&[8, 6, 4, 2]) {
             _ if Self::has_greedy_reader(seed) => Self::sound(seed, stream, 4_000),
+            _ if has_physics(seed) => Self::rough(seed, stream).with_thin_client_links(),
             0 => Self::rough(seed, stream),
             1 => Self::sound(seed, stream, 10_000).with_cuts(stream),
             2 => Self::sound(seed, stream, 10_000).with_stops(stream),
@@ -87,6 +89,16 @@ impl Scenario {
         engine.election_timeout_ms = engine.election_timeout_ms.min(1_000);
         engine.heartbeat_interval_ms = engine.heartbeat_interval_ms.min(200);
         if stream.one_in(2) { scenario.with_stops(stream) } else { scenario }
+    }
+
+    /// Requests are small here, so only a very thin link makes them take long.
+    fn with_thin_client_links(mut self) -> Self {
+        for timed in &mut self.faults {
+            if let Fault::ClientLinks { bytes_per_second, .. } = &mut timed.fault {
+                *bytes_per_second /= 8;
+            }
+        }
+        self
     }
 
     /// Cuts one node after the other off from its peers, in one direction or both. Clients still reach it.

@@ -24,6 +24,10 @@ enum Builds {
 
 impl Scenario {
     fn builds(&self) -> Builds {
+        // Older builds do not bear far and thin links.
+        if self.physics().is_on() {
+            return Builds::New;
+        }
         match Stream::new(self.seed, "builds").weighted(&[10, 3, 5, 2]) {
             0 => Builds::New,
             1 => Builds::Old,

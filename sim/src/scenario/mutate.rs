@@ -12,8 +12,10 @@ impl Scenario {
     #[must_use]
     pub fn vary(&self, seed: u64) -> Self {
         let mut stream = Stream::new(seed, "variation");
-        let drawn = Self::from_seed(seed);
+        let drawn = Self::without_physics(seed);
         let mut varied = Self { seed, ..self.clone() };
+        // Links and prices fit only the workload for which they were drawn.
+        varied.faults.retain(|timed| !timed.fault.is_physics());
         if stream.one_in(4) {
             varied.engine = drawn.engine;
         }

@@ -112,7 +112,7 @@ impl Generator {
             _ => {
                 let is_take = self.stream.one_in(5);
                 let receive = self.receive(queue, is_take);
-                let watch_ms = self.stream.between(1, self.workload.request_timeout_ms);
+                let watch_ms = self.watch_ms();
                 let watch_ms = self.stream.one_in(4).then_some(watch_ms);
                 Verb::Receive { max: receive.max, lease_ms: receive.lease_ms, watch_ms }
             }

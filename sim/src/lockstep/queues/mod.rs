@@ -14,6 +14,7 @@ mod session;
 mod tracing;
 mod users;
 mod verify;
+mod wires;
 
 use super::Run;
 use super::event::Event;
@@ -27,6 +28,7 @@ use crate::oracle::leaders::Leaders;
 use crate::oracle::quorums::Votes;
 use crate::oracle::read_leases::ReadLeases;
 use crate::oracle::snapshots::Snapshots;
+use crate::oracle::timeliness::Timeliness;
 use crate::oracle::true_time::TrueTime;
 use crate::oracle::{Rule, levels};
 use crate::outcome::Counts;
@@ -51,6 +53,7 @@ use peers::Payload;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use tracing::Told;
 use users::{USERS, Users};
+use wires::{Connection, Wires};
 
 /// A node counts as spinning after this many consecutive turns without input or effect. Writing a snapshot in small
 /// slices takes a few thousand.
@@ -63,7 +66,7 @@ const HEALED_DISK_LATENCY_US_MAX: u64 = 500;
 #[derive(Clone, Debug)]
 enum Own {
     /// A message arrives. It is boxed, because most events are small and all are moved.
-    Packet { from: Address, to: Address, payload: Box<Payload> },
+    Packet { from: Address, to: Address, connection: Connection, payload: Box<Payload> },
     /// A time message from another node arrives.
     Time { from: u64, to: u64, message: TimeMessage },
     /// A time server's reply arrives.
@@ -90,6 +93,7 @@ struct QueueTest {
     ambushed: Option<u64>,
     /// The most recent peer messages.
     sent_lately: VecDeque<(Address, Address, Payload)>,
+    wires: Wires,
     /// How often disk damage was allowed.
     damaged: u64,
     /// The extra latency of disk jobs from the tape; `None` if it is drawn.
@@ -101,6 +105,7 @@ struct QueueTest {
     read_leases: ReadLeases,
     snapshots: Snapshots,
     true_time: TrueTime,
+    timeliness: Timeliness,
     coverage: Coverage,
     told: Told,
 }
@@ -121,6 +126,7 @@ pub(super) fn run(scenario: &Scenario, trace: Trace, recorder: &Recorder) -> Run
         ambush: (VecDeque::new(), false),
         ambushed: None,
         sent_lately: VecDeque::new(),
+        wires: Wires::new(),
         damaged: 0,
         stalls: scenario.tape.as_ref().map(stalls),
         recorder: recorder.clone(),
@@ -130,6 +136,7 @@ pub(super) fn run(scenario: &Scenario, trace: Trace, recorder: &Recorder) -> Run
         read_leases: ReadLeases::default(),
         snapshots: Snapshots::default(),
         true_time: TrueTime::default(),
+        timeliness: Timeliness::new(scenario),
         coverage: Coverage::default(),
         told: Told::default(),
     };
@@ -148,6 +155,7 @@ pub(super) fn run(scenario: &Scenario, trace: Trace, recorder: &Recorder) -> Run
     };
     let mut coverage = coverage.clone().with_clocks(&true_time.clocks);
     coverage.add_outcomes(history);
+    coverage.merge(world.own.timeliness.coverage());
     let outcome = world.outcome(result, counts, coverage);
     Run { outcome, history: world.own.history, log: world.committed.log().clone() }
 }
@@ -176,7 +184,11 @@ impl Subject for QueueTest {
 
     fn handle(world: &mut World<Self>, event: Own) -> Checked {
         match event {
-            Own::Packet { from, to, payload } => world.on_packet(from, to, *payload)?,
+            Own::Packet { from, to, connection, payload } => {
+                if world.connection(from, to) == Some(connection) {
+                    world.on_packet(from, to, *payload)?;
+                }
+            }
             Own::Time { from, to, message } => {
                 world.hash(kind::TIME, from << 8 | to, [0, 0]);
                 if world.handshake(NodeId(from), to) {

@@ -4,6 +4,7 @@
 
 use super::actors::ADMIN;
 use super::users::USERS;
+use super::wires::SMALL_FRAME_BYTES;
 use super::{Own, QueueTest};
 use crate::coverage::State;
 use crate::lockstep::node::{Arrival, Call, Node, slot};
@@ -64,8 +65,10 @@ impl World<'_, QueueTest> {
             Address::Operator => ADMIN,
         });
         match payload {
-            Payload::Peer(message) => self.on_message(NodeId(from), to, message),
-            Payload::PeerBytes(_, bytes) => self.on_message(NodeId(from), to, self.decode(&bytes)?),
+            Payload::Peer(message) => self.on_message(NodeId(from), to, message)?,
+            Payload::PeerBytes(_, bytes) => {
+                self.on_message(NodeId(from), to, self.decode(&bytes)?)?
+            }
             Payload::Call(number, call) => {
                 self.hash(kind::CALL, to, [from, number]);
                 self.arrive(to, Arrival::Call(from, number, call));
@@ -88,7 +91,9 @@ impl World<'_, QueueTest> {
             match effect {
                 TimeEffect::Send { to: NodeId(to), message } if to <= self.scenario.machines() => {
                     let arrival = self.links.time_arrival(self.now_us, node, to);
-                    self.deliver([arrival, None], Own::Time { from: node, to, message });
+                    let ends = (Address::Node(node), Address::Node(to));
+                    let arrivals = self.carry(ends, || SMALL_FRAME_BYTES, [arrival, None]);
+                    self.deliver(arrivals, Own::Time { from: node, to, message });
                 }
                 TimeEffect::AskServer { server, packet } => self.ask_server(node, server, &packet),
                 _ => {}
@@ -168,12 +173,15 @@ impl World<'_, QueueTest> {
         }
     }
 
-    fn on_message(&mut self, from: NodeId, node: u64, message: Message) {
+    fn on_message(&mut self, from: NodeId, node: u64, message: Message) -> Checked {
         self.hash(kind::PEER, from.0 << 8 | node, fingerprint(&message));
         self.observe(from, node, &message);
         if self.handshake(from, node) {
+            let receiver = (NodeId(node), self.node(node).life);
+            self.own.timeliness.received(self.now_us, from, receiver, &message)?;
             self.arrive(node, Arrival::Peer(from, message));
         }
+        Ok(())
     }
 
     /// Stands in for the handshake: gives the receiver the sender's level. Returns false, as if there were no
@@ -221,8 +229,14 @@ impl World<'_, QueueTest> {
             self.own.sent_lately.push_back((from, to, payload.clone()));
         }
         let arrivals = self.links.arrivals(self.now_us, from, to, payload.kind());
+        let arrivals = self.carry((from, to), || payload.bytes(), arrivals);
         self.tell_sent(from, to, &payload, arrivals);
-        self.deliver(arrivals, Own::Packet { from, to, payload: Box::new(payload) });
+        if let Some(connection) = self.connection(from, to) {
+            self.deliver(
+                arrivals,
+                Own::Packet { from, to, connection, payload: Box::new(payload) },
+            );
+        }
     }
 
     pub(super) fn decode(&self, bytes: &Bytes) -> Checked<Message> {

@@ -10,6 +10,7 @@ use crate::lockstep::world::{Checked, World, kind};
 use crate::oracle::committed::{Applied, Indices, check_logs_match};
 use crate::oracle::digests::Digests;
 use crate::oracle::progress::{ClientState, obstacles, stuck};
+use crate::oracle::timeliness::Turn;
 use crate::oracle::true_time::Moment;
 use crate::oracle::{Rule, levels, nothing_lost, quorums};
 use crate::scenario::Moment as Turning;
@@ -71,6 +72,7 @@ impl World<'_, QueueTest> {
                 self.hash(kind::OTHER, node, [5, index.0]);
                 let applied = Applied { index, term, stamp: hlc };
                 self.committed.installed(now_us, NodeId(node), applied)?;
+                self.own.timeliness.installed(NodeId(node));
             }
             Event::SnapshotTooLarge { index, .. } => self.hash(kind::OTHER, node, [11, index.0]),
             Event::Lost { index } => self.hash(kind::OTHER, node, [6, index.0]),
@@ -133,6 +135,7 @@ impl World<'_, QueueTest> {
             self.check_fitness(node)?;
         }
         self.check_time(node)?;
+        self.check_timeliness(node)?;
         if has_committed && leads {
             self.check_commit(node, commit)?;
             self.spring_ambush(node, Turning::Committed);
@@ -156,6 +159,17 @@ impl World<'_, QueueTest> {
             are_servers_sound: self.own.time_servers.are_sound(),
         };
         self.own.true_time.turned(&moment, replica)
+    }
+
+    fn check_timeliness(&mut self, node: u64) -> Checked {
+        let machine = &self.nodes[slot(node)];
+        let Some(replica) = &machine.replica else { return Ok(()) };
+        let turn = Turn { at_us: self.now_us, node: machine.id, replica, work: 0 };
+        let life_of = |node: NodeId| {
+            let machine = &self.nodes[slot(node.0)];
+            machine.replica.as_ref().map(|_| machine.life)
+        };
+        self.own.timeliness.turned(&turn, life_of, self.committed.log())
     }
 
     /// A leader whose disk is stalled must consider itself unfit, so that it transfers leadership.

@@ -121,7 +121,7 @@ impl<S: StateMachine> Simulation<S> {
     /// rebuilds its state from a snapshot and the log.
     #[must_use]
     pub fn from_seed(seed: u64, make: impl Fn(NodeId) -> S + 'static) -> Self {
-        Self::of(Scenario::from_seed(seed), make)
+        Self::of(Scenario::without_physics(seed), make)
     }
 
     /// Three nodes that work for three seconds, and nothing ever fails.

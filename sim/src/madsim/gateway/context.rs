@@ -11,6 +11,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 /// How often a client looks whether the run has reached a phase, in microseconds.
 const POLL_INTERVAL_US: u64 = 50_000;
+/// Most round trips that a call takes: the gateway may connect, open a session, read a queue's settings and retry.
+const CALL_ROUND_TRIPS: u64 = 8;
+/// Most bytes that a call and its answer take.
+const CALL_BYTES: u64 = 8_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Phase {
@@ -39,6 +43,8 @@ pub(super) struct Context {
     pub(super) seed: u64,
     pub(super) machines: u64,
     pub(super) limits: Limits,
+    /// How much longer physics lets an answer take, in microseconds.
+    pub(super) slowness_us: u64,
     /// The administrator's pass, if the cluster is secured.
     pub(super) pass: Option<Arc<Pass>>,
     state: Arc<Mutex<State>>,
@@ -65,7 +71,10 @@ impl Context {
             has_greedy_caller: false,
         };
         let state = Arc::new(Mutex::new(state));
-        Self { shared: shared.clone(), seed, machines, limits, pass, state }
+        let links = [world.physics.peers, world.physics.clients].into_iter().flatten();
+        let slowness_us =
+            links.map(|it| CALL_ROUND_TRIPS * it.round_trip_us + it.busy_us(CALL_BYTES)).sum();
+        Self { shared: shared.clone(), seed, machines, limits, slowness_us, pass, state }
     }
 
     /// Never keep the guard across an await.
@@ -113,6 +122,7 @@ impl Context {
                 matches!(fault, Fault::Mute { .. } | Fault::Deafen { .. } | Fault::OneWay { .. })
             })
             .min(world.scenario.healed_us()),
+            slowness_us: self.slowness_us,
             are_clocks_sound: !world.injected.iter().any(|(_, fault)| fault.is_of_clocks()),
             has_greedy_caller,
             stops: stops.collect(),

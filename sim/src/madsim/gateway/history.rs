@@ -247,6 +247,8 @@ pub(super) struct Conditions {
     pub(super) calm_until_us: u64,
     /// Before this, nothing has happened but cuts between nodes, and none was repaired.
     pub(super) steady_until_us: u64,
+    /// How much longer physics lets an answer take.
+    pub(super) slowness_us: u64,
     pub(super) are_clocks_sound: bool,
     pub(super) has_greedy_caller: bool,
     pub(super) stops: Vec<Stop>,

@@ -27,6 +27,8 @@ const LINGER_US_MAX: u64 = 4 * SECOND_US;
 const AIMED_US_MAX: u64 = 300_000;
 /// Longest pause in the middle of a request, in microseconds.
 const UPLOAD_PAUSE_US_MAX: u64 = 700_000;
+/// A request crosses a link with a rate in pieces of this many bytes.
+const PIECE_BYTES: usize = 256;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Dialect {
@@ -136,7 +138,7 @@ impl Sdk {
             _ if aim.is_some() => stream.between(10_000, AIMED_US_MAX),
             true if wait_us > 0 && stream.one_in(2) => stream.between(0, wait_us),
             true => stream.between(0, 15_000),
-            false => timeout_us + wait_us,
+            false => timeout_us + wait_us + context.slowness_us,
         };
         let began_us = context.now_us();
         let (mut connection, connected_us) = self.pool.remove(&node).unzip();
@@ -182,8 +184,18 @@ impl Sdk {
             pause_us(self.stream.skewed(1_000, UPLOAD_PAUSE_US_MAX)).await;
         }
         *written_us = Some(self.context.now_us());
-        connection.write(bytes).await?;
-        connection.read().await
+        let Some(link) = self.context.shared.lock().physics.clients else {
+            connection.write(bytes).await?;
+            return connection.read().await;
+        };
+        pause_us(link.way_us()).await;
+        for piece in bytes.chunks(PIECE_BYTES) {
+            pause_us(link.busy_us(piece.len() as u64)).await;
+            connection.write(piece).await?;
+        }
+        let response = connection.read().await?;
+        pause_us(link.way_us() + link.busy_us(response.body.len() as u64)).await;
+        Ok(response)
     }
 
     /// Closes a connection, and returns how much later the node can see that.

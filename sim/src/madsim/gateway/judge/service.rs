@@ -59,7 +59,8 @@ pub(in super::super) fn check_served(
     let life_us =
         own().map(|stop| stop.restarted_us).rfind(|at_us| *at_us <= began_us).unwrap_or(0);
     let own_stop = own().find(|stop| stop.asked_us >= life_us && stop.asked_us <= ended_us);
-    let is_accepting = own_stop.is_none_or(|stop| began_us <= stop.asked_us + STOP_GRACE_US);
+    let is_accepting = own_stop
+        .is_none_or(|stop| began_us + conditions.slowness_us <= stop.asked_us + STOP_GRACE_US);
     let is_out = |stop: &&Stop| {
         stop.asked_us <= ended_us && began_us <= ready_us(probes, stop.node, stop.restarted_us)
     };
@@ -70,9 +71,8 @@ pub(in super::super) fn check_served(
         && began_us >= ready_us(probes, node, life_us)
         && is_accepting
         && (has_majority || attempt.end == End::Broken);
-    if !is_promised
-        || !is_unserved(call, attempt, if out > 0 { ANSWER_AT_STOP_US } else { ANSWER_US })
-    {
+    let limit_us = conditions.slowness_us + if out > 0 { ANSWER_AT_STOP_US } else { ANSWER_US };
+    if !is_promised || !is_unserved(call, attempt, limit_us) {
         return Ok(());
     }
     let (rule, when) = match (out, conditions.has_greedy_caller) {
@@ -91,13 +91,14 @@ fn check_ready(
     attempt: &Attempt,
 ) -> Result<(), Violation> {
     let Some(written_us) = attempt.written_us else { return Ok(()) };
-    let until_us = written_us + call.wait_us() + READY_US;
+    let limit_us = READY_US + conditions.slowness_us;
+    let until_us = written_us + call.wait_us() + limit_us;
     let of_node = || probes.iter().filter(|probe| probe.node == attempt.node);
     let before = of_node().rfind(|probe| probe.ended_us <= attempt.began_us);
     let mut during =
         of_node().filter(|it| it.ended_us > attempt.began_us && it.began_us <= until_us);
     let is_ready = before.is_some_and(|probe| probe.is_ready) && during.all(|probe| probe.is_ready);
-    if until_us < conditions.steady_until_us && is_unserved(call, attempt, READY_US) && is_ready {
+    if until_us < conditions.steady_until_us && is_unserved(call, attempt, limit_us) && is_ready {
         let what = format!(
             "{call} is not served by a node that says ready until {until_us} us: {attempt:?}"
         );

@@ -44,6 +44,7 @@ impl Run {
         let limits = Limits { receives_max: 2, age_us: 2 * SECOND_US };
         let probes = vec![Probe { node: 1, began_us: 0, ended_us: 0, is_ready: true }];
         let conditions = Conditions {
+            slowness_us: 0,
             nodes: 3,
             calm_until_us: NEVER,
             steady_until_us: 0,

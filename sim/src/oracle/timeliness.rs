@@ -1,0 +1,155 @@
+//! The rules about time that physics brings: links and work make a cluster slower, and nothing else happens.
+//!
+//! They hold in gentle scenarios, in which at worst processes end and start again. Each world reports turns and
+//! arriving messages here. Next: `elections`, `transfers` and `catch_up` for the rules.
+
+mod catch_up;
+mod elections;
+mod transfers;
+
+use super::Violation;
+use crate::coverage::{Coverage, Strain};
+use crate::history::CommittedLog;
+use crate::scenario::{Physics, Scenario};
+use catch_up::CatchUp;
+use elections::{Elections, View};
+use engine::ids::{LogIndex, NodeId};
+use engine::queue::Queues;
+use engine::raft::{Body, Message};
+use engine::replica::Replica;
+use transfers::{Chunk, Transfers};
+
+/// A cluster has this many election timeouts and round trips for what should take a few.
+const PATIENCE_ROUNDS: u64 = 20;
+
+/// A turn of a node that is over.
+pub(crate) struct Turn<'a> {
+    pub(crate) at_us: u64,
+    pub(crate) node: NodeId,
+    pub(crate) replica: &'a Replica<Queues>,
+    /// The units of work that it reported.
+    pub(crate) work: u64,
+}
+
+/// The state of the rules in one run.
+#[derive(Debug)]
+pub(crate) struct Timeliness {
+    physics: Physics,
+    is_gentle: bool,
+    election_timeout_us: u64,
+    /// The life of each member's process, while it runs.
+    lives: Vec<Option<u64>>,
+    elections: Elections,
+    transfers: Transfers,
+    catch_up: CatchUp,
+    coverage: Coverage,
+}
+
+impl Timeliness {
+    pub(crate) fn new(scenario: &Scenario) -> Self {
+        let (physics, members) = (scenario.physics(), scenario.nodes as usize);
+        let election_timeout_us = scenario.engine.election_timeout_ms * 1_000;
+        let round_trip_us = physics.peers.map_or(0, |link| link.round_trip_us);
+        let patience_us = PATIENCE_ROUNDS * (election_timeout_us + round_trip_us);
+        Self {
+            physics,
+            is_gentle: scenario.is_gentle(),
+            election_timeout_us,
+            lives: vec![None; members],
+            elections: Elections::new(members, patience_us),
+            transfers: Transfers::default(),
+            catch_up: CatchUp::new(members, physics, patience_us),
+            coverage: Coverage::default(),
+        }
+    }
+
+    /// The strains that the run has met.
+    pub(crate) const fn coverage(&self) -> &Coverage {
+        &self.coverage
+    }
+
+    /// A frame keeps a link busy for this long.
+    pub(crate) fn carried(&mut self, is_among_peers: bool, busy_us: u64) {
+        if busy_us > self.election_timeout_us {
+            let strain = if is_among_peers { Strain::LongFrame } else { Strain::LongCall };
+            self.coverage.add_strain(strain);
+        }
+    }
+
+    /// Checks a turn. `life_of` gives the life of a node's process, unless that is down or stopping.
+    pub(crate) fn turned(
+        &mut self,
+        turn: &Turn<'_>,
+        life_of: impl Fn(NodeId) -> Option<u64>,
+        log: &CommittedLog,
+    ) -> Result<(), Violation> {
+        if !self.is_gentle {
+            return Ok(());
+        }
+        let Turn { at_us, node, replica, work } = *turn;
+        self.follow_lives(at_us, life_of);
+        while let Some(entry) = log.entry(LogIndex(self.catch_up.last_index().0 + 1)) {
+            self.catch_up.committed(at_us, entry.payload.len() as u64);
+        }
+        if self.lives[slot(node)].is_some() {
+            let raft = replica.raft();
+            let view = View { term: raft.term(), leader: raft.leader() };
+            if self.elections.saw(at_us, node, view)? {
+                self.catch_up.begin_for_all(at_us);
+                if self.elections.count() > 1 && self.physics.peers.is_some() {
+                    self.coverage.add_strain(Strain::FailOver);
+                }
+            }
+            self.catch_up.applied(node, replica.applied_index(), self.physics.work_us(work));
+        }
+        if self.elections.is_settled() { self.catch_up.check(at_us) } else { Ok(()) }
+    }
+
+    fn follow_lives(&mut self, at_us: u64, life_of: impl Fn(NodeId) -> Option<u64>) {
+        for (node, known) in (1..).map(NodeId).zip(&mut self.lives) {
+            let life = life_of(node);
+            if std::mem::replace(known, life) == life {
+                continue;
+            }
+            self.elections.ended(at_us, node);
+            self.catch_up.end(node);
+            if life.is_some() {
+                self.elections.started(at_us, node);
+                self.catch_up.begin(at_us, node);
+            }
+        }
+    }
+
+    /// Checks a message that reaches a node in this life of its process.
+    pub(crate) fn received(
+        &mut self,
+        at_us: u64,
+        from: NodeId,
+        (node, life): (NodeId, u64),
+        message: &Message,
+    ) -> Result<(), Violation> {
+        let Body::Snapshot { meta, offset, chunk, .. } = &message.body else { return Ok(()) };
+        if !self.is_gentle {
+            return Ok(());
+        }
+        let (last, size, len) = (meta.last.index, meta.bytes, chunk.len() as u64);
+        let chunk = Chunk { from, term: message.term, life, last, size, offset: *offset, len };
+        if self.transfers.received(at_us, node, chunk)? {
+            self.catch_up.gets_snapshot(at_us, node, size);
+            let link = self.physics.link(node.0, Some(from.0));
+            if link.is_some_and(|link| link.busy_us(size) > self.election_timeout_us) {
+                self.coverage.add_strain(Strain::LongTransfer);
+            }
+        }
+        Ok(())
+    }
+
+    /// A node has installed a snapshot.
+    pub(crate) fn installed(&mut self, node: NodeId) {
+        self.transfers.installed(node);
+    }
+}
+
+fn slot(node: NodeId) -> usize {
+    usize::try_from(node.0 - 1).expect("nodes are few")
+}

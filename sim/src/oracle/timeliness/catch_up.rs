@@ -1,0 +1,151 @@
+//! A member on a link that is faster than the writes catches up.
+//!
+//! Each member is compared with an ideal one, which gets every entry once over a link of two thirds the rate. After a
+//! start or an election the ideal one first gets the whole log. If the writes outrun that link, the ideal member falls
+//! behind as well, and the rule asks nothing impossible.
+
+use super::slot;
+use crate::oracle::{Rule, Violation};
+use crate::scenario::Physics;
+use crate::wire::{Wire, busy_us};
+use engine::ids::{LogIndex, NodeId};
+
+/// What an entry takes on a link beside its payload: its header, its frame, and the frame that commits it.
+const ENTRY_OVERHEAD_BYTES: u64 = 128;
+
+/// The ideal twin of a running member.
+#[derive(Clone, Copy, Debug)]
+struct Twin {
+    since_us: u64,
+    wire: Wire,
+    /// The entry that it is getting, and when it will have it.
+    next: (LogIndex, u64),
+}
+
+#[derive(Debug)]
+pub(super) struct CatchUp {
+    physics: Physics,
+    patience_us: u64,
+    /// When each entry was committed, and its bytes on a link.
+    entries: Vec<(u64, u64)>,
+    applied: Vec<LogIndex>,
+    twins: Vec<Option<Twin>>,
+}
+
+impl CatchUp {
+    pub(super) fn new(members: usize, physics: Physics, patience_us: u64) -> Self {
+        let (applied, twins) = (vec![LogIndex::ZERO; members], vec![None; members]);
+        Self { physics, patience_us, entries: Vec::new(), applied, twins }
+    }
+
+    pub(super) const fn last_index(&self) -> LogIndex {
+        LogIndex(self.entries.len() as u64)
+    }
+
+    /// The next entry is committed.
+    pub(super) fn committed(&mut self, at_us: u64, payload_bytes: u64) {
+        self.entries.push((at_us, payload_bytes + ENTRY_OVERHEAD_BYTES));
+    }
+
+    /// A member may lack everything.
+    pub(super) fn begin(&mut self, at_us: u64, node: NodeId) {
+        let bytes = self.entries.iter().map(|(_, bytes)| bytes).sum();
+        let mut wire = Wire::default();
+        let next = (self.last_index(), wire.carry(at_us, cost_us(&self.physics, bytes)).end);
+        self.twins[slot(node)] = Some(Twin { since_us: at_us, wire, next });
+    }
+
+    /// A new leader begins anew with every running member.
+    pub(super) fn begin_for_all(&mut self, at_us: u64) {
+        for node in (1..=self.twins.len() as u64).map(NodeId) {
+            if self.twins[slot(node)].is_some() {
+                self.begin(at_us, node);
+            }
+        }
+    }
+
+    pub(super) fn end(&mut self, node: NodeId) {
+        self.twins[slot(node)] = None;
+    }
+
+    pub(super) fn gets_snapshot(&mut self, at_us: u64, node: NodeId, bytes: u64) {
+        let cost_us = cost_us(&self.physics, bytes);
+        if let Some(twin) = &mut self.twins[slot(node)] {
+            twin.wire.carry(at_us.saturating_sub(self.patience_us), cost_us);
+            twin.next.1 += cost_us;
+        }
+    }
+
+    /// A member has applied this far, in a turn whose work took `work_us`. The twin works as long.
+    pub(super) fn applied(&mut self, node: NodeId, index: LogIndex, work_us: u64) {
+        self.applied[slot(node)] = index;
+        if let Some(twin) = &mut self.twins[slot(node)] {
+            twin.wire.carry(0, work_us);
+        }
+    }
+
+    pub(super) fn check(&mut self, at_us: u64) -> Result<(), Violation> {
+        for (at, twin) in self.twins.iter_mut().enumerate() {
+            let Some(Twin { since_us, wire, next: (index, due_us) }) = twin else { continue };
+            while *due_us + self.patience_us < at_us {
+                if self.applied[at] < *index {
+                    let explanation = format!(
+                        "node {} has applied {} of {} entries; with two thirds of its link since {} ms it would \
+                         have had entry {index} at {} ms",
+                        at + 1,
+                        self.applied[at],
+                        self.entries.len(),
+                        *since_us / 1_000,
+                        *due_us / 1_000
+                    );
+                    return Err(Violation::new(Rule::CatchUp, at_us, explanation));
+                }
+                let Some(&(committed_us, bytes)) = self.entries.get(index.0 as usize) else {
+                    break;
+                };
+                *index = index.next();
+                *due_us = wire.carry(committed_us, cost_us(&self.physics, bytes)).end;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// How long the twin takes for bytes that are read from a disk and sent.
+fn cost_us(physics: &Physics, bytes: u64) -> u64 {
+    let link_us = physics.peers.map_or(0, |link| link.busy_us(bytes));
+    (link_us + busy_us(bytes, physics.read_bytes_per_second)) * 3 / 2
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::scenario::Link;
+
+    const SECOND_US: u64 = 1_000_000;
+
+    /// The first second at which a member that applies an entry every `every_s` is too late. An entry is committed each
+    /// second, and takes its link `takes_ms`.
+    fn late_at_s(takes_ms: u64, every_s: u64) -> Option<u64> {
+        let mut physics = Physics::default();
+        physics.peers = Some(Link { round_trip_us: 0, bytes_per_second: 1_000_000 });
+        let mut catch_up = CatchUp::new(1, physics, 3 * SECOND_US);
+        catch_up.begin(0, NodeId(1));
+        (1..100).find(|second| {
+            catch_up.committed(second * SECOND_US, takes_ms * 1_000);
+            catch_up.applied(NodeId(1), LogIndex(second / every_s), 0);
+            catch_up.check(second * SECOND_US).is_err_and(|it| it.rule == Rule::CatchUp)
+        })
+    }
+
+    #[test]
+    fn a_member_that_falls_behind_on_a_link_with_room_is_noticed() {
+        assert_eq!(late_at_s(500, 1), None);
+        assert_eq!(late_at_s(500, 2), Some(9));
+    }
+
+    #[test]
+    fn a_member_on_a_link_that_is_slower_than_the_writes_may_fall_behind() {
+        assert_eq!(late_at_s(2_000, 2), None);
+    }
+}

@@ -1,0 +1,180 @@
+//! No election without a fault: a leader whom all running members follow stays in office for as long as it lives and
+//! has a majority, and a cluster without such a leader soon has one.
+
+use super::slot;
+use crate::oracle::{Rule, Violation};
+use engine::ids::{NodeId, Term};
+
+/// What a member takes to be the case.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct View {
+    pub(super) term: Term,
+    pub(super) leader: Option<NodeId>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Member {
+    is_up: bool,
+    /// Its term outlasts the process.
+    view: View,
+}
+
+#[derive(Debug)]
+pub(super) struct Elections {
+    members: Vec<Member>,
+    patience_us: u64,
+    /// The view that all running members have shared.
+    settled: Option<View>,
+    /// Since when the view is settled, or else since when it could be.
+    since_us: u64,
+    /// How often a view was settled.
+    count: u64,
+}
+
+impl Elections {
+    pub(super) fn new(members: usize, patience_us: u64) -> Self {
+        let member = Member { is_up: false, view: View { term: Term::ZERO, leader: None } };
+        Self { members: vec![member; members], patience_us, settled: None, since_us: 0, count: 0 }
+    }
+
+    pub(super) const fn is_settled(&self) -> bool {
+        self.settled.is_some()
+    }
+
+    pub(super) const fn count(&self) -> u64 {
+        self.count
+    }
+
+    /// A member's process has ended, or was asked to.
+    pub(super) fn ended(&mut self, at_us: u64, node: NodeId) {
+        let member = &mut self.members[slot(node)];
+        (member.is_up, member.view.leader) = (false, None);
+        let is_unharmed = |view: View| {
+            view.leader != Some(node) && self.is_majority(|member| member.view == view)
+        };
+        if !self.settled.is_some_and(is_unharmed) {
+            (self.settled, self.since_us) = (None, at_us);
+        }
+    }
+
+    pub(super) fn started(&mut self, at_us: u64, node: NodeId) {
+        let member = &mut self.members[slot(node)];
+        member.is_up = true;
+        // A member that died as a candidate deposes whoever leads an earlier term.
+        if self.settled.is_none_or(|view| member.view.term > view.term) {
+            (self.settled, self.since_us) = (None, at_us);
+        }
+    }
+
+    /// A running member's view after a turn. Returns whether that settles a leader.
+    pub(super) fn saw(&mut self, at_us: u64, node: NodeId, view: View) -> Result<bool, Violation> {
+        self.members[slot(node)].view = view;
+        if let Some(settled) = self.settled {
+            return self.check_kept(at_us, node, settled).map(|()| false);
+        }
+        if !self.is_majority(|_| true) {
+            self.since_us = at_us;
+            return Ok(false);
+        }
+        let leads = view.leader.is_some_and(|leader| self.members[slot(leader)].is_up);
+        if leads && self.members.iter().all(|member| !member.is_up || member.view == view) {
+            (self.settled, self.since_us, self.count) = (Some(view), at_us, self.count + 1);
+            return Ok(true);
+        }
+        self.check_patience(at_us).map(|()| false)
+    }
+
+    fn check_kept(&self, at_us: u64, node: NodeId, settled: View) -> Result<(), Violation> {
+        let view = self.members[slot(node)].view;
+        let what = match settled.leader {
+            Some(leader) if view.term > settled.term => {
+                format!("node {node} enters term {}, and node {leader}", view.term)
+            }
+            Some(leader) if leader == node && view != settled => {
+                format!("node {node} leaves office, and it")
+            }
+            Some(_) | None => return Ok(()),
+        };
+        let explanation = format!(
+            "{what} was followed by all in term {} since {} ms; nothing has happened to it or to its majority",
+            settled.term,
+            self.since_us / 1_000
+        );
+        Err(Violation::new(Rule::NeedlessElection, at_us, explanation))
+    }
+
+    fn check_patience(&self, at_us: u64) -> Result<(), Violation> {
+        if at_us - self.since_us <= self.patience_us {
+            return Ok(());
+        }
+        let up = (1..).zip(&self.members).filter(|(_, member)| member.is_up);
+        let views = Vec::from_iter(up.map(|(node, Member { view, .. }): (u64, _)| {
+            let leader = view.leader.map_or("nobody".to_owned(), |it| format!("node {it}"));
+            format!("node {node} follows {leader} in term {}", view.term)
+        }));
+        let explanation = format!(
+            "no leader is followed by all {} ms after the last process started or ended: {}",
+            self.patience_us / 1_000,
+            views.join(", ")
+        );
+        Err(Violation::new(Rule::FailOver, at_us, explanation))
+    }
+
+    fn is_majority(&self, counts: impl Fn(&Member) -> bool) -> bool {
+        let count = self.members.iter().filter(|member| member.is_up && counts(member)).count();
+        2 * count > self.members.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+
+    fn view(term: u64, leader: Option<u64>) -> View {
+        View { term: Term(term), leader: leader.map(NodeId) }
+    }
+
+    /// All follow node 1 in term 1.
+    fn settled() -> Elections {
+        let mut elections = Elections::new(3, 1_000);
+        NODES.into_iter().for_each(|node| elections.started(0, node));
+        let settles = NODES.map(|node| elections.saw(10, node, view(1, Some(1))));
+        assert_eq!(settles, [Ok(false), Ok(false), Ok(true)]);
+        elections
+    }
+
+    fn broken(result: Result<bool, Violation>) -> Option<Rule> {
+        result.err().map(|violation| violation.rule)
+    }
+
+    #[test]
+    fn a_leader_that_steps_down_or_is_deposed_for_nothing_is_noticed() {
+        assert_eq!(
+            broken(settled().saw(20, NODES[0], view(1, None))),
+            Some(Rule::NeedlessElection)
+        );
+        assert_eq!(
+            broken(settled().saw(20, NODES[1], view(2, None))),
+            Some(Rule::NeedlessElection)
+        );
+    }
+
+    #[test]
+    fn the_end_of_one_follower_excuses_no_election_and_that_of_two_does() {
+        for (ended, rule) in [(1, Some(Rule::NeedlessElection)), (2, None)] {
+            let mut elections = settled();
+            NODES[1..=ended].iter().for_each(|node| elections.ended(20, *node));
+            assert_eq!(broken(elections.saw(30, NODES[0], view(1, None))), rule);
+        }
+    }
+
+    #[test]
+    fn a_dead_leader_must_be_replaced_in_time() {
+        let mut elections = settled();
+        elections.ended(20, NODES[0]);
+        assert_eq!(elections.saw(1_020, NODES[1], view(2, None)), Ok(false));
+        assert_eq!(broken(elections.saw(1_021, NODES[1], view(3, None))), Some(Rule::FailOver));
+    }
+}

@@ -1,0 +1,180 @@
+//! The physics of a run: how wide and long its links are, how fast its disks read, and what work costs.
+//!
+//! Physics is no fault. It is described by the [conditions](Fault::is_condition) among a scenario's faults, and holds
+//! after the repair too. Next: `draw` for the seeds that have it, `crate::wire` for bytes that queue,
+//! `oracle::timeliness` for the rules.
+
+mod draw;
+
+pub use draw::PHYSICS_SEEDS;
+pub(super) use draw::has_physics;
+
+use super::{Blow, DiskSettings, EngineSettings, Fault, Scenario, Shape, Streams};
+
+/// The longest latency of networks, disks and turns that is no fault, in microseconds.
+const SOUND_LATENCY_US_MAX: u64 = 1_000;
+
+/// One direction of a connection.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Link {
+    pub(crate) round_trip_us: u64,
+    /// 0 for no limit.
+    pub(crate) bytes_per_second: u64,
+}
+
+impl Link {
+    pub(crate) const fn way_us(self) -> u64 {
+        self.round_trip_us / 2
+    }
+
+    /// How long the link is busy with this many bytes, in microseconds.
+    pub(crate) fn busy_us(self, bytes: u64) -> u64 {
+        crate::wire::busy_us(bytes, self.bytes_per_second)
+    }
+}
+
+/// The conditions of a scenario that make things take time. By default nothing does.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) struct Physics {
+    pub(crate) peers: Option<Link>,
+    /// The only node whose links are `peers`; `None` if those of all nodes are.
+    remote: Option<u64>,
+    pub(crate) clients: Option<Link>,
+    /// 0 for no limit.
+    pub(crate) read_bytes_per_second: u64,
+    work_unit_ns: u64,
+}
+
+impl Physics {
+    pub(crate) fn is_on(&self) -> bool {
+        *self != Self::default()
+    }
+
+    pub(crate) const fn has_links(&self) -> bool {
+        self.peers.is_some() || self.clients.is_some()
+    }
+
+    /// The link between a node and another, or a client if that is `None`.
+    pub(crate) fn link(&self, node: u64, other: Option<u64>) -> Option<Link> {
+        let Some(other) = other else { return self.clients };
+        let is_remote = self.remote.is_none_or(|remote| remote == node || remote == other);
+        self.peers.filter(|_| is_remote && node != other)
+    }
+
+    /// How long this much work takes, in microseconds.
+    pub(crate) const fn work_us(&self, units: u64) -> u64 {
+        units.saturating_mul(self.work_unit_ns) / 1_000
+    }
+}
+
+impl Scenario {
+    pub(crate) fn physics(&self) -> Physics {
+        let link = |round_trip_ms: u64, bytes_per_second| {
+            Some(Link { round_trip_us: round_trip_ms.saturating_mul(1_000), bytes_per_second })
+        };
+        let mut physics = Physics::default();
+        for timed in &self.faults {
+            match timed.fault {
+                Fault::PeerLinks { round_trip_ms, bytes_per_second, node } => {
+                    (physics.peers, physics.remote) = (link(round_trip_ms, bytes_per_second), node);
+                }
+                Fault::ClientLinks { round_trip_ms, bytes_per_second } => {
+                    physics.clients = link(round_trip_ms, bytes_per_second);
+                }
+                Fault::DiskReads { bytes_per_second } => {
+                    physics.read_bytes_per_second = bytes_per_second;
+                }
+                Fault::WorkPrice { unit_ns } => physics.work_unit_ns = unit_ns,
+                _ => {}
+            }
+        }
+        physics
+    }
+
+    /// Whether there is physics, and at worst processes end and start again. Only then can a cluster be held to times.
+    pub(crate) fn is_gentle(&self) -> bool {
+        let is_restart = |fault: &Fault| {
+            matches!(
+                fault,
+                Fault::Kill { .. }
+                    | Fault::Crash { .. }
+                    | Fault::Stop { .. }
+                    | Fault::Restart { .. }
+                    | Fault::StrikeLeader { blow: Blow::Kill | Blow::Crash, .. }
+            )
+        };
+        self.physics().is_on()
+            && self.faults.iter().all(|it| it.fault.is_condition() || is_restart(&it.fault))
+            && self.is_network_sound()
+            && self.are_machines_sound()
+            && self.is_left_alone()
+    }
+
+    /// Whether there is physics, and nothing at all breaks.
+    #[cfg(any(test, feature = "sim"))]
+    pub(crate) fn is_faultless(&self) -> bool {
+        self.is_gentle() && self.faults.iter().all(|timed| timed.fault.is_condition())
+    }
+
+    fn is_network_sound(&self) -> bool {
+        let network = &self.network;
+        (network.loss_ppm, network.duplicate_ppm, network.straggler_ppm) == (0, 0, 0)
+            && network.shape == Shape::Uniform
+            && network.latency_us_max <= SOUND_LATENCY_US_MAX
+            && network.poor_links.is_empty()
+            && Streams { cut_ppm: 0, ..self.streams.clone() } == Streams::default()
+            && self.tape.as_ref().is_none_or(|tape| tape.messages.is_empty())
+    }
+
+    fn are_machines_sound(&self) -> bool {
+        let DiskSettings { latency_us_max, stall_ppm, lying_sync, .. } = self.disk;
+        latency_us_max.max(self.turns.delay_us_max) <= SOUND_LATENCY_US_MAX
+            && stall_ppm == 0
+            && !lying_sync
+            && self.turns.points.on.is_empty()
+            && self.tape.as_ref().is_none_or(|tape| tape.stalls.is_empty())
+    }
+
+    /// Whether no operator asks for another leader or other members, or has set limits that a far link cannot bear.
+    fn is_left_alone(&self) -> bool {
+        let (engine, usual) = (&self.engine, EngineSettings::default());
+        (self.spares, self.admin.pause_ms) == (0, 0)
+            && self.tape.as_ref().is_none_or(|tape| tape.deeds.is_empty())
+            && engine.priorities.is_empty()
+            && engine.inflight_entries_max >= usual.inflight_entries_max
+            && engine.inflight_bytes_max >= usual.inflight_bytes_max
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HEAD: &str = "seed = 1\nnodes = 3\nfaults_ms = 1000\nhealing_ms = 5000\n";
+    const FAR: &str = "[[faults]]\nat_ms = 0\nfault = \"peer_links\"\nround_trip_ms = 80\n\
+                       bytes_per_second = 1000\nnode = 3\n";
+
+    fn parse(rest: &str) -> Scenario {
+        Scenario::parse(&format!("{HEAD}{rest}")).expect("a scenario")
+    }
+
+    #[test]
+    fn only_the_links_of_the_remote_node_are_far() {
+        let physics = parse(FAR).physics();
+        let far = Some(Link { round_trip_us: 80_000, bytes_per_second: 1_000 });
+        assert_eq!([physics.link(1, Some(3)), physics.link(3, Some(2))], [far, far]);
+        assert_eq!([physics.link(1, Some(2)), physics.link(3, Some(3))], [None, None]);
+        assert_eq!(physics.link(3, None), None);
+    }
+
+    #[test]
+    fn restarts_are_gentle_and_cuts_and_losses_are_not() {
+        let with =
+            |fault| parse(&format!("{FAR}[[faults]]\nat_ms = 5\nfault = {fault:?}\nnode = 1"));
+        assert!(parse(FAR).is_faultless());
+        assert!(with("kill").is_gentle() && !with("kill").is_faultless());
+        assert!(!with("mute").is_gentle());
+        assert!(!parse(&format!("{FAR}[network]\nloss_ppm = 1")).is_gentle());
+        assert!(!parse("").is_gentle());
+    }
+}

@@ -1,0 +1,192 @@
+//! Draws the scenarios that have physics.
+//!
+//! Links are scaled down with the messages, so that runs stay short: 100 kB at 64 kB/s take as long as 1 MiB at
+//! 5 Mbit/s. Clients offer less than the links can carry, so that nothing has an excuse to fail.
+
+use crate::scenario::{
+    Admin, Blow, DiskSettings, EngineSettings, Fault, Mix, Network, Scenario, Streams, TimedFault,
+    Turns, Workload,
+};
+use crate::streams::Stream;
+use std::ops::Range;
+
+/// The seeds that all have physics.
+pub const PHYSICS_SEEDS: Range<u64> = 1_000_000_000..2_000_000_000;
+
+/// The rate of the thinnest link. Heartbeats take a tenth of it.
+const BYTES_PER_SECOND_MIN: u64 = 32_000;
+/// What a message takes on a link beside its body, with its share of other commands and of frames.
+const MESSAGE_OVERHEAD_BYTES: u64 = 500;
+/// Time that is added for healing, in which links stay as slow as they were.
+const HEALING_MS: u64 = 60_000;
+
+/// Whether a seed draws physics.
+pub(in crate::scenario) fn has_physics(seed: u64) -> bool {
+    PHYSICS_SEEDS.contains(&seed)
+}
+
+fn draw_round_trip_ms(stream: &mut Stream) -> u64 {
+    stream.pick(&[0, 2, 20, 60, 100, 160, 160])
+}
+
+impl Scenario {
+    /// Gives a drawn scenario physics, if its seed has it.
+    pub(in crate::scenario) fn with_physics(mut self) -> Self {
+        if !has_physics(self.seed) {
+            return self;
+        }
+        let stream = &mut Stream::new(self.seed, "physics");
+        match stream.weighted(&[3, 2, 2, 3]) {
+            0 => self.draw_large_messages(stream),
+            1 => self.draw_fail_overs(stream),
+            2 => self.draw_late_member(stream),
+            _ => self.draw_beside_faults(stream),
+        }
+        if stream.one_in(2) {
+            let bytes_per_second = stream.pick(&[4, 20, 200]) * 1_000_000;
+            self.add_condition(Fault::DiskReads { bytes_per_second });
+        }
+        self.healing_ms += HEALING_MS;
+        self.make_room();
+        self
+    }
+
+    /// Nothing breaks, and the largest messages take longer than any timeout.
+    fn draw_large_messages(&mut self, stream: &mut Stream) {
+        self.make_gentle(stream);
+        let bytes_per_second = stream.pick(&[32, 32, 64, 64, 250, 2_500]) * 1_000;
+        let longest_ms = stream.pick(&[400, 1_500, 2_000]);
+        let (is_among_peers, is_to_clients) =
+            stream.pick(&[(true, false), (false, true), (true, true)]);
+        if is_among_peers {
+            self.add_peer_links(stream, bytes_per_second);
+        }
+        if is_to_clients {
+            let round_trip_ms = draw_round_trip_ms(stream);
+            self.add_condition(Fault::ClientLinks { round_trip_ms, bytes_per_second });
+        }
+        let workload = &mut self.workload;
+        workload.body_bytes_max =
+            (bytes_per_second * longest_ms / 1_000).min(self.engine.body_bytes_max.into());
+        (workload.send_messages_max, workload.receive_max) = (1, stream.pick(&[1, 3]));
+        (workload.window, workload.block_commands_max) = (stream.pick(&[1, 4]), 2);
+        workload.request_timeout_ms = 15_000;
+        workload.pause_us = workload.pause_us_at(bytes_per_second / 3).max(50_000);
+    }
+
+    /// Leaders die, and their successors are elected over far links.
+    fn draw_fail_overs(&mut self, stream: &mut Stream) {
+        self.make_gentle(stream);
+        let bytes_per_second = stream.pick(&[64, 1_000, 0]) * 1_000;
+        self.add_peer_links(stream, bytes_per_second);
+        self.workload.pause_us = 30_000 * self.workload.clients;
+        let mut at_ms = stream.between(2_000, 4_000);
+        for _ in 0..stream.between(1, 2) {
+            let (blow, for_ms) =
+                (stream.pick(&[Blow::Kill, Blow::Crash]), stream.pick(&[100, 7_000]));
+            self.faults.push(TimedFault { at_ms, fault: Fault::StrikeLeader { blow, for_ms } });
+            at_ms += 8_000;
+        }
+        self.faults_ms = at_ms;
+    }
+
+    /// A member returns behind a thin link and needs a snapshot, while a backlog goes on growing.
+    fn draw_late_member(&mut self, stream: &mut Stream) {
+        self.make_gentle(stream);
+        let (node, back_ms) = (stream.between(1, self.nodes), stream.between(4_000, 8_000));
+        let (round_trip_ms, bytes_per_second) = (draw_round_trip_ms(stream), BYTES_PER_SECOND_MIN);
+        self.add_condition(Fault::PeerLinks { round_trip_ms, bytes_per_second, node: Some(node) });
+        self.faults.push(TimedFault { at_ms: 1, fault: Fault::Kill { node } });
+        self.faults.push(TimedFault { at_ms: back_ms, fault: Fault::Restart { node } });
+        self.faults_ms = back_ms + stream.pick(&[4_000, 15_000]);
+        self.engine.snapshot_log_bytes = stream.pick(&[2_000, 8_000]);
+        let workload = &mut self.workload;
+        workload.mix = Mix { send: 200, ..Mix::default() };
+        (workload.body_bytes_max, workload.send_messages_max) = (16, 20);
+        // Five messages of 60 bytes a send, with their entry: about 500 bytes.
+        workload.pause_us = workload.clients * stream.pick(&[35_000, 60_000]);
+    }
+
+    /// The seed's own faults, on links that have room for its workload.
+    fn draw_beside_faults(&mut self, stream: &mut Stream) {
+        let (engine, usual) = (&mut self.engine, EngineSettings::default());
+        // Small windows would spend a round trip on each entry.
+        engine.inflight_entries_max = usual.inflight_entries_max;
+        engine.inflight_bytes_max = usual.inflight_bytes_max;
+        let is_timeout_set = engine.election_timeout_ms != usual.election_timeout_ms;
+        let round_trip_ms_max = if is_timeout_set { engine.election_timeout_ms / 4 } else { 160 };
+        let workload = &mut self.workload;
+        workload.request_timeout_ms = workload.request_timeout_ms.max(1_000);
+        workload.pause_us = workload.pause_us.max(10_000 * workload.clients);
+        let offered = workload.pause_us_at(1_000_000) * 1_000_000 / workload.pause_us;
+        let largest = workload.body_bytes_max * workload.send_messages_max.min(4);
+        let bytes_per_second = (4 * offered).max(2 * largest).max(BYTES_PER_SECOND_MIN);
+        let round_trip_ms = draw_round_trip_ms(stream).min(round_trip_ms_max);
+        let node = stream.one_in(3).then(|| stream.between(1, self.nodes));
+        self.add_condition(Fault::PeerLinks { round_trip_ms, bytes_per_second, node });
+        if stream.one_in(2) {
+            let round_trip_ms = stream.pick(&[0, 20, 60]);
+            self.add_condition(Fault::ClientLinks { round_trip_ms, bytes_per_second });
+        }
+    }
+
+    /// Takes out all faults, and all settings but those that change which paths a message takes.
+    fn make_gentle(&mut self, stream: &mut Stream) {
+        self.nodes = stream.pick(&[3, 3, 3, 5]);
+        (self.spares, self.admin, self.faults) = (0, Admin::default(), Vec::new());
+        self.faults_ms = stream.between(8_000, 16_000);
+        self.network = Network { encode: self.network.encode, ..Network::default() };
+        (self.streams, self.turns) = (Streams::default(), Turns::default());
+        self.disk = DiskSettings::default();
+        self.engine = EngineSettings {
+            log_cache_bytes_max: self.engine.log_cache_bytes_max,
+            segment_bytes_max: self.engine.segment_bytes_max,
+            snapshot_log_bytes: self.engine.snapshot_log_bytes,
+            snapshot_chunk_bytes_max: self.engine.snapshot_chunk_bytes_max.max(2_000),
+            lease_drift_ppm: self.engine.lease_drift_ppm,
+            ..EngineSettings::default()
+        };
+        self.healing_ms = crate::scenario::draw::healing_ms(&self.engine);
+        let Workload { read_here_ppm, read_stale_ppm, .. } = self.workload;
+        let (clients, percent) = (stream.between(1, 4), self.workload.mix.operations_percent());
+        self.workload = Workload { clients, read_here_ppm, read_stale_ppm, ..Workload::default() };
+        self.workload.mix.set_operations_percent(percent);
+    }
+
+    /// Makes the links of all nodes slow, or those of one.
+    fn add_peer_links(&mut self, stream: &mut Stream, bytes_per_second: u64) {
+        let round_trip_ms = draw_round_trip_ms(stream);
+        let node = stream.one_in(3).then(|| stream.between(1, self.nodes));
+        self.add_condition(Fault::PeerLinks { round_trip_ms, bytes_per_second, node });
+    }
+
+    fn add_condition(&mut self, fault: Fault) {
+        self.faults.insert(0, TimedFault { at_ms: 0, fault });
+    }
+}
+
+impl Workload {
+    /// The pause at which all clients together send about this many bytes a second, or fewer.
+    fn pause_us_at(&self, bytes_per_second: u64) -> u64 {
+        // Sizes and counts are uniform in their number of digits, and at most every second operation is a send.
+        let body_bytes = self.body_bytes_max / 8 * self.send_messages_max.div_ceil(3) / 2;
+        self.clients * (body_bytes + MESSAGE_OVERHEAD_BYTES) * 1_000_000 / bytes_per_second
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn seeds_draw_physics_without_faults_with_restarts_and_with_all_faults() {
+        let scenarios = Vec::from_iter(PHYSICS_SEEDS.take(300).map(Scenario::from_seed));
+        for scenario in &scenarios {
+            assert!(scenario.physics().is_on(), "seed {}", scenario.seed);
+            assert_eq!(&Scenario::parse(&scenario.to_text()).expect("it can be run"), scenario);
+        }
+        let faultless = scenarios.iter().filter(|it| it.is_faultless()).count();
+        let gentle = scenarios.iter().filter(|it| it.is_gentle()).count();
+        assert!(faultless > 50 && gentle > faultless + 50 && gentle < 250, "{faultless}, {gentle}");
+    }
+}

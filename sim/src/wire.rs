@@ -1,0 +1,41 @@
+//! Bytes that queue behind each other: on one direction of a connection, or at a disk.
+//!
+//! Next: `scenario::physics` for the rates.
+
+use std::ops::Range;
+
+/// How long this many bytes take, in microseconds. A rate of 0 is no limit.
+pub(crate) fn busy_us(bytes: u64, bytes_per_second: u64) -> u64 {
+    match bytes_per_second {
+        0 => 0,
+        _ => bytes.saturating_mul(1_000_000).div_ceil(bytes_per_second),
+    }
+}
+
+/// Carries one thing at a time, in order.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct Wire {
+    free_us: u64,
+}
+
+impl Wire {
+    /// Queues something that keeps the wire busy for `busy_us`, and returns when it does.
+    pub(crate) fn carry(&mut self, now_us: u64, busy_us: u64) -> Range<u64> {
+        let begins_us = self.free_us.max(now_us);
+        self.free_us = begins_us + busy_us;
+        begins_us..self.free_us
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_small_frame_waits_behind_a_large_one_and_idle_time_is_not_saved_up() {
+        let mut wire = Wire::default();
+        assert_eq!(wire.carry(0, busy_us(1_000, 1_000)), 0..1_000_000);
+        assert_eq!(wire.carry(10, busy_us(1, 1_000)), 1_000_000..1_001_000);
+        assert_eq!(wire.carry(5_000_000, busy_us(1, 1_000)), 5_000_000..5_001_000);
+    }
+}
