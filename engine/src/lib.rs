@@ -37,6 +37,8 @@ pub mod time;
 mod time_claim;
 pub mod timekeeping;
 pub mod wire;
+#[doc(hidden)]
+pub mod work;
 
 /// Compiles the README's examples as doctests.
 #[cfg(doctest)]

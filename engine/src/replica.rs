@@ -21,16 +21,17 @@ mod space;
 use crate::access::{Access, Denied, User, VerifiedSenders, Who};
 use crate::agreement::{Agreement, AgreementStatus};
 use crate::api::{Ask, AskError, Rejection, Request, Response, Token, Wear};
-use crate::engine::{self, Config, Engine, Status};
+use crate::engine::{self, Config, Engine, Status, request_bytes};
 use crate::ids::{LogIndex, NodeId, Term};
 use crate::limits::SEAL_AFTER;
-use crate::raft::{LogPosition, Message, Raft};
+use crate::raft::{Body, LogPosition, Message, Raft};
 use crate::record::Record;
 use crate::state_machine::{RestoreError, StateMachine};
 use crate::storage::disk::{Disk, Job, JobDone, JobId};
 use crate::storage::{Damaged, StorageError, Store};
 use crate::time::{Micros, Now};
 use crate::timekeeping::{ClusterTime, Report, TimeEffect, TimeMessage, TimeStatus};
+use crate::work::{BYTES_PER_UNIT, Work};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -66,6 +67,25 @@ pub enum Input {
     /// The driver has passed in all waiting inputs: seals the batch and checks deadlines. Must follow the other inputs
     /// of a turn, and must come when a deadline has passed.
     Turn,
+}
+
+impl Input {
+    /// The bytes that come with it, as far as they can be many.
+    fn bytes(&self) -> usize {
+        match self {
+            Self::Peer { message, .. } => match &message.body {
+                Body::Append { records, .. } | Body::Records { records, .. } => {
+                    records.iter().map(|record| record.bytes().len()).sum()
+                }
+                Body::Snapshot { chunk, .. } => chunk.len(),
+                // The others have a few numbers.
+                _ => 0,
+            },
+            Self::Client { request, .. } => request_bytes(request),
+            Self::Disk(done) => done.result.iter().flatten().map(|read| read.len()).sum(),
+            Self::Forget { .. } | Self::Turn => 0,
+        }
+    }
 }
 
 /// An action for the driver. Each is safe to perform at once, and different kinds in any order; jobs of the write lane
@@ -149,6 +169,9 @@ pub struct Replica<S: StateMachine> {
     scrub_bytes_per_second: u64,
     /// The engine's effects, until they are performed.
     scratch: Vec<engine::Effect<S::Reply>>,
+    /// Whether no input has come since the last turn.
+    is_turn_over: bool,
+    turn_work: Work,
 }
 
 impl<S: StateMachine> Replica<S> {
@@ -201,6 +224,8 @@ impl<S: StateMachine> Replica<S> {
             room: Room::default(),
             data_bytes_max,
             scratch: Vec::new(),
+            is_turn_over: true,
+            turn_work: Work::default(),
         })
     }
 
@@ -209,6 +234,7 @@ impl<S: StateMachine> Replica<S> {
         if self.engine.failure().is_some() {
             return;
         }
+        self.charge_input(input.bytes());
         match input {
             Input::Peer { from, message } => {
                 self.step_engine(now, engine::Input::Peer { from, message }, effects);
@@ -231,8 +257,38 @@ impl<S: StateMachine> Replica<S> {
                 self.begin_write(effects);
                 self.begin_cleaning(effects);
                 self.watch_room(now, effects);
+                (self.is_turn_over, self.turn_work) = (true, self.engine.turn_work());
             }
         }
+    }
+
+    #[inline]
+    fn charge_input(&mut self, bytes: usize) {
+        if core::mem::take(&mut self.is_turn_over) {
+            self.engine.discard_work();
+        }
+        self.engine.charge_bounded(1 + (bytes / BYTES_PER_UNIT) as u64);
+    }
+
+    /// The work of the last turn, with the inputs before it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn turn_work(&self) -> Work {
+        self.turn_work
+    }
+
+    /// Takes the [`turn_work`](Self::turn_work).
+    #[doc(hidden)]
+    pub fn take_work(&mut self) -> Work {
+        core::mem::take(&mut self.turn_work)
+    }
+
+    /// Whether the [`machine`](Self::machine) has also taken in a part of the entry after the applied index. An
+    /// expensive entry is applied over several turns.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_within_entry(&self) -> bool {
+        self.engine.is_within_entry()
     }
 
     /// Records the highest level that a member speaks (see [`agreement`](crate::agreement)). Call it for this member
@@ -284,6 +340,7 @@ impl<S: StateMachine> Replica<S> {
         if self.engine.failure().is_some() {
             return;
         }
+        self.charge_input(request_bytes(&asked.1));
         self.engine.request_of(now, who, asked, &mut self.scratch);
         self.route_effects(effects);
         self.drain_engine_inputs(now, effects);

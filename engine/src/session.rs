@@ -276,11 +276,17 @@ impl<R: Clone> Sessions<R> {
 
     /// Expires the sessions that have been idle for too long at log time `now`.
     pub fn advance(&mut self, now: Hlc) {
-        while let Some(session) = self.slots.get(self.least_recent as usize)
-            && session.active_at.after_millis(self.idle_millis_max) < now
-        {
-            self.remove(self.least_recent);
-        }
+        while self.expire_one(now).is_some() {}
+    }
+
+    /// Expires the idlest session if it is due. Returns the number of its replies.
+    #[inline]
+    pub(crate) fn expire_one(&mut self, now: Hlc) -> Option<usize> {
+        let session = self.slots.get(self.least_recent as usize)?;
+        let is_due = session.active_at.after_millis(self.idle_millis_max) < now;
+        let replies = is_due.then_some(session.replies.len())?;
+        self.remove(self.least_recent);
+        Some(replies)
     }
 
     /// A block of this session arrived: it is active now, and the client has the replies of all

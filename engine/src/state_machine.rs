@@ -103,6 +103,7 @@ use crate::access::{Denied, User};
 use crate::agreement::Agreement;
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Position, Term};
+use crate::work::Work;
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 use core::fmt::Debug;
@@ -112,7 +113,7 @@ use xxhash_rust::xxh3::xxh3_64;
 /// A deterministic state machine: equal sequences of calls give equal states and replies on every
 /// node. It may read nothing but its arguments: no clock, no entropy, no iteration order of hashes.
 ///
-/// The first seven methods are all that a machine needs. The others have defaults, and follow in three sections.
+/// The first seven methods are all that a machine needs. The others have defaults, and follow in sections.
 // The sections are not traits of their own: that would break every program that overrides one of their methods.
 #[allow(unused_variables, reason = "the defaults ignore their arguments")]
 pub trait StateMachine {
@@ -254,6 +255,40 @@ pub trait StateMachine {
     /// addresses, and then touches them in one tight loop.
     fn foresee_all(&self, commands: &[&[u8]]) {
         commands.iter().for_each(|command| self.foresee(command));
+    }
+
+    // ---- Optional, for steps that would take too long for one turn.
+
+    /// The work since the last call. The engine rations its turns by it.
+    #[doc(hidden)]
+    fn take_work(&mut self) -> Work {
+        Work::default()
+    }
+
+    /// Does a slice of what [`advance`](Self::advance) to `log_time` would otherwise begin with, and returns whether
+    /// nothing is left. Changes nothing that a reply, a snapshot or a digest shows.
+    #[doc(hidden)]
+    fn prepare_advance(&mut self, log_time: Hlc) -> bool {
+        true
+    }
+
+    /// Like [`apply`](Self::apply), but may return `None` after a slice of the work. It is then called again with the
+    /// same arguments, before any other command, query or snapshot.
+    #[doc(hidden)]
+    #[inline]
+    fn apply_part(&mut self, context: CommandContext, command: &[u8]) -> Option<Self::Reply> {
+        Some(self.apply(context, command))
+    }
+
+    /// Frees a slice of the memory that earlier commands have left behind. Changes nothing that a reply, a snapshot or
+    /// a digest shows. Called in every turn until the machine [`is_tidy`](Self::is_tidy).
+    #[doc(hidden)]
+    fn tidy(&mut self) {}
+
+    /// Whether nothing waits for [`tidy`](Self::tidy). Only then does the engine begin a snapshot.
+    #[doc(hidden)]
+    fn is_tidy(&self) -> bool {
+        true
     }
 
     // ---- Only for machines that leave bodies in the log, as the queues do.

@@ -1,6 +1,9 @@
 //! Runs committed entries through sessions and state machine, in order, each once.
 //!
-//! Next: `session` decides whether a command takes effect, `fetches` sends what replies refer to.
+//! An expensive entry is paused between two steps and goes on in the next turn. No query and no snapshot sees the state
+//! meanwhile.
+//!
+//! Next: `turn` has the rations, `session` decides whether a command takes effect, `fetches` sends what replies refer to.
 
 use super::lookahead::Lookahead;
 use super::{Effect, Effects, Engine, Event, respond_all};
@@ -8,36 +11,82 @@ use crate::access::Decided;
 use crate::agreement::Agreement;
 use crate::api::{CommandError, Response, Token};
 use crate::block::{self, Block, BlockKind};
-use crate::ids::LogIndex;
+use crate::ids::{LogIndex, Sequence};
 use crate::record::{EntryKind, Record};
 use crate::session::Verdict;
 use crate::state_machine::{CommandContext, StateMachine};
 use crate::timekeeping::StampBound;
+use crate::work::{BYTES_PER_UNIT, Work};
 use alloc::boxed::Box;
+use alloc::collections::VecDeque;
 use alloc::format;
 use alloc::vec::Vec;
 
 /// Why an entry cannot be applied. A leader appends only valid entries, so a newer build wrote it.
 pub(super) type Unappliable = Box<dyn core::error::Error>;
 
+/// What is under way between two turns.
+#[derive(Debug)]
+pub(super) struct Applying<R> {
+    /// Entries that were read from the disk, and wait for a ration.
+    pub(super) fetched: VecDeque<Record>,
+    /// The entry that was too expensive for one turn.
+    paused: Option<(Record, Progress<R>)>,
+}
+
+/// How far an entry is applied.
+#[derive(Debug)]
+struct Progress<R> {
+    is_advanced: bool,
+    /// The blocks that are done, and all commands that are.
+    blocks: usize,
+    commands: usize,
+    /// Of the next block, once its session is touched: the commands that are done, and their results.
+    begun: Option<(usize, Results<R>)>,
+}
+
+type Results<R> = Vec<Result<R, CommandError>>;
+
+impl<R> Default for Applying<R> {
+    fn default() -> Self {
+        Self { fetched: VecDeque::new(), paused: None }
+    }
+}
+
+impl<R> Applying<R> {
+    /// A snapshot replaces the state.
+    pub(super) fn abandon(&mut self) {
+        *self = Self::default();
+    }
+}
+
 impl<S: StateMachine> Engine<S> {
-    /// Applies cached committed entries within this turn's budget, and fetches the next entry if it is not cached.
+    /// Applies committed entries within this turn's rations, and fetches the next entry if it is not in memory.
     #[inline]
     pub(super) fn apply_committed(&mut self, effects: &mut Effects<S>) {
         // Most inputs commit nothing.
-        if self.has_unapplied() || self.has_applied || !self.reads.confirmed.is_empty() {
+        if self.has_unapplied() || self.has_applied || self.reads.has_due() {
             self.apply_and_answer(effects);
         }
     }
 
     fn apply_and_answer(&mut self, effects: &mut Effects<S>) {
-        while self.may_apply() && self.apply_budget_bytes > 0 && self.failure.is_none() {
-            let next = self.applied_index.next();
-            let Some(record) = self.raft.cached(next).cloned() else {
-                self.fetch_to_apply(next, effects);
+        self.collect_work();
+        if self.is_within_entry() && !self.turn.applying.is_spent_twice() {
+            let (record, progress) = self.applying.paused.take().expect("an entry is paused");
+            self.apply_record(record, progress, effects);
+            self.turn.has_resumed = true;
+        }
+        while self.may_apply() && self.turn.may_begin_entry() && self.is_between_entries() {
+            let Some(record) = self.next_record().cloned() else {
+                self.applying.fetched.clear();
+                self.fetch_to_apply(self.applied_index.next(), effects);
                 break;
             };
-            self.apply_record(&record, effects);
+            self.turn.applied_bytes += record.bytes().len();
+            self.charge_bounded((record.bytes().len() / BYTES_PER_UNIT) as u64);
+            let progress = Progress { is_advanced: false, blocks: 0, commands: 0, begun: None };
+            self.apply_record(record, progress, effects);
         }
         if self.failure.is_some() {
             return;
@@ -53,6 +102,21 @@ impl<S: StateMachine> Engine<S> {
         self.applied_index < self.raft.commit_index()
     }
 
+    /// Whether the entry after the applied index is applied in part.
+    pub(crate) fn is_within_entry(&self) -> bool {
+        self.applying.paused.is_some()
+    }
+
+    /// Whether the state is that of the applied index.
+    pub(super) fn is_between_entries(&self) -> bool {
+        !self.is_within_entry() && self.failure.is_none()
+    }
+
+    /// Whether a snapshot may begin.
+    pub(super) fn is_at_rest(&self) -> bool {
+        self.is_between_entries() && self.machine.is_tidy()
+    }
+
     /// Whether an entry may be applied now. To bound memory, applying pauses while too many bytes of answers wait for
     /// the disk: each entry may add more.
     fn may_apply(&self) -> bool {
@@ -60,32 +124,79 @@ impl<S: StateMachine> Engine<S> {
         self.has_unapplied() && has_room
     }
 
-    /// Whether the next entry to apply is cached and waits only for a turn.
+    /// Whether applying waits only for a turn.
     pub(super) fn can_apply_more(&self) -> bool {
-        self.may_apply() && self.raft.cached(self.applied_index.next()).is_some()
+        // Without the next entry in memory, a turn that has its ration asks the disk.
+        let next = self.applied_index.next();
+        let is_at_hand = || self.next_record().is_some() || self.may_fetch_to_apply(next);
+        self.is_within_entry() || self.may_apply() && is_at_hand()
     }
 
-    /// Applies the next entry. If that is impossible, the engine stops permanently.
-    pub(super) fn apply_record(&mut self, record: &Record, effects: &mut Effects<S>) {
-        assert_eq!(record.index(), self.applied_index.next());
-        self.apply_budget_bytes = self.apply_budget_bytes.saturating_sub(record.bytes().len());
-        let (index, term, hlc) = (record.index(), record.term(), record.hlc());
+    /// The entry after the applied index, if it is in memory.
+    fn next_record(&self) -> Option<&Record> {
+        let next = self.applied_index.next();
+        self.raft.cached(next).or_else(|| {
+            let fetched = &self.applying.fetched;
+            let at = next.0.checked_sub(fetched.front()?.index().0)?;
+            // The store may return an entry whose replacement is not yet on disk.
+            let is_it =
+                |it: &&Record| it.index() == next && self.raft.term_at(next) == Some(it.term());
+            fetched.get(usize::try_from(at).ok()?).filter(is_it)
+        })
+    }
+
+    /// Ends the sessions and lets the state machine end all else that is due. Returns false if the ration ran out.
+    fn advance_to(&mut self, record: &Record) -> bool {
+        let (index, hlc) = (record.index(), record.hlc());
+        while let Some(replies) = self.sessions.expire_one(hlc) {
+            self.turn.applying.add(Work::bounded(replies as u64));
+            if self.turn.applying.is_spent_twice() {
+                return false;
+            }
+        }
+        while !self.machine.prepare_advance(hlc) {
+            self.turn.applying.add(self.machine.take_work());
+            if self.turn.applying.is_spent_twice() {
+                return false;
+            }
+        }
         self.machine.advance(index, hlc);
-        self.sessions.advance(hlc);
-        let applied = match record.kind() {
-            EntryKind::Noop | EntryKind::Tick | EntryKind::Membership => Ok(()),
-            EntryKind::Commands => self.apply_blocks(record, effects),
-            EntryKind::Space => self.apply_space(record, effects),
-            EntryKind::Relocation => self.apply_relocation(record),
+        self.turn.applying.add(self.machine.take_work());
+        true
+    }
+
+    /// Applies the next entry, or pauses within it. If it cannot be applied, the engine stops permanently.
+    fn apply_record(
+        &mut self,
+        record: Record,
+        mut progress: Progress<S::Reply>,
+        effects: &mut Effects<S>,
+    ) {
+        assert_eq!(record.index(), self.applied_index.next());
+        let (index, term, hlc) = (record.index(), record.term(), record.hlc());
+        self.has_applied = true;
+        progress.is_advanced = progress.is_advanced || self.advance_to(&record);
+        let is_done = match record.kind() {
+            _ if !progress.is_advanced => Ok(false),
+            EntryKind::Noop | EntryKind::Tick | EntryKind::Membership => Ok(true),
+            EntryKind::Commands => self.apply_blocks(&record, &mut progress, effects),
+            EntryKind::Space => self.apply_space(&record, effects).map(|()| true),
+            EntryKind::Relocation => self.apply_relocation(&record).map(|()| true),
         };
-        if let Err(error) = applied {
-            // Skipping the entry would make the members diverge.
-            let reason = format!("entry {index} cannot be applied: {error}; upgrade this node");
-            return self.fail(reason, effects);
+        match is_done {
+            Ok(true) => {}
+            Ok(false) => return self.applying.paused = Some((record, progress)),
+            Err(error) => {
+                // Skipping the entry would make the members diverge.
+                let reason = format!("entry {index} cannot be applied: {error}; upgrade this node");
+                return self.fail(reason, effects);
+            }
         }
         self.applied_index = index;
         self.applied_stamp = hlc;
-        self.has_applied = true;
+        if self.applying.fetched.back().is_some_and(|last| last.index() <= index) {
+            self.applying.fetched.clear();
+        }
         self.snapshots.on_applied(record.bytes().len());
         effects.push(Effect::Event(Event::Applied { index, term, hlc }));
     }
@@ -113,17 +224,21 @@ impl<S: StateMachine> Engine<S> {
         Ok(())
     }
 
+    /// Returns false if the ration ran out.
     fn apply_blocks(
         &mut self,
         record: &Record,
+        progress: &mut Progress<S::Reply>,
         effects: &mut Effects<S>,
-    ) -> Result<(), Unappliable> {
+    ) -> Result<bool, Unappliable> {
         let (index, term, log_time) = (record.index(), record.term(), record.hlc());
-        let waiting = self.proposals.take_entry(index);
-        let mut lookahead = Lookahead::new(block::commands_in_payload(record.payload()));
-        for (at, block) in block::in_payload(record.payload()).enumerate() {
+        let upcoming = block::commands_in_payload(record.payload()).skip(progress.commands);
+        let mut lookahead = Lookahead::new(upcoming);
+        for block in block::in_payload(record.payload()).skip(progress.blocks) {
             let (start, block) = block?;
-            let token = (at < waiting).then(|| self.proposals.take_token());
+            if self.turn.applying.is_spent_twice() {
+                return Ok(false);
+            }
             let response = match block.kind {
                 BlockKind::OpenSession => {
                     Response::SessionOpened(self.sessions.open_of(block.owner(), log_time))
@@ -135,59 +250,82 @@ impl<S: StateMachine> Engine<S> {
                 BlockKind::Commands => {
                     let offset = u32::try_from(start).expect("bounded by the record");
                     let start = CommandContext { term, index, log_time, offset };
-                    let results =
-                        self.apply_commands(start, &block, token.is_some(), &mut lookahead);
+                    let results = self.apply_commands(start, &block, progress, &mut lookahead);
+                    let Some(results) = results else { return Ok(false) };
+                    progress.blocks += 1;
+                    let token = self.proposals.take_token(index);
                     self.respond_applied(token, index, results, effects);
                     continue;
                 }
             };
-            respond_all(token, &response, effects);
+            progress.blocks += 1;
+            self.turn.applying.add(Work::default());
+            respond_all(self.proposals.take_token(index), &response, effects);
         }
-        Ok(())
+        Ok(true)
     }
 
-    /// Applies the commands of the block at `start`. The results are collected only if somebody waits for them.
+    /// Applies the commands of the block at `start`; `None` if the ration ran out. The results are collected only if
+    /// somebody waits for them.
     fn apply_commands<'a>(
         &mut self,
         start: CommandContext,
         block: &Block<'_>,
-        is_wanted: bool,
+        progress: &mut Progress<S::Reply>,
         lookahead: &mut Lookahead<impl Iterator<Item = &'a [u8]>>,
-    ) -> Vec<Result<S::Reply, CommandError>> {
-        let mut results = Vec::with_capacity(if is_wanted { block.len() } else { 0 });
-        let session = self.sessions.touch(block.session, block.acked_below, start.log_time);
+    ) -> Option<Results<S::Reply>> {
+        let is_wanted = self.proposals.is_awaited(start.index);
+        let wanted = if is_wanted { block.len() } else { 0 };
+        let session = match progress.begun {
+            None => self.sessions.touch(block.session, block.acked_below, start.log_time),
+            Some(_) => self.sessions.session_mut(block.session),
+        };
+        let (mut done, mut results) =
+            progress.begun.take().unwrap_or_else(|| (0, Vec::with_capacity(wanted)));
         let Some(session) = session else {
             (0..block.len()).for_each(|_| lookahead.before_command(&self.machine));
-            let expired = || Err(CommandError::SessionExpired);
-            results.resize_with(if is_wanted { block.len() } else { 0 }, expired);
-            return results;
+            progress.commands += block.len();
+            self.turn.applying.add(Work::bounded(block.len() as u64));
+            results.resize_with(wanted, || Err(CommandError::SessionExpired));
+            return Some(results);
         };
-        let mut sequence = block.first_sequence;
-        for (offset, command) in block.commands() {
+        for (offset, command) in block.commands().skip(done) {
             lookahead.before_command(&self.machine);
-            let result = match session.check(sequence) {
-                Verdict::Apply => {
-                    let offset = start.offset + u32::try_from(offset).expect("within a block");
-                    let reply = self.machine.apply(CommandContext { offset, ..start }, command);
-                    session.record(sequence, reply.clone());
-                    Ok(reply)
+            let sequence = Sequence(block.first_sequence.0 + done as u64);
+            let offset = start.offset + u32::try_from(offset).expect("within a block");
+            let result = loop {
+                if self.turn.applying.is_spent_twice() {
+                    progress.begun = Some((done, results));
+                    return None;
                 }
-                Verdict::Replay(reply) => Ok(reply),
-                Verdict::Refuse(error) => Err(error),
+                let result = match session.check(sequence) {
+                    Verdict::Apply => self
+                        .machine
+                        .apply_part(CommandContext { offset, ..start }, command)
+                        .inspect(|reply| session.record(sequence, reply.clone()))
+                        .map(Ok),
+                    Verdict::Replay(reply) => Some(Ok(reply)),
+                    Verdict::Refuse(error) => Some(Err(error)),
+                };
+                self.turn.applying.add(self.machine.take_work());
+                if let Some(result) = result {
+                    break result;
+                }
             };
             if is_wanted {
                 results.push(result);
             }
-            sequence = sequence.next();
+            done += 1;
+            progress.commands += 1;
         }
-        results
+        Some(results)
     }
 
     fn respond_applied(
         &mut self,
         token: Option<Token>,
         index: LogIndex,
-        mut results: Vec<Result<S::Reply, CommandError>>,
+        mut results: Results<S::Reply>,
         effects: &mut Effects<S>,
     ) {
         let Some(token) = token else { return };

@@ -4,7 +4,7 @@
 //! Owns a small cache of fetched entries, since a batch is often delivered in several receives. An answer that needs a
 //! missing entry waits for its repair, up to a timeout. Next: `repair`.
 
-use super::{APPLY_BYTES_PER_TURN, Effect, Effects, Engine, Fetch, FetchId, SnapshotRead};
+use super::{Effect, Effects, Engine, Fetch, FetchId, SnapshotRead};
 use crate::api::{Response, Token};
 use crate::ids::{LogIndex, NodeId};
 use crate::limits::{self, bounds};
@@ -353,12 +353,17 @@ impl<S: StateMachine> Engine<S> {
         effects.push(self.fetches.entries(purpose, first..end, bounds::APPEND_BYTES_TARGET.get()));
     }
 
+    pub(super) fn may_fetch_to_apply(&self, first: LogIndex) -> bool {
+        !self.fetches.is_applying && !self.repair.is_missing(first)
+    }
+
     #[cold]
     pub(super) fn fetch_to_apply(&mut self, first: LogIndex, effects: &mut Effects<S>) {
-        if !self.fetches.is_applying && !self.repair.is_missing(first) {
+        if self.may_fetch_to_apply(first) {
             self.fetches.is_applying = true;
             let run = first..self.raft.commit_index().next();
-            effects.push(self.fetches.entries(Purpose::Apply(first), run, APPLY_BYTES_PER_TURN));
+            let bytes_max = bounds::APPLY_BYTES_PER_TURN.get();
+            effects.push(self.fetches.entries(Purpose::Apply(first), run, bytes_max));
         }
     }
 
@@ -378,7 +383,7 @@ impl<S: StateMachine> Engine<S> {
                 self.raft.on_fetched(follower, records, &mut self.outputs);
             }
             Purpose::Member(member) => self.on_fetched_for_member(member, records, effects),
-            Purpose::Apply(first) => self.on_fetched_to_apply(first, records, effects),
+            Purpose::Apply(first) => self.on_fetched_to_apply(first, records),
             Purpose::Bodies(run) => self.on_bodies_fetched(run, &records, effects),
             Purpose::Relocation => self.on_fetched_to_relocate(&records),
         }
@@ -388,28 +393,13 @@ impl<S: StateMachine> Engine<S> {
         self.after_raft(now, effects);
     }
 
-    fn on_fetched_to_apply(
-        &mut self,
-        first: LogIndex,
-        records: Vec<Record>,
-        effects: &mut Effects<S>,
-    ) {
+    fn on_fetched_to_apply(&mut self, first: LogIndex, records: Vec<Record>) {
         self.fetches.is_applying = false;
         let is_next = first == self.applied_index.next() && self.raft.cached(first).is_none();
         if records.is_empty() && is_next && self.raft.term_at(first).is_some() {
             self.on_missing(&[first]);
         }
-        for record in records {
-            // The entry may have been applied from the cache meanwhile. The store may also return an entry whose
-            // replacement is in the cache but not yet on disk.
-            let is_next = record.index() == self.applied_index.next();
-            if is_next && self.raft.term_at(record.index()) == Some(record.term()) {
-                self.apply_record(&record, effects);
-            }
-            if self.failure.is_some() {
-                return;
-            }
-        }
+        self.applying.fetched = records.into();
     }
 
     pub(super) fn on_snapshot_read(

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | the vocabulary | `io`, `event`, `config` |
 //! | a request, in order | `access`, `admit`, `propose` or `read`, `apply` with `lookahead`, `fetches` |
+//! | short turns | `turn` |
 //! | operators' requests | `change` (members and leader), `agreement` (levels and settings), `backups` |
 //! | a short log | `snapshots`, `referenced`, `reclaim`, `relocation` |
 //! | missing entries | `repair`, `repair_server`, `repair_count` |
@@ -36,11 +37,13 @@ mod repair_server;
 mod snapshots;
 mod space;
 mod stamping;
+mod turn;
 
 pub use crate::raft::RoleName;
 pub use config::{Config, Status};
 pub use event::Event;
 pub use io::{Effect, Fetch, FetchId, Input, SnapshotRead};
+pub(crate) use read::request_bytes;
 pub use space::Space;
 
 use crate::access::Who;
@@ -53,11 +56,13 @@ use crate::session::Sessions;
 use crate::state_machine::{RestoreError, StateMachine};
 use crate::time::{Micros, Now};
 use crate::timekeeping::Timekeeper;
+use crate::work::{Meter, Work};
 use access::AccessState;
 use agreement::AgreementState;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
+use apply::Applying;
 use backups::Backups;
 use change::Changes;
 use fetches::{Bodies, Fetches, Purpose};
@@ -73,10 +78,7 @@ use repair_server::RepairServer;
 use snapshots::Snapshots;
 use space::SpaceWatch;
 use stamping::Stamping;
-
-/// Bytes of entries applied per turn: a millisecond or two of work. A member with a long log to apply, as after a
-/// restart, must still answer heartbeats.
-const APPLY_BYTES_PER_TURN: usize = 256 * 1024;
+use turn::Turn;
 
 /// Raft, sessions and a state machine.
 #[derive(Debug)]
@@ -103,8 +105,11 @@ pub struct Engine<S: StateMachine> {
     /// How long applying may stall before this member is unfit to lead. Also the timeout of other waits for peers, such
     /// as a transfer request's wait for the new leader.
     patience: Micros,
-    /// Bytes of entries that may still be applied in this turn.
-    apply_budget_bytes: usize,
+    applying: Applying<S::Reply>,
+    turn: Turn,
+    /// Counts the engine's own loops.
+    work: Meter,
+    turn_work: Work,
     proposals: Proposals,
     reads: ReadQueue,
     bodies: Bodies<S::Reply>,
@@ -187,7 +192,10 @@ impl<S: StateMachine> Engine<S> {
             agreeing: AgreementState::new(&config.limits),
             accessing: AccessState::default(),
             patience: config.election_timeout + config.election_timeout,
-            apply_budget_bytes: APPLY_BYTES_PER_TURN,
+            applying: Applying::default(),
+            turn: Turn::default(),
+            work: Meter::default(),
+            turn_work: Work::default(),
             proposals: Proposals::default(),
             reads: ReadQueue::default(),
             bodies: Bodies::default(),
@@ -275,7 +283,10 @@ impl<S: StateMachine> Engine<S> {
         if self.failure.is_some() {
             return None;
         }
-        if self.can_apply_more() || self.snapshots.is_writing() {
+        if self.can_apply_more() || self.can_answer_more() || !self.machine.is_tidy() {
+            return Some(Micros::ZERO);
+        }
+        if self.snapshots.is_writing() {
             return Some(Micros::ZERO);
         }
         let raft = self.raft.next_deadline();
@@ -292,7 +303,6 @@ impl<S: StateMachine> Engine<S> {
     }
 
     fn on_turn(&mut self, now: Now, effects: &mut Effects<S>) {
-        self.apply_budget_bytes = APPLY_BYTES_PER_TURN;
         self.turned_at = now.monotonic;
         self.reads.expire_watches(now.monotonic, effects);
         self.backups.expire(now.monotonic);
@@ -314,6 +324,8 @@ impl<S: StateMachine> Engine<S> {
         self.raft.on_turn(now.monotonic, &mut self.outputs);
         self.after_raft(now, effects);
         self.check_wake_ups(now.monotonic, effects);
+        self.machine.tidy();
+        self.collect_work();
         self.keep_snapshots(effects);
         self.note_many_body_changes();
         self.report_repaired(effects);
@@ -321,6 +333,7 @@ impl<S: StateMachine> Engine<S> {
         self.pull(now.monotonic, effects);
         self.raft.trim_cache();
         self.tick_at = self.tick_deadline(now);
+        self.end_turn();
     }
 
     fn watch_fitness(&mut self, now: Now) {

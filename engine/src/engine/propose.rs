@@ -39,20 +39,20 @@ impl Proposals {
         self.tokens.len()
     }
 
-    /// Returns how many blocks of entry `index` have a waiting client: all if this member proposed it in its current
-    /// term, otherwise none. The caller takes each block's token as it applies the block.
-    pub(super) fn take_entry(&mut self, index: LogIndex) -> usize {
-        if self.appended.front().is_none_or(|appended| appended.index != index) {
-            return 0;
-        }
-        let appended = self.appended.pop_front().expect("checked above");
-        self.uncommitted_bytes -= appended.bytes;
-        appended.blocks
+    /// Whether clients wait for the blocks of entry `index`: if this member proposed it in its current term.
+    pub(super) fn is_awaited(&self, index: LogIndex) -> bool {
+        self.appended.front().is_some_and(|appended| appended.index == index)
     }
 
-    /// The token of the oldest block.
-    pub(super) fn take_token(&mut self) -> Token {
-        self.tokens.pop_front().expect("every block has its token")
+    /// The token of the next block of entry `index`, if a client waits for it.
+    pub(super) fn take_token(&mut self, index: LogIndex) -> Option<Token> {
+        let appended = self.appended.front_mut().filter(|appended| appended.index == index)?;
+        appended.blocks -= 1;
+        if appended.blocks == 0 {
+            self.uncommitted_bytes -= appended.bytes;
+            self.appended.pop_front();
+        }
+        Some(self.tokens.pop_front().expect("every block has its token"))
     }
 
     pub(super) fn check_invariants(&self, is_leader: bool, last_index: LogIndex) {

@@ -48,6 +48,8 @@ pub(super) struct ReadQueue {
     bytes: usize,
     /// Confirmed queries with their read indices, which never decrease.
     pub(super) confirmed: VecDeque<(LogIndex, Token)>,
+    /// Stale queries that came within an entry, or when the turn's ration was spent.
+    deferred: VecDeque<(Token, Bytes)>,
     /// Watchers of each key, oldest first.
     watchers: BTreeMap<u64, VecDeque<Token>>,
     deadlines: BTreeSet<(Micros, Token)>,
@@ -60,7 +62,7 @@ pub(super) struct ReadQueue {
     woken: Vec<u64>,
 }
 
-fn bytes_of(request: &Request) -> usize {
+pub(crate) fn request_bytes(request: &Request) -> usize {
     match request {
         Request::Propose(bytes)
         | Request::Query(bytes)
@@ -73,7 +75,12 @@ fn bytes_of(request: &Request) -> usize {
 
 impl ReadQueue {
     pub(super) fn waiting(&self) -> usize {
-        self.queries.len() + self.watches.len()
+        self.queries.len() + self.deferred.len() + self.watches.len()
+    }
+
+    /// Whether a query waits only for entries or for a ration.
+    pub(super) fn has_due(&self) -> bool {
+        !self.confirmed.is_empty() || !self.deferred.is_empty()
     }
 
     /// Bytes of queries and watches that wait.
@@ -83,7 +90,7 @@ impl ReadQueue {
 
     pub(super) fn remove_query(&mut self, token: Token) -> Option<(Who, Request)> {
         let (who, request) = self.queries.remove(&token)?;
-        self.bytes -= bytes_of(&request);
+        self.bytes -= request_bytes(&request);
         Some((who, request))
     }
 
@@ -182,14 +189,17 @@ impl ReadQueue {
 impl<S: StateMachine> Engine<S> {
     /// Answers the queries that are confirmed and whose entries are applied.
     pub(super) fn answer_ready_queries(&mut self, effects: &mut Effects<S>) {
-        if !self.has_bodies() {
-            return;
-        }
-        while let Some((index, token)) = self.reads.confirmed.front().copied() {
-            if index > self.applied_index {
-                break;
+        self.collect_work();
+        while self.can_answer_more() && !self.turn.querying.is_spent() {
+            if !self.is_confirmed_ready() {
+                let (token, query) = self.reads.deferred.pop_front().expect("a query is due");
+                self.reads.bytes -= query.len();
+                if let Err(response) = self.answer_stale(token, &query, effects) {
+                    effects.push(Effect::Respond { token, response });
+                }
+                continue;
             }
-            self.reads.confirmed.pop_front();
+            let (_, token) = self.reads.confirmed.pop_front().expect("checked above");
             let Some((who, request)) = self.reads.remove_query(token) else { continue };
             let judged = match &request {
                 Request::Query(query) => self.check_query(who, query).map(|()| query),
@@ -202,6 +212,16 @@ impl<S: StateMachine> Engine<S> {
                 Err(response) => effects.push(Effect::Respond { token, response }),
             }
         }
+    }
+
+    /// Whether a query waits only for a turn.
+    pub(super) fn can_answer_more(&self) -> bool {
+        self.is_between_entries() && (self.is_confirmed_ready() || !self.reads.deferred.is_empty())
+    }
+
+    fn is_confirmed_ready(&self) -> bool {
+        let first = self.reads.confirmed.front();
+        first.is_some_and(|(index, _)| *index <= self.applied_index) && self.has_bodies()
     }
 
     /// Fails confirmed reads when the leader is gone. This follower may be partitioned or removed, and never reach
@@ -224,7 +244,7 @@ impl<S: StateMachine> Engine<S> {
     /// is current.
     pub(super) fn await_read_round(&mut self, who: Who, token: Token, request: Request) {
         self.raft.read_here(token, &mut self.outputs);
-        self.reads.bytes += bytes_of(&request);
+        self.reads.bytes += request_bytes(&request);
         self.reads.queries.insert(token, (who, request));
     }
 
@@ -235,6 +255,15 @@ impl<S: StateMachine> Engine<S> {
         query: &[u8],
         effects: &mut Effects<S>,
     ) -> Served<S> {
+        if self.is_between_entries() && !self.turn.querying.is_spent() {
+            return self.answer_stale(token, query, effects);
+        }
+        self.reads.bytes += query.len();
+        self.reads.deferred.push_back((token, Bytes::copy_from_slice(query)));
+        Ok(())
+    }
+
+    fn answer_stale(&mut self, token: Token, query: &[u8], effects: &mut Effects<S>) -> Served<S> {
         if !self.has_bodies() {
             return Err(not_leader(self.raft.leader()));
         }
@@ -253,6 +282,7 @@ impl<S: StateMachine> Engine<S> {
         effects: &mut Effects<S>,
     ) {
         let mut reply = self.machine.query(query);
+        self.turn.querying.add(self.machine.take_work());
         let mut wanted = Vec::new();
         S::bodies(&reply, &mut wanted);
         S::tell(&mut reply);

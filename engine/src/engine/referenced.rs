@@ -7,6 +7,7 @@
 
 use super::Engine;
 use crate::ids::LogIndex;
+use crate::limits::bounds::WEIGHED_AT_ONCE_MAX;
 use crate::state_machine::{BodyChanges, StateMachine};
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -15,9 +16,6 @@ const WORD_BITS: u64 = u64::BITS as u64;
 
 /// The state machine's body changes are collected after this many applied entries.
 const NOTED_EVERY: u64 = 64;
-
-/// Bounds the work of one turn after a purge of millions of entries.
-const WEIGHED_AT_ONCE_MAX: usize = 32_768;
 
 /// The set of referenced entries.
 #[derive(Debug, Default)]
@@ -99,7 +97,7 @@ impl Referenced {
     /// The bytes of the archived entries that died since the last purge. Weighs each entry only once: one that
     /// is still pinned at the next purge waits for a later snapshot without being counted again.
     pub(super) fn dead_bytes(&mut self, weigh: impl Fn(LogIndex) -> u64) -> u64 {
-        let rest = self.unweighed.len().saturating_sub(WEIGHED_AT_ONCE_MAX);
+        let rest = self.unweighed.len() - WEIGHED_AT_ONCE_MAX.cap(self.unweighed.len());
         self.dead_bytes += self.unweighed.drain(rest..).map(weigh).sum::<u64>();
         self.dead_bytes
     }
@@ -148,7 +146,8 @@ impl Referenced {
 impl<S: StateMachine> Engine<S> {
     /// Collects the state machine's body changes before too many accumulate.
     pub(super) fn note_many_body_changes(&mut self) {
-        if self.applied_index.0 - self.live.noted_index.0 >= NOTED_EVERY {
+        let is_freeing = !self.machine.is_tidy();
+        if is_freeing || self.applied_index.0 - self.live.noted_index.0 >= NOTED_EVERY {
             self.note_body_changes();
         }
     }

@@ -317,6 +317,7 @@ impl<S: StateMachine> Engine<S> {
     fn knows_since(&self, applied: LogIndex) -> bool {
         self.raft.leader().is_some()
             && self.applied_index >= applied
+            && self.machine.is_tidy()
             && (!self.raft.is_leader() || self.raft.has_committed_in_term())
             && (applied > LogIndex::ZERO || self.applied_index == self.raft.commit_index())
     }

@@ -113,6 +113,7 @@ impl<S: StateMachine> Engine<S> {
         let is_durable = self.applied_index <= self.raft.durable_index();
         if is_new
             && is_durable
+            && self.is_at_rest()
             && self.snapshots.saving.is_none()
             && self.snapshots.writing.is_none()
             && self.is_snapshot_due(newest)
@@ -218,6 +219,7 @@ impl<S: StateMachine> Engine<S> {
         effects.push(Effect::SaveSnapshot(Box::new(snapshot.clone())));
         let wanted = self.snapshots.wanted;
         self.snapshots = Snapshots { wanted, ..Snapshots::recovered(Some(&snapshot)) };
+        self.applying.abandon();
         self.abandon_bodies(effects);
         self.abandon_backup(effects);
         self.repair.begin_anew();

@@ -8,6 +8,28 @@ crate::bounds! {
 
     /// Messages that one entry drops for the limits of their queues.
     DROPS_PER_ENTRY_MAX: u32 = super::DROPS_PER_ENTRY_MAX, lowest 1;
+    /// Bytes of entries after which a turn begins no further entry: a millisecond or two of work.
+    APPLY_BYTES_PER_TURN: usize = 256 * 1024, lowest 1;
+    /// Units of work after which a turn begins no further entry, and likewise no further query. At twice as many it
+    /// pauses within an entry.
+    APPLY_WORK_PER_TURN: u64 = 16_384, lowest 1;
+    /// Leases and delays that one entry ends. If a million are due at once, their messages return over several entries.
+    EXPIRIES_PER_ADVANCE_MAX: usize = 16_384, lowest 1;
+    /// Messages that one entry moves for a redrive.
+    MOVES_PER_ENTRY_MAX: u32 = 4_096, lowest 1;
+    /// Unused queues that one entry looks at.
+    ENDINGS_PER_ENTRY_MAX: usize = 256, lowest 1;
+    /// Ids that one entry forgets, beside two for each send of the entry before: this bounds the pause after a busy
+    /// hour and still catches up.
+    FORGET_PER_ADVANCE_MIN: u64 = 4_096, lowest 1;
+    /// Ended keys, calls or receives that one entry forgets, beside one for each that it adds.
+    FORGOTTEN_PER_ENTRY_MAX: usize = 1_024, lowest 1;
+    /// Purged messages that a turn frees, and that the purge itself frees.
+    FREED_PER_STEP_MAX: usize = 4_096, lowest 1;
+    /// Later messages that a purge up to an entry links anew. With more, it removes the earlier ones one by one.
+    KEPT_PER_PURGE_MAX: usize = 16_384, lowest 1;
+    /// Dead entries whose sizes one turn adds up.
+    WEIGHED_AT_ONCE_MAX: usize = 32_768, lowest 1;
 
     // ---- Sessions and deliveries.
 

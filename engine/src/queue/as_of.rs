@@ -6,9 +6,12 @@
 use super::dead_letters::place_before;
 use super::line::watch_key;
 use super::machine::Queues;
+use super::messages::SlotNo;
 use super::protocol::operation::Action;
 use super::protocol::outcome::Refusal;
-use crate::ids::LogIndex;
+use crate::ids::{LogIndex, Position};
+use crate::limits::bounds::{FREED_PER_STEP_MAX, KEPT_PER_PURGE_MAX};
+use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 
 /// So many that a creation is seldom refused for the deletion of another queue.
@@ -27,6 +30,15 @@ impl Deletions {
     pub(super) fn note(&mut self, queue: &str, index: LogIndex) {
         self.0[bucket(queue)] = index;
     }
+}
+
+/// Whether the command that is being applied may be left unfinished, and whether it is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Pausing {
+    Forbidden,
+    Allowed,
+    /// Its reply means nothing, and it is applied again.
+    Paused,
 }
 
 fn bucket(queue: &str) -> usize {
@@ -68,26 +80,61 @@ impl Queues {
     }
 
     /// Removes the messages and ends the keys that a queue had got by the earlier entry at `as_of`. Returns the number
-    /// of messages.
+    /// of messages, unless the purge is [`Pausing::Paused`].
     pub(super) fn purge_as_of(&mut self, line: u32, as_of: LogIndex) -> u64 {
         let history = &mut self.lines[line as usize].history;
         history.keys_purged = history.keys_purged.max(as_of);
-        let room = self.lines[line as usize].room;
-        self.empty_as_of(line, as_of) + room.map_or(0, |room| self.empty_as_of(room, as_of))
+        let end = place_before(as_of.next());
+        for line in [line].into_iter().chain(self.lines[line as usize].room) {
+            self.purged_so_far += self.empty_before(line, end);
+        }
+        if self.pausing == Pausing::Paused { 0 } else { core::mem::take(&mut self.purged_so_far) }
     }
 
-    fn empty_as_of(&mut self, line: u32, as_of: LogIndex) -> u64 {
-        let end = place_before(as_of.next());
-        if self.lines[line as usize].last().is_none_or(|last| self.messages.place(last) < end) {
-            return self.empty_line(line);
+    /// The messages that come first in their groups afterwards get new turns, in the order of their predecessors, and
+    /// their age begins anew.
+    fn empty_before(&mut self, line: u32, end: Position) -> u64 {
+        let is_early = |number: &SlotNo| self.messages.place(*number) < end;
+        if !self.lines[line as usize].first().is_some_and(|first| is_early(&first)) {
+            return 0;
         }
+        let last = self.lines[line as usize].last();
+        let backwards = core::iter::successors(last, |it| Some(self.messages[*it].previous));
+        let later = backwards.take_while(|number| !is_early(number));
+        let mut kept: Vec<SlotNo> = later.take(KEPT_PER_PURGE_MAX.get() + 1).collect();
+        self.messages.work.charge_rationed(kept.len() as u64, KEPT_PER_PURGE_MAX.get() as u64 + 1);
+        if KEPT_PER_PURGE_MAX.is_exceeded_by(kept.len()) {
+            return self.remove_before(line, end);
+        }
+        kept.reverse();
+        let before = |number: &SlotNo| Some((self.place_before_in_group(*number)?, *number));
+        let mut firsts: Vec<_> = kept.iter().filter_map(before).filter(|it| it.0 < end).collect();
+        firsts.sort_unstable();
+        let count = self.detach(line, &kept);
+        for (_, first) in firsts {
+            self.restart_age(first, self.now);
+            self.update_group(line, first);
+        }
+        count
+    }
+
+    /// Removes the messages one by one, and pauses after a slice if it may.
+    fn remove_before(&mut self, line: u32, end: Position) -> u64 {
         let mut count = 0;
         while let Some(first) = self.lines[line as usize].first()
             && self.messages.place(first) < end
         {
+            if self.pausing != Pausing::Forbidden && FREED_PER_STEP_MAX.is_reached_by(count) {
+                self.pausing = Pausing::Paused;
+                break;
+            }
+            if let Some(next) = self.next_in_group(first) {
+                self.restart_age(next, self.now);
+            }
             self.remove_message(first);
             count += 1;
         }
-        count
+        self.messages.work.allow(count.min(FREED_PER_STEP_MAX.get()) as u64);
+        count as u64
     }
 }

@@ -112,7 +112,7 @@ impl Queues {
         let record = self.calls.receives.find(key, self.now)?;
         let is_paused = self.lines[line as usize].life.is_paused();
         let is_held = |hold: &Hold| {
-            let is_here = self.messages[hold.slot].queue == line;
+            let is_here = self.is_in(hold.slot, Some(line));
             hold.token == record.token && hold.until > self.now && is_here && !is_paused
         };
         record.positions.iter().map(|it| self.leases.find(*it).copied().filter(is_held)).collect()
@@ -120,6 +120,7 @@ impl Queues {
 
     /// Hands out leased messages again, to be held until `until`.
     pub(super) fn hand_out_again(&mut self, holds: &[Hold], until: Hlc) -> Handed {
+        self.messages.work.charge_rationed(holds.len() as u64, holds.len() as u64);
         let mut handed = Handed { until, ..Handed::default() };
         for (at, &Hold { position, token, slot, .. }) in holds.iter().enumerate() {
             self.end_hold(slot);

@@ -13,14 +13,15 @@ use super::protocol::command::Retention;
 use super::protocol::operation::QueueSettings;
 use super::protocol::outcome::{Outcome, Refusal};
 use crate::hlc::Hlc;
+use crate::limits::bounds::ENDINGS_PER_ENTRY_MAX;
 use alloc::boxed::Box;
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::ops::Bound;
 use hashbrown::HashTable;
 
-/// The most unused queues that one entry looks at.
-const ENDINGS_PER_ENTRY_MAX: usize = 256;
 /// An unused queue with messages costs an entry at most this often.
 const LOOK_AGAIN_MILLIS_MIN: u64 = 1_000;
 
@@ -38,8 +39,11 @@ pub(super) struct Catalog {
     free: BTreeSet<u32>,
     /// Tombstones that may have lost their last reference in this step.
     unreferenced: Vec<u32>,
-    /// Queues, without waiting rooms and tombstones.
-    count: u64,
+    /// The lines of queues and of waiting rooms by their names, so that a list need not pass the others.
+    queues: BTreeMap<Arc<str>, u32>,
+    rooms: BTreeMap<Arc<str>, u32>,
+    /// The named destinations of running redrives, each with the line that the messages come from.
+    destinations: BTreeSet<(String, u32)>,
     /// The last revision or id of a redrive.
     pub(super) serial_last: u64,
     endings: BTreeSet<Timer>,
@@ -50,6 +54,22 @@ impl Catalog {
     pub(super) fn next_serial(&mut self) -> u64 {
         self.serial_last += 1;
         self.serial_last
+    }
+
+    /// The lines of the queues whose names are greater than `after`, in the order of their names.
+    pub(super) fn listed_after(
+        &self,
+        after: Option<&str>,
+        with_rooms: bool,
+    ) -> impl Iterator<Item = u32> {
+        let later = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        let mut queues = self.queues.range::<str, _>(later).peekable();
+        let mut rooms =
+            self.rooms.range::<str, _>(later).take_while(move |_| with_rooms).peekable();
+        core::iter::from_fn(move || {
+            let room = rooms.next_if(|room| queues.peek().is_none_or(|queue| room < queue));
+            room.or_else(|| queues.next()).map(|(_, line)| *line)
+        })
     }
 
     /// When the next unused queue ends, or the next redrive goes on.
@@ -69,7 +89,7 @@ impl Queues {
     /// Queues that exist.
     #[must_use]
     pub fn queue_count(&self) -> u64 {
-        self.catalog.count
+        self.catalog.queues.len() as u64
     }
 
     /// The line of this name, which may be a tombstone.
@@ -138,11 +158,20 @@ impl Queues {
     pub(super) fn change_life(&mut self, number: u32, change: impl FnOnce(&mut Life)) {
         let (Line { name, life, groups, .. }, catalog) =
             (&mut self.lines[number as usize], &mut self.catalog);
-        let counts = |life: &Life| u64::from(!life.is_deleted && !is_room(name));
-        let before = timers(life, number);
-        catalog.count -= counts(life);
+        let destination = |life: &Life| Some((life.running_redrive()?.to.clone()?, number));
+        let (before, was_deleted) = (timers(life, number), life.is_deleted);
+        if let Some(destination) = destination(life) {
+            catalog.destinations.remove(&destination);
+        }
         change(life);
-        catalog.count += counts(life);
+        catalog.destinations.extend(destination(life));
+        if life.is_deleted != was_deleted {
+            let listed = if is_room(name) { &mut catalog.rooms } else { &mut catalog.queues };
+            match life.is_deleted {
+                true => listed.remove(name),
+                false => listed.insert(name.clone(), number),
+            };
+        }
         let sets = [&mut catalog.endings, &mut catalog.redrives];
         for ((set, before), after) in sets.into_iter().zip(before).zip(timers(life, number)) {
             if let Some(before) = before {
@@ -225,9 +254,12 @@ impl Queues {
 
     /// Deletes the queues that have been unused for their time, and are empty and not needed.
     pub(super) fn end_unused(&mut self) {
-        for _ in 0..ENDINGS_PER_ENTRY_MAX {
-            let due = self.catalog.endings.first().filter(|timer| timer.0 <= self.now);
-            let Some(&(_, _, line)) = due else { break };
+        let mut count = 0;
+        while let Some(&(_, _, line)) = self.catalog.endings.first().filter(|it| it.0 <= self.now)
+            && !ENDINGS_PER_ENTRY_MAX.is_reached_by(count)
+        {
+            self.messages.work.charge_rationed(1, u64::from(count < ENDINGS_PER_ENTRY_MAX.get()));
+            count += 1;
             if self.is_empty(line) && !(self.has_calls && self.is_needed(line)) {
                 self.delete_queue(line);
             } else {
@@ -238,18 +270,22 @@ impl Queues {
         }
     }
 
+    /// Whether the entry at `log_time` looks at an unused queue whose number somebody holds.
+    pub(super) fn is_ending_referenced(&self, log_time: Hlc) -> bool {
+        let due = self.catalog.endings.iter().take_while(|timer| timer.0 <= log_time);
+        due.take(ENDINGS_PER_ENTRY_MAX.get()).any(|it| self.lines[it.2 as usize].references > 0)
+    }
+
     /// Whether a queue is paused, or messages may come to it from another: as dead letters, or by a redrive. Without
     /// it they would have nowhere to go, or would bring it back without its settings.
     fn is_needed(&self, number: u32) -> bool {
         let line = &self.lines[number as usize];
         let room = self.find_queue(&room_of(&line.name)).map(|room| &self.lines[room as usize]);
         let by_its_room = u64::from(room.is_some_and(|room| room.dead_letter == Some(number)));
-        let is_destination = |(_, _, from): &Timer| {
-            self.lines[*from as usize].life.redrives[0].to.as_deref() == Some(&*line.name)
-        };
+        let redrive = self.catalog.destinations.range((String::from(&*line.name), 0)..).next();
         line.life.is_paused()
             || line.references > by_its_room
-            || self.catalog.redrives.iter().any(is_destination)
+            || redrive.is_some_and(|(to, _)| **to == *line.name)
     }
 
     /// Whether neither a queue nor its waiting room has a message.
@@ -271,18 +307,23 @@ impl Queues {
         if line.woken > 0 {
             self.woken.retain(|woken| *woken != number);
         }
-        let references = line.references;
+        let (references, purged) = (line.references, line.purged);
         *line = Line::tombstone(line.name.clone(), line.mask);
-        line.references = references;
+        (line.references, line.purged) = (references, purged);
         self.catalog.unreferenced.push(number);
         count
     }
 
     /// Gives up a reference to a line.
     pub(super) fn release_line(&mut self, number: u32) {
-        let line = &mut self.lines[number as usize];
-        line.references -= 1;
-        if line.references == 0 && line.life.is_deleted {
+        self.lines[number as usize].references -= 1;
+        self.note_if_unneeded(number);
+    }
+
+    /// Notes a tombstone that has lost its last reference.
+    pub(super) fn note_if_unneeded(&mut self, number: u32) {
+        let line = &self.lines[number as usize];
+        if line.life.is_deleted && !line.is_referenced() {
             self.catalog.unreferenced.push(number);
         }
     }
@@ -301,7 +342,7 @@ impl Queues {
         let Self { lines, lines_by_name, catalog, keys, .. } = self;
         for number in catalog.unreferenced.drain(..) {
             let line = &mut lines[number as usize];
-            if line.references == 0 && line.life.is_deleted && catalog.free.insert(number) {
+            if !line.is_referenced() && line.life.is_deleted && catalog.free.insert(number) {
                 lines_by_name.remove(&line.name);
                 let found = catalog.by_key.find_entry(line.key, |other| *other == number);
                 found.expect("every line is in the table").remove();
@@ -320,7 +361,7 @@ impl Queues {
 
     /// Checks the names, timers and references of all lines. `references` counts the dead letters sent to each.
     pub(super) fn check_catalog(&self, mut references: Vec<u64>) {
-        let Catalog { free, count, endings, redrives, .. } = &self.catalog;
+        let Catalog { free, endings, redrives, .. } = &self.catalog;
         let named = self.lines_by_name.len();
         assert!(self.lines.len() == named + free.len(), "each_queue_has_one_name");
         let targets = self.lines.iter().filter_map(|line| line.dead_letter);
@@ -339,6 +380,9 @@ impl Queues {
         }
         assert!(free.iter().all(|line| references[*line as usize] == 0), "references_are_counted");
         assert!(timed == endings.len() + redrives.len(), "timers_are_set");
-        assert!(queues == *count, "counts_agree");
+        assert!(queues == self.queue_count(), "counts_agree");
+        let lines = self.lines_by_name.values().copied();
+        let existing = lines.filter(|line| !self.lines[*line as usize].life.is_deleted);
+        assert!(existing.eq(self.catalog.listed_after(None, true)), "each_queue_has_one_name");
     }
 }

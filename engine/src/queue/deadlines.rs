@@ -110,6 +110,10 @@ impl Deadlines {
         self.parts[0].front().copied()
     }
 
+    pub(super) fn iter(&self) -> impl Iterator<Item = Deadline> {
+        self.parts.iter().flatten().copied()
+    }
+
     pub(super) fn len(&self) -> usize {
         self.len
     }

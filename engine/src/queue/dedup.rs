@@ -12,11 +12,8 @@ use super::table::{Table, fold};
 use crate::agreement::ReplicatedSettings;
 use crate::hlc::Hlc;
 use crate::limits::PREFETCH_MAX;
+use crate::limits::bounds::FORGET_PER_ADVANCE_MIN;
 use hashbrown::hash_table::Entry;
-
-/// The base budget of ids to forget per step of log time. Twice the number of sends since the previous step is added:
-/// this bounds the pause after a busy hour and still catches up.
-const FORGET_PER_ADVANCE_MIN: u64 = 4_096;
 
 /// The known ids.
 #[derive(Debug)]
@@ -134,7 +131,7 @@ impl Dedup {
     pub(super) fn forget_budget(&mut self, now: Hlc, gone: u64) -> u64 {
         let sends = core::mem::take(&mut self.sends_since_forgetting);
         let is_any_due = now > self.none_is_over_until || gone > self.gone_max;
-        if is_any_due { FORGET_PER_ADVANCE_MIN + 2 * sends } else { 0 }
+        if is_any_due { FORGET_PER_ADVANCE_MIN.get() + 2 * sends } else { 0 }
     }
 
     /// Forgets the oldest id if its window is over or `gone` exceeds the limit. Returns its message, which may still be

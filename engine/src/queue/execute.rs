@@ -4,7 +4,6 @@
 //! Next: `machine` for the moves of a message between its states, `retention` for `configure`.
 
 use super::dedup::HashedKey;
-use super::groups::Groups;
 use super::keys::Mask;
 use super::leases::Hold;
 use super::machine::Queues;
@@ -17,7 +16,7 @@ use super::protocol::reply::{Delivered, Invalid, Receipt, Reply, Sent};
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, MessageId, Position};
 use crate::limits::{self, bounds};
-use crate::state_machine::CommandContext;
+use crate::state_machine::{CommandContext, StateMachine};
 use alloc::vec::Vec;
 use hashbrown::hash_table::Entry;
 
@@ -115,6 +114,10 @@ impl Queues {
         sent: SentView<'_>,
         options: Option<&SendOptions>,
     ) -> Sent {
+        self.messages.work.allow(1);
+        if !self.is_tidy() {
+            self.free_for_send(&sent);
+        }
         if let Some(known) = self.find_repeated(&sent) {
             return Sent { receipt: self.messages.receipt(known), duplicate: true };
         }
@@ -217,6 +220,7 @@ impl Queues {
                 let place = self.messages.moved_to(number);
                 moved.extend(place.map(|place| (deliveries.len(), place)));
             }
+            self.messages.work.allow(1);
             before_delivery(self, number);
             deliveries.push(self.deliver(line, number, mode, token, until));
         }
@@ -272,13 +276,22 @@ impl Queues {
     ) -> Reply {
         let line = self.find_line(queue);
         let each = held.iter().map(|held| {
-            let of_queue = |hold: &Hold| Some(self.messages[hold.slot].queue) == line;
-            let Some(hold) = self.leases.settle(held, now, of_queue) else { return false };
+            self.messages.work.charge_rationed(1, 1);
+            let Some(hold) = self.end_lease(line, held, now) else { return false };
             self.touch_by_settling(hold.slot);
             then(self, hold);
             true
         });
         Reply::Settled(each.collect())
+    }
+
+    /// Ends the lease that `held` names, if it is current, unexpired and in `line`.
+    #[inline]
+    pub(super) fn end_lease(&mut self, line: Option<u32>, held: Held, now: Hlc) -> Option<Hold> {
+        if !self.detached.is_empty() && self.is_detached(self.leases.find(held.position)?.slot) {
+            return None;
+        }
+        self.leases.settle(held, now, |hold| Some(self.messages[hold.slot].queue) == line)
     }
 
     pub(super) fn nack(&mut self, now: Hlc, hold: Hold, delay_millis: u64) {
@@ -294,34 +307,10 @@ impl Queues {
 
     fn delete(&mut self, queue: &str, ids: Items<'_, MessageId>) -> Reply {
         let line = self.find_line(queue);
-        let delete = |id| self.find_in_line(line, id).map(|it| self.remove_message(it)).is_some();
+        let delete = |id| {
+            self.messages.work.charge_rationed(1, 1);
+            self.find_in_line(line, id).map(|it| self.remove_message(it)).is_some()
+        };
         Reply::Deleted(ids.iter().map(delete).collect())
-    }
-
-    /// Removes all messages of a queue and ends its keys. Returns the number of messages.
-    pub(super) fn purge(&mut self, queue: &str) -> u64 {
-        let Some(line) = self.find_line(queue) else { return 0 };
-        self.lines[line as usize].life.key_scope = 0;
-        let room = self.lines[line as usize].room;
-        self.empty_line(line) + room.map_or(0, |room| self.empty_line(room))
-    }
-
-    pub(super) fn empty_line(&mut self, line: u32) -> u64 {
-        if let Some(groups) = &mut self.lines[line as usize].groups {
-            **groups = Groups::default();
-        }
-        let count = self.lines[line as usize].len();
-        // Detach the whole list at once: a purged queue often has millions of messages.
-        let mut next_detached = self.lines[line as usize].detach_all();
-        while let Some(number) = next_detached(&mut self.messages) {
-            match self.messages[number].state() {
-                State::Available => {}
-                State::Leased | State::Delayed => self.end_hold(number),
-                State::Gone => unreachable!("the message was in a queue"),
-            }
-            let (wait, _) = self.messages.on_gone(number);
-            self.end(number, &wait);
-        }
-        count
     }
 }

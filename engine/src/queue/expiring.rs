@@ -5,11 +5,10 @@
 use super::table::Table;
 use crate::hlc::Hlc;
 use crate::ids::Position;
+use crate::limits::bounds::FORGOTTEN_PER_ENTRY_MAX;
+use crate::work::Meter;
 use alloc::collections::BTreeMap;
 use core::ops::Bound;
-
-/// The most ended records that an entry forgets, beside one for each record that it adds.
-const FORGOTTEN_PER_ENTRY_MAX: usize = 1_024;
 
 /// A keyed 128-bit hash of what a client chose, and of its scope.
 pub(super) type ScopedKey = [u64; 2];
@@ -95,10 +94,14 @@ impl<R: Record> Expiring<R> {
 
     /// Frees some records whose windows have ended.
     #[inline]
-    pub(super) fn forget_ended(&mut self, now: Hlc) {
-        for _ in 0..FORGOTTEN_PER_ENTRY_MAX.min(self.records.len()) {
-            let Some(&end) = self.records.keys().next().filter(|end| end.0 <= now) else { break };
+    pub(super) fn forget_ended(&mut self, now: Hlc, work: &Meter) {
+        let mut count = 0;
+        while let Some(&end) = self.records.keys().next().filter(|end| end.0 <= now)
+            && !FORGOTTEN_PER_ENTRY_MAX.is_reached_by(count)
+        {
             self.remove(end);
+            work.charge_rationed(1, u64::from(count < FORGOTTEN_PER_ENTRY_MAX.get()));
+            count += 1;
         }
     }
 

@@ -7,9 +7,10 @@
 //! A group is a keyed hash of its name. If two names collide, their messages are delivered in one order, which keeps
 //! the order of each. A message in a grouped queue costs about 90 more bytes.
 
+use super::garbage::Garbage;
 use super::line::Line;
 use super::machine::Queues;
-use super::messages::{SlotNo, State};
+use super::messages::{Messages, SlotNo, State};
 use crate::ids::Position;
 use alloc::collections::BTreeMap;
 use core::ops::Bound;
@@ -34,6 +35,21 @@ impl Groups {
     /// The first message of each ready group.
     pub(super) fn firsts(&self) -> impl Iterator<Item = SlotNo> {
         self.ready.values().copied()
+    }
+
+    /// Adds a message as it is. Returns whether it has a turn.
+    pub(super) fn add_with_turn(&mut self, messages: &Messages, number: SlotNo) -> bool {
+        let extras = messages.extras(number);
+        self.members.insert((extras.group, messages.place(number)), number);
+        if extras.turn != 0 {
+            self.ready.insert(extras.turn, number);
+        }
+        extras.turn != 0
+    }
+
+    pub(super) fn discard(self, garbage: &mut Garbage) {
+        garbage.add(self.members);
+        garbage.add(self.ready);
     }
 
     /// The next message of the same group.
@@ -61,6 +77,14 @@ impl Queues {
     /// The message after this one in its group, if its queue is grouped.
     pub(super) fn next_in_group(&self, number: SlotNo) -> Option<SlotNo> {
         self.lines[self.messages[number].queue as usize].groups.as_ref()?.after(self.member(number))
+    }
+
+    /// The place of the message before this one in its group, if its queue is grouped.
+    pub(super) fn place_before_in_group(&self, number: SlotNo) -> Option<Position> {
+        let groups = self.lines[self.messages[number].queue as usize].groups.as_ref()?;
+        let member = self.member(number);
+        let (&(group, place), _) = groups.members.range(..member).next_back()?;
+        (group == member.0).then_some(place)
     }
 
     /// The next message that a receive gets. `last` begins as `None`, and tracks the group that the receive is taking.

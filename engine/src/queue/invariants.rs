@@ -23,7 +23,8 @@ impl Queues {
     /// # Panics
     /// With the name of the invariant that does not hold.
     pub fn check_invariants(&self) {
-        let (mut in_queues, mut held, mut past_window) = (0, 0, 0);
+        let (mut in_queues, mut held) = (0, self.check_detached());
+        let mut past_window = self.detached.past_window;
         for (number, line) in (0..).zip(&self.lines) {
             past_window += line.check_invariants(&self.messages, number);
             in_queues += line.len();
@@ -77,11 +78,11 @@ impl Queues {
             assert!(before < position, "ids_forgotten_in_log_order");
             before = position;
             remembered += 1;
-            gone += u64::from(wait.is_none());
+            gone += u64::from(self.queued(number).is_none());
         }
         let slots = self.messages.used();
         assert!(slots == self.dedup.len(), "each_slot_is_found_by_its_id");
-        assert!(slots == self.message_count + gone, "slot_is_in_a_queue_or_remembered");
+        assert!(self.gone() == gone, "slot_is_in_a_queue_or_remembered");
         assert!(slots == remembered + past_window, "slot_is_in_a_queue_or_remembered");
     }
 
@@ -103,11 +104,12 @@ impl Queues {
             self.calls.done.records().for_each(|record| hashed.take_encoded(record));
             self.calls.receives.records().for_each(|record| hashed.take_encoded(record));
         }
-        hashed.take([self.lines_by_name.len() as u64]);
-        for (name, line) in &self.lines_by_name {
-            let line = &self.lines[*line as usize];
+        let lines = self.needed_lines();
+        hashed.take([lines.len() as u64]);
+        for line in lines {
+            let line = &self.lines[line as usize];
             let totals = [line.sent_total, line.dropped_total, line.dead_lettered_total];
-            hashed.take([watch_key(name), line.len()]);
+            hashed.take([line.key, line.len()]);
             hashed.take(totals);
             let Retention { max_age_millis, max_bytes, max_messages, .. } = *line.retention();
             let Retention { max_deliveries, dead_letter, .. } = line.retention();
@@ -126,7 +128,7 @@ impl Queues {
         }
         for slot_number in self.dedup.remembered() {
             // Queued messages were hashed with their queue, including their remembered flag.
-            if self.messages.wait_at(At::Now, slot_number).is_none() {
+            if self.queued(slot_number).is_none() {
                 let Key { low, high } = self.messages.key(slot_number);
                 let Receipt { position, term, stamp } = self.messages.receipt(slot_number);
                 let Position { index, offset } = position;

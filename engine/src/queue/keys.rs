@@ -149,6 +149,20 @@ impl Queues {
         self.lines.iter_mut().for_each(|line| line.mask = per_queue.mask(&line.name));
     }
 
+    /// Frees the slots that stand for nothing but have the id of a send. Frees one more, so that sends never add to
+    /// the memory of detached messages.
+    #[cold]
+    pub(super) fn free_for_send(&mut self, sent: &SentView<'_>) {
+        let queue = core::str::from_utf8(sent.to).expect("parsing checked UTF-8");
+        for mask in [self.keys.mask(queue), Mask::NONE] {
+            let known = self.dedup.find(&self.messages, HashedKey::new(mask.key(sent.id())));
+            if let Some(number) = known.filter(|number| self.is_void(*number)) {
+                self.free_message(number);
+            }
+        }
+        self.free_detached(1);
+    }
+
     /// The message with a plain key that a send duplicates, unless the queue knows the id under its own key.
     #[inline]
     pub(super) fn find_repeated(&self, sent: &SentView<'_>) -> Option<SlotNo> {
@@ -164,8 +178,7 @@ impl Queues {
         }
         let line = self.find_queue(queue);
         let is_repeated = |number: &SlotNo| {
-            let wait = self.messages.wait_at(At::Now, *number);
-            wait.is_none_or(|wait| wait.is_letter() || Some(wait.queue) == line)
+            self.queued(*number).is_none_or(|wait| wait.is_letter() || Some(wait.queue) == line)
         };
         self.find_plain(sent.id()).filter(is_repeated)
     }
@@ -187,8 +200,7 @@ impl Queues {
         let line = line?;
         let room = self.lines[line as usize].room;
         let is_here = |number: &SlotNo| {
-            let wait = self.messages.wait_at(At::Now, *number);
-            wait.is_some_and(|wait| wait.queue == line || Some(wait.queue) == room)
+            self.queued(*number).is_some_and(|wait| wait.queue == line || Some(wait.queue) == room)
         };
         let own = self.find_sent_to(line, id).filter(is_here);
         let Self { messages, lines, keys, .. } = self;
@@ -198,6 +210,7 @@ impl Queues {
         let key = HashedKey::new(lines[line as usize].mask.key(id));
         let letters = keys.letters.find_all(key.hash()).copied();
         let letters = letters.filter(|number| letter_key(messages, lines, *number, line) == key);
+        let letters = letters.filter(|number| !self.is_detached(*number));
         let others = self.find_plain(id).filter(is_here).into_iter().chain(letters);
         own.into_iter().chain(others).min_by_key(|number| messages.place(*number))
     }
@@ -284,10 +297,10 @@ impl Queues {
         assert!(masks, "ids_count_in_each_queue");
         let (mut plain, mut letters) = (0, 0);
         let is_plain = |number: SlotNo| self.keys.is_plain(self.messages.position(number).index);
-        for (line, number) in (0..).zip(&self.lines).flat_map(|(number, line)| {
-            line.after(&self.messages, None).map(move |message| (number, message))
-        }) {
+        let queued = self.lines.iter().flat_map(|line| line.after(&self.messages, None));
+        for number in queued.chain(self.all_detached()) {
             let wait = &self.messages[number];
+            let line = wait.queue;
             plain += u64::from(is_plain(number) && !wait.is_remembered());
             if let Some(source) =
                 self.messages.letter_at(At::Now, number).and_then(|it| it.source())

@@ -137,6 +137,12 @@ impl Leases {
         Some(self.remove(position).expect("each deadline has its hold"))
     }
 
+    /// The expired holds, the earliest first.
+    pub(super) fn due(&self, now: Hlc) -> impl Iterator<Item = &Hold> {
+        let due = self.deadlines.iter().take_while(move |(until, _)| *until <= now);
+        due.map(|(_, position)| self.find(position).expect("each deadline has its hold"))
+    }
+
     /// When the first hold ends.
     pub(super) fn next_deadline(&self) -> Option<Hlc> {
         self.deadlines.first().map(|(until, _)| until)

@@ -6,20 +6,45 @@
 //! Next: `leases` for when messages return, `dead_letters` for messages from another queue.
 
 use super::age::Birth;
+use super::cursor::{Cursor, Kind};
+use super::garbage::Garbage;
 use super::groups::Groups;
 use super::keys::Mask;
 use super::life::{History, Life};
 use super::messages::{Messages, NO_SLOT, SlotNo, State, Wait};
 use super::protocol::command::Retention;
+use super::purge::Purged;
 use super::retention::Due;
 use crate::ids::Position;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
+use core::ops::Bound;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// One in this many messages is a milestone, from which a browse may start.
 const MILESTONE_EVERY: u64 = 256;
+
+#[derive(Debug)]
+struct Available;
+
+impl Kind for Available {
+    #[inline]
+    fn has(messages: &Messages, number: SlotNo) -> bool {
+        messages[number].state() == State::Available
+    }
+}
+
+/// Available, and as old as its arrival says.
+#[derive(Debug)]
+struct NotReborn;
+
+impl Kind for NotReborn {
+    #[inline]
+    fn has(messages: &Messages, number: SlotNo) -> bool {
+        Available::has(messages, number) && !messages.is_reborn(number)
+    }
+}
 
 /// A queue.
 #[derive(Default, Debug)]
@@ -32,12 +57,12 @@ pub(super) struct Line {
     first: SlotNo,
     last: SlotNo,
     /// The cursor: the oldest available message that is not among the returned.
-    fresh: SlotNo,
+    fresh: Cursor<Available>,
     /// Available messages before the cursor, by their places.
     returned: BTreeMap<Position, SlotNo>,
     /// A second cursor, which also passes the messages whose age has begun anew. Those from here on that are not among
-    /// the `aging` are in the order of their ages.
-    eldest: SlotNo,
+    /// the `aging` are in the order of their ages. Not used in a grouped queue.
+    eldest: Cursor<NotReborn>,
     /// Available messages that were withheld before, and may be out of that order. In a grouped queue, the first of
     /// each ready group instead.
     pub(super) aging: BTreeMap<Birth, SlotNo>,
@@ -51,6 +76,9 @@ pub(super) struct Line {
     pub(super) bytes: u64,
     pub(super) leased: u64,
     pub(super) delayed: u64,
+    /// Messages whose ids are not remembered.
+    pub(super) past_window: u64,
+    pub(super) purged: Purged,
     pub(super) sent_total: u64,
     pub(super) dropped_total: u64,
     pub(super) dead_lettered_total: u64,
@@ -83,15 +111,21 @@ pub(super) fn watch_key(name: &str) -> u64 {
 impl Line {
     /// A line whose queue does not exist, or not yet.
     pub(super) fn tombstone(name: Arc<str>, mask: Mask) -> Self {
-        let (key, life, [first, last, fresh, eldest]) =
-            (watch_key(&name), Life::deleted(), [NO_SLOT; 4]);
-        Self { name, key, mask, first, last, fresh, eldest, life, ..Self::default() }
+        let (key, life, [first, last]) = (watch_key(&name), Life::deleted(), [NO_SLOT; 2]);
+        Self { name, key, mask, first, last, life, ..Self::default() }
     }
 
     /// False for a tombstone that is not needed, or has anything of a queue.
     pub(super) fn fits_its_life(&self) -> bool {
         !self.life.is_deleted
-            || self.references > 0 && self.sent_total == 0 && self.retention == Retention::default()
+            || self.is_referenced()
+                && self.sent_total == 0
+                && self.retention == Retention::default()
+    }
+
+    /// Whether a queue, a dead letter or a detached message holds its number.
+    pub(super) fn is_referenced(&self) -> bool {
+        self.references > 0 || self.purged.count > 0
     }
 
     /// How many receives of one message each would get one now.
@@ -147,8 +181,8 @@ impl Line {
     #[inline]
     pub(super) fn push(&mut self, messages: &mut Messages, number: SlotNo, queue: u32, len: u32) {
         messages.begin_waiting(number, Wait::sent(queue, len, self.last));
-        self.count_fresh(number, len);
-        self.note_eldest(number);
+        self.count_fresh(messages, number, len);
+        self.note_eldest(messages, number);
         self.append(messages, number);
     }
 
@@ -157,8 +191,10 @@ impl Line {
         self.has_letters = true;
         let wait = &mut messages[number];
         (wait.previous, wait.next) = (self.last, NO_SLOT);
-        self.count_fresh(number, wait.len);
-        self.note_eldest(number);
+        self.past_window += u64::from(!wait.is_remembered());
+        let len = wait.len;
+        self.count_fresh(messages, number, len);
+        self.note_eldest(messages, number);
         self.append(messages, number);
     }
 
@@ -197,9 +233,9 @@ impl Line {
     }
 
     #[inline]
-    fn note_eldest(&mut self, number: SlotNo) {
-        if self.eldest == NO_SLOT {
-            self.eldest = number;
+    fn note_eldest(&mut self, messages: &Messages, number: SlotNo) {
+        if self.groups.is_none() {
+            self.eldest.on_enter(messages, number);
         }
     }
 
@@ -209,10 +245,9 @@ impl Line {
         }
     }
 
-    fn count_fresh(&mut self, number: SlotNo, len: u32) {
-        if self.fresh == NO_SLOT {
-            self.fresh = number;
-        }
+    #[inline]
+    fn count_fresh(&mut self, messages: &Messages, number: SlotNo, len: u32) {
+        self.fresh.on_enter(messages, number);
         self.available += 1;
         self.bytes += u64::from(len);
     }
@@ -223,16 +258,17 @@ impl Line {
     ///
     /// Returns false if the message's state does not fit its deliveries.
     pub(super) fn push_restored(&mut self, messages: &mut Messages, number: SlotNo) -> bool {
+        messages[number].previous = self.last;
         let slot = &messages[number];
         let state = slot.state();
         if state == State::Gone || state == State::Leased && slot.is_fresh() {
             return false;
         }
         if slot.is_fresh() && state == State::Available {
-            self.count_fresh(number, slot.len);
+            self.count_fresh(messages, number, slot.len);
             match messages.is_reborn(number) {
                 true => self.note_aging(messages, number),
-                false => self.note_eldest(number),
+                false => self.note_eldest(messages, number),
             }
         } else {
             if state == State::Available {
@@ -241,7 +277,7 @@ impl Line {
             }
             *self.count_mut(state) += 1;
         }
-        messages[number].previous = self.last;
+        self.past_window += u64::from(!slot.is_remembered());
         self.append(messages, number);
         true
     }
@@ -261,10 +297,44 @@ impl Line {
         self.sent_total += 1;
     }
 
+    /// Empties the queue, and appends its former last messages `kept` again. The others keep their links.
+    pub(super) fn keep_only(
+        &mut self,
+        messages: &mut Messages,
+        kept: &[SlotNo],
+        garbage: &mut Garbage,
+    ) {
+        use core::mem::take;
+        garbage.add(take(&mut self.aging));
+        garbage.add(take(&mut self.returned));
+        garbage.add(take(&mut self.milestones));
+        take(&mut self.fresh).discard(garbage);
+        take(&mut self.eldest).discard(garbage);
+        if let Some(groups) = &mut self.groups {
+            take(&mut **groups).discard(garbage);
+        }
+        let has_letters = self.has_letters && !kept.is_empty();
+        let _ = self.detach_all();
+        self.has_letters = has_letters;
+        self.sent_total -= kept.len() as u64;
+        for &number in kept {
+            messages.work.charge(1);
+            messages[number].next = NO_SLOT;
+            messages[number].set_milestone(false);
+            assert!(self.push_restored(messages, number), "the message was in the queue");
+            if let Some(groups) = &mut self.groups
+                && groups.add_with_turn(messages, number)
+            {
+                self.aging.insert(messages.birth(number), number);
+            }
+        }
+    }
+
     /// Empties the queue. The returned closure unlinks and yields the former messages one by one.
     pub(super) fn detach_all(&mut self) -> impl FnMut(&mut Messages) -> Option<SlotNo> + use<> {
         let mut next = core::mem::replace(&mut self.first, NO_SLOT);
-        (self.last, self.fresh, self.eldest) = (NO_SLOT, NO_SLOT, NO_SLOT);
+        (self.last, self.fresh, self.eldest) = (NO_SLOT, Cursor::default(), Cursor::default());
+        self.past_window = 0;
         self.aging.clear();
         self.returned.clear();
         self.milestones.clear();
@@ -284,54 +354,48 @@ impl Line {
     #[inline]
     pub(super) fn first_available(&self) -> Option<SlotNo> {
         let returned = self.returned.first_key_value().map(|(_, number)| *number);
-        returned.or((self.fresh != NO_SLOT).then_some(self.fresh))
+        returned.or(self.fresh.at())
+    }
+
+    /// The available messages after a place, in order.
+    pub(super) fn available_after<'a>(
+        &'a self,
+        messages: &'a Messages,
+        after: Option<Position>,
+    ) -> impl Iterator<Item = SlotNo> {
+        let from = move |number: SlotNo| {
+            messages.work.charge(1);
+            if number == NO_SLOT || Available::has(messages, number) {
+                return (number != NO_SLOT).then_some(number);
+            }
+            let place = messages.place(number);
+            let returned = self.returned.range((Bound::Excluded(place), Bound::Unbounded)).next();
+            returned.map(|(_, it)| *it).or_else(|| self.fresh.start_after(messages, place))
+        };
+        let first = self.after(messages, after).next().and_then(from);
+        core::iter::successors(first, move |number| from(messages[*number].next))
     }
 
     /// Hides an available message from receives; it keeps its place.
     #[inline]
     pub(super) fn withhold(&mut self, messages: &Messages, number: SlotNo) {
-        let slot = &messages[number];
-        assert!(slot.state() == State::Available);
-        if number == self.fresh {
-            self.fresh = slot.next;
-            while self.fresh != NO_SLOT && messages[self.fresh].state() != State::Available {
-                self.fresh = messages[self.fresh].next;
-            }
-        } else {
-            self.returned.remove(&messages.place(number));
-        }
-        if !self.aging.is_empty() {
-            self.withhold_aging(messages, number);
-        } else if number == self.eldest {
-            self.advance_eldest(messages, |_| false);
-        }
-    }
-
-    #[inline(never)]
-    fn withhold_aging(&mut self, messages: &Messages, number: SlotNo) {
-        let is_grouped = self.groups.is_some();
-        if !is_grouped {
-            self.aging.remove(&messages.birth(number));
-        }
-        if number == self.eldest {
-            self.advance_eldest(messages, |next| !is_grouped && messages.is_reborn(next));
-        }
-    }
-
-    #[inline]
-    fn advance_eldest(&mut self, messages: &Messages, is_passed: impl Fn(SlotNo) -> bool) {
-        self.eldest = messages[self.eldest].next;
-        while self.eldest != NO_SLOT
-            && (messages[self.eldest].state() != State::Available || is_passed(self.eldest))
+        assert!(messages[number].state() == State::Available);
+        if Some(number) == self.fresh.at()
+            || self.returned.remove(&messages.place(number)).is_none()
         {
-            self.eldest = messages[self.eldest].next;
+            self.fresh.on_leave(messages, number);
+        }
+        if self.groups.is_none() {
+            if !self.aging.is_empty() {
+                self.aging.remove(&messages.birth(number));
+            }
+            self.eldest.on_leave(messages, number);
         }
     }
 
     /// Of the messages that may be dropped for their age, the one whose age began first.
     pub(super) fn longest_waiting(&self, messages: &Messages) -> Option<(Birth, SlotNo)> {
-        let in_order = (self.eldest != NO_SLOT && self.groups.is_none()).then_some(self.eldest);
-        let in_order = in_order.map(|number| (messages.birth(number), number));
+        let in_order = self.eldest.at().map(|number| (messages.birth(number), number));
         let aging = self.aging.first_key_value().map(|(birth, number)| (*birth, *number));
         in_order.into_iter().chain(aging).min()
     }
@@ -356,8 +420,13 @@ impl Line {
     /// Shows a withheld message to receives again.
     pub(super) fn put_back(&mut self, messages: &Messages, number: SlotNo) {
         let place = messages.place(number);
-        if self.fresh == NO_SLOT || place < messages.place(self.fresh) {
+        if self.fresh.is_before(messages, place) {
+            self.fresh.on_enter(messages, number);
+        } else {
             self.returned.insert(place, number);
+        }
+        if self.eldest.is_before(messages, place) && !messages.is_reborn(number) {
+            self.eldest.on_enter(messages, number);
         }
         self.note_aging(messages, number);
     }
@@ -373,6 +442,7 @@ impl Line {
             }
             state => *self.count_mut(state) -= 1,
         }
+        self.past_window -= u64::from(!wait.is_remembered());
         if wait.is_milestone() {
             self.move_milestone(messages, number, wait);
         }
@@ -414,7 +484,10 @@ impl Line {
     ) -> impl Iterator<Item = SlotNo> + use<'a> {
         let milestone = after.and_then(|after| self.milestones.range(..=after).next_back());
         let start = milestone.map_or(self.first, |(_, number)| *number);
+        // The way from the milestone.
+        messages.work.allow(if after.is_some() { MILESTONE_EVERY } else { 0 });
         let walk = core::iter::successors((start != NO_SLOT).then_some(start), |number| {
+            messages.work.charge(1);
             let next = messages[*number].next;
             (next != NO_SLOT).then_some(next)
         });
@@ -457,7 +530,7 @@ impl Line {
                 State::Delayed => counts[2] += 1,
                 State::Gone => panic!("gone_message_in_no_queue"),
             }
-            if number == self.fresh && slot.state() == State::Available {
+            if Some(number) == self.fresh.at() && slot.state() == State::Available {
                 fresh = number;
             }
             assert!(!slot.is_fresh() || slot.state() != State::Leased, "a_lease_is_a_delivery");
@@ -472,7 +545,9 @@ impl Line {
             (before, arrived) = (number, Some((place, arrival)));
         }
         assert!(before == self.last, "list_links_agree");
-        assert!(fresh == self.fresh, "cursor_at_an_available_message");
+        self.fresh.check(messages, self.after(messages, None));
+        self.eldest.check(messages, self.after(messages, None));
+        assert!(past_window == self.past_window, "counts_agree");
         assert!(returned.next().is_none(), "returned_is_available_before_the_cursor");
         assert!(counts == [self.available, self.leased, self.delayed], "counts_agree");
         assert!(bytes == self.bytes, "counts_agree");

@@ -6,12 +6,13 @@
 //! Next: `execute` for commands, `query` for reads, `line` for order, `leases` for holds, `dead_letters` for the
 //! delivery limit, `dedup` and `keys` for ids, `messages` for metadata, `snapshot` for serialisation.
 
-use super::as_of::Deletions;
+use super::as_of::{Deletions, Pausing};
 use super::calls::Calls;
 use super::catalog::Catalog;
 use super::dead_letters::place_before;
 use super::dedup::Dedup;
 use super::expiring::Expiring;
+use super::garbage::Garbage;
 use super::keys::{Keys, PerQueue};
 use super::leases::Leases;
 use super::line::{Line, watch_key};
@@ -21,6 +22,7 @@ use super::protocol::command::{Command, Query};
 use super::protocol::operation::Inquiry;
 use super::protocol::operation_codec::{ActionView, OperationView, TAG_OPERATION};
 use super::protocol::reply::Reply;
+use super::purge::Detached;
 use super::retention::Excess;
 use super::rights::{check_command, check_query};
 use super::send_keys::KeyRecord;
@@ -30,20 +32,18 @@ use crate::agreement::{Agreement, LEVEL_CALLS, LEVEL_MIN, LEVEL_OPERATIONS};
 use crate::encoding;
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, LogIndex, Position};
+use crate::limits::bounds::{EXPIRIES_PER_ADVANCE_MAX, FORGET_PER_ADVANCE_MIN, FREED_PER_STEP_MAX};
 use crate::limits::{self, Limits};
 use crate::state_machine::{
     BodyChanges, BodyRef, CommandContext, RestoreError, StateMachine, Watched, read_value,
 };
+use crate::work::Work;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Range;
 use xxhash_rust::xxh3::xxh3_64;
-
-/// The maximum number of leases and delays that expire per step of log time. If a million are due at once, their
-/// messages return over several entries, and none can be settled meanwhile.
-pub(super) const EXPIRIES_PER_ADVANCE_MAX: usize = 16_384;
 
 /// The queues of a group: a [`StateMachine`] whose replies are [`Reply`].
 ///
@@ -64,6 +64,11 @@ pub struct Queues {
     pub(super) key_scope_last: u64,
     pub(super) calls: Calls,
     pub(super) deletions: Deletions,
+    pub(super) detached: Detached,
+    pub(super) garbage: Garbage,
+    pub(super) pausing: Pausing,
+    /// The messages that a paused purge has removed.
+    pub(super) purged_so_far: u64,
     /// The last turn that a group got; see `groups`.
     pub(super) turn_last: u64,
     /// The stamp of the entry that is being applied.
@@ -110,6 +115,10 @@ impl Queues {
             key_scope_last: 0,
             calls: Calls::new(limits::CALLS_MAX),
             deletions: Deletions::at(LogIndex::ZERO),
+            detached: Detached::default(),
+            garbage: Garbage::default(),
+            pausing: Pausing::Forbidden,
+            purged_so_far: 0,
             turn_last: 0,
             now: Hlc::ZERO,
             index: LogIndex::ZERO,
@@ -165,13 +174,13 @@ impl Queues {
         let (wait, position) = self.messages.on_gone(number);
         let line = &mut self.lines[wait.queue as usize];
         line.unlink(&mut self.messages, number, &wait);
-        self.end(number, &wait);
+        self.message_count -= 1;
+        self.release_slot(number, &wait);
         (wait, position)
     }
 
     /// Finishes the removal of a message; `wait` is its last record.
-    pub(super) fn end(&mut self, number: SlotNo, wait: &Wait) {
-        self.message_count -= 1;
+    pub(super) fn release_slot(&mut self, number: SlotNo, wait: &Wait) {
         self.unindex_letter(number, wait);
         if !wait.is_remembered() {
             self.forget(number);
@@ -179,8 +188,8 @@ impl Queues {
     }
 
     /// The number of removed messages whose ids are still remembered.
-    fn gone(&self) -> u64 {
-        self.messages.used() - self.message_count
+    pub(super) fn gone(&self) -> u64 {
+        self.messages.used() - self.message_count - self.detached.past_window
     }
 
     /// Forgets up to `budget` expired or excess ids.
@@ -188,11 +197,17 @@ impl Queues {
         for _ in 0..budget {
             let gone = self.gone();
             let next = self.dedup.forget_next(&mut self.messages, log_time, gone);
-            let Some(number) = next else { break };
+            let Some(number) = next else { return };
+            self.messages.work.charge_rationed(1, 1);
             if self.messages.state(number) == State::Gone {
                 self.forget(number);
+            } else if self.is_detached(number) {
+                self.detached.past_window += 1;
+            } else {
+                self.lines[self.messages[number].queue as usize].past_window += 1;
             }
         }
+        FORGET_PER_ADVANCE_MIN.note_if(true);
     }
 
     /// Frees a message that is neither queued nor remembered.
@@ -203,6 +218,7 @@ impl Queues {
     }
 
     pub(super) fn set_state(&mut self, number: SlotNo, state: State) {
+        self.messages.work.charge(1);
         let slot = &mut self.messages[number];
         let line = &mut self.lines[slot.queue as usize];
         *line.count_mut(slot.state()) -= 1;
@@ -260,9 +276,40 @@ impl StateMachine for Queues {
     fn apply(&mut self, context: CommandContext, command: &[u8]) -> Reply {
         (self.index, self.now) = (context.index, context.log_time);
         let reply = self.execute(context, command);
-        self.drop_excess(context.log_time);
+        if self.pausing != Pausing::Paused {
+            self.drop_excess(context.log_time);
+        }
         self.free_tombstones();
         reply
+    }
+
+    #[inline]
+    fn apply_part(&mut self, context: CommandContext, command: &[u8]) -> Option<Reply> {
+        self.pausing = Pausing::Allowed;
+        let reply = self.apply(context, command);
+        let pausing = core::mem::replace(&mut self.pausing, Pausing::Forbidden);
+        (pausing != Pausing::Paused).then_some(reply)
+    }
+
+    #[inline]
+    fn take_work(&mut self) -> Work {
+        self.messages.work.take()
+    }
+
+    fn prepare_advance(&mut self, log_time: Hlc) -> bool {
+        self.free_obstacles(log_time)
+    }
+
+    fn tidy(&mut self) {
+        if !self.is_tidy() {
+            self.free_detached(FREED_PER_STEP_MAX.get());
+            self.free_tombstones();
+        }
+    }
+
+    #[inline]
+    fn is_tidy(&self) -> bool {
+        self.detached.is_empty() && self.garbage.is_empty()
     }
 
     fn permits(user: &User, command: &[u8]) -> Result<(), Denied> {
@@ -276,11 +323,19 @@ impl StateMachine for Queues {
     fn advance(&mut self, index: LogIndex, log_time: Hlc) {
         (self.index, self.now) = (index, log_time);
         self.place_next = place_before(index);
-        for _ in 0..EXPIRIES_PER_ADVANCE_MAX {
+        if !self.is_tidy() {
+            while !self.free_obstacles(log_time) {}
+            // For callers that never tidy.
+            self.free_detached(FREED_PER_STEP_MAX.get().div_ceil(16));
+        }
+        let mut expiries = 0;
+        while !EXPIRIES_PER_ADVANCE_MAX.is_reached_by(expiries) {
             let Some(hold) = self.leases.take_due(log_time) else { break };
             self.lapse(hold);
             self.end_delivery(log_time, hold.slot);
+            expiries += 1;
         }
+        self.messages.work.allow(expiries.min(EXPIRIES_PER_ADVANCE_MAX.get()) as u64);
         if self.catalog.next_deadline().is_some_and(|at| at <= log_time) {
             self.continue_redrive();
             self.end_unused();
@@ -288,9 +343,9 @@ impl StateMachine for Queues {
         self.excess.renew_budget();
         self.drop_excess(log_time);
         self.free_tombstones();
-        self.send_keys.forget_ended(log_time);
-        self.calls.done.forget_ended(log_time);
-        self.calls.receives.forget_ended(log_time);
+        self.send_keys.forget_ended(log_time, &self.messages.work);
+        self.calls.done.forget_ended(log_time, &self.messages.work);
+        self.calls.receives.forget_ended(log_time, &self.messages.work);
         let budget = self.dedup.forget_budget(log_time, self.gone());
         if budget > 0 {
             self.forget_due(log_time, budget);

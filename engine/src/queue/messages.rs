@@ -24,6 +24,7 @@ use super::slab::{CHUNK_LEN, Column, NONE, Numbers, chunk_of};
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Position, Term, term_in_runs};
 use crate::state_machine::{BodyChanges, CommandContext};
+use crate::work::Meter;
 use alloc::collections::BTreeMap;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -266,6 +267,8 @@ pub(super) struct Messages {
     is_frozen: bool,
     /// Changes to the set of live entries that have not been collected yet.
     changes: BodyChanges,
+    /// Counts the work of the whole machine. It is here because every loop over messages has them at hand.
+    pub(super) work: Meter,
 }
 
 impl Messages {
@@ -283,6 +286,7 @@ impl Messages {
         len: u32,
         key: Key,
     ) -> SlotNo {
+        self.work.charge(1);
         let number = self.numbers.take();
         let is_first = self.latest.is_none_or(|(latest, _)| latest != context.index);
         let joined = if is_first { self.join_run(context, offset) } else { None };
@@ -331,6 +335,7 @@ impl Messages {
 
     /// Reassigns a message to `queue` as a dead letter. The caller links it there.
     pub(super) fn become_letter(&mut self, number: SlotNo, queue: u32, letter: Letter) {
+        self.work.charge(1);
         self.letters.put(number, letter);
         let wait = &mut self[number];
         wait.queue = queue;
@@ -460,6 +465,7 @@ impl Messages {
     // For the reason given at `Queues::remove_withheld`.
     #[inline(always)]
     pub(super) fn on_gone(&mut self, number: SlotNo) -> (Wait, Position) {
+        self.work.charge(1);
         if self.extras.find(number).is_some() {
             self.clear_extras(number);
         }

@@ -1,5 +1,6 @@
 //! What each operation does. Next: `catalog`, `redrive`, `settle`, `send_keys`, `calls` and `as_of`.
 
+use super::as_of::Pausing;
 use super::machine::Queues;
 use super::messages::SlotNo;
 use super::order::is_room;
@@ -55,6 +56,7 @@ impl Queues {
         let outcome = match action {
             Action::Send(_) | Action::Receive { .. } => unreachable!("both are done above"),
             Action::Settle(all) => {
+                self.messages.work.charge_rationed(all.len() as u64, all.len() as u64);
                 let settle = |(held, settlement)| self.settle_one(line, held, settlement);
                 Outcome::Settled(all.into_iter().map(settle).collect())
             }
@@ -78,7 +80,7 @@ impl Queues {
                 Outcome::Done
             }
         };
-        if let Some(key) = key {
+        if let Some(key) = key.filter(|_| self.pausing != Pausing::Paused) {
             self.remember_call(key, position, &outcome);
         }
         Ok(outcome.wrapped())

@@ -2,7 +2,7 @@
 
 use super::line::Line;
 use super::machine::Queues;
-use super::messages::{At, SlotNo, State};
+use super::messages::{SlotNo, State};
 use super::order::{before_waiting_rooms, is_room};
 use super::protocol::codec::MessageView;
 use super::protocol::command::Retention;
@@ -14,7 +14,6 @@ use crate::ids::{MessageId, Position};
 use crate::limits::{self, bounds};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
-use core::ops::Bound;
 
 /// A queue at a glance, without an allocation; see [`Queues::summaries`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -55,14 +54,14 @@ impl Summary<'_> {
 impl Queues {
     /// The queues whose names are greater than `after`, in the order of their names.
     pub fn summaries(&self, after: Option<&str>) -> impl Iterator<Item = Summary<'_>> {
-        let lines = self.lines_after(after).filter(|line| !is_room(&line.name));
-        lines.map(|line| self.summary(line))
+        self.lines_after(after, false).map(|line| self.summary(line))
     }
 
-    fn lines_after(&self, after: Option<&str>) -> impl Iterator<Item = &Line> {
-        let after = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let names = self.lines_by_name.range::<str, _>((after, Bound::Unbounded));
-        names.map(|(_, line)| &self.lines[*line as usize]).filter(|line| !line.life.is_deleted)
+    fn lines_after(&self, after: Option<&str>, with_rooms: bool) -> impl Iterator<Item = &Line> {
+        self.catalog.listed_after(after, with_rooms).map(|line| {
+            self.messages.work.charge(1);
+            &self.lines[line as usize]
+        })
     }
 
     fn summary<'a>(&self, line: &'a Line) -> Summary<'a> {
@@ -107,7 +106,7 @@ impl Queues {
     fn lease(&self, line: u32, position: Position) -> Option<Lease> {
         let hold = self.leases.find(position)?;
         let wait = &self.messages[hold.slot];
-        let is_leased = wait.queue == line && wait.state() == State::Leased;
+        let is_leased = self.is_in(hold.slot, Some(line)) && wait.state() == State::Leased;
         is_leased.then_some(Lease { token: hold.token, until: hold.until })
     }
 
@@ -143,7 +142,7 @@ impl Queues {
     /// The receipt stamp of the message at `position`, if it is leased or delayed.
     #[must_use]
     pub fn stamp_of_held(&self, position: Position) -> Option<Hlc> {
-        let hold = self.leases.find(position)?;
+        let hold = self.leases.find(position).filter(|hold| !self.is_detached(hold.slot))?;
         Some(self.messages.receipt(hold.slot).stamp)
     }
 
@@ -160,6 +159,7 @@ impl Queues {
         let (mut found, mut moved) = (Vec::new(), Vec::new());
         let mut bytes = 0;
         for number in self.lines[line as usize].after(&self.messages, after).take(max as usize) {
+            self.messages.work.allow(1);
             bytes += self.messages[number].len as usize;
             if bounds::DELIVERY_BYTES_TARGET.is_exceeded_by(bytes) && !found.is_empty() {
                 break;
@@ -187,8 +187,10 @@ impl Queues {
     pub(super) fn list(&self, after: Option<&str>, max: u32) -> Reply {
         // Waiting rooms are listed only if `after` is at or past the start of their names.
         let shows_rooms = after.is_some_and(|after| *after >= *before_waiting_rooms());
-        let lines = self.lines_after(after).filter(|line| shows_rooms || !is_room(&line.name));
-        Reply::Queues(lines.take(max as usize).map(|line| self.summary(line).info()).collect())
+        let lines = self.lines_after(after, shows_rooms).take(max as usize);
+        let infos: Vec<_> = lines.map(|line| self.summary(line).info()).collect();
+        self.messages.work.allow(infos.len() as u64);
+        Reply::Queues(infos)
     }
 
     /// The queued message that `body` encodes, if its body is currently stored at `position`.
@@ -196,7 +198,7 @@ impl Queues {
         let MessageView { id, to, .. } = MessageView::parse(body).ok()?;
         let is_it = |number: &SlotNo| {
             let place = || self.messages.moved_to(*number);
-            self.messages.wait_at(At::Now, *number).is_some()
+            self.queued(*number).is_some()
                 && place().unwrap_or_else(|| self.messages.position(*number)) == position
         };
         self.find_sent(core::str::from_utf8(to).ok()?, id).find(is_it)

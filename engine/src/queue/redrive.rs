@@ -5,18 +5,16 @@
 
 use super::line::Line;
 use super::machine::Queues;
-use super::messages::{At, Letter, NO_SLOT, SlotNo, State};
+use super::messages::{At, Letter, SlotNo};
 use super::order::is_room;
 use super::protocol::outcome::{Redrive, RedriveState, Refusal, Skipped};
 use crate::hlc::Hlc;
-use crate::limits;
+use crate::limits::bounds::MOVES_PER_ENTRY_MAX;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 /// The redrives that a queue remembers.
 const REDRIVES_MAX: usize = 10;
-/// The most messages that one entry moves.
-const MOVES_PER_ENTRY_MAX: u32 = limits::MESSAGES_PER_RECEIVE_MAX as u32;
 
 impl Queues {
     pub(super) fn start_redrive(
@@ -60,7 +58,7 @@ impl Queues {
         let due = self.catalog.redrives.first().filter(|timer| timer.0 <= self.now);
         let Some(&(_, _, line)) = due else { return };
         let mut redrive = self.lines[line as usize].life.redrives[0].clone();
-        let mut budget = redrive.per_second.unwrap_or(u32::MAX).min(MOVES_PER_ENTRY_MAX);
+        let mut budget = redrive.per_second.unwrap_or(u32::MAX).min(MOVES_PER_ENTRY_MAX.get());
         let named = redrive.to.as_deref().map(|to| self.find_line(to));
         let skipped = self.lines[line as usize].history.skipped.first();
         let mut skipped = skipped.filter(|it| it.redrive == redrive.id).map_or(0, |it| it.count);
@@ -71,6 +69,7 @@ impl Queues {
                 break if skipped == 0 { RedriveState::Completed } else { RedriveState::Failed };
             };
             if budget == 0 {
+                MOVES_PER_ENTRY_MAX.note_if(redrive.per_second.is_none());
                 break RedriveState::Running;
             }
             budget -= 1;
@@ -124,11 +123,10 @@ impl Queues {
     /// The first `count` available messages after the last that was skipped.
     fn next_to_redrive(&self, line: u32, count: usize) -> Vec<SlotNo> {
         let line = &self.lines[line as usize];
-        let before_first = line.first_available().map(|first| self.messages[first].previous);
-        let Some(before_first) = before_first else { return Vec::new() };
-        let held_last = (before_first != NO_SLOT).then(|| self.messages.place(before_first));
-        let later = line.after(&self.messages, held_last.max(line.history.skipped_last));
-        later.filter(|it| self.messages[*it].state() == State::Available).take(count).collect()
+        let later = line.available_after(&self.messages, line.history.skipped_last);
+        let found: Vec<_> = later.take(count).collect();
+        self.messages.work.allow(found.len() as u64 + 1);
+        found
     }
 
     fn note_redrive(&mut self, line: u32, redrive: Redrive, next_at: Option<Hlc>) {

@@ -151,6 +151,7 @@ impl Queues {
                 self.lines[line as usize].dropped_total += 1;
                 let number = self.next_to_drop(line).expect("the message that is due");
                 self.remove_message(number);
+                self.messages.work.allow(1);
             }
             self.register(line, self.due(line));
         }

@@ -69,7 +69,7 @@ impl Queues {
     ) -> Result<(SlotNo, LeaseToken), Settled> {
         let hold = self.leases.find(position);
         let slot = hold.map(|hold| hold.slot).or_else(|| self.messages.find_lapsed(position));
-        let slot = slot.filter(|slot| Some(self.messages[*slot].queue) == line);
+        let slot = slot.filter(|slot| self.is_in(*slot, line));
         let slot = slot.ok_or(Settled::Gone)?;
         // A lease may be over and still have its hold, if more expired at once than one entry handles.
         let held = hold.map_or(LeaseToken::ZERO, |hold| hold.token);
@@ -96,8 +96,7 @@ impl Queues {
     /// If the lease that `held` names still counts, leaves its message leased and without a hold, for the caller to settle.
     fn reclaim(&mut self, line: Option<u32>, held: Held) -> Result<Hold, Settled> {
         let Held { position, token } = held;
-        let of_queue = |slot| Some(self.messages[slot].queue) == line;
-        if let Some(hold) = self.leases.settle(held, self.now, |hold| of_queue(hold.slot)) {
+        if let Some(hold) = self.end_lease(line, held, self.now) {
             return Ok(hold);
         }
         let (slot, last) = self.last_lease(line, position)?;

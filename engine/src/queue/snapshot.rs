@@ -253,9 +253,9 @@ impl SnapshotWriter {
             per_queue: queues.keys.per_queue(),
             token_last: queues.token_last,
             sends_since_forgetting: queues.dedup.sends_since_forgetting,
-            used: queues.messages.used(),
+            used: queues.message_count + queues.gone(),
             lines: queues.lines.iter().map(head).collect(),
-            by_name: queues.lines_by_name.values().copied().collect(),
+            by_name: queues.needed_lines(),
             counters: queues.has_operations.then(|| queues.counters_of_operations()),
             deletions: queues.has_calls.then(|| queues.deletions.clone()),
             records_left: [keys, calls, receives],
@@ -424,6 +424,8 @@ impl SnapshotWriter {
     #[inline(always)]
     fn write_message(&mut self, queues: &Queues, row: &Row<'_>, out: &mut Vec<u8>) {
         let Row { number, key, receipt, wait, extras } = *row;
+        // An open snapshot began without detached messages.
+        let wait = wait.filter(|_| self.at == At::Freeze || !queues.is_detached(number));
         let state = wait.map_or(State::Gone, Wait::state);
         let last = &mut self.last;
         let flags_at = out.len();
@@ -525,6 +527,8 @@ impl Queues {
 
     pub(super) fn open_snapshot(&mut self) {
         self.thaw(usize::MAX);
+        self.free_detached(usize::MAX);
+        self.free_tombstones();
         self.snapshot = Some(Box::new(SnapshotWriter::new(self, At::Freeze)));
         self.messages.freeze();
         self.send_keys.freeze();

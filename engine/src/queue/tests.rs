@@ -4,10 +4,10 @@
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
 use super::DROPS_PER_ENTRY_MAX;
-use super::machine::EXPIRIES_PER_ADVANCE_MAX;
 use super::*;
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, LogIndex, MessageId, Position, Term};
+use crate::limits::bounds::EXPIRIES_PER_ADVANCE_MAX;
 use crate::limits::{self, Limits};
 use crate::state_machine::{CommandContext, StateMachine, Watched};
 use alloc::format;
@@ -268,7 +268,7 @@ fn leases_that_end_in_masses_come_back_in_steps_and_cannot_be_settled_meanwhile(
         let Reply::Received { token, deliveries, .. } = reply else { panic!() };
         held.extend(deliveries.iter().map(|d| Held { position: d.position, token }));
     }
-    let left = batch * batches - EXPIRIES_PER_ADVANCE_MAX as u64;
+    let left = batch * batches - EXPIRIES_PER_ADVANCE_MAX.get() as u64;
     fed.wait(100);
     assert_eq!(fed.machine.leases.len() as u64, left);
     assert_eq!(fed.machine.next_deadline(), Some(fed.context.log_time));

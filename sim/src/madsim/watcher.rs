@@ -95,7 +95,7 @@ impl Watcher {
                 |index| replica.term_at(index),
             )?;
         }
-        self.wake_ups.settle(now_us, replica, has_applied)?;
+        self.wake_ups.settle(now_us, replica, has_applied || replica.is_within_entry())?;
         let raft = replica.raft();
         let durable = raft.durable_index();
         world.machine(self.node.0).durable = (raft.term_at(durable), durable);
@@ -125,7 +125,8 @@ impl Watcher {
         };
         let turn = Turn { at_us: now_us, node: self.node, replica, work: 0 };
         world.timeliness.turned(&turn, life_of, world.committed.log())?;
-        if has_applied && Digests::is_due(indices.applied, replica.machine().message_count()) {
+        let is_at_index = has_applied && !replica.is_within_entry();
+        if is_at_index && Digests::is_due(indices.applied, replica.machine().message_count()) {
             replica.machine().check_invariants();
             let digest = replica.machine().digest();
             world.digests.saw(now_us, self.node, indices.applied, digest)?;

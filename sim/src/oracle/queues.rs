@@ -27,7 +27,9 @@ use engine::agreement::{
 };
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, Position};
-use engine::limits::bounds::DROPS_PER_ENTRY_MAX;
+use engine::limits::bounds::{
+    DROPS_PER_ENTRY_MAX, EXPIRIES_PER_ADVANCE_MAX, FORGET_PER_ADVANCE_MIN,
+};
 use engine::queue::{Command, Receipt, Reply, Retention};
 use engine::state_machine::CommandContext;
 use queue::{Holder, Name, Queue, QueueNumber, Waiting};
@@ -59,6 +61,8 @@ pub struct QueueModel {
     limited: Vec<QueueNumber>,
     /// Messages that this entry may still drop.
     drops_left: u32,
+    /// The length of `window` before the commands of the last entry.
+    window_len_before: usize,
     /// Whether the same id in two queues is two messages.
     are_ids_per_queue: bool,
     /// The level that the members have agreed on.
@@ -94,6 +98,7 @@ impl QueueModel {
             serial_last: 0,
             now: Hlc::ZERO,
             limited: Vec::new(),
+            window_len_before: 0,
             drops_left: DROPS_PER_ENTRY_MAX.get(),
             are_ids_per_queue: false,
             level: LEVEL_MIN,
@@ -118,16 +123,18 @@ impl QueueModel {
         (self.index, self.now) = (index, now);
         // Dead letters are placed after all messages of the previous entry.
         self.place_next = Position { index: LogIndex(index.0 - 1), offset: 1 << 31 };
-        while let Some((_, position, queue)) =
-            self.deadlines.first().copied().filter(|(until, ..)| *until <= now)
-        {
+        for _ in 0..EXPIRIES_PER_ADVANCE_MAX.get() {
+            let due = self.deadlines.first().copied().filter(|(until, ..)| *until <= now);
+            let Some((_, position, queue)) = due else { break };
             self.release(queue, position, 0);
         }
         self.continue_redrive();
         self.end_unused();
         self.drops_left = DROPS_PER_ENTRY_MAX.get();
         self.drop_excess(now);
-        while let Some((stamp, name)) = self.window.front().copied() {
+        let sends = self.window.len() - self.window_len_before;
+        for _ in 0..FORGET_PER_ADVANCE_MIN.get() + 2 * sends as u64 {
+            let Some((stamp, name)) = self.window.front().copied() else { break };
             if stamp.after_millis(self.window_millis) >= now && !self.are_too_many_gone() {
                 break;
             }
@@ -138,6 +145,7 @@ impl QueueModel {
                 self.ids.remove(&name);
             }
         }
+        self.window_len_before = self.window.len();
     }
 
     fn are_too_many_gone(&self) -> bool {

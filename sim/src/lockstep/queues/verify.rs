@@ -118,7 +118,7 @@ impl World<'_, QueueTest> {
         let has_applied = applied != machine.seen.indices.applied;
         let has_committed = commit > machine.seen.indices.commit;
         machine.seen.indices.advance(now_us, NodeId(node), Indices { term, commit, applied })?;
-        machine.seen.wake_ups.settle(now_us, replica, has_applied)?;
+        machine.seen.wake_ups.settle(now_us, replica, has_applied || replica.is_within_entry())?;
         if leads && raft.term_at(raft.last_index()) == Some(term) {
             let at = machine.clock.steady(now_us);
             machine.seen.pace.stamped(now_us, NodeId(node), term, at, raft.last_stamp())?;
@@ -126,7 +126,8 @@ impl World<'_, QueueTest> {
                 machine.seen.pace.begin_anew();
             }
         }
-        if has_applied && Digests::is_due(applied, replica.machine().message_count()) {
+        let is_at_index = has_applied && !replica.is_within_entry();
+        if is_at_index && Digests::is_due(applied, replica.machine().message_count()) {
             replica.machine().check_invariants();
             let digest = replica.machine().digest();
             self.digests.saw(now_us, NodeId(node), applied, digest)?;

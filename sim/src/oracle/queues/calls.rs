@@ -81,7 +81,13 @@ impl QueueModel {
             while let Some(first) = self.queues[queue].messages.values().next()
                 && first.arrived_in <= as_of
             {
-                self.remove(queue, first.receipt.position);
+                let (position, group) = (first.receipt.position, first.group.clone());
+                self.remove(queue, position);
+                let queue = &mut self.queues[queue];
+                let next = queue.messages.values_mut().find(|it| it.group == group);
+                if let Some(next) = next.filter(|_| queue.settings.grouped) {
+                    next.age_from = self.now;
+                }
                 count += 1;
             }
         }

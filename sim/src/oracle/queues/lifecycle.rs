@@ -4,12 +4,11 @@ use super::QueueModel;
 use super::queue::{Queue, QueueNumber, ROOM};
 use engine::hlc::Hlc;
 use engine::ids::Position;
+use engine::limits::bounds::{ENDINGS_PER_ENTRY_MAX, MOVES_PER_ENTRY_MAX};
 use engine::queue::{Outcome, QueueSettings, Redrive, RedriveState, Refusal, Retention, Skipped};
 
 /// The redrives that a description shows.
 const REDRIVES_MAX: usize = 10;
-/// The messages that a redrive without a rate moves in one entry.
-const MOVES_PER_ENTRY_MAX: u32 = 4_096;
 /// An unused queue that has messages is looked at again after at least this long.
 const RECHECK_MILLIS_MIN: u64 = 1_000;
 
@@ -106,7 +105,9 @@ impl QueueModel {
     pub(super) fn end_unused(&mut self) {
         let mut timed = self.timed.clone();
         timed.sort_by_key(|queue| (self.queues[*queue].ends_at, self.queues[*queue].revision));
-        for queue in timed {
+        timed.dedup();
+        timed.retain(|queue| self.queues[*queue].ends_at.is_some());
+        for queue in timed.into_iter().take(ENDINGS_PER_ENTRY_MAX.get()) {
             if self.queues[queue].ends_at.is_some_and(|at| at <= self.now) {
                 let it = &mut self.queues[queue];
                 it.touch(self.now);
@@ -180,7 +181,8 @@ impl QueueModel {
             .filter(|it| Some(self.place(it.receipt.position)) > queue.skipped_last);
         let left = later.take((total - moved - skipped) as usize);
         let left: Vec<_> = left.map(|it| (it.receipt.position, it.source.or(it.name.1))).collect();
-        let count = left.len().min(per_second.unwrap_or(MOVES_PER_ENTRY_MAX) as usize);
+        let count =
+            left.len().min(per_second.unwrap_or(u32::MAX).min(MOVES_PER_ENTRY_MAX.get()) as usize);
         for &(position, source) in &left[..count] {
             let name = to.clone().or_else(|| source.map(|queue| self.queues[queue].name.clone()));
             if let Some(to) = name.as_ref().and_then(|name| self.destination(from, name)) {
