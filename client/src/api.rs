@@ -3,6 +3,7 @@
 //! Validates a call locally, hands it to the driver, and converts the reply to the call's result type. Never talks to a
 //! node itself. Next: `driver`.
 
+use crate::connection::ROUND_TRIPS_ALLOWED;
 use crate::driver::{Driver, Ports, Published};
 use crate::entropy::Entropy;
 use crate::error::{CallError, ConnectError, Rejected, closed, invalid, no_entropy, unexpected};
@@ -146,6 +147,13 @@ impl Client {
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         Self { timeout, ..self.clone() }
+    }
+
+    /// A timeout that would do on a near link, plus some round trips to the farthest connected node.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn allow_for_distance(&self, timeout: Duration) -> Duration {
+        timeout + self.ports.published.borrow().round_trip * ROUND_TRIPS_ALLOWED
     }
 
     /// The same client, whose calls through this handle end when they are withdrawn.

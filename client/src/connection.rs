@@ -19,12 +19,16 @@ use std::io;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout};
 
 /// The size of a quiet connection's read buffer. It grows to twice the longest read.
 const READ_BYTES_MIN: usize = 2 * 1024;
 const READ_BYTES_MAX: usize = 256 * 1024;
+/// The round trips that a timeout allows for: those of a handshake with TLS, or of a segment that TCP resends.
+pub(crate) const ROUND_TRIPS_ALLOWED: u32 = 4;
 
 /// A connection after its handshake.
 #[derive(Debug)]
@@ -35,6 +39,8 @@ pub(crate) struct Connection<S = Wire> {
     read_bytes: usize,
     outbound: BytesMut,
     is_flushed: bool,
+    /// As measured while connecting.
+    round_trip: Duration,
 }
 
 /// Why a connection failed.
@@ -55,6 +61,10 @@ impl Trouble {
 
     pub(crate) fn denial(words: String) -> Self {
         Self { words, is_nobody_there: true, is_denial: true }
+    }
+
+    fn silence(waited: Duration) -> Self {
+        format!("no answer within {} ms", waited.as_millis()).into()
     }
 
     /// In TLS 1.3 a client learns only at its first read that its certificate was refused.
@@ -95,25 +105,38 @@ pub(crate) struct Handshake {
     pub(crate) pass: Option<Arc<Pass>>,
 }
 
-/// Connects and performs the handshake.
+/// Connects and performs the handshake, within `patience` plus the round trips that the handshake needs.
 ///
 /// # Errors
 /// The TCP connection, TLS or the handshake failed.
 pub(crate) async fn dial(
     address: String,
     handshake: Handshake,
+    patience: Duration,
 ) -> Result<(Connection, Welcome), Trouble> {
-    let stream = TcpStream::connect(address.as_str()).await.map_err(|error| Trouble {
+    let begun_at = Instant::now();
+    let stream = timeout(patience, TcpStream::connect(address.as_str())).await;
+    let stream = stream.map_err(|_| Trouble::silence(patience))?.map_err(|error| Trouble {
         words: format!("cannot connect: {error}"),
         is_nobody_there: error.kind() == io::ErrorKind::ConnectionRefused,
         is_denial: false,
     })?;
+    let connected_in = begun_at.elapsed();
     // Small frames must not wait for the acknowledgement of earlier ones.
     stream.set_nodelay(true).map_err(|error| format!("cannot set up the socket: {error}"))?;
     let Handshake { cluster, pass } = handshake;
-    let Some(pass) = pass else { return greet(Wire::Plain(stream), cluster, Bytes::new()).await };
-    let wire = pass.secure(&address, stream).await?;
-    greet(wire, cluster, encode(&pass.credentials()).into()).await
+    let patience = patience + connected_in * ROUND_TRIPS_ALLOWED;
+    let greeted = timeout(patience.saturating_sub(connected_in), async {
+        let Some(pass) = pass else {
+            return greet(Wire::Plain(stream), cluster, Bytes::new()).await;
+        };
+        let wire = pass.secure(&address, stream).await?;
+        greet(wire, cluster, encode(&pass.credentials()).into()).await
+    });
+    let (mut connection, welcome) = greeted.await.map_err(|_| Trouble::silence(patience))??;
+    // A lost segment or a busy node lengthens only one of the two.
+    connection.round_trip = connection.round_trip.min(connected_in);
+    Ok((connection, welcome))
 }
 
 /// Performs the handshake on an open stream. `credentials` are empty for an anonymous client.
@@ -123,6 +146,7 @@ async fn greet<S: AsyncRead + AsyncWrite + Unpin>(
     credentials: Bytes,
 ) -> Result<(Connection<S>, Welcome), Trouble> {
     let broken = Trouble::of_greeting;
+    let asked_at = Instant::now();
     let mut outbound = BytesMut::new();
     let hello = Hello::new(Caller::Client { cluster });
     wire::write_frame(&mut outbound, &hello, &[credentials], TailCheck::Frame);
@@ -151,8 +175,11 @@ async fn greet<S: AsyncRead + AsyncWrite + Unpin>(
     }
     match wire::decode("a greeting", &frame.head).map_err(|error| error.to_string())? {
         Greeting::Welcome(welcome) => {
-            let read_bytes = READ_BYTES_MIN;
-            Ok((Connection { stream, inbound, read_bytes, outbound, is_flushed: true }, welcome))
+            let (read_bytes, is_flushed, round_trip) = (READ_BYTES_MIN, true, asked_at.elapsed());
+            Ok((
+                Connection { stream, inbound, read_bytes, outbound, is_flushed, round_trip },
+                welcome,
+            ))
         }
         Greeting::Refused(refusal) => Err(refusal.to_string().into()),
     }
@@ -172,6 +199,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     /// Bytes that wait to be written.
     pub(crate) fn outbound_bytes(&self) -> usize {
         self.outbound.len()
+    }
+
+    pub(crate) fn round_trip(&self) -> Duration {
+        self.round_trip
+    }
+
+    /// The bytes that have come of an incomplete frame.
+    pub(crate) fn inbound_bytes(&self) -> usize {
+        self.inbound.len()
     }
 
     /// Reads available bytes, at most `READS_PER_TURN` times, and appends the complete frames to `frames`.
@@ -258,8 +294,9 @@ mod tests {
     #[test]
     fn short_answers_share_one_small_buffer() {
         let end = |stream| {
-            let (inbound, outbound) = Default::default();
-            Connection { stream, inbound, read_bytes: READ_BYTES_MIN, outbound, is_flushed: true }
+            let (inbound, outbound, round_trip) = Default::default();
+            let (read_bytes, is_flushed) = (READ_BYTES_MIN, true);
+            Connection { stream, inbound, read_bytes, outbound, is_flushed, round_trip }
         };
         let (near, far) = tokio::io::duplex(1_000);
         let (mut near, mut far, mut frames) = (end(near), end(far), Vec::new());

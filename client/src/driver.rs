@@ -51,6 +51,8 @@ pub(crate) struct Published {
     pub(crate) is_resolving: bool,
     /// Why the cluster does not let this client in.
     pub(crate) denial: Option<String>,
+    /// The longest round trip to a connected node.
+    pub(crate) round_trip: Duration,
 }
 
 /// The handles' ends of the driver's channels.
@@ -506,6 +508,7 @@ impl Driver {
             is_nobody_there: self.peers.is_nobody_there(),
             is_resolving: self.peers.is_resolving(),
             denial: self.peers.denial().map(|denial| denial.words.to_owned()),
+            round_trip: self.peers.round_trip(),
         };
         if *self.published.borrow() != news {
             self.published.send_replace(news);

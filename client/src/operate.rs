@@ -12,6 +12,7 @@ use engine::api::{Ask, AskError};
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, NodeId};
 use engine::queue::Receipt;
+use engine::raft::TimeoutStatus;
 use engine::time::Micros;
 use engine::timekeeping::TimeStatus;
 use engine::wire::operator::{Holder, Question, Told};
@@ -101,6 +102,17 @@ impl Client {
     pub async fn http_url(&self, node: NodeId) -> Result<Option<String>, OperateError> {
         match self.told(Question::Http, Some(node)).await? {
             Told::Http(url) => Ok(url),
+            other => Err(OperateError::unexpected(&other)),
+        }
+    }
+
+    /// A node's election timeout, and its round trips to the other voters. Needs the right to observe.
+    ///
+    /// # Errors
+    /// See [`CallError`]. Also, the node's release may be too old.
+    pub async fn timeout_status(&self, node: NodeId) -> Result<TimeoutStatus, OperateError> {
+        match self.told(Question::Timeout, Some(node)).await? {
+            Told::Timeout(status) => Ok(status),
             other => Err(OperateError::unexpected(&other)),
         }
     }

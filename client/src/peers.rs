@@ -2,9 +2,9 @@
 //!
 //! Keeps a connection open to every known node, so that leader changes are pushed to the client, and redials broken
 //! connections with exponential back-off. The addresses of a name are tried in turn, each with a timeout. Detects dead
-//! connections with pings. Never inspects calls. Next: `driver`, which owns this.
+//! connections with pings; any byte that arrives counts as an answer. Never inspects calls. Next: `driver`, which owns this.
 
-use crate::connection::{Connection, Handshake, Trouble, dial};
+use crate::connection::{Connection, Handshake, ROUND_TRIPS_ALLOWED, Trouble, dial};
 use crate::entropy::Entropy;
 use crate::options::Options;
 use crate::pass::Pass;
@@ -27,8 +27,11 @@ const BACKOFF_MIN: Duration = Duration::from_millis(10);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 /// A second address of a node that is connected already is tried again after this.
 const ALIAS_PAUSE: Duration = Duration::from_secs(10);
-/// A node has this long to accept and to greet, at each of its addresses.
+/// A node has this long to accept and to greet, at each of its addresses, plus the round trips of the handshake.
 pub(crate) const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
+/// The same after a failure, which may be that of a very far link. Any longer, and TCP would pause for more than a
+/// second between its attempts, so that a healed partition were noticed late.
+const REDIAL_TIMEOUT: Duration = Duration::from_secs(2);
 /// A connection is pinged after this much silence.
 const QUIET: Duration = Duration::from_millis(250);
 /// The same for a connection that has carried no call, as those to followers. It is half the silence after which a
@@ -36,7 +39,7 @@ const QUIET: Duration = Duration::from_millis(250);
 const QUIET_UNUSED: Duration = Duration::from_secs(1);
 /// The same for an idle client that keeps to the leader. A node drops a client after three times as much.
 const QUIET_IDLE: Duration = Duration::from_secs(10);
-/// A connection is dead if it stays silent this long after a ping.
+/// A connection is dead if it stays silent this long after a ping, plus some round trips.
 const PING_TIMEOUT: Duration = Duration::from_millis(750);
 
 /// Identifies an established connection; never reused.
@@ -73,7 +76,8 @@ enum State {
 struct Attempt {
     address: String,
     dialling: Dialling,
-    until: Instant,
+    /// The timeout at each address.
+    patience: Duration,
     /// The addresses still to try.
     rest: std::vec::IntoIter<String>,
     /// The errors at the addresses already tried.
@@ -89,6 +93,8 @@ struct Link {
     /// The silence after which it is pinged.
     quiet: Duration,
     pinged_at: Option<Instant>,
+    /// When a ping is next due while a long answer arrives.
+    keepalive_at: Instant,
 }
 
 struct Peer {
@@ -174,6 +180,17 @@ impl Peers {
     pub(crate) fn next_in_turn(&mut self) -> Option<NodeId> {
         self.turns = self.turns.wrapping_add(1);
         self.connected().nth(self.turns % self.connected().count().max(1))
+    }
+
+    /// The longest round trip to a connected node.
+    pub(crate) fn round_trip(&self) -> Duration {
+        let of = |peer: &Peer| match &peer.state {
+            State::Up(link) => Some(link.connection.round_trip()),
+            State::Down { .. } | State::Parked | State::Resolving { .. } | State::Dialling(_) => {
+                None
+            }
+        };
+        self.list.iter().filter_map(of).max().unwrap_or_default()
     }
 
     /// The members in the newest view.
@@ -392,8 +409,9 @@ impl Peers {
         self.links_opened += 1;
         let id = LinkId(self.links_opened);
         let protocol = welcome.protocol;
+        let (quiet, keepalive_at) = (QUIET_UNUSED, now + QUIET_UNUSED);
         let link =
-            Link { id, connection, protocol, heard_at: now, quiet: QUIET_UNUSED, pinged_at: None };
+            Link { id, connection, protocol, heard_at: now, quiet, pinged_at: None, keepalive_at };
         self.list[at].state = State::Up(Box::new(link));
         self.events.push_back(PeerEvent::Up { welcome });
     }
@@ -401,10 +419,10 @@ impl Peers {
     fn poll_link(&mut self, at: usize, cx: &mut Context<'_>, now: Instant) {
         let peer = &mut self.list[at];
         let (State::Up(link), Some(node)) = (&mut peer.state, peer.node) else { return };
+        let bytes_before = link.connection.inbound_bytes();
         let read = link.connection.poll_frames(cx, &mut self.frames);
-        if !self.frames.is_empty() {
-            link.heard_at = now;
-            link.pinged_at = None;
+        if !self.frames.is_empty() || link.connection.inbound_bytes() != bytes_before {
+            link.on_heard(now);
         }
         let id = link.id;
         let event = |frame| PeerEvent::Frame { link: id, node, frame };
@@ -427,9 +445,23 @@ impl Peers {
 }
 
 impl Link {
+    fn on_heard(&mut self, now: Instant) {
+        self.heard_at = now;
+        self.pinged_at = None;
+        // A long answer leaves no silence to ping in, and a node drops a client that it does not hear.
+        if self.connection.inbound_bytes() > 0 && now >= self.keepalive_at {
+            self.keepalive_at = now + QUIET_UNUSED;
+            self.connection.write(&ClientFrame::Ping(self.id.0), &[]);
+        }
+    }
+
+    fn ping_timeout(&self) -> Duration {
+        PING_TIMEOUT + self.connection.round_trip() * ROUND_TRIPS_ALLOWED
+    }
+
     fn check_health(&mut self, now: Instant) -> Result<(), String> {
         match self.pinged_at {
-            Some(pinged_at) if now >= pinged_at + PING_TIMEOUT => {
+            Some(pinged_at) if now >= pinged_at + self.ping_timeout() => {
                 Err(format!("silent for {} ms", (now - self.heard_at).as_millis()))
             }
             None if now >= self.heard_at + self.quiet => {
@@ -476,7 +508,8 @@ impl Peer {
         match self.resolver.poll(cx, now, since) {
             Poll::Pending => {}
             Poll::Ready(Ok(addresses)) => {
-                match Attempt::first(addresses.into_iter(), Vec::new(), now, handshake) {
+                let patience = if self.trouble.is_some() { REDIAL_TIMEOUT } else { DIAL_TIMEOUT };
+                match Attempt::first(addresses.into_iter(), Vec::new(), patience, handshake) {
                     Ok(attempt) => self.state = State::Dialling(Box::new(attempt)),
                     Err(trouble) => self.fail(trouble, now, entropy),
                 }
@@ -504,13 +537,12 @@ impl Peer {
                     return Some(dialled);
                 }
                 Poll::Ready(Err(trouble)) => trouble,
-                Poll::Pending if now < attempt.until => return None,
-                Poll::Pending => format!("no answer within {} ms", DIAL_TIMEOUT.as_millis()).into(),
+                Poll::Pending => return None,
             };
-            let Attempt { address, rest, troubles, .. } = &mut **attempt;
+            let Attempt { address, rest, troubles, patience, .. } = &mut **attempt;
             let mut troubles = std::mem::take(troubles);
             troubles.push((std::mem::take(address), trouble));
-            match Attempt::first(std::mem::take(rest), troubles, now, handshake) {
+            match Attempt::first(std::mem::take(rest), troubles, *patience, handshake) {
                 Ok(next) => **attempt = next,
                 Err(trouble) => {
                     self.fail(trouble, now, entropy);
@@ -539,11 +571,11 @@ impl Peer {
     fn next_deadline(&self) -> Option<Instant> {
         match &self.state {
             State::Down { retry_at } => Some(*retry_at),
-            State::Parked => None,
+            // A dial has its own timer.
+            State::Parked | State::Dialling(_) => None,
             State::Resolving { since } => self.resolver.next_deadline(*since),
-            State::Dialling(attempt) => Some(attempt.until),
             State::Up(link) => Some(match link.pinged_at {
-                Some(pinged_at) => pinged_at + PING_TIMEOUT,
+                Some(pinged_at) => pinged_at + link.ping_timeout(),
                 None => link.heard_at + link.quiet,
             }),
         }
@@ -555,12 +587,12 @@ impl Attempt {
     fn first(
         mut rest: std::vec::IntoIter<String>,
         troubles: Vec<(String, Trouble)>,
-        now: Instant,
+        patience: Duration,
         handshake: &Handshake,
     ) -> Result<Self, Trouble> {
         let Some(address) = rest.next() else { return Err(sum_up(troubles)) };
-        let dialling = Box::pin(dial(address.clone(), handshake.clone()));
-        Ok(Self { address, dialling, until: now + DIAL_TIMEOUT, rest, troubles })
+        let dialling = Box::pin(dial(address.clone(), handshake.clone(), patience));
+        Ok(Self { address, dialling, patience, rest, troubles })
     }
 }
 
@@ -614,7 +646,7 @@ mod tests {
             Resolver::remembering(known.iter().map(ToString::to_string).collect());
         while peers.events.is_empty() {
             assert_eq!(peers.troubles().next(), None);
-            let deadline = peers.next_deadline().unwrap();
+            let deadline = peers.next_deadline().unwrap_or(Instant::now() + DIAL_TIMEOUT);
             let something = std::future::poll_fn(|cx| {
                 peers.poll(cx, Instant::now());
                 if peers.events.is_empty() { Poll::Pending } else { Poll::Ready(()) }

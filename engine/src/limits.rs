@@ -145,6 +145,8 @@ pub const REMEMBERED_IDS_DEFAULT: u64 = 50_000_000;
 
 /// Default shortest election timeout; each is drawn from this to twice this.
 pub const ELECTION_TIMEOUT_DEFAULT: Micros = Micros::from_millis(150);
+/// The longest round trip that timeouts follow. A longer one counts as this.
+pub const ROUND_TRIP_MAX: Micros = Micros::from_secs(1);
 /// Default heartbeat interval.
 pub const HEARTBEAT_INTERVAL_DEFAULT: Micros = Micros::from_millis(30);
 /// When a message becomes available, the longest-waiting watcher has this long to fetch it before the next watchers are

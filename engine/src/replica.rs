@@ -134,13 +134,16 @@ const SCRUB_AFTER: Micros = Micros::from_millis(10);
 /// A driver needs only `open`, `step` and `next_deadline`. All methods, by kind and in the order of their calls:
 ///
 /// 1. **Opening**, once: [`open`](Self::open) or [`open_telling`](Self::open_telling); then, before the first step,
-///    [`remember_vouched`](Self::remember_vouched), [`set_time_servers`](Self::set_time_servers).
+///    [`remember_vouched`](Self::remember_vouched), [`set_time_servers`](Self::set_time_servers),
+///    [`set_adaptive_timeout`](Self::set_adaptive_timeout).
 /// 2. **Inputs**, any number in a turn: [`step`](Self::step), and for what [`Input`] has no variant for,
 ///    [`request_of`](Self::request_of), [`ask`](Self::ask), [`on_time_message`](Self::on_time_message),
 ///    [`on_time_server`](Self::on_time_server).
 /// 3. **What the driver knows**: [`note_steady`](Self::note_steady) at the start of a turn,
 ///    [`note_level`](Self::note_level) at the start and on every connection, [`note_places`](Self::note_places) while
-///    addresses differ, [`note_disconnected`](Self::note_disconnected) when a connection ends.
+///    addresses differ, [`note_disconnected`](Self::note_disconnected) when a connection ends,
+///    [`note_round_trip`](Self::note_round_trip) when one is made, [`note_bytes_moving`](Self::note_bytes_moving)
+///    while a long message is on its way.
 /// 4. **Ending a turn**: `step` with [`Input::Turn`], then [`take_time_effects`](Self::take_time_effects) and
 ///    [`next_deadline`](Self::next_deadline).
 /// 5. **Looking**, at any time and without effect: all methods that take `&self`, such as [`status`](Self::status),
@@ -302,6 +305,33 @@ impl<S: StateMachine> Replica<S> {
     /// the election timeout. Optional, and safe whether or not the member is alive.
     pub fn note_disconnected(&mut self, now: Now, node: NodeId) {
         self.engine.note_disconnected(now, node);
+    }
+
+    /// Chooses whether the election timeout grows with the round trip to the farthest voter. Without this call it does
+    /// if the configured one is [the default](crate::limits::ELECTION_TIMEOUT_DEFAULT).
+    /// [`Raft::timeout_status`] tells the timeout in force.
+    pub fn set_adaptive_timeout(&mut self, is_adaptive: bool) {
+        self.engine.set_adaptive_timeout(is_adaptive);
+    }
+
+    /// Reports a round trip to a member, such as that of a handshake. Timekeeping measures further ones, but only once
+    /// the cluster has had a leader: far members need this call for their first election.
+    pub fn note_round_trip(&mut self, now: Now, node: NodeId, round_trip: Micros) {
+        self.engine.note_round_trip(now, node, round_trip);
+    }
+
+    /// Reports that a part of a message with records or a snapshot chunk has come from a member, or has reached it. That
+    /// stands in for the heartbeats behind the message. A driver calls this about once a heartbeat interval while the
+    /// bytes move, and never otherwise. Without it, a message that takes an election timeout deposes the leader.
+    pub fn note_bytes_moving(&mut self, now: Now, node: NodeId) {
+        self.engine.note_bytes_moving(now, node);
+    }
+
+    /// When [`note_bytes_moving`](Self::note_bytes_moving) was last called for a member.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn bytes_moved_at(&self) -> Option<Micros> {
+        self.engine.bytes_moved_at()
     }
 
     /// What the members agree on, as of the last applied entry.

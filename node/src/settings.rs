@@ -38,7 +38,8 @@ pub struct Settings {
     /// [default: nowhere].
     #[arg(long, value_name = "ADDR")]
     pub metrics: Option<String>,
-    /// Shortest election timeout; each is drawn from this to twice this [default: 150ms].
+    /// Shortest election timeout; each is drawn from this to twice this [default: 150ms plus five round trips to the
+    /// farthest voter].
     #[arg(long, value_name = "SPAN", help_heading = "Timing")]
     pub election_timeout: Option<Span>,
     /// How often a leader sends heartbeats; at most a quarter of the election timeout [default: 30ms].

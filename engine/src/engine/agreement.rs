@@ -167,7 +167,7 @@ impl<S: StateMachine> Engine<S> {
             return Ok(());
         }
         // A new leader has yet to hear from the others, and may agree with them in a moment.
-        let patience = self.patience + self.patience;
+        let patience = self.patience() + self.patience();
         if self.agreeing.leads_since.is_none_or(|since| now.monotonic.since(since) < patience) {
             return Err(AskError::Pending);
         }

@@ -216,7 +216,7 @@ impl<S: StateMachine> Engine<S> {
         let tokens = self.changes.waiting.take().into_iter().chain(moves);
         respond_all(tokens, &Response::Unknown { leader }, effects);
         if !self.changes.transfers.is_empty() {
-            self.changes.transfers_until = Some(now.monotonic + self.patience);
+            self.changes.transfers_until = Some(now.monotonic + self.patience());
         }
     }
 

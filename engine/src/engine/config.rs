@@ -18,7 +18,8 @@ pub struct Config {
     pub node: NodeId,
     /// The founding members, including this one; empty on a node that joined later.
     pub founding: Membership,
-    /// Shortest election timeout; each is drawn from this to twice this. Several heartbeat intervals.
+    /// Shortest election timeout; each is drawn from this to twice this. Several heartbeat intervals. The default
+    /// grows with the round trip; see [`Replica::set_adaptive_timeout`](crate::replica::Replica::set_adaptive_timeout).
     pub election_timeout: Micros,
     /// Heartbeat interval.
     pub heartbeat_interval: Micros,

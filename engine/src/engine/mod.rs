@@ -11,7 +11,7 @@
 //! | operators' requests | `change` (members and leader), `agreement` (levels and settings), `backups` |
 //! | a short log | `snapshots`, `referenced`, `reclaim`, `relocation` |
 //! | missing entries | `repair`, `repair_server`, `repair_count` |
-//! | clocks and disks | `stamping`, `fitness`, `space` |
+//! | clocks, disks and links | `stamping`, `fitness`, `space`, `links` |
 
 mod access;
 mod admit;
@@ -25,6 +25,7 @@ mod fetches;
 mod fitness;
 mod index_set;
 mod io;
+mod links;
 mod lookahead;
 mod propose;
 mod read;
@@ -102,9 +103,8 @@ pub struct Engine<S: StateMachine> {
     space: SpaceWatch,
     agreeing: AgreementState,
     accessing: AccessState,
-    /// How long applying may stall before this member is unfit to lead. Also the timeout of other waits for peers, such
-    /// as a transfer request's wait for the new leader.
-    patience: Micros,
+    /// When a long message to or from each member last moved.
+    moved_at: BTreeMap<NodeId, Micros>,
     applying: Applying<S::Reply>,
     turn: Turn,
     /// Counts the engine's own loops.
@@ -191,7 +191,7 @@ impl<S: StateMachine> Engine<S> {
             space: SpaceWatch::default(),
             agreeing: AgreementState::new(&config.limits),
             accessing: AccessState::default(),
-            patience: config.election_timeout + config.election_timeout,
+            moved_at: BTreeMap::new(),
             applying: Applying::default(),
             turn: Turn::default(),
             work: Meter::default(),
@@ -344,7 +344,7 @@ impl<S: StateMachine> Engine<S> {
         let (applied, commit) = (self.applied_index, self.raft.commit_index());
         let cluster = self.time.cluster_time(now).map(|time| time.claim);
         let handicap =
-            self.fitness.watch(now, applied, commit, self.patience, is_incomplete, cluster);
+            self.fitness.watch(now, applied, commit, self.patience(), is_incomplete, cluster);
         let is_disk_full = self.is_disk_refusing();
         self.raft.set_handicap(Handicap { is_disk_full, ..handicap });
     }

@@ -80,6 +80,13 @@ impl Repair {
         *self = Self { wants_settling: true, count, ..Self::default() };
     }
 
+    /// A long message from `node` is arriving. It may be the answer, or hold that up, so nothing is asked again yet.
+    pub(super) fn wait_for(&mut self, node: NodeId, until: Micros) {
+        if let Some(asked) = self.asked.as_mut().filter(|asked| asked.to == node) {
+            asked.until = until;
+        }
+    }
+
     /// Whether the store was checked, and nothing is missing except lost entries.
     pub(super) fn is_done(&self) -> bool {
         !self.wants_settling && self.missing() == 0
@@ -240,7 +247,7 @@ impl<S: StateMachine> Engine<S> {
                     self.repair.absent.clear();
                 }
                 self.repair.turn = turn;
-                let until = now + self.patience;
+                let until = now + self.patience();
                 self.repair.asked = Some(Asked { to, until });
                 let body = Body::RecordsRequest { indices };
                 let message = Message { term: self.raft.term(), body };

@@ -116,7 +116,7 @@ impl<S: StateMachine> Engine<S> {
 
     /// On a leader: logs the start or the end of a shortage.
     pub(super) fn append_space(&mut self, now: Now) {
-        let Some(is_short) = self.space.settled_opinion(self.patience, now.monotonic) else {
+        let Some(is_short) = self.space.settled_opinion(self.patience(), now.monotonic) else {
             return;
         };
         let is_under_way = self.space.appended.is_some_and(|index| index > self.applied_index);
@@ -142,7 +142,7 @@ impl<S: StateMachine> Engine<S> {
     /// Refuses a block that would grow the store during a shortage. Retries of applied commands pass: they grow
     /// nothing, and the client needs their outcome.
     pub(super) fn check_space(&self, now: Now, block: &Block<'_>) -> Result<(), Rejection> {
-        let opinion = self.space.settled_opinion(self.patience, now.monotonic);
+        let opinion = self.space.settled_opinion(self.patience(), now.monotonic);
         // Full disks cannot store the shortage entry either, so the leader's own view is enough.
         if self.space.shortage.is_none() && opinion != Some(true) {
             return Ok(());

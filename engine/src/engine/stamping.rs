@@ -65,7 +65,9 @@ impl<S: StateMachine> Engine<S> {
 
     /// Handles a timekeeping message from another member.
     pub fn on_time_message(&mut self, now: Now, from: NodeId, message: &TimeMessage) {
-        self.time.on_message(now, from, message);
+        if let Some(round_trip) = self.time.on_message(now, from, message) {
+            self.on_time_round_trip(now, from, round_trip);
+        }
     }
 
     /// Handles a packet from a time server.

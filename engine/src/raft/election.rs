@@ -28,10 +28,13 @@ impl Raft {
     ///
     /// Deviates from §5.2, where only silence starts an election. A false alarm deposes nobody: a live leader has two
     /// heartbeats' time, and members that still hear it refuse the pre-vote. The voters take turns in the order of their
-    /// numbers, as they all notice at the same moment and would split the vote.
+    /// numbers, as they all notice at the same moment and would split the vote. A turn lasts at least a round trip, so
+    /// that one's request for votes arrives before the next has won its pre-vote.
     #[cold]
     pub fn on_disconnected(&mut self, node: NodeId, now: Micros) {
         let Settings { node: me, heartbeat_interval, election_timeout, .. } = self.settings;
+        let turn = heartbeat_interval.max(self.distance());
+        self.doubt_leader(node);
         let before_me = self.membership().voters().filter(|it| *it != node && *it < me).count();
         let Role::Follower(role) = &mut self.role else { return };
         let Some(heard_at) = role.leader_heard_at.filter(|_| role.leader == Some(node)) else {
@@ -45,7 +48,7 @@ impl Raft {
             role.leader_heard_at = None;
         }
         if self.is_fit {
-            let own_at = first_at + Micros(heartbeat_interval.0 * before_me as u64);
+            let own_at = first_at + Micros(turn.0 * before_me as u64);
             role.election_at = role.election_at.min(own_at);
         }
     }

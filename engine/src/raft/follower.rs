@@ -67,6 +67,7 @@ impl Raft {
         role.leader_heard_at = Some(now);
         role.election_at = election_at;
         role.round_heard = role.round_heard.max(round);
+        self.last_leader = Some((self.term, from));
         true
     }
 

@@ -131,7 +131,7 @@ impl Raft {
         out: &mut Vec<Output>,
     ) {
         let (base, last_index) = (self.log.base().index, self.log.last_index());
-        let election_timeout = self.settings.election_timeout;
+        let election_timeout = self.timeout_for(from);
         let Some(progress) = self.on_response(from, round, standing, now) else { return };
         let is_outdated = round < progress.trusted_from_round;
         match outcome {

@@ -7,13 +7,15 @@
 //!
 //! Read `role` for the states, then `election`, `follower` with `install`, and `leader` with `replicate`, `reads`,
 //! `reconfigure` and `transfer`; `log`, `membership_history`, `progress` and `quorum` are their bookkeeping.
-//! `promises` has what a member must never forget, and what waits for the disk.
+//! `promises` has what a member must never forget, and what waits for the disk. `timeout` and `liveness` fit the
+//! timers to far and slow links.
 
 mod compact;
 mod election;
 mod follower;
 mod install;
 mod leader;
+mod liveness;
 mod log;
 mod membership;
 mod membership_history;
@@ -30,6 +32,7 @@ mod role;
 mod snapshot;
 mod space;
 mod status;
+mod timeout;
 mod transfer;
 
 pub use crate::ids::LogPosition;
@@ -42,6 +45,7 @@ pub use quorum::Tally;
 pub use reconfigure::Planned;
 pub use snapshot::{Reset, Snapshot, SnapshotMeta};
 pub use space::Shortage;
+pub use timeout::TimeoutStatus;
 
 use crate::ids::{LogIndex, NodeId, Term};
 use crate::limits::Limits;
@@ -54,6 +58,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 use role::{Follower, Role};
 use snapshot::Incoming;
+use timeout::Timing;
 
 /// A term that no cluster reaches: an election every microsecond takes 36,000 years to get there.
 /// A message with a greater one is damaged or malicious, and believing it would end all elections.
@@ -97,7 +102,11 @@ pub enum RoleName {
 /// One member of a group.
 #[derive(Clone, Debug)]
 pub struct Raft {
+    /// As given, except that the election timeout is the one in force.
     settings: Settings,
+    timing: Timing,
+    /// The leader that was heard last, and its term. Not part of the role, because it outlasts a timeout.
+    last_leader: Option<(Term, NodeId)>,
     rng: Xoshiro256PlusPlus,
     term: Term,
     voted_for: Option<NodeId>,
@@ -141,7 +150,7 @@ pub struct Handicap {
     pub is_disk_full: bool,
 }
 
-/// Hashes all state that affects a member's behaviour, except the random generator.
+/// Hashes all state that affects a member's behaviour, except the random generator and what is known of links.
 impl Hash for Raft {
     fn hash<H: Hasher>(&self, state: &mut H) {
         let Self { settings, rng: _, term, voted_for, hard_state_io, log, commit_index, .. } = self;
@@ -163,6 +172,8 @@ impl Raft {
         let in_snapshot = recovered.snapshot.as_ref().map_or(LogIndex::ZERO, |s| s.meta.last.index);
         let in_log = recovered.hard_state.commit.min(recovered.last_index);
         let mut raft = Self {
+            timing: Timing::new(settings.election_timeout),
+            last_leader: None,
             read_id: rng.random(),
             rng,
             term: recovered.hard_state.term,
@@ -229,6 +240,9 @@ impl Raft {
         }
         match message.body {
             Body::PreVoteRequest { last } => {
+                if message.term > self.term {
+                    self.doubt_leader(from);
+                }
                 self.on_pre_vote_request(from, message.term, last, now, out);
             }
             Body::PreVoteResponse { granted } => {
@@ -350,6 +364,7 @@ impl Raft {
             }
         }
         self.issue_persist(now, out);
+        self.follow_voters(now);
     }
 
     /// Everything up to the persist `io` is durable.
@@ -436,7 +451,7 @@ impl Raft {
     /// This member's report on itself for the leader.
     fn standing(&self) -> Standing {
         let promise = match self.settings.lease_drift_ppm {
-            Some(_) => self.settings.election_timeout,
+            Some(_) => self.timing.configured,
             None => Micros::ZERO,
         };
         Standing {

@@ -137,7 +137,8 @@ impl Raft {
             || role.has_told_to_campaign
             || self.handicap.is_clock_bad
             || !self.has_committed_in_term();
-        let timeout = self.settings.election_timeout;
+        // Not the timeout in force: a follower's may shrink, and a restart forgets it.
+        let timeout = self.timing.configured;
         // Count only followers whose promise lasts at least as long as this leader assumes.
         let confirmed = self.quorum_of(role.reads.round, 0, |progress| {
             let promise = Micros::from_millis(progress.standing.promise_ms.into());

@@ -246,22 +246,28 @@ impl Timekeeper {
         members.into_iter().chain(self.servers.next_deadline()).min()
     }
 
-    /// Handles a timekeeping message from another member.
-    pub(crate) fn on_message(&mut self, now: Now, from: NodeId, message: &TimeMessage) {
+    /// Handles a timekeeping message from another member. Returns the round trip, if the message ends one.
+    pub(crate) fn on_message(
+        &mut self,
+        now: Now,
+        from: NodeId,
+        message: &TimeMessage,
+    ) -> Option<Micros> {
         match message {
             TimeMessage::Question { id } => {
                 let answer = TimeMessage::Answer { id: *id, report: self.report(now) };
                 self.effects.push(TimeEffect::Send { to: from, message: answer });
+                None
             }
             TimeMessage::Answer { id, report } => self.on_answer(now, from, *id, report),
         }
     }
 
-    fn on_answer(&mut self, now: Now, from: NodeId, id: u64, report: &Report) {
+    fn on_answer(&mut self, now: Now, from: NodeId, id: u64, report: &Report) -> Option<Micros> {
         let (steady, rate) = (self.steady(now), self.rate());
-        let Some(member) = self.members.get_mut(&from) else { return };
+        let member = self.members.get_mut(&from)?;
         // Ignore answers to earlier questions: their round trip would be measured from the latest question.
-        let Some((_, asked_at)) = member.asked.take_if(|(asked, _)| *asked == id) else { return };
+        let (_, asked_at) = member.asked.take_if(|(asked, _)| *asked == id)?;
         let [_, on_the_way] = rate.true_span(steady.since(asked_at));
         let Claim { earliest, latest } = report.claim;
         let claim = Claim::between(earliest, latest + on_the_way);
@@ -270,6 +276,7 @@ impl Timekeeper {
         member.ask_at = now.monotonic + ASK_EVERY;
         member.last_report = Some(([asked_at, steady], *report));
         self.is_stale = true;
+        Some(steady.since(asked_at))
     }
 
     /// Handles a packet from a time server's address.

@@ -86,7 +86,8 @@ pub enum ServerFrame {
     },
     /// The nodes, pushed whenever something about them changes.
     View(ClusterView),
-    /// The answer to a ping.
+    /// The answer to a ping. From protocol [`PROTOCOL_RECEIVING`](super::PROTOCOL_RECEIVING) on it also comes unasked,
+    /// with the number 0, while a long frame arrives, because a ping would wait behind that.
     Pong(u64),
 }
 

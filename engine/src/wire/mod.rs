@@ -41,6 +41,8 @@ pub const MAGIC: u32 = 0x5048_3031; // "PH01"
 pub const PROTOCOL_MIN: u16 = LEVEL_MIN;
 /// Newest protocol that this build speaks, which is also its highest [level](crate::agreement).
 pub const PROTOCOL_MAX: u16 = LEVEL_MAX;
+/// The first protocol in which a node tells the sender of a long frame that it is still arriving.
+pub const PROTOCOL_RECEIVING: u16 = 8;
 
 /// A whole frame, its checksums verified.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -118,6 +120,12 @@ pub fn take_frame(buffer: &mut BytesMut) -> Result<Option<Frame>, WireError> {
         return Err(WireError::Checksum);
     }
     Ok(Some(Frame { head, tail }))
+}
+
+/// Whether `buffer` begins with an incomplete frame that has a tail. Only such frames can be long.
+#[must_use]
+pub fn is_tail_pending(buffer: &[u8]) -> bool {
+    buffer.get(4..8).is_some_and(|tail_len| tail_len != [0; 4]) && missing_bytes(buffer) > 0
 }
 
 /// A lower bound on the bytes that the frame at the front of `buffer` still needs. A reader reserves this much before

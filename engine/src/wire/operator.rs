@@ -12,6 +12,7 @@ use crate::agreement::AgreementStatus;
 use crate::api::{Ask, AskError};
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, Position};
+use crate::raft::TimeoutStatus;
 use crate::timekeeping::{ClusterTime, TimeStatus};
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -33,6 +34,8 @@ pub const PROTOCOL_CONSOLE: u16 = 7;
 pub const PROTOCOL_KEYS: u16 = 7;
 /// The first protocol in which a watch can be taken back.
 pub const PROTOCOL_UNWATCH: u16 = 8;
+/// The first protocol with the request for a node's election timeout.
+pub const PROTOCOL_TIMEOUT: u16 = 8;
 
 const QUESTION: u8 = 2;
 const ANSWER: u8 = 4;
@@ -73,6 +76,8 @@ pub enum Question {
         /// The client's number for the watch.
         request: u64,
     },
+    /// The node's election timeout and round trips. For any node. Since protocol [`PROTOCOL_TIMEOUT`].
+    Timeout,
 }
 
 impl Question {
@@ -91,6 +96,7 @@ impl Question {
             Self::Senders | Self::Stamps(_) => PROTOCOL_SENDERS,
             Self::SecretKey => PROTOCOL_KEYS,
             Self::Unwatch { .. } => PROTOCOL_UNWATCH,
+            Self::Timeout => PROTOCOL_TIMEOUT,
         }
     }
 }
@@ -125,6 +131,8 @@ pub enum Told {
     Http(Option<String>),
     /// The caller's secret key.
     SecretKey(SecretKey),
+    /// The node's election timeout and round trips.
+    Timeout(TimeoutStatus),
 }
 
 /// The client that a receive was answered to.

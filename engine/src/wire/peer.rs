@@ -21,6 +21,9 @@ use bytes::{Bytes, BytesMut};
 /// The acknowledgement byte that a node sends back on an incoming connection, after the greeting: data has arrived
 /// since the previous one. A sender that gets none for too long treats the connection as dead, whatever TCP reports.
 pub const HEARD: u8 = 0;
+/// Like [`HEARD`], and the data was a part of a long message that is still arriving. Sent once a heartbeat interval,
+/// from protocol [`PROTOCOL_RECEIVING`](super::PROTOCOL_RECEIVING) on. It travels against the data, so it waits behind none.
+pub const RECEIVING: u8 = 1;
 
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 struct PeerHead {

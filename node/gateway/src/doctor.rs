@@ -6,17 +6,19 @@ use Urgency::{Later, Now, Soon};
 use client::{CallError, Client, Members, Node, OperateError};
 use engine::agreement::AgreementStatus;
 use engine::ids::NodeId;
+use engine::raft::TimeoutStatus;
 use engine::timekeeping::TimeStatus;
 use engine::wire::access::SecurityStatus;
 use engine::wire::client::NodeStatus;
 use serde::{Deserialize, Serialize};
+use server::quantities::Span;
 use server::shell::quoted;
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::time::Duration;
 use tokio::net::lookup_host;
 
-/// A healthy node answers within this time.
+/// A healthy node on a near link answers within this time.
 pub const PATIENCE: Duration = Duration::from_secs(1);
 /// How far a member may lag behind its leader. Entries in flight do not explain a larger lag.
 const LAG_ENTRIES_MAX: u64 = 10_000;
@@ -69,6 +71,8 @@ pub(crate) struct Examined {
     pub(crate) status: Result<NodeStatus, CallError>,
     pub(crate) console: Option<String>,
     security: Result<SecurityStatus, OperateError>,
+    /// `None` also from a node that is too old to tell.
+    timeout: Option<TimeoutStatus>,
     /// Whether other machines can reach its address.
     is_exposed: bool,
 }
@@ -82,14 +86,19 @@ pub struct Examination {
 }
 
 impl Examination {
-    /// Asks everything at once, so it takes about [`PATIENCE`] at most.
+    /// Asks everything at once, so it takes about [`PATIENCE`] and some round trips at most.
     pub async fn of(client: &Client) -> Self {
-        let (client, mut asked) = (client.with_timeout(PATIENCE), Vec::new());
+        let client = client.with_timeout(client.allow_for_distance(PATIENCE));
+        let mut asked = Vec::new();
         for Node { node, address, .. } in client.nodes().nodes {
             let client = client.clone();
             asked.push(tokio::spawn(async move {
-                let (status, security, url) =
-                    tokio::join!(client.status(node), client.security(node), client.http_url(node));
+                let (status, security, url, timeout) = tokio::join!(
+                    client.status(node),
+                    client.security(node),
+                    client.http_url(node),
+                    client.timeout_status(node)
+                );
                 let is_exposed = is_reached_by_others(&address).await;
                 Examined {
                     node,
@@ -97,6 +106,7 @@ impl Examination {
                     status,
                     console: url.ok().flatten(),
                     security,
+                    timeout: timeout.ok(),
                     is_exposed,
                 }
             }));
@@ -132,6 +142,7 @@ impl Examination {
             known.map(|known| known.address.clone())
         };
         found.extend(of_security(&security, exposed_at, now_millis / 1_000));
+        found.extend(self.nodes.iter().filter_map(|it| of_timeout(it.node, it.timeout.as_ref()?)));
         found.extend(self.members.iter().flat_map(of_members));
         found.extend(self.time.iter().flat_map(of_time));
         found.extend(self.agreement.iter().flat_map(of_builds));
@@ -185,6 +196,15 @@ fn of_node(status: &NodeStatus) -> Vec<Finding> {
         ));
     }
     found
+}
+
+fn of_timeout(node: NodeId, status: &TimeoutStatus) -> Option<Finding> {
+    let (needed, (farthest, round_trip)) = (Span(status.needed()?), status.farthest()?);
+    let (timeout, millis) = (Span(status.election_timeout), round_trip.as_millis());
+    Some(Soon.mend(
+        format!("node {node} has election_timeout set to {timeout}, too short for its round trip of {millis} ms to node {farthest}"),
+        format!("start it without that setting, so that the timeout follows the round trip, or with {needed}"),
+    ))
 }
 
 fn of_members(members: &Members) -> Vec<Finding> {

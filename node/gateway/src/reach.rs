@@ -3,15 +3,17 @@
 //! A linearizable read takes the way of a send: to the leader as a client, and from there to a majority. What the node
 //! knows of the leader says nothing about that way. Next: `lifecycle` for what follows from the result.
 
+use crate::account::CALL_TIMEOUT;
 use crate::gateway::Gateway;
 use crate::lifecycle::Reach;
-use std::pin::pin;
+use crate::view::NodeView;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 const PROBE_PAUSE: Duration = Duration::from_millis(500);
-/// Longer than a usual fail-over, so that not all nodes leave the balancer at once.
+/// Longer than a usual fail-over on near links, so that not all nodes leave the balancer at once.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
@@ -24,14 +26,36 @@ pub(crate) async fn probe(gateway: Rc<Gateway>, hold: Duration) {
                 sleep(RETRY_PAUSE).await;
             }
         });
-        if timeout(PROBE_TIMEOUT, &mut answered).await.is_err() {
+        let allowance = gateway.node.distance_allowance();
+        // A fail-over may take two rounds, each of up to twice the election timeout.
+        let (patience, hold) = (PROBE_TIMEOUT + 2 * allowance, hold + 4 * allowance);
+        if !is_answered(answered.as_mut(), patience, &gateway.node).await {
             lifecycle.set_reach(Reach::Lost);
-            if timeout(hold.saturating_sub(PROBE_TIMEOUT), &mut answered).await.is_err() {
+            if timeout(hold.saturating_sub(patience), &mut answered).await.is_err() {
                 lifecycle.set_reach(Reach::CutOff);
                 answered.await;
             }
         }
         lifecycle.set_reach(Reach::Reached);
         sleep(PROBE_PAUSE).await;
+    }
+}
+
+/// Waits for `patience`, and again while the majority's answer may be behind a long message that moves, though no longer
+/// than a call would.
+async fn is_answered(
+    mut answered: Pin<&mut impl Future>,
+    patience: Duration,
+    node: &NodeView,
+) -> bool {
+    let until = Instant::now() + CALL_TIMEOUT;
+    loop {
+        let moved_at = node.bytes_moved_at();
+        if timeout(patience, &mut answered).await.is_ok() {
+            return true;
+        }
+        if node.bytes_moved_at() == moved_at || node.is_mute() || Instant::now() >= until {
+            return false;
+        }
     }
 }

@@ -12,6 +12,7 @@ use engine::time::{Micros, Now};
 use server::Observer;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
@@ -38,6 +39,8 @@ struct Facts {
     is_mute: AtomicBool,
     leader_commit: AtomicU64,
     flushes: AtomicU64,
+    bytes_moved_at_us: AtomicU64,
+    distance_allowance_us: AtomicU64,
 }
 
 /// The node's side.
@@ -100,6 +103,16 @@ impl NodeView {
         self.facts.flushes.load(Ordering::Relaxed)
     }
 
+    /// When a long message last moved between the node and another member, on the node's clock.
+    pub(crate) fn bytes_moved_at(&self) -> Micros {
+        Micros(self.facts.bytes_moved_at_us.load(Ordering::Relaxed))
+    }
+
+    /// What the distance to the other voters adds to the node's election timeout.
+    pub(crate) fn distance_allowance(&self) -> Duration {
+        Duration::from_micros(self.facts.distance_allowance_us.load(Ordering::Relaxed))
+    }
+
     /// The cluster's time in milliseconds since 1970, if the node knows it.
     pub(crate) fn cluster_millis(&self) -> Option<u64> {
         self.clock.borrow().map(|(then, millis)| millis + then.elapsed().as_millis() as u64)
@@ -146,6 +159,10 @@ impl Observer for Publisher {
         }
         if now.monotonic >= self.clock_due {
             self.clock_due = now.monotonic + CLOCK_INTERVAL;
+            let moved_at = replica.bytes_moved_at().unwrap_or_default();
+            self.facts.bytes_moved_at_us.store(moved_at.0, Ordering::Relaxed);
+            let allowance = replica.raft().distance_allowance();
+            self.facts.distance_allowance_us.store(allowance.0, Ordering::Relaxed);
             let time = replica.cluster_time(now);
             self.clock.send_replace(time.map(|it| (Instant::now(), it.claim.middle().as_millis())));
         }

@@ -17,7 +17,7 @@ use engine::time::Micros;
 use engine::wire::access::{Denial, write_denial};
 use engine::wire::client::{Greeting, Refusal, ServerFrame, Welcome};
 use engine::wire::operator::{Told, write_told};
-use engine::wire::{self, TailCheck};
+use engine::wire::{self, PROTOCOL_RECEIVING, TailCheck};
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::net::SocketAddr;
@@ -93,6 +93,7 @@ pub(crate) struct Newcomer {
 struct Client {
     standing: Standing,
     address: SocketAddr,
+    protocol: u16,
     outbound: Arc<Outbound>,
     unanswered: usize,
     heard_at: Micros,
@@ -145,7 +146,7 @@ impl Clients {
         standing: Standing,
         welcome: Welcome,
     ) {
-        let Newcomer { connection, address, outbound, .. } = newcomer;
+        let Newcomer { connection, address, protocol, outbound } = newcomer;
         let is_full = self.connections.len() >= self.connections_max;
         if bounds::CLIENT_CONNECTIONS_MAX.note_if(is_full) && !self.make_room(now) {
             let refusal = Refusal::Full { max: self.connections_max as u64 };
@@ -159,7 +160,7 @@ impl Clients {
         }
         greet(&outbound, &Greeting::Welcome(welcome));
         self.strangers += u64::from(standing == Standing::Anybody);
-        let client = Client { standing, address, outbound, unanswered: 0, heard_at: now };
+        let client = Client { standing, address, protocol, outbound, unanswered: 0, heard_at: now };
         self.connections.insert(connection, client);
     }
 
@@ -250,6 +251,15 @@ impl Clients {
     pub(crate) fn on_heard(&mut self, now: Micros, connection: ConnectionId) {
         if let Some(client) = self.connections.get_mut(&connection) {
             client.heard_at = now;
+        }
+    }
+
+    /// A long frame of a client is still arriving. Its pings wait behind that, so it gets a pong without one.
+    pub(crate) fn on_uploading(&mut self, now: Micros, connection: ConnectionId) {
+        let Some(client) = self.connections.get_mut(&connection) else { return };
+        client.heard_at = now;
+        if client.protocol >= PROTOCOL_RECEIVING {
+            client.append(|out| write(out, &ServerFrame::Pong(0)));
         }
     }
 

@@ -14,7 +14,8 @@ pub struct NodeConfig {
     /// Where to listen, `host:port`. Often the address at which everybody reaches the node; differs
     /// behind address translation, or when listening on all interfaces.
     pub listen: String,
-    /// Shortest election timeout; each is drawn from this to twice this.
+    /// Shortest election timeout; each is drawn from this to twice this. The default grows with the round trip; see
+    /// [`RunOptions::is_timeout_adaptive`](crate::RunOptions::is_timeout_adaptive).
     pub election_timeout: Micros,
     /// How often a leader sends heartbeats. At most a quarter of the election timeout.
     pub heartbeat_interval: Micros,

@@ -48,10 +48,16 @@ pub(crate) enum Inbound {
     Opened { connection: ConnectionId, caller: Admitted, outbound: Arc<Outbound> },
     /// Frames of a client.
     Calls { connection: ConnectionId, calls: Vec<Asked>, room: TakenRoom },
+    /// A long frame of a client is still arriving.
+    Uploading { connection: ConnectionId },
     /// The client is gone.
     Closed { connection: ConnectionId },
     /// Messages of another node.
     Messages { from: NodeId, messages: Vec<Said>, room: TakenRoom },
+    /// A part of a long message has come from a peer, or has reached it.
+    BytesMoving { node: NodeId },
+    /// The handshake with a peer took this long.
+    RoundTrip { node: NodeId, round_trip: Duration },
     /// The connection on which a peer sends has ended, after its last messages.
     PeerClosed { from: NodeId },
     /// An outgoing connection was established, or has ended (`reached` is `None`).
@@ -176,23 +182,30 @@ impl<S: AsyncRead + Unpin> FrameReader<S> {
         Ok(count > 0)
     }
 
-    /// Waits for at least one whole frame and appends every whole frame at hand; `false` when the
-    /// stream has ended.
+    /// Waits for a whole frame or for a further part of a long one, and appends every whole frame at hand; `false` when
+    /// the stream has ended.
     pub(crate) async fn next_frames(
         &mut self,
         frames: &mut Vec<Frame>,
     ) -> Result<bool, ConnectionError> {
+        let mut has_read = false;
         loop {
             while let Some(frame) = wire::take_frame(&mut self.buffer)? {
                 frames.push(frame);
             }
-            if !frames.is_empty() {
+            if !frames.is_empty() || has_read && self.is_within_long_frame() {
                 return Ok(true);
             }
             if !self.fill().await? {
                 return Ok(false);
             }
+            has_read = true;
         }
+    }
+
+    /// Whether the last read ended inside a frame that may be long.
+    pub(crate) fn is_within_long_frame(&self) -> bool {
+        wire::is_tail_pending(&self.buffer)
     }
 
     /// Waits for the first frame, which is short; `None` when the stream ends before it.
@@ -297,13 +310,27 @@ mod tests {
     }
 
     #[test]
+    fn each_part_of_a_long_frame_is_reported_and_no_part_of_a_short_one() {
+        for (tail, reports) in [(0, 0), (1_000, 102)] {
+            let mut bytes = BytesMut::new();
+            write_client_frame(&mut bytes, &ClientFrame::Ping(1), &[vec![7; tail].into()]);
+            let mut reader = FrameReader::new(Pieces { bytes: bytes.freeze(), piece: 10 });
+            let (mut frames, mut parts) = (Vec::new(), 0);
+            while block_on(reader.next_frames(&mut frames)).unwrap() {
+                parts += usize::from(reader.is_within_long_frame());
+            }
+            assert_eq!((frames.len(), parts), (1, reports));
+        }
+    }
+
+    #[test]
     fn a_claimed_length_reserves_no_memory_before_bytes_come() {
         let mut bytes = BytesMut::new();
         let tail = Bytes::from(vec![0; 10 * 1024 * 1024]);
         wire::write_frame(&mut bytes, &0_u8, &[tail], TailCheck::Records);
         let head = bytes.freeze().slice(..100);
         let mut reader = FrameReader::new(Pieces { bytes: head, piece: 100 });
-        assert!(!block_on(reader.next_frames(&mut Vec::new())).unwrap());
+        while block_on(reader.next_frames(&mut Vec::new())).unwrap() {}
         assert!(reader.buffer.capacity() < 64 * 1024, "{}", reader.buffer.capacity());
     }
 

@@ -11,7 +11,6 @@ use crate::connection::{
 };
 use crate::levels::Levels;
 use crate::log;
-use crate::outbound::Outbound;
 use crate::peers::Callee;
 use crate::ports::WindowPort;
 use crate::resolver::Resolver;
@@ -24,15 +23,17 @@ use engine::ids::{GroupId, NodeId};
 use engine::storage::Identity;
 use engine::wire::access::{Denial, read_denial};
 use engine::wire::client::{Acquaintance, Caller, Greeting, Hello, Refusal, Welcome};
+use engine::wire::peer::RECEIVING;
 use engine::wire::{self, TailCheck};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 /// From this level on a greeting has the node's actual address; below it, only the membership's.
 const LEVEL_PLACES: u16 = 2;
@@ -40,8 +41,10 @@ const LEVEL_PLACES: u16 = 2;
 const PLACE_TIMEOUTS: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(2)];
 /// Per socket address. A name may resolve to several, and the first may never answer.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// A live peer confirms received data well within this time.
+/// A live peer confirms received data well within this time, plus [`SILENT_ROUND_TRIPS`].
 const SILENCE_MAX: Duration = Duration::from_secs(1);
+/// Time for TCP to resend a lost segment on a far link.
+const SILENT_ROUND_TRIPS: u32 = 4;
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
@@ -115,6 +118,8 @@ struct Connected {
     stream: Wire,
     window: Window,
     reached: Reached,
+    /// How long what was sent may stay unconfirmed.
+    silence_max: Duration,
 }
 
 impl Dialer {
@@ -205,9 +210,11 @@ impl Dialer {
     }
 
     async fn connect_to(&self, address: SocketAddr, at: &str) -> Result<Connected, DialError> {
+        let begun_at = Instant::now();
         let stream = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address))
             .await
             .map_err(|_| DialError::Timeout(CONNECT_TIMEOUT))??;
+        let connected_in = begun_at.elapsed();
         stream.set_nodelay(true)?;
         let window = Window::new(self.shared.window.clone(), stream.local_addr()?);
         let shaken = tokio::time::timeout(HANDSHAKE_TIMEOUT, async {
@@ -220,20 +227,26 @@ impl Dialer {
                 }
                 encrypted => encrypted?,
             };
+            let asked_at = Instant::now();
             let welcome = self.shake_hands(&mut stream).await?;
-            Ok::<_, DialError>((stream, welcome))
+            Ok::<_, DialError>((stream, welcome, asked_at.elapsed()))
         });
-        let (stream, Welcome { protocol: level, view, .. }) =
+        let (stream, Welcome { protocol: level, view, .. }, round_trip) =
             shaken.await.map_err(|_| SILENT)??;
         // If the node is stopping, `serve` notices it.
-        let _ = self.shared.inbox.send(Inbound::Speaks { node: self.callee.node, level }).await;
+        let node = self.callee.node;
+        let _ = self.shared.inbox.send(Inbound::Speaks { node, level }).await;
+        // The greeting's, because a proxy accepts a connection sooner than the node behind it could.
+        let _ = self.shared.inbox.send(Inbound::RoundTrip { node, round_trip }).await;
+        // No later sample corrects this one, so a node that was slow to greet must not count as far.
+        let silence_max = SILENCE_MAX + round_trip.min(connected_in) * SILENT_ROUND_TRIPS;
         let place_of = |node| {
             let found = view.nodes.iter().find(|member| member.node == node);
             found.filter(|_| level >= LEVEL_PLACES).map(|member| member.address.clone())
         };
         let (own, caller) = (place_of(self.callee.node), place_of(self.shared.identity.node));
         let reached = Reached { at: at.to_owned(), own, caller };
-        Ok(Connected { stream, window, reached })
+        Ok(Connected { stream, window, reached, silence_max })
     }
 
     fn is_gradual(&self) -> bool {
@@ -267,7 +280,7 @@ impl Dialer {
 
     /// Sends what the driver appends until the connection is gone; `false` when the node stops.
     async fn serve(&self, connected: Connected) -> bool {
-        let Connected { stream, window, reached } = connected;
+        let Connected { stream, window, reached, silence_max } = connected;
         let Callee { dialer, node: to, ref outbound, .. } = self.callee;
         let dialled = |reached| Inbound::Dialled { dialer, to, reached };
         outbound.reopen();
@@ -279,11 +292,34 @@ impl Dialer {
             biased;
             () = outbound.is_cut() => {}
             () = self.shared.inbox.closed() => {}
-            () = wait_for_end(&mut reader, outbound) => {}
+            () = self.wait_for_end(&mut reader, silence_max) => {}
             _ = outbound.write_to(writer, &window) => {}
         }
         outbound.close();
         self.shared.inbox.send(dialled(None)).await.is_ok()
+    }
+
+    /// Waits until the connection has ended, or is half open: what was sent has not been answered by a sign of
+    /// life ([`HEARD`](engine::wire::peer::HEARD)) for `silence_max`. TCP itself would go on for a quarter of an
+    /// hour, and a few such connections can cost a cluster its majority.
+    async fn wait_for_end(&self, reader: &mut (impl AsyncRead + Unpin), silence_max: Duration) {
+        let Callee { node, ref outbound, .. } = self.callee;
+        let mut signs = [0; 16];
+        let mut is_owed = false;
+        loop {
+            match tokio::time::timeout(silence_max, reader.read(&mut signs)).await {
+                Ok(Ok(0) | Err(_)) => return,
+                Ok(Ok(count)) => {
+                    outbound.take_appended();
+                    is_owed = false;
+                    if signs[..count].contains(&RECEIVING) {
+                        let _ = self.shared.inbox.send(Inbound::BytesMoving { node }).await;
+                    }
+                }
+                Err(_) if is_owed => return,
+                Err(_) => is_owed = outbound.take_appended(),
+            }
+        }
     }
 }
 
@@ -310,26 +346,6 @@ pub(crate) async fn say_hello(
         return Err(DialError::Denied(denial));
     }
     Ok(wire::decode("a greeting", &frame.head).map_err(ConnectionError::from)?)
-}
-
-/// Waits until the connection has ended, or is half open: what was sent has not been answered by a sign of
-/// life ([`HEARD`](engine::wire::peer::HEARD)) for [`SILENCE_MAX`]. TCP itself would go on for a quarter of an
-/// hour, and a few such connections can cost a cluster its majority.
-async fn wait_for_end(reader: &mut (impl AsyncRead + Unpin), outbound: &Outbound) {
-    use tokio::io::AsyncReadExt;
-    let mut signs = [0; 16];
-    let mut is_owed = false;
-    loop {
-        match tokio::time::timeout(SILENCE_MAX, reader.read(&mut signs)).await {
-            Ok(Ok(0) | Err(_)) => return,
-            Ok(Ok(_)) => {
-                outbound.take_appended();
-                is_owed = false;
-            }
-            Err(_) if is_owed => return,
-            Err(_) => is_owed = outbound.take_appended(),
-        }
-    }
 }
 
 /// How long to wait before the next attempt: doubling, jittered so that members which start together

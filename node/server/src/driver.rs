@@ -16,6 +16,7 @@ mod calls;
 mod clock;
 mod damage;
 mod holders;
+mod links;
 mod opener;
 mod place;
 mod stop;
@@ -62,6 +63,7 @@ use engine::time::{Micros, Now};
 use engine::wire::client::{ClusterView, Greeting, ServerFrame, Welcome};
 use engine::wire::peer::Said;
 use holders::Holders;
+use links::LoggedTimeout;
 use opener::{Cancellation, open_unless_stopped};
 use std::pin::pin;
 use std::sync::Arc;
@@ -176,6 +178,9 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     let mut driver = driver?;
     driver.logged_agreement = LoggedAgreement::new(own_settings);
     driver.http_url = options.http_url;
+    if let Some(is_adaptive) = options.is_timeout_adaptive {
+        driver.replica.set_adaptive_timeout(is_adaptive);
+    }
     driver.ask_for_time(&options.time_servers);
     if let Ok(local) = listener.local_addr() {
         place::tell(driver.node, local, &driver.replica.status().membership);
@@ -267,6 +272,7 @@ struct Driver<D, C, S: Service> {
     is_wall_wrong: bool,
     /// Until when a restarted node waits for the time.
     awaits_time_until: Option<Micros>,
+    logged_timeout: LoggedTimeout,
     holders: Holders,
     http_url: Option<String>,
 }
@@ -342,6 +348,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             time_servers: TimeServers::default(),
             is_wall_wrong: false,
             awaits_time_until: None,
+            logged_timeout: LoggedTimeout::new(config.election_timeout),
             holders: Holders::default(),
             http_url: None,
         })
@@ -515,6 +522,11 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                     }
                 }
             }
+            Inbound::Uploading { connection } => {
+                self.clients.on_uploading(self.now.monotonic, connection)
+            }
+            Inbound::BytesMoving { node } => self.on_bytes_moving(node),
+            Inbound::RoundTrip { node, round_trip } => self.on_round_trip(node, round_trip),
             Inbound::Opened { connection, caller, outbound } => {
                 self.on_opened(connection, caller, outbound);
             }
@@ -565,6 +577,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         let misplaced = self.peers.watch_places(self.now.monotonic, is_leader);
         self.replica.note_places(misplaced);
         self.watch_wall_clock();
+        self.watch_timeout();
         let view = self.peers.view(self.now.monotonic, &self.replica.status());
         self.service.on_view(&view);
         let is_mute = |leader| leader != self.node && !self.peers.is_connected(leader);

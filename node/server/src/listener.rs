@@ -31,8 +31,8 @@ use engine::wire::access::{Credentials, Denial, write_denial};
 use engine::wire::client::{
     Acquaintance, Caller, Greeting, Hello, PEER_ADDRESS_BYTES_MAX, Refusal,
 };
-use engine::wire::peer::{HEARD, read_said};
-use engine::wire::{self, TailCheck};
+use engine::wire::peer::{HEARD, RECEIVING, read_said};
+use engine::wire::{self, PROTOCOL_RECEIVING, TailCheck};
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -42,7 +42,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// The shortest interval between signs of life to a sending peer.
+/// The shortest interval between signs of life to a sending peer or client.
 const HEARD_EVERY: Duration = Duration::from_millis(250);
 /// Pause after the system refused a connection, which it does when it is out of descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -90,6 +90,7 @@ struct Shared {
     node: Dialling,
     checksum_seed: ChecksumSeed,
     outbound_bytes_max: usize,
+    heartbeat_interval: Duration,
     client_room: InboxRoom,
     /// A separate budget, so that a flood of clients cannot block peer traffic.
     peer_room: InboxRoom,
@@ -109,6 +110,7 @@ pub(crate) async fn accept_all(
         checksum_seed: ChecksumSeed::of(identity.cluster, identity.group),
         node: dialling.clone(),
         outbound_bytes_max: config.connection_outbound_bytes_max,
+        heartbeat_interval: Duration::from_micros(config.heartbeat_interval.0),
         client_room: InboxRoom::new(bounds::INBOX_BYTES_MAX.get()),
         peer_room: InboxRoom::new(bounds::INBOX_BYTES_MAX.get()),
         started: Instant::now(),
@@ -211,7 +213,7 @@ impl Shared {
         let read = async {
             match peer {
                 None => self.read_calls(connection, &mut reader).await,
-                Some(from) => self.read_messages(from, &mut reader, &outbound).await,
+                Some(from) => self.read_messages(from, protocol, &mut reader, &outbound).await,
             }
         };
         let window = Window::new(self.node.window.clone(), address);
@@ -266,7 +268,15 @@ impl Shared {
         reader: &mut FrameReader<impl AsyncRead + Unpin>,
     ) -> Result<(), ConnectionError> {
         let mut frames = Vec::new();
+        let mut uploading = Throttle::new(HEARD_EVERY);
         while reader.next_frames(&mut frames).await? {
+            if reader.is_within_long_frame() && uploading.admit() {
+                // If the node is stopping, the connection ends anyway.
+                let _ = self.node.inbox.send(Inbound::Uploading { connection }).await;
+            }
+            if frames.is_empty() {
+                continue;
+            }
             let room = self.client_room.take(&frames).await;
             let calls: Result<Vec<_>, _> = frames.drain(..).map(Asked::read).collect();
             let calls = Inbound::Calls { connection, calls: calls?, room };
@@ -280,10 +290,12 @@ impl Shared {
     async fn read_messages(
         &self,
         from: NodeId,
+        protocol: u16,
         reader: &mut FrameReader<impl AsyncRead + Unpin>,
         outbound: &Outbound,
     ) -> Result<(), ConnectionError> {
         let mut frames = Vec::new();
+        let mut receiving = Throttle::new(self.heartbeat_interval);
         let (mut is_owed, mut due) = (false, pin!(sleep_until(Instant::now())));
         loop {
             let is_more = tokio::select! {
@@ -301,6 +313,15 @@ impl Shared {
                 break;
             }
             is_owed = true;
+            if reader.is_within_long_frame() && receiving.admit() {
+                if protocol >= PROTOCOL_RECEIVING {
+                    let _ = outbound.append(|bytes| bytes.put_u8(RECEIVING));
+                }
+                let _ = self.node.inbox.send(Inbound::BytesMoving { node: from }).await;
+            }
+            if frames.is_empty() {
+                continue;
+            }
             let room = self.peer_room.take(&frames).await;
             let messages: Result<Vec<_>, _> = frames
                 .drain(..)
@@ -312,6 +333,27 @@ impl Shared {
             }
         }
         Ok(())
+    }
+}
+
+/// Admits something at most once an interval.
+struct Throttle {
+    interval: Duration,
+    next_at: Instant,
+}
+
+impl Throttle {
+    fn new(interval: Duration) -> Self {
+        Self { interval, next_at: Instant::now() }
+    }
+
+    fn admit(&mut self) -> bool {
+        let now = Instant::now();
+        let is_due = now >= self.next_at;
+        if is_due {
+            self.next_at = now + self.interval;
+        }
+        is_due
     }
 }
 

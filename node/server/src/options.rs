@@ -18,6 +18,8 @@ pub struct RunOptions {
     pub security: Option<Security>,
     /// The URL of an HTTP listener beside the node, which clients may ask for.
     pub http_url: Option<String>,
+    /// Whether the election timeout grows with the round trip to the other voters; `None`: if it is the default one.
+    pub is_timeout_adaptive: Option<bool>,
 }
 
 impl Default for RunOptions {
@@ -28,6 +30,7 @@ impl Default for RunOptions {
             clock_error: None,
             security: None,
             http_url: None,
+            is_timeout_adaptive: None,
         }
     }
 }

@@ -21,7 +21,7 @@ use engine::wire::peer::{write_message, write_time};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Reconnect after sending for this long without receiving anything:
+/// Reconnect after sending for this long, plus the allowance for distance, without receiving anything:
 /// after a long partition TCP itself would wait for many seconds before it tries again.
 const SILENCE_MAX: Micros = Micros::from_secs(2);
 /// A non-member is dialled for this long after the last message to it.
@@ -44,8 +44,10 @@ pub(crate) struct Peers {
     /// The last known addresses of non-members.
     strangers: BTreeMap<NodeId, Stranger>,
     dialers: u64,
-    /// A peer counts as reachable if it sent a message within this time.
+    /// A peer counts as reachable if it was heard within this time, plus the allowance.
     heard_within: Micros,
+    /// What the distance to the other voters adds to timeouts.
+    allowance: Micros,
     begun_at: Micros,
     /// Whether a member has connected to this node, or the wait for that has ended.
     is_call_settled: bool,
@@ -106,6 +108,7 @@ impl Peers {
             strangers: BTreeMap::new(),
             dialers: 0,
             heard_within: config.election_timeout + config.election_timeout,
+            allowance: Micros::ZERO,
             begun_at: now,
             is_call_settled: false,
             ask_at: now + ASK_INTERVAL_MIN,
@@ -116,6 +119,11 @@ impl Peers {
     /// This node's advertised address.
     pub(crate) fn own_address(&self) -> &str {
         self.address_book.own()
+    }
+
+    /// Follows what the distance to the other voters adds to the election timeout.
+    pub(crate) fn set_allowance(&mut self, allowance: Micros) {
+        self.allowance = allowance;
     }
 
     /// Updates the dialers after a change of membership.
@@ -226,7 +234,7 @@ impl Peers {
     /// Queues a message, or drops it if the node is disconnected, too far behind, or unknown. Starts dialling a known
     /// node that has no dialer. Answers too leave on the connection that this node dialled.
     pub(crate) fn send(&mut self, now: Micros, to: NodeId, message: &Message) {
-        let group = self.group;
+        let (group, silence_max) = (self.group, SILENCE_MAX + self.allowance);
         let Some(peer) = self.peers.get_mut(&to) else { return self.call_back(now, to) };
         if peer.until.is_some() {
             peer.until = Some(now + STRANGER_GRACE);
@@ -235,8 +243,8 @@ impl Peers {
             return;
         }
         let silent_since = *peer.unanswered_since.get_or_insert(now);
-        if peer.until.is_none() && now.since(silent_since) > SILENCE_MAX {
-            log::warn!("node {to} does not answer for {SILENCE_MAX}; connecting anew");
+        if peer.until.is_none() && now.since(silent_since) > silence_max {
+            log::warn!("node {to} does not answer for {silence_max}; connecting anew");
             peer.is_connected = false;
             peer.outbound.cut();
             return;
@@ -278,7 +286,7 @@ impl Peers {
         self.peers.get(&node).is_some_and(|peer| peer.is_connected)
     }
 
-    /// A message came from another node.
+    /// A message came from another node, or a long one is moving.
     pub(crate) fn on_heard(&mut self, now: Micros, from: NodeId) {
         if let Some(peer) = self.peers.get_mut(&from) {
             peer.heard_at = Some(now);
@@ -363,12 +371,13 @@ impl Peers {
     /// The cluster as this node sees it. Leader and followers exchange messages constantly, so silence between them
     /// means unreachable. Between two followers an open connection is enough.
     pub(crate) fn view(&self, now: Micros, status: &Status) -> ClusterView {
+        let heard_within = self.heard_within + self.allowance;
         let health = |node: NodeId| {
             if node == self.this_node {
                 return Health::Itself;
             }
             let Some(peer) = self.peers.get(&node) else { return Health::Unreachable };
-            let is_heard = peer.heard_at.is_some_and(|at| now.since(at) <= self.heard_within);
+            let is_heard = peer.heard_at.is_some_and(|at| now.since(at) <= heard_within);
             let should_be_heard =
                 status.leader == Some(self.this_node) || status.leader == Some(node);
             if is_heard || peer.is_connected && !should_be_heard {

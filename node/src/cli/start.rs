@@ -343,6 +343,7 @@ impl Setup {
         let mut options = self.time.options();
         options.http_url = self.http.told_url(&config.identity.address, security.is_some());
         options.security = security;
+        options.is_timeout_adaptive = Some(self.settings.election_timeout.is_none());
         let ended = server::spawn(config, ports, options).await;
         ended.unwrap_or_else(|failed| std::panic::resume_unwind(failed.into_panic()))?;
         tracing::info!("stopped");

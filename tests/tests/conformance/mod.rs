@@ -10,6 +10,7 @@
 
 mod check_quorum;
 mod disconnection;
+mod distance;
 mod election;
 mod flow;
 mod healing;

@@ -7,6 +7,7 @@
 use engine::api::Wear;
 use engine::engine::{RoleName, Status};
 use engine::queue::{Query, QueueInfo, Queues, Reply};
+use engine::raft::TimeoutStatus;
 use engine::replica::Replica;
 use engine::state_machine::StateMachine;
 use engine::time::{Micros, Now};
@@ -35,6 +36,7 @@ pub(super) struct Sample {
     flushes: u64,
     uptime: Micros,
     level: u16,
+    timeout: TimeoutStatus,
     clocks: [ClockMetric; 5],
     queues: Vec<QueueInfo>,
     /// Refusals and denials; `None` in an open cluster.
@@ -87,6 +89,7 @@ impl Sample {
             flushes,
             uptime: now.monotonic,
             level: replica.agreement().level,
+            timeout: replica.raft().timeout_status(),
             clocks: of_clocks(now, replica),
             queues,
             turned_away: security.map(|security| security.counts().read()),
@@ -108,6 +111,8 @@ impl Sample {
             ("posthaste_is_removed", "1 if the node was removed from the cluster", Some(status.is_removed.into())),
             ("posthaste_level", "the level on which the cluster's members have agreed; see upgrades in the manual", Some(self.level.into())),
             ("posthaste_elections_total", "elections of the cluster that the node has heard of: its term", Some(status.term.0)),
+            ("posthaste_election_timeout_microseconds", "the shortest election timeout in force", Some(self.timeout.election_timeout.0)),
+            ("posthaste_round_trip_microseconds", "the round trip to the farthest voter", self.timeout.farthest().map(|(_, round_trip)| round_trip.0)),
             ("posthaste_flushes_total", "writes that the disk was to make durable, each of many messages if many came", Some(self.flushes)),
             ("posthaste_last_index", "last entry in the log", Some(status.last_index.0)),
             ("posthaste_durable_index", "last entry that is durable on the node", Some(status.durable_index.0)),

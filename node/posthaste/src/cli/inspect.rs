@@ -277,7 +277,7 @@ pub(super) async fn wait_for_connections(client: &Client) -> Cluster {
         }
     };
     // Nodes that miss the timeout are shown as not connected.
-    let _settled = tokio::time::timeout(PATIENCE, all_connected).await;
+    let _settled = tokio::time::timeout(client.allow_for_distance(PATIENCE), all_connected).await;
     cluster
 }
 

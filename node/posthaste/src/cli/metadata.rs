@@ -39,7 +39,7 @@ impl Metadata {
 
     /// As `ask`, and also fetches the stamps of these deliveries.
     pub(super) async fn ask_of(client: &Client, deliveries: &[Delivery]) -> Self {
-        let patient = client.with_timeout(PATIENCE);
+        let patient = client.with_timeout(client.allow_for_distance(PATIENCE));
         let (metadata, stamps) = tokio::join!(Self::ask(client), patient.stamps(deliveries));
         let positions = deliveries.iter().map(|delivery| delivery.handle.0.position);
         let stamps = positions.zip(stamps.unwrap_or_default());

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// Default for `--timeout`: a healthy node answers within this time.
+/// Default for `--timeout`: a healthy node on a near link answers within this time.
 const PATIENCE: Duration = Duration::from_millis(400);
 
 #[derive(Args, Debug)]
@@ -49,7 +49,8 @@ pub(super) async fn status(
     } else {
         args.numbers.iter().copied().map(NodeId).collect()
     };
-    let rows = ask_all(&client.with_timeout(timeout.unwrap_or(PATIENCE)), &cluster, nodes).await;
+    let timeout = timeout.unwrap_or_else(|| client.allow_for_distance(PATIENCE));
+    let rows = ask_all(&client.with_timeout(timeout), &cluster, nodes).await;
     if args.numbers.is_empty() || printer.is_json() {
         print_table(&rows, args.wide, printer)?;
     } else {

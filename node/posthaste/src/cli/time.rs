@@ -18,7 +18,12 @@ const PATIENCE: Duration = Duration::from_millis(300);
 
 /// The accuracy of message stamps; `None` if the cluster is too old or does not answer.
 pub(super) async fn stamp_bounds(client: &Client) -> Option<StampBounds> {
-    client.with_timeout(PATIENCE).time().await.ok().map(|status| status.bounds)
+    client
+        .with_timeout(client.allow_for_distance(PATIENCE))
+        .time()
+        .await
+        .ok()
+        .map(|status| status.bounds)
 }
 
 /// Adds the accuracy of an entry's stamp to `value`, and returns it as text.

@@ -244,7 +244,8 @@ enum SecurityCommand {
 
 /// Which messages have a verified sender; `None` if unknown, as in an open cluster.
 pub(super) async fn verified_senders(client: &Client) -> Option<VerifiedSenders> {
-    let senders = client.with_timeout(PATIENCE).verified_senders().await.ok()?;
+    let senders =
+        client.with_timeout(client.allow_for_distance(PATIENCE)).verified_senders().await.ok()?;
     (senders.until > LogIndex::ZERO).then_some(senders)
 }
 

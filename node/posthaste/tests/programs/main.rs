@@ -10,6 +10,7 @@ mod certificates;
 mod damage;
 mod dead_letters;
 mod directory;
+mod distance;
 mod docs;
 mod embedded;
 mod fake_cluster;

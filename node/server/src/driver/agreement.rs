@@ -96,6 +96,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                 let forgotten = self.clients.forget(connection, *request);
                 return forgotten.into_iter().for_each(|token| self.step(Input::Forget { token }));
             }
+            Question::Timeout => Told::Timeout(self.replica.raft().timeout_status()),
             Question::Http => Told::Http(self.http_url.clone()),
             Question::Users => {
                 Told::Users(self.replica.access().users().map(User::without_tokens).collect())

@@ -9,7 +9,8 @@ use engine::engine::RoleName;
 use engine::replica::Input;
 use engine::time::Micros;
 
-/// A leader stops after this time even if the transfer has not finished.
+/// A leader stops after this time even if the transfer has not finished, plus what the distance adds to the election
+/// timeout.
 const HANDOVER_TIMEOUT: Micros = Micros::from_secs(1);
 /// The token of the transfer request; `clients` never allocates such a high slot.
 const HANDOVER: Token = Token(u64::MAX);
@@ -33,7 +34,9 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             return;
         }
         log::info!("handing leadership over before stopping");
-        self.stopping = Some(Stopping { until: now + HANDOVER_TIMEOUT });
+        self.stopping = Some(Stopping {
+            until: now + HANDOVER_TIMEOUT + self.replica.raft().distance_allowance(),
+        });
         self.step(Input::Client { token: HANDOVER, request: Request::Transfer { to: None } });
     }
 

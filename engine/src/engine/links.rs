@@ -1,0 +1,48 @@
+//! What a driver knows of the links to the other members: their round trips, and whether bytes move on them.
+//!
+//! Next: `raft::timeout` and `raft::liveness` for what follows from it.
+
+use super::Engine;
+use crate::ids::NodeId;
+use crate::state_machine::StateMachine;
+use crate::time::{Micros, Now};
+
+impl<S: StateMachine> Engine<S> {
+    /// See [`Replica::set_adaptive_timeout`](crate::replica::Replica::set_adaptive_timeout).
+    pub fn set_adaptive_timeout(&mut self, is_adaptive: bool) {
+        self.raft.set_adaptive_timeout(is_adaptive);
+    }
+
+    /// See [`Replica::note_round_trip`](crate::replica::Replica::note_round_trip).
+    pub fn note_round_trip(&mut self, now: Now, node: NodeId, round_trip: Micros) {
+        self.raft.on_round_trip(node, round_trip, now.monotonic);
+    }
+
+    /// See [`Replica::note_bytes_moving`](crate::replica::Replica::note_bytes_moving).
+    pub fn note_bytes_moving(&mut self, now: Now, node: NodeId) {
+        let membership = self.raft.membership();
+        self.moved_at.insert(node, now.monotonic);
+        self.moved_at.retain(|node, _| membership.contains(*node));
+        self.repair.wait_for(node, now.monotonic + self.patience());
+        // The turn that follows handles the outputs.
+        self.raft.on_bytes_moving(node, now.monotonic, &mut self.outputs);
+    }
+
+    pub(crate) fn bytes_moved_at(&self) -> Option<Micros> {
+        self.moved_at.values().copied().max()
+    }
+
+    /// Timekeeping has measured a round trip. One that waited behind a long message says nothing of the distance.
+    pub(super) fn on_time_round_trip(&mut self, now: Now, node: NodeId, round_trip: Micros) {
+        let asked_at = now.monotonic.since(round_trip);
+        if self.moved_at.get(&node).is_none_or(|at| *at < asked_at) {
+            self.note_round_trip(now, node, round_trip);
+        }
+    }
+
+    /// How long applying may stall before this member is unfit to lead. Also the timeout of other waits for peers, such
+    /// as a transfer request's wait for the new leader.
+    pub(super) fn patience(&self) -> Micros {
+        self.raft.election_timeout() + self.raft.election_timeout()
+    }
+}

@@ -1,0 +1,172 @@
+//! The election timeout in force, which follows the round trips to the other voters unless somebody has set it.
+//!
+//! §5.6 needs a broadcast time well below the election timeout, and only a measurement can tell what that is. Each
+//! member decides for itself, and never goes below the configured timeout. Read leases count on the configured one
+//! alone, so no measurement can make them unsafe. Next: `liveness` for what resets the timers.
+
+use super::Raft;
+use super::role::Role;
+use crate::ids::NodeId;
+use crate::limits::{ELECTION_TIMEOUT_DEFAULT, ROUND_TRIP_MAX};
+use crate::time::Micros;
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec::Vec;
+use bincode::{Decode, Encode};
+
+/// Round trips that are added to the configured timeout: enough for TCP to resend a segment twice.
+const ROUND_TRIPS_ADDED: u64 = 5;
+/// A timeout of fewer round trips is too short: a candidate needs one and a half to be heard of as the leader, and a
+/// lost segment takes another one and a half.
+const ROUND_TRIPS_MIN: u64 = 3;
+/// Round trips count in whole steps, so that a near link adds nothing and jitter changes little.
+const ROUND_TRIP_STEP: Micros = Micros::from_millis(10);
+/// A round trip is the least of this many samples, as queues and busy nodes only ever add to it.
+const SAMPLES_KEPT: usize = 8;
+
+/// A member's election timeout, and the round trips that it has to cover.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[non_exhaustive]
+pub struct TimeoutStatus {
+    /// The shortest election timeout in force.
+    pub election_timeout: Micros,
+    /// Whether it follows the round trip; otherwise somebody has set it.
+    pub is_adaptive: bool,
+    /// The measured round trip to each other voter.
+    pub round_trips: Vec<(NodeId, Micros)>,
+}
+
+impl TimeoutStatus {
+    /// The voter with the longest round trip.
+    #[must_use]
+    pub fn farthest(&self) -> Option<(NodeId, Micros)> {
+        self.round_trips.iter().copied().max_by_key(|(_, round_trip)| *round_trip)
+    }
+
+    /// If the timeout was set and is too short for the farthest voter: one that would do.
+    #[must_use]
+    pub fn needed(&self) -> Option<Micros> {
+        let (_, round_trip) = self.farthest().filter(|_| !self.is_adaptive)?;
+        let is_short = self.election_timeout.0 < counted(round_trip).0 * ROUND_TRIPS_MIN;
+        is_short.then(|| stretched(ELECTION_TIMEOUT_DEFAULT, round_trip))
+    }
+}
+
+/// What the timeout in force is made from.
+#[derive(Clone, Debug)]
+pub(super) struct Timing {
+    /// The election timeout of the settings as they were given.
+    pub(super) configured: Micros,
+    is_adaptive: bool,
+    /// The latest round trips to each member, oldest first.
+    samples: BTreeMap<NodeId, VecDeque<Micros>>,
+    /// The version of the membership that the timeout in force reflects.
+    membership_version: u64,
+}
+
+impl Timing {
+    pub(super) fn new(configured: Micros) -> Self {
+        let is_adaptive = configured == ELECTION_TIMEOUT_DEFAULT;
+        Self { configured, is_adaptive, samples: BTreeMap::new(), membership_version: 0 }
+    }
+
+    fn round_trip(&self, node: NodeId) -> Option<Micros> {
+        self.samples.get(&node)?.iter().copied().min()
+    }
+}
+
+/// As much of a round trip as counts for timeouts.
+fn counted(round_trip: Micros) -> Micros {
+    Micros(round_trip.min(ROUND_TRIP_MAX).0 / ROUND_TRIP_STEP.0 * ROUND_TRIP_STEP.0)
+}
+
+fn stretched(timeout: Micros, round_trip: Micros) -> Micros {
+    timeout + Micros(counted(round_trip).0 * ROUND_TRIPS_ADDED)
+}
+
+impl Raft {
+    /// The shortest election timeout in force.
+    #[must_use]
+    pub fn election_timeout(&self) -> Micros {
+        self.settings.election_timeout
+    }
+
+    /// What the distance to the other voters adds to the configured election timeout.
+    #[must_use]
+    pub fn distance_allowance(&self) -> Micros {
+        self.settings.election_timeout - self.timing.configured
+    }
+
+    /// The election timeout and the round trips.
+    #[must_use]
+    pub fn timeout_status(&self) -> TimeoutStatus {
+        TimeoutStatus {
+            election_timeout: self.settings.election_timeout,
+            is_adaptive: self.timing.is_adaptive,
+            round_trips: self.round_trips().collect(),
+        }
+    }
+
+    /// See [`Replica::set_adaptive_timeout`](crate::replica::Replica::set_adaptive_timeout).
+    pub fn set_adaptive_timeout(&mut self, is_adaptive: bool) {
+        self.timing.is_adaptive = is_adaptive;
+        self.settings.election_timeout = stretched(self.timing.configured, self.distance());
+    }
+
+    /// Takes a sample of the round trip to a member.
+    pub fn on_round_trip(&mut self, node: NodeId, round_trip: Micros, now: Micros) {
+        if !self.membership().contains(node) {
+            return;
+        }
+        let samples = self.timing.samples.entry(node).or_default();
+        if samples.len() == SAMPLES_KEPT {
+            samples.pop_front();
+        }
+        samples.push_back(round_trip);
+        self.adapt_timeout(now);
+    }
+
+    /// Adapts the timeout to a new membership, which may have gained or lost a far voter.
+    pub(super) fn follow_voters(&mut self, now: Micros) {
+        let (version, membership) = (self.membership_version(), &self.log.memberships().newest().1);
+        if core::mem::replace(&mut self.timing.membership_version, version) != version {
+            self.timing.samples.retain(|node, _| membership.contains(*node));
+            self.adapt_timeout(now);
+        }
+    }
+
+    /// The timeout for one member's answers. A far learner gets its time without slowing the voters' fail-over.
+    pub(super) fn timeout_for(&self, node: NodeId) -> Micros {
+        let round_trip = self.timing.round_trip(node).filter(|_| self.timing.is_adaptive);
+        let own = stretched(self.timing.configured, round_trip.unwrap_or_default());
+        own.max(self.settings.election_timeout)
+    }
+
+    /// The round trip that timers allow for; 0 if the timeout is set.
+    ///
+    /// That of the farthest voter, not of a quorum: after the leader's death the quorum may need that voter.
+    pub(super) fn distance(&self) -> Micros {
+        let longest = self.round_trips().map(|(_, round_trip)| round_trip).max();
+        counted(longest.filter(|_| self.timing.is_adaptive).unwrap_or_default())
+    }
+
+    fn round_trips(&self) -> impl Iterator<Item = (NodeId, Micros)> {
+        self.membership().voters().filter_map(|node| Some((node, self.timing.round_trip(node)?)))
+    }
+
+    fn adapt_timeout(&mut self, now: Micros) {
+        let timeout = stretched(self.timing.configured, self.distance());
+        let before = core::mem::replace(&mut self.settings.election_timeout, timeout);
+        if timeout >= before {
+            return;
+        }
+        // One slow handshake must not delay the next election by seconds.
+        let drawn = self.draw_election_deadline(now);
+        let election_at = match &mut self.role {
+            Role::Follower(role) => &mut role.election_at,
+            Role::PreCandidate(role) => &mut role.election_at,
+            Role::Candidate(role) => &mut role.election_at,
+            Role::Leader(_) => return,
+        };
+        *election_at = drawn.min(*election_at);
+    }
+}

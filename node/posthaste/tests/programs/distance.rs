@@ -1,0 +1,70 @@
+//! Nodes and clients behind links that are far and slow.
+
+use crate::support::{Cluster, assert_says, free_addresses, posthaste};
+use client::{NewMessage, ReceiveOptions};
+use engine::ids::NodeId;
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::thread;
+use std::time::Duration;
+
+/// A link takes this long for each piece, however short: a round trip of 60 ms or more, and two seconds for a megabyte.
+const PIECE_TIME: Duration = Duration::from_millis(30);
+const PIECE_BYTES: usize = 16 * 1024;
+
+fn pass_on(mut from: TcpStream, mut to: TcpStream) {
+    let mut piece = vec![0; PIECE_BYTES];
+    while let Ok(count @ 1..) = from.read(&mut piece) {
+        thread::sleep(PIECE_TIME);
+        if to.write_all(&piece[..count]).is_err() {
+            break;
+        }
+    }
+    let _ = to.shutdown(Shutdown::Both);
+}
+
+fn relay(listener: &TcpListener, node: &str) {
+    for caller in listener.incoming().map_while(Result::ok) {
+        let Ok(node) = TcpStream::connect(node) else { continue };
+        for (from, to) in [(&caller, &node), (&node, &caller)] {
+            let (from, to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
+            to.set_nodelay(true).unwrap();
+            thread::spawn(move || pass_on(from, to));
+        }
+    }
+}
+
+/// Three nodes, each of which everybody reaches through a relay.
+fn far_apart(flags: &[&str]) -> Cluster {
+    let relays = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    let addresses = relays.iter().map(|relay| relay.local_addr().unwrap().to_string());
+    let mut cluster = Cluster::init_at(addresses.collect());
+    for ((listener, listen), node) in relays.into_iter().zip(free_addresses(3)).zip(1..) {
+        cluster.start_node(NodeId(node), &[&["--listen", &listen], flags].concat());
+        thread::spawn(move || relay(&listener, &listen));
+    }
+    cluster
+}
+
+#[tokio::test]
+async fn a_megabyte_passes_links_on_which_it_takes_seconds_with_default_settings() {
+    let cluster = far_apart(&[]);
+    let client = cluster.connect().await;
+    client.send(NewMessage::to("large").body(vec![7; 1_000_000])).await.unwrap();
+    let deliveries = client.receive("large", ReceiveOptions::default()).await.unwrap();
+    assert_eq!(deliveries[0].message.body.len(), 1_000_000);
+
+    let status = client.timeout_status(NodeId(1)).await.unwrap();
+    assert!(status.is_adaptive && status.election_timeout.as_millis() >= 450, "{status:?}");
+}
+
+#[test]
+fn a_set_timeout_that_is_too_short_stays_and_is_named_by_the_log_and_the_doctor() {
+    let mut cluster = far_apart(&["--election-timeout", "150ms"]);
+    cluster
+        .process(NodeId(1))
+        .wait_for_line("election_timeout is set to 150ms, which is too short");
+    let doctor = posthaste(&["--nodes", &cluster.addresses.join(","), "doctor"]);
+    let findings = String::from_utf8(doctor.stdout).unwrap();
+    assert_says(&findings, "has election_timeout set to 150ms, too short for its round trip");
+}

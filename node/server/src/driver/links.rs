@@ -1,0 +1,94 @@
+//! Passes on to the engine what connections learn of their links, and logs what becomes of the election timeout.
+
+use super::Driver;
+use crate::log;
+use crate::ports::{ClockPort, DiskPort};
+use crate::quantities::Span;
+use crate::service::Service;
+use engine::ids::NodeId;
+use engine::time::Micros;
+use std::time::Duration;
+
+/// A timeout is logged once it has held for this long: a first sample may come from a node that was merely busy.
+const SETTLED_AFTER: Micros = Micros::from_secs(3);
+
+/// What the log has said of the election timeout.
+#[derive(Debug)]
+pub(super) struct LoggedTimeout {
+    timeout: Micros,
+    is_too_short: bool,
+    /// Since when that has been out of date.
+    outdated_since: Option<Micros>,
+}
+
+impl LoggedTimeout {
+    pub(super) fn new(timeout: Micros) -> Self {
+        Self { timeout, is_too_short: false, outdated_since: None }
+    }
+
+    /// Whether to log this state now. A change by less than a quarter is jitter.
+    fn is_news(&mut self, now: Micros, timeout: Micros, is_too_short: bool) -> bool {
+        let is_same = is_too_short == self.is_too_short
+            && timeout.0.abs_diff(self.timeout.0) < self.timeout.0 / 4;
+        if is_same {
+            self.outdated_since = None;
+            return false;
+        }
+        let is_settled = now.since(*self.outdated_since.get_or_insert(now)) >= SETTLED_AFTER;
+        if is_settled {
+            *self = Self { timeout, is_too_short, outdated_since: None };
+        }
+        is_settled
+    }
+}
+
+impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
+    pub(super) fn on_bytes_moving(&mut self, node: NodeId) {
+        self.peers.on_heard(self.now.monotonic, node);
+        self.replica.note_bytes_moving(self.now, node);
+    }
+
+    pub(super) fn on_round_trip(&mut self, node: NodeId, round_trip: Duration) {
+        let round_trip = Micros(u64::try_from(round_trip.as_micros()).unwrap_or(u64::MAX));
+        self.replica.note_round_trip(self.now, node, round_trip);
+    }
+
+    /// One line when the timeout has changed, when a set one turns out to be too short, and when it no longer is.
+    pub(super) fn watch_timeout(&mut self) {
+        let status = self.replica.raft().timeout_status();
+        let (timeout, needed) = (status.election_timeout, status.needed());
+        self.peers.set_allowance(self.replica.raft().distance_allowance());
+        let Some((node, round_trip)) = status.farthest() else { return };
+        if !self.logged_timeout.is_news(self.now.monotonic, timeout, needed.is_some()) {
+            return;
+        }
+        let (timeout, millis) = (Span(timeout), round_trip.as_millis());
+        match needed.map(Span) {
+            Some(needed) => log::warn!(
+                "election_timeout is set to {timeout}, which is too short for the round trip of {millis} ms to node \
+                 {node}: leaders will lose office, and fail-over may take long. Leave it unset, so that it follows \
+                 the round trip, or set it to {needed}"
+            ),
+            None => log::info!(
+                "the election timeout is {timeout}; the longest round trip is {millis} ms, to node {node}"
+            ),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_lasting_change_is_logged_and_only_once() {
+        let mut logged = LoggedTimeout::new(Micros::from_millis(150));
+        let mut is_news = |second, millis, is_too_short| {
+            logged.is_news(Micros::from_secs(second), Micros::from_millis(millis), is_too_short)
+        };
+        assert!(!is_news(0, 900, false) && !is_news(1, 150, false) && !is_news(4, 900, false));
+        assert!(is_news(7, 950, false));
+        assert!(!is_news(8, 900, false) && !is_news(20, 900, false));
+        assert!(!is_news(21, 950, true) && is_news(24, 950, true) && !is_news(30, 950, true));
+    }
+}
