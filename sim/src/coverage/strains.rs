@@ -9,14 +9,16 @@ pub(crate) enum Strain {
     LongCall,
     LongTransfer,
     FailOver,
+    LongTurn,
 }
 
 /// In the order of the variants.
-const NAMES: [&str; 4] = [
+const NAMES: [&str; 5] = [
     "a frame between nodes outlasts the election timeout",
     "a frame from or to a client outlasts the election timeout",
     "a snapshot outlasts the election timeout",
     "a leader is replaced over slow links",
+    "a turn takes a tenth of the election timeout",
 ];
 
 impl Coverage {

@@ -118,6 +118,10 @@ pub(super) enum Arrival {
     Call(u64, u64, Call),
     /// A client has closed its connection.
     Disconnected(u64),
+    /// Bytes of a long message move between it and another node.
+    BytesMoving(NodeId),
+    /// The round trip of a handshake with another node.
+    RoundTrip(NodeId, Micros),
     /// A disk job is done.
     Disk(JobDone),
 }
@@ -388,6 +392,8 @@ impl<S: StateMachine> Node<S> {
                 Arrival::Peer(from, message) => {
                     replica.step(now, Input::Peer { from, message }, effects)
                 }
+                Arrival::BytesMoving(peer) => replica.note_bytes_moving(now, peer),
+                Arrival::RoundTrip(peer, span) => replica.note_round_trip(now, peer, span),
                 Arrival::Disk(done) => replica.step(now, Input::Disk(done), effects),
                 Arrival::Call(client, number, call) => {
                     let token = Token(self.next_token);

@@ -10,6 +10,7 @@ use crate::oracle::Rule;
 use crate::oracle::excuses::Excuse;
 use crate::scenario::Fault;
 use crate::streams::Stream;
+use crate::trace::{Party, format};
 use engine::replica::{Effect, Replica};
 use engine::storage::disk::{Job, JobId};
 
@@ -81,6 +82,7 @@ impl<T: Subject> World<'_, T> {
         if !effects.is_empty() {
             machine.driver.idle_turns = 0;
         }
+        self.charge_work(node);
 
         // A turn is one instant: handle its applied entries before its responses.
         for effect in &effects {
@@ -110,6 +112,17 @@ impl<T: Subject> World<'_, T> {
         }
         self.schedule_deadline(node);
         Ok(())
+    }
+
+    /// Keeps a node busy for as long as its last turn costs.
+    fn charge_work(&mut self, node: u64) {
+        let machine = &mut self.nodes[slot(node)];
+        let units = machine.replica.as_ref().map_or(0, |replica| replica.turn_work().units);
+        let work_us = self.physics.work_us(units);
+        machine.driver.works_until_us = self.now_us + work_us;
+        if let Some(words) = format::long_turn(units, work_us) {
+            self.tell_plain(Party::Node(node), || words);
+        }
     }
 
     /// The process stops itself, which is allowed only after an injected disk fault.

@@ -29,6 +29,7 @@ mod stranger;
 mod tcp_faults;
 mod time_servers;
 mod watcher;
+mod work;
 mod world;
 
 use crate::history::{CommittedLog, History};

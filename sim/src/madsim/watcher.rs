@@ -3,6 +3,7 @@
 //! One for each life of a process. Next: `crate::oracle` for the rules.
 
 use super::machine::Seen;
+use super::work;
 use super::world::{Shared, World, kind};
 use crate::lockstep::clock::EPOCH_US;
 use crate::oracle::committed::{Applied, Indices};
@@ -123,7 +124,7 @@ impl Watcher {
             let machine = &world.machines[ordinal(node.0)];
             (machine.is_alive() && !machine.is_stopping()).then_some(machine.life)
         };
-        let turn = Turn { at_us: now_us, node: self.node, replica, work: 0 };
+        let turn = Turn { at_us: now_us, node: self.node, replica };
         world.timeliness.turned(&turn, life_of, world.committed.log())?;
         let is_at_index = has_applied && !replica.is_within_entry();
         if is_at_index && Digests::is_due(indices.applied, replica.machine().message_count()) {
@@ -321,6 +322,12 @@ impl Observer for Watcher {
         if world.trace.is_read() {
             self.trace_state(&mut world, now, replica);
         }
+        let units = replica.turn_work().units;
+        let work_us = world.physics.work_us(units);
+        if let Some(words) = format::long_turn(units, work_us) {
+            world.trace_step(Party::Node(self.node.0), || words);
+        }
+        work::charge(&shared, &mut world, self.node.0, work_us);
         let result = self.watch(&mut world, now, replica);
         world.judge(result);
         world.agreed = world.agreed.max(replica.agreement().level);

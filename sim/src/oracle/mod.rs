@@ -36,7 +36,7 @@
 //! | no needless election, quick fail-over | `timeliness::elections` | terms, leaders, lives |
 //! | a transfer moves at most 1.5 times its size | `timeliness::transfers` | chunks that arrive |
 //! | a member on a link with room catches up | `timeliness::catch_up` | committed log, applied indices |
-//! | no turn exceeds its ration | `timeliness` | the work of turns |
+//! | no turn exceeds its ration | `timeliness::rations` | the work of turns |
 //! | every call is served on slow links | `madsim::clients` | the client library's results |
 //! | progress after healing | `progress` | final states |
 

@@ -1,10 +1,11 @@
 //! The rules about time that physics brings: links and work make a cluster slower, and nothing else happens.
 //!
-//! They hold in gentle scenarios, in which at worst processes end and start again. Each world reports turns and
-//! arriving messages here. Next: `elections`, `transfers` and `catch_up` for the rules.
+//! That on rations always holds, the others in gentle scenarios, in which at worst processes end and start again. Each
+//! world reports turns and arriving messages here. Next: `elections`, `rations`, `transfers` and `catch_up`.
 
 mod catch_up;
 mod elections;
+mod rations;
 mod transfers;
 
 use super::Violation;
@@ -27,8 +28,6 @@ pub(crate) struct Turn<'a> {
     pub(crate) at_us: u64,
     pub(crate) node: NodeId,
     pub(crate) replica: &'a Replica<Queues>,
-    /// The units of work that it reported.
-    pub(crate) work: u64,
 }
 
 /// The state of the rules in one run.
@@ -83,10 +82,16 @@ impl Timeliness {
         life_of: impl Fn(NodeId) -> Option<u64>,
         log: &CommittedLog,
     ) -> Result<(), Violation> {
+        let Turn { at_us, node, replica } = *turn;
+        let work = replica.turn_work();
+        rations::check(at_us, node, work)?;
         if !self.is_gentle {
             return Ok(());
         }
-        let Turn { at_us, node, replica, work } = *turn;
+        let work_us = self.physics.work_us(work.units);
+        if work_us > self.election_timeout_us / 10 {
+            self.coverage.add_strain(Strain::LongTurn);
+        }
         self.follow_lives(at_us, life_of);
         while let Some(entry) = log.entry(LogIndex(self.catch_up.last_index().0 + 1)) {
             self.catch_up.committed(at_us, entry.payload.len() as u64);
@@ -100,7 +105,7 @@ impl Timeliness {
                     self.coverage.add_strain(Strain::FailOver);
                 }
             }
-            self.catch_up.applied(node, replica.applied_index(), self.physics.work_us(work));
+            self.catch_up.applied(node, replica.applied_index(), work_us);
         }
         if self.elections.is_settled() { self.catch_up.check(at_us) } else { Ok(()) }
     }

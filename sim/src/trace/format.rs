@@ -170,6 +170,13 @@ pub fn fault(fault: &Fault) -> String {
     settings.fold(name, |words, (name, value)| format!("{words} {name} {}", plain(value)))
 }
 
+/// The work of a turn, if it takes long enough to matter.
+pub(crate) fn long_turn(units: u64, work_us: u64) -> Option<What> {
+    let work_ms = work_us / 1_000;
+    (work_ms >= 10)
+        .then(|| What::Words(format!("is busy for {work_ms} ms with {units} units of work")))
+}
+
 /// A block, without its commands.
 #[must_use]
 pub fn block(bytes: &[u8]) -> String {

@@ -53,7 +53,7 @@ use peers::Payload;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use tracing::Told;
 use users::{USERS, Users};
-use wires::{Connection, Wires};
+use wires::{Connection, Crossing, Wires};
 
 /// A node counts as spinning after this many consecutive turns without input or effect. Writing a snapshot in small
 /// slices takes a few thousand.
@@ -67,6 +67,10 @@ const HEALED_DISK_LATENCY_US_MAX: u64 = 500;
 enum Own {
     /// A message arrives. It is boxed, because most events are small and all are moved.
     Packet { from: Address, to: Address, connection: Connection, payload: Box<Payload> },
+    /// A part of a long frame arrives.
+    Part(Crossing),
+    /// The sender of a long frame learns that a part has arrived.
+    PartHeard(Crossing),
     /// A time message from another node arrives.
     Time { from: u64, to: u64, message: TimeMessage },
     /// A time server's reply arrives.
@@ -173,6 +177,7 @@ impl Subject for QueueTest {
         if !was_running && let Some(replica) = &mut machine.replica {
             replica.set_time_servers(world.own.time_servers.intervals());
             world.schedule_turn(node);
+            world.shake_hands(node);
         }
         Ok(())
     }
@@ -189,6 +194,8 @@ impl Subject for QueueTest {
                     world.on_packet(from, to, *payload)?;
                 }
             }
+            Own::Part(crossing) => world.on_part(crossing),
+            Own::PartHeard(crossing) => world.on_part_heard(crossing),
             Own::Time { from, to, message } => {
                 world.hash(kind::TIME, from << 8 | to, [0, 0]);
                 if world.handshake(NodeId(from), to) {

@@ -4,7 +4,6 @@
 
 use super::actors::ADMIN;
 use super::users::USERS;
-use super::wires::SMALL_FRAME_BYTES;
 use super::{Own, QueueTest};
 use crate::coverage::State;
 use crate::lockstep::node::{Arrival, Call, Node, slot};
@@ -92,7 +91,7 @@ impl World<'_, QueueTest> {
                 TimeEffect::Send { to: NodeId(to), message } if to <= self.scenario.machines() => {
                     let arrival = self.links.time_arrival(self.now_us, node, to);
                     let ends = (Address::Node(node), Address::Node(to));
-                    let arrivals = self.carry(ends, || SMALL_FRAME_BYTES, [arrival, None]);
+                    let arrivals = self.carry(ends, None, [arrival, None]);
                     self.deliver(arrivals, Own::Time { from: node, to, message });
                 }
                 TimeEffect::AskServer { server, packet } => self.ask_server(node, server, &packet),
@@ -229,7 +228,7 @@ impl World<'_, QueueTest> {
             self.own.sent_lately.push_back((from, to, payload.clone()));
         }
         let arrivals = self.links.arrivals(self.now_us, from, to, payload.kind());
-        let arrivals = self.carry((from, to), || payload.bytes(), arrivals);
+        let arrivals = self.carry((from, to), Some(&payload), arrivals);
         self.tell_sent(from, to, &payload, arrivals);
         if let Some(connection) = self.connection(from, to) {
             self.deliver(

@@ -165,7 +165,7 @@ impl World<'_, QueueTest> {
     fn check_timeliness(&mut self, node: u64) -> Checked {
         let machine = &self.nodes[slot(node)];
         let Some(replica) = &machine.replica else { return Ok(()) };
-        let turn = Turn { at_us: self.now_us, node: machine.id, replica, work: 0 };
+        let turn = Turn { at_us: self.now_us, node: machine.id, replica };
         let life_of = |node: NodeId| {
             let machine = &self.nodes[slot(node.0)];
             machine.replica.as_ref().map(|_| machine.life)

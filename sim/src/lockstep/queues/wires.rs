@@ -1,22 +1,25 @@
 //! Links with a rate and a round trip: packets queue by their size, as on a connection.
 //!
 //! Owns one wire for each direction between two parties. It breaks with the process at either end, and what is on it is
-//! lost. Next: `network` for the fates of packets, which come on top.
+//! lost. Stands in for the server, which tells a replica of round trips and of bytes that move.
+//! Next: `network` for the fates of packets, which come on top.
 
-use super::QueueTest;
 use super::peers::Payload;
+use super::{Own, QueueTest};
 use crate::lockstep::network::Arrivals;
-use crate::lockstep::node::{Call, slot};
+use crate::lockstep::node::{Arrival, Call, slot};
 use crate::lockstep::world::World;
 use crate::scenario::GROUP;
-use crate::scenario::tape::Address;
+use crate::scenario::tape::{Address, Kind};
 use crate::wire::Wire;
 use bytes::BytesMut;
+use engine::ids::NodeId;
+use engine::time::Micros;
 use engine::wire::{client, peer};
 use std::collections::BTreeMap;
 
 /// The size of a frame that has no body or block, in bytes.
-pub(super) const SMALL_FRAME_BYTES: u64 = 48;
+const SMALL_FRAME_BYTES: u64 = 48;
 
 /// Tells the connections between two parties apart: the sum of the lives of their processes.
 pub(super) type Connection = u64;
@@ -24,9 +27,19 @@ pub(super) type Connection = u64;
 /// The wires by sender and receiver, each with its connection.
 pub(super) type Wires = BTreeMap<(Address, Address), (Connection, Wire)>;
 
+/// A long frame on its way between two nodes.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Crossing {
+    from: u64,
+    to: u64,
+    connection: Connection,
+    /// When its last byte arrives.
+    ends_us: u64,
+}
+
 impl Payload {
     /// The size of its frame.
-    pub(super) fn bytes(&self) -> u64 {
+    fn bytes(&self) -> u64 {
         let mut frame = BytesMut::new();
         match self {
             Self::Peer(message) => peer::write_message(&mut frame, GROUP, message),
@@ -60,11 +73,11 @@ impl World<'_, QueueTest> {
         machines.map(|machine| machine.replica.as_ref().map(|_| machine.life)).sum()
     }
 
-    /// Delays the arrivals of a frame by its sender's work and by its time on the wire.
+    /// Delays the arrivals of a frame by its sender's work and by its time on the wire. A frame about the time has no payload.
     pub(super) fn carry(
         &mut self,
         (from, to): (Address, Address),
-        bytes: impl FnOnce() -> u64,
+        payload: Option<&Payload>,
         arrivals: Arrivals,
     ) -> Arrivals {
         if !self.physics.is_on() || arrivals == [None, None] {
@@ -80,10 +93,64 @@ impl World<'_, QueueTest> {
             if std::mem::replace(known, connection) != connection {
                 *wire = Wire::default();
             }
-            let busy_us = link.busy_us(bytes());
+            let busy_us = link.busy_us(payload.map_or(SMALL_FRAME_BYTES, Payload::bytes));
             last_us = wire.carry(last_us, busy_us).end + link.way_us();
+            let has_tail = matches!(
+                payload.map(Payload::kind),
+                Some(Kind::Append | Kind::Snapshot | Kind::Fetched)
+            );
+            if let Some((from, to)) = sender.zip(receiver).filter(|_| has_tail) {
+                self.schedule_part(
+                    last_us - busy_us,
+                    Crossing { from, to, connection, ends_us: last_us },
+                );
+            }
             self.own.timeliness.carried(sender.and(receiver).is_some(), busy_us);
         }
         arrivals.map(|span_us| Some(span_us? + last_us - self.now_us))
+    }
+
+    /// Schedules the part that arrives a heartbeat interval after `since_us`, unless the frame is whole by then.
+    fn schedule_part(&mut self, since_us: u64, crossing: Crossing) {
+        let at_us = since_us + self.scenario.engine.heartbeat_interval_ms * 1_000;
+        if at_us < crossing.ends_us {
+            self.after(at_us - self.now_us, Own::Part(crossing));
+        }
+    }
+
+    pub(super) fn on_part(&mut self, crossing: Crossing) {
+        let Crossing { from, to, connection, .. } = crossing;
+        if self.hear_bytes(from, to, connection) && self.node(to).is_running() {
+            let way_us = self.physics.link(to, Some(from)).map_or(0, |link| link.way_us());
+            self.after(way_us, Own::PartHeard(crossing));
+        }
+        self.schedule_part(self.now_us, crossing);
+    }
+
+    pub(super) fn on_part_heard(&mut self, Crossing { from, to, connection, .. }: Crossing) {
+        self.hear_bytes(to, from, connection);
+    }
+
+    /// Returns whether the bytes reach the node.
+    fn hear_bytes(&mut self, from: u64, to: u64, connection: Connection) -> bool {
+        let ends = (Address::Node(from), Address::Node(to));
+        let is_up =
+            self.links.is_up(ends.0, ends.1) && self.connection(ends.0, ends.1) == Some(connection);
+        if is_up {
+            self.arrive(to, Arrival::BytesMoving(NodeId(from)));
+        }
+        is_up
+    }
+
+    /// A node that has started and the running ones measure their round trips.
+    pub(super) fn shake_hands(&mut self, node: u64) {
+        for other in 1..=self.scenario.machines() {
+            let Some(link) = self.physics.link(node, Some(other)) else { continue };
+            if self.node(other).replica.is_some() {
+                let round_trip = Micros(link.round_trip_us);
+                self.arrive(node, Arrival::RoundTrip(NodeId(other), round_trip));
+                self.arrive(other, Arrival::RoundTrip(NodeId(node), round_trip));
+            }
+        }
     }
 }

@@ -3,6 +3,7 @@
 //! Links are scaled down with the messages, so that runs stay short: 100 kB at 64 kB/s take as long as 1 MiB at
 //! 5 Mbit/s. Clients offer less than the links can carry, so that nothing has an excuse to fail.
 
+use crate::bounds;
 use crate::scenario::{
     Admin, Blow, DiskSettings, EngineSettings, Fault, Mix, Network, Scenario, Streams, TimedFault,
     Turns, Workload,
@@ -19,6 +20,22 @@ const BYTES_PER_SECOND_MIN: u64 = 32_000;
 const MESSAGE_OVERHEAD_BYTES: u64 = 500;
 /// Time that is added for healing, in which links stay as slow as they were.
 const HEALING_MS: u64 = 60_000;
+/// What a unit of work takes on a real processor, in nanoseconds.
+const REAL_UNIT_NS: u64 = 150;
+/// The bounds that keep a turn short.
+const RATIONS: [&str; 11] = [
+    "APPLY_BYTES_PER_TURN",
+    "APPLY_WORK_PER_TURN",
+    "DROPS_PER_ENTRY_MAX",
+    "ENDINGS_PER_ENTRY_MAX",
+    "EXPIRIES_PER_ADVANCE_MAX",
+    "FORGET_PER_ADVANCE_MIN",
+    "FORGOTTEN_PER_ENTRY_MAX",
+    "FREED_PER_STEP_MAX",
+    "KEPT_PER_PURGE_MAX",
+    "MOVES_PER_ENTRY_MAX",
+    "WEIGHED_AT_ONCE_MAX",
+];
 
 /// Whether a seed draws physics.
 pub(in crate::scenario) fn has_physics(seed: u64) -> bool {
@@ -36,10 +53,11 @@ impl Scenario {
             return self;
         }
         let stream = &mut Stream::new(self.seed, "physics");
-        match stream.weighted(&[3, 2, 2, 3]) {
+        match stream.weighted(&[3, 2, 2, 2, 3]) {
             0 => self.draw_large_messages(stream),
             1 => self.draw_fail_overs(stream),
             2 => self.draw_late_member(stream),
+            3 => self.draw_backlogs(stream),
             _ => self.draw_beside_faults(stream),
         }
         if stream.one_in(2) {
@@ -107,6 +125,26 @@ impl Scenario {
         workload.pause_us = workload.clients * stream.pick(&[35_000, 60_000]);
     }
 
+    /// Work is so dear that a backlog of hundreds stands for one of a million. It is leased, purged and caught up with.
+    fn draw_backlogs(&mut self, stream: &mut Stream) {
+        self.make_gentle(stream);
+        self.add_work_price(stream.pick(&[300, 1_000, 1_000]));
+        self.engine.snapshot_log_bytes = self.engine.snapshot_log_bytes.max(64_000);
+        let workload = &mut self.workload;
+        let percent = workload.mix.operations_percent().min(30);
+        workload.mix = Mix { send: 200, lease: 100, purge: 1, ..Mix::default() };
+        workload.mix.set_operations_percent(percent);
+        (workload.queues, workload.body_bytes_max) = (1, 16);
+        (workload.send_messages_max, workload.receive_max) = (30, 30);
+        (workload.lease_ms_max, workload.request_timeout_ms) = (10_000, 5_000);
+        workload.pause_us = 25_000 * workload.clients;
+        if stream.one_in(3) {
+            let (node, back_ms) = (stream.between(1, self.nodes), self.faults_ms * 2 / 3);
+            self.faults.push(TimedFault { at_ms: 1_000, fault: Fault::Kill { node } });
+            self.faults.push(TimedFault { at_ms: back_ms, fault: Fault::Restart { node } });
+        }
+    }
+
     /// The seed's own faults, on links that have room for its workload.
     fn draw_beside_faults(&mut self, stream: &mut Stream) {
         let (engine, usual) = (&mut self.engine, EngineSettings::default());
@@ -127,6 +165,9 @@ impl Scenario {
         if stream.one_in(2) {
             let round_trip_ms = stream.pick(&[0, 20, 60]);
             self.add_condition(Fault::ClientLinks { round_trip_ms, bytes_per_second });
+        }
+        if stream.one_in(3) {
+            self.add_work_price(30);
         }
     }
 
@@ -158,6 +199,15 @@ impl Scenario {
         let round_trip_ms = draw_round_trip_ms(stream);
         let node = stream.one_in(3).then(|| stream.between(1, self.nodes));
         self.add_condition(Fault::PeerLinks { round_trip_ms, bytes_per_second, node });
+    }
+
+    /// Makes work `factor` times as dear as it is, and the rations as many times smaller.
+    fn add_work_price(&mut self, factor: u64) {
+        self.add_condition(Fault::WorkPrice { unit_ns: factor * REAL_UNIT_NS });
+        for name in RATIONS {
+            let bound = bounds::named(name).expect("each ration is a bound");
+            self.lower(name, (bound.default / factor).max(bound.lowest));
+        }
     }
 
     fn add_condition(&mut self, fault: Fault) {

@@ -1,0 +1,49 @@
+//! Work takes time: a node stands still for as long as its turns have cost, with all its connections.
+//!
+//! madsim cannot slow a task down, so the node's host is paused. Next: `watcher`, which charges the turns.
+
+use super::hosts::Subnet;
+use super::machine::Process;
+use super::world::{Shared, World};
+use crate::real_nodes::pause::pause_us;
+use madsim::runtime::Handle;
+use madsim::task::NodeId as Host;
+
+/// Less is carried over to the next turn, in microseconds.
+const PAUSE_US_MIN: u64 = 500;
+
+/// Charges the node whose task is running with work.
+pub(super) fn charge(shared: &Shared, world: &mut World, node: u64, work_us: u64) {
+    let machine = world.machine(node);
+    machine.work_owed_us += work_us;
+    if machine.work_owed_us < PAUSE_US_MIN || std::mem::replace(&mut machine.is_working, true) {
+        return;
+    }
+    let (life, host, handle) = (machine.life, madsim::plugin::node(), Handle::current());
+    // The timer needs a host that no fault touches.
+    let timer = *world.work_timer.get_or_insert_with(|| Subnet::Visitors.host(4, "work").id());
+    let timer = handle.get_node(timer).expect("hosts are never removed");
+    timer.spawn(resume_when_done(shared.clone(), (node, life), host));
+    handle.pause(host);
+}
+
+async fn resume_when_done(shared: Shared, (node, life): (u64, u64), host: Host) {
+    loop {
+        let owed_us = {
+            let mut world = shared.lock();
+            let machine = world.machine(node);
+            if machine.life != life {
+                return;
+            }
+            if machine.work_owed_us == 0 {
+                machine.is_working = false;
+                if machine.process == Process::Running {
+                    Handle::current().resume(host);
+                }
+                return;
+            }
+            std::mem::take(&mut machine.work_owed_us)
+        };
+        pause_us(owed_us).await;
+    }
+}

@@ -1,0 +1,33 @@
+//! No turn exceeds its ration: beyond the work that a bound of its own allows, it does at most what
+//! [`engine::work::turn_ration`] says.
+
+use crate::oracle::{Rule, Violation};
+use engine::ids::NodeId;
+use engine::work::{Work, turn_ration};
+
+pub(super) fn check(at_us: u64, node: NodeId, work: Work) -> Result<(), Violation> {
+    if work.units <= work.max() {
+        return Ok(());
+    }
+    let explanation = format!(
+        "a turn of node {node} did {} units of work; bounds allow {} of them, and the ration for the rest is {}",
+        work.units,
+        work.allowed,
+        turn_ration()
+    );
+    Err(Violation::new(Rule::Ration, at_us, explanation))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn work_beyond_what_is_allowed_and_rationed_is_noticed() {
+        let mut work = Work::bounded(100);
+        work.units += turn_ration();
+        assert_eq!(check(0, NodeId(1), work), Ok(()));
+        work.units += 1;
+        assert_eq!(check(0, NodeId(1), work).map_err(|it| it.rule), Err(Rule::Ration));
+    }
+}
