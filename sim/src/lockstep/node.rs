@@ -269,7 +269,7 @@ impl<S: StateMachine> Node<S> {
         match Replica::open(config, machine, self.clock.now(now_us), &mut self.drive.disk) {
             Ok(mut replica) => {
                 replica.note_level(self.id, scenario.level(self.id, self.life));
-                replica.set_adaptive_timeout(false);
+                replica.set_adaptive_timeout(scenario.has_adaptive_timeout());
                 self.role = (RoleName::Follower, replica.raft().term());
                 let membership = Arc::new(replica.raft().membership().clone());
                 self.seen.memberships = [membership.clone(), membership];

@@ -91,6 +91,13 @@ impl Scenario {
         physics
     }
 
+    /// Whether the lockstep world lets the election timeout follow the round trip, as a server does if nobody sets it.
+    pub(crate) fn has_adaptive_timeout(&self) -> bool {
+        let is_set =
+            self.engine.election_timeout_ms != EngineSettings::default().election_timeout_ms;
+        self.physics().is_on() && !is_set
+    }
+
     /// Whether there is physics, and at worst processes end and start again. Only then can a cluster be held to times.
     pub(crate) fn is_gentle(&self) -> bool {
         let is_restart = |fault: &Fault| {
