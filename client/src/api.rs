@@ -6,7 +6,9 @@
 use crate::connection::ROUND_TRIPS_ALLOWED;
 use crate::driver::{Driver, Ports, Published};
 use crate::entropy::Entropy;
-use crate::error::{CallError, ConnectError, Rejected, closed, invalid, no_entropy, unexpected};
+use crate::error::{
+    CallError, ConnectError, Rejected, closed, full_or_unexpected, invalid, no_entropy, unexpected,
+};
 use crate::handover::{Answered, Ask, BODIES_WEIGHT, Caller, CommandCall, Payload};
 use crate::members::{Changed, Members};
 use crate::message::{
@@ -238,7 +240,7 @@ impl Client {
         match self.apply(Command::Send { messages }, bytes).await? {
             Reply::SentOne(sent) => Ok(vec![sent]),
             Reply::SentMany(sent) => Ok(sent),
-            other => Err(unexpected(&other)),
+            other => Err(full_or_unexpected(&other)),
         }
     }
 
@@ -425,7 +427,7 @@ impl Client {
         let bytes = name_bytes + RETENTION_BYTES_MAX;
         match self.apply(command, bytes).await? {
             Reply::Configured => Ok(()),
-            other => Err(unexpected(&other)),
+            other => Err(full_or_unexpected(&other)),
         }
     }
 
@@ -602,7 +604,7 @@ pub(crate) fn millis(span: Duration) -> u64 {
 fn read_sent(reply: Reply) -> Result<Sent, CallError> {
     match reply {
         Reply::SentOne(sent) => Ok(sent),
-        other => Err(unexpected(&other)),
+        other => Err(full_or_unexpected(&other)),
     }
 }
 

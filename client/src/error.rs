@@ -3,11 +3,13 @@
 //! There are two cases, because callers react in two ways: after [`Rejected`] nothing happened and nothing will; after
 //! [`Unknown`] the caller must check the outcome or retry idempotently.
 
+use crate::compat::{full_in, rejected_as_full};
 use engine::access::Denied;
 use engine::api::{Shortage, TransferError};
 use engine::ids::LogIndex;
-use engine::queue::Invalid;
+use engine::queue::{Invalid, Outcome, Reply};
 use engine::raft::ChangeError;
+use engine::usage::Full;
 use std::fmt;
 use std::time::Duration;
 use thiserror::Error;
@@ -37,6 +39,13 @@ impl CallError {
         }
     }
 
+    /// What is full, if the call was rejected because the cluster or the queue has no room for it. It may succeed later.
+    #[must_use]
+    pub fn full(&self) -> Option<Full> {
+        let Self::Rejected(Rejected::Malformed { reason }) = self else { return None };
+        full_in(reason)
+    }
+
     /// What the caller can do next, as a sentence without a full stop.
     #[must_use]
     pub fn remedy(&self) -> &'static str {
@@ -48,9 +57,10 @@ impl CallError {
 }
 
 fn words_of_malformed(reason: &str) -> String {
-    match Denied::of_text(reason) {
-        Some(denied) => denied.reason,
-        None => format!("the leader could not read the request: {reason}"),
+    match (Denied::of_text(reason), full_in(reason)) {
+        (Some(denied), _) => denied.reason,
+        (None, Some(full)) => full.to_string(),
+        (None, None) => format!("the leader could not read the request: {reason}"),
     }
 }
 
@@ -68,7 +78,8 @@ pub enum Rejected {
         /// The size limit of a block, in bytes.
         max: usize,
     },
-    /// A node could not parse the request, or the user lacks the right; [`CallError::denied`] distinguishes the two.
+    /// A node could not parse the request, the user lacks the right, or the cluster is full; [`CallError::denied`] and
+    /// [`CallError::full`] tell which.
     #[error("{}", words_of_malformed(reason))]
     Malformed {
         /// The reason given by the node.
@@ -126,7 +137,10 @@ impl Rejected {
             Self::Malformed { reason } if Denied::of_text(reason).is_some() => {
                 "`posthaste whoami` shows what this user may do"
             }
-            Self::Malformed { .. } => "check that client and nodes are of compatible versions",
+            Self::Malformed { reason } => match full_in(reason) {
+                Some(full) => full.usage.pool.remedy(),
+                None => "check that client and nodes are of compatible versions",
+            },
             Self::Deadline { .. } => {
                 "check with `posthaste nodes` that a majority of the nodes runs, then call again"
             }
@@ -236,6 +250,14 @@ pub(crate) fn closed(_: oneshot::error::RecvError) -> CallError {
 
 pub(crate) fn invalid(invalid: Invalid) -> CallError {
     Rejected::Invalid(invalid).into()
+}
+
+/// The error in the reply to a command that adds to the state, if it is not the usual one.
+pub(crate) fn full_or_unexpected(reply: &Reply) -> CallError {
+    match Outcome::of(reply) {
+        Some(Outcome::Full(full)) => rejected_as_full(&full).into(),
+        _ => unexpected(reply),
+    }
 }
 
 pub(crate) fn unexpected(reply: &impl fmt::Debug) -> CallError {

@@ -36,6 +36,7 @@ compile_error!(
 
 mod api;
 mod backup;
+mod compat;
 mod connection;
 mod driver;
 mod entropy;
@@ -70,6 +71,7 @@ pub use engine::queue::{
     Accepted, Description, GROUP_HEADER, Lease, Precondition, QueueSettings, ReceiveMode, Redrive,
     RedriveState, Refusal, Retention, SendOptions, Settled, Settlement, Skipped,
 };
+pub use engine::usage::{Full, Pool, PoolUse, QueueUse, Usage};
 pub use error::{CallError, ConnectError, Rejected, Unknown};
 pub use freshness::{Read, ReadFrom};
 pub use machine::{MachineAnswer, MachineClient, MachineError};

@@ -15,6 +15,7 @@ use engine::queue::Receipt;
 use engine::raft::TimeoutStatus;
 use engine::time::Micros;
 use engine::timekeeping::TimeStatus;
+use engine::usage::Usage;
 use engine::wire::operator::{Holder, Question, Told};
 use std::fmt::Debug;
 use std::time::Duration;
@@ -54,6 +55,25 @@ impl Client {
             Told::Agreement(status) => Ok(*status),
             other => Err(OperateError::unexpected(&other)),
         }
+    }
+
+    /// Each pool against its bound, as the leader sees it. Needs the right to observe.
+    ///
+    /// # Errors
+    /// See [`CallError`]. Also, the leader's release may be too old.
+    pub async fn usage(&self) -> Result<Usage, OperateError> {
+        match self.told(Question::Usage, None).await? {
+            Told::Usage(usage) => Ok(*usage),
+            other => Err(OperateError::unexpected(&other)),
+        }
+    }
+
+    /// Sets the bound on the bytes of state, from 64 KiB to 128 GiB. With `None` it follows the members' memory again.
+    ///
+    /// # Errors
+    /// As [`change_settings`](Self::change_settings).
+    pub async fn set_state_bytes_max(&self, bytes: Option<u64>) -> Result<Changed, OperateError> {
+        self.done(Question::Ask(Ask::StateBytesMax(bytes))).await
     }
 
     /// The cluster time, its error bound, each member's claim, and the accuracy of message stamps.

@@ -14,8 +14,9 @@ use engine::limits;
 use engine::queue::{
     Accepted, Action, CallId, CallOptions, Description, Detail, GROUP_HEADER, Handout, Held,
     Inquiry, Invalid, Lease, Message, Operation, Outcome, Precondition, QueueSettings, ReceiveMode,
-    Redrive, RedriveState, Refusal, Reply, SendOptions, Settled, Settlement,
+    Redrive, Refusal, Reply, SendOptions, Settled, Settlement,
 };
+use engine::usage::Full;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -44,6 +45,9 @@ pub enum QueueError {
         /// The reason.
         refusal: Refusal,
     },
+    /// The cluster or the queue has no room for what the call would add. Nothing has changed, and it may succeed later.
+    #[error("{0}; {remedy}", remedy = .0.usage.pool.remedy())]
+    Full(Box<Full>),
     /// A value is too long or empty. Nothing has changed.
     #[error("{what}: {found}; it must be 1 to {max}")]
     Bounds {
@@ -151,6 +155,14 @@ impl Queue {
         self
     }
 
+    /// The same queue for a [`set`](Self::set) that removes its share; see [`CallOptions::clears_share`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn clearing_share(mut self, clears_share: bool) -> Self {
+        self.options.clears_share = clears_share;
+        self
+    }
+
     /// Creates the queue; refused if it exists.
     pub async fn create(&self, settings: QueueSettings) -> Result<(), QueueError> {
         check_labels(&settings)?;
@@ -159,13 +171,11 @@ impl Queue {
 
     /// Reads the queue's counters and settings, linearizably; refused if it does not exist.
     pub async fn describe(&self) -> Result<Description, QueueError> {
-        let described = self.describe_by(Inquiry::Describe { queue: self.name.clone() }).await?;
-        // Few queues have details, and a cluster below level 8 cannot be asked for them.
-        if described.redrives.iter().all(|redrive| redrive.state == RedriveState::Completed) {
-            return Ok(described);
-        }
         match self.describe_by(Inquiry::DescribeInDetail { queue: self.name.clone() }).await {
-            Err(QueueError::TooOld) => Ok(described),
+            // A cluster below level 8 has no details.
+            Err(QueueError::TooOld) => {
+                self.describe_by(Inquiry::Describe { queue: self.name.clone() }).await
+            }
             detailed => detailed,
         }
     }
@@ -185,8 +195,13 @@ impl Queue {
             return Err(unexpected(&outcome).into());
         };
         for detail in details {
-            if let Detail::Skipped(skipped) = detail {
-                description.redrive_skipped.push(skipped);
+            match detail {
+                Detail::Skipped(skipped) => description.redrive_skipped.push(skipped),
+                Detail::Usage { bytes, share_bytes } => {
+                    description.state_bytes = Some(bytes);
+                    description.settings.share_bytes = share_bytes;
+                }
+                _ => {}
             }
         }
         Ok(*description)
@@ -202,7 +217,8 @@ impl Queue {
         }
     }
 
-    /// Replaces all settings; refused if the queue does not exist.
+    /// Replaces all settings; refused if the queue does not exist. A share stays if `settings` has none: only
+    /// [`update`](Self::update) removes it.
     pub async fn set(&self, settings: QueueSettings) -> Result<(), QueueError> {
         check_labels(&settings)?;
         self.perform(Action::Update(Box::new(settings))).await.map(drop)
@@ -219,8 +235,10 @@ impl Queue {
             if matches!(self.precondition, Precondition::Revision(own) if own != revision) {
                 return Err(self.refused(Refusal::Changed));
             }
+            let had_share = settings.share_bytes.is_some();
             change(&mut settings);
             let unchanged = self.clone().provided(Precondition::Revision(revision));
+            let unchanged = unchanged.clearing_share(had_share && settings.share_bytes.is_none());
             match unchanged.set(settings.clone()).await {
                 Err(QueueError::Refused { refusal: Refusal::Changed, .. })
                     // Reading again does not move the point in the log.
@@ -460,6 +478,7 @@ impl Queue {
     fn outcome(&self, reply: Reply) -> Result<(Outcome, Vec<Detail>), QueueError> {
         match (Outcome::with_details_of(&reply), reply) {
             (Some((Outcome::Refused(refusal), _)), _) => Err(self.refused(refusal)),
+            (Some((Outcome::Full(full), _)), _) => Err(QueueError::Full(full)),
             (Some(outcome), _) => Ok(outcome),
             (None, Reply::Invalid(why)) => Err(invalid(why).into()),
             (None, other) => Err(unexpected(&other).into()),

@@ -15,7 +15,7 @@
 //! | 5 | the state records from which entry senders are verified |
 //! | 6 | a queue keeps its waiting room after it has returned to log order |
 //! | 7 | operations on queues: delays, groups, keys, late settlement, settings, deletion, redrive |
-//! | 8 | calls that are safe to repeat or to arrive late; returned deliveries; the sources of dead letters; watches can be taken back |
+//! | 8 | calls that are safe to repeat or to arrive late; returned deliveries; the sources of dead letters; watches can be taken back; a bound on the state, and shares |
 //!
 //! Owns the values. Next: `crate::engine::agreement` for when the level is raised, `wire::operator` for the related
 //! requests.
@@ -25,6 +25,9 @@ use crate::ids::{LogIndex, NodeId};
 use crate::limits::{self, Limits};
 use crate::record::EntryKind;
 use alloc::vec::Vec;
+use bincode::de::Decoder;
+use bincode::enc::Encoder;
+use bincode::error::{DecodeError, EncodeError};
 use bincode::{Decode, Encode};
 use core::ops::RangeInclusive;
 
@@ -132,8 +135,24 @@ pub struct OutOfRange {
     pub max: u64,
 }
 
-/// What the members agree on, as of an entry of the log.
+/// The bound on the bytes of state; see [`usage`](crate::usage).
+#[doc(hidden)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]
+#[non_exhaustive]
+pub struct StateBound {
+    /// At this many bytes, what would add to the state is refused.
+    pub bytes_max: u64,
+    /// Whether an operator has set it. Otherwise it follows the members' memory.
+    pub is_set: bool,
+}
+
+impl StateBound {
+    /// What holds below [`LEVEL_CALLS`].
+    const NONE: Self = Self { bytes_max: u64::MAX, is_set: false };
+}
+
+/// What the members agree on, as of an entry of the log.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[non_exhaustive]
 pub struct Agreement {
     /// The level that all members speak.
@@ -144,7 +163,44 @@ pub struct Agreement {
     pub settings: ReplicatedSettings,
     /// A random secret of the members, from which the queues derive the masks of their ids.
     pub(crate) id_secret: u64,
+    /// Not part of an [`AgreementStatus`]; clients ask for the [`Usage`](crate::usage::Usage).
+    #[doc(hidden)]
+    pub state: StateBound,
 }
+
+/// The fields that every level encodes, and all that clients are told.
+type Released = (u16, LogIndex, ReplicatedSettings, u64);
+
+impl Agreement {
+    fn released(&self) -> Released {
+        (self.level, self.since, self.settings, self.id_secret)
+    }
+
+    fn of_released((level, since, settings, id_secret): Released) -> Self {
+        Self { level, since, settings, id_secret, state: StateBound::NONE }
+    }
+}
+
+impl Encode for Agreement {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        self.released().encode(encoder)?;
+        let has_bound = (LEVEL_CALLS..=LEVEL_MAX).contains(&self.level);
+        if has_bound { self.state.encode(encoder) } else { Ok(()) }
+    }
+}
+
+impl<Context> Decode<Context> for Agreement {
+    fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        let mut agreement = Self::of_released(Decode::decode(decoder)?);
+        // The rest of a newer build's agreement is unknown; its level is enough to refuse it.
+        if (LEVEL_CALLS..=LEVEL_MAX).contains(&agreement.level) {
+            agreement.state = Decode::decode(decoder)?;
+        }
+        Ok(agreement)
+    }
+}
+
+bincode::impl_borrow_decode!(Agreement);
 
 /// First byte of the payload of an entry of [`EntryKind::Space`] that holds an [`Agreement`]. Builds of level 1 report
 /// the unknown version and stop: they must not skip the entry.
@@ -156,7 +212,8 @@ impl Agreement {
     #[must_use]
     pub fn newest(limits: &Limits) -> Self {
         let settings = ReplicatedSettings::of(limits);
-        Self { level: LEVEL_MAX, since: LogIndex(1), settings, id_secret: 200 }
+        let state = StateBound { bytes_max: limits::bounds::STATE_BYTES_MAX.get(), is_set: false };
+        Self { level: LEVEL_MAX, since: LogIndex(1), settings, id_secret: 200, state }
     }
 
     /// Appends the payload of the entry that holds this agreement.
@@ -175,8 +232,7 @@ impl Agreement {
 
     /// The initial agreement: level 1, with this node's own settings.
     pub(crate) fn of_release(limits: &Limits) -> Self {
-        let settings = ReplicatedSettings::of(limits);
-        Self { level: LEVEL_MIN, since: LogIndex::ZERO, settings, id_secret: 0 }
+        Self::of_released((LEVEL_MIN, LogIndex::ZERO, ReplicatedSettings::of(limits), 0))
     }
 }
 
@@ -193,7 +249,7 @@ pub struct MemberLevel {
 }
 
 /// A member's view of the agreement, for operators.
-#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct AgreementStatus {
     /// The agreement in force.
@@ -203,6 +259,21 @@ pub struct AgreementStatus {
     /// The level of each member. Only the leader knows which are reachable.
     pub members: Vec<MemberLevel>,
 }
+
+impl Encode for AgreementStatus {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        (self.agreement.released(), self.level_max, &self.members).encode(encoder)
+    }
+}
+
+impl<Context> Decode<Context> for AgreementStatus {
+    fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        let (released, level_max, members) = Decode::decode(decoder)?;
+        Ok(Self { agreement: Agreement::of_released(released), level_max, members })
+    }
+}
+
+bincode::impl_borrow_decode!(AgreementStatus);
 
 impl AgreementStatus {
     /// The members that block the next level, because they are unreachable or too old.

@@ -65,6 +65,9 @@ pub enum Ask {
     },
     /// Change users, or what they may do. Ends with [`Response::Changed`].
     Access(AccessChange),
+    /// Set the bound on the bytes of state, from 64 KiB to 128 GiB; with `None` it follows the members' memory. Since
+    /// level 8. Ends with [`Response::Changed`].
+    StateBytesMax(Option<u64>),
 }
 
 /// Why an [`Ask`] was refused, possibly only for now. Nothing has changed.

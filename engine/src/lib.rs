@@ -36,6 +36,7 @@ pub mod storage;
 pub mod time;
 mod time_claim;
 pub mod timekeeping;
+pub mod usage;
 pub mod wire;
 #[doc(hidden)]
 pub mod work;

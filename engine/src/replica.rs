@@ -301,6 +301,18 @@ impl<S: StateMachine> Replica<S> {
         self.engine.note_level(node, level);
     }
 
+    /// Records the bytes of memory that a member may use. Call it for this member before its first turn, and for a peer
+    /// whenever it tells. From level 8 on a leader bounds the state by the smallest, unless an operator has set a bound.
+    pub fn note_memory(&mut self, node: NodeId, bytes: u64) {
+        self.engine.note_memory(node, bytes);
+    }
+
+    /// Each pool against its bound, as of the last applied entry.
+    #[must_use]
+    pub fn usage(&self) -> crate::usage::Usage {
+        self.engine.usage()
+    }
+
     /// Reports that a connection from a member has ended, after its last message. A dead leader is then replaced before
     /// the election timeout. Optional, and safe whether or not the member is alive.
     pub fn note_disconnected(&mut self, now: Now, node: NodeId) {

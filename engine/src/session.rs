@@ -13,6 +13,7 @@ use crate::hlc::Hlc;
 use crate::ids::{Sequence, SessionId, UserId};
 use crate::limits::{self, Limits, bounds};
 use crate::state_machine::{RestoreError, SnapshotReader};
+use crate::usage::weight;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use hashbrown::HashTable;
@@ -38,6 +39,8 @@ pub struct Session<R> {
     expected: Sequence,
     /// The replies to the sequences just below `expected`, without gaps.
     replies: VecDeque<R>,
+    /// How many of them are in [`Sessions::replies_len`].
+    counted: usize,
     /// The next less recently active session, or [`NONE`].
     older: Number,
     /// The next more recently active session; in a free slot, the next free slot.
@@ -49,7 +52,17 @@ pub struct Session<R> {
 impl<R: Clone> Session<R> {
     fn new(id: SessionId, owner: UserId, active_at: Hlc) -> Self {
         let (expected, replies) = (Sequence(1), VecDeque::new());
-        Self { id, owner, active_at, expected, replies, older: NONE, newer: NONE, rank: NONE }
+        Self {
+            id,
+            owner,
+            active_at,
+            expected,
+            replies,
+            counted: 0,
+            older: NONE,
+            newer: NONE,
+            rank: NONE,
+        }
     }
 
     /// The session's id, which is never reused.
@@ -149,6 +162,8 @@ pub struct Sessions<R> {
     id_last: SessionId,
     idle_millis_max: u64,
     sessions_max: usize,
+    /// The replies of all sessions, as last counted.
+    replies_len: usize,
     snapshot: Option<Writing<R>>,
 }
 
@@ -218,6 +233,7 @@ impl<R: Clone> Sessions<R> {
             id_last: SessionId::ZERO,
             idle_millis_max: limits.dedup_window_millis,
             sessions_max: limits.sessions_max.clamp(1, limits::SESSIONS_MAX),
+            replies_len: 0,
             snapshot: None,
         }
     }
@@ -265,6 +281,20 @@ impl<R: Clone> Sessions<R> {
         let slots = &self.slots;
         self.table.insert_unique(hash(id), number, |number| hash(slots[*number as usize].id));
         self.link(number);
+        self.count_latest();
+    }
+
+    /// Counts the replies of the session that was last touched, once its block is applied.
+    pub(crate) fn count_latest(&mut self) {
+        if let Some(session) = self.slots.get_mut(self.most_recent as usize) {
+            self.replies_len = self.replies_len - session.counted + session.replies.len();
+            session.counted = session.replies.len();
+        }
+    }
+
+    /// What the sessions and their replies count in the bytes of state.
+    pub(crate) fn state_bytes(&self) -> u64 {
+        self.len() as u64 * weight::SESSION + self.replies_len as u64 * weight::REPLY
     }
 
     /// Closes a session and returns whether it was open.
@@ -550,6 +580,7 @@ impl<R: Clone> Sessions<R> {
         let found = self.table.find_entry(hash(id), |other| *other == number);
         found.expect("an open session is in the table").remove();
         let session = &mut self.slots[number as usize];
+        self.replies_len -= core::mem::take(&mut session.counted);
         session.replies = VecDeque::new();
         session.newer = self.free;
         self.free = number;

@@ -103,6 +103,7 @@ use crate::access::{Denied, User};
 use crate::agreement::Agreement;
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Position, Term};
+use crate::usage::Usage;
 use crate::work::Work;
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
@@ -178,6 +179,14 @@ pub trait StateMachine {
     fn grows(&self, command: &[u8]) -> bool {
         false
     }
+
+    /// The sessions weigh this many bytes of state. Called for every entry, before its commands.
+    #[doc(hidden)]
+    fn note_sessions(&mut self, bytes: u64) {}
+
+    /// Adds the machine's pools to a report, given what the sessions weigh now.
+    #[doc(hidden)]
+    fn usage(&self, sessions_bytes: u64, usage: &mut Usage) {}
 
     /// Checks that a user of a secured cluster may issue this command. Called on the leader before the command enters
     /// the log, never when it is applied.

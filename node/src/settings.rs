@@ -6,12 +6,14 @@
 
 mod gathered;
 mod http;
+mod memory;
 mod ranges;
 mod security;
 mod time;
 
 pub use gathered::Gathered;
 pub use http::HttpSettings;
+pub use memory::MemorySettings;
 pub use security::SecuritySettings;
 #[doc(inline)]
 pub use server::quantities::{self, Drift, Size, Span};

@@ -7,6 +7,7 @@ use engine::api::{Ask, AskError, Response};
 use engine::ids::NodeId;
 use engine::limits::Limits;
 use engine::time::Micros;
+use engine::usage::Pool;
 use sim::history::CommittedEntry;
 use sim::lockstep::run_traced;
 use sim::scenario::Scenario;
@@ -165,4 +166,41 @@ fn some_simulated_clusters_are_upgraded_while_they_run() {
         }
     }
     assert!(late > 3 && never > 3, "{late} were upgraded amid their work, and {never} never");
+}
+
+#[test]
+fn the_bound_on_the_state_follows_the_smallest_member_unless_an_operator_sets_it() {
+    const MIB: u64 = 1 << 20;
+    let mut cluster = agreed(9, small_limits());
+    let tell = |cluster: &mut Cluster, node, bytes| {
+        (1..=3).for_each(|to| cluster.member(to).replica.note_memory(NodeId(node), bytes));
+    };
+    let expect = |cluster: &mut Cluster, bytes| {
+        cluster.wait(Micros::from_secs(1));
+        let bounds = cluster.nodes.replicas().map(|it| it.usage().pool(Pool::State).unwrap().max);
+        assert_eq!(Vec::from_iter(bounds), [bytes; 3]);
+    };
+    tell(&mut cluster, 1, 400 * MIB);
+    tell(&mut cluster, 2, 800 * MIB);
+    expect(&mut cluster, 100 * MIB);
+    tell(&mut cluster, 1, 1_600 * MIB);
+    // Node 3 may be the smallest.
+    expect(&mut cluster, 100 * MIB);
+    tell(&mut cluster, 3, 1_600 * MIB);
+    expect(&mut cluster, 200 * MIB);
+
+    let refused = cluster.agree(&Ask::StateBytesMax(Some(1))).unwrap_err();
+    assert!(matches!(refused, AskError::OutOfRange(_)), "{refused}");
+    cluster.agree(&Ask::StateBytesMax(Some(500 * MIB))).unwrap();
+    cluster.agree(&window(60)).unwrap();
+    expect(&mut cluster, 500 * MIB);
+    assert!(cluster.member(1).replica.usage().too_small().eq([(NodeId(2), 800 * MIB)]));
+    cluster.agree(&Ask::StateBytesMax(None)).unwrap();
+    expect(&mut cluster, 200 * MIB);
+
+    // A new leader that has heard from nobody keeps it.
+    cluster.send(0..50);
+    (1..=3).for_each(|node| cluster.crash(node));
+    cluster.send(50..51);
+    expect(&mut cluster, 200 * MIB);
 }

@@ -1,6 +1,7 @@
 //! The promises of operations on queues, one case each. Random mixes are compared with the reference model elsewhere.
 
 mod calls;
+mod full;
 mod lasting;
 
 use engine::agreement::{LEVEL_MAX, LEVEL_OPERATIONS};

@@ -1,12 +1,15 @@
 //! Admission: whether this member can serve a request now, and which module does.
 //!
-//! Owns the bounds on waiting requests. Next: `propose` for commands, `read` for queries.
+//! Owns the bounds on waiting requests. Watches wait for long, so they have bounds of their own.
+//! Next: `propose` for commands, `read` for queries.
 
 use super::{Effect, Effects, Engine};
 use crate::access::Who;
 use crate::api::{Ask, AskError, Bounded, Rejection, Request, Response, Token};
+use crate::limits::bounds::{REQUESTS_MAX, WATCHES_MAX};
 use crate::state_machine::StateMachine;
 use crate::time::Now;
+use crate::usage::{Pool, PoolUse};
 
 impl<S: StateMachine> Engine<S> {
     pub(super) fn on_request(
@@ -51,6 +54,7 @@ impl<S: StateMachine> Engine<S> {
         match ask {
             Ask::Settings(change) => self.change_settings(now, token, change),
             Ask::Move { node, address } => self.move_member(now, token, *node, address),
+            Ask::StateBytesMax(bytes) => self.set_state_bound(now, token, *bytes),
             Ask::Access(change) => self.change_access(now, token, change),
         }
     }
@@ -59,9 +63,8 @@ impl<S: StateMachine> Engine<S> {
     fn admit(&self, request: &Request) -> Result<(), Rejection> {
         match request {
             Request::Propose(_) | Request::Change(_) => self.check_may_append()?,
-            Request::Query(_) | Request::Watch { .. } | Request::Transfer { .. } => {
-                self.check_leads()?
-            }
+            Request::Query(_) | Request::Transfer { .. } => self.check_leads()?,
+            Request::Watch { .. } => return self.check_leads().and_then(|()| self.check_watches()),
             Request::QueryHere(_) | Request::QueryStale(_) | Request::Backup(_) => {}
         }
         self.check_room()
@@ -79,11 +82,33 @@ impl<S: StateMachine> Engine<S> {
     }
 
     pub(super) fn check_room(&self) -> Result<(), Rejection> {
-        if self.waiting_requests() >= self.limits.waiting_requests_max {
+        if REQUESTS_MAX.note_if(self.requests().is_full()) {
             return Err(self.busy());
         }
         // Answers that wait for the disk count as well.
-        let used = self.reads.waiting_bytes() as u64 + self.bodies.waiting_bytes();
+        self.check_bytes(self.reads.waiting_bytes() as u64 + self.bodies.waiting_bytes())
+    }
+
+    fn check_watches(&self) -> Result<(), Rejection> {
+        let watches = self.watches();
+        if WATCHES_MAX.note_if(watches.is_full()) {
+            return Err(too_many(watches));
+        }
+        self.check_bytes(self.reads.watches_bytes() as u64)
+    }
+
+    pub(super) fn watches(&self) -> PoolUse {
+        let max = WATCHES_MAX.get().min(self.limits.waiting_requests_max as u64);
+        PoolUse::new(Pool::Watches, self.reads.watches_len() as u64, max)
+    }
+
+    pub(super) fn requests(&self) -> PoolUse {
+        let max = REQUESTS_MAX.get().min(self.limits.waiting_requests_max as u64);
+        let used = self.waiting_requests() - self.reads.watches_len();
+        PoolUse::new(Pool::Requests, used as u64, max)
+    }
+
+    fn check_bytes(&self, used: u64) -> Result<(), Rejection> {
         let max = self.limits.waiting_bytes_max as u64;
         if used >= max {
             return Err(Rejection::Full { what: Bounded::WaitingBytes, used, max });
@@ -102,8 +127,10 @@ impl<S: StateMachine> Engine<S> {
 
     /// A rejection that makes the client retry shortly.
     pub(super) fn busy(&self) -> Rejection {
-        let (used, max) = (self.waiting_requests(), self.limits.waiting_requests_max);
-        let (used, max) = (used as u64, max as u64);
-        Rejection::Full { what: Bounded::WaitingRequests, used, max }
+        too_many(self.requests())
     }
+}
+
+fn too_many(PoolUse { used, max, .. }: PoolUse) -> Rejection {
+    Rejection::Full { what: Bounded::WaitingRequests, used, max }
 }

@@ -99,6 +99,7 @@ impl<S: StateMachine> Engine<S> {
         if self.agreeing.own_level > Some(self.agreeing.agreed.level) {
             self.raise_level(now);
         }
+        self.append_state_bound(now);
     }
 
     #[cold]
@@ -116,7 +117,8 @@ impl<S: StateMachine> Engine<S> {
             return;
         }
         let since = self.raft.next_index();
-        let mut next = Agreement { level, since, ..self.agreeing.agreed };
+        let mut next =
+            Agreement { level, since, state: self.state_bound(level), ..self.agreeing.agreed };
         if next.id_secret == 0 {
             next.id_secret = self.raft.mint().max(1);
         }

@@ -161,6 +161,7 @@ impl<S: StateMachine> Engine<S> {
             }
         }
         self.machine.advance(index, hlc);
+        self.machine.note_sessions(self.sessions.state_bytes());
         self.turn.applying.add(self.machine.take_work());
         true
     }
@@ -318,6 +319,7 @@ impl<S: StateMachine> Engine<S> {
             done += 1;
             progress.commands += 1;
         }
+        self.sessions.count_latest();
         Some(results)
     }
 

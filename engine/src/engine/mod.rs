@@ -12,6 +12,7 @@
 //! | a short log | `snapshots`, `referenced`, `reclaim`, `relocation` |
 //! | missing entries | `repair`, `repair_server`, `repair_count` |
 //! | clocks, disks and links | `stamping`, `fitness`, `space`, `links` |
+//! | memory | `memory` |
 
 mod access;
 mod admit;
@@ -27,6 +28,7 @@ mod index_set;
 mod io;
 mod links;
 mod lookahead;
+mod memory;
 mod propose;
 mod read;
 mod reclaim;
@@ -105,6 +107,8 @@ pub struct Engine<S: StateMachine> {
     accessing: AccessState,
     /// When a long message to or from each member last moved.
     moved_at: BTreeMap<NodeId, Micros>,
+    /// The bytes of memory that each member last reported.
+    memory: BTreeMap<NodeId, u64>,
     applying: Applying<S::Reply>,
     turn: Turn,
     /// Counts the engine's own loops.
@@ -192,6 +196,7 @@ impl<S: StateMachine> Engine<S> {
             agreeing: AgreementState::new(&config.limits),
             accessing: AccessState::default(),
             moved_at: BTreeMap::new(),
+            memory: BTreeMap::new(),
             applying: Applying::default(),
             turn: Turn::default(),
             work: Meter::default(),

@@ -44,8 +44,10 @@ pub(super) struct ReadQueue {
     /// Unanswered queries with their callers. Also denied requests, until this member's state is confirmed to be
     /// current.
     queries: BTreeMap<Token, (Who, Request)>,
-    /// Total size of the queries and watches.
+    /// Total size of the queries.
     bytes: usize,
+    /// Total size of the watches.
+    watches_bytes: usize,
     /// Confirmed queries with their read indices, which never decrease.
     pub(super) confirmed: VecDeque<(LogIndex, Token)>,
     /// Stale queries that came within an entry, or when the turn's ration was spent.
@@ -83,7 +85,15 @@ impl ReadQueue {
         !self.confirmed.is_empty() || !self.deferred.is_empty()
     }
 
-    /// Bytes of queries and watches that wait.
+    pub(super) fn watches_len(&self) -> usize {
+        self.watches.len()
+    }
+
+    pub(super) fn watches_bytes(&self) -> usize {
+        self.watches_bytes
+    }
+
+    /// Bytes of queries that wait.
     pub(super) fn waiting_bytes(&self) -> usize {
         self.bytes
     }
@@ -103,13 +113,13 @@ impl ReadQueue {
     fn add_watch(&mut self, token: Token, watch: Watch) {
         self.watchers.entry(watch.key).or_default().push_back(token);
         self.deadlines.insert((watch.until, token));
-        self.bytes += watch.query.len();
+        self.watches_bytes += watch.query.len();
         self.watches.insert(token, watch);
     }
 
     pub(super) fn remove_watch(&mut self, token: Token) {
         let Some(Watch { key, until, query }) = self.watches.remove(&token) else { return };
-        self.bytes -= query.len();
+        self.watches_bytes -= query.len();
         self.deadlines.remove(&(until, token));
         if let Some(tokens) = self.watchers.get_mut(&key) {
             // Usually a short search: the woken or oldest watcher is at the front.
@@ -180,7 +190,7 @@ impl ReadQueue {
         self.looks.clear();
         self.woken.clear();
         for (token, watch) in core::mem::take(&mut self.watches) {
-            self.bytes -= watch.query.len();
+            self.watches_bytes -= watch.query.len();
             effects.push(Effect::Respond { token, response: not_leader(leader) });
         }
     }

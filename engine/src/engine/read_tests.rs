@@ -170,3 +170,15 @@ fn a_transfer_that_replaces_another_is_not_refused_with_it() {
     assert_eq!(alone.answers, [Response::Rejected(replaced)]);
     assert_eq!(alone.engine.waiting_requests(), 1);
 }
+
+#[test]
+fn waiting_receivers_have_a_bound_of_their_own_and_block_no_send() {
+    let mut alone = Alone::new();
+    alone.engine.limits.waiting_requests_max = 3;
+    alone.engine.limits.waiting_bytes_max = 12;
+    (1..=4).for_each(|token| alone.watch(token));
+    let refused = alone.answers.pop();
+    assert!(matches!(refused, Some(Response::Rejected(Rejection::Full { used: 3, max: 3, .. }))));
+    alone.send();
+    assert_eq!(alone.woken, [1]);
+}

@@ -84,6 +84,7 @@ impl Queues {
     pub(super) fn purge_as_of(&mut self, line: u32, as_of: LogIndex) -> u64 {
         let history = &mut self.lines[line as usize].history;
         history.keys_purged = history.keys_purged.max(as_of);
+        self.key_owners.note_purged(self.lines[line as usize].life.key_scope);
         let end = place_before(as_of.next());
         for line in [line].into_iter().chain(self.lines[line as usize].room) {
             self.purged_so_far += self.empty_before(line, end);

@@ -10,6 +10,7 @@ use super::machine::Queues;
 use super::protocol::operation::CallId;
 use super::protocol::outcome::{Outcome, Refusal, Settled};
 use super::protocol::reply::Delivered;
+use crate::encoding;
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, Position};
 use crate::limits;
@@ -17,7 +18,7 @@ use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 
 /// A call that has taken effect. Part of the snapshot format.
-#[derive(Debug, Encode, Decode)]
+#[derive(Clone, Debug, Encode, Decode)]
 pub(super) struct CallRecord {
     key: ScopedKey,
     end: End,
@@ -25,7 +26,7 @@ pub(super) struct CallRecord {
 }
 
 /// A receive that has leased messages. Part of the snapshot format.
-#[derive(Debug, Encode, Decode)]
+#[derive(Clone, Debug, Encode, Decode)]
 pub(super) struct ReceiveRecord {
     key: ScopedKey,
     end: End,
@@ -41,6 +42,10 @@ impl Record for CallRecord {
     fn end(&self) -> End {
         self.end
     }
+
+    fn write(&self, _: bool, out: &mut Vec<u8>) {
+        encoding::encode_into(self, out);
+    }
 }
 
 impl Record for ReceiveRecord {
@@ -52,8 +57,12 @@ impl Record for ReceiveRecord {
         self.end
     }
 
-    fn weight(&self) -> usize {
-        self.positions.len()
+    fn write(&self, _: bool, out: &mut Vec<u8>) {
+        encoding::encode_into(self, out);
+    }
+
+    fn weight(&self) -> u64 {
+        self.positions.len() as u64
     }
 }
 
@@ -65,8 +74,8 @@ pub(super) struct Calls {
 }
 
 impl Calls {
-    pub(super) fn new(max: usize) -> Self {
-        Self { done: Expiring::new(max), receives: Expiring::new(max) }
+    pub(super) fn new() -> Self {
+        Self { done: Expiring::new(), receives: Expiring::new() }
     }
 }
 
@@ -88,13 +97,15 @@ impl Queues {
             Outcome::Settled(all) if !all.contains(&Settled::Done) => return,
             Outcome::Settled(_) | Outcome::Done => 0,
             Outcome::Refused(_)
+            | Outcome::Full(_)
             | Outcome::Sent(_)
             | Outcome::Received { .. }
             | Outcome::Described(_)
             | Outcome::Leases(_) => unreachable!("no such call is remembered"),
         };
         let end = (self.now.after_millis(self.dedup.window_millis()), position);
-        self.calls.done.remember(CallRecord { key, end, result }, self.now);
+        self.calls.done.displace(key, self.now);
+        self.calls.done.insert(CallRecord { key, end, result });
     }
 
     /// Remembers the receive at `position` in the log, if it has leased messages.
@@ -103,7 +114,8 @@ impl Queues {
             let end = (self.now.after_millis(limits::RECEIVE_REPEAT_MILLIS), position);
             let positions = handed.deliveries.iter().map(|it| it.position).collect();
             let record = ReceiveRecord { key, end, token: handed.token, positions };
-            self.calls.receives.remember(record, self.now);
+            self.calls.receives.displace(key, self.now);
+            self.calls.receives.insert(record);
         }
     }
 
@@ -132,57 +144,5 @@ impl Queues {
             handed.moved.extend(self.messages.moved_to(slot).map(|place| (at, place)));
         }
         handed
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::super::protocol::command::{Command, ReceiveMode};
-    use super::super::protocol::operation::{Action, CallOptions, Operation};
-    use super::*;
-    use crate::agreement::Agreement;
-    use crate::host::Feeder;
-    use crate::ids::LogIndex;
-    use crate::limits::Limits;
-    use crate::queue::tests::{encoded, message};
-    use crate::state_machine::StateMachine;
-
-    /// Queues that remember three calls, and three messages of receives.
-    fn small() -> Feeder<Queues> {
-        let mut queues = Queues::new(&Limits::default());
-        queues.agree(LogIndex(1), &Agreement::newest(&Limits::default()));
-        queues.calls = Calls::new(3);
-        Feeder::new(queues)
-    }
-
-    fn call(feeder: &mut Feeder<Queues>, id: u8, action: Action) -> Outcome {
-        let options = CallOptions { once: Some(CallId([id; 16])), ..CallOptions::default() };
-        let mut bytes = Vec::new();
-        Operation::new("q", action).with(options).encode_into(&mut bytes);
-        feeder.begin_entry(feeder.context.log_time.after_millis(1));
-        Outcome::of(&feeder.apply(&bytes)).expect("an outcome")
-    }
-
-    #[test]
-    fn at_the_bound_the_oldest_call_is_forgotten_and_the_new_one_takes_effect() {
-        let feeder = &mut small();
-        (1..=4).for_each(|id| assert_eq!(call(feeder, id, Action::Purge), Outcome::Removed(0)));
-        let repeated = Outcome::Refused(Refusal::Repeated { result: 0 });
-        (2..=4).for_each(|id| assert_eq!(call(feeder, id, Action::Purge), repeated));
-        assert_eq!(call(feeder, 1, Action::Purge), Outcome::Removed(0));
-        assert_eq!(feeder.machine.counts_of_calls(), [3, 0]);
-    }
-
-    #[test]
-    fn receives_count_against_the_bound_with_all_their_messages() {
-        let feeder = &mut small();
-        feeder.begin_entry(Hlc::from_millis(1));
-        feeder.apply(&encoded(&Command::Send { messages: (0..4).map(message).collect() }));
-        let mut count = |id| {
-            let receive = Action::Receive { max: 2, mode: ReceiveMode::Lease { millis: 1_000 } };
-            let Outcome::Received { handouts, .. } = call(feeder, id, receive) else { return 9 };
-            handouts.len()
-        };
-        assert_eq!([1, 1, 2, 2, 1].map(&mut count), [2, 2, 2, 2, 0]);
     }
 }

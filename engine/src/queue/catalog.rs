@@ -44,6 +44,8 @@ pub(super) struct Catalog {
     rooms: BTreeMap<Arc<str>, u32>,
     /// The named destinations of running redrives, each with the line that the messages come from.
     destinations: BTreeSet<(String, u32)>,
+    /// Queues that have a share.
+    pub(super) shares: u64,
     /// The last revision or id of a redrive.
     pub(super) serial_last: u64,
     endings: BTreeSet<Timer>,
@@ -158,6 +160,7 @@ impl Queues {
     pub(super) fn change_life(&mut self, number: u32, change: impl FnOnce(&mut Life)) {
         let (Line { name, life, groups, .. }, catalog) =
             (&mut self.lines[number as usize], &mut self.catalog);
+        self.accounts.mark(number);
         let destination = |life: &Life| Some((life.running_redrive()?.to.clone()?, number));
         let (before, was_deleted) = (timers(life, number), life.is_deleted);
         if let Some(destination) = destination(life) {
@@ -187,11 +190,19 @@ impl Queues {
         }
     }
 
-    /// Replaces a queue's settings.
+    fn set_share(&mut self, line: u32, share_bytes: Option<u64>) {
+        let share = &mut self.lines[line as usize].history.share_bytes;
+        self.catalog.shares -= u64::from(share.is_some());
+        self.catalog.shares += u64::from(share_bytes.is_some());
+        *share = share_bytes;
+    }
+
+    /// Replaces a queue's settings. Its share stays unless they have one or `clears_share`: older clients know of none.
     pub(super) fn update(
         &mut self,
         number: u32,
         mut settings: QueueSettings,
+        clears_share: bool,
     ) -> Result<Outcome, Refusal> {
         let line = &self.lines[number as usize];
         if settings.grouped != line.life.is_grouped() && !self.is_empty(number) {
@@ -206,6 +217,9 @@ impl Queues {
         };
         if self.has_calls && was_paused && !settings.paused {
             self.lines[number as usize].history.resumed = (self.now, self.place_next);
+        }
+        if clears_share || settings.share_bytes.is_some() {
+            self.set_share(number, settings.share_bytes.take());
         }
         self.set_limits(number, retention, dead_letter);
         self.change_life(number, |life| life.settings = Some(Arc::new(settings)));
@@ -299,6 +313,8 @@ impl Queues {
         let room = self.find_queue(&room_of(&self.lines[number as usize].name));
         let count = self.empty_line(number) + room.map_or(0, |room| self.delete_queue(room));
         self.set_limits(number, Retention::default(), None);
+        self.set_share(number, None);
+        self.end_keys(number);
         self.change_life(number, |life| *life = Life::deleted());
         let line = &mut self.lines[number as usize];
         if self.has_calls {

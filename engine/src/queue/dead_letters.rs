@@ -89,6 +89,8 @@ impl Queues {
         self.messages.forget_queue(number);
         let wait = self.messages[number].clone();
         self.lines[wait.queue as usize].unlink(&mut self.messages, number, &wait);
+        self.accounts.mark(wait.queue);
+        self.accounts.mark(to);
         self.place_next.offset += 1;
         self.unindex_letter(number, &wait);
         self.messages.become_letter(number, to, letter);

@@ -1,15 +1,16 @@
 //! Deduplication by id: a message that is sent twice arrives once.
 //!
 //! Owns the table from keys to messages, and the expiry of ids. An id is known while its message is in a queue, and for
-//! at least the dedup window after its send. The exception: if too many ids of removed messages are remembered, the
-//! oldest are forgotten early. Never iterates the table; its hash is the same on every node.
+//! at least the dedup window after its send. The exception, below level 8: if too many ids of removed messages are
+//! remembered, the oldest are forgotten early. Never iterates the table; its hash is the same on every node.
 //! Next: `keys` for how keys are derived, `execute` for the caller.
 
+use super::expiring::PATIENCE_MILLIS;
 use super::id_expiry::IdExpiry;
 use super::keys::Key;
 use super::messages::{Messages, SlotNo, State};
 use super::table::{Table, fold};
-use crate::agreement::ReplicatedSettings;
+use crate::agreement::{Agreement, LEVEL_CALLS};
 use crate::hlc::Hlc;
 use crate::limits::PREFETCH_MAX;
 use crate::limits::bounds::FORGET_PER_ADVANCE_MIN;
@@ -60,9 +61,10 @@ impl Dedup {
     }
 
     /// Applies new limits. Ids that are already forgotten stay forgotten.
-    pub(super) fn limit(&mut self, settings: &ReplicatedSettings) {
+    pub(super) fn limit(&mut self, Agreement { level, settings, .. }: &Agreement) {
         self.window_millis = settings.dedup_window_millis;
-        self.gone_max = settings.remembered_ids_max;
+        // From this level on, `admit` refuses sends instead.
+        self.gone_max = if *level >= LEVEL_CALLS { u64::MAX } else { settings.remembered_ids_max };
         self.none_is_over_until = Hlc::ZERO;
     }
 
@@ -122,8 +124,17 @@ impl Dedup {
     /// Takes a message that is neither in a queue nor remembered out of the table.
     pub(super) fn remove(&mut self, messages: &Messages, number: SlotNo) {
         let key = HashedKey::new(messages.key(number));
-        let found = self.table.find_entry(key.hash, |other| *other == number);
-        found.expect("every number is in the table").remove();
+        let rehash = |number: &SlotNo| HashedKey::new(messages.key(*number)).hash;
+        let found = self.table.remove(key.hash, |other| *other == number, rehash);
+        found.expect("every number is in the table");
+    }
+
+    /// When an entry is needed to forget ids; never while the next command's entry can forget them all.
+    #[inline]
+    pub(super) fn deadline(&self, messages: &Messages) -> Option<Hlc> {
+        let is_large = self.remembered.len() > FORGET_PER_ADVANCE_MIN.get();
+        let oldest = is_large.then(|| self.remembered.first())??;
+        Some(messages.stamp(oldest).after_millis(self.window_millis + PATIENCE_MILLIS))
     }
 
     /// The maximum number of ids to forget in this step. `gone` counts remembered ids of removed messages.

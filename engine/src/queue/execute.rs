@@ -12,6 +12,7 @@ use super::protocol::codec::{CommandView, Items, Messages as SentMessages, SentV
 use super::protocol::command::{Held, ReceiveMode};
 use super::protocol::operation::SendOptions;
 use super::protocol::operation_codec::{OperationView, TAG_OPERATION};
+use super::protocol::outcome::Outcome;
 use super::protocol::reply::{Delivered, Invalid, Receipt, Reply, Sent};
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, MessageId, Position};
@@ -91,6 +92,9 @@ impl Queues {
     }
 
     fn send(&mut self, context: CommandContext, sent: &SentMessages<'_>) -> Reply {
+        if let Err(full) = self.admit_send(sent.iter().map(|sent| (sent, None)), false) {
+            return Outcome::Full(full).wrapped();
+        }
         // The usual send is read once.
         if sent.count == 1
             && let Some(sent) = sent.first()
@@ -154,6 +158,7 @@ impl Queues {
         options: Option<&SendOptions>,
     ) {
         self.touch(line);
+        self.accounts.mark(line);
         if let Some(group) = options.and_then(|options| options.group.as_deref()) {
             self.name_group(number, group);
         }
@@ -224,6 +229,8 @@ impl Queues {
             before_delivery(self, number);
             deliveries.push(self.deliver(line, number, mode, token, until));
         }
+        let returned = &mut self.lines[line as usize].history.returned;
+        *returned = returned.saturating_sub(deliveries.len() as u64);
         Handed { token, until, deliveries, moved }
     }
 

@@ -1,6 +1,6 @@
 //! A table of records that each end at a time of their own, and that a snapshot can read while it changes.
 //!
-//! Owns lookup, expiry and the bound. A record costs about 250 bytes. Next: `send_keys` and `calls`, which use it.
+//! Owns lookup and expiry; `admit` keeps the bounds. A record costs about 250 bytes. Next: `send_keys` and `calls`, which use it.
 
 use super::table::Table;
 use crate::hlc::Hlc;
@@ -8,18 +8,24 @@ use crate::ids::Position;
 use crate::limits::bounds::FORGOTTEN_PER_ENTRY_MAX;
 use crate::work::Meter;
 use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
 use core::ops::Bound;
+
+/// Ended records wait this long for a command, before an entry is appended for them alone.
+pub(super) const PATIENCE_MILLIS: u64 = 1_000;
 
 /// A keyed 128-bit hash of what a client chose, and of its scope.
 pub(super) type ScopedKey = [u64; 2];
 /// When a record ends, and the position in the log that made it. Later records have greater positions.
 pub(super) type End = (Hlc, Position);
 
-pub(super) trait Record {
+pub(super) trait Record: Clone {
     fn key(&self) -> ScopedKey;
     fn end(&self) -> End;
+    /// Appends the fields that the level has, for snapshots and digests.
+    fn write(&self, has_calls: bool, out: &mut Vec<u8>);
     /// What it counts against the table's bound.
-    fn weight(&self) -> usize {
+    fn weight(&self) -> u64 {
         1
     }
 }
@@ -29,8 +35,7 @@ pub(super) struct Expiring<R> {
     records: BTreeMap<End, R>,
     /// Allocated for the first record.
     ends: Option<Table<(ScopedKey, End)>>,
-    weight: usize,
-    weight_max: usize,
+    weight: u64,
     /// The greatest position of any record.
     newest: Position,
     /// While a snapshot is open: `newest` at its start, and the records up to there that have ended since.
@@ -38,9 +43,15 @@ pub(super) struct Expiring<R> {
 }
 
 impl<R: Record> Expiring<R> {
-    pub(super) fn new(weight_max: usize) -> Self {
+    pub(super) fn new() -> Self {
         let newest = Position::default();
-        Self { records: BTreeMap::new(), ends: None, weight: 0, weight_max, newest, frozen: None }
+        Self { records: BTreeMap::new(), ends: None, weight: 0, newest, frozen: None }
+    }
+
+    /// The weight of all records, ended or not.
+    #[inline]
+    pub(super) fn weight(&self) -> u64 {
+        self.weight
     }
 
     fn end_of(&self, key: ScopedKey) -> Option<End> {
@@ -52,18 +63,20 @@ impl<R: Record> Expiring<R> {
         self.records.get(&self.end_of(key).filter(|(until, _)| *until > now)?)
     }
 
-    /// Adds a record in the place of any with its key. At the bound, those that would end first are forgotten.
-    pub(super) fn remember(&mut self, record: R, now: Hlc) {
-        let ended = self.records.keys().next().copied().filter(|(until, _)| *until <= now);
-        if let Some(end) = self.end_of(record.key()).or(ended) {
-            self.remove(end);
-        }
-        while self.weight + record.weight() > self.weight_max
-            && let Some(&end) = self.records.keys().next()
-        {
-            self.remove(end);
-        }
-        self.insert(record);
+    /// Before a record with this key is added: removes the one that has the key, or else one that has ended. So freeing
+    /// keeps up with adding.
+    pub(super) fn displace(&mut self, key: ScopedKey, now: Hlc) -> Option<R> {
+        let end = self.end_of(key).or(self.first_end().filter(|(until, _)| *until <= now))?;
+        Some(self.remove(end))
+    }
+
+    /// Removes the record that would end first.
+    pub(super) fn take_first(&mut self) -> Option<R> {
+        Some(self.remove(self.first_end()?))
+    }
+
+    fn first_end(&self) -> Option<End> {
+        self.records.first_key_value().map(|(end, _)| *end)
     }
 
     /// Adds a record, unless its key or its end is taken. Returns whether it did.
@@ -79,30 +92,39 @@ impl<R: Record> Expiring<R> {
         true
     }
 
-    fn remove(&mut self, end: End) {
+    pub(super) fn remove(&mut self, end: End) -> R {
         let record = self.records.remove(&end).expect("each end has its record");
         let ends = self.ends.as_mut().expect("there is a record");
-        let found = ends.find_entry(record.key()[0], |(key, _)| *key == record.key());
-        found.expect("each record is in the table").remove();
+        let key = record.key();
+        let found = ends.remove(key[0], |(other, _)| *other == key, |(key, _)| key[0]);
+        found.expect("each record is in the table");
         self.weight -= record.weight();
         if let Some((newest, ended)) = &mut self.frozen
             && end.1 <= *newest
         {
-            ended.insert(end, record);
+            ended.insert(end, record.clone());
+        }
+        record
+    }
+
+    /// Frees some records whose windows have ended, and passes each to `then`.
+    #[inline]
+    pub(super) fn forget_ended(&mut self, now: Hlc, work: &Meter, mut then: impl FnMut(R)) {
+        let mut forgotten = 0;
+        while let Some(end) = self.first_end().filter(|(until, _)| *until <= now)
+            && !FORGOTTEN_PER_ENTRY_MAX.is_reached_by(forgotten)
+        {
+            then(self.remove(end));
+            work.charge_rationed(1, 1);
+            forgotten += 1;
         }
     }
 
-    /// Frees some records whose windows have ended.
+    /// When an entry is needed to free records; never while the next command's entry can free them all.
     #[inline]
-    pub(super) fn forget_ended(&mut self, now: Hlc, work: &Meter) {
-        let mut count = 0;
-        while let Some(&end) = self.records.keys().next().filter(|end| end.0 <= now)
-            && !FORGOTTEN_PER_ENTRY_MAX.is_reached_by(count)
-        {
-            self.remove(end);
-            work.charge_rationed(1, u64::from(count < FORGOTTEN_PER_ENTRY_MAX.get()));
-            count += 1;
-        }
+    pub(super) fn deadline(&self) -> Option<Hlc> {
+        let is_large = self.records.len() > FORGOTTEN_PER_ENTRY_MAX.get();
+        Some(is_large.then(|| self.first_end())??.0.after_millis(PATIENCE_MILLIS))
     }
 
     /// The records in the order of their ends.

@@ -2,6 +2,7 @@
 //!
 //! Owns no state; walks that of `machine`. Slow on purpose: tests and simulations call it.
 
+use super::expiring::Record;
 use super::extras::Extras;
 use super::keys::{Key, PerQueue};
 use super::line::{Line, watch_key};
@@ -42,6 +43,7 @@ impl Queues {
         assert!(held == self.leases.len() as u64, "held_is_leased_or_delayed");
         self.check_remembered(past_window);
         self.check_excess();
+        self.check_accounts();
         self.check_catalog(self.check_keys());
         self.messages.check_lapsed();
     }
@@ -96,7 +98,10 @@ impl Queues {
         }
         if self.has_operations {
             hashed.take(self.counters_of_operations());
-            self.send_keys.records().for_each(|record| hashed.take_encoded(record));
+            for record in self.send_keys.records() {
+                hashed.take([]);
+                record.write(self.has_calls, &mut hashed.bytes);
+            }
         }
         if self.has_calls {
             hashed.take_encoded(&self.deletions);

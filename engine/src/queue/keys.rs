@@ -173,14 +173,21 @@ impl Queues {
     fn find_repeated_among_plain(&self, sent: &SentView<'_>) -> Option<SlotNo> {
         let queue = core::str::from_utf8(sent.to).expect("parsing checked UTF-8");
         let own = HashedKey::new(self.keys.mask(queue).key(sent.id()));
-        if self.dedup.find(&self.messages, own).is_some() {
+        if self.dedup.find(&self.messages, own).is_some_and(|it| !self.is_void(it)) {
             return None;
         }
         let line = self.find_queue(queue);
         let is_repeated = |number: &SlotNo| {
             self.queued(*number).is_none_or(|wait| wait.is_letter() || Some(wait.queue) == line)
         };
-        self.find_plain(sent.id()).filter(is_repeated)
+        self.find_plain(sent.id()).filter(|it| !self.is_void(*it)).filter(is_repeated)
+    }
+
+    /// Whether a send to `queue` would store nothing, because of its id. Ids must be per queue.
+    pub(super) fn knows_id(&self, queue: &str, sent: &SentView<'_>) -> bool {
+        let key = HashedKey::new(self.keys.mask(queue).key(sent.id()));
+        let own = self.dedup.find(&self.messages, key);
+        own.is_some_and(|it| !self.is_void(it)) || self.find_repeated(sent).is_some()
     }
 
     /// The message with this id that was sent to a queue, wherever it is now.

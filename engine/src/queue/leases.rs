@@ -105,6 +105,7 @@ impl Leases {
             return None;
         }
         let (hold, _) = found.remove();
+        self.table.trim(hash(position), |other| hash(other.position));
         let was_there = self.deadlines.remove((hold.until, hold.position));
         assert!(was_there, "each hold has its deadline");
         if let Some(frozen) = &mut self.frozen {

@@ -44,6 +44,10 @@ pub(super) struct History {
     pub(super) skipped: Vec<Skipped>,
     /// The place of the last message that the last redrive left behind.
     pub(super) skipped_last: Option<Position>,
+    /// See [`QueueSettings::share_bytes`].
+    pub(super) share_bytes: Option<u64>,
+    /// About how many available messages have come back from a lease or delay; see `accounts`.
+    pub(super) returned: u64,
 }
 
 impl Life {

@@ -6,6 +6,8 @@
 //! Next: `execute` for commands, `query` for reads, `line` for order, `leases` for holds, `dead_letters` for the
 //! delivery limit, `dedup` and `keys` for ids, `messages` for metadata, `snapshot` for serialisation.
 
+use super::accounts::Accounts;
+use super::admit::Bounds;
 use super::as_of::{Deletions, Pausing};
 use super::calls::Calls;
 use super::catalog::Catalog;
@@ -25,7 +27,7 @@ use super::protocol::reply::Reply;
 use super::purge::Detached;
 use super::retention::Excess;
 use super::rights::{check_command, check_query};
-use super::send_keys::KeyRecord;
+use super::send_keys::{KeyOwners, KeyRecord};
 use super::snapshot::SnapshotWriter;
 use crate::access::{Denied, User};
 use crate::agreement::{Agreement, LEVEL_CALLS, LEVEL_MIN, LEVEL_OPERATIONS};
@@ -37,6 +39,7 @@ use crate::limits::{self, Limits};
 use crate::state_machine::{
     BodyChanges, BodyRef, CommandContext, RestoreError, StateMachine, Watched, read_value,
 };
+use crate::usage::Usage;
 use crate::work::Work;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -60,6 +63,9 @@ pub struct Queues {
     pub(super) lines_by_name: BTreeMap<Arc<str>, u32>,
     pub(super) catalog: Catalog,
     pub(super) send_keys: Expiring<KeyRecord>,
+    pub(super) key_owners: KeyOwners,
+    pub(super) accounts: Accounts,
+    pub(super) bounds: Bounds,
     /// The last scope of keys; see `send_keys`.
     pub(super) key_scope_last: u64,
     pub(super) calls: Calls,
@@ -111,9 +117,12 @@ impl Queues {
             leases: Leases::new(),
             lines: Vec::new(),
             catalog: Catalog::default(),
-            send_keys: Expiring::new(limits::KEYS_MAX),
+            send_keys: Expiring::new(),
+            key_owners: KeyOwners::default(),
+            accounts: Accounts::default(),
+            bounds: Bounds::NONE,
             key_scope_last: 0,
-            calls: Calls::new(limits::CALLS_MAX),
+            calls: Calls::new(),
             deletions: Deletions::at(LogIndex::ZERO),
             detached: Detached::default(),
             garbage: Garbage::default(),
@@ -174,6 +183,7 @@ impl Queues {
         let (wait, position) = self.messages.on_gone(number);
         let line = &mut self.lines[wait.queue as usize];
         line.unlink(&mut self.messages, number, &wait);
+        self.accounts.mark(wait.queue);
         self.message_count -= 1;
         self.release_slot(number, &wait);
         (wait, position)
@@ -231,6 +241,7 @@ impl Queues {
         }
         slot.set_state(state);
         let line = slot.queue;
+        self.accounts.mark(line);
         self.update_group(line, number);
     }
 
@@ -238,6 +249,7 @@ impl Queues {
     pub(super) fn make_available(&mut self, number: SlotNo) {
         if self.has_calls {
             self.age_after_hold(number);
+            self.lines[self.messages[number].queue as usize].history.returned += 1;
         }
         self.set_state(number, State::Available);
         let line = self.messages[number].queue;
@@ -279,8 +291,17 @@ impl StateMachine for Queues {
         if self.pausing != Pausing::Paused {
             self.drop_excess(context.log_time);
         }
+        self.weigh_marked();
         self.free_tombstones();
         reply
+    }
+
+    fn note_sessions(&mut self, bytes: u64) {
+        self.accounts.sessions_bytes = bytes;
+    }
+
+    fn usage(&self, sessions_bytes: u64, usage: &mut Usage) {
+        self.report_usage(sessions_bytes, usage);
     }
 
     #[inline]
@@ -342,10 +363,11 @@ impl StateMachine for Queues {
         }
         self.excess.renew_budget();
         self.drop_excess(log_time);
+        self.forget_keys();
+        self.weigh_marked();
         self.free_tombstones();
-        self.send_keys.forget_ended(log_time, &self.messages.work);
-        self.calls.done.forget_ended(log_time, &self.messages.work);
-        self.calls.receives.forget_ended(log_time, &self.messages.work);
+        self.calls.done.forget_ended(log_time, &self.messages.work, drop);
+        self.calls.receives.forget_ended(log_time, &self.messages.work, drop);
         let budget = self.dedup.forget_budget(log_time, self.gone());
         if budget > 0 {
             self.forget_due(log_time, budget);
@@ -353,7 +375,8 @@ impl StateMachine for Queues {
     }
 
     fn agree(&mut self, index: LogIndex, agreement: &Agreement) {
-        self.dedup.limit(&agreement.settings);
+        self.dedup.limit(agreement);
+        self.bounds = Bounds::of(agreement);
         self.raise_level(index, agreement);
         self.level = agreement.level;
         self.has_operations |= agreement.level >= LEVEL_OPERATIONS;
@@ -364,10 +387,14 @@ impl StateMachine for Queues {
     }
 
     /// The next expiry of a hold or a queue, drop, or move. In the past if more was due than one entry handles: the
-    /// next entry continues. Forgetting ids needs no entry of its own.
+    /// next entry continues. Ids, keys and calls get entries of their own only if there are many.
     fn next_deadline(&self) -> Option<Hlc> {
         let (hold, excess) = (self.leases.next_deadline(), self.excess.next_deadline());
-        [hold, excess, self.catalog.next_deadline()].into_iter().flatten().min()
+        let [done, receives] = [self.calls.done.deadline(), self.calls.receives.deadline()];
+        let forgetting =
+            [self.dedup.deadline(&self.messages), self.keys_deadline(), done, receives];
+        let forgetting = forgetting.into_iter().flatten().min().filter(|_| self.has_calls);
+        [hold, excess, self.catalog.next_deadline(), forgetting].into_iter().flatten().min()
     }
 
     fn query(&self, query: &[u8]) -> Reply {

@@ -3,7 +3,7 @@
 //! Owns metadata only: a message's bytes stay in the log entry that brought them, and a queue holds
 //! positions. Time is log time. Never reads a clock, never holds a body.
 //! Next: `protocol` for requests and replies, `execute` and `perform` for what each does, `machine` for the state,
-//! `catalog` for the life of a queue, `retention` for its limits.
+//! `catalog` for the life of a queue, `retention` for its limits, `admit` for a full cluster.
 //!
 //! # Adding a command, or a setting of a queue
 //!
@@ -24,6 +24,8 @@
 //! - Teach it to the reference model (`sim::oracle::queues`), and let `sim::workload` draw it. Simulated clusters mix
 //!   only the first and the newest level, so test the step from the previous level separately.
 
+mod accounts;
+mod admit;
 mod age;
 mod as_of;
 mod calls;

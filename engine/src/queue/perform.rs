@@ -13,9 +13,29 @@ use crate::hlc::Hlc;
 use crate::ids::Position;
 use crate::limits::PREFETCH_MAX;
 use crate::state_machine::CommandContext;
+use crate::usage::Full;
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+
+/// Why an operation has no effect.
+enum Refused {
+    ByQueue(Refusal),
+    Full(Box<Full>),
+}
+
+impl From<Refusal> for Refused {
+    fn from(refusal: Refusal) -> Self {
+        Self::ByQueue(refusal)
+    }
+}
+
+impl From<Box<Full>> for Refused {
+    fn from(full: Box<Full>) -> Self {
+        Self::Full(full)
+    }
+}
 
 impl Queues {
     /// Applies an operation whose values are within their bounds.
@@ -24,15 +44,17 @@ impl Queues {
         context: CommandContext,
         operation: OperationView<'_>,
     ) -> Reply {
-        let reply = self.try_perform(context, operation);
-        reply.unwrap_or_else(|refusal| Outcome::Refused(refusal).wrapped())
+        self.try_perform(context, operation).unwrap_or_else(|refused| match refused {
+            Refused::ByQueue(refusal) => Outcome::Refused(refusal).wrapped(),
+            Refused::Full(full) => Outcome::Full(full).wrapped(),
+        })
     }
 
     fn try_perform(
         &mut self,
         context: CommandContext,
         OperationView { action, queue, precondition, options }: OperationView<'_>,
-    ) -> Result<Reply, Refusal> {
+    ) -> Result<Reply, Refused> {
         let position = Position { index: context.index, offset: context.offset };
         let action = match action {
             ActionView::Send(all) => {
@@ -41,7 +63,7 @@ impl Queues {
             }
             ActionView::Other(Action::Receive { max, mode }) => {
                 self.admit(queue, precondition)?;
-                return Ok(self.receive_with_times(position, queue, (max, mode), options));
+                return self.receive_with_times(position, queue, (max, mode), options);
             }
             ActionView::Other(action) => action,
         };
@@ -51,6 +73,7 @@ impl Queues {
         let as_of = options.as_of.filter(|as_of| *as_of < context.index);
         as_of.map_or(Ok(()), |as_of| self.refuse_outdated(queue, &action, as_of))?;
         let line = self.admit(queue, precondition)?;
+        key.map_or(Ok(()), |_| self.admit_call(&action))?;
         let existing = line.ok_or(Refusal::NoQueue);
         self.place_next = position;
         let outcome = match action {
@@ -64,12 +87,17 @@ impl Queues {
                 Some((line, as_of)) => self.purge_as_of(line, as_of),
                 None => self.purge(queue),
             }),
-            Action::Create(_) if line.is_some() => return Err(Refusal::Exists),
+            Action::Create(_) if line.is_some() => return Err(Refusal::Exists.into()),
             Action::Create(settings) => {
+                self.admit_settings(queue, &settings)?;
                 let line = self.find_or_create_line(queue);
-                self.update(line, *settings)?
+                self.update(line, *settings, false)?
             }
-            Action::Update(settings) => self.update(existing?, *settings)?,
+            Action::Update(settings) => {
+                let line = existing?;
+                self.admit_settings(queue, &settings)?;
+                self.update(line, *settings, options.clears_share)?
+            }
             Action::Delete => Outcome::Removed(self.delete_queue(existing?)),
             Action::StartRedrive { to, per_second } => {
                 Outcome::Redrive(self.start_redrive(existing?, to, per_second)?)
@@ -105,11 +133,13 @@ impl Queues {
         queue: &str,
         line: Option<u32>,
         all: &[Sending<'_>],
-    ) -> Result<Reply, Refusal> {
+    ) -> Result<Reply, Refused> {
         let is_grouped = line.is_some_and(|line| self.lines[line as usize].groups.is_some());
         if !is_grouped && all.iter().any(|sending| sending.options.group.is_some()) {
-            return Err(Refusal::NotGrouped);
+            return Err(Refusal::NotGrouped.into());
         }
+        let has_keys = all.iter().any(|sending| sending.options.key.is_some());
+        self.admit_send(all.iter().map(|it| (it.sent, Some(&it.options))), has_keys)?;
         let line = self.line_of_send(queue.as_bytes());
         let mut accepted = Vec::with_capacity(all.len());
         for some in all.chunks(PREFETCH_MAX) {
@@ -130,8 +160,8 @@ impl Queues {
             return Accepted { id, sent: Sent { receipt, duplicate: true } };
         }
         let (id, sent) = (sent.id(), self.send_one(context, *sent, Some(options)));
-        if let Some((key, window_millis)) = key.filter(|_| !sent.duplicate) {
-            self.remember_key(key, id, sent.receipt, window_millis);
+        if let Some(key) = key.filter(|_| !sent.duplicate) {
+            self.remember_key(line, key, id, sent.receipt);
         }
         Accepted { id, sent }
     }
@@ -143,7 +173,7 @@ impl Queues {
         queue: &str,
         (max, mode): (u32, ReceiveMode),
         options: CallOptions,
-    ) -> Reply {
+    ) -> Result<Reply, Refused> {
         let key = options.once.map(|call| self.call_key(queue, call));
         let mut noted = Noted::default();
         let handed = if let ReceiveMode::Lease { millis } = mode
@@ -155,6 +185,9 @@ impl Queues {
             holds.iter().for_each(|hold| noted.note(self, hold.slot));
             self.hand_out_again(&holds, self.now.after_millis(millis))
         } else {
+            if key.is_some() && mode != ReceiveMode::Take {
+                self.admit_receive()?;
+            }
             let handed = self.hand_out(queue, max, mode, |queues, it| noted.note(queues, it));
             key.into_iter().for_each(|key| self.remember_receive(key, position, &handed));
             handed
@@ -164,7 +197,7 @@ impl Queues {
             |(delivered, (stamp, first_delivered))| Handout { delivered, stamp, first_delivered };
         let handouts = handed.deliveries.into_iter().zip(noted.times).map(handout).collect();
         let outcome = Outcome::Received { token: handed.token, until: handed.until, handouts };
-        outcome.wrapped_with(&details).with_moved(&handed.moved)
+        Ok(outcome.wrapped_with(&details).with_moved(&handed.moved))
     }
 }
 

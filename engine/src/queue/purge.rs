@@ -53,7 +53,7 @@ impl Queues {
     /// Removes all messages of a queue and ends its keys. Returns the number of messages.
     pub(super) fn purge(&mut self, queue: &str) -> u64 {
         let Some(line) = self.find_line(queue) else { return 0 };
-        self.lines[line as usize].life.key_scope = 0;
+        self.end_keys(line);
         let room = self.lines[line as usize].room;
         self.empty_line(line) + room.map_or(0, |room| self.empty_line(room))
     }
@@ -80,6 +80,7 @@ impl Queues {
         }
         detached.last = last;
         self.message_count -= count;
+        self.accounts.mark(number);
         self.free_detached(FREED_PER_STEP_MAX.cap(usize::try_from(count).unwrap_or(usize::MAX)));
         count
     }

@@ -91,7 +91,10 @@ impl Queues {
             Inquiry::DescribeInDetail { queue } => {
                 let line = self.find_queue(&queue).map(|line| &self.lines[line as usize]);
                 let skipped = line.into_iter().flat_map(|line| &line.history.skipped);
-                let details: Vec<_> = skipped.cloned().map(Detail::Skipped).collect();
+                let mut details: Vec<_> = skipped.cloned().map(Detail::Skipped).collect();
+                let usage = self.state_bytes_of(&queue).filter(|_| !is_room(&queue));
+                details
+                    .extend(usage.map(|(bytes, share_bytes)| Detail::Usage { bytes, share_bytes }));
                 self.describe(&queue).wrapped_with(&details)
             }
             Inquiry::Leases { queue, positions } => {
@@ -125,6 +128,7 @@ impl Queues {
             is_ready: line.ready_count() > 0,
             redrives: line.life.redrives.clone(),
             redrive_skipped: Vec::new(),
+            state_bytes: None,
         }))
     }
 

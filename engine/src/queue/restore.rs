@@ -73,7 +73,10 @@ impl Queues {
             self.catalog.serial_last = reader.number(COUNTER_MAX, "the last serial number")?;
             self.turn_last = reader.number(COUNTER_MAX, "the last turn")?;
             self.key_scope_last = reader.number(COUNTER_MAX, "the last scope of keys")?;
-            key_count = reader.number(limits::KEYS_MAX as u64, "the number of keys")?;
+            key_count = reader.number(
+                (limits::KEYS_MAX + limits::MESSAGES_PER_SEND_MAX) as u64,
+                "the number of keys",
+            )?;
         }
         let (mut call_count, mut receive_count) = (0, 0);
         if version >= VERSION_CALLS {
@@ -96,7 +99,12 @@ impl Queues {
         self.place_letters(&reader, last.letters)?;
         self.dedup.sends_since_forgetting = sends_since_forgetting;
         (0..self.lines.len() as u32).try_for_each(|line| self.finish_line(&reader, line))?;
-        read_records(&mut reader, &mut self.send_keys, key_count, on_progress)?;
+        for at in 0..key_count {
+            if at % MESSAGES_PER_PROGRESS_CALL == 0 {
+                on_progress(reader.position());
+            }
+            self.read_key(&mut reader)?;
+        }
         read_records(&mut reader, &mut self.calls.done, call_count, on_progress)?;
         read_records(&mut reader, &mut self.calls.receives, receive_count, on_progress)?;
         // Discard the changes: after a restore the caller asks for all live entries.
@@ -164,7 +172,7 @@ impl Queues {
             line.groups = Some(Box::new(groups));
         }
         self.schedule_drop(line);
-        Ok(())
+        self.adopt_line(reader, line)
     }
 
     fn read_message(

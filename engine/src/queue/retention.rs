@@ -13,6 +13,7 @@ use super::line::Line;
 use super::machine::Queues;
 use super::messages::SlotNo;
 use super::protocol::command::Retention;
+use super::protocol::outcome::Outcome;
 use super::protocol::reply::Reply;
 use crate::hlc::Hlc;
 use crate::ids::Position;
@@ -57,6 +58,12 @@ fn is_too_full(line: &Line) -> bool {
 impl Queues {
     /// Sets a queue's limits, creating the queue if needed.
     pub(super) fn configure(&mut self, queue: &str, retention: Retention) -> Reply {
+        let is_missing = |name: &str| self.find_queue(name).is_none();
+        if (is_missing(queue) || retention.dead_letter.as_deref().is_some_and(is_missing))
+            && let Err(full) = self.admit_growth()
+        {
+            return Outcome::Full(full).wrapped();
+        }
         let line = self.find_or_create_line(queue);
         let dead_letter =
             retention.dead_letter.as_deref().map(|name| self.find_or_create_line(name));

@@ -42,7 +42,7 @@
 //!
 //! Version 7 is written from level 8 on. After the number of keys it has the `Deletions`, and the numbers of calls and
 //! of receives, whose records follow the keys. Each queue ends with its `History`, and each dead letter with the queue
-//! in which it failed, counted from 1. `Extras` are longer.
+//! in which it failed, counted from 1. `Extras` are longer, and each key ends with its scope.
 //!
 //! Numbers without a size are bincode's varints. A queue has the count of messages that have left it, how many of those
 //! were dropped and dead-lettered, and its limits (0 or an empty name for none). Queues are ordered and numbered by
@@ -71,7 +71,6 @@ use alloc::collections::BinaryHeap;
 use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
-use bincode::Encode;
 use core::cmp::Reverse;
 use core::ops::Range;
 
@@ -330,7 +329,7 @@ impl SnapshotWriter {
     }
 
     /// Goes to the record after `last` in the table that `records_left[counter]` counts. `None` at the table's end.
-    fn write_record<R: Record + Encode>(
+    fn write_record<R: Record>(
         &mut self,
         counter: usize,
         table: &Expiring<R>,
@@ -343,7 +342,7 @@ impl SnapshotWriter {
         let (record, belongs) = next.expect("as many as were counted");
         if belongs {
             *left -= 1;
-            encoding::encode_into(record, out);
+            record.write(self.deletions.is_some(), out);
         }
         Some(record.end())
     }

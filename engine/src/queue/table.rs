@@ -14,6 +14,9 @@ const SHARDS: usize = 256;
 /// The number of uniform hash values that are mapped to shards.
 const EVEN: usize = 1 << 16;
 
+/// A shard of this size is never shrunk, so that a backlog of thousands that comes and goes allocates nothing.
+const SHARD_BYTES_KEPT: usize = 16 * 1_024;
+
 /// Folds two words into 64 well-mixed bits: one multiplication, the same on every platform.
 #[inline]
 pub(super) fn fold(left: u64, right: u64) -> u64 {
@@ -64,6 +67,29 @@ impl<T> Table<T> {
         is_it: impl FnMut(&T) -> bool,
     ) -> Option<OccupiedEntry<'_, T>> {
         self.shards[Self::shard(hash)].find_entry(hash, is_it).ok()
+    }
+
+    /// Removes a value, and [trims](Self::trim) its shard; `rehash` computes the hash of any value.
+    #[inline]
+    pub(super) fn remove(
+        &mut self,
+        hash: u64,
+        is_it: impl FnMut(&T) -> bool,
+        rehash: impl Fn(&T) -> u64,
+    ) -> Option<T> {
+        let (value, _) = self.find_entry(hash, is_it)?.remove();
+        self.trim(hash, rehash);
+        Some(value)
+    }
+
+    /// Gives back the memory of this hash's shard, if it is mostly empty.
+    #[inline]
+    pub(super) fn trim(&mut self, hash: u64, rehash: impl Fn(&T) -> u64) {
+        let shard = &mut self.shards[Self::shard(hash)];
+        let buckets = shard.num_buckets();
+        if shard.len() < buckets / 16 && buckets * size_of::<T>() > SHARD_BYTES_KEPT {
+            grow(shard, rehash);
+        }
     }
 
     /// The occupied or vacant entry for a value; `rehash` computes the hash of any value.
@@ -196,6 +222,17 @@ mod tests {
         }
         assert_eq!(table.len(), kept as usize);
         assert!(room_in(&table) < 3 * table.len(), "room for {}", room_in(&table));
+    }
+
+    #[test]
+    fn a_table_that_is_emptied_gives_its_memory_back() {
+        let (mut table, count) = (Table::new(), 1 << 22);
+        (0..count).for_each(|number| table.insert(hash_of(number), number, |n| hash_of(*n)));
+        let before = room_in(&table);
+        for number in 0..count {
+            assert!(table.remove(hash_of(number), |n| *n == number, |n| hash_of(*n)).is_some());
+        }
+        assert!(room_in(&table) < before / 5, "room for {} of {before}", room_in(&table));
     }
 
     #[test]

@@ -14,6 +14,7 @@ use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, Position};
 use crate::raft::TimeoutStatus;
 use crate::timekeeping::{ClusterTime, TimeStatus};
+use crate::usage::Usage;
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -36,6 +37,8 @@ pub const PROTOCOL_KEYS: u16 = 7;
 pub const PROTOCOL_UNWATCH: u16 = 8;
 /// The first protocol with the request for a node's election timeout.
 pub const PROTOCOL_TIMEOUT: u16 = 8;
+/// The first protocol with requests about pools and the bound on the state.
+pub const PROTOCOL_USAGE: u16 = 8;
 
 const QUESTION: u8 = 2;
 const ANSWER: u8 = 4;
@@ -78,6 +81,8 @@ pub enum Question {
     },
     /// The node's election timeout and round trips. For any node. Since protocol [`PROTOCOL_TIMEOUT`].
     Timeout,
+    /// Each pool against its bound. For the leader. Since protocol [`PROTOCOL_USAGE`].
+    Usage,
 }
 
 impl Question {
@@ -90,6 +95,7 @@ impl Question {
             | Self::Me
             | Self::Security
             | Self::Authority => PROTOCOL_ACCESS,
+            Self::Usage | Self::Ask(Ask::StateBytesMax(_)) => PROTOCOL_USAGE,
             Self::Agreement | Self::Ask(_) => PROTOCOL,
             Self::Holders(_) | Self::Http => PROTOCOL_CONSOLE,
             Self::Now | Self::Time => PROTOCOL_TIME,
@@ -133,6 +139,8 @@ pub enum Told {
     SecretKey(SecretKey),
     /// The node's election timeout and round trips.
     Timeout(TimeoutStatus),
+    /// Each pool against its bound.
+    Usage(Box<Usage>),
 }
 
 /// The client that a receive was answered to.

@@ -33,7 +33,8 @@ struct PeerHead {
 }
 
 /// A [`Body`] without its records or snapshot chunk, which travel in the tail. A type of its own, because its order of
-/// variants and fields is the protocol. `Time` exists since level 3, and ignores the head's term.
+/// variants and fields is the protocol. `Time` exists since level 3, and `Memory` since level 8; both
+/// ignore the head's term.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 enum PeerBody {
     PreVoteRequest { last: LogPosition },
@@ -53,6 +54,7 @@ enum PeerBody {
     OlderCopy { matched: LogPosition },
     Vouched { by: BTreeMap<NodeId, LogPosition> },
     Time(TimeMessage),
+    Memory { bytes: u64 },
 }
 
 /// A message from one node to another.
@@ -63,6 +65,14 @@ pub enum Said {
     Raft(Message),
     /// A timekeeping message.
     Time(TimeMessage),
+    /// The bytes of memory that the sender may use.
+    Memory(u64),
+}
+
+/// Appends a frame that tells the bytes of memory that this member may use.
+pub fn write_memory(out: &mut BytesMut, group: GroupId, bytes: u64) {
+    let head = PeerHead { group, term: Term::ZERO, body: PeerBody::Memory { bytes } };
+    write_frame(out, &head, &[], TailCheck::Records);
 }
 
 /// Appends a timekeeping message as a frame.
@@ -125,8 +135,8 @@ pub fn read_message(
 ) -> Result<Message, WireError> {
     match read_said(seed, group, frame)? {
         Said::Raft(message) => Ok(message),
-        Said::Time(_) => {
-            let reason = "it is about the time".to_owned();
+        Said::Time(_) | Said::Memory(_) => {
+            let reason = "it is about the time or memory".to_owned();
             Err(WireError::Decode { what: "a message of Raft", reason })
         }
     }
@@ -180,6 +190,7 @@ pub fn read_said(seed: ChecksumSeed, group: GroupId, frame: &Frame) -> Result<Sa
         PeerBody::OlderCopy { matched } => Body::OlderCopy { matched },
         PeerBody::Vouched { by } => Body::Vouched { by },
         PeerBody::Time(message) => return Ok(Said::Time(message)),
+        PeerBody::Memory { bytes } => return Ok(Said::Memory(bytes)),
     };
     if !tail.is_empty() {
         return Err(tail_error(alloc::format!("{} bytes after the last record", tail.len())));

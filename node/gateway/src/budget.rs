@@ -55,17 +55,18 @@ impl Pools {
     }
 }
 
-impl Default for Budget {
-    fn default() -> Self {
+impl Budget {
+    /// Pools that shrink with a process's memory below 1 GiB, to a quarter at most.
+    pub(crate) fn new(memory_bytes: Option<u64>) -> Self {
+        let unit =
+            memory_bytes.map_or(MIB, |bytes| (bytes >> 10).min(MIB as u64) as usize).max(MIB / 4);
         Self {
-            requests: Pools::new(SMALL_BODY_BYTES, 16 * MIB, 24 * MIB),
-            fetches: Pools::new(FETCH_BYTES_MIN, 20 * MIB, 16 * MIB),
-            answers: Pools::new(256 << 10, 16 * MIB, 48 * MIB),
+            requests: Pools::new(SMALL_BODY_BYTES, 16 * unit, 24 * unit),
+            fetches: Pools::new(FETCH_BYTES_MIN, 20 * unit, 16 * unit),
+            answers: Pools::new(256 << 10, 16 * unit, 48 * unit),
         }
     }
-}
 
-impl Budget {
     /// Reads a whole body of at most `bytes_max`. Room is reserved beforehand, so no two uploads wait for each other.
     pub(crate) async fn read(
         &self,

@@ -32,6 +32,8 @@ pub struct Config {
     pub failover_hold: Duration,
     /// Where the gateway shows its state to the node's other listener.
     pub lifecycle: Lifecycle,
+    /// The memory of its process, if that is known. Its buffers are smaller below 1 GiB.
+    pub memory_bytes: Option<u64>,
 }
 
 impl Config {
@@ -49,6 +51,7 @@ impl Config {
             stop_delay: Duration::from_secs(2),
             failover_hold: Duration::from_secs(5),
             lifecycle: Lifecycle::default(),
+            memory_bytes: None,
         }
     }
 

@@ -8,6 +8,7 @@ use engine::agreement::AgreementStatus;
 use engine::ids::NodeId;
 use engine::raft::TimeoutStatus;
 use engine::timekeeping::TimeStatus;
+use engine::usage::{Full, Pool, PoolUse, Usage};
 use engine::wire::access::SecurityStatus;
 use engine::wire::client::NodeStatus;
 use serde::{Deserialize, Serialize};
@@ -83,6 +84,7 @@ pub struct Examination {
     pub(crate) members: Result<Members, CallError>,
     pub(crate) time: Result<TimeStatus, OperateError>,
     agreement: Result<AgreementStatus, OperateError>,
+    usage: Result<Usage, OperateError>,
 }
 
 impl Examination {
@@ -111,13 +113,13 @@ impl Examination {
                 }
             }));
         }
-        let (members, time, agreement) =
-            tokio::join!(client.members(), client.time(), client.agreement());
+        let (members, time, agreement, usage) =
+            tokio::join!(client.members(), client.time(), client.agreement(), client.usage());
         let mut nodes = Vec::new();
         for examined in asked {
             nodes.push(examined.await.expect("asking a node does not panic"));
         }
-        Self { nodes, members, time, agreement }
+        Self { nodes, members, time, agreement, usage }
     }
 
     /// A finding for each question without an answer.
@@ -128,6 +130,7 @@ impl Examination {
             self.members.as_ref().err().map(|error| leaderless().because(error)),
             self.time.as_ref().err().map(|error| unseen("the time", error)),
             self.agreement.as_ref().err().map(|error| unseen("what the nodes speak", error)),
+            self.usage.as_ref().err().map(|error| unseen("how full the cluster is", error)),
         ];
         self.nodes.iter().map(silent).chain(of_leader).flatten().collect()
     }
@@ -146,6 +149,7 @@ impl Examination {
         found.extend(self.members.iter().flat_map(of_members));
         found.extend(self.time.iter().flat_map(of_time));
         found.extend(self.agreement.iter().flat_map(of_builds));
+        found.extend(self.usage.iter().flat_map(of_usage));
         found
     }
 }
@@ -205,6 +209,30 @@ fn of_timeout(node: NodeId, status: &TimeoutStatus) -> Option<Finding> {
         format!("node {node} has election_timeout set to {timeout}, too short for its round trip of {millis} ms to node {farthest}"),
         format!("start it without that setting, so that the timeout follows the round trip, or with {needed}"),
     ))
+}
+
+/// Each pool that is four fifths full, and each member that is too small for the state.
+fn of_usage(usage: &Usage) -> Vec<Finding> {
+    let largest = |it: &PoolUse| {
+        usage.largest.as_ref().filter(|_| matches!(it.pool, Pool::State | Pool::Keys))
+    };
+    let shared = usage.pools.iter().map(|pool| (pool, largest(pool)));
+    let all = shared.chain(usage.crowded.iter().map(|(queue, pool)| (pool, Some(queue))));
+    let near = all.filter(|(pool, _)| pool.is_nearly_full()).map(|(pool, queue)| {
+        let what = Full::new(*pool, queue.cloned()).to_string();
+        let is_refusing = pool.is_full() && pool.pool != Pool::Sessions;
+        if is_refusing { Now } else { Soon }.mend(what, pool.pool.remedy())
+    });
+    let small = usage.too_small().map(|(node, bytes)| {
+        Soon.mend(
+            format!(
+                "node {node} has {} MiB of memory, less than twice state_bytes_max",
+                bytes >> 20
+            ),
+            "give it more, or `posthaste settings set state_bytes_max=auto`",
+        )
+    });
+    near.chain(small).collect()
 }
 
 fn of_members(members: &Members) -> Vec<Finding> {
@@ -365,6 +393,24 @@ mod tests {
         };
         assert_eq!([31, 29, 6].map(urgency), [None, Some(Later), Some(Soon)]);
         assert_eq!(urgency(0), Some(Now));
+    }
+
+    #[test]
+    fn a_pool_is_named_before_it_is_full_and_urgent_when_it_is() {
+        let found = |used| {
+            let mut usage = Usage::default();
+            usage.pools = vec![PoolUse::new(Pool::State, used, 100)];
+            usage.largest = Some(engine::usage::QueueUse::new("orders", 70));
+            of_usage(&usage).pop().map(|finding| (finding.urgency, finding.what))
+        };
+        let words = |how: &str, used| {
+            format!(
+                "the cluster is {how}: it has {used} of 100 bytes of state, and its largest queue is `orders`, with 70 bytes"
+            )
+        };
+        assert_eq!(found(79), None);
+        assert_eq!(found(80), Some((Soon, words("nearly full", 80))));
+        assert_eq!(found(100), Some((Now, words("full", 100))));
     }
 
     #[test]

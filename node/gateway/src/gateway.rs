@@ -78,7 +78,7 @@ impl Gateway {
             (descriptors / 2 / DESCRIPTORS_PER_ACCOUNT).clamp(1, FULL_ACCOUNTS_MAX);
         let left = descriptors.saturating_sub((full_accounts_max + 1) * DESCRIPTORS_PER_ACCOUNT);
         let resources = Resources {
-            budget: Budget::default(),
+            budget: Budget::new(config.memory_bytes),
             lifecycle: config.lifecycle.clone(),
             level: node.level.clone(),
             background: watch::Sender::default(),

@@ -17,6 +17,7 @@ mod clock;
 mod damage;
 mod holders;
 mod links;
+mod memory;
 mod opener;
 mod place;
 mod stop;
@@ -64,6 +65,7 @@ use engine::wire::client::{ClusterView, Greeting, ServerFrame, Welcome};
 use engine::wire::peer::Said;
 use holders::Holders;
 use links::LoggedTimeout;
+use memory::MemoryWatch;
 use opener::{Cancellation, open_unless_stopped};
 use std::pin::pin;
 use std::sync::Arc;
@@ -181,6 +183,7 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     if let Some(is_adaptive) = options.is_timeout_adaptive {
         driver.replica.set_adaptive_timeout(is_adaptive);
     }
+    driver.set_memory(options.memory_bytes);
     driver.ask_for_time(&options.time_servers);
     if let Ok(local) = listener.local_addr() {
         place::tell(driver.node, local, &driver.replica.status().membership);
@@ -274,6 +277,7 @@ struct Driver<D, C, S: Service> {
     awaits_time_until: Option<Micros>,
     logged_timeout: LoggedTimeout,
     holders: Holders,
+    memory: MemoryWatch,
     http_url: Option<String>,
 }
 
@@ -350,6 +354,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             awaits_time_until: None,
             logged_timeout: LoggedTimeout::new(config.election_timeout),
             holders: Holders::default(),
+            memory: MemoryWatch::default(),
             http_url: None,
         })
     }
@@ -507,6 +512,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                         Said::Time(message) => {
                             self.replica.on_time_message(self.now, from, &message);
                         }
+                        Said::Memory(bytes) => self.replica.note_memory(from, bytes),
                         _ => {}
                     }
                 }
@@ -578,6 +584,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         self.replica.note_places(misplaced);
         self.watch_wall_clock();
         self.watch_timeout();
+        self.watch_memory();
         let view = self.peers.view(self.now.monotonic, &self.replica.status());
         self.service.on_view(&view);
         let is_mute = |leader| leader != self.node && !self.peers.is_connected(leader);

@@ -36,6 +36,8 @@ mod listener;
 mod log;
 #[doc(hidden)]
 pub mod log_limit;
+#[doc(hidden)]
+pub mod memory;
 mod opening;
 mod options;
 mod outbound;

@@ -20,6 +20,8 @@ pub struct RunOptions {
     pub http_url: Option<String>,
     /// Whether the election timeout grows with the round trip to the other voters; `None`: if it is the default one.
     pub is_timeout_adaptive: Option<bool>,
+    /// The bytes of memory that the node may use, by which the cluster bounds its state; `None`: not known.
+    pub memory_bytes: Option<u64>,
 }
 
 impl Default for RunOptions {
@@ -31,6 +33,7 @@ impl Default for RunOptions {
             security: None,
             http_url: None,
             is_timeout_adaptive: None,
+            memory_bytes: None,
         }
     }
 }

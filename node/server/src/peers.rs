@@ -17,7 +17,7 @@ use engine::raft::{Membership, Message};
 use engine::time::Micros;
 use engine::timekeeping::TimeMessage;
 use engine::wire::client::{ClusterView, Health, NodeView};
-use engine::wire::peer::{write_message, write_time};
+use engine::wire::peer::{write_memory, write_message, write_time};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -266,6 +266,13 @@ impl Peers {
     pub(crate) fn send_time(&self, to: NodeId, message: &TimeMessage) {
         if let Some(peer) = self.peers.get(&to).filter(|peer| peer.is_connected) {
             let _ = peer.outbound.append(|out| write_time(out, self.group, message));
+        }
+    }
+
+    /// Tells a connected member how much memory this node may use.
+    pub(crate) fn send_memory(&self, to: NodeId, bytes: u64) {
+        if let Some(peer) = self.peers.get(&to).filter(|peer| peer.is_connected) {
+            let _ = peer.outbound.append(|out| write_memory(out, self.group, bytes));
         }
     }
 

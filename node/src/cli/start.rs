@@ -12,7 +12,7 @@ use crate::clock::SystemClock;
 use crate::disk::FileDisk;
 use crate::security::{OwnFiles, Secret, Security};
 use crate::settings::{
-    Gathered, HttpSettings, SecuritySettings, Settings, SettingsError, TimeSettings,
+    Gathered, HttpSettings, MemorySettings, SecuritySettings, Settings, SettingsError, TimeSettings,
 };
 use crate::{NodeConfig, Observer, Ports};
 use engine::storage::Identity;
@@ -61,6 +61,8 @@ pub(super) struct RunArgs {
     #[command(flatten)]
     settings: Settings,
     #[command(flatten)]
+    memory: MemorySettings,
+    #[command(flatten)]
     http: HttpSettings,
     #[command(flatten)]
     time: TimeSettings,
@@ -77,6 +79,7 @@ pub(super) struct RunArgs {
 pub(super) struct Setup {
     pub(super) data: PathBuf,
     settings: Settings,
+    memory: MemorySettings,
     http: HttpSettings,
     time: TimeSettings,
     security: SecuritySettings,
@@ -123,6 +126,7 @@ impl RunArgs {
     /// Merges flags, environment and settings file.
     pub(super) fn gather(&self) -> Gathered {
         let flags = Gathered::from_flags(self.settings.clone())
+            .with_memory_flags(self.memory.clone())
             .with_http_flags(self.http.clone())
             .with_time_flags(self.time.clone())
             .with_security_flags(self.security.clone());
@@ -183,7 +187,7 @@ impl RunArgs {
         if !errors.is_empty() {
             return Err(combine_errors(errors));
         }
-        let Gathered { settings, http, time, security, .. } = gathered;
+        let Gathered { settings, memory, http, time, security, .. } = gathered;
         start_log(settings.log.unwrap_or_default());
         misspelt().for_each(|line| tracing::warn!("{line}"));
         let data = settings.data.clone().ok_or_else(|| {
@@ -196,6 +200,7 @@ impl RunArgs {
         Ok(Setup {
             data,
             settings,
+            memory,
             http,
             time,
             security,
@@ -309,6 +314,8 @@ impl Setup {
         let identity = claims.locate(identity, own, others)?;
         let security = self.security(&identity)?;
         let mut config = NodeConfig::new(identity);
+        let memory_bytes = self.memory.bytes();
+        memory_bytes.into_iter().for_each(|bytes| server::memory::fit(&mut config, bytes));
         self.settings.apply(&mut config)?;
         let seed = getrandom::u64()
             .map_err(|error| format!("the system gives no entropy for a seed: {error}"))?;
@@ -335,6 +342,7 @@ impl Setup {
         if let Some(address) = &self.http.sqs {
             let mut http = gateway::Config::new(config.identity.clone(), security.clone());
             self.http.apply(&mut http);
+            http.memory_bytes = memory_bytes;
             http.lifecycle = self.lifecycle;
             // A fail-over may take two rounds, each of up to twice the timeout.
             http.failover_hold += 4 * Duration::from_micros(config.election_timeout.0);
@@ -344,6 +352,7 @@ impl Setup {
         options.http_url = self.http.told_url(&config.identity.address, security.is_some());
         options.security = security;
         options.is_timeout_adaptive = Some(self.settings.election_timeout.is_none());
+        options.memory_bytes = memory_bytes;
         let ended = server::spawn(config, ports, options).await;
         ended.unwrap_or_else(|failed| std::panic::resume_unwind(failed.into_panic()))?;
         tracing::info!("stopped");

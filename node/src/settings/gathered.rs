@@ -3,7 +3,9 @@
 //! Owns the reading of the settings file and the environment. Remembers the source of each value, for error messages.
 //! Never stops at the first error, so that a file can be fixed in one pass.
 
-use super::{HttpSettings, SecuritySettings, Settings, SettingsError, TimeSettings};
+use super::{
+    HttpSettings, MemorySettings, SecuritySettings, Settings, SettingsError, TimeSettings,
+};
 use crate::NodeConfig;
 use engine::ids::{ClusterId, GroupId, NodeId};
 use engine::storage::Identity;
@@ -26,6 +28,8 @@ pub struct Gathered {
     pub security: SecuritySettings,
     /// The settings of the HTTP listener.
     pub http: HttpSettings,
+    /// The settings of memory.
+    pub memory: MemorySettings,
     /// Parse errors, in source order.
     pub errors: Vec<SettingsError>,
     /// The source of each key: a flag, a variable, or a file and line.
@@ -69,10 +73,23 @@ impl Gathered {
         self
     }
 
+    /// Adds the command line's settings of memory.
+    #[must_use]
+    pub fn with_memory_flags(mut self, memory: MemorySettings) -> Self {
+        self.note_flags(memory.keys_set());
+        self.memory = memory;
+        self
+    }
+
     /// The names of all settings, as written in a file.
     pub fn keys() -> impl Iterator<Item = &'static str> {
         let others = TimeSettings::KEYS.into_iter().chain(SecuritySettings::KEYS);
-        Settings::keys().iter().copied().chain(others).chain(HttpSettings::KEYS)
+        Settings::keys()
+            .iter()
+            .copied()
+            .chain(others)
+            .chain(HttpSettings::KEYS)
+            .chain(MemorySettings::KEYS)
     }
 
     /// Reads a TOML file; `file` is its name for errors.
@@ -166,6 +183,7 @@ impl Gathered {
         self.time = self.time.or(lower.time);
         self.security = self.security.or(lower.security);
         self.http = self.http.or(lower.http);
+        self.memory = self.memory.or(lower.memory);
         self.errors.extend(lower.errors);
         for (key, place) in lower.places {
             self.places.entry(key).or_insert(place);
@@ -179,6 +197,7 @@ impl Gathered {
         let mut config = some_config();
         let mut out_of_range = super::ranges::apply(&self.settings, &mut config);
         out_of_range.extend(self.time.check());
+        out_of_range.extend(self.memory.check());
         let spelling = if self.places.contains_key("sqs") { "sqs" } else { "http" };
         out_of_range.extend(self.http.check(spelling));
         let read = self.errors.iter().map(ToString::to_string);
@@ -201,6 +220,8 @@ impl Gathered {
             table.try_into().map(|set| self.time = std::mem::take(&mut self.time).or(set))
         } else if SecuritySettings::KEYS.contains(&key) {
             table.try_into().map(|set| self.security = std::mem::take(&mut self.security).or(set))
+        } else if MemorySettings::KEYS.contains(&key) {
+            table.try_into().map(|set| self.memory = std::mem::take(&mut self.memory).or(set))
         } else if HttpSettings::KEYS.contains(&key) {
             table.try_into().map(|set| self.http = std::mem::take(&mut self.http).or(set))
         } else {

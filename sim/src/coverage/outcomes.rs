@@ -2,11 +2,12 @@
 
 use crate::history::History;
 use engine::queue::{Invalid, Outcome, RedriveState, Refusal, Reply, Settled};
+use engine::usage::Pool;
 
 /// An outcome's name, and how to recognise it.
 type Case = (&'static str, fn(&Outcome) -> bool);
 
-const CASES: [Case; 24] = [
+const CASES: [Case; 31] = [
     ("settings stored", |it| *it == Outcome::Done),
     ("message stored", |it| has_sent(it, false)),
     ("message known", |it| has_sent(it, true)),
@@ -31,6 +32,13 @@ const CASES: [Case; 24] = [
     ("refused: redrive running", |it| *it == Outcome::Refused(Refusal::RedriveRunning)),
     ("refused: no redrive", |it| *it == Outcome::Refused(Refusal::NoRedrive)),
     ("refused: repeated", |it| matches!(it, Outcome::Refused(Refusal::Repeated { .. }))),
+    ("full: state", |it| is_full(it, Pool::State)),
+    ("full: share", |it| is_full(it, Pool::Share)),
+    ("full: ids", |it| is_full(it, Pool::Ids)),
+    ("full: keys", |it| is_full(it, Pool::Keys)),
+    ("full: keys of a queue", |it| is_full(it, Pool::QueueKeys)),
+    ("full: calls", |it| is_full(it, Pool::Calls)),
+    ("full: receives", |it| is_full(it, Pool::Receives)),
 ];
 
 /// The names of the bits of [`seen`], from the lowest.
@@ -49,6 +57,10 @@ pub(super) fn seen(history: &History) -> u64 {
         }
     }
     bits
+}
+
+fn is_full(outcome: &Outcome, pool: Pool) -> bool {
+    matches!(outcome, Outcome::Full(full) if full.usage.pool == pool)
 }
 
 fn has_sent(outcome: &Outcome, duplicate: bool) -> bool {

@@ -73,7 +73,7 @@ impl Simulation {
     /// 3 to 20 simulated seconds; then everything is repaired.
     #[must_use]
     pub fn from_seed(seed: u64) -> Self {
-        Self::of(Scenario::without_physics(seed))
+        Self::of(Scenario::without_physics(seed).never_full())
     }
 
     /// Three nodes, and nothing ever fails.

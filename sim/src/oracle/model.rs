@@ -134,6 +134,8 @@ impl Model {
     pub fn advance(&mut self, entry: &CommittedEntry) {
         self.queues.advance(entry.index, entry.stamp);
         self.expire(entry.stamp);
+        let replies = self.sessions.values().map(|session| session.replies.len()).sum();
+        self.queues.note_sessions(self.sessions.len(), replies);
         if let Some(agreement) = entry.agreement() {
             self.agree(&agreement);
         }

@@ -4,8 +4,8 @@
 //! `engine::queue`, with which it shares only types: messages are in ordered maps by position, and nothing is linked or
 //! cached. Optimised only where it stays simple: deadlines are sorted, queues have numbers and running counts, and ids
 //! are in a hash table.
-//! Next: `queue` for one queue; `commands`, `operations`, `calls`, `lifecycle` and `reads` for the requests; `model`
-//! adds the sessions.
+//! Next: `queue` for one queue; `commands`, `operations`, `calls`, `lifecycle` and `reads` for the requests; `pools`
+//! for what a full cluster refuses; `model` adds the sessions.
 
 mod age;
 mod calls;
@@ -13,6 +13,7 @@ mod commands;
 mod journal;
 mod lifecycle;
 mod operations;
+mod pools;
 mod queue;
 mod reads;
 
@@ -83,6 +84,7 @@ pub struct QueueModel {
     /// The latest entry.
     index: LogIndex,
     calls: calls::Calls,
+    pools: pools::Pools,
     /// What has happened to messages since it was last taken, if anybody takes it.
     journal: Option<Vec<(Position, Fact)>>,
 }
@@ -113,6 +115,7 @@ impl QueueModel {
             window_millis,
             index: LogIndex::ZERO,
             calls: calls::Calls::default(),
+            pools: pools::Pools::default(),
             journal: None,
         }
     }
@@ -132,6 +135,8 @@ impl QueueModel {
         self.end_unused();
         self.drops_left = DROPS_PER_ENTRY_MAX.get();
         self.drop_excess(now);
+        self.free_records();
+        self.cap_returned();
         let sends = self.window.len() - self.window_len_before;
         for _ in 0..FORGET_PER_ADVANCE_MIN.get() + 2 * sends as u64 {
             let Some((stamp, name)) = self.window.front().copied() else { break };
@@ -162,7 +167,9 @@ impl QueueModel {
     pub fn agree(&mut self, agreement: &Agreement) {
         let ReplicatedSettings { dedup_window_millis, remembered_ids_max, .. } = agreement.settings;
         self.window_millis = dedup_window_millis;
-        self.gone_max = remembered_ids_max;
+        self.gone_max = if agreement.level >= LEVEL_CALLS { u64::MAX } else { remembered_ids_max };
+        self.pools.ids_max = remembered_ids_max;
+        self.pools.state_bytes_max = agreement.state.bytes_max;
         self.are_ids_per_queue = agreement.level >= LEVEL_SETTINGS;
         if !self.has_calls() && agreement.level >= LEVEL_CALLS {
             self.calls.since = self.index;
@@ -257,6 +264,7 @@ impl QueueModel {
             if is_delayed { Holder::Delay { until } } else { Holder::Nobody },
         );
         if !is_spent {
+            self.queues[queue].returned += u64::from(!is_delayed && self.has_calls());
             return;
         }
         let from = &mut self.queues[queue];
@@ -317,6 +325,7 @@ impl QueueModel {
             None => self.apply_one(context, command),
         };
         self.drop_excess(context.log_time);
+        self.cap_returned();
         reply
     }
 

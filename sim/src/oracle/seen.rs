@@ -191,7 +191,7 @@ impl Seen {
     ) -> Option<(Command, Reply)> {
         let Operation { action, queue, options, .. } = operation;
         match (action, reply.map(Outcome::of)) {
-            (_, Some(None | Some(Outcome::Refused(_)))) => {}
+            (_, Some(None | Some(Outcome::Refused(_) | Outcome::Full(_)))) => {}
             (Action::Send(all), Some(Some(Outcome::Sent(each)))) => {
                 let mut messages = Vec::new();
                 for ((message, options), accepted) in all.into_iter().zip(&each) {

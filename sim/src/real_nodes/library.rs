@@ -10,7 +10,7 @@ use crate::workload::Intent;
 use client::{CallError, Client, Delivery, Handle, Read, ReadFrom, Reader, ReceiveOptions, Stored};
 use engine::hlc::Hlc;
 use engine::ids::LeaseToken;
-use engine::queue::{Browsed, Command, Delivered, Held, Message, Query, Reply};
+use engine::queue::{Browsed, Command, Delivered, Held, Message, Outcome, Query, Reply};
 use std::time::Duration;
 
 /// An action and the options of its call.
@@ -63,7 +63,7 @@ pub(crate) async fn command(
         return Ok(reply);
     }
     let handles = |held: Vec<Held>| held.into_iter().map(Handle).collect::<Vec<Handle>>();
-    match command {
+    let reply = match command {
         Command::Send { mut messages } if messages.len() == 1 => {
             client.send(messages.remove(0)).await.map(Reply::SentOne)
         }
@@ -93,7 +93,8 @@ pub(crate) async fn command(
         Command::Configure { queue, retention } => {
             client.configure(&queue, retention).await.map(|()| Reply::Configured)
         }
-    }
+    };
+    reply.or_else(|error| Ok(Outcome::Full(Box::new(error.full().ok_or(error)?)).to_reply()))
 }
 
 /// The reply to a receive. Token and lease are zero if nothing was delivered.

@@ -18,6 +18,7 @@ pub(super) async fn perform(
     let queue = client.queue(operation.queue).provided(operation.precondition);
     let queue = operation.options.once.into_iter().fold(queue, Queue::once);
     let queue = operation.options.as_of.into_iter().fold(queue, Queue::as_of);
+    let queue = queue.clearing_share(operation.options.clears_share);
     if !wait.is_zero() {
         // The receive follows in any case, so that each call is one command in the log.
         let _ = queue.wait(wait).await;
@@ -90,6 +91,7 @@ fn reply(result: Result<Outcome, QueueError>, details: &[Detail]) -> Result<Repl
     match result {
         Ok(outcome) => Ok(outcome.to_reply_with(details)),
         Err(QueueError::Refused { refusal, .. }) => Ok(Outcome::Refused(refusal).to_reply()),
+        Err(QueueError::Full(full)) => Ok(Outcome::Full(full).to_reply()),
         Err(QueueError::TooOld) => Ok(Reply::Invalid(Invalid::Undecodable)),
         Err(QueueError::Call(error)) => Err(error),
         Err(other) => panic!("the workload keeps within all bounds: {other}"),

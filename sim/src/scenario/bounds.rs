@@ -29,6 +29,15 @@ impl Scenario {
         }
     }
 
+    /// Without the low bounds at which the log refuses calls, for clients that expect every send to be stored.
+    pub(crate) fn never_full(mut self) -> Self {
+        let pools = ["STATE_BYTES_MAX", "REMEMBERED_IDS_MAX", "KEYS_MAX", "CALLS_MAX"];
+        self.faults.retain(
+            |timed| !matches!(&timed.fault, Fault::LowerBound { name, .. } if pools.contains(&&**name)),
+        );
+        self
+    }
+
     /// Lowers a bound for the whole run, unless it is lower already.
     pub(crate) fn lower(&mut self, name: &str, value: u64) {
         for timed in &mut self.faults {

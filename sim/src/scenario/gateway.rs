@@ -36,6 +36,7 @@ impl Scenario {
         scenario.faults.retain(|timed| timed.at_ms < scenario.faults_ms);
         scenario.faults.sort_by_key(|timed| timed.at_ms);
         scenario.draw_bounds();
+        scenario = scenario.never_full();
         scenario
     }
 

@@ -9,10 +9,12 @@ use crate::envelope;
 use crate::scenario::tape::task::{Call, Guard, Parcel, Settings, Task, Verb};
 use crate::streams::Stream;
 use engine::ids::LogIndex;
+use engine::limits::bounds::STATE_BYTES_MAX;
 use engine::queue::{
     Action, CallId, CallOptions, GROUP_HEADER, Held, Message, Operation, Outcome, Precondition,
     QueueSettings, ReceiveMode, Reply, SendOptions, Settlement,
 };
+use engine::usage::weight;
 use std::collections::hash_map::Entry;
 
 /// What a client last saw of a queue.
@@ -197,6 +199,9 @@ impl Generator {
         options.as_of =
             task.call.as_of.map(|back| LogIndex(self.index_last.0.saturating_sub(back)));
         options.is_detailed = task.call.is_detailed;
+        options.clears_share = matches!(&action, Action::Update(it) if it.share_bytes.is_none())
+            && self.shares().is_some()
+            && self.operations.is_multiple_of(2);
         let then = envelope::wrap(&Operation::new(&queue, action).with(options).provided(
             match task.guard {
                 Guard::None => Precondition::None,
@@ -232,7 +237,16 @@ impl Generator {
         (it.grouped, it.paused, it.unused_millis_max) = (grouped, paused, unused_ms);
         it.retention = limit.map(Limit::retention).unwrap_or_default();
         it.tags.insert("by".to_owned(), self.client.to_string());
+        it.share_bytes = self.shares().and_then(|mut stream| {
+            stream.one_in(2).then(|| weight::QUEUE + stream.skewed(1, 40) * weight::MESSAGE)
+        });
         Box::new(it)
+    }
+
+    /// The stream for this operation's share. Queues have shares in the runs whose state has a low bound.
+    fn shares(&self) -> Option<Stream> {
+        let is_low = STATE_BYTES_MAX.get() < u64::from(u32::MAX);
+        is_low.then(|| Stream::decision(self.seed, "share", [self.client, self.operations]))
     }
 
     pub(super) fn learn_outcome(

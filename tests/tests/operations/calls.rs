@@ -341,7 +341,7 @@ fn the_formats_of_level_8_are_pinned() {
 fn an_option_of_a_later_level_is_refused() {
     let mut it = Subject::with(|_| ());
     let mut bytes = encoded(&qualified("q", Action::Purge, |it| it.is_detailed = true));
-    *bytes.last_mut().expect("its tag") += 1;
+    *bytes.last_mut().expect("its tag") += 3;
     assert_eq!(it.queues.feeder.apply(&bytes), Reply::Invalid(Invalid::Undecodable));
 }
 

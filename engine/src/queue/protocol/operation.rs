@@ -56,6 +56,8 @@ pub struct CallOptions {
     pub as_of: Option<LogIndex>,
     /// Whether the outcome may be followed by [`Detail`](crate::queue::Detail)s, which older clients cannot read.
     pub is_detailed: bool,
+    /// Whether an update without a [share](QueueSettings::share_bytes) removes the queue's. Older clients keep it.
+    pub clears_share: bool,
 }
 
 impl Operation {
@@ -208,7 +210,7 @@ pub enum Settlement {
 }
 
 /// All that can be set for a queue.
-#[derive(Clone, PartialEq, Eq, Default, Debug, Encode, Decode)]
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
 #[non_exhaustive]
 pub struct QueueSettings {
     /// The limits, which [`Command::Configure`](crate::queue::Command::Configure) sets too.
@@ -231,6 +233,9 @@ pub struct QueueSettings {
     pub attributes: BTreeMap<String, String>,
     /// Kept for people, and never interpreted.
     pub tags: BTreeMap<String, String>,
+    /// Sends are refused while the queue's messages, keys and settings count this many [bytes of state](crate::usage), at
+    /// least 1. Unlike the limits it drops nothing, and dead letters still arrive. Since level 8.
+    pub share_bytes: Option<u64>,
 }
 
 /// A read that is answered with an [`Outcome`]. Does not go through the log.

@@ -54,19 +54,32 @@ enum Tagged {
     Once(CallId),
     AsOf(LogIndex),
     Detailed,
+    ClearsShare,
+    /// The share of the action's settings, whose encoding is older.
+    Share(u64),
 }
 
 impl CallOptions {
-    fn tagged(self) -> Vec<Tagged> {
-        let Self { once, as_of, is_detailed } = self;
+    fn tagged(self, share_bytes: Option<u64>) -> Vec<Tagged> {
+        let Self { once, as_of, is_detailed, clears_share } = self;
+        let share = [clears_share.then_some(Tagged::ClearsShare), share_bytes.map(Tagged::Share)];
         let detailed = is_detailed.then_some(Tagged::Detailed);
-        [once.map(Tagged::Once), as_of.map(Tagged::AsOf), detailed].into_iter().flatten().collect()
+        let older = [once.map(Tagged::Once), as_of.map(Tagged::AsOf), detailed];
+        older.into_iter().chain(share).flatten().collect()
+    }
+}
+
+impl Action {
+    fn share_bytes(&self) -> Option<u64> {
+        let (Self::Create(settings) | Self::Update(settings)) = self else { return None };
+        settings.share_bytes
     }
 }
 
 impl Terms {
-    /// `None` unless the options are written as this build would write them, for an action that has options.
-    fn split(self, is_send: bool) -> Option<(Precondition, CallOptions)> {
+    /// `None` unless the options are written as this build would write them, for an action that has options: a
+    /// send, given as `None`, has none. Puts a share into the action's settings.
+    fn split(self, action: Option<&mut Action>) -> Option<(Precondition, CallOptions)> {
         let mut options = CallOptions::default();
         let (precondition, all) = match self {
             Self::None => return Some((Precondition::None, options)),
@@ -74,22 +87,30 @@ impl Terms {
             Self::Revision(revision) => return Some((Precondition::Revision(revision), options)),
             Self::WithOptions(precondition, all) => (precondition, all),
         };
+        let action = action?;
         for tagged in &all {
             match *tagged {
                 Tagged::Once(call) => options.once = Some(call),
                 Tagged::AsOf(index) => options.as_of = Some(index),
                 Tagged::Detailed => options.is_detailed = true,
+                Tagged::ClearsShare => options.clears_share = true,
+                Tagged::Share(bytes) => match action {
+                    Action::Create(it) | Action::Update(it) => it.share_bytes = Some(bytes),
+                    _ => return None,
+                },
             }
         }
-        (!is_send && !all.is_empty() && all == options.tagged()).then_some((precondition, options))
+        (!all.is_empty() && all == options.tagged(action.share_bytes()))
+            .then_some((precondition, options))
     }
 }
 
 impl Encode for Operation {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
         let Self { action, queue, precondition, options } = self;
+        let tagged = options.tagged(action.share_bytes());
         let terms = match *precondition {
-            it if *options != CallOptions::default() => Terms::WithOptions(it, options.tagged()),
+            it if !tagged.is_empty() => Terms::WithOptions(it, tagged),
             Precondition::None => Terms::None,
             Precondition::Exists => Terms::Exists,
             Precondition::Revision(revision) => Terms::Revision(revision),
@@ -100,14 +121,33 @@ impl Encode for Operation {
 
 impl<Context> Decode<Context> for Operation {
     fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
-        let (action, queue, terms): (Action, _, Terms) = Decode::decode(decoder)?;
-        let terms = terms.split(matches!(action, Action::Send(_)));
+        let (mut action, queue, terms): (Action, _, Terms) = Decode::decode(decoder)?;
+        let terms = terms.split(Some(&mut action).filter(|it| !matches!(it, Action::Send(_))));
         let (precondition, options) = terms.ok_or(DecodeError::Other("misplaced options"))?;
         Ok(Self { action, queue, precondition, options })
     }
 }
 
 bincode::impl_borrow_decode!(Operation);
+
+// Without the share, which travels among an operation's options and a description's details.
+impl Encode for QueueSettings {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        let Self { retention, grouped, paused, unused_millis_max, attributes, tags, .. } = self;
+        (retention, grouped, paused, unused_millis_max, attributes, tags).encode(encoder)
+    }
+}
+
+impl<Context> Decode<Context> for QueueSettings {
+    fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        let (retention, grouped, paused, unused_millis_max, attributes, tags) =
+            Decode::decode(decoder)?;
+        let share_bytes = None;
+        Ok(Self { retention, grouped, paused, unused_millis_max, attributes, tags, share_bytes })
+    }
+}
+
+bincode::impl_borrow_decode!(QueueSettings);
 
 // Without the fields that clients of level 7 do not expect.
 impl Encode for Description {
@@ -131,6 +171,7 @@ impl<Context> Decode<Context> for Description {
             is_ready,
             redrives,
             redrive_skipped,
+            state_bytes: None,
         })
     }
 }
@@ -288,7 +329,7 @@ impl<'a> OperationView<'a> {
     /// Parses all of `bytes`; [`check`](Self::check) validates the values.
     pub(in crate::queue) fn parse(bytes: &'a [u8]) -> Option<Self> {
         let mut reader = Reader(bytes.strip_prefix(&OPERATION)?);
-        let action = if let Some(rest) = bytes.strip_prefix(&SEND) {
+        let mut action = if let Some(rest) = bytes.strip_prefix(&SEND) {
             reader = Reader(rest);
             // Each message takes some bytes, so the input length bounds this loop, whatever the count.
             let each = (0..reader.number()?).map(|_| Sending::read(bytes, &mut reader));
@@ -298,7 +339,10 @@ impl<'a> OperationView<'a> {
             ActionView::Other(action.filter(|action| !matches!(action, Action::Send(_)))?)
         };
         let (queue, terms): (_, Terms) = encoding::decode("an operation", reader.0).ok()?;
-        let (precondition, options) = terms.split(matches!(action, ActionView::Send(_)))?;
+        let (precondition, options) = terms.split(match &mut action {
+            ActionView::Send(_) => None,
+            ActionView::Other(action) => Some(action),
+        })?;
         Some(Self { action, queue, precondition, options })
     }
 
@@ -309,6 +353,7 @@ impl<'a> OperationView<'a> {
         };
         self.options != CallOptions::default()
             || matches!(self.action, ActionView::Other(Action::Touch))
+            || matches!(&self.action, ActionView::Other(action) if action.share_bytes().is_some())
             || matches!(&self.action, ActionView::Other(Action::Settle(all)) if all.iter().any(is_new))
     }
 
@@ -386,6 +431,9 @@ fn check_action(queue: &str, action: &Action) -> Result<(), Invalid> {
 impl QueueSettings {
     pub(in crate::queue) fn check(&self, queue: &str) -> Result<(), Invalid> {
         check_retention(queue, &self.retention)?;
+        if self.share_bytes == Some(0) {
+            return Err(Invalid::Retention);
+        }
         check_millis(self.unused_millis_max.unwrap_or(1), 1, limits::RETENTION_MILLIS_MAX)?;
         let pairs = self.attributes.iter().chain(&self.tags);
         let bytes = pairs.map(|(name, value)| name.len() + value.len()).sum();

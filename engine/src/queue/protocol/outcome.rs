@@ -4,6 +4,7 @@ use super::operation::QueueSettings;
 use super::reply::{Delivered, QueueInfo, Sent};
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, MessageId};
+use crate::usage::Full;
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -38,6 +39,9 @@ pub enum Outcome {
     Described(Box<Description>),
     /// For each position, the lease on that message of the queue, if there is one.
     Leases(Vec<Option<Lease>>),
+    /// The operation had no effect, because a pool is at its bound. Also answers a [`Command`](crate::queue::Command).
+    /// Since level 8.
+    Full(Box<Full>),
 }
 
 /// What follows an [`Outcome`] for a client that has asked for it.
@@ -56,6 +60,13 @@ pub enum Detail {
     },
     /// An item of [`Description::redrive_skipped`].
     Skipped(Skipped),
+    /// What a described queue holds of the state.
+    Usage {
+        /// Its [`Description::state_bytes`].
+        bytes: u64,
+        /// Its [`QueueSettings::share_bytes`].
+        share_bytes: Option<u64>,
+    },
 }
 
 /// The messages that a [`Redrive`] has left in their queue, because they had nowhere to go.
@@ -179,6 +190,8 @@ pub struct Description {
     pub redrives: Vec<Redrive>,
     /// For those of them that left messages behind, the newest first. Travels beside the description's encoding.
     pub redrive_skipped: Vec<Skipped>,
+    /// What its messages, keys and settings count in the bytes of state; `None` below level 8. Travels likewise.
+    pub state_bytes: Option<u64>,
 }
 
 impl Description {
@@ -193,6 +206,7 @@ impl Description {
             is_ready: info.available > 0,
             redrives: Vec::new(),
             redrive_skipped: Vec::new(),
+            state_bytes: None,
             info,
         }
     }

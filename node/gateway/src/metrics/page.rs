@@ -12,6 +12,7 @@ use engine::replica::Replica;
 use engine::state_machine::StateMachine;
 use engine::time::{Micros, Now};
 use engine::timekeeping::ClusterTime;
+use engine::usage::{Pool, PoolUse, Usage};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{
     DescriptorEncoder, MetricEncoder, NoLabelSet, prometheus_text, text,
@@ -38,7 +39,11 @@ pub(super) struct Sample {
     level: u16,
     timeout: TimeoutStatus,
     clocks: [ClockMetric; 5],
-    queues: Vec<QueueInfo>,
+    /// Each with its bytes of state and its share.
+    queues: Vec<(QueueInfo, (u64, Option<u64>))>,
+    usage: Usage,
+    /// Filled in off the node's thread.
+    resident_bytes: Option<u64>,
     /// Refusals and denials; `None` in an open cluster.
     turned_away: Option<Counted>,
     /// Seconds until the operator-supplied certificate expires.
@@ -79,6 +84,10 @@ impl Sample {
         let Reply::Queues(queues) = machine.query(&query.encode()) else {
             unreachable!("a list of queues is asked for")
         };
+        let with_bytes = |queue: QueueInfo| {
+            let bytes = machine.state_bytes_of(&queue.name).unwrap_or_default();
+            (queue, bytes)
+        };
         Self {
             status: replica.status(),
             wear: replica.wear(),
@@ -91,7 +100,9 @@ impl Sample {
             level: replica.agreement().level,
             timeout: replica.raft().timeout_status(),
             clocks: of_clocks(now, replica),
-            queues,
+            queues: queues.into_iter().map(with_bytes).collect(),
+            usage: replica.usage(),
+            resident_bytes: None,
             turned_away: security.map(|security| security.counts().read()),
             certificate_seconds: security
                 .and_then(Security::certificate_ends_at)
@@ -103,6 +114,7 @@ impl Sample {
     fn of_node(&self) -> Vec<Metric> {
         let Self { status, wear, .. } = self;
         let room = &status.room;
+        let memory = self.usage.memory.iter().find(|(node, _)| *node == status.node).map(|(_, bytes)| *bytes);
         vec![
             ("posthaste_uptime_seconds", "since the process started", Some(self.uptime.as_millis() / 1_000)),
             ("posthaste_is_leader", "1 if the node leads", Some((status.role == RoleName::Leader).into())),
@@ -133,6 +145,9 @@ impl Sample {
             ("posthaste_free_bytes", "bytes that the node may still write", room.free_bytes),
             ("posthaste_reserve_bytes", "with fewer free bytes than this the node is short of space", Some(room.reserve_bytes)),
             ("posthaste_is_short_of_space", "1 if the node is short of disk space", Some(room.is_short.into())),
+            ("posthaste_memory_bytes", "memory that the node may use", memory),
+            ("posthaste_resident_bytes", "memory that the node's process has now", self.resident_bytes),
+            ("posthaste_is_full", "1 if the cluster refuses sends because its state is at its bound", self.usage.pool(Pool::State).map(|it| it.is_full().into())),
             ("posthaste_is_open", "1 if whoever reaches the node may read and delete everything", Some(self.turned_away.is_none().into())),
             ("posthaste_certificate_seconds_left", "until the certificate of tls_certificate ends", self.certificate_seconds),
             ("posthaste_denied_calls_total", "what users asked for and may not have", self.turned_away.as_ref().map(|it| it.denied)),
@@ -143,7 +158,7 @@ impl Sample {
 }
 
 #[rustfmt::skip] // As above.
-fn of_queue(queue: &QueueInfo) -> [Metric; 7] {
+fn of_queue((queue, (bytes, share)): &(QueueInfo, (u64, Option<u64>))) -> [Metric; 9] {
     [
         ("posthaste_queue_available_messages", "messages that a receive would get now", Some(queue.available)),
         ("posthaste_queue_available_bytes", "bytes of the messages that a receive would get now", Some(queue.bytes)),
@@ -152,6 +167,8 @@ fn of_queue(queue: &QueueInfo) -> [Metric; 7] {
         ("posthaste_queue_sent_total", "messages that ever came to the queue, dead letters too", Some(queue.sent_total)),
         ("posthaste_queue_dropped_total", "messages that were dropped because the queue exceeded its limits", Some(queue.dropped_total)),
         ("posthaste_queue_dead_lettered_total", "messages that went on to a dead-letter queue", Some(queue.dead_lettered_total)),
+        ("posthaste_queue_state_bytes", "what the queue's messages, keys and settings count in the bytes of state", Some(*bytes)),
+        ("posthaste_queue_share_bytes", "with this many bytes of state the queue refuses sends", *share),
     ]
 }
 
@@ -167,6 +184,11 @@ pub(super) enum Format {
 
 /// The page that is scraped.
 pub(super) fn write(sample: Sample, format: Format) -> String {
+    #[cfg(not(feature = "sim"))]
+    let sample = Sample {
+        resident_bytes: server::memory::resident(&server::memory::SystemMemory),
+        ..sample
+    };
     let mut registry = Registry::default();
     registry.register_collector(Box::new(sample));
     let mut page = String::new();
@@ -196,14 +218,26 @@ impl Collector for Sample {
                 write_value(&mut metric.encode_family(&[("reason", *reason)])?, kind, *count)?;
             }
         }
+        let of_pools: [(_, _, fn(&PoolUse) -> u64); 2] = [
+            ("posthaste_pool_used", "how much of a bounded pool is in use", |it| it.used),
+            ("posthaste_pool_max", "the pool's bound, in the same unit", |it| it.max),
+        ];
+        for (name, meaning, value) in of_pools {
+            let (mut metric, kind) = describe(&mut encoder, name, meaning)?;
+            // Below level 8 the state has no bound.
+            for pool in self.usage.pools.iter().filter(|it| value(it) != u64::MAX) {
+                let label = [("pool", pool.pool.name())];
+                write_value(&mut metric.encode_family(&label)?, kind, value(pool))?;
+            }
+        }
         // The samples of one metric must be adjacent.
-        let of_queues: Vec<_> = self.queues.iter().map(|queue| (queue, of_queue(queue))).collect();
+        let of_queues: Vec<_> = self.queues.iter().map(|it| (&it.0, of_queue(it))).collect();
         let Some((_, first)) = of_queues.first() else { return Ok(()) };
         for (at, (name, meaning, _)) in first.iter().enumerate() {
             let (mut metric, kind) = describe(&mut encoder, name, meaning)?;
             for (queue, metrics) in &of_queues {
                 let label = [("queue", queue.name.as_str())];
-                let value = metrics[at].2.unwrap_or_default();
+                let Some(value) = metrics[at].2 else { continue };
                 write_value(&mut metric.encode_family(&label)?, kind, value)?;
             }
         }

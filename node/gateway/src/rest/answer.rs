@@ -79,6 +79,7 @@ impl From<QueueError> for Rejection {
                 Refusal::Reserved => StatusCode::BAD_REQUEST,
                 _ => StatusCode::CONFLICT,
             },
+            QueueError::Full(_) => StatusCode::INSUFFICIENT_STORAGE,
             QueueError::TooOld => StatusCode::SERVICE_UNAVAILABLE,
             _ => StatusCode::BAD_REQUEST,
         };

@@ -47,6 +47,7 @@ pub(super) async fn describe(call: Call<'_>) -> Answer {
     let mut value = with_settings(counters(&description.info), &description.settings);
     value["created_at_millis"] = description.created.millis().into();
     value["modified_at_millis"] = description.modified.millis().into();
+    value["state_bytes"] = description.state_bytes.into();
     value["redrives"] = description.redrives.iter().map(progress).collect();
     ok(&value)
 }

@@ -24,6 +24,7 @@ pub(super) fn with_settings(mut value: Value, settings: &QueueSettings) -> Value
     value["max_deliveries"] = settings.retention.max_deliveries.into();
     value["dead_letter"] = settings.retention.dead_letter.as_deref().into();
     value["max_unused_ms"] = settings.unused_millis_max.into();
+    value["share_bytes"] = settings.share_bytes.into();
     value["grouped"] = settings.grouped.into();
     value["paused"] = settings.paused.into();
     value["tags"] = json!(settings.tags);
@@ -57,6 +58,7 @@ impl<'a> Visitor<'a> for Changes<'_> {
                 "max_deliveries" => settings.retention.max_deliveries = limit(map, &name)?,
                 "dead_letter" => settings.retention.dead_letter = value(map, &name)?,
                 "max_unused_ms" => settings.unused_millis_max = limit(map, &name)?,
+                "share_bytes" => settings.share_bytes = limit(map, &name)?,
                 "grouped" => settings.grouped = value(map, &name)?,
                 "paused" => settings.paused = value(map, &name)?,
                 "tags" => settings.tags = value::<_, Tags>(map, &name)?.0,

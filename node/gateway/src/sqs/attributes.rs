@@ -1,6 +1,6 @@
 //! The attributes of a queue, and how they lie in its settings.
 //!
-//! Retention, redrive policy and FIFO are the engine's own settings, so all clients see and change the same. The others
+//! Retention, redrive policy, FIFO and the share are the engine's own settings, so all clients see and change the same. The others
 //! are kept under their names in [`QueueSettings::attributes`].
 
 use super::call::Call;
@@ -68,6 +68,7 @@ enum Rule {
     Fifo,
     Retention,
     Redrive,
+    Share,
 }
 
 const OF_ALL_QUEUES: &[(&str, Rule)] = &[
@@ -88,6 +89,7 @@ const OF_ALL_QUEUES: &[(&str, Rule)] = &[
     (KMS_KEY, Rule::Optional(|_| true)),
     (KEY_REUSE.name, Rule::Optional(|text| KEY_REUSE.parse(text).is_some())),
     (MANAGED_ENCRYPTION, Rule::Choice(["true", "false"])),
+    ("PosthasteShareBytes", Rule::Share),
 ];
 
 const OF_FIFO_QUEUES: &[(&str, Rule)] = &[
@@ -145,6 +147,7 @@ fn value(call: &Call<'_>, queue: &Description, name: &str, rule: Rule) -> Option
         Rule::Arn => call.arn(&queue.info.name),
         Rule::Fifo => queue.settings.grouped.to_string(),
         Rule::Retention => retention.max_age_millis?.div_ceil(1_000).to_string(),
+        Rule::Share => queue.settings.share_bytes?.to_string(),
         Rule::Redrive => {
             let policy = (retention.dead_letter.clone()?, retention.max_deliveries?);
             // Tools wait until they read what they wrote, so that is shown for as long as it is true.
@@ -222,6 +225,11 @@ fn write(settings: &mut QueueSettings, name: &str, text: &str) -> Result<()> {
         Rule::Retention => {
             let seconds = RETENTION.parse(text).ok_or_else(invalid)?;
             settings.retention.max_age_millis = Some(u64::from(seconds) * 1_000);
+            return Ok(());
+        }
+        Rule::Share => {
+            let parse = || text.parse().ok().filter(|bytes| *bytes > 0).ok_or_else(invalid);
+            settings.share_bytes = (!text.is_empty()).then(parse).transpose()?;
             return Ok(());
         }
         Rule::Redrive => {

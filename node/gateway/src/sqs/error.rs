@@ -188,7 +188,10 @@ impl From<QueueError> for Error {
                 ),
                 _ => Self::unsupported(error.to_string()),
             },
-            QueueError::TooOld => Kind::ServiceUnavailable.because(error.to_string()),
+            // As for full disks: SDKs retry it after a pause.
+            QueueError::Full(_) | QueueError::TooOld => {
+                Kind::ServiceUnavailable.because(error.to_string())
+            }
             _ => Self::invalid(error.to_string()),
         }
     }

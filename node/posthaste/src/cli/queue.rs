@@ -2,14 +2,14 @@
 
 use super::output::{Printer, time};
 use super::queues::{self, LimitArgs, SetArgs};
-use super::values::{escape, millis, parse_duration, parse_header};
+use super::values::{escape, millis, parse_duration, parse_header, parse_size};
 use super::{Failure, Outcome};
 use clap::{Args, Subcommand};
 use client::{
     Client, Description, Queue, QueueError, QueueSettings, Redrive, RedriveState, Refusal,
 };
 use engine::hlc::Hlc;
-use node::settings::Span;
+use node::settings::{Size, Span};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -32,6 +32,8 @@ pub(super) enum QueueCommand {
     Set(SetArgs),
     /// Add, change or remove tags
     Tag(TagArgs),
+    /// Set the memory that a queue may take, at which it refuses sends and drops nothing
+    Share(ShareArgs),
     /// Stop deliveries; sends and acknowledgements go on
     Pause(Named),
     /// Go on with deliveries after a pause
@@ -63,9 +65,24 @@ pub(super) struct CreateArgs {
     /// Delete the queue once it is empty and has had no send or receive for this long
     #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
     max_unused: Option<Duration>,
+    /// Refuse sends while the queue takes this much of the cluster's memory, like 64M
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    share: Option<u64>,
     /// Tag as key=value; may be given several times
     #[arg(long = "tag", value_name = "KEY=VALUE", value_parser = parse_tag)]
     tags: Vec<(String, String)>,
+}
+
+#[derive(Args, Debug)]
+pub(super) struct ShareArgs {
+    /// Name of the queue
+    queue: String,
+    /// Its bytes of state, like 64M; a waiting message counts about 100, whatever its body
+    #[arg(value_name = "SIZE", value_parser = parse_size, required_unless_present = "remove")]
+    share: Option<u64>,
+    /// Remove the share
+    #[arg(long, conflicts_with = "share")]
+    remove: bool,
 }
 
 #[derive(Args, Debug)]
@@ -105,6 +122,12 @@ pub(super) async fn run(client: &Client, command: QueueCommand, printer: Printer
         QueueCommand::Show(Named { queue }) => show(client, &queue, printer).await,
         QueueCommand::Set(args) => queues::set(client, args, printer).await,
         QueueCommand::Tag(args) => tag(client, args, printer).await,
+        QueueCommand::Share(ShareArgs { queue, share, .. }) => {
+            client.queue(&queue).update(|settings| settings.share_bytes = share).await?;
+            let text = share
+                .map_or("has no share".to_owned(), |it| format!("has a share of {}", Size(it)));
+            report(printer, &queue, json!({"share_bytes": share}), &text)
+        }
         QueueCommand::Pause(Named { queue }) => pause(client, &queue, true, printer).await,
         QueueCommand::Resume(Named { queue }) => pause(client, &queue, false, printer).await,
         QueueCommand::Redrive(args) => redrive(client, args, printer).await,
@@ -127,6 +150,7 @@ async fn create(client: &Client, args: CreateArgs, printer: Printer) -> Outcome 
     settings.retention = args.limits.into();
     settings.grouped = args.grouped;
     settings.unused_millis_max = args.max_unused.map(millis);
+    settings.share_bytes = args.share;
     settings.tags.extend(args.tags);
     let queue = client.queue(&args.queue);
     let is_new = match queue.create(settings.clone()).await {
@@ -161,7 +185,7 @@ async fn pause(client: &Client, queue: &str, paused: bool, printer: Printer) -> 
 }
 
 async fn show(client: &Client, queue: &str, printer: Printer) -> Outcome {
-    let Description { info, settings, created, modified, redrives, .. } =
+    let Description { info, settings, created, modified, redrives, state_bytes, .. } =
         client.queue(queue).describe().await?;
     let (mut value, cells) = match client.ordered_queues().await {
         Ok(ordered) => queues::row(&info, ordered.get(queue).copied()),
@@ -180,6 +204,8 @@ async fn show(client: &Client, queue: &str, printer: Printer) -> Outcome {
         ("paused", json!(settings.paused)),
         ("created", known(created)),
         ("modified", known(modified)),
+        ("state_bytes", json!(state_bytes)),
+        ("share_bytes", json!(settings.share_bytes)),
         ("tags", json!(settings.tags)),
         ("attributes", json!(settings.attributes)),
     ];

@@ -5,10 +5,10 @@
 use super::Outcome;
 use super::output::Printer;
 use clap::{Args, Subcommand};
-use client::Client;
-use engine::agreement::{LEVEL_SETTINGS, ReplicatedSettings, SettingsChange};
+use client::{Client, OperateError, Pool, Usage};
+use engine::agreement::{LEVEL_CALLS, LEVEL_SETTINGS, ReplicatedSettings, SettingsChange};
 use engine::time::Micros;
-use node::settings::Span;
+use node::settings::{Size, Span};
 use serde_json::json;
 use std::str::FromStr;
 
@@ -20,7 +20,7 @@ pub(super) struct SettingsArgs {
 
 #[derive(Subcommand, Debug)]
 enum SettingsCommand {
-    /// Change settings for all nodes, as in `set dedup_window=1h`
+    /// Change settings for all nodes, as in `set dedup_window=1h` or `set state_bytes_max=auto`
     Set {
         /// Settings and their new values
         #[arg(required = true, value_name = "SETTING=VALUE")]
@@ -34,6 +34,8 @@ enum Assignment {
     DedupWindow(Span),
     SessionsMax(u64),
     RememberedIdsMax(u64),
+    /// `None` follows the members' memory.
+    StateBytesMax(Option<Size>),
 }
 
 impl FromStr for Assignment {
@@ -46,9 +48,11 @@ impl FromStr for Assignment {
             "dedup_window" => value.parse().map(Self::DedupWindow),
             "sessions_max" => count().map(Self::SessionsMax),
             "remembered_ids_max" => count().map(Self::RememberedIdsMax),
+            "state_bytes_max" if value == "auto" => Ok(Self::StateBytesMax(None)),
+            "state_bytes_max" => value.parse().map(Some).map(Self::StateBytesMax),
             _ => Err(format!(
-                "`{setting}` is no setting of the whole cluster; there are dedup_window, sessions_max and \
-                 remembered_ids_max, and all others are each node's own"
+                "`{setting}` is no setting of the whole cluster; there are dedup_window, sessions_max, \
+                 remembered_ids_max and state_bytes_max, and all others are each node's own"
             )),
         }
     }
@@ -56,10 +60,22 @@ impl FromStr for Assignment {
 
 pub(super) async fn settings(client: &Client, args: SettingsArgs, printer: Printer) -> Outcome {
     if let Some(SettingsCommand::Set { changes }) = args.command {
-        client.change_settings(change_of(&changes)).await?;
+        let (change, state_bytes_max) = change_of(&changes);
+        if let Some(size) = state_bytes_max {
+            client.set_state_bytes_max(size.map(|size| size.0)).await?;
+        }
+        if change != SettingsChange::default() {
+            client.change_settings(change).await?;
+        }
     }
     let agreement = client.agreement().await?.agreement;
-    let rows = rows(&agreement.settings).map(|(setting, value, what)| {
+    let state = match client.usage().await {
+        Ok(usage) => state_row(&usage).filter(|_| agreement.level >= LEVEL_CALLS),
+        // An older cluster has no such setting, and only observers see it.
+        Err(OperateError::TooOld { .. } | OperateError::Refused(_)) => None,
+        Err(error) => return Err(error.into()),
+    };
+    let rows = rows(&agreement.settings).chain(state).map(|(setting, value, what)| {
         let object = json!({"setting": setting, "value": value});
         (object, vec![setting.to_owned(), value, what.to_owned()])
     });
@@ -72,16 +88,26 @@ pub(super) async fn settings(client: &Client, args: SettingsArgs, printer: Print
     Ok(())
 }
 
-fn change_of(changes: &[Assignment]) -> SettingsChange {
-    let mut change = SettingsChange::default();
+/// The bound on the state is set by a call of its own.
+fn change_of(changes: &[Assignment]) -> (SettingsChange, Option<Option<Size>>) {
+    let (mut change, mut state_bytes_max) = (SettingsChange::default(), None);
     for assignment in changes {
         match assignment {
             Assignment::DedupWindow(span) => change.dedup_window_millis = Some(span.0.as_millis()),
             Assignment::SessionsMax(count) => change.sessions_max = Some(*count),
             Assignment::RememberedIdsMax(count) => change.remembered_ids_max = Some(*count),
+            Assignment::StateBytesMax(size) => state_bytes_max = Some(*size),
         }
     }
-    change
+    (change, state_bytes_max)
+}
+
+fn state_row(usage: &Usage) -> Option<(&'static str, String, &'static str)> {
+    let what = match usage.is_bound_set {
+        true => "bytes of state at which sends are refused",
+        false => "bytes of state at which sends are refused; follows the smallest node's memory",
+    };
+    Some(("state_bytes_max", Size(usage.pool(Pool::State)?.max).to_string(), what))
 }
 
 fn rows(

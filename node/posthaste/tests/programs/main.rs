@@ -14,6 +14,7 @@ mod distance;
 mod docs;
 mod embedded;
 mod fake_cluster;
+mod full;
 mod https;
 mod lost_quorum;
 mod machines;

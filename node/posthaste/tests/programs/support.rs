@@ -306,6 +306,16 @@ impl Cluster {
         *self.place(node) = Some(process);
     }
 
+    /// Starts a node that aborts if its heap and stacks exceed `bytes`.
+    pub(crate) fn start_node_within(&mut self, node: NodeId, bytes: u64, flags: &[&str]) {
+        let script = format!("ulimit -d {} && exec \"$0\" \"$@\"", bytes >> 10);
+        let mut command = command_of(Path::new("sh"), &["-c", &script]);
+        command.arg(&self.server).args(["start", "--data", &self.data(node)]).args(flags);
+        let process = Process::spawn(command);
+        process.wait_for_line("log recovered");
+        *self.place(node) = Some(process);
+    }
+
     /// Starts a node that was removed, and waits until it says so.
     pub(crate) fn restart_removed(&mut self, node: NodeId) {
         let process = Process::start(&["start", "--data", &self.data(node)], &[]);

@@ -204,7 +204,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         }
         let checked = match question {
             Question::Users | Question::Ask(_) => self.replica.check(who, User::check_administer),
-            Question::Security | Question::Holders(_) | Question::Timeout => {
+            Question::Security | Question::Holders(_) | Question::Timeout | Question::Usage => {
                 self.replica.check(who, User::check_observe)
             }
             _ => Ok(()),

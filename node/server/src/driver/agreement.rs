@@ -71,6 +71,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             Question::Now => Told::Now(self.replica.cluster_time(self.now)),
             Question::Senders => Told::Senders(self.replica.verified_senders()),
             Question::Time
+            | Question::Usage
             | Question::Users
             | Question::Me
             | Question::Stamps(_)
@@ -97,6 +98,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                 return forgotten.into_iter().for_each(|token| self.step(Input::Forget { token }));
             }
             Question::Timeout => Told::Timeout(self.replica.raft().timeout_status()),
+            Question::Usage => Told::Usage(Box::new(self.replica.usage())),
             Question::Http => Told::Http(self.http_url.clone()),
             Question::Users => {
                 Told::Users(self.replica.access().users().map(User::without_tokens).collect())

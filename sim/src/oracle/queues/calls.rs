@@ -8,6 +8,7 @@ use engine::limits::RECEIVE_REPEAT_MILLIS;
 use engine::queue::{
     Action, CallId, Delivered, Detail, Handout, Outcome, ReceiveMode, Refusal, Settled,
 };
+use engine::usage::Full;
 use std::collections::BTreeMap;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -39,7 +40,13 @@ impl QueueModel {
         }
     }
 
-    pub(super) fn remember_call(&mut self, name: &str, call: CallId, outcome: &Outcome) {
+    pub(super) fn remember_call(
+        &mut self,
+        name: &str,
+        call: CallId,
+        at: Position,
+        outcome: &Outcome,
+    ) {
         let result = match outcome {
             Outcome::Settled(all) if !all.contains(&Settled::Done) => return,
             Outcome::Removed(count) => *count,
@@ -48,6 +55,7 @@ impl QueueModel {
         };
         let until = self.now.after_millis(self.window_millis);
         self.calls.done.insert((name.to_owned(), call), (until, result));
+        self.pools.calls.add((until, at), (name.to_owned(), call), 1, self.now);
     }
 
     pub(super) fn note_deletion(&mut self, name: &str) {
@@ -76,6 +84,7 @@ impl QueueModel {
     /// Removes the messages and keys that a queue and its waiting room had got by the entry at `as_of`.
     pub(super) fn purge_as_of(&mut self, queue: QueueNumber, as_of: LogIndex) -> u64 {
         self.queues[queue].keys.retain(|(.., receipt)| receipt.position.index > as_of);
+        self.queues[queue].keys_purged = self.queues[queue].keys_purged.max(as_of);
         let mut count = 0;
         for queue in [queue].into_iter().chain(self.rooms.get(&queue).copied()) {
             while let Some(first) = self.queues[queue].messages.values().next()
@@ -100,10 +109,13 @@ impl QueueModel {
         name: &str,
         (max, mode): (u32, ReceiveMode),
         call: Option<CallId>,
-    ) -> (Outcome, Vec<Detail>) {
+    ) -> Result<(Outcome, Vec<Detail>), Full> {
         let call = call.map(|call| (name.to_owned(), call));
         let queue = self.numbers.get(name).copied();
         let repeated = queue.zip(call.as_ref()).and_then(|(it, call)| self.repeat(it, call, mode));
+        if call.is_some() && repeated.is_none() && mode != ReceiveMode::Take {
+            self.admit_receive()?;
+        }
         // Taken messages are gone afterwards.
         let sources: BTreeMap<Position, String> = queue.map_or_else(BTreeMap::new, |queue| {
             let letters = self.letters.keys().filter_map(|it| self.message(queue, *it));
@@ -115,6 +127,8 @@ impl QueueModel {
         let positions: Vec<Position> = handouts.iter().map(|it| it.delivered.position).collect();
         if let Some(call) = call.filter(|_| details.is_empty() && token != LeaseToken::ZERO) {
             let until = self.now.after_millis(RECEIVE_REPEAT_MILLIS);
+            let (end, count) = ((until, self.place_next), positions.len() as u64);
+            self.pools.receives.add(end, call.clone(), count, self.now);
             self.calls.receives.insert(call, (until, token, positions.clone()));
         }
         let mut by_source = BTreeMap::<String, Vec<u32>>::new();
@@ -126,7 +140,7 @@ impl QueueModel {
         details.extend(
             by_source.into_iter().map(|(queue, handouts)| Detail::Source { queue, handouts }),
         );
-        (Outcome::Received { token, until, handouts }, details)
+        Ok((Outcome::Received { token, until, handouts }, details))
     }
 
     /// The name of the other queue in which a message of `queue` failed.

@@ -6,7 +6,8 @@ use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, MessageId, Position};
 use engine::limits::bounds::DELIVERY_BYTES_TARGET;
 use engine::queue::{
-    Command, Delivered, Handout, Held, Message, Receipt, ReceiveMode, Reply, SendOptions, Sent,
+    Command, Delivered, Handout, Held, Message, Outcome, Receipt, ReceiveMode, Reply, SendOptions,
+    Sent,
 };
 use engine::state_machine::CommandContext;
 
@@ -84,6 +85,12 @@ impl QueueModel {
             }
             Command::Purge { queue } => Reply::Purged(self.purge(queue)),
             Command::Configure { queue, retention } => {
+                let mut named = retention.dead_letter.iter().chain([queue]);
+                if named.any(|name| !self.numbers.contains_key(name))
+                    && let Err(full) = self.admit_growth()
+                {
+                    return Outcome::Full(Box::new(full)).to_reply();
+                }
                 if let Some(dead_letter) = &retention.dead_letter {
                     self.find_or_create(dead_letter);
                 }
@@ -96,6 +103,10 @@ impl QueueModel {
     }
 
     fn send(&mut self, context: CommandContext, messages: &[Message]) -> Reply {
+        let plain = SendOptions::default();
+        if let Err(full) = messages.iter().try_for_each(|it| self.admit_message(it, &plain)) {
+            return Outcome::Full(Box::new(full)).to_reply();
+        }
         let mut offset = context.offset + SEND_HEADER_BYTES;
         let mut send = |message| {
             offset += MESSAGE_LENGTH_BYTES;
@@ -179,7 +190,7 @@ impl QueueModel {
 
     /// The message that had this id while ids were global. Once they are per queue, `message` is new if the first was
     /// clearly sent to another queue, where it still waits.
-    fn repeated_globally(&self, message: &Message) -> Option<&KnownId> {
+    pub(super) fn repeated_globally(&self, message: &Message) -> Option<&KnownId> {
         let known = self.ids.get(&(message.id, None))?;
         let is_elsewhere = known.is_waiting
             && Some(&known.queue) != self.numbers.get(&message.to)
@@ -219,6 +230,8 @@ impl QueueModel {
             let first_delivered = message.first_delivered.unwrap_or(self.now);
             handouts.push(Handout { delivered, stamp, first_delivered });
         }
+        let returned = &mut self.queues[queue].returned;
+        *returned = returned.saturating_sub(handouts.len() as u64);
         let (ReceiveMode::Lease { millis }, false) = (mode, handouts.is_empty()) else {
             handouts.iter().for_each(|handout| self.remove(queue, handout.delivered.position));
             return (LeaseToken::ZERO, Hlc::ZERO, handouts);
@@ -242,6 +255,7 @@ impl QueueModel {
     pub(super) fn purge(&mut self, name: &str) -> u64 {
         let Some(queue) = self.numbers.get(name).copied() else { return 0 };
         self.queues[queue].keys.clear();
+        self.queues[queue].key_scope = 0;
         let mut count = 0;
         for queue in self.rooms.get(&queue).copied().into_iter().chain([queue]) {
             while let Some(first) = self.queues[queue].messages.values().next() {

@@ -9,6 +9,7 @@ use engine::queue::{
     Precondition, Receipt, Refusal, Reply, SendOptions, Sent, Settled, Settlement,
 };
 use engine::state_machine::CommandContext;
+use engine::usage::Full;
 
 /// Bytes of a send operation before the number of its messages.
 const SEND_HEADER_BYTES: usize = 3;
@@ -26,7 +27,23 @@ fn needs_calls(operation: &Operation) -> bool {
     };
     operation.options != CallOptions::default()
         || operation.action == Action::Touch
+        || matches!(&operation.action, Action::Create(it) | Action::Update(it) if it.share_bytes.is_some())
         || matches!(&operation.action, Action::Settle(all) if all.iter().any(is_new))
+}
+
+/// The outcome of an operation that has no effect.
+struct Refused(Outcome);
+
+impl From<Refusal> for Refused {
+    fn from(refusal: Refusal) -> Self {
+        Self(Outcome::Refused(refusal))
+    }
+}
+
+impl From<Full> for Refused {
+    fn from(full: Full) -> Self {
+        Self(Outcome::Full(Box::new(full)))
+    }
 }
 
 impl QueueModel {
@@ -39,12 +56,14 @@ impl QueueModel {
         let call = options.once.filter(|_| !matches!(action, Action::Receive { .. }));
         let outcome = call
             .map_or(Ok(()), |call| self.refuse_repeated(name, call))
+            .map_err(Refused::from)
             .and_then(|()| self.try_perform(context, operation, &mut details));
         if let (Some(call), Ok(outcome)) = (call, &outcome) {
-            self.remember_call(name, call, outcome);
+            let at = Position { index: context.index, offset: context.offset };
+            self.remember_call(name, call, at, outcome);
         }
         details.retain(|_| options.is_detailed);
-        outcome.unwrap_or_else(Outcome::Refused).to_reply_with(&details)
+        outcome.unwrap_or_else(|refused| refused.0).to_reply_with(&details)
     }
 
     fn try_perform(
@@ -52,31 +71,36 @@ impl QueueModel {
         context: CommandContext,
         operation: &Operation,
         details: &mut Vec<Detail>,
-    ) -> Result<Outcome, Refusal> {
+    ) -> Result<Outcome, Refused> {
         let Operation { action, queue: name, precondition, options, .. } = operation;
         let as_of = options.as_of.filter(|as_of| *as_of < context.index);
         as_of.map_or(Ok(()), |as_of| self.refuse_outdated(name, action, as_of))?;
         if name.starts_with(ROOM) {
-            return Err(Refusal::Reserved);
+            return Err(Refusal::Reserved.into());
         }
         let queue = self.numbers.get(name).copied().ok_or(Refusal::NoQueue);
         if *precondition != Precondition::None {
             let revision = Precondition::Revision(self.queues[queue?].revision);
             if ![Precondition::Exists, revision].contains(precondition) {
-                return Err(Refusal::Changed);
+                return Err(Refusal::Changed.into());
             }
+        }
+        if options.once.is_some() && !matches!(action, Action::Receive { .. }) {
+            self.admit_call(action)?;
         }
         Ok(match action {
             Action::Send(all) => {
                 let is_grouped = queue.is_ok_and(|queue| self.queues[queue].settings.grouped);
                 if !is_grouped && all.iter().any(|(_, options)| options.group.is_some()) {
-                    return Err(Refusal::NotGrouped);
+                    return Err(Refusal::NotGrouped.into());
                 }
+                all.iter()
+                    .try_for_each(|(message, options)| self.admit_message(message, options))?;
                 Outcome::Sent(self.send_with_options(context, all))
             }
             Action::Receive { max, mode } => {
                 let outcome;
-                (outcome, *details) = self.receive_once(name, (*max, *mode), options.once);
+                (outcome, *details) = self.receive_once(name, (*max, *mode), options.once)?;
                 outcome
             }
             Action::Settle(all) => {
@@ -88,12 +112,20 @@ impl QueueModel {
                 Some((queue, as_of)) => self.purge_as_of(queue, as_of),
                 None => self.purge(name),
             }),
-            Action::Create(_) if queue.is_ok() => return Err(Refusal::Exists),
+            Action::Create(_) if queue.is_ok() => return Err(Refusal::Exists.into()),
             Action::Create(settings) => {
+                self.admit_growth()?;
                 let queue = self.find_or_create(name);
                 self.update(queue, settings)?
             }
-            Action::Update(settings) => self.update(queue?, settings)?,
+            Action::Update(settings) => {
+                self.admit_update(queue?, settings)?;
+                let kept =
+                    self.queues[queue?].settings.share_bytes.filter(|_| !options.clears_share);
+                let mut settings = settings.clone();
+                settings.share_bytes = settings.share_bytes.or(kept);
+                self.update(queue?, &settings)?
+            }
             Action::Delete => Outcome::Removed(self.delete(queue?)),
             Action::StartRedrive { to, per_second } => {
                 self.start_redrive(queue?, to.clone(), *per_second)?
@@ -117,6 +149,9 @@ impl QueueModel {
             let (position, len) = (Position { index: context.index, offset }, encoded_len(message));
             offset += len + options_len(options);
             let queue = self.find_or_create(&message.to);
+            if options.key.is_some() {
+                self.key_scope(queue);
+            }
             let keys = &mut self.queues[queue].keys;
             keys.retain(|(_, until, ..)| self.now < *until);
             if let Some((key, _)) = &options.key
@@ -128,6 +163,7 @@ impl QueueModel {
             let sent = self.send_one(message, receipt, len, options);
             if let (Some((key, millis)), false) = (options.key.clone(), sent.duplicate) {
                 let until = self.now.after_millis(millis);
+                self.count_key(queue, &key, (until, position));
                 self.queues[queue].keys.push((key, until, message.id, receipt));
             }
             Accepted { id: message.id, sent }
@@ -165,6 +201,7 @@ impl QueueModel {
                 message.lapsed = message.previous.take();
                 message.is_seen = message.lapsed.is_some();
                 self.set_holder(queue, position, Holder::Nobody);
+                self.queues[queue].returned += 1;
             }
             other => panic!("the reference model does not know {other:?}"),
         }

@@ -93,6 +93,12 @@ pub(super) struct Queue {
     pub(super) ready: Vec<(Option<String>, Position)>,
     /// Each deduplication key, its end, and the message that it stands for.
     pub(super) keys: Vec<(String, Hlc, MessageId, Receipt)>,
+    /// Numbers its keys since its last purge; 0 without any.
+    pub(super) key_scope: u64,
+    /// The entry up to which a purge has ended its keys.
+    pub(super) keys_purged: LogIndex,
+    /// The messages that count as back from a lease or delay. Each delivery takes one off.
+    pub(super) returned: u64,
     /// The newest first.
     pub(super) redrives: Vec<Redrive>,
     /// What they left behind, and the place of the last such message of the newest.

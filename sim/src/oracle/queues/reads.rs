@@ -69,8 +69,10 @@ impl QueueModel {
         (it.revision, it.created, it.modified) = (queue.revision, queue.created, queue.modified);
         it.is_ready = self.ready_count(name) > 0;
         let skipped = queue.skipped.iter().filter(|_| is_detailed).cloned();
+        let (bytes, share_bytes) = (self.queue_use(number).bytes, queue.settings.share_bytes);
+        let usage = is_detailed.then_some(Detail::Usage { bytes, share_bytes });
         Outcome::Described(Box::new(it))
-            .to_reply_with(&Vec::from_iter(skipped.map(Detail::Skipped)))
+            .to_reply_with(&Vec::from_iter(skipped.map(Detail::Skipped).chain(usage)))
     }
 
     fn info(&self, number: QueueNumber) -> QueueInfo {

@@ -1,0 +1,89 @@
+//! The members' memory, the bound on the state that follows from it, and the report of all pools.
+//!
+//! Owns what each member has told of its memory. The bound itself is part of the agreement, so it changes at one entry
+//! on all members. Next: `crate::usage` for the values, `queue::admit` for what happens at the bound.
+
+use super::Engine;
+use crate::agreement::{Agreement, LEVEL_CALLS, OutOfRange, StateBound};
+use crate::api::{AskError, Token};
+use crate::ids::NodeId;
+use crate::limits::bounds::STATE_BYTES_MAX;
+use crate::limits::{STATE_BYTES_SET_MAX, STATE_BYTES_SET_MIN};
+use crate::state_machine::StateMachine;
+use crate::time::Now;
+use crate::usage::{MEMORY_PER_STATE, Pool, PoolUse, Usage};
+
+impl<S: StateMachine> Engine<S> {
+    /// See [`Replica::note_memory`](crate::replica::Replica::note_memory).
+    pub fn note_memory(&mut self, node: NodeId, bytes: u64) {
+        if node == self.raft.node() || self.raft.membership().contains(node) {
+            self.memory.insert(node, bytes);
+        }
+    }
+
+    /// Each pool against its bound, as of the last applied entry.
+    #[must_use]
+    pub fn usage(&self) -> Usage {
+        let mut usage = Usage::default();
+        self.machine.usage(self.sessions.state_bytes(), &mut usage);
+        let sessions_max = self.agreement().settings.sessions_max;
+        usage.pools.push(PoolUse::new(Pool::Sessions, self.sessions.len() as u64, sessions_max));
+        usage.pools.extend([self.watches(), self.requests()]);
+        usage.is_bound_set = self.agreement().state.is_set;
+        let members = self.raft.membership().members().iter();
+        usage.memory.extend(members.filter_map(|it| Some((it.node, *self.memory.get(&it.node)?))));
+        usage
+    }
+
+    /// The bound that the members' memory allows. It rises only once all have told theirs: a new leader may not have
+    /// heard from the smallest.
+    fn default_state_bound(&self) -> StateBound {
+        let members = self.raft.membership().members().iter();
+        let before = self.agreement().state.bytes_max;
+        let each = members.map(|member| {
+            self.memory.get(&member.node).map_or(before, |bytes| bytes / MEMORY_PER_STATE)
+        });
+        StateBound { bytes_max: each.fold(STATE_BYTES_MAX.get(), u64::min), is_set: false }
+    }
+
+    /// The bound on the state that an agreement on `level` has to carry.
+    pub(super) fn state_bound(&self, level: u16) -> StateBound {
+        let agreed = self.agreement().state;
+        if level < LEVEL_CALLS || agreed.is_set { agreed } else { self.default_state_bound() }
+    }
+
+    /// On a leader: logs a new bound if the members or their memory have changed.
+    pub(super) fn append_state_bound(&mut self, now: Now) {
+        let agreed = *self.agreement();
+        let state = self.state_bound(agreed.level);
+        if state != agreed.state && self.may_agree() {
+            self.append_agreed(now, None, |payload| Agreement { state, ..agreed }.write(payload));
+        }
+    }
+
+    /// Proposes an operator's bound, or the return to the default. Answered when it is applied.
+    pub(super) fn set_state_bound(
+        &mut self,
+        now: Now,
+        token: Token,
+        bytes_max: Option<u64>,
+    ) -> Result<(), AskError> {
+        self.check_level(now, LEVEL_CALLS)?;
+        let (min, max) = (STATE_BYTES_SET_MIN, STATE_BYTES_SET_MAX);
+        let state = match bytes_max {
+            None => self.default_state_bound(),
+            Some(value) if (min..=max).contains(&value) => {
+                StateBound { bytes_max: value, is_set: true }
+            }
+            Some(value) => {
+                return Err(
+                    OutOfRange { setting: "state_bytes_max".into(), value, min, max }.into()
+                );
+            }
+        };
+        self.check_agreeing()?;
+        let next = Agreement { state, ..*self.agreement() };
+        self.append_agreed(now, Some(token), |payload| next.write(payload));
+        Ok(())
+    }
+}

@@ -1,0 +1,249 @@
+//! How much of each bounded pool is in use, and the refusal at a bound.
+//!
+//! Owns the values and the weights. The *bytes of state* are counts times fixed weights, never a measurement, so they are
+//! equal on every member and a refusal can be decided in the log. Next: `queue::accounts` for the counts, `queue::admit`
+//! for what is refused, `engine::agreement` for the bound.
+
+use crate::ids::NodeId;
+use alloc::string::String;
+use alloc::vec::Vec;
+use bincode::{Decode, Encode};
+use core::fmt;
+
+/// What each thing counts in the bytes of state: about its resident size, with its copy while a snapshot is written.
+/// Changing one changes replicated behaviour, and needs a level.
+#[doc(hidden)]
+pub mod weight {
+    /// A message in a queue, with its id.
+    pub const MESSAGE: u64 = 96;
+    /// More for one that is leased or delayed, or has come back from either.
+    pub const HOLD: u64 = 160;
+    /// More for one in a grouped queue.
+    pub const GROUPED: u64 = 160;
+    /// The id of a message that has left its queue.
+    pub const ID: u64 = 40;
+    /// A deduplication key.
+    pub const KEY: u64 = 352;
+    /// A remembered call, and each message of a remembered receive.
+    pub const CALL: u64 = 288;
+    /// A queue, beside the bytes of its name.
+    pub const QUEUE: u64 = 2_048;
+    /// A tag or an attribute, beside its bytes.
+    pub const LABEL: u64 = 160;
+    /// A session.
+    pub const SESSION: u64 = 256;
+    /// A reply that a session remembers.
+    pub const REPLY: u64 = 96;
+}
+
+/// The default bound on the state is the smallest member's memory divided by this. The rest is for buffers, and for
+/// leases: receives are not refused, and a leased message weighs nearly three times as much as a waiting one.
+pub(crate) const MEMORY_PER_STATE: u64 = 4;
+
+/// Something of which a cluster holds a bounded amount.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]
+#[non_exhaustive]
+pub enum Pool {
+    /// The bytes of state.
+    State,
+    /// The bytes of state of one queue, against its [share](crate::queue::QueueSettings::share_bytes).
+    Share,
+    /// Remembered ids of messages that have left their queues.
+    Ids,
+    /// Deduplication keys.
+    Keys,
+    /// The deduplication keys of one queue, which may not take all.
+    QueueKeys,
+    /// Remembered calls.
+    Calls,
+    /// The messages of remembered receives.
+    Receives,
+    /// Sessions. At the bound the idlest expires, and its client is told.
+    Sessions,
+    /// Receivers that wait on a node.
+    Watches,
+    /// Other requests that wait on a node.
+    Requests,
+}
+
+impl Pool {
+    /// The name in metrics and JSON.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::State => "state_bytes",
+            Self::Share => "share_bytes",
+            Self::Ids => "ids",
+            Self::Keys => "keys",
+            Self::QueueKeys => "queue_keys",
+            Self::Calls => "calls",
+            Self::Receives => "receives",
+            Self::Sessions => "sessions",
+            Self::Watches => "watches",
+            Self::Requests => "requests",
+        }
+    }
+
+    /// What makes room in this pool, as a sentence without a full stop.
+    #[must_use]
+    pub fn remedy(self) -> &'static str {
+        match self {
+            Self::State => {
+                "receive or purge messages, delete queues, or give the nodes more memory; `posthaste settings` has \
+                 the bound, state_bytes_max, and the ids of recent sends count for its dedup_window"
+            }
+            Self::Share => "receive or purge its messages, or raise its share",
+            Self::Ids => {
+                "send more slowly, or shorten dedup_window or raise remembered_ids_max with `posthaste settings set`"
+            }
+            Self::Keys | Self::QueueKeys => {
+                "wait until keys end, give them shorter windows, or purge or delete the queue that has them"
+            }
+            Self::Calls => {
+                "wait until calls are forgotten, or shorten dedup_window with `posthaste settings set`"
+            }
+            Self::Receives => "wait up to five minutes, or receive without an attempt id",
+            Self::Sessions => "share clients within each process, and close those that are done",
+            Self::Watches => "let fewer receivers wait at a time",
+            Self::Requests => "let fewer calls run at a time, or raise waiting_requests_max",
+        }
+    }
+
+    fn unit(self) -> &'static str {
+        match self {
+            Self::State => "bytes of state",
+            Self::Share => "bytes of its share",
+            Self::Ids => "remembered message ids",
+            Self::Keys | Self::QueueKeys => "deduplication keys",
+            Self::Calls => "remembered calls",
+            Self::Receives => "messages of remembered receives",
+            Self::Sessions => "sessions",
+            Self::Watches => "waiting receivers",
+            Self::Requests => "waiting requests",
+        }
+    }
+}
+
+/// A pool against its bound.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
+#[non_exhaustive]
+pub struct PoolUse {
+    /// Which pool.
+    pub pool: Pool,
+    /// The amount in use. One command, leases and a lowered bound can take it beyond `max`.
+    pub used: u64,
+    /// The bound, in the same unit.
+    pub max: u64,
+}
+
+impl PoolUse {
+    /// `used` of `max` in `pool`.
+    #[must_use]
+    pub fn new(pool: Pool, used: u64, max: u64) -> Self {
+        Self { pool, used, max }
+    }
+
+    /// Whether the bound is reached.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.used >= self.max
+    }
+
+    /// Whether four fifths are in use.
+    #[must_use]
+    pub fn is_nearly_full(&self) -> bool {
+        self.used >= self.max - self.max / 5
+    }
+}
+
+impl fmt::Display for PoolUse {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} of {} {}", self.used, self.max, self.pool.unit())
+    }
+}
+
+/// What one queue holds of the state.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[non_exhaustive]
+pub struct QueueUse {
+    /// The queue's name.
+    pub name: String,
+    /// Its bytes of state: its messages, keys and settings.
+    pub bytes: u64,
+}
+
+impl QueueUse {
+    /// The queue `name` with `bytes` of state.
+    #[must_use]
+    pub fn new(name: impl Into<String>, bytes: u64) -> Self {
+        Self { name: name.into(), bytes }
+    }
+}
+
+/// A call was refused because it would add to a pool that is at its bound. Nothing has changed.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[non_exhaustive]
+pub struct Full {
+    /// The pool.
+    pub usage: PoolUse,
+    /// For a pool of one queue, that queue. For the state and the keys, the largest queue, to within an eighth.
+    pub queue: Option<QueueUse>,
+}
+
+impl Full {
+    /// A refusal for this pool, which names this queue.
+    #[must_use]
+    pub fn new(usage: PoolUse, queue: Option<QueueUse>) -> Self {
+        Self { usage, queue }
+    }
+}
+
+/// Says what is full, or for a warning nearly full; [`Pool::remedy`] has the way out.
+impl fmt::Display for Full {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let usage = self.usage;
+        let full = if usage.is_full() { "full" } else { "nearly full" };
+        match (&self.queue, usage.pool) {
+            (Some(queue), Pool::Share | Pool::QueueKeys) => {
+                write!(f, "queue `{}` is {full}: it has {usage}", queue.name)
+            }
+            (Some(QueueUse { name, bytes }), _) => write!(
+                f,
+                "the cluster is {full}: it has {usage}, and its largest queue is `{name}`, with {bytes} bytes"
+            ),
+            (None, _) => write!(f, "the cluster is {full}: it has {usage}"),
+        }
+    }
+}
+
+impl core::error::Error for Full {}
+
+/// A member's view of all pools, for operators.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Encode, Decode)]
+#[non_exhaustive]
+pub struct Usage {
+    /// The pools of the cluster and of this member.
+    pub pools: Vec<PoolUse>,
+    /// The largest queue, to within an eighth.
+    pub largest: Option<QueueUse>,
+    /// Queues that have used four fifths of their share or of the keys that one queue may have; at most 16.
+    pub crowded: Vec<(QueueUse, PoolUse)>,
+    /// Whether an operator has set the bound on the state. Otherwise it follows the members' memory.
+    pub is_bound_set: bool,
+    /// The memory of each member that has told it, in bytes. Only the leader hears from all.
+    pub memory: Vec<(NodeId, u64)>,
+}
+
+impl Usage {
+    /// One pool, if this member has it.
+    #[must_use]
+    pub fn pool(&self, pool: Pool) -> Option<PoolUse> {
+        self.pools.iter().find(|it| it.pool == pool).copied()
+    }
+
+    /// The members whose memory is too small for the bound on the state, each with that memory.
+    pub fn too_small(&self) -> impl Iterator<Item = (NodeId, u64)> {
+        let max = self.pool(Pool::State).filter(|_| self.is_bound_set).map_or(0, |it| it.max);
+        self.memory.iter().copied().filter(move |(_, bytes)| bytes / 2 < max)
+    }
+}

@@ -1,0 +1,231 @@
+//! Three nodes under a cap of 400 MiB each are sent to without end: none dies, sends are refused with the reason, and
+//! are accepted again after a purge.
+//!
+//! The cap is RLIMIT_DATA, at which a node aborts. To take seconds, the tests then lower the bound on the state. With
+//! `FILL_SECONDS=20` they keep the default, and go on sending for that long after the first refusal:
+//!
+//! ```sh
+//! FILL_SECONDS=20 cargo test --release -p posthaste --test programs full:: -- --nocapture --test-threads 1
+//! ```
+
+use crate::support::{
+    Cluster, PATIENCE, assert_says, failed, free_addresses, posthaste, succeeded, until,
+};
+use client::{CallError, Client, Full, NewMessage, Pool, QueueError, QueueSettings, SendOptions};
+use engine::ids::NodeId;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+use tokio::task::JoinSet;
+
+const CAP_BYTES: u64 = 400 << 20;
+const QUICK_BYTES: u64 = 1 << 20;
+const BATCH: u64 = 100;
+const SENDERS: usize = 16;
+const DAY_MILLIS: u64 = 86_400_000;
+/// A loaded machine must not depose a leader.
+const SLOW: [&str; 2] = ["--election-timeout", "1s"];
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Load {
+    Plain,
+    Delayed,
+    Grouped,
+    Keyed,
+    NewQueues,
+}
+
+/// Sends the messages from number `first` on.
+async fn send(client: &Client, load: Load, first: u64) -> Result<(), Full> {
+    let (numbers, plain) = (first..first + BATCH, SendOptions::default);
+    let message = |to: String| NewMessage::to(to).body([7; 16]);
+    if let Load::Plain | Load::NewQueues = load {
+        let to = |number| if load == Load::Plain { "big".to_owned() } else { format!("q{number}") };
+        let sent = client.send_many(numbers.map(to).map(message).collect()).await;
+        return sent.map(drop).map_err(|error| error.full().unwrap_or_else(|| panic!("{error}")));
+    }
+    let options = |number: u64| match load {
+        Load::Delayed => plain().delayed(DAY_MILLIS),
+        Load::Grouped => plain().in_group(number.to_string()),
+        _ => plain().keyed(number.to_string(), DAY_MILLIS),
+    };
+    let all = numbers.map(|number| (message(String::new()), options(number))).collect();
+    match client.queue("big").send_many(all).await {
+        Ok(_) => Ok(()),
+        Err(QueueError::Full(full)) => Err(*full),
+        Err(error) => panic!("{error}"),
+    }
+}
+
+/// Sends from many tasks until each has been refused for `span`. Returns a refusal.
+async fn flood(client: &Client, load: Load, next: &Arc<AtomicU64>, span: Duration) -> Full {
+    let mut senders = JoinSet::new();
+    for _ in 0..SENDERS {
+        let (client, next) = (client.clone(), next.clone());
+        senders.spawn(async move {
+            let mut since = None;
+            loop {
+                let sent = send(&client, load, next.fetch_add(BATCH, Ordering::Relaxed)).await;
+                if let Err(full) = sent
+                    && since.get_or_insert_with(Instant::now).elapsed() >= span
+                {
+                    return full;
+                }
+            }
+        });
+    }
+    senders.join_all().await.remove(0)
+}
+
+/// The whole response to a request.
+fn http(address: &str, line: &str, headers: &str, body: &str) -> String {
+    let mut stream = TcpStream::connect(address).unwrap();
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    let head = format!("Host: {address}\r\nConnection: close\r\nContent-Length: {}", body.len());
+    write!(stream, "{line} HTTP/1.1\r\n{head}\r\n{headers}\r\n{body}").unwrap();
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).unwrap();
+    answer
+}
+
+fn metric(address: &str, name: &str) -> u64 {
+    let page = http(address, "GET /metrics", "", "");
+    let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+    value.unwrap_or_else(|| panic!("no {name} in {page}")).parse().unwrap()
+}
+
+async fn fill_and_free(load: Load) {
+    let seconds = std::env::var("FILL_SECONDS").ok().map(|it| it.parse().unwrap());
+    let mut addresses = free_addresses(9);
+    let (metrics, gateways) = (addresses.split_off(6), addresses.split_off(3));
+    let mut cluster = Cluster::init_at(addresses);
+    for (node, (metrics, sqs)) in (1..).zip(metrics.iter().zip(&gateways)) {
+        let flags = [&SLOW[..], &["--metrics", metrics, "--sqs", sqs]].concat();
+        cluster.start_node_within(NodeId(node), CAP_BYTES, &flags);
+    }
+    let client = cluster.connect().await.with_timeout(3 * PATIENCE);
+    let bound = async || client.usage().await.unwrap().pool(Pool::State).unwrap().max;
+    until("the bound follows the cap", async || bound().await == CAP_BYTES / 4).await;
+    if seconds.is_none() {
+        client.set_state_bytes_max(Some(QUICK_BYTES)).await.unwrap();
+    }
+    let mut settings = QueueSettings::default();
+    settings.grouped = load == Load::Grouped;
+    client.queue("big").create(settings).await.unwrap();
+
+    // Every node has to answer, so each has survived.
+    let tell = |when: &str| {
+        let resident = metrics.iter().map(|it| metric(it, "posthaste_resident_bytes") >> 20);
+        let messages = metric(&metrics[0], "posthaste_messages");
+        println!("{load:?}, {when}: {messages} messages, {:?} MiB", Vec::from_iter(resident));
+    };
+    let (next, span) = (Arc::default(), Duration::from_secs(seconds.unwrap_or(0)));
+    for _ in 0..2 {
+        let full = flood(&client, load, &next, span).await;
+        tell("full");
+        assert_eq!(full.usage.pool, Pool::State);
+        assert!(full.usage.used - full.usage.max < BATCH * 4_096, "{full}");
+        assert_eq!(full.queue.unwrap().name == "big", load != Load::NewQueues);
+        if load == Load::NewQueues {
+            for some in client.list().await.unwrap().chunks(1_000) {
+                let queues = some.iter().map(|it| client.queue(&it.name));
+                let each = queues.map(|queue| async move { queue.delete().await.unwrap() });
+                JoinSet::from_iter(each).join_all().await;
+            }
+        } else {
+            client.purge("big").await.unwrap();
+        }
+        send(&client, load, next.fetch_add(BATCH, Ordering::Relaxed)).await.unwrap();
+        let keys = async || client.usage().await.unwrap().pool(Pool::Keys).unwrap().used;
+        until("the keys are freed", async || keys().await <= 2_000).await;
+        tell("freed");
+    }
+}
+
+#[tokio::test]
+async fn plain_sends_without_end_are_refused_until_a_purge() {
+    fill_and_free(Load::Plain).await;
+}
+
+#[tokio::test]
+async fn delayed_sends_without_end_are_refused_until_a_purge() {
+    fill_and_free(Load::Delayed).await;
+}
+
+#[tokio::test]
+async fn grouped_sends_without_end_are_refused_until_a_purge() {
+    fill_and_free(Load::Grouped).await;
+}
+
+#[tokio::test]
+async fn keyed_sends_without_end_are_refused_until_a_purge() {
+    fill_and_free(Load::Keyed).await;
+}
+
+#[tokio::test]
+async fn sends_to_ever_new_queues_are_refused_until_they_are_deleted() {
+    fill_and_free(Load::NewQueues).await;
+}
+
+#[tokio::test]
+async fn every_way_in_says_what_is_full_and_what_to_do() {
+    let addresses = free_addresses(2);
+    let (gateway, metrics) = (&addresses[0], &addresses[1]);
+    let flags = ["--sqs", gateway, "--metrics", metrics, "--memory-bytes", "256MiB"];
+    let (mut cluster, client) = Cluster::with_client(1, &flags).await;
+    let nodes = cluster.addresses[0].clone();
+    let run = |line: &str| {
+        posthaste(&Vec::from_iter(["--nodes", &nodes].into_iter().chain(line.split(' '))))
+    };
+    let sqs = |action: &str, body: &str| {
+        let kind = "Content-Type: application/x-amz-json-1.0";
+        http(gateway, "POST /", &format!("{kind}\r\nX-Amz-Target: AmazonSQS.{action}\r\n"), body)
+    };
+    let refusals = |queue: &str| {
+        let plain = http(gateway, &format!("POST /queues/{queue}/messages"), "", "x");
+        let amazon = sqs("SendMessage", &format!(r#"{{"QueueUrl":"{queue}","MessageBody":"x"}}"#));
+        assert!(plain.starts_with("HTTP/1.1 507"), "{plain}");
+        assert!(amazon.starts_with("HTTP/1.1 503"), "{amazon}");
+        let line = |flags| failed(1, &run(&format!("send {queue} x{flags}")));
+        [plain, amazon, line(""), line(" --delay 1s")]
+    };
+    let stored = NewMessage::to("big").id(client.mint_id());
+    let receipt = client.send(stored.clone()).await.unwrap().receipt;
+    assert_says(&succeeded(&run("settings")), "64MiB");
+
+    succeeded(&run("queue create a --share 1k"));
+    let json = "Content-Type: application/json\r\n";
+    assert_says(&http(gateway, "PUT /queues/b", json, r#"{"share_bytes":1024}"#), "HTTP/1.1 201");
+    sqs("CreateQueue", r#"{"QueueName":"c","Attributes":{"PosthasteShareBytes":"1024"}}"#);
+    for queue in ["a", "b", "c"] {
+        for words in refusals(queue) {
+            assert_says(&words, &format!("queue `{queue}` is full: it has 2049 of 1024 bytes"));
+            assert_says(&words, "raise its share");
+        }
+    }
+    assert_says(&String::from_utf8_lossy(&run("doctor").stdout), "queue `b` is full");
+    assert_eq!(metric(metrics, r#"posthaste_queue_share_bytes{queue="c"}"#), 1_024);
+    succeeded(&run("queue share a --remove"));
+    succeeded(&run("send a x"));
+
+    succeeded(&run("settings set state_bytes_max=256k"));
+    flood(&client, Load::Plain, &Arc::default(), Duration::ZERO).await;
+    // Whatever the sessions weigh from now on, the state stays full.
+    succeeded(&run("settings set state_bytes_max=128k"));
+    let error = client.send(NewMessage::to("a")).await.unwrap_err();
+    assert!(matches!(error, CallError::Rejected(_)), "{error}");
+    let doctor = String::from_utf8_lossy(&run("doctor").stdout).into_owned();
+    let log = cluster.process(NodeId(1)).wait_for_line("REFUSED");
+    for words in
+        refusals("a").into_iter().chain([format!("{error}; {}", error.remedy()), doctor, log])
+    {
+        ["the cluster is full", "`big`", "purge"].iter().for_each(|part| assert_says(&words, part));
+    }
+    assert_eq!(metric(metrics, "posthaste_is_full"), 1);
+    assert_eq!(metric(metrics, r#"posthaste_pool_max{pool="state_bytes"}"#), 128 << 10);
+    assert_eq!(client.send(stored).await.unwrap().receipt, receipt);
+    succeeded(&run("settings set state_bytes_max=auto"));
+    succeeded(&run("send a x"));
+}

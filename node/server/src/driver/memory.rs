@@ -1,0 +1,49 @@
+//! Tells the leader how much memory this node has, and logs when the cluster fills and empties.
+
+use super::Driver;
+use crate::escape::Escaped;
+use crate::log;
+use crate::ports::{ClockPort, DiskPort};
+use crate::service::Service;
+use engine::agreement::LEVEL_CALLS;
+use engine::usage::{Full, Pool};
+
+/// This node's memory, and what it has logged.
+#[derive(Default, Debug)]
+pub(super) struct MemoryWatch {
+    bytes: Option<u64>,
+    /// The pools that were logged as full, and have been nearly full since.
+    full: Vec<Pool>,
+}
+
+impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
+    pub(super) fn set_memory(&mut self, bytes: Option<u64>) {
+        self.memory.bytes = bytes;
+        bytes.into_iter().for_each(|bytes| self.replica.note_memory(self.node, bytes));
+    }
+
+    /// Called at every change of leader, and once an election timeout.
+    pub(super) fn watch_memory(&mut self) {
+        if self.replica.agreement().level < LEVEL_CALLS {
+            return;
+        }
+        if let Some((leader, bytes)) = self.replica.raft().leader().zip(self.memory.bytes) {
+            self.peers.send_memory(leader, bytes);
+        }
+        let usage = self.replica.usage();
+        // At the bound of sessions nothing is refused, and waiting requests come and go.
+        let is_lasting = |pool| !matches!(pool, Pool::Sessions | Pool::Requests);
+        for pool in usage.pools.into_iter().filter(|it| is_lasting(it.pool)) {
+            let was_full = self.memory.full.contains(&pool.pool);
+            if pool.is_full() && !was_full {
+                self.memory.full.push(pool.pool);
+                let queue = usage.largest.clone().filter(|_| pool.pool == Pool::State);
+                let full = Full::new(pool, queue).to_string();
+                log::warn!("calls are REFUSED: {}; {}", Escaped(full), pool.pool.remedy());
+            } else if was_full && !pool.is_nearly_full() {
+                self.memory.full.retain(|other| *other != pool.pool);
+                log::info!("there is room again: {pool}");
+            }
+        }
+    }
+}

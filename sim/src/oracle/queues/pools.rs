@@ -1,0 +1,233 @@
+//! The pools of the reference model: what they hold, and what is refused at their bounds.
+//!
+//! Counts everything anew for each question. What a key or call promises is kept elsewhere, for its whole window; the
+//! tables here only say how many records are not freed yet.
+
+use super::QueueModel;
+use super::queue::{Queue, QueueNumber, ROOM};
+use engine::hlc::Hlc;
+use engine::ids::Position;
+use engine::limits::bounds::{CALLS_MAX, FORGOTTEN_PER_ENTRY_MAX, KEYS_MAX, REMEMBERED_IDS_MAX};
+use engine::queue::{Action, CallId, Message, QueueSettings, SendOptions};
+use engine::usage::{Full, Pool, PoolUse, QueueUse, weight};
+use std::collections::BTreeMap;
+
+/// Calls that are remembered however small the state's bound is.
+const CALLS_MIN: u64 = 1_024;
+
+/// Records by their ends, each with its name and its weight.
+#[derive(Clone, Debug)]
+pub(super) struct Table<N>(BTreeMap<(Hlc, Position), (N, u64)>);
+
+impl<N> Default for Table<N> {
+    fn default() -> Self {
+        Self(BTreeMap::new())
+    }
+}
+
+impl<N: PartialEq> Table<N> {
+    /// Adds a record in the place of the one with its name, or else of one that has ended.
+    pub(super) fn add(&mut self, end: (Hlc, Position), name: N, weight: u64, now: Hlc) {
+        let same = self.0.iter().find(|(_, (other, _))| *other == name).map(|(end, _)| end);
+        if let Some(&end) = same.or(self.0.keys().next().filter(|end| end.0 <= now)) {
+            self.0.remove(&end);
+        }
+        self.0.insert(end, (name, weight));
+    }
+
+    fn forget_ended(&mut self, now: Hlc) {
+        let ended = self.0.keys().take_while(|end| end.0 <= now).count();
+        for _ in 0..FORGOTTEN_PER_ENTRY_MAX.get().min(ended) {
+            self.0.pop_first();
+        }
+    }
+
+    fn weight(&self) -> u64 {
+        self.0.values().map(|(_, weight)| weight).sum()
+    }
+}
+
+/// The records that count against bounds, and the bounds.
+#[derive(Clone, Default, Debug)]
+pub(super) struct Pools {
+    /// By scope and key. A queue gets a new scope with its first key, and loses it by a purge or deletion.
+    keys: Table<(u64, String)>,
+    scope_last: u64,
+    pub(super) calls: Table<(String, CallId)>,
+    pub(super) receives: Table<(String, CallId)>,
+    pub(super) state_bytes_max: u64,
+    pub(super) ids_max: u64,
+    sessions_bytes: u64,
+}
+
+fn labels_bytes(settings: &QueueSettings) -> u64 {
+    let all = settings.tags.iter().chain(&settings.attributes);
+    all.map(|(name, value)| weight::LABEL + name.len() as u64 + value.len() as u64).sum()
+}
+
+fn bytes_without_keys(queue: &Queue) -> u64 {
+    let count = queue.messages.len() as u64;
+    let grouped = if queue.settings.grouped { count } else { 0 };
+    let held = queue.counts.leased + queue.counts.delayed + queue.returned;
+    let messages = count * weight::MESSAGE + grouped * weight::GROUPED + held * weight::HOLD;
+    weight::QUEUE + queue.name.len() as u64 + labels_bytes(&queue.settings) + messages
+}
+
+fn seven_eighths(max: u64) -> u64 {
+    max - max / 8
+}
+
+impl QueueModel {
+    /// The sessions and their replies as an entry begins.
+    pub fn note_sessions(&mut self, sessions: usize, replies: usize) {
+        self.pools.sessions_bytes =
+            sessions as u64 * weight::SESSION + replies as u64 * weight::REPLY;
+    }
+
+    /// The scope of a queue's keys, which begins with the first.
+    pub(super) fn key_scope(&mut self, queue: QueueNumber) -> u64 {
+        if self.queues[queue].key_scope == 0 {
+            self.pools.scope_last += 1;
+            self.queues[queue].key_scope = self.pools.scope_last;
+        }
+        self.queues[queue].key_scope
+    }
+
+    pub(super) fn count_key(&mut self, queue: QueueNumber, key: &str, end: (Hlc, Position)) {
+        let name = (self.key_scope(queue), key.to_owned());
+        self.pools.keys.add(end, name, 1, self.now);
+    }
+
+    /// The keys that count against their queues, with their scopes: those since the level of calls.
+    fn scoped_keys(&self) -> impl Iterator<Item = (u64, Position, Hlc)> {
+        let all =
+            self.pools.keys.0.iter().map(|((until, at), ((scope, _), _))| (*scope, *at, *until));
+        all.filter(|(_, position, _)| self.has_calls() && position.index > self.calls.since)
+    }
+
+    /// Frees an entry's ration of each kind of record.
+    pub(super) fn free_records(&mut self) {
+        self.pools.keys.forget_ended(self.now);
+        self.pools.calls.forget_ended(self.now);
+        self.pools.receives.forget_ended(self.now);
+        let is_purged = |(scope, position, _): &(u64, Position, Hlc)| {
+            let owner = self.queues.iter().find(|queue| queue.key_scope == *scope);
+            owner.is_none_or(|queue| position.index <= queue.keys_purged)
+        };
+        let mut purged: Vec<_> = self.scoped_keys().filter(is_purged).collect();
+        purged.sort_unstable();
+        for (_, position, until) in purged.into_iter().take(FORGOTTEN_PER_ENTRY_MAX.get()) {
+            self.pools.keys.0.remove(&(until, position));
+        }
+    }
+
+    /// Ends a step: no queue has more returned messages than available ones.
+    pub(super) fn cap_returned(&mut self) {
+        self.queues.iter_mut().for_each(|it| it.returned = it.returned.min(it.counts.available));
+    }
+
+    fn keys_of(&self, queue: QueueNumber) -> u64 {
+        self.scoped_keys().filter(|(scope, ..)| *scope == self.queues[queue].key_scope).count()
+            as u64
+    }
+
+    fn own_bytes(&self, queue: QueueNumber) -> u64 {
+        bytes_without_keys(&self.queues[queue]) + self.keys_of(queue) * weight::KEY
+    }
+
+    /// A queue with its waiting room.
+    pub(super) fn queue_use(&self, queue: QueueNumber) -> QueueUse {
+        let room = self.rooms.get(&queue).map_or(0, |room| self.own_bytes(*room));
+        let name = &self.queues[queue].name;
+        QueueUse::new(name.strip_prefix(ROOM).unwrap_or(name), self.own_bytes(queue) + room)
+    }
+
+    /// Of the queues whose sizes agree with the greatest in four binary digits, the last by name.
+    fn largest(&self) -> Option<QueueUse> {
+        let rounded = |queue: &&QueueNumber| {
+            let bytes = self.own_bytes(**queue);
+            bytes - bytes % (1 << (bytes.ilog2() - 3))
+        };
+        self.numbers.values().max_by_key(rounded).map(|queue| self.queue_use(*queue))
+    }
+
+    fn gone(&self) -> u64 {
+        self.ids.len() as u64 - self.waiting()
+    }
+
+    fn state(&self) -> PoolUse {
+        let Pools { keys, calls, receives, sessions_bytes, state_bytes_max, .. } = &self.pools;
+        let queues: u64 =
+            self.numbers.values().map(|it| bytes_without_keys(&self.queues[*it])).sum();
+        let records =
+            keys.weight() * weight::KEY + (calls.weight() + receives.weight()) * weight::CALL;
+        let used = queues + self.gone() * weight::ID + records + sessions_bytes;
+        PoolUse::new(Pool::State, used, *state_bytes_max)
+    }
+
+    fn calls_max(&self) -> u64 {
+        CALLS_MAX.get().min(CALLS_MIN.max(self.pools.state_bytes_max / 4 / weight::CALL))
+    }
+
+    fn check(&self, usage: PoolUse, named: impl Fn() -> Option<QueueUse>) -> Result<(), Full> {
+        let is_full = self.has_calls() && usage.used >= usage.max;
+        if is_full { Err(Full::new(usage, named())) } else { Ok(()) }
+    }
+
+    pub(super) fn admit_growth(&self) -> Result<(), Full> {
+        self.check(self.state(), || self.largest())
+    }
+
+    /// Refuses a message that would be stored, if one of its pools is full.
+    pub(super) fn admit_message(
+        &self,
+        message: &Message,
+        options: &SendOptions,
+    ) -> Result<(), Full> {
+        let queue = self.numbers.get(&message.to).copied();
+        let key = options.key.as_ref().map(|(key, _)| key);
+        let mut keys = queue.into_iter().flat_map(|queue| &self.queues[queue].keys);
+        let own_id = self.number_of(&message.to).map(|to| (message.id, Some(to)));
+        if keys.any(|(known, until, ..)| Some(known) == key && self.now < *until)
+            || own_id.is_some_and(|name| self.ids.contains_key(&name))
+            || self.repeated_globally(message).is_some()
+        {
+            return Ok(());
+        }
+        let own = || queue.map(|queue| self.queue_use(queue));
+        if let Some((queue, max)) =
+            queue.and_then(|it| Some((it, self.queues[it].settings.share_bytes?)))
+        {
+            self.check(PoolUse::new(Pool::Share, self.queue_use(queue).bytes, max), own)?;
+        }
+        self.admit_growth()?;
+        let ids_max = self.pools.ids_max.min(REMEMBERED_IDS_MAX.get());
+        self.check(PoolUse::new(Pool::Ids, self.gone(), ids_max), || None)?;
+        if key.is_some() {
+            let (used, max) = (queue.map_or(0, |queue| self.keys_of(queue)), KEYS_MAX.get());
+            self.check(PoolUse::new(Pool::QueueKeys, used, seven_eighths(max)), own)?;
+            self.check(PoolUse::new(Pool::Keys, self.pools.keys.weight(), max), || self.largest())?;
+        }
+        Ok(())
+    }
+
+    /// Refuses an update that adds labels or a dead-letter queue to a full state.
+    pub(super) fn admit_update(&self, queue: QueueNumber, new: &QueueSettings) -> Result<(), Full> {
+        let old = &self.queues[queue].settings;
+        let named = new.retention.dead_letter.as_ref();
+        let creates = named != old.retention.dead_letter.as_ref()
+            && named.is_some_and(|name| !self.numbers.contains_key(name));
+        if creates || labels_bytes(new) > labels_bytes(old) { self.admit_growth() } else { Ok(()) }
+    }
+
+    pub(super) fn admit_call(&self, action: &Action) -> Result<(), Full> {
+        let frees = matches!(action, Action::Purge | Action::Delete);
+        let max = if frees { self.calls_max() } else { seven_eighths(self.calls_max()) };
+        self.check(PoolUse::new(Pool::Calls, self.pools.calls.weight(), max), || None)
+    }
+
+    pub(super) fn admit_receive(&self) -> Result<(), Full> {
+        let used = self.pools.receives.weight();
+        self.check(PoolUse::new(Pool::Receives, used, self.calls_max()), || None)
+    }
+}
