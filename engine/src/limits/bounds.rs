@@ -75,7 +75,7 @@ crate::bounds! {
     /// The bytes of state, unless an operator or the members' memory says otherwise; then what grows is refused.
     STATE_BYTES_MAX: u64 = super::STATE_BYTES_SET_MAX, lowest 24 * 1024;
     /// Remembered ids of messages that have left their queues, whatever the settings allow; then sends are refused.
-    REMEMBERED_IDS_MAX: u64 = u32::MAX as u64, lowest 64;
+    REMEMBERED_IDS_MAX: u64 = u32::MAX as u64, lowest 8;
     /// Deduplication keys; then sends with new keys are refused.
     KEYS_MAX: u64 = super::KEYS_MAX as u64, lowest 1;
     /// Remembered calls, and likewise the messages of remembered receives; then further ones are refused.

@@ -31,6 +31,7 @@
 //! | equal state at equal index | `digests` | state digests |
 //! | nothing acknowledged is lost | `nothing_lost` | replayed model, final queues |
 //! | conservation: every departure has a reason, as `nothing-lost` | `conservation` | committed log, through `replay` |
+//! | the state stays within its bound, no promise ends in silence | `pools` | answers, through `replay` |
 //! | no lost wake-ups | `wake_ups` | watches, queues |
 //! | nobody refuses its own disk without an excuse | `excuses` | refusals, damage |
 //! | no needless election, quick fail-over | `timeliness::elections` | terms, leaders, lives |
@@ -56,6 +57,7 @@ pub mod memberships;
 pub mod model;
 pub mod nothing_lost;
 mod one_holder;
+pub(crate) mod pools;
 pub mod precedence;
 pub mod progress;
 pub mod queue_order;
@@ -160,6 +162,10 @@ pub enum Rule {
     CatchUp,
     /// While nothing breaks, every call is served, however slow the links are.
     CallsServed,
+    /// Nothing is added to a state or a share that is at its bound.
+    StateBound,
+    /// An id, key or call for which there is no room is refused, so that none is forgotten early.
+    SilentEnd,
 }
 
 impl fmt::Display for Rule {
@@ -203,6 +209,8 @@ impl fmt::Display for Rule {
             Self::TransferSize => "transfer-size",
             Self::CatchUp => "catch-up",
             Self::CallsServed => "calls-served",
+            Self::StateBound => "state-bound",
+            Self::SilentEnd => "silent-end",
         })
     }
 }

@@ -10,7 +10,7 @@ use super::asked::Asked;
 use super::conservation::Ledger;
 use super::model::{BlockReply, CommandReply, Effective, Model, ReplyNumber};
 use super::queues::QueueModel;
-use super::{Rule, Violation};
+use super::{Rule, Violation, pools};
 use crate::envelope::readable;
 use crate::history::{
     Action, Answer, CommittedEntry, CommittedLog, History, Operation, OperationId, Outcome,
@@ -372,6 +372,11 @@ impl Replay {
         if given.iter().any(|given| self.is_given(given, &entry.payload, answer)) {
             return Ok(());
         }
+        let broken = given.iter().find_map(|given| self.breaks_pool(given, &entry.payload, answer));
+        if let Some((rule, explanation)) = broken {
+            let violation = Violation::new(rule, answer.at_us, explanation);
+            return Err(violation.about(history, self.answered(history, answer)));
+        }
         let result = |result: &Result<Reply, _>| match result {
             Ok(reply) => format!("Ok({})", readable(reply)),
             Err(_) => format!("{result:?}"),
@@ -383,6 +388,20 @@ impl Replay {
             answer.results.iter().map(result).collect::<Vec<_>>().join(", ")
         );
         Err(violation(answer.at_us, explanation).about(history, self.answered(history, answer)))
+    }
+
+    fn breaks_pool(
+        &self,
+        given: &Given,
+        payload: &[u8],
+        answer: &Answer,
+    ) -> Option<(Rule, String)> {
+        let results = &self.state.model.results()[given.results.clone()];
+        let mut both = answer.results.iter().zip(results);
+        (payload[given.block.clone()] == *answer.block).then_some(())?;
+        both.find_map(|(told, given)| {
+            pools::broken(told.as_ref().ok()?, self.state.model.reply(given.ok()?))
+        })
     }
 
     fn is_given(&self, given: &Given, payload: &[u8], answer: &Answer) -> bool {

@@ -42,12 +42,14 @@ fn settings(settings: &QueueSettings) -> String {
     let mut text: String = flags.iter().filter(|flag| flag.0).map(|flag| flag.1).collect();
     text.extend(settings.unused_millis_max.map(|millis| format!(" unused {millis} ms")));
     text.extend(settings.retention.dead_letter.as_ref().map(|to| format!(" dead letters to {to}")));
+    text.extend(settings.share_bytes.map(|bytes| format!(" share {bytes} bytes")));
     text
 }
 
 pub(super) fn outcome(outcome: &Outcome) -> String {
     match *outcome {
         Outcome::Refused(refusal) => format!("refused: {refusal:?}"),
+        Outcome::Full(ref full) => format!("refused: {full}"),
         Outcome::Sent(ref all) => reply(&Reply::SentMany(all.iter().map(|it| it.sent).collect())),
         Outcome::Received { token, until, ref handouts } => {
             let deliveries = handouts.iter().map(|handout| handout.delivered).collect();

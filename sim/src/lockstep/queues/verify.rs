@@ -9,6 +9,7 @@ use crate::lockstep::node::{Node, slot};
 use crate::lockstep::world::{Checked, World, kind};
 use crate::oracle::committed::{Applied, Indices, check_logs_match};
 use crate::oracle::digests::Digests;
+use crate::oracle::pools;
 use crate::oracle::progress::{ClientState, obstacles, stuck};
 use crate::oracle::timeliness::Turn;
 use crate::oracle::true_time::Moment;
@@ -247,12 +248,13 @@ impl World<'_, QueueTest> {
         self.nodes.iter().filter(|machine| membership.contains(machine.id))
     }
 
+    /// A full cluster serves the probe by refusing its send, and the replay checks that it is full.
     fn is_probe_answered(&self) -> bool {
         let probe = self.own.clients.len() as u64 - 1;
         self.own.history.operations.iter().rev().any(|operation| {
             operation.client == probe
-                && matches!(&operation.outcome, Outcome::Replied { messages, .. }
-                    if !messages.is_empty())
+                && matches!(&operation.outcome, Outcome::Replied { messages, reply, .. }
+                    if !messages.is_empty() || pools::full(reply).is_some())
         })
     }
 
