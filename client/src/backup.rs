@@ -11,7 +11,7 @@ use crate::freshness::ReadFrom;
 use crate::handover::Ask;
 use bytes::Bytes;
 use engine::api::{BackupAnswer, BackupRequest};
-use engine::backup::{Encoder, Header, State};
+use engine::backup::{Encoder, Header, StateReader};
 use engine::ids::{GroupId, LogIndex, NodeId};
 use engine::limits;
 use engine::queue::Query;
@@ -146,8 +146,7 @@ impl Pull<'_> {
         let (mut encoder, bytes) = Encoder::new(&header);
         write(&bytes)?;
         let state = self.pull_state(&header.meta, &mut encoder, write, tell).await?;
-        let state = State::restore(&header.meta, &state);
-        let state = state.map_err(|error| self.wrong(error.to_string()))?;
+        let state = state.finish().map_err(|error| self.wrong(error.to_string()))?;
         let live = state.live_entries();
         // Frees the state: pulling the records, which may be many, needs only the list.
         drop(state);
@@ -196,11 +195,10 @@ impl Pull<'_> {
         encoder: &mut Encoder,
         write: &mut impl FnMut(&[u8]) -> io::Result<()>,
         tell: &mut impl FnMut(BackupProgress),
-    ) -> Result<Vec<u8>, BackupError> {
-        let mut state: Vec<u8> = Vec::new();
-        while (state.len() as u64) < meta.bytes {
-            tell(BackupProgress::State(state.len() as u64, meta.bytes));
-            let (backup, offset) = (self.backup, state.len() as u64);
+    ) -> Result<StateReader, BackupError> {
+        let (mut state, backup, mut offset) = (StateReader::new(meta), self.backup, 0);
+        while offset < meta.bytes {
+            tell(BackupProgress::State(offset, meta.bytes));
             let len = u32::try_from(limits::SNAPSHOT_CHUNK_BYTES_MAX).expect("1 MiB fits a u32");
             let (answer, bodies) = self.ask(BackupRequest::State { backup, offset, len }).await?;
             let (BackupAnswer::State, [piece]) = (&answer, &bodies[..]) else {
@@ -211,7 +209,8 @@ impl Pull<'_> {
             }
             write(&encoder.state(piece))?;
             write(piece)?;
-            state.extend_from_slice(piece);
+            state.push(piece);
+            offset += piece.len() as u64;
         }
         Ok(state)
     }

@@ -16,6 +16,7 @@ pub mod backup;
 pub mod block;
 #[doc(hidden)]
 pub mod bound;
+mod checksum;
 mod damage;
 mod encoding;
 pub mod engine;
@@ -29,6 +30,7 @@ pub mod queue;
 pub mod raft;
 pub mod record;
 pub mod replica;
+mod restorer;
 pub mod session;
 mod snapshot_state;
 pub mod state_machine;

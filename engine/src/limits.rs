@@ -99,7 +99,8 @@ pub const CLIENT_CONNECTIONS_MAX: usize = 10_000;
 pub const SNAPSHOT_LOG_BYTES: u64 = 64 * 1024 * 1024;
 /// Most bytes of a snapshot in one message, and in one piece of the job that writes it.
 pub const SNAPSHOT_CHUNK_BYTES_MAX: usize = 1024 * 1024;
-/// Largest snapshot, bytes. A follower refuses a larger one instead of running out of memory.
+/// Largest snapshot that Raft or an engine collects in memory, bytes; a larger one is refused. A replica, and so a
+/// node, streams snapshots to files and has no such bound.
 pub const SNAPSHOT_BYTES_MAX: u64 = 4 * 1024 * 1024 * 1024;
 /// Bytes of queries, and of answers whose bodies are read from the disk, that wait on a member. Further
 /// requests are refused as full, and no further entry is applied meanwhile.

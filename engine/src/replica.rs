@@ -16,6 +16,7 @@
 //! Next: `engine` and `storage` for the two halves.
 
 mod reads;
+mod snapshots;
 mod space;
 
 use crate::access::{Access, Denied, User, VerifiedSenders, Who};
@@ -28,7 +29,8 @@ use crate::raft::{Body, LogPosition, Message, Raft};
 use crate::record::Record;
 use crate::state_machine::{RestoreError, StateMachine};
 use crate::storage::disk::{Disk, Job, JobDone, JobId};
-use crate::storage::{Damaged, StorageError, Store};
+use crate::storage::format::Owner;
+use crate::storage::{Damaged, Load, StorageError, Store};
 use crate::time::{Micros, Now};
 use crate::timekeeping::{ClusterTime, Report, TimeEffect, TimeMessage, TimeStatus};
 use crate::work::{BYTES_PER_UNIT, Work};
@@ -204,15 +206,19 @@ impl<S: StateMachine> Replica<S> {
         disk: &mut impl Disk,
         tell: &mut dyn FnMut(usize, usize),
     ) -> Result<Self, OpenError> {
+        let owner = Owner::new(config.cluster, config.group, config.node);
         let (store, recovered) =
-            Store::open(disk, config.cluster, config.group, config.node, &config.limits)?;
-        let state_bytes = recovered.snapshot.as_ref().map_or(0, |snapshot| snapshot.bytes.len());
-        let tell = &mut |bytes| tell(bytes, state_bytes);
+            Store::open_loading(disk, &owner, &config.limits, Load::Description)?;
         let data_bytes_max = config.limits.data_bytes_max;
         let scrub_bytes_per_second = config.limits.scrub_bytes_per_second;
         let seal_at = (!store.is_sealed()).then(|| now.monotonic + SEAL_AFTER);
+        let mut engine = Engine::without_state(config, machine, &recovered, now);
+        engine.stream_snapshots();
+        if let Some(snapshot) = &recovered.snapshot {
+            snapshots::load(&mut engine, &store, disk, &snapshot.meta, tell)?;
+        }
         Ok(Self {
-            engine: Engine::new_telling(config, machine, &recovered, now, tell)?,
+            engine,
             store,
             seal_at,
             scrub_at: (scrub_bytes_per_second > 0).then_some(now.monotonic + SCRUB_AFTER),
@@ -255,7 +261,9 @@ impl<S: StateMachine> Replica<S> {
                     self.store.seal();
                 }
                 self.begin_scrub(now, effects);
+                self.continue_settling();
                 self.step_engine(now, engine::Input::Turn, effects);
+                self.store.pin_snapshots(self.engine.snapshots_in_transfer());
                 // Write only now, so that all inputs of a turn share one write.
                 self.begin_write(effects);
                 self.begin_cleaning(effects);
@@ -517,6 +525,7 @@ impl<S: StateMachine> Replica<S> {
             }
         }
         self.scratch = scratch;
+        self.route_snapshot_writes();
     }
 
     fn next_job(&mut self) -> JobId {
@@ -533,6 +542,7 @@ impl<S: StateMachine> Replica<S> {
         if let Some(job) = self.store.next_write(id) {
             self.write = Some(id);
             self.seal_at = None;
+            self.engine.note_unwritten(self.store.unwritten_snapshot_bytes());
             effects.push(Effect::Disk(job));
         }
     }

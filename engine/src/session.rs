@@ -6,16 +6,21 @@
 //! are too many. Never looks into a reply. Every operation is O(1), amortised.
 //! Next: `engine::apply` for the caller, `block` for what a client sends.
 
+mod restore;
+
+pub(crate) use restore::RestoringSessions;
+
 use crate::agreement::ReplicatedSettings;
 use crate::api::CommandError;
 use crate::encoding;
 use crate::hlc::Hlc;
 use crate::ids::{Sequence, SessionId, UserId};
 use crate::limits::{self, Limits, bounds};
-use crate::state_machine::{RestoreError, SnapshotReader};
+use crate::state_machine::RestoreError;
 use crate::usage::weight;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
+use core::ops::Range;
 use hashbrown::HashTable;
 use xxhash_rust::xxh3::Xxh3;
 
@@ -45,8 +50,8 @@ pub struct Session<R> {
     older: Number,
     /// The next more recently active session; in a free slot, the next free slot.
     newer: Number,
-    /// Its ordinal in the snapshot that is being written, until it is written or changed.
-    rank: Number,
+    /// Rises along that order. Differs between members.
+    rank: u64,
 }
 
 impl<R: Clone> Session<R> {
@@ -61,7 +66,7 @@ impl<R: Clone> Session<R> {
             counted: 0,
             older: NONE,
             newer: NONE,
-            rank: NONE,
+            rank: 0,
         }
     }
 
@@ -159,6 +164,9 @@ pub struct Sessions<R> {
     table: HashTable<Number>,
     least_recent: Number,
     most_recent: Number,
+    rank_next: u64,
+    /// The number of sessions that have an owner.
+    owned: usize,
     id_last: SessionId,
     idle_millis_max: u64,
     sessions_max: usize,
@@ -171,16 +179,34 @@ pub struct Sessions<R> {
 #[derive(Debug)]
 struct Writing<R> {
     version: u8,
-    id_last: SessionId,
-    /// The sessions open when the snapshot began, least recently active first.
-    order: Vec<Number>,
-    /// How many sessions are written; `None` until the header is written.
-    written: Option<usize>,
+    /// The last id and the number of sessions, until they are written.
+    header: Option<(SessionId, u64)>,
+    /// The ranks of the sessions that were open when the snapshot began, and are not written yet.
+    unwritten: Range<u64>,
+    /// The first of those that still has its place in the order, if any has.
+    next: Number,
     /// The activity time of the last session written: the base for the next delta.
     active_at: Hlc,
     /// The original state of unwritten sessions that have changed since, by rank.
-    saved: BTreeMap<Number, Saved>,
+    saved: BTreeMap<u64, Saved>,
     write_reply: fn(&R, &mut Vec<u8>),
+}
+
+impl<R> Writing<R> {
+    fn next_in<'a>(&self, slots: &'a [Session<R>]) -> Option<&'a Session<R>> {
+        slots.get(self.next as usize).filter(|session| self.unwritten.contains(&session.rank))
+    }
+
+    /// The least recently active session that is not written yet, as it was when the snapshot began.
+    fn take_next(&mut self, slots: &[Session<R>]) -> Option<Saved> {
+        let in_place = self.next_in(slots);
+        let changed = self.saved.first_key_value().map(|(rank, _)| *rank);
+        let rank = changed.into_iter().chain(in_place.map(|session| session.rank)).min()?;
+        self.unwritten.start = rank + 1;
+        let in_place = in_place.filter(|session| session.rank == rank);
+        self.next = in_place.map_or(self.next, |session| session.newer);
+        self.saved.remove(&rank).or_else(|| Some(Saved::new(in_place?, self.write_reply)))
+    }
 }
 
 /// A session with its replies encoded for a snapshot.
@@ -230,6 +256,8 @@ impl<R: Clone> Sessions<R> {
             table: HashTable::new(),
             least_recent: NONE,
             most_recent: NONE,
+            rank_next: 0,
+            owned: 0,
             id_last: SessionId::ZERO,
             idle_millis_max: limits.dedup_window_millis,
             sessions_max: limits.sessions_max.clamp(1, limits::SESSIONS_MAX),
@@ -268,6 +296,7 @@ impl<R: Clone> Sessions<R> {
             self.remove(self.least_recent);
         }
         let id = session.id;
+        self.owned += usize::from(session.owner != UserId::ZERO);
         let number = if self.free == NONE {
             self.slots.push(session);
             u32::try_from(self.slots.len() - 1).expect("no more slots than SESSIONS_MAX")
@@ -400,25 +429,17 @@ impl<R: Clone> Sessions<R> {
     }
 
     fn snapshot_version(&self) -> u8 {
-        let is_any_owned = self.least_recent_first().any(|session| session.owner != UserId::ZERO);
-        if is_any_owned { SNAPSHOT_VERSION_OWNED } else { SNAPSHOT_VERSION }
+        if self.owned > 0 { SNAPSHOT_VERSION_OWNED } else { SNAPSHOT_VERSION }
     }
 
     /// Begins a [`snapshot`](Self::snapshot) of the current sessions, to be written in pieces, and abandons any
-    /// unfinished one. Takes about 20 ns per session.
+    /// unfinished one.
     pub fn begin_snapshot(&mut self, write_reply: fn(&R, &mut Vec<u8>)) {
-        let mut order = Vec::with_capacity(self.len());
-        let mut next = self.least_recent;
-        while let Some(session) = self.slots.get_mut(next as usize) {
-            session.rank = order.len() as Number;
-            order.push(next);
-            next = session.newer;
-        }
         self.snapshot = Some(Writing {
             version: self.snapshot_version(),
-            id_last: self.id_last,
-            order,
-            written: None,
+            header: Some((self.id_last, self.len() as u64)),
+            unwritten: 0..self.rank_next,
+            next: self.least_recent,
             active_at: Hlc::ZERO,
             saved: BTreeMap::new(),
             write_reply,
@@ -430,25 +451,17 @@ impl<R: Clone> Sessions<R> {
     pub fn snapshot_piece(&mut self, bytes_max: usize, out: &mut Vec<u8>) -> bool {
         let Some(writing) = &mut self.snapshot else { return true };
         let end = out.len().saturating_add(bytes_max);
-        if writing.written.is_none() {
+        if let Some(header) = writing.header.take() {
             out.push(writing.version);
-            encoding::encode_into(&(writing.id_last, writing.order.len() as u64), out);
+            encoding::encode_into(&header, out);
         }
-        let mut written = writing.written.unwrap_or(0);
-        while written < writing.order.len() {
-            let session = &mut self.slots[writing.order[written] as usize];
-            let saved = writing.saved.remove(&(written as Number)).unwrap_or_else(|| {
-                session.rank = NONE;
-                Saved::new(session, writing.write_reply)
-            });
+        while let Some(saved) = writing.take_next(&self.slots) {
             saved.write(writing.version, &mut writing.active_at, out);
-            written += 1;
             if out.len() >= end {
                 break;
             }
         }
-        writing.written = Some(written);
-        let is_whole = written == writing.order.len();
+        let is_whole = writing.saved.is_empty() && writing.next_in(&self.slots).is_none();
         if is_whole {
             self.snapshot = None;
         }
@@ -458,10 +471,10 @@ impl<R: Clone> Sessions<R> {
     /// Copy on write: saves a session before it changes, if the open snapshot has not written it yet.
     fn save_before_change(&mut self, number: Number) {
         let Some(writing) = &mut self.snapshot else { return };
-        let session = &mut self.slots[number as usize];
-        let rank = core::mem::replace(&mut session.rank, NONE);
-        if rank != NONE {
-            writing.saved.insert(rank, Saved::new(session, writing.write_reply));
+        let session = &self.slots[number as usize];
+        if writing.unwritten.contains(&session.rank) {
+            let save = || Saved::new(session, writing.write_reply);
+            writing.saved.entry(session.rank).or_insert_with(save);
         }
     }
 
@@ -475,33 +488,9 @@ impl<R: Clone> Sessions<R> {
         bytes: &[u8],
         read_reply: impl Fn(&mut &[u8]) -> Result<R, RestoreError>,
     ) -> Result<Self, RestoreError> {
-        let mut sessions = Self::new(limits);
-        let is_owned = bytes.first() == Some(&SNAPSHOT_VERSION_OWNED);
-        let version = if is_owned { SNAPSHOT_VERSION_OWNED } else { SNAPSHOT_VERSION };
-        let mut reader = SnapshotReader::new(bytes, version)?;
-        sessions.id_last = SessionId(reader.number(COUNTER_MAX, "the last session's id")?);
-        let mut active_at = Hlc::ZERO;
-        for _ in 0..reader.number(limits::SESSIONS_MAX as u64, "the number of sessions")? {
-            let id = SessionId(reader.number(sessions.id_last.0, "a session's id")?);
-            reader.check(sessions.find(id).is_none(), "two sessions have one id")?;
-            let since = reader.number(u64::MAX - active_at.0, "a session's activity")?;
-            active_at = Hlc(active_at.0 + since);
-            let expected = Sequence(reader.number(COUNTER_MAX, "a session's sequence")?);
-            let replies_max = expected.0.saturating_sub(1).min(limits::SESSION_WINDOW as u64);
-            let count = reader.number(replies_max, "a session's number of replies")?;
-            let owner =
-                if is_owned { reader.number(COUNTER_MAX, "a session's owner")? } else { 0 };
-            let mut replies = VecDeque::new();
-            for _ in 0..count {
-                replies.push_back(reader.with(&read_reply)?);
-            }
-            let is_numbered = id != SessionId::ZERO && expected != Sequence::ZERO;
-            reader.check(is_numbered, "a session or its sequence is 0")?;
-            let session = Session::new(id, UserId(owner), active_at);
-            sessions.insert(Session { expected, replies, ..session });
-        }
-        reader.finish()?;
-        Ok(sessions)
+        let mut restoring = RestoringSessions::new(limits);
+        restoring.read(&mut { bytes }, true, usize::MAX, read_reply, |_| ())?;
+        Ok(restoring.into_sessions())
     }
 
     /// A checksum of all sessions, equal on nodes that have applied the same entries.
@@ -558,11 +547,15 @@ impl<R: Clone> Sessions<R> {
             None => self.least_recent = number,
         }
         let session = &mut self.slots[number as usize];
-        (session.older, session.newer) = (older, NONE);
+        (session.older, session.newer, session.rank) = (older, NONE, self.rank_next);
+        self.rank_next += 1;
     }
 
     fn unlink(&mut self, number: Number) {
         let Session { older, newer, .. } = self.slots[number as usize];
+        if let Some(writing) = self.snapshot.as_mut().filter(|writing| writing.next == number) {
+            writing.next = newer;
+        }
         match self.slots.get_mut(older as usize) {
             Some(session) => session.newer = newer,
             None => self.least_recent = newer,
@@ -581,6 +574,7 @@ impl<R: Clone> Sessions<R> {
         found.expect("an open session is in the table").remove();
         let session = &mut self.slots[number as usize];
         self.replies_len -= core::mem::take(&mut session.counted);
+        self.owned -= usize::from(session.owner != UserId::ZERO);
         session.replies = VecDeque::new();
         session.newer = self.free;
         self.free = number;

@@ -11,19 +11,22 @@
 //! Little-endian. Level 1 has neither the version byte 2 nor the agreement: sessions begin with a 1. Version 3 (from
 //! level 3) adds the stamp bounds after the agreement, version 4 (from level 4) the users, and version 5 the entry
 //! since which senders are verified.
-//! Next: `engine::snapshots`, which writes the sections in slices.
+//! Next: `engine::snapshots`, which writes the sections in slices, and `restorer`, which reads them so.
 
 use crate::access::Access;
 use crate::agreement::{Agreement, LEVEL_ACCESS, LEVEL_MAX, LEVEL_MIN, LEVEL_SENDERS, LEVEL_TIME};
 use crate::api::Shortage;
 use crate::encoding::encode;
 use crate::ids::LogIndex;
+use crate::limits::Limits;
 use crate::state_machine::{RestoreError, read_value};
 use crate::timekeeping::StampBounds;
 use alloc::vec::Vec;
 
 /// The size of the trailing length field.
-const LENGTH_BYTES: usize = 8;
+pub(crate) const LENGTH_BYTES: usize = 8;
+/// What is damaged if that field does not fit.
+pub(crate) const LENGTH_DAMAGED: &str = "the length of its sessions";
 /// The version byte before the agreement, where builds of level 1 expect the version of the sessions.
 const AGREEMENT_VERSION: u8 = 2;
 /// Adds the stamp bounds.
@@ -37,6 +40,16 @@ const SENDERS_VERSION: u8 = 5;
 pub(crate) struct Parts<'a> {
     /// Whether space is short.
     pub(crate) shortage: Option<Shortage>,
+    /// The serialised state machine.
+    pub(crate) machine: &'a [u8],
+    pub(crate) agreed: Agreed,
+    /// The serialised sessions.
+    pub(crate) sessions: &'a [u8],
+}
+
+/// What stands between the state machine and the sessions.
+#[derive(Default, Debug)]
+pub(crate) struct Agreed {
     /// What the members agree on; `None` at level 1.
     pub(crate) agreement: Option<Agreement>,
     /// Bounds on the distance of stamps from true time.
@@ -45,41 +58,64 @@ pub(crate) struct Parts<'a> {
     pub(crate) access: Access,
     /// The entry since which senders are verified.
     pub(crate) verified_since: Option<LogIndex>,
-    /// The serialised state machine.
-    pub(crate) machine: &'a [u8],
-    /// The serialised sessions.
-    pub(crate) sessions: &'a [u8],
+}
+
+impl Agreed {
+    /// The agreement; at level 1 that of a node with these limits.
+    pub(crate) fn agreement_or_own(&self, own: &Limits) -> Agreement {
+        self.agreement.unwrap_or_else(|| Agreement::of_release(own))
+    }
+
+    /// A node's limits, overridden by the agreement.
+    pub(crate) fn limits(&self, own: &Limits) -> Limits {
+        let mut limits = own.clone();
+        self.agreement_or_own(own).settings.apply(&mut limits);
+        limits
+    }
 }
 
 /// Takes the bytes of a snapshot apart.
 pub(crate) fn split(mut bytes: &[u8]) -> Result<Parts<'_>, RestoreError> {
-    let shortage = read_value(&mut bytes, "whether space is short")?;
-    let damaged = RestoreError::Damaged { what: "the length of its sessions", at: bytes.len() };
+    let shortage = read_shortage(&mut bytes)?;
+    let damaged = RestoreError::Damaged { what: LENGTH_DAMAGED, at: bytes.len() };
     let (rest, len) = bytes.split_last_chunk::<LENGTH_BYTES>().ok_or(damaged)?;
     let len = usize::try_from(u64::from_le_bytes(*len)).unwrap_or(usize::MAX);
     let machine_len = rest.len().checked_sub(len).ok_or(damaged)?;
     let (machine, mut sessions) = rest.split_at(machine_len);
-    let (mut agreement, mut stamp_bounds) = (None, StampBounds::default());
-    let (mut access, mut verified_since) = (Access::default(), None);
-    if let Some((&version @ AGREEMENT_VERSION..=SENDERS_VERSION, rest)) = sessions.split_first() {
-        sessions = rest;
-        let agreed: Agreement = read_value(&mut sessions, "what the members agree on")?;
-        if agreed.level > LEVEL_MAX {
-            let version = u8::try_from(agreed.level).unwrap_or(u8::MAX);
+    let agreed = read_agreed(&mut sessions)?;
+    Ok(Parts { shortage, machine, agreed, sessions })
+}
+
+/// Reads the first section off the front of `bytes`.
+pub(crate) fn read_shortage(bytes: &mut &[u8]) -> Result<Option<Shortage>, RestoreError> {
+    read_value(bytes, "whether space is short")
+}
+
+/// Reads the section before the sessions off the front of `bytes`.
+pub(crate) fn read_agreed(bytes: &mut &[u8]) -> Result<Agreed, RestoreError> {
+    let mut agreed = Agreed::default();
+    let empty = RestoreError::Damaged { what: "its version", at: 0 };
+    if let (&version @ AGREEMENT_VERSION..=SENDERS_VERSION, rest) =
+        bytes.split_first().ok_or(empty)?
+    {
+        *bytes = rest;
+        let agreement: Agreement = read_value(bytes, "what the members agree on")?;
+        if agreement.level > LEVEL_MAX {
+            let version = u8::try_from(agreement.level).unwrap_or(u8::MAX);
             return Err(RestoreError::Version { version });
         }
-        agreement = Some(agreed);
+        agreed.agreement = Some(agreement);
         if version >= TIME_VERSION {
-            stamp_bounds = read_value(&mut sessions, "how near to true time stamps are")?;
+            agreed.stamp_bounds = read_value(bytes, "how near to true time stamps are")?;
         }
         if version >= ACCESS_VERSION {
-            access = read_value(&mut sessions, "users")?;
+            agreed.access = read_value(bytes, "users")?;
         }
         if version >= SENDERS_VERSION {
-            verified_since = read_value(&mut sessions, "since when senders are known")?;
+            agreed.verified_since = read_value(bytes, "since when senders are known")?;
         }
     }
-    Ok(Parts { shortage, agreement, stamp_bounds, access, verified_since, machine, sessions })
+    Ok(agreed)
 }
 
 /// Encodes what stands between the state machine and the sessions, in the format of the agreed level.

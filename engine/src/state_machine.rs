@@ -86,6 +86,8 @@
 //!   must keep for later replies. Implement all three or none.
 //! - *Relocation*: one live body keeps its whole entry. With `weigh_entries`, `bodies_of`, `is_live`, `relocate` and
 //!   `tell` the engine collects the last live bodies of old entries in new ones. Implement all five or none.
+//! - *Size*: with `begin_snapshot`, `snapshot_piece`, `begin_restore` and `restore_piece` a large state is written and
+//!   read a slice at a time, so that it is never whole in memory as bytes and its member goes on answering.
 //! - *Space*: `grows` identifies the commands to refuse while disks are full.
 //! - *Users*: `permits` and `permits_query` are for machines with access control.
 //! - *Watches*: `watch` and `take_woken` let a caller wait until an item is available; with `first_ready` the engine
@@ -97,7 +99,7 @@
 
 mod restore;
 
-pub use restore::{RestoreError, SnapshotReader, read_value};
+pub use restore::{RestoreError, RestoreProgress, SnapshotReader, read_value};
 
 use crate::access::{Denied, User};
 use crate::agreement::Agreement;
@@ -255,6 +257,30 @@ pub trait StateMachine {
         self.restore(bytes)
     }
 
+    /// Begins a [`restore`](Self::restore) in pieces and abandons any unfinished one, or returns false if this machine
+    /// is restored only at once. Its snapshot is then whole in memory, and the member does nothing else meanwhile.
+    ///
+    /// Until the last piece no entry is applied and no query answered, but a driver may still look at the machine.
+    fn begin_restore(&mut self) -> bool {
+        false
+    }
+
+    /// Goes on with that restore for about `steps_max` steps, at least one. A step frees a small part of the old state
+    /// or reads one of the new, and takes a microsecond or so. `bytes` begin with the first byte that no call has
+    /// taken off their front. They may be damaged, and go on beyond the machine's snapshot, which therefore has to show
+    /// where it ends. `is_end` says that no more will come.
+    ///
+    /// # Errors
+    /// Those of [`restore`](Self::restore).
+    fn restore_piece(
+        &mut self,
+        bytes: &mut &[u8],
+        is_end: bool,
+        steps_max: usize,
+    ) -> Result<RestoreProgress, RestoreError> {
+        Err(RestoreError::Damaged { what: "this machine is restored only at once", at: 0 })
+    }
+
     /// A prefetch hint: this command is about to be applied. A machine whose state exceeds the CPU caches can touch the
     /// memory that it will need. Called for several commands in a row, so that the cache misses overlap. Changes
     /// nothing.
@@ -287,6 +313,13 @@ pub trait StateMachine {
     #[inline]
     fn apply_part(&mut self, context: CommandContext, command: &[u8]) -> Option<Self::Reply> {
         Some(self.apply(context, command))
+    }
+
+    /// Does a slice of what [`begin_snapshot`](Self::begin_snapshot) would otherwise do, as much work as writing
+    /// `bytes_max` bytes, and returns whether nothing is left. The work is void once another entry is applied.
+    #[doc(hidden)]
+    fn prepare_snapshot(&mut self, bytes_max: usize) -> bool {
+        true
     }
 
     /// Frees a slice of the memory that earlier commands have left behind. Changes nothing that a reply, a snapshot or

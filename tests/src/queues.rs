@@ -9,8 +9,30 @@ use engine::queue::{
     Browsed, Command, Delivered, Held, Message, Query, QueueInfo, Queues, ReceiveMode, Reply,
     Retention, Sent,
 };
-use engine::state_machine::StateMachine;
+use engine::state_machine::{RestoreProgress, StateMachine};
 use std::ops::Range;
+
+/// Restores `machine` a step at a time, from bytes that come a few at a time.
+///
+/// # Panics
+/// If the snapshot is invalid.
+pub fn restore_in_pieces(machine: &mut Queues, snapshot: &[u8]) {
+    assert!(machine.begin_restore());
+    let (mut start, mut end) = (0, 0);
+    loop {
+        let mut bytes = &snapshot[start..end];
+        let progress = machine.restore_piece(&mut bytes, end == snapshot.len(), 1);
+        start = end - bytes.len();
+        match progress.expect("the snapshot is valid") {
+            RestoreProgress::Done => return assert_eq!(start, snapshot.len()),
+            RestoreProgress::NeedsBytes => {
+                assert!(end < snapshot.len(), "more is wanted than there is");
+                end = snapshot.len().min(end + 7);
+            }
+            _ => {}
+        }
+    }
+}
 
 /// Queues whose entries are a millisecond apart. Every method panics on a reply of the wrong kind.
 pub struct CheckedQueues {
@@ -29,7 +51,7 @@ impl CheckedQueues {
     pub fn restored(&self) -> Self {
         let mut restored = Self::new(self.limits.clone());
         restored.feeder.context = self.feeder.context;
-        restored.feeder.machine.restore(&self.snapshot()).expect("it was just written");
+        restore_in_pieces(&mut restored.feeder.machine, &self.snapshot());
         restored.feeder.machine.check_invariants();
         restored
     }

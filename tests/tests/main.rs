@@ -35,5 +35,6 @@ mod sessions;
 mod state_snapshots;
 mod test_your_app;
 mod tidy;
+mod transfers;
 mod unfit_leader;
 mod wire;

@@ -9,13 +9,13 @@ use crate::limits::{self, Limits};
 use crate::queue::{Query, QueueInfo, Queues, Reply};
 use crate::raft::SnapshotMeta;
 use crate::record::Record;
+use crate::restorer::{Restored, Restorer, Unrestorable};
 use crate::session::Sessions;
-use crate::snapshot_state::{Parts, split};
 use crate::state_machine::{RestoreError, StateMachine};
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
-use xxhash_rust::xxh3::xxh3_64;
 
 /// Page size for listing the queues.
 const QUEUES_PAGE: u32 = 1_024;
@@ -34,17 +34,9 @@ impl State {
     /// # Errors
     /// The bytes are damaged, or were written by a newer build.
     pub fn restore(meta: &SnapshotMeta, bytes: &[u8]) -> Result<Self, RestoreError> {
-        if bytes.len() as u64 != meta.bytes || xxh3_64(bytes) != meta.checksum {
-            let what = "it does not have the checksum that its description says";
-            return Err(RestoreError::Damaged { what, at: bytes.len() });
-        }
-        let limits = Limits { sessions_max: limits::SESSIONS_MAX, ..Limits::default() };
-        let Parts { sessions, machine, access, .. } = split(bytes)?;
-        let has_users = access.admits_strangers.is_some() || access.users().next().is_some();
-        let mut queues = Queues::new(&limits);
-        queues.restore(machine)?;
-        let sessions = Sessions::restore(&limits, sessions, Queues::read_reply)?;
-        Ok(Self { queues, sessions, has_users })
+        let mut reader = StateReader::new(meta);
+        bytes.chunks(limits::SNAPSHOT_CHUNK_BYTES_MAX).for_each(|piece| reader.push(piece));
+        reader.finish()
     }
 
     /// Whether the cluster had users or an access policy configured.
@@ -79,6 +71,59 @@ impl State {
             all.extend(page);
             if is_last {
                 return all;
+            }
+        }
+    }
+}
+
+/// Restores a [`State`] from the pieces of its snapshot, without keeping them.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct StateReader {
+    queues: Queues,
+    restorer: Restorer<Reply>,
+    outcome: Option<Result<Box<Restored<Reply>>, Unrestorable>>,
+}
+
+impl StateReader {
+    /// For the snapshot that `meta` describes.
+    #[must_use]
+    pub fn new(meta: &SnapshotMeta) -> Self {
+        let limits = Limits { sessions_max: limits::SESSIONS_MAX, ..Limits::default() };
+        let mut queues = Queues::new(&limits);
+        let restorer = Restorer::begin(meta, &limits, &mut queues);
+        Self { queues, restorer, outcome: None }
+    }
+
+    /// Takes the next piece. An error is reported by [`finish`](Self::finish).
+    pub fn push(&mut self, piece: &[u8]) {
+        if self.outcome.is_some() && !piece.is_empty() {
+            self.outcome = Some(Err(Unrestorable::Damaged));
+        }
+        self.restorer.feed(piece.len(), piece);
+        while self.outcome.is_none() && !self.restorer.is_starved() {
+            self.outcome =
+                self.restorer.advance(&mut self.queues, usize::MAX, &mut |_| ()).transpose();
+        }
+    }
+
+    /// The state, after the last piece.
+    ///
+    /// # Errors
+    /// Those of [`State::restore`].
+    pub fn finish(self) -> Result<State, RestoreError> {
+        match self.outcome {
+            Some(Ok(restored)) => {
+                let Restored { agreed, sessions, .. } = *restored;
+                let access = agreed.access;
+                let has_users =
+                    access.admits_strangers.is_some() || access.users().next().is_some();
+                Ok(State { queues: self.queues, sessions, has_users })
+            }
+            Some(Err(Unrestorable::Invalid(error))) => Err(error),
+            Some(Err(Unrestorable::Damaged)) | None => {
+                let what = "it does not have the checksum that its description says";
+                Err(RestoreError::Damaged { what, at: self.restorer.position() as usize })
             }
         }
     }
@@ -124,21 +169,20 @@ pub fn check_with_state<E: core::error::Error + 'static>(
     mut tell: impl FnMut(u64),
 ) -> Result<(Contents, State), ReadError<E>> {
     let (mut reader, header) = Reader::open(read)?;
-    let mut bytes = Vec::new();
+    let mut state = Some(StateReader::new(&header.meta));
     let mut expected = None;
     let (mut records, mut record_bytes) = (0, 0);
     let end = loop {
         let at = reader.at();
         tell(at);
         match reader.next_section()? {
-            Some(Section::State(piece)) if expected.is_none() => bytes.extend_from_slice(&piece),
-            Some(Section::State(_)) => {
+            Some(Section::State(piece)) => {
                 let what = "a piece of the state comes after records";
-                return Err(FormatError::Damaged { at, what }.into());
+                state.as_mut().ok_or(FormatError::Damaged { at, what })?.push(&piece);
             }
             Some(Section::Records(found)) => {
-                if expected.is_none() {
-                    expected = Some(Expected::of(&header.meta, &bytes, at)?);
+                if let Some(state) = state.take() {
+                    expected = Some(Expected::of(state, at)?);
                 }
                 let expected = expected.as_mut().expect("set above");
                 found.iter().try_for_each(|record| expected.take(record, at))?;
@@ -148,8 +192,9 @@ pub fn check_with_state<E: core::error::Error + 'static>(
             None => break at,
         }
     };
+    let expected = state.map(|state| Expected::of(state, end)).transpose()?.or(expected);
     let state =
-        expected.map_or_else(|| Expected::of(&header.meta, &bytes, end), Ok)?.finish(end)?;
+        expected.expect("the state is read before the records, or at the end").finish(end)?;
     let (queues, file_bytes) = (state.queues(), reader.at());
     let (messages, sessions) = (state.queues.message_count(), state.sessions.len() as u64);
     Ok((Contents { header, queues, messages, sessions, records, record_bytes, file_bytes }, state))
@@ -163,9 +208,9 @@ struct Expected {
 }
 
 impl Expected {
-    fn of(meta: &SnapshotMeta, bytes: &[u8], at: u64) -> Result<Self, FormatError> {
+    fn of(state: StateReader, at: u64) -> Result<Self, FormatError> {
         let damaged = |what| FormatError::Damaged { at, what };
-        let state = State::restore(meta, bytes).map_err(|error| match error {
+        let state = state.finish().map_err(|error| match error {
             RestoreError::Version { version } => FormatError::Version { version },
             RestoreError::Damaged { what, .. } => damaged(what),
         })?;

@@ -13,6 +13,6 @@ mod contents;
 mod format;
 mod restore;
 
-pub use contents::{Contents, State, check, check_with_state};
+pub use contents::{Contents, State, StateReader, check, check_with_state};
 pub use format::{Encoder, FormatError, Header, ReadError, Reader, Section, SectionKind};
 pub use restore::{RestoreFileError, restore, restored_node};

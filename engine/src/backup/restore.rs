@@ -6,14 +6,13 @@
 //! the file, `storage::offline::new_cluster` for the writing.
 
 use super::format::{FormatError, Header, ReadError, Reader, Section};
+use crate::checksum::RunningChecksum;
 use crate::ids::NodeId;
-use crate::raft::{Snapshot, SnapshotMeta};
+use crate::raft::{SnapshotMeta, SnapshotWrite};
 use crate::storage::disk::Disk;
 use crate::storage::{HardState, Identity, LogWriter, StorageError};
 use alloc::vec;
-use alloc::vec::Vec;
 use bytes::Bytes;
-use xxhash_rust::xxh3::xxh3_64;
 
 /// Why a backup cannot be restored.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -52,41 +51,34 @@ pub fn restore<E: core::error::Error + 'static>(
     let SnapshotMeta { last, stamp, .. } = header.meta;
     let hard_state = HardState { term: last.term, commit: last.index, ..HardState::default() };
     let mut copy = LogWriter::begin(target, identity, hard_state)?;
-    let (mut state, mut is_begun) = (Vec::new(), false);
-    loop {
+    // Nothing of the old log comes after the snapshot.
+    let term_runs = vec![(last.index, last.term)];
+    let meta = SnapshotMeta { base: last, term_runs, ..header.meta.clone() };
+    copy.write_snapshot_step(SnapshotWrite::Begin(meta.into()))?;
+    let (mut bytes, mut checksum) = (0, RunningChecksum::default());
+    let mut next_section = || {
         tell(reader.at());
-        match reader.next_section()? {
-            Some(Section::State(piece)) => state.extend_from_slice(&piece),
-            Some(Section::Records(records)) => {
-                if !is_begun {
-                    copy.write_snapshot(snapshot_of(&header, &mut state, reader.at())?, last)?;
-                    is_begun = true;
-                }
-                copy.archive(&records)?;
-            }
-            None => break,
-        }
+        reader.next_section().map(|section| (section, reader.at()))
+    };
+    let (mut section, mut at) = next_section()?;
+    while let Some(Section::State(piece)) = section {
+        bytes += piece.len() as u64;
+        checksum.update(&piece);
+        copy.write_snapshot_step(SnapshotWrite::Append(piece))?;
+        (section, at) = next_section()?;
     }
-    if !is_begun {
-        copy.write_snapshot(snapshot_of(&header, &mut state, reader.at())?, last)?;
+    if (bytes, checksum.value()) != (header.meta.bytes, header.meta.checksum) {
+        let what = "the state before it is not what the header says";
+        return Err(ReadError::from(FormatError::Damaged { at, what }).into());
+    }
+    copy.write_snapshot_step(SnapshotWrite::Finish { checksum: checksum.value() })?;
+    copy.reset(last.index, last)?;
+    while let Some(found) = section {
+        if let Section::Records(records) = found {
+            copy.archive(&records)?;
+        }
+        (section, _) = next_section()?;
     }
     copy.finish(None, last, stamp)?;
     Ok(())
-}
-
-/// The snapshot with which the new log begins; nothing of the old log comes after it.
-fn snapshot_of<E: core::error::Error + 'static>(
-    header: &Header,
-    state: &mut Vec<u8>,
-    at: u64,
-) -> Result<Snapshot, ReadError<E>> {
-    let bytes = Bytes::from(core::mem::take(state));
-    let SnapshotMeta { last, .. } = header.meta;
-    if bytes.len() as u64 != header.meta.bytes || xxh3_64(&bytes) != header.meta.checksum {
-        let what = "the state before it is not what the header says";
-        return Err(FormatError::Damaged { at, what }.into());
-    }
-    let term_runs = vec![(last.index, last.term)];
-    let meta = SnapshotMeta { base: last, term_runs, ..header.meta.clone() };
-    Ok(Snapshot { meta, bytes })
 }

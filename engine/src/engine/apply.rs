@@ -109,7 +109,7 @@ impl<S: StateMachine> Engine<S> {
 
     /// Whether the state is that of the applied index.
     pub(super) fn is_between_entries(&self) -> bool {
-        !self.is_within_entry() && self.failure.is_none()
+        !self.is_within_entry() && !self.is_installing() && self.failure.is_none()
     }
 
     /// Whether a snapshot may begin.
@@ -121,7 +121,7 @@ impl<S: StateMachine> Engine<S> {
     /// the disk: each entry may add more.
     fn may_apply(&self) -> bool {
         let has_room = self.bodies.waiting_bytes() < self.limits.waiting_bytes_max as u64;
-        self.has_unapplied() && has_room
+        self.has_unapplied() && has_room && !self.is_installing() && !self.snapshots.is_preparing
     }
 
     /// Whether applying waits only for a turn.

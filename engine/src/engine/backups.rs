@@ -149,7 +149,7 @@ impl<S: StateMachine> Engine<S> {
             return BackupAnswer::Busy { left: pin.until.since(now) };
         }
         let preparing = BackupAnswer::Preparing { applied: self.applied_index };
-        if self.applied_index < at_least {
+        if self.applied_index < at_least || self.is_installing() {
             return preparing;
         }
         let wanted = self.backups.touch(backup, now).unwrap_or(self.applied_index);

@@ -39,6 +39,8 @@ pub(super) enum Purpose {
     Member(NodeId),
     /// A snapshot chunk: follower, snapshot index and byte offset.
     Snapshot(NodeId, LogIndex, u64),
+    /// A piece of the snapshot that is being installed.
+    Install,
     /// For a backup's pull.
     Backup(u64),
     /// A snapshot chunk for a backup's pull.
@@ -53,6 +55,11 @@ impl Fetches {
     fn begin(&mut self, purpose: Purpose) -> FetchId {
         self.last_id = FetchId(self.last_id.0 + 1);
         self.under_way.insert(self.last_id, purpose);
+        self.last_id
+    }
+
+    /// The id of the fetch that was begun last.
+    pub(super) fn last_id(&self) -> FetchId {
         self.last_id
     }
 
@@ -377,7 +384,7 @@ impl<S: StateMachine> Engine<S> {
         let Some(purpose) = self.fetches.under_way.remove(&id) else { return };
         match purpose {
             // Snapshot reads complete in `on_snapshot_read`.
-            Purpose::Snapshot(..) | Purpose::BackupState(_) => {}
+            Purpose::Snapshot(..) | Purpose::Install | Purpose::BackupState(_) => {}
             Purpose::Backup(pull) => self.on_backup_fetched(pull, records, effects),
             Purpose::Follower(follower) => {
                 self.raft.on_fetched(follower, records, &mut self.outputs);
@@ -395,6 +402,9 @@ impl<S: StateMachine> Engine<S> {
 
     fn on_fetched_to_apply(&mut self, first: LogIndex, records: Vec<Record>) {
         self.fetches.is_applying = false;
+        if self.is_installing() {
+            return;
+        }
         let is_next = first == self.applied_index.next() && self.raft.cached(first).is_none();
         if records.is_empty() && is_next && self.raft.term_at(first).is_some() {
             self.on_missing(&[first]);
@@ -416,6 +426,7 @@ impl<S: StateMachine> Engine<S> {
                 self.after_raft(now, effects);
             }
             Some(Purpose::BackupState(pull)) => self.on_backup_state(pull, bytes, effects),
+            Some(Purpose::Install) => self.install.iter_mut().for_each(|it| it.on_read(id, &bytes)),
             Some(other) => drop(self.fetches.under_way.insert(id, other)),
             None => {}
         }

@@ -9,7 +9,7 @@
 //! | a request, in order | `access`, `admit`, `propose` or `read`, `apply` with `lookahead`, `fetches` |
 //! | short turns | `turn` |
 //! | operators' requests | `change` (members and leader), `agreement` (levels and settings), `backups` |
-//! | a short log | `snapshots`, `referenced`, `reclaim`, `relocation` |
+//! | a short log | `snapshots`, `install`, `kept_log`, `referenced`, `reclaim`, `relocation` |
 //! | missing entries | `repair`, `repair_server`, `repair_count` |
 //! | clocks, disks and links | `stamping`, `fitness`, `space`, `links` |
 //! | memory | `memory` |
@@ -25,7 +25,9 @@ mod event;
 mod fetches;
 mod fitness;
 mod index_set;
+mod install;
 mod io;
+mod kept_log;
 mod links;
 mod lookahead;
 mod memory;
@@ -62,6 +64,7 @@ use crate::timekeeping::Timekeeper;
 use crate::work::{Meter, Work};
 use access::AccessState;
 use agreement::AgreementState;
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -70,6 +73,7 @@ use backups::Backups;
 use change::Changes;
 use fetches::{Bodies, Fetches, Purpose};
 use fitness::Fitness;
+use install::Install;
 use io::{Effects, Served, not_leader, respond_all};
 use propose::Proposals;
 use read::ReadQueue;
@@ -98,6 +102,7 @@ pub struct Engine<S: StateMachine> {
     /// Whether anything was applied since watchers were last woken.
     has_applied: bool,
     snapshots: Snapshots,
+    install: Option<Box<Install<S::Reply>>>,
     reclaim: Reclaim,
     backups: Backups,
     changes: Changes,
@@ -163,6 +168,20 @@ impl<S: StateMachine> Engine<S> {
         now: Now,
         tell: &mut dyn FnMut(usize),
     ) -> Result<Self, RestoreError> {
+        let mut engine = Self::without_state(config, machine, recovered, now);
+        if let Some(snapshot) = &recovered.snapshot {
+            engine.restore_whole(snapshot, tell)?;
+        }
+        Ok(engine)
+    }
+
+    /// An engine into which the state of the recovered snapshot is [loaded](Self::load) next.
+    pub(crate) fn without_state(
+        config: Config,
+        machine: S,
+        recovered: &Recovered,
+        now: Now,
+    ) -> Self {
         let settings = Settings {
             node: config.node,
             founding: config.founding,
@@ -190,6 +209,7 @@ impl<S: StateMachine> Engine<S> {
             has_applied: false,
             reclaim: Reclaim::default(),
             snapshots: Snapshots::recovered(recovered.snapshot.as_ref()),
+            install: None,
             backups: Backups::default(),
             fitness: Fitness::default(),
             space: SpaceWatch::default(),
@@ -219,11 +239,8 @@ impl<S: StateMachine> Engine<S> {
         };
         let own = *engine.agreement();
         engine.machine.agree(LogIndex::ZERO, &own);
-        if let Some(snapshot) = &recovered.snapshot {
-            engine.restore(snapshot.meta.last.index, &snapshot.bytes, tell)?;
-        }
         engine.repair.recovered(recovered);
-        Ok(engine)
+        engine
     }
 
     /// Handles one input and appends its effects to `effects`. Never panics on external input.
@@ -265,6 +282,7 @@ impl<S: StateMachine> Engine<S> {
             // All but repair is Raft's, which matches every variant.
             _ => {
                 self.raft.on_message(from, message, now.monotonic, &mut self.outputs);
+                self.take_received(effects);
                 self.after_raft(now, effects);
             }
         }
@@ -291,7 +309,10 @@ impl<S: StateMachine> Engine<S> {
         if self.can_apply_more() || self.can_answer_more() || !self.machine.is_tidy() {
             return Some(Micros::ZERO);
         }
-        if self.snapshots.is_writing() {
+        if self.snapshots.is_writing() || self.snapshots.is_preparing {
+            return Some(Micros::ZERO);
+        }
+        if self.install.as_ref().is_some_and(|install| install.has_work()) {
             return Some(Micros::ZERO);
         }
         let raft = self.raft.next_deadline();
@@ -313,6 +334,10 @@ impl<S: StateMachine> Engine<S> {
         self.backups.expire(now.monotonic);
         self.expire_bodies(now.monotonic, effects);
         self.keep_time(now);
+        self.continue_install(effects);
+        if self.failure.is_some() {
+            return;
+        }
         self.watch_fitness(now);
         self.watch_space(now);
         if self.raft.is_leader() {
@@ -326,23 +351,27 @@ impl<S: StateMachine> Engine<S> {
             self.append_reclaim_tick(now);
         }
         self.relocate(now, effects);
+        self.raft.continue_receiving(self.snapshots.is_disk_behind(), &mut self.outputs);
+        self.take_received(effects);
         self.raft.on_turn(now.monotonic, &mut self.outputs);
         self.after_raft(now, effects);
         self.check_wake_ups(now.monotonic, effects);
         self.machine.tidy();
         self.collect_work();
-        self.keep_snapshots(effects);
-        self.note_many_body_changes();
-        self.report_repaired(effects);
-        self.settle(effects);
-        self.pull(now.monotonic, effects);
+        if !self.is_installing() {
+            self.keep_snapshots(effects);
+            self.note_many_body_changes();
+            self.report_repaired(effects);
+            self.settle(effects);
+            self.pull(now.monotonic, effects);
+        }
         self.raft.trim_cache();
         self.tick_at = self.tick_deadline(now);
         self.end_turn();
     }
 
     fn watch_fitness(&mut self, now: Now) {
-        let is_incomplete = self.repair.missing() > 0;
+        let is_incomplete = self.repair.missing() > 0 || self.is_installing();
         if !self.fitness.is_due(now, is_incomplete) {
             return;
         }
@@ -409,7 +438,7 @@ impl<S: StateMachine> Engine<S> {
                 effects.push(self.fetches.chunk(purpose, index, offset, len));
             }
             Output::WantSnapshot { at_least } => self.snapshots.want(at_least),
-            Output::Install(snapshot) => self.install(*snapshot, effects),
+            Output::Install(snapshot) => self.install_whole(*snapshot, effects),
             Output::SnapshotTooLarge { index, bytes } => {
                 effects.push(Effect::Event(Event::SnapshotTooLarge { index, bytes }));
             }

@@ -247,7 +247,7 @@ impl<S: StateMachine> Engine<S> {
     /// Whether the log has reached the applied index, so that every body is readable. False for a while after a
     /// snapshot is installed.
     fn has_bodies(&self) -> bool {
-        self.applied_index <= self.raft.last_index()
+        self.applied_index <= self.raft.last_index() && !self.is_installing()
     }
 
     /// Holds a linearizable query, or a denied request, until a read round confirms that this member's state
@@ -265,7 +265,8 @@ impl<S: StateMachine> Engine<S> {
         query: &[u8],
         effects: &mut Effects<S>,
     ) -> Served<S> {
-        if self.is_between_entries() && !self.turn.querying.is_spent() {
+        // An install may take long, so the caller is sent to another member.
+        if self.is_installing() || self.is_between_entries() && !self.turn.querying.is_spent() {
             return self.answer_stale(token, query, effects);
         }
         self.reads.bytes += query.len();

@@ -57,6 +57,27 @@ impl Referenced {
         live
     }
 
+    /// For a log that begins after `base`, and replies that refer to `pinned`. The entries of the state are
+    /// [named](Self::name) next.
+    pub(super) fn pinning(base: LogIndex, mut pinned: BTreeSet<LogIndex>) -> Self {
+        pinned.split_off(&base.next());
+        Self { ended: pinned, ..Self::restored(base, &[], &BTreeSet::new()) }
+    }
+
+    /// The state machine refers to this entry.
+    pub(super) fn name(&mut self, index: LogIndex) {
+        if index > self.base {
+            self.set(index, true);
+        } else {
+            self.ended.remove(&index);
+        }
+    }
+
+    /// The archived entries from `from` on to which the state machine does not refer.
+    pub(super) fn only_pinned_from(&self, from: LogIndex) -> impl Iterator<Item = LogIndex> {
+        self.ended.range(from..).copied()
+    }
+
     fn set(&mut self, index: LogIndex, is_live: bool) {
         let word = usize::try_from(index.0 / WORD_BITS - self.first_word).expect("within the log");
         if word >= self.words.len() {
@@ -77,13 +98,7 @@ impl Referenced {
     }
 
     fn take(&mut self, changes: &mut BodyChanges) {
-        for index in changes.begun.drain(..) {
-            if index > self.base {
-                self.set(index, true);
-            } else {
-                self.ended.remove(&index);
-            }
-        }
+        changes.begun.drain(..).for_each(|index| self.name(index));
         for index in changes.ended.drain(..) {
             if index > self.base {
                 self.set(index, false);

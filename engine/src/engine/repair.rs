@@ -87,6 +87,23 @@ impl Repair {
         }
     }
 
+    /// The store has compared all needed entries with its own.
+    pub(super) fn on_settled(&mut self) {
+        self.wants_settling = false;
+    }
+
+    pub(super) fn note_missing(&mut self, indices: &[LogIndex]) {
+        for index in indices {
+            self.missing.insert(*index);
+            self.count.mark_pending();
+            // A record that was just repaired may be damaged again.
+            if let Some(bytes) = self.archiving.remove(index) {
+                self.archiving_bytes -= bytes;
+            }
+        }
+        self.rests_until = Micros::ZERO;
+    }
+
     /// Whether the store was checked, and nothing is missing except lost entries.
     pub(super) fn is_done(&self) -> bool {
         !self.wants_settling && self.missing() == 0
@@ -170,15 +187,10 @@ impl<S: StateMachine> Engine<S> {
 
     /// Records that these entries are missing from the store.
     pub(super) fn on_missing(&mut self, indices: &[LogIndex]) {
-        for index in indices {
-            self.repair.missing.insert(*index);
-            self.repair.count.mark_pending();
-            // A record that was just repaired may be damaged again.
-            if let Some(bytes) = self.repair.archiving.remove(index) {
-                self.repair.archiving_bytes -= bytes;
-            }
+        // An install ends with a search for all that is missing.
+        if !self.is_installing() || self.is_settling() {
+            self.repair.note_missing(indices);
         }
-        self.repair.rests_until = Micros::ZERO;
     }
 
     /// The repaired records of these entries are durable.

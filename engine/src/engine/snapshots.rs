@@ -1,28 +1,28 @@
-//! When snapshots are taken, and how they are restored (§7).
+//! When snapshots are taken (§7).
 //!
 //! Owns the schedule. A snapshot is serialised one slice per turn while entries continue to be applied, yet holds the
-//! state as of the entry at which it began. Never writes a file.
+//! state as of the entry at which it began. Its pieces go to the store as they fill, and no faster than the disk
+//! takes them. Never writes a file.
 //!
-//! Next: `snapshot_state` for the layout, `raft::snapshot` for the metadata, `storage` for the file.
+//! Next: `snapshot_state` for the layout, `raft::snapshot` for the metadata, `storage` for the file, `install` for
+//! the way back.
 
+use super::kept_log::LogSizes;
 use super::referenced::ArchiveChanges;
-use super::{Effect, Effects, Engine, Event};
-use crate::agreement::Agreement;
+use super::{Effect, Effects, Engine};
+use crate::checksum::RunningChecksum;
 use crate::encoding;
 use crate::hlc::Hlc;
 use crate::ids::LogIndex;
 use crate::limits::Limits;
-use crate::raft::{Snapshot, SnapshotMeta};
+use crate::limits::bounds::{SNAPSHOT_BYTES_PER_TURN, SNAPSHOT_UNWRITTEN_BYTES_MAX};
+use crate::raft::{Snapshot, SnapshotMeta, SnapshotWrite};
 use crate::session::Sessions;
-use crate::snapshot_state::{Parts, encode_agreed, split};
-use crate::state_machine::{RestoreError, StateMachine};
+use crate::snapshot_state::encode_agreed;
+use crate::state_machine::StateMachine;
 use alloc::boxed::Box;
-use alloc::format;
 use alloc::vec::Vec;
-use xxhash_rust::xxh3::Xxh3;
-
-/// The most snapshot bytes serialised per turn: 0.5 to 2 ms of work. A smaller snapshot chunk size lowers the limit.
-const SLICE_BYTES_MAX: usize = 128 * 1024;
+use bytes::Bytes;
 
 /// The state that schedules snapshots.
 #[derive(Debug, Default)]
@@ -31,6 +31,8 @@ pub(super) struct Snapshots {
     applied_bytes: u64,
     /// The size of the newest snapshot.
     newest_bytes: u64,
+    /// Whether the state machine is getting ready for a snapshot. No entry is applied meanwhile.
+    pub(super) is_preparing: bool,
     /// The snapshot being serialised.
     writing: Option<Writing>,
     /// The snapshot being saved to disk.
@@ -39,34 +41,108 @@ pub(super) struct Snapshots {
     wanted: Option<LogIndex>,
     /// The log's new first index, until the store is told to purge.
     purge: Option<LogIndex>,
+    pub(super) log_sizes: LogSizes,
+    sink: Sink,
+    /// Whether too many bytes wait for the disk.
+    is_disk_behind: bool,
 }
 
 /// A partly serialised snapshot.
+#[derive(Debug)]
 struct Writing {
-    /// The last entry in the snapshot.
-    last: LogIndex,
-    stamp: Hlc,
-    bytes: Vec<u8>,
+    /// Its size is that of the pieces that were handed on.
+    meta: SnapshotMeta,
+    /// The bytes after those.
+    piece: Vec<u8>,
     /// The encoded agreement, which follows the state machine.
     agreed: Vec<u8>,
     /// The offset of the agreement and the sessions; set once the state machine is complete.
-    sessions_start: Option<usize>,
-    /// The running checksum of `bytes`: hashing them all at once would take too long for one turn.
-    checksum: Box<Xxh3>,
+    sessions_start: Option<u64>,
+    checksum: RunningChecksum,
+    has_begun: bool,
+    /// Whether the pieces are dropped. Only the last one makes a state machine free what it keeps for a snapshot.
+    is_abandoned: bool,
 }
 
-impl core::fmt::Debug for Writing {
-    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        let Self { last, bytes, .. } = self;
-        let bytes = bytes.len();
-        f.debug_struct("Writing").field("last", last).field("bytes", &bytes).finish_non_exhaustive()
+impl Writing {
+    fn len(&self) -> u64 {
+        self.meta.bytes + self.piece.len() as u64
+    }
+
+    /// Adds about `slice_bytes`, and returns whether the snapshot is complete.
+    fn serialise<S: StateMachine>(
+        &mut self,
+        machine: &mut S,
+        sessions: &mut Sessions<S::Reply>,
+        slice_bytes: usize,
+    ) -> bool {
+        self.has_begun = true;
+        let start = self.piece.len();
+        if self.sessions_start.is_none() && machine.snapshot_piece(slice_bytes, &mut self.piece) {
+            self.sessions_start = Some(self.len());
+            self.piece.extend_from_slice(&self.agreed);
+        }
+        let left = slice_bytes.saturating_sub(self.piece.len() - start);
+        let Some(sessions_start) = self.sessions_start.filter(|_| left > 0) else { return false };
+        let is_whole = sessions.snapshot_piece(left, &mut self.piece);
+        if is_whole {
+            let len = self.len() - sessions_start;
+            self.piece.extend_from_slice(&len.to_le_bytes());
+        }
+        is_whole
+    }
+}
+
+/// Where the bytes of snapshots go: to the store of a replica as they come, or whole into an effect.
+#[derive(Debug, Default)]
+struct Sink {
+    is_streaming: bool,
+    writes: Vec<SnapshotWrite>,
+    whole: Vec<u8>,
+}
+
+impl Sink {
+    fn push(&mut self, write: SnapshotWrite) {
+        match write {
+            _ if self.is_streaming => self.writes.push(write),
+            SnapshotWrite::Append(piece) => self.whole.extend_from_slice(&piece),
+            SnapshotWrite::Begin(_) | SnapshotWrite::Abandon => self.whole = Vec::new(),
+            SnapshotWrite::Finish { .. } => {}
+        }
+    }
+
+    /// Returns the snapshot if it was collected.
+    fn finish(&mut self, meta: &SnapshotMeta) -> Option<Box<Snapshot>> {
+        self.push(SnapshotWrite::Finish { checksum: meta.checksum });
+        let bytes = Bytes::from(core::mem::take(&mut self.whole));
+        (!self.is_streaming).then(|| Box::new(Snapshot { meta: meta.clone(), bytes }))
     }
 }
 
 impl Snapshots {
-    /// Whether a slice is to be written with the next turn.
+    /// Whether a slice is to be written with the next turn. The first never waits: no entry may come before it.
     pub(super) fn is_writing(&self) -> bool {
-        self.writing.is_some()
+        self.writing.as_ref().is_some_and(|it| !self.is_disk_behind || !it.has_begun)
+    }
+
+    pub(super) fn is_disk_behind(&self) -> bool {
+        self.is_disk_behind
+    }
+
+    /// Gives the one temporary file up to the leader's snapshot. An own one is taken again if that is not installed.
+    fn make_way(&mut self) {
+        if let Some(writing) = self.writing.as_mut().filter(|writing| !writing.is_abandoned) {
+            writing.is_abandoned = true;
+            let last = writing.meta.last.index;
+            self.sink.push(SnapshotWrite::Abandon);
+            self.want(last);
+        }
+    }
+
+    /// The leader's snapshot replaces the state.
+    pub(super) fn on_installed(&mut self, meta: &SnapshotMeta) {
+        let (wanted, sink) = (self.wanted, core::mem::take(&mut self.sink));
+        *self = Self { wanted, sink, newest_bytes: meta.bytes, ..Self::default() };
     }
 
     /// Whether the last snapshot is saved and its purge is done.
@@ -111,16 +187,27 @@ impl<S: StateMachine> Engine<S> {
         let is_new = self.applied_index > newest;
         // Applied entries that are not durable here would be missing from the log after a crash.
         let is_durable = self.applied_index <= self.raft.durable_index();
+        self.snapshots.is_preparing = false;
         if is_new
             && is_durable
             && self.is_at_rest()
+            && !self.raft.is_receiving()
             && self.snapshots.saving.is_none()
             && self.snapshots.writing.is_none()
             && self.is_snapshot_due(newest)
         {
-            self.begin_snapshot();
+            if self.machine.prepare_snapshot(SNAPSHOT_BYTES_PER_TURN.get()) {
+                self.begin_snapshot();
+            } else {
+                self.snapshots.is_preparing = true;
+            }
         }
         self.write_snapshot(effects);
+        if let Some(base) = self.raft.deferred_base()
+            && self.log_kept_after().is_none_or(|kept| kept >= base)
+        {
+            self.snapshots.purge = Some(self.raft.purge(None));
+        }
         let is_pinned = self.backups.is_any();
         if let Some(first) = self.snapshots.purge.take_if(|_| !is_pinned) {
             let before = self.live.base().next();
@@ -153,108 +240,92 @@ impl<S: StateMachine> Engine<S> {
     fn begin_snapshot(&mut self) {
         self.machine.begin_snapshot();
         self.sessions.begin_snapshot(S::write_reply);
-        self.snapshots.applied_bytes = 0;
+        let (last, base) = (self.applied_index, self.raft.base().index);
+        let applied_bytes = core::mem::take(&mut self.snapshots.applied_bytes);
+        self.snapshots.log_sizes.push(base, last, applied_bytes);
         self.snapshots.wanted = None;
-        let shortage = encoding::encode(&self.space.shortage);
-        let mut checksum = Box::new(Xxh3::new());
-        checksum.update(&shortage);
-        // A snapshot is usually a little larger than the last one, and growing the buffer would briefly double its
-        // memory.
-        let expected = self.snapshots.newest_bytes + self.snapshots.newest_bytes / 8;
-        let mut bytes =
-            Vec::with_capacity(usize::try_from(expected).unwrap_or(0) + SLICE_BYTES_MAX);
-        bytes.extend_from_slice(&shortage);
         let verified_since = self.verified_senders().since;
         let agreed =
             encode_agreed(self.agreement(), &self.stamping.bounds, self.access(), verified_since);
-        let (last, stamp) = (self.applied_index, self.applied_stamp);
-        self.snapshots.writing =
-            Some(Writing { last, stamp, bytes, agreed, sessions_start: None, checksum });
-    }
-
-    /// Writes the next slice; after the last the snapshot goes to the disk.
-    fn write_snapshot(&mut self, effects: &mut Effects<S>) {
-        let Some(writing) = &mut self.snapshots.writing else { return };
-        let slice_bytes = SLICE_BYTES_MAX.min(self.limits.snapshot_chunk_bytes_max);
-        let start = writing.bytes.len();
-        if writing.sessions_start.is_none()
-            && self.machine.snapshot_piece(slice_bytes, &mut writing.bytes)
-        {
-            writing.sessions_start = Some(writing.bytes.len());
-            writing.bytes.extend_from_slice(&writing.agreed);
-        }
-        let left = slice_bytes.saturating_sub(writing.bytes.len() - start);
-        let sessions_start = writing.sessions_start.filter(|_| left > 0);
-        let is_whole = sessions_start.is_some_and(|start| {
-            let is_whole = self.sessions.snapshot_piece(left, &mut writing.bytes);
-            let len = (writing.bytes.len() - start) as u64;
-            if is_whole {
-                writing.bytes.extend_from_slice(&len.to_le_bytes());
-            }
-            is_whole
+        let meta = self.raft.describe_snapshot(last, self.applied_stamp);
+        self.snapshots.sink.push(SnapshotWrite::Begin(Box::new(meta.clone())));
+        self.snapshots.writing = Some(Writing {
+            meta,
+            piece: encoding::encode(&self.space.shortage),
+            agreed,
+            sessions_start: None,
+            checksum: RunningChecksum::default(),
+            is_abandoned: false,
+            has_begun: false,
         });
-        writing.checksum.update(&writing.bytes[start..]);
-        if is_whole && let Some(writing) = self.snapshots.writing.take() {
-            let Writing { last, stamp, bytes, checksum, .. } = writing;
-            let checksum = checksum.digest();
-            let snapshot = self.raft.make_summed_snapshot(last, stamp, bytes, checksum);
-            self.snapshots.newest_bytes = snapshot.meta.bytes;
-            self.snapshots.saving = Some(snapshot.meta.clone());
-            effects.push(Effect::SaveSnapshot(Box::new(snapshot)));
+    }
+
+    /// Serialises the next slice, and hands on a piece if that is full or the last.
+    fn write_snapshot(&mut self, effects: &mut Effects<S>) {
+        let is_due = self.snapshots.is_writing();
+        let Some(writing) = self.snapshots.writing.as_mut().filter(|_| is_due) else { return };
+        let piece_bytes = self.limits.snapshot_chunk_bytes_max;
+        let slice_bytes = SNAPSHOT_BYTES_PER_TURN.get().min(piece_bytes);
+        let is_whole = writing.serialise(&mut self.machine, &mut self.sessions, slice_bytes);
+        SNAPSHOT_BYTES_PER_TURN.note_if(!is_whole && slice_bytes == SNAPSHOT_BYTES_PER_TURN.get());
+        if is_whole || writing.piece.len() >= piece_bytes {
+            let piece = Bytes::from(core::mem::take(&mut writing.piece));
+            writing.meta.bytes += piece.len() as u64;
+            writing.checksum.update(&piece);
+            if !writing.is_abandoned {
+                self.snapshots.sink.push(SnapshotWrite::Append(piece));
+            }
+        }
+        if let Some(writing) = self.snapshots.writing.take_if(|_| is_whole)
+            && !writing.is_abandoned
+        {
+            let meta = SnapshotMeta { checksum: writing.checksum.value(), ..writing.meta };
+            effects.extend(self.snapshots.sink.finish(&meta).map(Effect::SaveSnapshot));
+            self.snapshots.newest_bytes = meta.bytes;
+            self.snapshots.saving = Some(meta);
         }
     }
 
-    /// A snapshot is durable: schedules a purge up to the previous one, which keeps entries with live bodies. Ignores a
-    /// leader's snapshot, whose installation has already reset the log.
+    /// A snapshot is durable: schedules a purge up to the previous one, which keeps entries with live bodies. A leader's
+    /// snapshot has already reset the log, and can now be read back.
     pub(super) fn on_snapshot_saved(&mut self, index: LogIndex) {
         if let Some(meta) = self.snapshots.saving.take_if(|meta| meta.last.index == index) {
-            self.snapshots.purge = Some(self.raft.on_snapshot_saved(meta));
+            self.raft.adopt_snapshot(meta);
+            self.snapshots.purge = Some(self.raft.purge(self.log_kept_after()));
+        } else if let Some(install) = &mut self.install {
+            install.on_saved(index);
         }
     }
 
-    /// Saves the leader's complete snapshot, and restores the state from it.
-    #[cold]
-    pub(super) fn install(&mut self, snapshot: Snapshot, effects: &mut Effects<S>) {
-        let SnapshotMeta { last, stamp, .. } = snapshot.meta;
-        effects.push(Effect::SaveSnapshot(Box::new(snapshot.clone())));
-        let wanted = self.snapshots.wanted;
-        self.snapshots = Snapshots { wanted, ..Snapshots::recovered(Some(&snapshot)) };
-        self.applying.abandon();
-        self.abandon_bodies(effects);
-        self.abandon_backup(effects);
-        self.repair.begin_anew();
-        if let Err(error) = self.restore(last.index, &snapshot.bytes, &mut |_| ()) {
-            let index = last.index;
-            let reason = format!("the leader's snapshot of entry {index} cannot be used: {error}");
-            return self.fail(reason, effects);
+    /// Passes on what Raft has received of the leader's snapshot.
+    #[inline]
+    pub(super) fn take_received(&mut self, effects: &mut Effects<S>) {
+        for write in self.raft.take_received().into_iter().flatten() {
+            self.snapshots.make_way();
+            let is_last = matches!(write, SnapshotWrite::Finish { .. });
+            self.snapshots.sink.push(write);
+            if is_last {
+                self.begin_install(effects);
+            }
         }
-        self.applied_index = last.index;
-        self.applied_stamp = stamp;
-        let (index, term, hlc) = (last.index, last.term, stamp);
-        effects.push(Effect::Event(Event::Installed { index, term, hlc }));
     }
 
-    /// Restores the state after entry `index` from a snapshot. Calls `tell` with the number of bytes restored so far.
-    pub(super) fn restore(
-        &mut self,
-        index: LogIndex,
-        bytes: &[u8],
-        tell: &mut dyn FnMut(usize),
-    ) -> Result<(), RestoreError> {
-        let parts = split(bytes)?;
-        let Parts { sessions, shortage, agreement, stamp_bounds, machine, .. } = parts;
-        // The machine goes first: it distinguishes a newer version from damage, and the replies share its version.
-        self.machine.restore_telling(machine, tell)?;
-        let agreement = agreement.unwrap_or_else(|| Agreement::of_release(&self.limits));
-        let mut limits = self.limits.clone();
-        agreement.settings.apply(&mut limits);
-        self.sessions = Sessions::restore(&limits, sessions, S::read_reply)?;
-        self.take_agreement(index, agreement);
-        self.space.shortage = shortage;
-        self.stamping.bounds = stamp_bounds;
-        self.restore_access(parts.access, parts.verified_since);
-        tell(bytes.len());
-        Ok(())
+    /// From now on snapshots go out through [`take_snapshot_writes`](Self::take_snapshot_writes), and are installed
+    /// in slices.
+    pub(crate) fn stream_snapshots(&mut self) {
+        self.snapshots.sink.is_streaming = true;
+        self.raft.stream_snapshots();
+    }
+
+    /// The steps for the store since the last call.
+    #[inline]
+    pub(crate) fn take_snapshot_writes(&mut self) -> Vec<SnapshotWrite> {
+        core::mem::take(&mut self.snapshots.sink.writes)
+    }
+
+    /// Reports the bytes of snapshots that the store has yet to write.
+    pub(crate) fn note_unwritten(&mut self, bytes: u64) {
+        self.snapshots.is_disk_behind = SNAPSHOT_UNWRITTEN_BYTES_MAX.is_reached_by(bytes);
     }
 
     /// The stamp of the newest entry that is known here, in the log or in a snapshot.

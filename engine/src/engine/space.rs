@@ -54,6 +54,10 @@ impl SpaceWatch {
         self.own.is_some_and(|space| !space.is_refusing && space.free_bytes >= bytes)
     }
 
+    pub(super) fn is_short(&self) -> bool {
+        self.is_short
+    }
+
     /// Updates whether this node is short, with hysteresis.
     fn judge(&mut self, reserve_bytes: u64) {
         let Some(Space { free_bytes, is_refusing }) = self.own else { return };

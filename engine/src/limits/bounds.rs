@@ -89,6 +89,19 @@ crate::bounds! {
 
     // ---- Snapshots.
 
+    /// Bytes of a snapshot that one turn serialises: 0.5 to 2 ms of work. Smaller chunks lower it.
+    SNAPSHOT_BYTES_PER_TURN: usize = 128 * 1024, lowest 16;
+    /// Copied chunks of messages that one turn frees after a snapshot: a few megabytes.
+    THAWED_PER_PIECE: usize = 256, lowest 1;
+    /// Messages, queues, keys, sessions or replies that one turn of an install frees or restores.
+    RESTORE_STEPS_PER_TURN: usize = 4_096, lowest 4;
+    /// Bytes of snapshots that wait for the disk; then the next slice waits, and the leader's chunks are not
+    /// acknowledged, so that at most one window more arrives.
+    SNAPSHOT_UNWRITTEN_BYTES_MAX: u64 = 4 * super::SNAPSHOT_CHUNK_BYTES_MAX as u64, lowest 1;
+    /// Bytes of log that a leader keeps for a follower that gets a snapshot, beside four times those between two
+    /// snapshots. A follower that falls further behind starts over with a newer snapshot.
+    KEPT_LOG_BYTES_MAX: u64 = 1024 * 1024 * 1024, lowest 1;
+
     // ---- Reading bodies.
 
     // ---- Repair, cleaning and relocation.

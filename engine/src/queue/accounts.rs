@@ -5,6 +5,7 @@
 //! are the same on every member. Next: `crate::usage` for the weights, `admit` for the bounds.
 
 use super::admit::keys_per_queue_max;
+use super::garbage::Garbage;
 use super::line::Line;
 use super::machine::Queues;
 use super::order::strip_room;
@@ -52,6 +53,12 @@ pub(super) struct Accounts {
 }
 
 impl Accounts {
+    pub(super) fn discard(self, garbage: &mut Garbage) {
+        garbage.add(self.by_line);
+        garbage.add(self.by_size);
+        garbage.add(self.crowded);
+    }
+
     /// Notes that a line has to be weighed again.
     #[inline]
     pub(super) fn mark(&mut self, line: u32) {

@@ -4,6 +4,7 @@
 //! its dead letters there, or a dead letter that was sent to it or failed in it waits elsewhere: both hold its number.
 //! Clients never see a tombstone. Next: `line` for a queue's messages, `redrive` for the other timer of a queue.
 
+use super::garbage::Garbage;
 use super::life::Life;
 use super::line::{Line, watch_key};
 use super::machine::Queues;
@@ -72,6 +73,15 @@ impl Catalog {
             let room = rooms.next_if(|room| queues.peek().is_none_or(|queue| room < queue));
             room.or_else(|| queues.next()).map(|(_, line)| *line)
         })
+    }
+
+    pub(super) fn discard(self, garbage: &mut Garbage) {
+        garbage.add(self.queues);
+        garbage.add(self.rooms);
+        garbage.add(self.destinations);
+        garbage.add(self.free);
+        garbage.add(self.endings);
+        garbage.add(self.redrives);
     }
 
     /// When the next unused queue ends, or the next redrive goes on.

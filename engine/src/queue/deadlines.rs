@@ -5,6 +5,7 @@
 //! in a few instructions, where a tree needs hundreds. The deque is split into parts, so that a change in the middle
 //! shifts few elements.
 
+use super::garbage::Garbage;
 use crate::hlc::Hlc;
 use crate::ids::Position;
 use crate::limits::bounds;
@@ -24,6 +25,10 @@ pub(super) struct Deadlines {
 impl Deadlines {
     pub(super) fn new() -> Self {
         Self { parts: VecDeque::from([VecDeque::new()]), len: 0 }
+    }
+
+    pub(super) fn discard(self, garbage: &mut Garbage) {
+        garbage.add_blocks(self.parts, |part| part.capacity() * size_of::<Deadline>());
     }
 
     /// The index of the part that contains, or would contain, `deadline`.

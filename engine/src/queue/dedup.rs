@@ -6,6 +6,7 @@
 //! Next: `keys` for how keys are derived, `execute` for the caller.
 
 use super::expiring::PATIENCE_MILLIS;
+use super::garbage::Garbage;
 use super::id_expiry::IdExpiry;
 use super::keys::Key;
 use super::messages::{Messages, SlotNo, State};
@@ -14,6 +15,7 @@ use crate::agreement::{Agreement, LEVEL_CALLS};
 use crate::hlc::Hlc;
 use crate::limits::PREFETCH_MAX;
 use crate::limits::bounds::FORGET_PER_ADVANCE_MIN;
+use core::ops::Range;
 use hashbrown::hash_table::Entry;
 
 /// The known ids.
@@ -106,12 +108,19 @@ impl Dedup {
         self.table.entry(key.hash, is_it, rehash)
     }
 
-    /// Indexes all messages. The table must be empty, and no slot may have been freed. Returns whether all keys are
-    /// distinct.
-    pub(super) fn index_all(&mut self, messages: &Messages) -> bool {
-        let count = u32::try_from(messages.used()).expect("numbers are of 32 bits");
-        let hash_of = |number| HashedKey::new(messages.key(number)).hash;
-        self.table.fill(count, hash_of, |one, other| messages.key(one) == messages.key(other))
+    /// Indexes up to [`PREFETCH_MAX`] restored messages. Returns whether all their keys are new.
+    pub(super) fn index(&mut self, messages: &Messages, numbers: Range<SlotNo>) -> bool {
+        let key = |number| HashedKey::new(messages.key(number));
+        numbers.clone().for_each(|number| self.table.prefetch(key(number).hash));
+        numbers.into_iter().all(|number| {
+            let Entry::Vacant(vacant) = self.entry(messages, key(number)) else { return false };
+            vacant.insert(number);
+            true
+        })
+    }
+
+    pub(super) fn discard(self, garbage: &mut Garbage) {
+        self.table.discard(garbage);
     }
 
     /// Remembers the id of a message that was just sent.

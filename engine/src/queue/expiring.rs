@@ -2,6 +2,7 @@
 //!
 //! Owns lookup and expiry; `admit` keeps the bounds. A record costs about 250 bytes. Next: `send_keys` and `calls`, which use it.
 
+use super::garbage::{Garbage, Inert};
 use super::table::Table;
 use crate::hlc::Hlc;
 use crate::ids::Position;
@@ -127,6 +128,15 @@ impl<R: Record> Expiring<R> {
         Some(is_large.then(|| self.first_end())??.0.after_millis(PATIENCE_MILLIS))
     }
 
+    pub(super) fn discard(self, garbage: &mut Garbage)
+    where
+        R: Inert,
+    {
+        garbage.add(self.records);
+        self.ends.into_iter().for_each(|ends| ends.discard(garbage));
+        self.frozen.into_iter().for_each(|(_, ended)| garbage.add(ended));
+    }
+
     /// The records in the order of their ends.
     pub(super) fn records(&self) -> impl ExactSizeIterator<Item = &R> {
         self.records.values()
@@ -147,7 +157,10 @@ impl<R: Record> Expiring<R> {
         self.frozen = Some((self.newest, BTreeMap::new()));
     }
 
-    pub(super) fn thaw(&mut self) {
-        self.frozen = None;
+    pub(super) fn thaw(&mut self, garbage: &mut Garbage)
+    where
+        R: Inert,
+    {
+        self.frozen.take().into_iter().for_each(|(_, ended)| garbage.add(ended));
     }
 }

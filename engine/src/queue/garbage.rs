@@ -4,6 +4,14 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::panic::{RefUnwindSafe, UnwindSafe};
 
+/// Bytes of a block whose freeing counts as one item: its pages may go back to the system.
+const BYTES_PER_ITEM: usize = 1_024;
+
+/// Plain data.
+pub(super) trait Inert: Send + Sync + UnwindSafe + RefUnwindSafe + 'static {}
+
+impl<T: Send + Sync + UnwindSafe + RefUnwindSafe + 'static> Inert for T {}
+
 /// What is left of a container. The marker traits are those that `Queues` has.
 pub(super) trait Rest: Send + Sync + UnwindSafe + RefUnwindSafe + 'static {
     /// Drops up to `max` items, and returns how many.
@@ -31,6 +39,20 @@ impl Garbage {
         if items.size_hint().1 != Some(0) {
             self.0.push(Box::new(items));
         }
+    }
+
+    /// Adds a container of large blocks, each of which counts by its size.
+    pub(super) fn add_blocks<T: 'static>(
+        &mut self,
+        blocks: impl IntoIterator<Item = T, IntoIter: Inert>,
+        bytes_of: fn(&T) -> usize,
+    ) {
+        let items = move |block: T| core::iter::repeat_n((), bytes_of(&block) / BYTES_PER_ITEM);
+        self.add(blocks.into_iter().flat_map(items));
+    }
+
+    pub(super) fn append(&mut self, mut other: Self) {
+        self.0.append(&mut other.0);
     }
 
     pub(super) fn is_empty(&self) -> bool {

@@ -32,9 +32,18 @@ impl Groups {
         self.ready.len() as u64
     }
 
-    /// The first message of each ready group.
-    pub(super) fn firsts(&self) -> impl Iterator<Item = SlotNo> {
-        self.ready.values().copied()
+    /// Adds a queue's next message, and returns whether it is the first of a ready group; `None` if its turn disagrees.
+    pub(super) fn derive_next(&mut self, messages: &Messages, number: SlotNo) -> Option<bool> {
+        let extras = messages.extras(number);
+        let is_available = messages[number].state() == State::Available;
+        let is_ready = is_available && self.first(extras.group).is_none();
+        if is_ready != (extras.turn != 0)
+            || is_ready && self.ready.insert(extras.turn, number).is_some()
+        {
+            return None;
+        }
+        self.members.insert((extras.group, messages.place(number)), number);
+        Some(is_ready)
     }
 
     /// Adds a message as it is. Returns whether it has a turn.
@@ -158,13 +167,7 @@ impl Queues {
     pub(super) fn derive_groups(&self, line: u32) -> Option<Groups> {
         let mut groups = Groups::default();
         for number in self.lines[line as usize].after(&self.messages, None) {
-            let (member, turn) = (self.member(number), self.messages.extras(number).turn);
-            let is_available = self.messages[number].state() == State::Available;
-            let is_ready = is_available && groups.first(member.0).is_none();
-            if is_ready != (turn != 0) || is_ready && groups.ready.insert(turn, number).is_some() {
-                return None;
-            }
-            groups.members.insert(member, number);
+            groups.derive_next(&self.messages, number)?;
         }
         Some(groups)
     }

@@ -14,6 +14,7 @@
 //! Next: `dedup` finds keys, `dead_letters` for how a message moves to another queue.
 
 use super::dedup::HashedKey;
+use super::garbage::Garbage;
 use super::line::Line;
 use super::machine::Queues;
 use super::messages::{At, Messages, SlotNo, Wait};
@@ -122,6 +123,10 @@ impl Keys {
     /// Whether the messages of this entry have plain keys.
     pub(super) fn is_plain(&self, index: LogIndex) -> bool {
         self.per_queue.is_none_or(|per_queue| index <= per_queue.since)
+    }
+
+    pub(super) fn discard(self, garbage: &mut Garbage) {
+        self.letters.discard(garbage);
     }
 
     /// Counts a restored message if its key is plain.

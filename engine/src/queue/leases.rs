@@ -7,6 +7,7 @@
 //! Memory: 40 bytes in the table and 24 in the order, and their slack, for each message held.
 
 use super::deadlines::Deadlines;
+use super::garbage::Garbage;
 use super::messages::SlotNo;
 use super::protocol::command::Held;
 use super::table::{Table, beside, fold};
@@ -125,8 +126,8 @@ impl Leases {
         ended.or_else(|| self.find(position))
     }
 
-    pub(super) fn thaw(&mut self) {
-        self.frozen = None;
+    pub(super) fn thaw(&mut self, garbage: &mut Garbage) {
+        self.frozen.take().into_iter().for_each(|frozen| frozen.ended.discard(garbage));
     }
 
     /// Removes and returns the earliest expired hold.
@@ -147,6 +148,12 @@ impl Leases {
     /// When the first hold ends.
     pub(super) fn next_deadline(&self) -> Option<Hlc> {
         self.deadlines.first().map(|(until, _)| until)
+    }
+
+    pub(super) fn discard(self, garbage: &mut Garbage) {
+        self.table.discard(garbage);
+        self.deadlines.discard(garbage);
+        self.frozen.into_iter().for_each(|frozen| frozen.ended.discard(garbage));
     }
 
     /// Messages held.

@@ -198,38 +198,14 @@ impl Line {
         self.append(messages, number);
     }
 
-    /// Merges a snapshot's dead letters into the queue's other, already restored messages. Returns false if their order
-    /// or states are inconsistent.
-    pub(super) fn merge_restored(
-        &mut self,
-        messages: &mut Messages,
-        letters: impl Iterator<Item = SlotNo>,
-    ) -> bool {
-        self.sent_total -= self.len();
-        let mut next_detached = self.detach_all();
-        self.has_letters = true;
-        let mut letters = letters.peekable();
-        let mut other = next_detached(messages);
-        let mut last = None;
-        loop {
-            let next = match (letters.peek(), other) {
-                (None, None) => return true,
-                (Some(letter), Some(other)) if messages.place(*letter) > messages.place(other) => {
-                    None
-                }
-                (Some(_), _) => letters.next(),
-                (None, Some(_)) => None,
-            };
-            let number = next.or_else(|| core::mem::replace(&mut other, next_detached(messages)));
-            let number = number.expect("one of the two lists has a message left");
-            messages[number].set_milestone(false);
-            let (place, arrival) = (messages.place(number), messages.arrival(number));
-            let in_order = last.is_none_or(|(before, at)| before < place && at <= arrival);
-            if !in_order || !self.push_restored(messages, number) {
-                return false;
-            }
-            last = Some((place, arrival));
-        }
+    /// Hands over what may be large of a queue that is not used any more.
+    pub(super) fn discard(self, garbage: &mut Garbage) {
+        self.fresh.discard(garbage);
+        self.eldest.discard(garbage);
+        garbage.add(self.returned);
+        garbage.add(self.aging);
+        garbage.add(self.milestones);
+        self.groups.into_iter().for_each(|groups| groups.discard(garbage));
     }
 
     #[inline]

@@ -25,10 +25,11 @@ use super::protocol::operation::Inquiry;
 use super::protocol::operation_codec::{ActionView, OperationView, TAG_OPERATION};
 use super::protocol::reply::Reply;
 use super::purge::Detached;
+use super::restoring::Restoring;
 use super::retention::Excess;
 use super::rights::{check_command, check_query};
 use super::send_keys::{KeyOwners, KeyRecord};
-use super::snapshot::SnapshotWriter;
+use super::snapshot::{LineHeads, SnapshotWriter};
 use crate::access::{Denied, User};
 use crate::agreement::{Agreement, LEVEL_CALLS, LEVEL_MIN, LEVEL_OPERATIONS};
 use crate::encoding;
@@ -37,7 +38,8 @@ use crate::ids::{LeaseToken, LogIndex, Position};
 use crate::limits::bounds::{EXPIRIES_PER_ADVANCE_MAX, FORGET_PER_ADVANCE_MIN, FREED_PER_STEP_MAX};
 use crate::limits::{self, Limits};
 use crate::state_machine::{
-    BodyChanges, BodyRef, CommandContext, RestoreError, StateMachine, Watched, read_value,
+    BodyChanges, BodyRef, CommandContext, RestoreError, RestoreProgress, StateMachine, Watched,
+    read_value,
 };
 use crate::usage::Usage;
 use crate::work::Work;
@@ -88,8 +90,12 @@ pub struct Queues {
     pub(super) place_next: Position,
     /// Lines whose watchers are due to be woken.
     pub(super) woken: Vec<u32>,
+    /// What is copied ahead for the next snapshot.
+    pub(super) line_heads: LineHeads,
     /// The snapshot that is being written in pieces.
     pub(super) snapshot: Option<Box<SnapshotWriter>>,
+    /// The snapshot that is being restored in pieces. All else is empty meanwhile.
+    pub(super) restoring: Option<Box<Restoring>>,
     /// The level that the members have agreed on.
     pub(super) level: u16,
     /// Whether the members have agreed on operations. Unlike `level`, a snapshot restores it.
@@ -137,7 +143,9 @@ impl Queues {
             message_count: 0,
             place_next: Position::default(),
             woken: Vec::new(),
+            line_heads: LineHeads::default(),
             snapshot: None,
+            restoring: None,
             level: LEVEL_MIN,
             has_operations: false,
             has_calls: false,
@@ -464,6 +472,10 @@ impl StateMachine for Queues {
         self.write_snapshot(out);
     }
 
+    fn prepare_snapshot(&mut self, bytes_max: usize) -> bool {
+        self.copy_line_heads(bytes_max)
+    }
+
     fn begin_snapshot(&mut self) {
         self.open_snapshot();
     }
@@ -482,6 +494,20 @@ impl StateMachine for Queues {
         tell: &mut dyn FnMut(usize),
     ) -> Result<(), RestoreError> {
         self.read_snapshot(bytes, tell)
+    }
+
+    fn begin_restore(&mut self) -> bool {
+        self.open_restore();
+        true
+    }
+
+    fn restore_piece(
+        &mut self,
+        bytes: &mut &[u8],
+        is_end: bool,
+        steps_max: usize,
+    ) -> Result<RestoreProgress, RestoreError> {
+        self.read_snapshot_piece(bytes, is_end, steps_max)
     }
 
     fn take_body_changes(&mut self, changes: &mut BodyChanges) {

@@ -18,6 +18,7 @@
 
 use super::entries::Entry;
 use super::extras::Extras;
+use super::garbage::Garbage;
 use super::keys::Key;
 use super::protocol::reply::Receipt;
 use super::slab::{CHUNK_LEN, Column, NONE, Numbers, chunk_of};
@@ -669,6 +670,16 @@ impl Messages {
     /// Deliveries of a message by its previous queues.
     pub(super) fn deliveries_before(&self, number: SlotNo) -> u32 {
         if self[number].is_letter() { self.letters[number].deliveries } else { 0 }
+    }
+
+    pub(super) fn discard(self, garbage: &mut Garbage) {
+        self.known.discard(garbage);
+        self.waits.discard(garbage);
+        self.letters.discard(garbage);
+        self.entries.discard(garbage);
+        self.moved.discard(garbage);
+        self.extras.discard(garbage);
+        garbage.add(self.lapsed);
     }
 
     /// The number of slots, used or free.

@@ -55,6 +55,7 @@ mod purge;
 mod query;
 mod redrive;
 mod restore;
+mod restoring;
 mod retention;
 mod rights;
 mod send_keys;

@@ -1,4 +1,5 @@
-//! Restores the queues from a snapshot. Total: any bytes give an error, or a state that satisfies the invariants.
+//! Reads the parts of a snapshot into the queues. Total: any bytes give an error, or a state that satisfies the
+//! invariants. Next: `snapshot` for the format, `restoring` for the caller.
 
 use super::entries::ENTRY_BYTES_MAX;
 use super::expiring::{Expiring, Record};
@@ -18,8 +19,7 @@ use super::snapshot::{
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, LogIndex, Position, Term};
 use crate::limits;
-use crate::state_machine::{BodyChanges, CommandContext, RestoreError, SnapshotReader};
-use alloc::boxed::Box;
+use crate::state_machine::{CommandContext, RestoreError, SnapshotReader};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use bincode::BorrowDecode;
@@ -30,152 +30,161 @@ const COUNTER_MAX: u64 = 1 << 62;
 /// No clock reaches this either; it leaves room for greater stamps after a restore.
 const STAMP_MAX: u64 = 1 << 62;
 
-const NOT_PLACED: &str = "a message's state fits neither its attempts nor its place";
+pub(super) const NOT_PLACED: &str = "a message's state fits neither its attempts nor its place";
 
-/// Messages restored between calls of the progress callback: a millisecond or two.
-const MESSAGES_PER_PROGRESS_CALL: u64 = 4_096;
+/// No message takes more in a snapshot.
+pub(super) const MESSAGE_BYTES_MAX: usize = 512;
+
+/// What the head of a snapshot says of the rest.
+#[derive(Default, Debug)]
+pub(super) struct Counts {
+    pub(super) queues: u64,
+    pub(super) keys: u64,
+    pub(super) calls: u64,
+    pub(super) receives: u64,
+    pub(super) sends_since_forgetting: u64,
+}
+
+/// A queue without its messages.
+pub(super) struct QueueHead<'a> {
+    name: &'a str,
+    /// Messages that have left it.
+    gone: u64,
+    dropped: u64,
+    dead_lettered: u64,
+    retention: Retention,
+    life: Option<Life>,
+    history: Option<History>,
+}
 
 /// The state carried from one message to the next: the base for deltas and omitted fields.
-#[derive(Default)]
-struct Last {
+#[derive(Default, Debug)]
+pub(super) struct Last {
     receipt: Receipt,
     queue: u32,
     len: u32,
     hold: (Hlc, LeaseToken),
     is_remembered: bool,
-    /// Dead letters read so far, with queue and place. They are linked after all other messages.
-    letters: Vec<(u32, Position, SlotNo)>,
+    /// Dead letters that are not in their queues yet, by queue and place.
+    pub(super) letters: BTreeMap<(u32, Position), SlotNo>,
+    /// For each queue, the first and the last of its other messages, which are chained by `next`.
+    pub(super) chains: Vec<(SlotNo, SlotNo)>,
     /// The end offset of the previous queued message in its entry.
     end: u32,
     /// The numbers of entries that bodies were moved to.
-    moved_to: BTreeMap<LogIndex, u32>,
+    pub(super) moved_to: BTreeMap<LogIndex, u32>,
 }
 
 impl Queues {
-    /// Restores the state from a snapshot, calling `on_progress` with the number of bytes read.
-    pub(super) fn read_snapshot(
+    /// Begins anew with the head of a snapshot.
+    pub(super) fn read_head(
         &mut self,
-        bytes: &[u8],
-        on_progress: &mut dyn FnMut(usize),
-    ) -> Result<(), RestoreError> {
-        // Drop the old state first, so that memory never holds both.
+        reader: &mut SnapshotReader<'_>,
+    ) -> Result<Counts, RestoreError> {
         *self = self.emptied(None);
-        let version = bytes.first().map_or(VERSION, |it| *it.clamp(&VERSION, &VERSION_CALLS));
-        let mut reader = SnapshotReader::new(bytes, version)?;
+        let [version] = reader.array("its version")?;
+        if !(VERSION..=VERSION_CALLS).contains(&version) {
+            return Err(RestoreError::Version { version });
+        }
         if version >= VERSION_PER_QUEUE {
             let secret = reader.number(u64::MAX, "the secret of ids")?;
             let since = LogIndex(reader.number(COUNTER_MAX, "since when ids are of a queue")?);
             *self = self.emptied(Some(PerQueue { secret, since }));
         }
-        let mut key_count = 0;
+        let mut counts = Counts::default();
         if version >= VERSION_OPERATIONS {
             self.has_operations = true;
             self.catalog.serial_last = reader.number(COUNTER_MAX, "the last serial number")?;
             self.turn_last = reader.number(COUNTER_MAX, "the last turn")?;
             self.key_scope_last = reader.number(COUNTER_MAX, "the last scope of keys")?;
-            key_count = reader.number(
-                (limits::KEYS_MAX + limits::MESSAGES_PER_SEND_MAX) as u64,
-                "the number of keys",
-            )?;
+            let keys_max = (limits::KEYS_MAX + limits::MESSAGES_PER_SEND_MAX) as u64;
+            counts.keys = reader.number(keys_max, "the number of keys")?;
         }
-        let (mut call_count, mut receive_count) = (0, 0);
         if version >= VERSION_CALLS {
             self.has_calls = true;
             self.deletions = reader.value("the last deletions")?;
-            call_count = reader.number(limits::CALLS_MAX as u64, "the number of calls")?;
-            receive_count = reader.number(limits::CALLS_MAX as u64, "the number of receives")?;
+            counts.calls = reader.number(limits::CALLS_MAX as u64, "the number of calls")?;
+            counts.receives = reader.number(limits::CALLS_MAX as u64, "the number of receives")?;
         }
         self.token_last = LeaseToken(reader.number(COUNTER_MAX, "the last token")?);
-        let sends_since_forgetting = reader.number(COUNTER_MAX, "the latest sends")?;
-        self.read_queues(&mut reader)?;
-        let mut last = Last::default();
-        for at in 0..reader.number(u64::from(u32::MAX) - 1, "the number of messages")? {
-            if at % MESSAGES_PER_PROGRESS_CALL == 0 {
-                on_progress(reader.position());
-            }
-            self.read_message(&mut reader, &mut last)?;
-        }
-        reader.check(self.dedup.index_all(&self.messages), "two messages have one id")?;
-        self.place_letters(&reader, last.letters)?;
-        self.dedup.sends_since_forgetting = sends_since_forgetting;
-        (0..self.lines.len() as u32).try_for_each(|line| self.finish_line(&reader, line))?;
-        for at in 0..key_count {
-            if at % MESSAGES_PER_PROGRESS_CALL == 0 {
-                on_progress(reader.position());
-            }
-            self.read_key(&mut reader)?;
-        }
-        read_records(&mut reader, &mut self.calls.done, call_count, on_progress)?;
-        read_records(&mut reader, &mut self.calls.receives, receive_count, on_progress)?;
-        // Discard the changes: after a restore the caller asks for all live entries.
-        self.messages.take_changes(&mut BodyChanges::default());
-        reader.finish()
+        counts.sends_since_forgetting = reader.number(COUNTER_MAX, "the latest sends")?;
+        counts.queues = reader.number(u64::from(u32::MAX), "the number of queues")?;
+        Ok(counts)
     }
 
-    fn read_queues(&mut self, reader: &mut SnapshotReader<'_>) -> Result<(), RestoreError> {
-        let (mut name_last, mut dead_letters) = ("", Vec::new());
-        for _ in 0..reader.number(u64::from(u32::MAX), "the number of queues")? {
-            let name = reader.text("a queue's name")?;
-            let is_fit = (1..=limits::NAME_BYTES_MAX).contains(&name.len());
-            reader.check(is_fit, "a queue's name is empty or too long")?;
-            reader.check(name > name_last, "queues are not in the order of their names")?;
-            name_last = name;
-            let number = self.find_or_create_line(name);
-            let line = &mut self.lines[number as usize];
-            // Queued messages are added to this total as they are restored.
-            line.sent_total = reader.number(COUNTER_MAX, "a queue's total")?;
-            line.dropped_total = reader.number(line.sent_total, "what a queue dropped")?;
-            let left = line.sent_total - line.dropped_total;
-            line.dead_lettered_total = reader.number(left, "a queue's dead letters")?;
-            dead_letters.push(read_retention(reader)?);
-            if self.has_operations {
-                let read: Life = reader.value("a queue's settings")?;
-                reader.check(read.is_possible(name), "a queue's settings contradict each other")?;
-                reader.check(
-                    read.settings.is_none() || !is_room(name),
-                    "a waiting room has settings",
-                )?;
-                self.change_life(number, |life| *life = read);
-            }
-            if self.has_calls {
-                let read: History = reader.value("a queue's history")?;
-                let is_counted = read.skipped.iter().all(|it| it.count <= COUNTER_MAX);
-                reader.check(is_counted, "a redrive has skipped too many messages")?;
-                let line = &mut self.lines[number as usize];
-                let is_fit = !line.life.is_deleted || read == History::default();
-                reader.check(is_fit, "a deleted queue has a history")?;
-                line.history = read;
-            }
+    pub(super) fn read_queue<'a>(
+        &self,
+        reader: &mut SnapshotReader<'a>,
+    ) -> Result<QueueHead<'a>, RestoreError> {
+        let name = reader.text("a queue's name")?;
+        let is_fit = (1..=limits::NAME_BYTES_MAX).contains(&name.len());
+        reader.check(is_fit, "a queue's name is empty or too long")?;
+        let is_next = self.lines.last().is_none_or(|last| *last.name < *name);
+        reader.check(is_next, "queues are not in the order of their names")?;
+        let gone = reader.number(COUNTER_MAX, "a queue's total")?;
+        let dropped = reader.number(gone, "what a queue dropped")?;
+        let dead_lettered = reader.number(gone - dropped, "a queue's dead letters")?;
+        let retention = read_retention(reader)?;
+        let (mut life, mut history) = (None, None);
+        if self.has_operations {
+            let read: &Life = life.insert(reader.value("a queue's settings")?);
+            reader.check(read.is_possible(name), "a queue's settings contradict each other")?;
+            reader
+                .check(read.settings.is_none() || !is_room(name), "a waiting room has settings")?;
         }
-        // Dead-letter queues can be resolved only after all queues are read.
-        for (line, retention) in (0..).zip(dead_letters) {
-            let dead_letter = retention.dead_letter.as_deref().map(|name| self.find_line(name));
-            reader.check(dead_letter != Some(None), "a dead-letter queue is not there")?;
-            self.set_limits(line, retention, dead_letter.flatten());
+        if self.has_calls {
+            let read: &History = history.insert(reader.value("a queue's history")?);
+            let is_counted = read.skipped.iter().all(|it| it.count <= COUNTER_MAX);
+            reader.check(is_counted, "a redrive has skipped too many messages")?;
+            let is_deleted = life.as_ref().is_some_and(|life| life.is_deleted);
+            reader.check(
+                !is_deleted || *read == History::default(),
+                "a deleted queue has a history",
+            )?;
         }
+        Ok(QueueHead { name, gone, dropped, dead_lettered, retention, life, history })
+    }
+
+    /// Adds a queue, and returns its limits: they may name a later one.
+    pub(super) fn add_restored_queue(&mut self, head: QueueHead<'_>) -> Retention {
+        let number = self.find_or_create_line(head.name);
+        if let Some(read) = head.life {
+            self.change_life(number, |life| *life = read);
+        }
+        let line = &mut self.lines[number as usize];
+        // Queued messages are added to this total as they are restored.
+        line.sent_total = head.gone;
+        (line.dropped_total, line.dead_lettered_total) = (head.dropped, head.dead_lettered);
+        line.history = head.history.unwrap_or_default();
+        head.retention
+    }
+
+    pub(super) fn restore_limits(
+        &mut self,
+        reader: &SnapshotReader<'_>,
+        line: u32,
+        retention: Retention,
+    ) -> Result<(), RestoreError> {
+        let dead_letter = retention.dead_letter.as_deref().map(|name| self.find_line(name));
+        reader.check(dead_letter != Some(None), "a dead-letter queue is not there")?;
+        self.set_limits(line, retention, dead_letter.flatten());
         Ok(())
     }
 
     /// Derives what depends on all messages of a line.
-    fn finish_line(&mut self, reader: &SnapshotReader<'_>, line: u32) -> Result<(), RestoreError> {
+    pub(super) fn finish_line(
+        &mut self,
+        reader: &SnapshotReader<'_>,
+        line: u32,
+    ) -> Result<(), RestoreError> {
         reader
             .check(self.lines[line as usize].fits_its_life(), "a deleted queue is still there")?;
-        let is_placed =
-            self.has_operations || self.lines[line as usize].ends_with_the_fresh(&self.messages);
-        reader.check(is_placed, NOT_PLACED)?;
-        if self.lines[line as usize].groups.is_some() {
-            let groups = self.derive_groups(line);
-            let groups = groups
-                .ok_or_else(|| reader.damaged("other groups than the ready ones have turns"))?;
-            let line = &mut self.lines[line as usize];
-            line.aging = groups.firsts().map(|first| (self.messages.birth(first), first)).collect();
-            line.groups = Some(Box::new(groups));
-        }
         self.schedule_drop(line);
         self.adopt_line(reader, line)
     }
 
-    fn read_message(
+    /// Reads a message. It is linked into its queue later, once all dead letters are known.
+    pub(super) fn read_message(
         &mut self,
         reader: &mut SnapshotReader<'_>,
         last: &mut Last,
@@ -218,20 +227,24 @@ impl Queues {
         if let Some(letter) = letter {
             self.messages.become_letter(number, last.queue, letter);
             self.index_letter(number);
-            last.letters.push((last.queue, letter.place(), number));
+            let taken = last.letters.insert((last.queue, letter.place()), number);
+            reader.check(taken.is_none(), NOT_PLACED)?;
         }
         if attempts & 0b10 != 0 {
             self.restore_body(reader, number, last)?;
         }
         self.messages[number].set_state(state);
         self.messages[number].set_attempts(attempts >> shift);
+        reader.check(state != State::Leased || attempts >> shift > 0, NOT_PLACED)?;
         if self.has_operations && attempts & 0b100 != 0 {
             self.read_extras(reader, number)?;
         }
         if letter.is_none() {
-            let line = &mut self.lines[last.queue as usize];
-            let is_possible = line.push_restored(&mut self.messages, number);
-            reader.check(is_possible, NOT_PLACED)?;
+            let (first, latest) = &mut last.chains[last.queue as usize];
+            match core::mem::replace(latest, number) {
+                NO_SLOT => *first = number,
+                before => self.messages[before].next = number,
+            }
         }
         self.message_count += 1;
         self.read_hold(reader, number, flags, last)
@@ -280,22 +293,6 @@ impl Queues {
             }
         }
         self.leases.insert(Hold { position: last.receipt.position, until, token, slot: number });
-        Ok(())
-    }
-
-    /// Merges dead letters into their queues, after all other messages are restored.
-    fn place_letters(
-        &mut self,
-        reader: &SnapshotReader<'_>,
-        mut letters: Vec<(u32, Position, SlotNo)>,
-    ) -> Result<(), RestoreError> {
-        letters.sort_unstable();
-        for of_queue in letters.chunk_by(|one, other| one.0 == other.0) {
-            let line = &mut self.lines[of_queue[0].0 as usize];
-            let numbers = of_queue.iter().map(|(_, _, number)| *number);
-            let is_possible = line.merge_restored(&mut self.messages, numbers);
-            reader.check(is_possible, NOT_PLACED)?;
-        }
         Ok(())
     }
 
@@ -360,25 +357,18 @@ impl Queues {
         Ok(Letter::new(place, deliveries, stamp, sent_to).failed_in(source))
     }
 
-    fn emptied(&self, per_queue: Option<PerQueue>) -> Self {
+    pub(super) fn emptied(&self, per_queue: Option<PerQueue>) -> Self {
         Self::empty(self.dedup.emptied(), per_queue, self.body_bytes_max)
     }
 }
 
-fn read_records<'a, R: Record + BorrowDecode<'a, ()>>(
+/// Changes nothing if it fails.
+pub(super) fn read_record<'a, R: Record + BorrowDecode<'a, ()>>(
     reader: &mut SnapshotReader<'a>,
     table: &mut Expiring<R>,
-    count: u64,
-    on_progress: &mut dyn FnMut(usize),
 ) -> Result<(), RestoreError> {
-    for at in 0..count {
-        if at % MESSAGES_PER_PROGRESS_CALL == 0 {
-            on_progress(reader.position());
-        }
-        let is_new = table.insert(reader.value("a key")?);
-        reader.check(is_new, "a key is there twice")?;
-    }
-    Ok(())
+    let is_new = table.insert(reader.value("a key")?);
+    reader.check(is_new, "a key is there twice")
 }
 
 fn read_retention(reader: &mut SnapshotReader<'_>) -> Result<Retention, RestoreError> {

@@ -9,6 +9,7 @@
 //! One ordered set holds the limited queues, each under a lower bound of its due time. Receives do not update the set:
 //! a stale bound is corrected when it is reached.
 
+use super::garbage::Garbage;
 use super::line::Line;
 use super::machine::Queues;
 use super::messages::SlotNo;
@@ -34,6 +35,10 @@ pub(super) struct Excess {
 impl Excess {
     pub(super) fn new() -> Self {
         Self { due: BTreeSet::new(), budget: DROPS_PER_ENTRY_MAX.get() }
+    }
+
+    pub(super) fn discard(self, garbage: &mut Garbage) {
+        garbage.add(self.due);
     }
 
     /// The earliest time at which a drop may be due.

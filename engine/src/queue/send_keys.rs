@@ -8,6 +8,7 @@
 
 use super::accounts::Accounts;
 use super::expiring::{End, Record, ScopedKey};
+use super::garbage::Garbage;
 use super::machine::Queues;
 use super::protocol::reply::Receipt;
 use crate::encoding;
@@ -71,6 +72,12 @@ impl KeyOwners {
             0 => 0,
             _ => self.by_scope.get(&scope).map_or(0, |owner| owner.keys.len() as u64),
         }
+    }
+
+    pub(super) fn discard(self, garbage: &mut Garbage) {
+        let items = |owner: Owner| owner.keys.into_values().map(drop).chain([()]);
+        garbage.add(self.by_scope.into_values().flat_map(items));
+        garbage.add(self.purged);
     }
 
     /// Notes the line that has a scope.

@@ -5,6 +5,7 @@
 //! the snapshot reads the state as of its start, and each step pays for the chunks that it touches.
 //! Next: `messages`, which stores its metadata here; `snapshot`, which reads the copies.
 
+use super::garbage::{Garbage, Inert};
 use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -140,6 +141,17 @@ impl<T: Clone + Default> Column<T> {
             self.kept = Vec::new();
         }
         self.kept.is_empty()
+    }
+
+    pub(super) fn discard(self, garbage: &mut Garbage)
+    where
+        T: Inert,
+    {
+        garbage.add_blocks(self.chunks, |it| it.as_deref().map_or(0, size_of_val));
+        garbage.add_blocks(self.kept, |kept| match kept {
+            Kept::Copy(chunk) => size_of_val(&**chunk),
+            Kept::Unchanged | Kept::Absent => 0,
+        });
     }
 
     #[cold]

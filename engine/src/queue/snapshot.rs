@@ -55,6 +55,7 @@
 use super::as_of::Deletions;
 use super::expiring::{End, Expiring, Record};
 use super::extras::Extras;
+use super::garbage::Garbage;
 use super::id_expiry::Cursor;
 use super::keys::PerQueue;
 use super::life::{History, Life};
@@ -65,14 +66,15 @@ use super::protocol::command::Retention;
 use super::protocol::reply::Receipt;
 use crate::encoding;
 use crate::hlc::Hlc;
-use crate::ids::{LeaseToken, Position};
+use crate::ids::{LeaseToken, LogIndex, Position};
+use crate::limits::bounds::{SNAPSHOT_BYTES_PER_TURN, THAWED_PER_PIECE};
 use alloc::boxed::Box;
 use alloc::collections::BinaryHeap;
 use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
-use core::ops::Range;
+use core::ops::{Bound, Range};
 
 /// The format while ids are global.
 pub(super) const VERSION: u8 = 4;
@@ -135,6 +137,7 @@ fn put_new(flag: u8, value: u32, last: &mut u32, flags: &mut u8, out: &mut Vec<u
 }
 
 /// A queue's header fields as of the start of the snapshot.
+#[derive(Debug)]
 struct LineHead {
     name: Arc<str>,
     life: Life,
@@ -148,7 +151,37 @@ struct LineHead {
     retention: Retention,
 }
 
+/// The heads of all queues by their numbers, and the numbers in the order of their names.
+#[derive(Default, Debug)]
+pub(super) struct LineHeads {
+    /// The entry after which they are copied in slices.
+    of_entry: Option<LogIndex>,
+    lines: Vec<LineHead>,
+    by_name: Vec<u32>,
+}
+
+impl LineHeads {
+    fn at_once(queues: &Queues) -> Self {
+        let lines = queues.lines.iter().map(|line| LineHead::of(line, queues.has_calls)).collect();
+        Self { of_entry: None, lines, by_name: queues.needed_lines() }
+    }
+}
+
 impl LineHead {
+    fn of(line: &Line, has_calls: bool) -> Self {
+        Self {
+            name: line.name.clone(),
+            life: line.life.clone(),
+            history: has_calls.then(|| line.history.clone()),
+            first: line.first().unwrap_or(NO_SLOT),
+            has_letters: line.has_letters,
+            gone: line.sent_total - line.len(),
+            dropped: line.dropped_total,
+            dead_lettered: line.dead_lettered_total,
+            retention: line.retention().clone(),
+        }
+    }
+
     fn write(&self, has_operations: bool, out: &mut Vec<u8>) {
         encoding::encode_into(&&*self.name, out);
         [self.gone, self.dropped, self.dead_lettered].into_iter().for_each(|count| put(count, out));
@@ -192,8 +225,7 @@ enum Stage {
 
 /// A snapshot that is being written.
 ///
-/// It reads the messages as of its start, and queue headers copied at that time. Starting costs one copy per queue
-/// and nothing per message.
+/// It reads the messages as of its start, and queue headers that were copied just before.
 pub(super) struct SnapshotWriter {
     at: At,
     stage: Stage,
@@ -225,25 +257,15 @@ impl core::fmt::Debug for SnapshotWriter {
     }
 }
 
-/// Frozen chunks freed per piece: a few megabytes.
-const THAWED_PER_PIECE: usize = 256;
+/// Bytes of a snapshot that take as long to write as one unit of work, and as copying a queue's head.
+const BYTES_PER_UNIT: usize = 32;
+const BYTES_PER_HEAD: usize = 128;
 
 /// The cost charged per step, so that steps that write nothing also use up the byte budget.
 const BYTES_PER_STEP: usize = 4;
 
 impl SnapshotWriter {
-    fn new(queues: &Queues, at: At) -> Self {
-        let head = |line: &Line| LineHead {
-            name: line.name.clone(),
-            life: line.life.clone(),
-            history: queues.has_calls.then(|| line.history.clone()),
-            first: line.first().unwrap_or(NO_SLOT),
-            has_letters: line.has_letters,
-            gone: line.sent_total - line.len(),
-            dropped: line.dropped_total,
-            dead_lettered: line.dead_lettered_total,
-            retention: line.retention().clone(),
-        };
+    fn new(queues: &Queues, at: At, heads: LineHeads) -> Self {
         let ([.., keys], [calls, receives]) =
             (queues.counters_of_operations(), queues.counts_of_calls());
         Self {
@@ -253,8 +275,8 @@ impl SnapshotWriter {
             token_last: queues.token_last,
             sends_since_forgetting: queues.dedup.sends_since_forgetting,
             used: queues.message_count + queues.gone(),
-            lines: queues.lines.iter().map(head).collect(),
-            by_name: queues.needed_lines(),
+            lines: heads.lines,
+            by_name: heads.by_name,
             counters: queues.has_operations.then(|| queues.counters_of_operations()),
             deletions: queues.has_calls.then(|| queues.deletions.clone()),
             records_left: [keys, calls, receives],
@@ -263,6 +285,10 @@ impl SnapshotWriter {
             remembered: (queues.dedup.remembered.front(), queues.dedup.remembered.len()),
             last: Last::default(),
         }
+    }
+
+    pub(super) fn discard(self, garbage: &mut Garbage) {
+        garbage.add(self.lines);
     }
 
     /// Writes about `bytes_max` bytes, or does equivalent work. Returns whether the snapshot is complete.
@@ -520,15 +546,41 @@ impl Queues {
     }
 
     pub(super) fn write_snapshot(&self, out: &mut Vec<u8>) {
-        let mut writer = SnapshotWriter::new(self, At::Now);
+        let mut writer = SnapshotWriter::new(self, At::Now, LineHeads::at_once(self));
         while !writer.write(self, usize::MAX, out) {}
+    }
+
+    /// Copies the next heads of queues for a snapshot of this entry; nothing is detached. Returns whether all are copied.
+    pub(super) fn copy_line_heads(&mut self, bytes_max: usize) -> bool {
+        if self.line_heads.of_entry != Some(self.index) {
+            let (lines, by_name) = (Vec::with_capacity(self.lines.len()), Vec::new());
+            let fresh = LineHeads { of_entry: Some(self.index), lines, by_name };
+            self.garbage.add(core::mem::replace(&mut self.line_heads, fresh).lines);
+        }
+        let Self { line_heads: LineHeads { lines: heads, by_name, .. }, lines, has_calls, .. } =
+            self;
+        let (count, before) = (bytes_max.div_ceil(BYTES_PER_HEAD), heads.len());
+        heads.extend(lines[before..].iter().take(count).map(|line| LineHead::of(line, *has_calls)));
+        let last = by_name.last().map(|line| &*lines[*line as usize].name);
+        let later = (last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        by_name
+            .extend(self.lines_by_name.range::<str, _>(later).take(count).map(|(_, line)| *line));
+        let ration = SNAPSHOT_BYTES_PER_TURN.get().div_ceil(BYTES_PER_HEAD);
+        self.messages.work.charge_rationed((heads.len() - before) as u64, ration as u64);
+        // There are no more names than lines.
+        heads.len() == lines.len()
     }
 
     pub(super) fn open_snapshot(&mut self) {
         self.thaw(usize::MAX);
         self.free_detached(usize::MAX);
         self.free_tombstones();
-        self.snapshot = Some(Box::new(SnapshotWriter::new(self, At::Freeze)));
+        let mut heads = core::mem::take(&mut self.line_heads);
+        if heads.of_entry != Some(self.index) || heads.lines.len() != self.lines.len() {
+            self.messages.work.charge(self.lines.len() as u64);
+            heads = LineHeads::at_once(self);
+        }
+        self.snapshot = Some(Box::new(SnapshotWriter::new(self, At::Freeze, heads)));
         self.messages.freeze();
         self.send_keys.freeze();
         self.calls.done.freeze();
@@ -539,21 +591,27 @@ impl Queues {
 
     pub(super) fn write_snapshot_piece(&mut self, bytes_max: usize, out: &mut Vec<u8>) -> bool {
         if let Some(mut writer) = self.snapshot.take() {
+            let start = out.len();
             // A budget of at least 1 guarantees progress.
-            if !writer.write(self, bytes_max.max(1), out) {
+            let is_whole = writer.write(self, bytes_max.max(1), out);
+            let units = |bytes: usize| (bytes / BYTES_PER_UNIT) as u64;
+            let done = if is_whole { bytes_max.min(out.len() - start) } else { bytes_max };
+            self.messages.work.charge_rationed(units(done), units(SNAPSHOT_BYTES_PER_TURN.get()));
+            if !is_whole {
                 self.snapshot = Some(writer);
                 return false;
             }
+            writer.discard(&mut self.garbage);
         }
-        self.thaw(THAWED_PER_PIECE)
+        !THAWED_PER_PIECE.note_if(!self.thaw(THAWED_PER_PIECE.get()))
     }
 
     fn thaw(&mut self, mut chunks_max: usize) -> bool {
         self.dedup.remembered.thaw();
-        self.leases.thaw();
-        self.send_keys.thaw();
-        self.calls.done.thaw();
-        self.calls.receives.thaw();
+        self.leases.thaw(&mut self.garbage);
+        self.send_keys.thaw(&mut self.garbage);
+        self.calls.done.thaw(&mut self.garbage);
+        self.calls.receives.thaw(&mut self.garbage);
         self.messages.thaw(&mut chunks_max)
     }
 }

@@ -5,7 +5,7 @@
 //! share of free space stays about constant. Nothing depends on table order; hashes are the same on
 //! every node. Next: `dedup`, `keys` and `leases`, which use it.
 
-use alloc::vec;
+use super::garbage::{Garbage, Inert};
 use alloc::vec::Vec;
 use hashbrown::HashTable;
 use hashbrown::hash_table::{Entry, OccupiedEntry};
@@ -112,6 +112,13 @@ impl<T> Table<T> {
         self.shards[Self::shard(hash)].insert_unique(hash, value, rehash);
     }
 
+    pub(super) fn discard(self, garbage: &mut Garbage)
+    where
+        T: Inert,
+    {
+        garbage.add_blocks(self.shards, HashTable::allocation_size);
+    }
+
     /// Values in the table; adds up the shards.
     pub(super) fn len(&self) -> usize {
         self.shards.iter().map(HashTable::len).sum()
@@ -137,42 +144,6 @@ impl Table<u32> {
         let shard = &self.shards[Self::shard(hash)];
         let value = shard.get_bucket(hash as usize & (shard.num_buckets() - 1));
         core::hint::black_box(*value.unwrap_or(&0));
-    }
-
-    /// Fills an empty table with the numbers below `count`. Works shard by shard, so that each is allocated once and
-    /// stays in the CPU cache. Returns false on a duplicate.
-    pub(super) fn fill(
-        &mut self,
-        count: u32,
-        hash_of: impl Fn(u32) -> u64,
-        is_same: impl Fn(u32, u32) -> bool,
-    ) -> bool {
-        let mut by_shard = vec![0; count as usize];
-        let mut places = [0; SHARDS];
-        (0..count).for_each(|number| places[Self::shard(hash_of(number))] += 1);
-        let mut end = 0;
-        for place in &mut places {
-            end += core::mem::replace(place, end);
-        }
-        for number in 0..count {
-            let place = &mut places[Self::shard(hash_of(number))];
-            by_shard[*place] = number;
-            *place += 1;
-        }
-        // Each item of `places` is now the end of its shard's range.
-        let (mut start, mut hashed) = (0, Vec::new());
-        for (shard, end) in self.shards.iter_mut().zip(places) {
-            hashed.clear();
-            hashed.extend(by_shard[start..end].iter().map(|number| (hash_of(*number), *number)));
-            shard.reserve(hashed.len(), |number| hash_of(*number));
-            for (hash, number) in &hashed {
-                let entry = shard.entry(*hash, |other| is_same(*other, *number), |n| hash_of(*n));
-                let Entry::Vacant(vacant) = entry else { return false };
-                vacant.insert(*number);
-            }
-            start = end;
-        }
-        true
     }
 }
 
@@ -201,17 +172,6 @@ mod tests {
     }
 
     #[test]
-    fn a_table_that_is_filled_at_once_is_like_one_that_has_grown() {
-        let mut grown = Table::new();
-        let mut filled = Table::new();
-        let count = 100_000;
-        (0..count).for_each(|number| grown.insert(hash_of(number), number, |n| hash_of(*n)));
-        assert!(filled.fill(count, hash_of, |one, other| one == other));
-        assert_eq!((filled.len(), room_in(&filled)), (grown.len(), room_in(&grown)));
-        assert!((0..count).all(|number| filled.find(hash_of(number), |n| *n == number).is_some()));
-    }
-
-    #[test]
     fn a_table_whose_values_come_and_go_keeps_them_and_stays_small() {
         let (mut table, kept, count) = (Table::new(), 20_000, 400_000);
         for number in 0..count {
@@ -233,11 +193,5 @@ mod tests {
             assert!(table.remove(hash_of(number), |n| *n == number, |n| hash_of(*n)).is_some());
         }
         assert!(room_in(&table) < before / 5, "room for {} of {before}", room_in(&table));
-    }
-
-    #[test]
-    fn a_table_is_not_filled_with_two_that_are_the_same() {
-        let hash_of = |number: u32| hash_of(number / 2);
-        assert!(!Table::new().fill(1_000, hash_of, |one, other| one / 2 == other / 2));
     }
 }

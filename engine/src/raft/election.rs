@@ -63,6 +63,7 @@ impl Raft {
         (self.membership().is_voter(me) || committed.is_voter(me))
             && !self.is_removed()
             && self.is_whole()
+            && self.receiving.has_state()
     }
 
     /// The other voters, copied so that the caller may change `self` while it asks them.

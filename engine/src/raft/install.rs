@@ -1,20 +1,122 @@
-//! Snapshot installation on a follower that needs purged entries or has a damaged log: collects the chunks, and resets
-//! the log when the snapshot is complete (§7).
+//! Snapshot installation on a follower that needs purged entries or has a damaged log: takes the chunks in order, and
+//! resets the log when the snapshot is complete (§7).
 //!
-//! The bytes stay in memory until then. Snapshots at the same entry are identical on every member, so a new leader can
+//! In a replica each chunk goes on to a file as a [`SnapshotWrite`]. A caller that drives Raft itself gets the whole
+//! snapshot in an [`Output::Install`]. Snapshots at the same entry are identical on every member, so a new leader can
 //! resume the transfer.
 //! Next: `replicate` for the sender, `snapshot` for the effect on the log.
 
 use super::message::{AppendOutcome, Body};
 use super::role::Role;
-use super::snapshot::{Incoming, Snapshot, SnapshotMeta};
+use super::snapshot::{Snapshot, SnapshotMeta, SnapshotWrite};
 use super::{Output, Raft};
-use crate::ids::{LogIndex, NodeId};
+use crate::checksum::RunningChecksum;
+use crate::ids::{LogIndex, NodeId, Term};
 use crate::limits;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::Bytes;
-use xxhash_rust::xxh3::xxh3_64;
+
+/// The follower's side of transfers.
+#[derive(Clone, Hash, Default, Debug)]
+pub(super) struct Receiving {
+    incoming: Option<Incoming>,
+    sink: Sink,
+    /// Whether too many chunks wait for the disk. They are not acknowledged meanwhile, which stops the leader.
+    is_disk_behind: bool,
+    state: State,
+}
+
+/// Where chunks go.
+#[derive(Clone, Hash, Debug)]
+enum Sink {
+    Memory(Vec<u8>),
+    /// To the caller, who takes the writes after each message.
+    File(Vec<SnapshotWrite>),
+}
+
+impl Default for Sink {
+    fn default() -> Self {
+        Self::Memory(Vec::new())
+    }
+}
+
+/// Whether the caller has the state of the newest snapshot.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
+enum State {
+    #[default]
+    Present,
+    Restoring,
+    /// The file could not be read back.
+    Lost,
+}
+
+/// A partly received snapshot.
+#[derive(Clone, Hash, Debug)]
+struct Incoming {
+    /// As of the latest chunk: the base may differ between leaders.
+    meta: SnapshotMeta,
+    received: u64,
+    checksum: RunningChecksum,
+    /// The term and the latest round of the chunks that are not acknowledged yet.
+    unanswered: Option<(Term, u64)>,
+}
+
+impl Receiving {
+    /// Whether the state machine is usable, as a leader's must be.
+    pub(super) fn has_state(&self) -> bool {
+        self.state == State::Present
+    }
+
+    /// Takes a chunk if it is the next one. A chunk of another snapshot begins that one.
+    fn take(&mut self, meta: &SnapshotMeta, offset: u64, chunk: &Bytes) -> &mut Incoming {
+        let identity = |meta: &SnapshotMeta| (meta.last, meta.bytes, meta.checksum);
+        if self.incoming.as_ref().is_some_and(|it| identity(&it.meta) != identity(meta)) {
+            self.abandon();
+        }
+        let incoming = self.incoming.get_or_insert_with(|| {
+            if let Sink::File(writes) = &mut self.sink {
+                writes.push(SnapshotWrite::Begin(Box::new(meta.clone())));
+            }
+            let checksum = RunningChecksum::default();
+            Incoming { meta: meta.clone(), received: 0, checksum, unanswered: None }
+        });
+        incoming.meta.clone_from(meta);
+        let len = chunk.len() as u64;
+        if offset == incoming.received && (1..=meta.bytes - offset).contains(&len) {
+            incoming.received += len;
+            incoming.checksum.update(chunk);
+            match &mut self.sink {
+                Sink::Memory(bytes) => bytes.extend_from_slice(chunk),
+                Sink::File(writes) => writes.push(SnapshotWrite::Append(chunk.clone())),
+            }
+        }
+        incoming
+    }
+
+    fn abandon(&mut self) {
+        if self.incoming.take().is_some() {
+            match &mut self.sink {
+                Sink::Memory(bytes) => *bytes = Vec::new(),
+                Sink::File(writes) => writes.push(SnapshotWrite::Abandon),
+            }
+        }
+    }
+
+    fn finish(&mut self, meta: &SnapshotMeta, out: &mut Vec<Output>) {
+        self.incoming = None;
+        match &mut self.sink {
+            Sink::Memory(bytes) => {
+                let bytes = Bytes::from(core::mem::take(bytes));
+                out.push(Output::Install(Box::new(Snapshot { meta: meta.clone(), bytes })));
+            }
+            Sink::File(writes) => {
+                writes.push(SnapshotWrite::Finish { checksum: meta.checksum });
+                self.state = State::Restoring;
+            }
+        }
+    }
+}
 
 impl Raft {
     pub(super) fn on_snapshot(
@@ -29,34 +131,43 @@ impl Raft {
         if !meta.is_sound() {
             return;
         }
-        if meta.bytes > limits::SNAPSHOT_BYTES_MAX {
+        if matches!(self.receiving.sink, Sink::Memory(_)) && meta.bytes > limits::SNAPSHOT_BYTES_MAX
+        {
             return out
                 .push(Output::SnapshotTooLarge { index: meta.last.index, bytes: meta.bytes });
         }
         if !self.needs(meta) {
             return self.catch_up_with(from, meta, out);
         }
-        let mut incoming = match self.incoming.take() {
-            Some(mut incoming) if incoming.is_of(meta) => {
-                incoming.meta = meta.clone();
-                incoming
-            }
-            Some(_) | None => Incoming::new(meta.clone()),
-        };
-        incoming.take(offset, chunk);
-        if incoming.bytes.len() as u64 == meta.bytes {
-            if xxh3_64(&incoming.bytes) == meta.checksum {
-                return self.install(incoming, out);
-            }
-            // The leader's disk would return the same damaged bytes again, so ask for a newer snapshot.
-            let at_least = meta.last.index.next();
-            return self.respond_to_append(from, AppendOutcome::WantsSnapshot { at_least }, out);
+        let incoming = self.receiving.take(meta, offset, chunk);
+        if incoming.received < meta.bytes {
+            incoming.unanswered = incoming.unanswered.max(Some((self.term, round)));
+            return self.answer_chunks(out);
         }
-        let (standing, last) = (self.standing(), meta.last);
-        let next_offset = incoming.bytes.len() as u64;
-        self.incoming = Some(incoming);
-        let body = Body::SnapshotResponse { round, standing, last, next_offset };
-        self.send_after_hard_state(from, body, out);
+        if incoming.checksum.value() == meta.checksum {
+            return self.install(meta, out);
+        }
+        self.receiving.abandon();
+        // The leader's disk would return the same damaged bytes again, so ask for a newer snapshot.
+        let at_least = meta.last.index.next();
+        self.respond_to_append(from, AppendOutcome::WantsSnapshot { at_least }, out);
+    }
+
+    /// Acknowledges the chunks that have arrived, unless the disk is behind.
+    fn answer_chunks(&mut self, out: &mut Vec<Output>) {
+        let Receiving { incoming: Some(incoming), is_disk_behind: false, .. } = &mut self.receiving
+        else {
+            return;
+        };
+        let (last, next_offset) = (incoming.meta.last, incoming.received);
+        // A round counts only in its own term.
+        if let Some((_, round)) = incoming.unanswered.take().filter(|(term, _)| *term == self.term)
+            && let Some(leader) = self.leader()
+        {
+            let standing = self.standing();
+            let body = Body::SnapshotResponse { round, standing, last, next_offset };
+            self.send_after_hard_state(leader, body, out);
+        }
     }
 
     /// Whether this member must install the snapshot.
@@ -81,30 +192,76 @@ impl Raft {
             self.commit_index = self.commit_index.max(meta.last.index);
             self.validated_index = self.validated_index.max(meta.last.index);
         }
-        self.incoming = None;
+        self.receiving.abandon();
         self.answer_append(from, out);
     }
 
     /// Resets the log to the snapshot's base. This member does not campaign until the log reaches the snapshot's last
     /// entry: see `vouched_position`.
-    fn install(&mut self, incoming: Incoming, out: &mut Vec<Output>) {
-        let Incoming { meta, bytes } = incoming;
-        let base = meta.base;
+    fn install(&mut self, meta: &SnapshotMeta, out: &mut Vec<Output>) {
         self.promises.on_installed();
-        self.validated_index = base.index;
+        self.validated_index = meta.base.index;
+        self.deferred_base = None;
         if let Role::Follower(role) = &mut self.role {
             role.reported_index = LogIndex::ZERO;
         }
-        match &self.snapshot {
-            Some(own) if own.last >= meta.last => self.log.reset(&meta, own),
+        match self.snapshot.as_ref().filter(|_| self.receiving.state != State::Lost) {
+            Some(own) if own.last >= meta.last => {
+                self.log.reset(meta, own);
+                self.receiving.abandon();
+            }
             Some(_) | None => {
-                self.log.reset(&meta, &meta);
+                self.log.reset(meta, meta);
                 self.commit_index = self.commit_index.max(meta.last.index);
                 self.snapshot = Some(meta.clone());
-                let bytes = Bytes::from(bytes);
-                out.push(Output::Install(Box::new(Snapshot { meta, bytes })));
+                self.receiving.finish(meta, out);
             }
         }
         self.note_growth();
+    }
+}
+
+/// For a caller that streams snapshots to files.
+impl Raft {
+    /// From now on chunks come out of [`take_received`](Self::take_received).
+    pub(crate) fn stream_snapshots(&mut self) {
+        self.receiving.sink = Sink::File(Vec::new());
+    }
+
+    /// The writes since the last call. After a `Finish` the caller restores the state of the newest snapshot, and
+    /// reports how that ended.
+    #[inline]
+    pub(crate) fn take_received(&mut self) -> Option<Vec<SnapshotWrite>> {
+        match &mut self.receiving.sink {
+            Sink::File(writes) if !writes.is_empty() => Some(core::mem::take(writes)),
+            Sink::File(_) | Sink::Memory(_) => None,
+        }
+    }
+
+    /// Whether a part of a snapshot has arrived.
+    pub(crate) fn is_receiving(&self) -> bool {
+        self.receiving.incoming.is_some()
+    }
+
+    /// Once a turn: acknowledges what has waited for the disk, and gives up a snapshot that a later leader has made
+    /// needless.
+    pub(crate) fn continue_receiving(&mut self, is_disk_behind: bool, out: &mut Vec<Output>) {
+        self.receiving.is_disk_behind = is_disk_behind;
+        let Some(incoming) = &self.receiving.incoming else { return };
+        if self.is_leader() || !self.needs(&incoming.meta) {
+            self.receiving.abandon();
+        }
+        self.answer_chunks(out);
+    }
+
+    /// The state of the newest snapshot is restored.
+    pub(crate) fn on_restored(&mut self) {
+        self.receiving.state = State::Present;
+    }
+
+    /// The newest snapshot cannot be read back, and the state before it is gone: asks for one that is no older.
+    pub(crate) fn on_restore_failed(&mut self) {
+        self.receiving.state = State::Lost;
+        self.request_snapshot();
     }
 }

@@ -131,6 +131,7 @@ impl Raft {
         out: &mut Vec<Output>,
     ) {
         let (base, last_index) = (self.log.base().index, self.log.last_index());
+        let in_snapshot = self.snapshot.as_ref().map_or(LogIndex::ZERO, |meta| meta.last.index);
         let election_timeout = self.timeout_for(from);
         let Some(progress) = self.on_response(from, round, standing, now) else { return };
         let is_outdated = round < progress.trusted_from_round;
@@ -141,6 +142,7 @@ impl Raft {
                 if is_outdated => {}
             AppendOutcome::Matched { match_index } if match_index <= last_index => {
                 progress.on_matched(match_index, base);
+                progress.is_joining &= match_index < in_snapshot;
                 progress.note_catch_up(last_index, election_timeout, now);
                 self.advance_commit();
             }

@@ -74,7 +74,7 @@ pub enum Body {
         meta: Box<SnapshotMeta>,
         /// The chunk's byte offset in the snapshot.
         offset: u64,
-        /// The data; empty only if the snapshot is empty.
+        /// The data; empty if the leader only asks what has arrived.
         chunk: Bytes,
     },
     /// The answer to a chunk. A complete snapshot is answered like an append.

@@ -29,6 +29,7 @@ mod reads;
 mod reconfigure;
 mod replicate;
 mod role;
+mod sending;
 mod snapshot;
 mod space;
 mod status;
@@ -36,6 +37,7 @@ mod timeout;
 mod transfer;
 
 pub use crate::ids::LogPosition;
+pub(crate) use compact::Joiner;
 pub use membership::{Change, ChangeError, ChangeRequest, Claim, Leave, Member, Membership, Step};
 pub use message::{AppendOutcome, Body, Message, Standing};
 pub use output::{Output, TransferError};
@@ -43,6 +45,7 @@ pub use persist::{HardState, IoId, Persist, Recovered};
 pub use progress::{FlowStatus, FollowerStatus};
 pub use quorum::Tally;
 pub use reconfigure::Planned;
+pub(crate) use snapshot::SnapshotWrite;
 pub use snapshot::{Reset, Snapshot, SnapshotMeta};
 pub use space::Shortage;
 pub use timeout::TimeoutStatus;
@@ -52,12 +55,12 @@ use crate::limits::Limits;
 use crate::time::Micros;
 use alloc::vec::Vec;
 use core::hash::{Hash, Hasher};
+use install::Receiving;
 use log::Log;
 use promises::Promises;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 use role::{Follower, Role};
-use snapshot::Incoming;
 use timeout::Timing;
 
 /// A term that no cluster reaches: an election every microsecond takes 36,000 years to get there.
@@ -119,8 +122,9 @@ pub struct Raft {
     validated_index: LogIndex,
     /// The newest snapshot that is saved here, or will be before any later write.
     snapshot: Option<SnapshotMeta>,
-    /// The snapshot being received from the leader.
-    incoming: Option<Incoming>,
+    /// Where the log would begin if no follower needed earlier entries.
+    deferred_base: Option<LogIndex>,
+    receiving: Receiving,
     promises: Promises,
     /// The entry that removed this member, as reported by another.
     removed_at: Option<LogIndex>,
@@ -155,8 +159,8 @@ impl Hash for Raft {
     fn hash<H: Hasher>(&self, state: &mut H) {
         let Self { settings, rng: _, term, voted_for, hard_state_io, log, commit_index, .. } = self;
         (settings.node, term, voted_for, hard_state_io, log, commit_index).hash(state);
-        let Self { snapshot, incoming, promises, removed_at, .. } = self;
-        (snapshot, incoming, promises, removed_at).hash(state);
+        let Self { snapshot, deferred_base, receiving, promises, removed_at, .. } = self;
+        (snapshot, deferred_base, receiving, promises, removed_at).hash(state);
         let Self { agreed_at, handicap, is_fit, is_short, .. } = self;
         (agreed_at, handicap, is_fit, is_short).hash(state);
         let Self { validated_index, read_id, role, .. } = self;
@@ -184,7 +188,8 @@ impl Raft {
             commit_index: in_log.max(in_snapshot),
             validated_index: in_log,
             snapshot: recovered.snapshot.as_ref().map(|snapshot| snapshot.meta.clone()),
-            incoming: None,
+            deferred_base: None,
+            receiving: Receiving::default(),
             promises: Promises::recovered(recovered.vouched),
             removed_at: None,
             agreed_at: LogIndex::ZERO,
@@ -267,7 +272,7 @@ impl Raft {
             }
             Body::SnapshotResponse { round, standing, last, next_offset } => {
                 if self.on_response(from, round, standing, now).is_some() {
-                    self.on_snapshot_response(from, last, next_offset, now, out);
+                    self.on_snapshot_response(from, round, last, next_offset, now, out);
                 }
             }
             Body::TimeoutNow => self.on_timeout_now(from, now, out),

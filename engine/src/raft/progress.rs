@@ -3,11 +3,10 @@
 //! Pure bookkeeping; sends nothing. Next: `leader`, which does.
 
 use super::message::Standing;
-use super::snapshot::SnapshotMeta;
+use super::sending::Sending;
 use crate::ids::{LogIndex, NodeId};
 use crate::limits::{Limits, bounds};
 use crate::time::Micros;
-use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use bincode::{Decode, Encode};
 
@@ -68,6 +67,8 @@ pub(super) struct Progress {
     pub(super) trusted_from_round: u64,
     /// Whether entries for it are being read from the disk.
     pub(super) is_fetching: bool,
+    /// Whether it is getting a snapshot, or the entries after one. The log is kept for it meanwhile.
+    pub(super) is_joining: bool,
     /// Since when it has kept rejecting entries that it had matched.
     contradicts_since: Option<Micros>,
     /// Its latest report on itself.
@@ -115,60 +116,6 @@ impl Window {
     }
 }
 
-/// A snapshot transfer. Chunks are pipelined, within a window of bytes.
-#[derive(Clone, Hash, Debug)]
-pub(super) struct Sending {
-    pub(super) meta: Box<SnapshotMeta>,
-    /// Bytes acknowledged.
-    pub(super) acked: u64,
-    /// The offset in the latest response; below `acked` if the follower restarted or the response was late.
-    pub(super) heard: u64,
-    /// Bytes sent.
-    pub(super) sent: u64,
-    /// The offset of the chunk being read from the disk.
-    pub(super) reading: Option<u64>,
-    /// When the follower last made progress, or sending restarted.
-    pub(super) moved_at: Micros,
-    /// Whether a chunk was sent since sending started or restarted.
-    pub(super) has_begun: bool,
-}
-
-impl Sending {
-    pub(super) fn new(meta: SnapshotMeta, now: Micros) -> Self {
-        let (acked, heard, sent, reading, has_begun) = (0, 0, 0, None, false);
-        Self { meta: Box::new(meta), acked, heard, sent, reading, moved_at: now, has_begun }
-    }
-
-    /// Offset and length of the next chunk to read, if the window has room.
-    pub(super) fn next_chunk(&self, limits: &Limits) -> Option<(u64, usize)> {
-        let in_flight = self.sent.saturating_sub(self.acked);
-        let is_done = self.sent >= self.meta.bytes && self.has_begun;
-        if self.reading.is_some() || is_done || in_flight >= limits.inflight_bytes_max as u64 {
-            return None;
-        }
-        let len = (self.meta.bytes - self.sent).min(limits.snapshot_chunk_bytes_max as u64);
-        Some((self.sent, usize::try_from(len).expect("a chunk fits in memory")))
-    }
-
-    /// The follower lacks everything from `next_offset` on.
-    pub(super) fn on_response(&mut self, next_offset: u64, now: Micros) {
-        self.heard = next_offset.min(self.meta.bytes);
-        if self.heard > self.acked {
-            self.acked = self.heard;
-            self.sent = self.sent.max(self.heard);
-            self.moved_at = now;
-        }
-    }
-
-    /// After `span` without progress, assumes that chunks were dropped and resends them.
-    pub(super) fn resend_after(&mut self, span: Micros, now: Micros) {
-        if now.since(self.moved_at) >= span {
-            (self.acked, self.sent, self.has_begun) = (self.heard, self.heard, false);
-            self.moved_at = now;
-        }
-    }
-}
-
 impl Progress {
     /// At the start of a term: assumes that the follower has every entry, and probes (§5.3). `match_index` is known
     /// from earlier terms, or 0.
@@ -182,6 +129,7 @@ impl Progress {
             confirmed_round: 0,
             trusted_from_round: 0,
             is_fetching: false,
+            is_joining: false,
             contradicts_since: None,
             standing: Standing::default(),
             catch_up: CatchUp::default(),

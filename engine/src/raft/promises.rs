@@ -198,7 +198,9 @@ impl Raft {
     /// Marks the log as damaged. This member requests a snapshot that covers all it vouched for, and neither leads nor
     /// accepts entries until it is installed.
     pub fn request_snapshot(&mut self) {
-        self.promises.damaged_to = Some(self.log.last_index());
+        let snapshot = self.snapshot.as_ref().filter(|_| !self.receiving.has_state());
+        let restored = snapshot.map_or(LogIndex::ZERO, |meta| meta.last.index);
+        self.promises.damaged_to = Some(self.log.last_index().max(restored));
     }
 
     /// Starts healing up to an acknowledged entry that is missing because the log's end was damaged. A vote may have

@@ -4,8 +4,9 @@
 //! Next: `progress` for flow control.
 
 use super::message::Body;
-use super::progress::{Flow, Sending};
+use super::progress::Flow;
 use super::role::Role;
+use super::sending::Sending;
 use super::snapshot::SnapshotMeta;
 use super::{Output, Raft};
 use crate::ids::{LogIndex, LogPosition, NodeId};
@@ -21,11 +22,10 @@ impl Raft {
     /// earlier append was lost, as a probe it finds out where the logs agree.
     pub(super) fn send_heartbeat(&mut self, to: NodeId, now: Micros, out: &mut Vec<Output>) {
         self.begin_snapshot_if_needed(to, now);
-        let resend_after = self.settings.election_timeout;
+        self.probe_transfer(to, now, out);
         let Some(progress) = self.progress_mut(to) else { return };
         let previous_index = progress.next_index.previous();
-        if let Flow::Snapshot(sending) = &mut progress.flow {
-            sending.resend_after(resend_after, now);
+        if let Flow::Snapshot(_) = progress.flow {
             // A follower that waits for a snapshot matches only at index 0. It therefore sends no rejection that could
             // reveal an older copy of its directory, and must check for that itself.
             self.send_append(to, LogPosition::default(), Vec::new(), out);
@@ -150,7 +150,7 @@ impl Raft {
             meta = meta.with_base(self.position(self.agreed_at.previous()));
         }
         let Some(progress) = self.progress_mut(to) else { return };
-        progress.is_fetching = false;
+        (progress.is_fetching, progress.is_joining) = (false, false);
         progress.flow = Flow::Snapshot(Sending::new(meta, now));
     }
 
@@ -184,10 +184,28 @@ impl Raft {
         let Role::Leader(role) = &mut self.role else { return };
         let Some(progress) = role.progress_mut(to) else { return };
         let Flow::Snapshot(sending) = &mut progress.flow else { return };
-        if let Some((offset, len)) = sending.next_chunk(&self.settings.limits) {
+        // For a follower that is away, the snapshot would be outdated by its return.
+        progress.is_joining |= progress.has_responded && progress.responded_at >= sending.chosen_at;
+        if progress.is_joining
+            && let Some((offset, len)) = sending.next_chunk(&self.settings.limits)
+        {
             sending.reading = Some(offset);
             let index = sending.meta.last.index;
             out.push(Output::ReadSnapshot { follower: to, index, offset, len });
+        }
+    }
+
+    /// Asks a follower whose transfer has stalled what it lacks; see `sending`.
+    fn probe_transfer(&mut self, to: NodeId, now: Micros, out: &mut Vec<Output>) {
+        let silence = self.timeout_for(to);
+        let Role::Leader(role) = &mut self.role else { return };
+        let round = role.reads.round + 1;
+        let Some(progress) = role.progress_mut(to) else { return };
+        let Flow::Snapshot(sending) = &mut progress.flow else { return };
+        if sending.probe_after(silence, round, now) {
+            let (meta, offset) = (sending.meta.clone(), sending.sent);
+            role.reads.round = round;
+            self.send_now(to, Body::Snapshot { round, meta, offset, chunk: Bytes::new() }, out);
         }
     }
 
@@ -215,7 +233,9 @@ impl Raft {
         // Responses during the read may have made this chunk a duplicate, or left a gap before it.
         if offset == sending.sent {
             sending.sent += chunk.len() as u64;
-            sending.has_begun = true;
+            if !core::mem::replace(&mut sending.has_begun, true) {
+                sending.moved_at = now;
+            }
             let meta: Box<SnapshotMeta> = sending.meta.clone();
             self.send_now(follower, Body::Snapshot { round, meta, offset, chunk }, out);
         }
@@ -225,6 +245,7 @@ impl Raft {
     pub(super) fn on_snapshot_response(
         &mut self,
         from: NodeId,
+        round: u64,
         last: LogPosition,
         next_offset: u64,
         now: Micros,
@@ -234,7 +255,7 @@ impl Raft {
         if let Flow::Snapshot(sending) = &mut progress.flow
             && sending.meta.last == last
         {
-            sending.on_response(next_offset, now);
+            sending.on_response(round, next_offset, now);
         }
         self.release_reads(now, out);
         self.send_entries(from, now, out);

@@ -16,6 +16,7 @@
 use super::membership::Membership;
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, LogPosition, Term, term_in_runs};
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 use bytes::Bytes;
@@ -91,31 +92,17 @@ pub struct Reset {
     pub base: LogPosition,
 }
 
-/// A partly received snapshot.
-#[derive(Clone, Hash, Debug)]
-pub(super) struct Incoming {
-    pub(super) meta: SnapshotMeta,
-    pub(super) bytes: Vec<u8>,
-}
-
-impl Incoming {
-    pub(super) fn new(meta: SnapshotMeta) -> Self {
-        Self { meta, bytes: Vec::new() }
-    }
-
-    /// Whether `meta` describes this snapshot. The base is ignored: it may differ between leaders.
-    pub(super) fn is_of(&self, meta: &SnapshotMeta) -> bool {
-        let identity = |meta: &SnapshotMeta| (meta.last, meta.bytes, meta.checksum);
-        identity(&self.meta) == identity(meta)
-    }
-
-    /// Appends a chunk if it is the next one.
-    pub(super) fn take(&mut self, offset: u64, chunk: &[u8]) {
-        let fits = (self.bytes.len() + chunk.len()) as u64 <= self.meta.bytes;
-        if offset == self.bytes.len() as u64 && fits {
-            self.bytes.extend_from_slice(chunk);
-        }
-    }
+/// A step in writing a snapshot's file, whether the state is this member's own or comes from the leader.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) enum SnapshotWrite {
+    /// Begins a file; none is unfinished. Size and checksum of the description do not count.
+    Begin(Box<SnapshotMeta>),
+    /// The next bytes of the state.
+    Append(Bytes),
+    /// The state is complete: make the file durable.
+    Finish { checksum: u64 },
+    /// Drops the unfinished file.
+    Abandon,
 }
 
 #[cfg(test)]

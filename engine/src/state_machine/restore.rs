@@ -2,8 +2,27 @@
 
 use crate::encoding;
 use crate::encoding::reader::Reader;
+use crate::limits;
 use bincode::BorrowDecode;
 use core::fmt::Debug;
+
+/// A value that fails to decode from this many bytes is damaged rather than incomplete.
+const VALUE_BYTES_MAX: usize = 2 * limits::FRAME_BYTES_MAX;
+
+/// Bytes of a large value that count as one step of a restore.
+const BYTES_PER_STEP: usize = 64;
+
+/// How a call of [`restore_piece`](super::StateMachine::restore_piece) has ended.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum RestoreProgress {
+    /// The steps are used up.
+    Paused,
+    /// The bytes that are left are too few for the next step.
+    NeedsBytes,
+    /// The state is restored.
+    Done,
+}
 
 /// Why a snapshot cannot be restored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -136,6 +155,48 @@ impl<'a> SnapshotReader<'a> {
     /// # Errors
     /// [`RestoreError::Damaged`] if bytes are left.
     pub fn finish(self) -> Result<(), RestoreError> {
-        self.check(self.rest.is_empty(), "bytes are left at its end")
+        self.finish_at(true)
+    }
+}
+
+/// For a snapshot that comes in pieces.
+impl<'a> SnapshotReader<'a> {
+    /// Goes on with `bytes`, which begin at `position`.
+    pub(crate) fn resumed(bytes: &'a [u8], position: usize) -> Self {
+        Self { rest: Reader(bytes), len: position + bytes.len() }
+    }
+
+    /// The bytes that have not been read.
+    pub(crate) fn rest(&self) -> &'a [u8] {
+        self.rest.0
+    }
+
+    /// The steps that the value from `position` up to here counts for.
+    pub(crate) fn steps_since(&self, position: usize) -> usize {
+        1 + (self.position() - position) / BYTES_PER_STEP
+    }
+
+    /// Runs `read`, which can be repeated if it fails. `None` if further bytes may make it succeed; nothing is consumed
+    /// then.
+    pub(crate) fn attempt<T>(
+        &mut self,
+        is_end: bool,
+        read: impl FnOnce(&mut Self) -> Result<T, RestoreError>,
+    ) -> Result<Option<T>, RestoreError> {
+        let before = *self;
+        match read(self) {
+            Err(RestoreError::Damaged { .. })
+                if !is_end && before.rest().len() < VALUE_BYTES_MAX =>
+            {
+                *self = before;
+                Ok(None)
+            }
+            read => read.map(Some),
+        }
+    }
+
+    /// Like [`finish`](Self::finish); unless `is_end`, further bytes are to come.
+    pub(crate) fn finish_at(self, is_end: bool) -> Result<(), RestoreError> {
+        self.check(is_end && self.rest.is_empty(), "bytes are left at its end")
     }
 }

@@ -351,16 +351,30 @@ impl SnapshotHeader {
 /// Encodes the header and the description, which precede the state in a snapshot file.
 #[must_use]
 pub fn encode_snapshot_head(owner: &Owner, meta: &SnapshotMeta) -> Vec<u8> {
-    let description = wire::encode(meta);
+    head_of(owner, meta, &wire::encode(meta))
+}
+
+/// Like [`encode_snapshot_head`], with a length that does not depend on the state's size and checksum, so that the state
+/// can be written first. Both end the description, and take the longest form of a varint here.
+pub(super) fn encode_wide_snapshot_head(owner: &Owner, meta: &SnapshotMeta) -> Vec<u8> {
+    let widest = SnapshotMeta { bytes: u64::MAX, checksum: u64::MAX, ..meta.clone() };
+    let mut description = wire::encode(&widest);
+    for (varint, number) in description.rchunks_mut(9).zip([meta.checksum, meta.bytes]) {
+        varint[1..].copy_from_slice(&number.to_le_bytes());
+    }
+    head_of(owner, meta, &description)
+}
+
+fn head_of(owner: &Owner, meta: &SnapshotMeta, description: &[u8]) -> Vec<u8> {
     let header = SnapshotHeader {
         cluster: owner.cluster,
         group: owner.group,
         node: owner.node,
         last_index: meta.last.index,
         description_bytes: u32::try_from(description.len()).expect("a few runs and members"),
-        description_checksum: xxh3_64(&description),
+        description_checksum: xxh3_64(description),
     };
-    [&header.encode()[..], &description].concat()
+    [&header.encode()[..], description].concat()
 }
 
 /// Whether `bytes` are the intact header and description of `owner`'s snapshot up to `index`.
@@ -379,15 +393,7 @@ pub(super) fn is_snapshot_head(owner: &Owner, index: LogIndex, bytes: &[u8]) -> 
 pub fn decode_snapshot(header: &SnapshotHeader, file: &Bytes) -> Result<Snapshot, SnapshotDamage> {
     let state_offset = usize::try_from(header.state_offset()).unwrap_or(usize::MAX);
     let description = file.get(SNAPSHOT_HEADER_BYTES..state_offset);
-    let description = description.ok_or(SnapshotDamage::Description)?;
-    if xxh3_64(description) != header.description_checksum {
-        return Err(SnapshotDamage::Description);
-    }
-    let meta: SnapshotMeta = wire::decode("a snapshot's description", description)
-        .map_err(|_| SnapshotDamage::Description)?;
-    if !meta.is_sound() {
-        return Err(SnapshotDamage::Description);
-    }
+    let meta = decode_description(header, description.ok_or(SnapshotDamage::Description)?)?;
     let bytes = file.slice(state_offset..);
     if meta.bytes != bytes.len() as u64 {
         return Err(SnapshotDamage::Length { expected: meta.bytes, found: bytes.len() as u64 });
@@ -396,6 +402,18 @@ pub fn decode_snapshot(header: &SnapshotHeader, file: &Bytes) -> Result<Snapshot
         return Err(SnapshotDamage::State);
     }
     Ok(Snapshot { meta, bytes })
+}
+
+/// The description that follows a snapshot's `header`.
+pub(super) fn decode_description(
+    header: &SnapshotHeader,
+    description: &[u8],
+) -> Result<SnapshotMeta, SnapshotDamage> {
+    if xxh3_64(description) != header.description_checksum {
+        return Err(SnapshotDamage::Description);
+    }
+    let meta = wire::decode("a snapshot's description", description).ok();
+    meta.filter(SnapshotMeta::is_sound).ok_or(SnapshotDamage::Description)
 }
 
 /// The location of a flush's header. The header's checksum covers it.

@@ -61,5 +61,6 @@ pub use offline::{
     Standing, Start, list_records, read_agreement,
 };
 pub use read::ReadPlan;
+pub(crate) use recovery::Load;
 pub use scrub::{ScrubPlan, Scrubbed};
 pub use store::{Store, Written};

@@ -3,12 +3,14 @@
 //! Owns the saved snapshots and the one being written. Never decides when a snapshot is made. A snapshot is written to
 //! a temporary file in pieces, each synced, so that no commit waits for more than one piece. The file is renamed once
 //! all persists queued before it are durable, so the log is never shorter than a snapshot made from it. Two generations
-//! are kept, in case the newer one is damaged. Next: `recovery::choose_snapshot`.
+//! are kept, in case the newer one is damaged, and an older one while a follower is getting it.
+//!
+//! The state is written as it comes, so a large one is never whole in memory. Next: `recovery::choose_snapshot`.
 
 use super::disk::{DiskOp, FileName};
 use super::format::{self, Owner};
 use crate::ids::{LogIndex, Term};
-use crate::raft::{IoId, LogPosition, Snapshot, SnapshotMeta};
+use crate::raft::{IoId, LogPosition, SnapshotMeta, SnapshotWrite};
 use alloc::collections::VecDeque;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -36,22 +38,19 @@ impl Saved {
     }
 }
 
-/// A snapshot that waits to be written.
+/// A snapshot that is not durable yet.
 #[derive(Debug)]
-struct Waiting {
-    snapshot: Snapshot,
-    /// It becomes durable after this persist.
-    after: IoId,
-}
-
-/// The snapshot that is being written.
-#[derive(Debug)]
-struct Writing {
-    saved: Saved,
-    after: IoId,
-    /// What is not written yet: header and description, then the state.
-    head: Bytes,
-    state: Bytes,
+struct Unsaved {
+    /// Its size is that of the state so far.
+    meta: SnapshotMeta,
+    /// What is not written yet.
+    pieces: VecDeque<Bytes>,
+    /// Once the state is complete: it becomes durable after this persist.
+    after: Option<IoId>,
+    /// Bytes of header and description; 0 until the file is begun.
+    head_bytes: u64,
+    /// Whether the file begins with room for its head, because size and checksum were not known.
+    lacks_head: bool,
     written: u64,
 }
 
@@ -61,10 +60,15 @@ pub(super) struct Snapshots {
     piece_bytes_max: usize,
     /// Oldest first; at most two.
     saved: Vec<Saved>,
+    /// The snapshots that followers are getting, and the outdated ones that stay for that reason.
+    pinned: Vec<LogIndex>,
+    retained: Vec<Saved>,
     /// Damaged snapshots and leftovers of a crash. They are deleted when the next snapshot is saved.
     others: Vec<LogIndex>,
-    waiting: VecDeque<Waiting>,
-    writing: Option<Writing>,
+    /// The first has the temporary file; only the last may be incomplete.
+    unsaved: VecDeque<Unsaved>,
+    /// Whether the temporary file holds an abandoned snapshot.
+    has_leftover: bool,
 }
 
 impl Snapshots {
@@ -72,42 +76,67 @@ impl Snapshots {
         Self {
             piece_bytes_max: piece_bytes_max.max(1),
             saved: saved.into_iter().collect(),
+            pinned: Vec::new(),
+            retained: Vec::new(),
             others,
-            waiting: VecDeque::new(),
-            writing: None,
+            unsaved: VecDeque::new(),
+            has_leftover: false,
         }
     }
 
-    /// Queues a snapshot, to become durable after the persist `after`. It replaces the last queued snapshot, unless
-    /// `is_counted_on` returns true for that one.
-    pub(super) fn save(
+    /// Queues a step. A finished snapshot becomes durable after the persist `after`. It replaces the snapshot that
+    /// waits before it, unless `is_counted_on` returns true for that one.
+    pub(super) fn write(
         &mut self,
-        snapshot: Snapshot,
+        write: SnapshotWrite,
         after: IoId,
         is_counted_on: impl Fn(LogIndex) -> bool,
     ) {
-        let meta = &snapshot.meta;
-        assert_eq!(meta.bytes, snapshot.bytes.len() as u64, "a snapshot is handed over whole");
-        assert!(Some(meta.last.index) >= self.newest(), "snapshots come in order");
-        if self.waiting.back().is_some_and(|last| !is_counted_on(last.snapshot.meta.last.index)) {
-            self.waiting.pop_back();
+        match (write, self.unsaved.pop_back_if(|last| last.after.is_none())) {
+            (SnapshotWrite::Begin(meta), None) => self.unsaved.push_back(Unsaved::new(*meta)),
+            (SnapshotWrite::Append(piece), Some(mut open)) => {
+                open.meta.bytes += piece.len() as u64;
+                open.pieces.push_back(piece);
+                self.unsaved.push_back(open);
+            }
+            (SnapshotWrite::Finish { checksum }, Some(mut open)) => {
+                assert!(Some(open.meta.last.index) >= self.newest(), "snapshots come in order");
+                (open.meta.checksum, open.after) = (checksum, Some(after));
+                self.unsaved
+                    .pop_back_if(|last| last.written == 0 && !is_counted_on(last.meta.last.index));
+                self.unsaved.push_back(open);
+            }
+            (SnapshotWrite::Abandon, Some(open)) => self.has_leftover |= open.written > 0,
+            (SnapshotWrite::Begin(_), Some(_)) | (_, None) => {
+                unreachable!("one snapshot is written at a time")
+            }
         }
-        self.waiting.push_back(Waiting { snapshot, after });
     }
 
-    /// The last index of the newest snapshot, durable or not.
+    /// Bytes that wait in memory for a job.
+    pub(super) fn unwritten_bytes(&self) -> u64 {
+        self.unsaved.iter().map(|it| it.head_bytes + it.meta.bytes - it.written).sum()
+    }
+
+    /// Keeps these snapshots readable even when they are outdated, and no others.
+    pub(super) fn pin(&mut self, indices: impl Iterator<Item = LogIndex>) {
+        self.pinned.clear();
+        self.pinned.extend(indices);
+    }
+
+    /// The last indices of the snapshots that are complete but not durable, oldest first.
+    fn finished(&self) -> impl Iterator<Item = LogIndex> {
+        self.unsaved.iter().filter(|it| it.after.is_some()).map(|it| it.meta.last.index)
+    }
+
+    /// The last index of the newest complete snapshot, durable or not.
     fn newest(&self) -> Option<LogIndex> {
-        let waiting = self.waiting.back().map(|waiting| waiting.snapshot.meta.last.index);
-        let writing = self.writing.as_ref().map(|writing| writing.saved.index);
-        waiting.or(writing).or(self.saved.last().map(|saved| saved.index))
+        self.finished().last().or(self.saved.last().map(|saved| saved.index))
     }
 
-    /// Whether the snapshot up to `index` is durable, being written or queued.
+    /// Whether the snapshot up to `index` is complete, durable or not.
     pub(super) fn is_known(&self, index: LogIndex) -> bool {
-        let is_waiting = |waiting: &Waiting| waiting.snapshot.meta.last.index == index;
-        self.is_saved(index)
-            || self.writing.as_ref().is_some_and(|writing| writing.saved.index == index)
-            || self.waiting.iter().any(is_waiting)
+        self.is_saved(index) || self.finished().any(|finished| finished == index)
     }
 
     /// Whether the snapshot up to `index` is durable.
@@ -145,7 +174,7 @@ impl Snapshots {
         durable: IoId,
         ops: &mut Vec<DiskOp>,
     ) -> Option<LogIndex> {
-        if self.writing.is_none() && self.waiting.is_empty() {
+        if self.unsaved.is_empty() && self.retained.is_empty() && !self.has_leftover {
             return None;
         }
         self.write_next_piece(owner, durable, ops)
@@ -158,16 +187,18 @@ impl Snapshots {
         durable: IoId,
         ops: &mut Vec<DiskOp>,
     ) -> Option<LogIndex> {
-        if self.writing.is_none() {
-            let waiting = self.waiting.pop_front()?;
-            self.writing = Some(Writing::begin(owner, waiting));
-        }
-        let writing = self.writing.as_mut()?;
-        writing.write_piece(self.piece_bytes_max, ops);
-        if !writing.is_whole() || durable < writing.after {
+        // Deletions go first in the job: on a full disk they free the space that its writes need.
+        let released = self.retained.extract_if(.., |it| !self.pinned.contains(&it.index));
+        let leftover =
+            core::mem::take(&mut self.has_leftover).then_some(FileName::SnapshotTemporary);
+        let files = released.map(|saved| FileName::Snapshot(saved.index)).chain(leftover);
+        ops.splice(..0, files.map(|file| DiskOp::Delete { file }));
+        let first = self.unsaved.front_mut()?;
+        first.write_piece(owner, self.piece_bytes_max, ops);
+        if !first.pieces.is_empty() || first.after.is_none_or(|after| durable < after) {
             return None;
         }
-        let index = writing.saved.index;
+        let index = first.meta.last.index;
         let (from, to) = (FileName::SnapshotTemporary, FileName::Snapshot(index));
         ops.push(DiskOp::Rename { from, to });
         ops.push(DiskOp::SyncDirectory);
@@ -181,7 +212,13 @@ impl Snapshots {
         // A snapshot that is saved again replaces its own file.
         self.saved.retain(|saved| saved.index != newest);
         let kept = self.saved.len().saturating_sub(1);
-        self.others.extend(self.saved.drain(..kept).map(|saved| saved.index));
+        for outdated in self.saved.drain(..kept) {
+            if self.pinned.contains(&outdated.index) {
+                self.retained.push(outdated);
+            } else {
+                self.others.push(outdated.index);
+            }
+        }
         for index in self.others.drain(..).filter(|index| *index != newest) {
             ops.push(DiskOp::Delete { file: FileName::Snapshot(index) });
         }
@@ -189,8 +226,8 @@ impl Snapshots {
 
     /// Marks the snapshot that [`next_piece`](Self::next_piece) returned as durable, after its job is done.
     pub(super) fn saved(&mut self) {
-        let writing = self.writing.take().expect("a snapshot was being written");
-        self.saved.push(writing.saved);
+        let written = self.unsaved.pop_front().expect("a snapshot was being written");
+        self.saved.push(Saved::of(&written.meta, written.head_bytes));
     }
 
     /// The last index and state size of the oldest durable snapshot that ends after `index`.
@@ -201,7 +238,7 @@ impl Snapshots {
 
     /// A read of `len` bytes of a snapshot's state at `offset`, fewer at its end; none if it is gone.
     pub(super) fn read(&self, index: LogIndex, offset: u64, len: usize) -> Option<DiskOp> {
-        let saved = self.find(index)?;
+        let saved = self.saved.iter().chain(&self.retained).find(|saved| saved.index == index)?;
         let offset = offset.min(saved.state_bytes);
         let rest = usize::try_from(saved.state_bytes - offset).unwrap_or(usize::MAX);
         let file = FileName::Snapshot(index);
@@ -217,8 +254,9 @@ impl Snapshots {
 
     /// Bytes of the saved snapshots and of the temporary file.
     pub(super) fn bytes(&self) -> u64 {
-        let saved = self.saved.iter().map(|saved| saved.state_offset + saved.state_bytes);
-        saved.sum::<u64>() + self.writing.as_ref().map_or(0, |writing| writing.written)
+        let saved = self.saved.iter().chain(&self.retained);
+        saved.map(|saved| saved.state_offset + saved.state_bytes).sum::<u64>()
+            + self.unsaved.front().map_or(0, |first| first.written)
     }
 
     /// Whether any snapshot is durable, or will be before anything depends on it.
@@ -232,27 +270,45 @@ impl Snapshots {
     }
 }
 
-impl Writing {
-    fn begin(owner: &Owner, Waiting { snapshot, after }: Waiting) -> Self {
-        let head = Bytes::from(format::encode_snapshot_head(owner, &snapshot.meta));
-        let saved = Saved::of(&snapshot.meta, head.len() as u64);
-        Self { saved, after, head, state: snapshot.bytes, written: 0 }
+impl Unsaved {
+    fn new(meta: SnapshotMeta) -> Self {
+        let (meta, pieces) = (SnapshotMeta { bytes: 0, ..meta }, VecDeque::new());
+        Self { meta, pieces, after: None, head_bytes: 0, lacks_head: false, written: 0 }
     }
 
-    fn is_whole(&self) -> bool {
-        self.head.is_empty() && self.state.is_empty()
+    fn begin_file(&mut self, owner: &Owner) {
+        self.lacks_head = self.after.is_none();
+        let head = if self.lacks_head {
+            vec![0; format::encode_wide_snapshot_head(owner, &self.meta).len()]
+        } else {
+            format::encode_snapshot_head(owner, &self.meta)
+        };
+        self.head_bytes = head.len() as u64;
+        self.pieces.push_front(head.into());
     }
 
-    fn write_piece(&mut self, bytes_max: usize, ops: &mut Vec<DiskOp>) {
-        if self.is_whole() {
-            return;
+    fn write_piece(&mut self, owner: &Owner, bytes_max: usize, ops: &mut Vec<DiskOp>) {
+        if self.head_bytes == 0 && (self.after.is_some() || !self.pieces.is_empty()) {
+            self.begin_file(owner);
         }
-        let file = FileName::SnapshotTemporary;
-        let head = self.head.split_to(self.head.len().min(bytes_max));
-        let state = self.state.split_to(self.state.len().min(bytes_max - head.len()));
-        let offset = self.written;
-        self.written += (head.len() + state.len()) as u64;
-        ops.push(DiskOp::Write { file, offset, parts: vec![head, state] });
-        ops.push(DiskOp::Sync { file });
+        let (file, ops_before) = (FileName::SnapshotTemporary, ops.len());
+        let (mut parts, mut room) = (Vec::new(), bytes_max);
+        while let Some(piece) = self.pieces.front_mut().filter(|_| room > 0) {
+            let part = piece.split_to(piece.len().min(room));
+            room -= part.len();
+            parts.push(part);
+            self.pieces.pop_front_if(|piece| piece.is_empty());
+        }
+        if !parts.is_empty() {
+            ops.push(DiskOp::Write { file, offset: self.written, parts });
+            self.written += (bytes_max - room) as u64;
+        }
+        if self.after.is_some() && self.pieces.is_empty() && core::mem::take(&mut self.lacks_head) {
+            let head = format::encode_wide_snapshot_head(owner, &self.meta);
+            ops.push(DiskOp::Write { file, offset: 0, parts: vec![head.into()] });
+        }
+        if ops.len() > ops_before {
+            ops.push(DiskOp::Sync { file });
+        }
     }
 }

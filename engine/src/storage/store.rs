@@ -11,15 +11,16 @@ use super::format::{Owner, SEGMENT_FIRST, SEGMENT_HEADER_BYTES};
 use super::identity::Identity;
 use super::log::Log;
 use super::read::ReadPlan;
-use super::recovery::{Opened, recover};
+use super::recovery::{Load, Opened, recover};
 use super::scrub::{Scrub, ScrubPlan, Scrubbed, Stored};
 use super::snapshots::Snapshots;
 use crate::ids::{ClusterId, GroupId, LogIndex, NodeId};
 use crate::limits::Limits;
-use crate::raft::{IoId, Persist, Recovered, Snapshot};
+use crate::raft::{IoId, Persist, Recovered, Snapshot, SnapshotWrite};
 use crate::record::{ChecksumSeed, Record};
 use alloc::vec::Vec;
 use bytes::Bytes;
+use core::ops::Range;
 
 /// The log of one group on one node.
 ///
@@ -107,8 +108,17 @@ impl Store {
         node: NodeId,
         limits: &Limits,
     ) -> Result<(Self, Recovered), StorageError> {
-        let owner = Owner::new(cluster, group, node);
-        let Opened { log, archive, snapshots, recovered } = recover(disk, &owner, limits)?;
+        Self::open_loading(disk, &Owner::new(cluster, group, node), limits, Load::Whole)
+    }
+
+    /// Like [`open`](Self::open); `load` says how much of the snapshot is kept in memory.
+    pub(crate) fn open_loading(
+        disk: &mut impl Disk,
+        owner: &Owner,
+        limits: &Limits,
+        load: Load,
+    ) -> Result<(Self, Recovered), StorageError> {
+        let Opened { log, archive, snapshots, recovered } = recover(disk, owner, limits, load)?;
         let scrub = Scrub::knowing(&recovered.damaged);
         Ok((Self { log, archive, snapshots, scrub, under_way: None }, recovered))
     }
@@ -133,8 +143,29 @@ impl Store {
     /// # Panics
     /// If it is older than the last one, or its length is not what its description says.
     pub fn save_snapshot(&mut self, snapshot: Snapshot) {
+        let Snapshot { meta, bytes } = snapshot;
+        assert_eq!(meta.bytes, bytes.len() as u64, "a snapshot is handed over whole");
+        let checksum = meta.checksum;
+        self.write_snapshot(SnapshotWrite::Begin(meta.into()));
+        self.write_snapshot(SnapshotWrite::Append(bytes));
+        self.write_snapshot(SnapshotWrite::Finish { checksum });
+    }
+
+    /// Like [`save_snapshot`](Self::save_snapshot), a step at a time. The caller bounds the
+    /// [bytes that wait](Self::unwritten_snapshot_bytes).
+    pub(crate) fn write_snapshot(&mut self, write: SnapshotWrite) {
         let is_named = |index| self.log.queued_resets().any(|reset| reset.snapshot == index);
-        self.snapshots.save(snapshot, self.log.last_io(), is_named);
+        self.snapshots.write(write, self.log.last_io(), is_named);
+    }
+
+    /// Bytes of snapshots that wait in memory for a job.
+    pub(crate) fn unwritten_snapshot_bytes(&self) -> u64 {
+        self.snapshots.unwritten_bytes()
+    }
+
+    /// Keeps the files of these snapshots, which followers are getting, until they are left out of a later call.
+    pub(crate) fn pin_snapshots(&mut self, indices: impl Iterator<Item = LogIndex>) {
+        self.snapshots.pin(indices);
     }
 
     /// A job for the write lane; none if there is nothing to do, or while one is under way. It makes
@@ -255,6 +286,18 @@ impl Store {
         Some(Job::read(id, [self.snapshots.read(index, offset, len)?]))
     }
 
+    /// Reads what [`plan_snapshot_read`](Self::plan_snapshot_read) plans, blocking; nothing if the snapshot is gone.
+    pub(crate) fn read_snapshot(
+        &self,
+        disk: &mut impl Disk,
+        index: LogIndex,
+        offset: u64,
+        len: usize,
+    ) -> Result<Bytes, StorageError> {
+        let op = self.snapshots.read(index, offset, len);
+        Ok(op.map(|op| disk.perform(&op)).transpose()?.unwrap_or_default())
+    }
+
     /// Removes the entries before `first` from the log. The removed entries that are listed in `keep` are archived and
     /// stay readable. The entries in `release` leave the archive.
     ///
@@ -289,10 +332,24 @@ impl Store {
     /// # Panics
     /// If `live` is not in ascending order.
     pub fn settle(&mut self, live: &[LogIndex]) -> Vec<LogIndex> {
+        self.settle_range(LogIndex::ZERO..LogIndex(u64::MAX), live)
+    }
+
+    /// The archived entry that comes `count` after the first one from `from` on.
+    pub(crate) fn nth_archived(&self, from: LogIndex, count: usize) -> Option<LogIndex> {
+        self.archive.places().indices_from(from).nth(count)
+    }
+
+    /// [`settle`](Self::settle) for one of consecutive ranges, of which the last ends at the greatest index.
+    pub(crate) fn settle_range(
+        &mut self,
+        range: Range<LogIndex>,
+        live: &[LogIndex],
+    ) -> Vec<LogIndex> {
         if !self.is_purge_blocked() {
             self.log.purge(self.first_index());
         }
-        self.archive.settle(&self.log, live)
+        self.archive.settle(&self.log, range, live)
     }
 
     /// Queues repairs: records of committed entries that are missing, before the log's first entry or in the log. A

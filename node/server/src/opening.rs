@@ -13,7 +13,7 @@ use engine::state_machine::StateMachine;
 use engine::storage::disk::{Disk, DiskError, DiskOp, FileName};
 use engine::storage::format::{FLUSH_HEADER_BYTES, RESET_HEADER_BYTES, SegmentHeader};
 use engine::time::Now;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -51,6 +51,7 @@ pub(crate) fn open<M: StateMachine>(
     tell: impl FnMut(Stage, Duration),
 ) -> Result<Replica<M>, OpenError> {
     let pace = RefCell::new(Pace { clock, tell, told_at: Duration::ZERO });
+    let is_restoring = Cell::new(false);
     let mut reading = Reading {
         disk,
         pace: &pace,
@@ -58,9 +59,11 @@ pub(crate) fn open<M: StateMachine>(
         whole: Vec::new(),
         first_read: 0,
         read_bytes: 0,
+        is_restoring: &is_restoring,
         place: (0, 0),
     };
     let mut restored = |done: usize, total: usize| {
+        is_restoring.set(true);
         pace.borrow_mut().pass(|| Stage::Restoring(done as u64, total as u64));
     };
     Replica::open_telling(config, machine, now, &mut reading, &mut restored)
@@ -96,11 +99,13 @@ struct Reading<'a, D, C, T> {
     disk: &'a mut D,
     pace: &'a RefCell<Pace<C, T>>,
     segments: Vec<Segment>,
-    /// The newest snapshot and the index files that are still unread, with their sizes.
+    /// The newest snapshot and the index files with their bytes that are still unread.
     whole: Vec<(FileName, u64)>,
     /// The snapshot covers the segments before this one; if they have an index, only the index is read.
     first_read: u64,
     read_bytes: u64,
+    /// Whether the snapshot is being read again, for its state.
+    is_restoring: &'a Cell<bool>,
     /// The current segment, and the offset reached in it.
     place: (u64, u64),
 }
@@ -135,7 +140,8 @@ impl<D: Disk, C, T> Reading<'_, D, C, T> {
     fn note(&mut self, file: FileName, offset: u64, len: u64) {
         self.read_bytes += len;
         let FileName::Segment(number) = file else {
-            return self.whole.retain(|(other, _)| *other != file);
+            let unread = self.whole.iter_mut().filter(|(other, _)| *other == file);
+            return unread.for_each(|(_, bytes)| *bytes = bytes.saturating_sub(len));
         };
         let is_scan = len > FLUSH_HEADER_BYTES as u64 && (offset == 0 || number == self.place.0);
         if is_scan {
@@ -188,7 +194,9 @@ impl<D: Disk, C: Fn() -> Duration, T: FnMut(Stage, Duration)> Disk for Reading<'
             self.note(*file, *offset, done.len() as u64);
         }
         let (read, pace) = (self.read_bytes, self.pace);
-        pace.borrow_mut().pass(|| Stage::Reading(read, read + self.unread_bytes()));
+        if !self.is_restoring.get() {
+            pace.borrow_mut().pass(|| Stage::Reading(read, read + self.unread_bytes()));
+        }
         Ok(done)
     }
 }

@@ -319,26 +319,47 @@ fn a_snapshot_is_given_up_when_the_follower_does_without() {
     assert_eq!((solo.pieces.clone(), sent_pieces(&mut solo)), (vec![], vec![]));
 }
 
-/// Case: failure. If pieces or responses are dropped, sending resumes at the follower's offset after an election
-/// timeout; that offset is 0 if the follower has restarted.
+/// A leader that has sent all pieces to node 2, and has then heard nothing of them for a second.
+fn leader_after_a_silence() -> SingleRaft {
+    let mut solo = leader();
+    solo.hear(2, rejected(2, 4, position(1, 1)));
+    while !solo.pieces.is_empty() {
+        solo.read_piece();
+    }
+    sent_pieces(&mut solo);
+    for _ in 0..33 {
+        solo.time_out();
+        solo.hear(3, matched(2, 6));
+    }
+    solo
+}
+
+/// Silence does not mean loss: pieces may be slow. The leader only asks, with empty pieces.
+#[test]
+fn slow_pieces_do_not_go_again() {
+    let mut solo = leader_after_a_silence();
+    let sent = sent_pieces(&mut solo);
+    assert!(!sent.is_empty() && sent.iter().all(|piece| *piece == (250, 0)), "{sent:?}");
+    for next in [100, 200] {
+        solo.hear(2, piece_response(2, position(2, 6), next));
+    }
+    assert_eq!(solo.pieces, []);
+}
+
+/// Case: failure. If pieces were dropped, sending resumes at the offset with which the follower answers an empty piece;
+/// that offset is 0 if the follower has restarted.
 #[test]
 fn lost_pieces_go_again() {
-    for (answered, goes_on_at) in [(None, 0), (Some(100), 100), (Some(0), 0)] {
-        let mut solo = leader();
-        solo.hear(2, rejected(2, 4, position(1, 1)));
-        while !solo.pieces.is_empty() {
-            solo.read_piece();
-        }
-        if let Some(next) = answered {
-            solo.hear(2, piece_response(2, position(2, 6), next));
-        }
+    for (answered, next_offset) in [(0, 0), (0, 100), (200, 0)] {
+        let mut solo = leader_after_a_silence();
+        solo.hear(2, piece_response(2, position(2, 6), answered));
         assert_eq!(solo.pieces, [], "nothing is known to be lost");
-        sent_pieces(&mut solo);
-        for _ in 0..11 {
-            solo.time_out();
-            solo.hear(3, matched(2, 6));
+        let mut answer = piece_response(2, position(2, 6), next_offset);
+        if let engine::raft::Body::SnapshotResponse { round, .. } = &mut answer.body {
+            *round = 1;
         }
-        assert_eq!(solo.pieces.first(), Some(&(2, 6, goes_on_at, 100)), "{answered:?}");
+        solo.hear(2, answer);
+        assert_eq!(solo.pieces, [(2, 6, next_offset, 100)]);
     }
 }
 

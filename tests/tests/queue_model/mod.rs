@@ -410,7 +410,7 @@ impl Run {
     fn restore(&mut self) {
         std::mem::swap(&mut self.machine, &mut self.twin);
         self.live.swap(0, 1);
-        self.machine.restore(&snapshot(&self.twin)).unwrap();
+        tests::queues::restore_in_pieces(&mut self.machine, &snapshot(&self.twin));
         self.agreement.iter().for_each(|it| self.machine.agree(self.context.index, it));
         self.live[0] = live_entries(&self.machine);
     }

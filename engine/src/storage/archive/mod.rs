@@ -90,19 +90,26 @@ impl Archive {
         self.places.retain(log_first, first, |index| keep.binary_search(&index).is_ok());
     }
 
-    pub(super) fn settle(&mut self, log: &Log, live: &[LogIndex]) -> Vec<LogIndex> {
+    pub(super) fn settle(
+        &mut self,
+        log: &Log,
+        range: Range<LogIndex>,
+        live: &[LogIndex],
+    ) -> Vec<LogIndex> {
         assert!(live.is_sorted(), "live entries come in order");
-        self.is_settled = true;
+        let is_last = range.end == LogIndex(u64::MAX);
+        self.is_settled |= is_last;
         let log_first = log.entries().first();
         let (live, _) = live.split_at(live.partition_point(|index| *index < log_first));
         let mut rest = live.iter().copied().peekable();
-        self.places.retain(LogIndex::ZERO, log_first, |index| {
+        let range = range.start..range.end.min(log_first);
+        self.places.retain(range.start, range.end, |index| {
             while rest.next_if(|live| *live < index).is_some() {}
             rest.peek() == Some(&index)
         });
         self.copies
-            .forget_repairs(|index| index < log_first && live.binary_search(&index).is_err());
-        let needed = live.iter().copied().chain(log.entries().holes());
+            .forget_repairs(|index| range.contains(&index) && live.binary_search(&index).is_err());
+        let needed = live.iter().copied().chain(log.entries().holes().filter(|_| is_last));
         needed.filter(|index| self.slot(log, *index).is_none()).collect()
     }
 

@@ -117,9 +117,14 @@ impl Places {
 
     /// The first entry that is not before `index`.
     pub(crate) fn next_from(&self, index: LogIndex) -> Option<LogIndex> {
+        self.indices_from(index).next()
+    }
+
+    /// The entries from `index` on, in order.
+    pub(crate) fn indices_from(&self, index: LogIndex) -> impl Iterator<Item = LogIndex> {
         let at = self.chunk_at(index).unwrap_or(0);
-        let mut entries = self.chunks.iter().skip(at).flat_map(Chunk::iter);
-        entries.find(|(found, _)| *found >= index).map(|(found, _)| found)
+        let entries = self.chunks.iter().skip(at).flat_map(Chunk::iter);
+        entries.map(|(found, _)| found).skip_while(move |found| *found < index)
     }
 
     /// All entries, in order.

@@ -14,7 +14,7 @@ use crate::storage::error::StorageError;
 use crate::storage::format::{FlushHeader, Owner, SEGMENT_FIRST};
 use crate::storage::identity::Identity;
 use crate::storage::log::{Index, Vote};
-use crate::storage::recovery::read_snapshot;
+use crate::storage::recovery::{Load, read_snapshot};
 use crate::storage::scan::{Expected, Found, Scan, ScannedFlush, ScannedRecord};
 use crate::storage::store::Store;
 use alloc::vec::Vec;
@@ -134,7 +134,8 @@ impl Inspection {
             due = inspection.inspect_segment(&mut disk, &owner, &files, segment, due)?.or(due);
         }
         for (index, bytes) in files.snapshots() {
-            let read = inspection.unless_refused(read_snapshot(&mut disk, &owner, index, bytes))?;
+            let read = read_snapshot(&mut disk, &owner, index, bytes, Load::Description);
+            let read = inspection.unless_refused(read)?;
             if let Some(Err(damage)) = read {
                 let (file, damage) = (FileName::Snapshot(index), Damage::Snapshot(damage));
                 inspection.damaged.push(Damaged { file, offset: 0, damage });
@@ -282,7 +283,7 @@ fn open(
     disk: &mut ReadOnly<'_, impl Disk>,
     identity: &Result<Identity, StorageError>,
 ) -> Result<Start, StorageError> {
-    let (store, recovered) = disk.open(&identity.clone()?)?;
+    let (store, recovered) = disk.open(&identity.clone()?, Load::Description)?;
     let meta = recovered.snapshot.as_ref().map(|snapshot| &snapshot.meta);
     Ok(Start {
         hard_state: recovered.hard_state,

@@ -5,8 +5,11 @@
 //! Never reads the source. Next: `recovery` for how the result is opened.
 
 use crate::hlc::Hlc;
+use crate::ids::LogIndex;
 use crate::limits::Limits;
-use crate::raft::{HardState, IoId, LogPosition, Membership, Persist, Reset, Snapshot};
+use crate::raft::{
+    HardState, IoId, LogPosition, Membership, Persist, Reset, Snapshot, SnapshotWrite,
+};
 use crate::record::{EntryKind, RECORD_HEADER_BYTES, Record, RecordBuilder};
 use crate::storage::directory::{create_log, write_identity};
 use crate::storage::disk::{Disk, DiskOp, FileName, JobId};
@@ -48,9 +51,24 @@ impl<'a, D: Disk> LogWriter<'a, D> {
         snapshot: Snapshot,
         base: LogPosition,
     ) -> Result<(), StorageError> {
-        let reset = Reset { snapshot: snapshot.meta.last.index, base };
+        let index = snapshot.meta.last.index;
         self.store.save_snapshot(snapshot);
-        self.persist(Some(Box::new(reset)), Vec::new())
+        self.reset(index, base)
+    }
+
+    /// Writes a part of the snapshot, for a [`reset`](Self::reset) to follow the last.
+    pub(crate) fn write_snapshot_step(&mut self, write: SnapshotWrite) -> Result<(), StorageError> {
+        self.store.write_snapshot(write);
+        self.perform_all()
+    }
+
+    /// Resets the log to begin after `base`, with the snapshot up to `snapshot`.
+    pub(crate) fn reset(
+        &mut self,
+        snapshot: LogIndex,
+        base: LogPosition,
+    ) -> Result<(), StorageError> {
+        self.persist(Some(Box::new(Reset { snapshot, base })), Vec::new())
     }
 
     /// Writes the next entries of the log.

@@ -7,6 +7,7 @@ use crate::storage::disk::{Disk, DiskError, DiskOp, FileName};
 use crate::storage::error::StorageError;
 use crate::storage::format::{Owner, SegmentHeader};
 use crate::storage::identity::Identity;
+use crate::storage::recovery::Load;
 use crate::storage::store::Store;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -35,8 +36,12 @@ impl<D: Disk> Disk for ReadOnly<'_, D> {
 
 impl<D: Disk> ReadOnly<'_, D> {
     /// What the node would start with.
-    pub(super) fn open(&mut self, identity: &Identity) -> Result<(Store, Recovered), StorageError> {
-        Store::open(self, identity.cluster, identity.group, identity.node, &Limits::default())
+    pub(super) fn open(
+        &mut self,
+        identity: &Identity,
+        load: Load,
+    ) -> Result<(Store, Recovered), StorageError> {
+        Store::open_loading(self, &Owner::of(identity.whose()), &Limits::default(), load)
     }
 }
 

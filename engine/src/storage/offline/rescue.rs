@@ -13,6 +13,7 @@ use crate::record::Record;
 use crate::storage::disk::{Disk, DiskError, JobId};
 use crate::storage::error::StorageError;
 use crate::storage::identity::Identity;
+use crate::storage::recovery::Load;
 use crate::storage::store::Store;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -111,7 +112,7 @@ impl<'a, D: Disk> Rescue<'a, D> {
     pub fn open(disk: &'a mut D) -> Result<Self, StorageError> {
         let mut disk = ReadOnly(disk);
         let identity = Store::read_identity(&mut disk)?;
-        let (store, recovered) = disk.open(&identity)?;
+        let (store, recovered) = disk.open(&identity, Load::Whole)?;
         let meta = recovered.snapshot.as_ref().map(|snapshot| &snapshot.meta);
         let in_log = recovered.memberships.last().map(|(_, membership)| membership.clone());
         let membership = in_log

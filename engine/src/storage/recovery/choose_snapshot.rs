@@ -21,14 +21,14 @@
 //! Next: `raft::snapshot` for what the log before a snapshot's end is kept for.
 
 use super::rebuilt_log::RebuiltLog;
-use crate::damage::{Damage, Damaged, SnapshotDamage};
+use super::snapshot_file::{Load, read_snapshot};
+use crate::damage::{Damage, Damaged};
 use crate::ids::{LogIndex, Term};
 use crate::raft::{LogPosition, Snapshot, SnapshotMeta};
-use crate::storage::directory::{Files, read_replaceable};
+use crate::storage::directory::Files;
 use crate::storage::disk::{Disk, FileName};
 use crate::storage::error::StorageError;
-use crate::storage::format::{self, Owner, SEGMENT_FIRST, SnapshotHeader};
-use crate::storage::prefix::if_intact;
+use crate::storage::format::{Owner, SEGMENT_FIRST};
 use crate::storage::snapshots::Saved;
 use alloc::vec::Vec;
 
@@ -53,6 +53,7 @@ pub(super) struct Candidates {
     all: Vec<(LogIndex, u64)>,
     /// How many of them have not been read.
     unread: usize,
+    load: Load,
     newest: Option<(Snapshot, Saved)>,
     damaged: Vec<Damaged>,
 }
@@ -63,10 +64,11 @@ impl Candidates {
         disk: &mut impl Disk,
         owner: &Owner,
         files: &Files,
+        load: Load,
     ) -> Result<Self, StorageError> {
         let all: Vec<_> = files.snapshots().collect();
         let unread = all.len();
-        let mut candidates = Self { all, unread, newest: None, damaged: Vec::new() };
+        let mut candidates = Self { all, unread, load, newest: None, damaged: Vec::new() };
         candidates.newest = candidates.read_next(disk, owner)?;
         Ok(candidates)
     }
@@ -80,7 +82,7 @@ impl Candidates {
         while self.unread > 0 {
             self.unread -= 1;
             let (index, len) = self.all[self.unread];
-            match read_snapshot(disk, owner, index, len)? {
+            match read_snapshot(disk, owner, index, len, self.load)? {
                 Ok(read) => return Ok(Some(read)),
                 Err(damage) => {
                     let (file, damage) = (FileName::Snapshot(index), Damage::Snapshot(damage));
@@ -132,31 +134,6 @@ impl Candidates {
         };
         Ok(Chosen { snapshot, saved, others, base, term_runs, last_index, damaged })
     }
-}
-
-/// Reads and verifies a snapshot. The inner error is damage, after which the caller can try another snapshot.
-pub(crate) fn read_snapshot(
-    disk: &mut impl Disk,
-    owner: &Owner,
-    index: LogIndex,
-    len: u64,
-) -> Result<Result<(Snapshot, Saved), SnapshotDamage>, StorageError> {
-    let file = FileName::Snapshot(index);
-    let bytes = read_replaceable(disk, file, len)?;
-    let Some(header) = if_intact(SnapshotHeader::decode(&bytes), file, 0)? else {
-        return Ok(Err(SnapshotDamage::Header));
-    };
-    owner.require_own(file, header.whose())?;
-    if header.last_index != index {
-        return Ok(Err(SnapshotDamage::Name { found: header.last_index }));
-    }
-    Ok(format::decode_snapshot(&header, &bytes).and_then(|snapshot| {
-        if snapshot.meta.last.index != index {
-            return Err(SnapshotDamage::Description);
-        }
-        let saved = Saved::of(&snapshot.meta, header.state_offset());
-        Ok((snapshot, saved))
-    }))
 }
 
 /// Whether the log continues this snapshot.

@@ -26,9 +26,10 @@
 mod choose_snapshot;
 mod rebuilt_log;
 mod replay;
+mod snapshot_file;
 mod tail;
 
-pub(crate) use choose_snapshot::read_snapshot;
+pub(crate) use snapshot_file::{Load, read_snapshot};
 
 use super::archive::Archive;
 use super::directory::{Files, perform_unless_full, read_identity};
@@ -60,13 +61,14 @@ pub(super) fn recover(
     disk: &mut impl Disk,
     owner: &Owner,
     limits: &Limits,
+    load: Load,
 ) -> Result<Opened, StorageError> {
     owner.require_own(FileName::Identity, read_identity(disk)?.whose())?;
     let files = Files::list(disk)?;
     let first_segment = *files.log_segments()?.start();
     let has_vote = files.bytes(FileName::Vote).is_some();
     let vote = if has_vote { Vote::read(disk, owner)? } else { None };
-    let candidates = Candidates::read(disk, owner, &files)?;
+    let candidates = Candidates::read(disk, owner, &files, load)?;
     let replay = read_log(disk, owner, &files, &candidates, vote.is_some())?;
     let chosen = candidates.choose(disk, owner, replay.log(), first_segment)?;
     let Replayed { log, segments, index, next_sequence, last_span: span, torn_bytes, mut damaged } =

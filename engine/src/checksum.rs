@@ -1,0 +1,32 @@
+//! The checksum of bytes that come in pieces.
+
+use alloc::boxed::Box;
+use core::fmt;
+use core::hash::{Hash, Hasher};
+use xxhash_rust::xxh3::Xxh3;
+
+/// XXH3-64 of the pieces so far.
+#[derive(Clone, Default)]
+pub(crate) struct RunningChecksum(Box<Xxh3>);
+
+impl RunningChecksum {
+    pub(crate) fn update(&mut self, piece: &[u8]) {
+        self.0.update(piece);
+    }
+
+    pub(crate) fn value(&self) -> u64 {
+        self.0.digest()
+    }
+}
+
+impl fmt::Debug for RunningChecksum {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.value().fmt(f)
+    }
+}
+
+impl Hash for RunningChecksum {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.value().hash(state);
+    }
+}

@@ -1,0 +1,314 @@
+//! Replaces the state with that of a snapshot: the leader's (§7), or the newest at a start.
+//!
+//! A replica installs in slices, and goes on answering heartbeats and taking entries. It frees the old state, reads the
+//! new one back from its file, lists the entries that hold live bodies, and has the store compare them with its own.
+//! Until then it applies nothing, answers no query and does not campaign.
+//!
+//! Next: `restorer` for the reading, `raft::install` for how the snapshot came, `repair` for the bodies.
+
+use super::fetches::Purpose;
+use super::index_set::IndexSet;
+use super::referenced::Referenced;
+use super::{Effect, Effects, Engine, Event, FetchId};
+use crate::api::Shortage;
+use crate::ids::LogIndex;
+use crate::limits::bounds::RESTORE_STEPS_PER_TURN;
+use crate::raft::{Snapshot, SnapshotMeta};
+use crate::restorer::{Restored, Restorer, Unrestorable};
+use crate::session::Sessions;
+use crate::snapshot_state::{Agreed, Parts, split};
+use crate::state_machine::{RestoreError, StateMachine};
+use alloc::boxed::Box;
+use alloc::format;
+use alloc::vec::Vec;
+use bytes::Bytes;
+use core::ops::Range;
+
+/// The end of the last range that the store compares.
+const ALL_SETTLED: LogIndex = LogIndex(u64::MAX);
+
+/// The leader's snapshot, until its state is in use.
+#[derive(Debug)]
+pub(super) struct Install<R> {
+    meta: SnapshotMeta,
+    stage: Stage<R>,
+    /// Sessions that are yet to be freed.
+    discarded: Vec<Sessions<R>>,
+}
+
+#[derive(Debug)]
+enum Stage<R> {
+    /// Waits for the file to be durable.
+    Saving(Box<Restorer<R>>),
+    /// With the read under way, and its length.
+    Restoring(Box<Restorer<R>>, Option<(FetchId, usize)>),
+    /// Collects the live entries before the log, from this part of the state machine on.
+    Listing(usize, IndexSet),
+    /// The store has yet to hear of those from this entry on.
+    Settling(LogIndex, IndexSet),
+    /// The file is damaged: waits for another snapshot.
+    Failed,
+}
+
+impl<R: Clone> Install<R> {
+    /// Whether the next slice waits only for a turn.
+    pub(super) fn has_work(&self) -> bool {
+        match &self.stage {
+            _ if !self.discarded.is_empty() => true,
+            Stage::Saving(_) | Stage::Failed => false,
+            Stage::Restoring(restorer, read) => !restorer.is_starved() || read.is_none(),
+            Stage::Listing(..) | Stage::Settling(..) => true,
+        }
+    }
+
+    /// The snapshot up to `index` is durable.
+    pub(super) fn on_saved(&mut self, index: LogIndex) {
+        self.stage = match core::mem::replace(&mut self.stage, Stage::Failed) {
+            Stage::Saving(restorer) if index == self.meta.last.index => {
+                Stage::Restoring(restorer, None)
+            }
+            other => other,
+        };
+    }
+
+    /// A read of the file is done.
+    pub(super) fn on_read(&mut self, id: FetchId, bytes: &[u8]) {
+        if let Stage::Restoring(restorer, read) = &mut self.stage
+            && let Some((_, len)) = read.take_if(|(awaited, _)| *awaited == id)
+        {
+            restorer.feed(len, bytes);
+        }
+    }
+
+    fn stop(&mut self) {
+        if let Stage::Saving(restorer) | Stage::Restoring(restorer, _) =
+            core::mem::replace(&mut self.stage, Stage::Failed)
+        {
+            self.discarded.extend(restorer.into_sessions());
+        }
+    }
+}
+
+impl<S: StateMachine> Engine<S> {
+    /// Whether the state is unusable, because a snapshot is replacing it.
+    pub(super) fn is_installing(&self) -> bool {
+        self.install.is_some()
+    }
+
+    /// Whether the store is comparing the needed entries of an installed state with its own.
+    pub(super) fn is_settling(&self) -> bool {
+        self.install.as_ref().is_some_and(|install| matches!(install.stage, Stage::Settling(..)))
+    }
+
+    /// The leader's snapshot has arrived, and is on its way to the disk.
+    #[cold]
+    pub(super) fn begin_install(&mut self, effects: &mut Effects<S>) {
+        let meta = self.raft.snapshot().expect("a snapshot has arrived").clone();
+        self.give_up_state(&meta, effects);
+        let mut discarded = self.install.take().map_or_else(Vec::new, |mut install| {
+            install.stop();
+            install.discarded
+        });
+        discarded.push(core::mem::replace(&mut self.sessions, Sessions::new(&self.limits)));
+        let restorer = Box::new(Restorer::begin(&meta, &self.limits, &mut self.machine));
+        self.install = Some(Box::new(Install { meta, stage: Stage::Saving(restorer), discarded }));
+    }
+
+    /// Ends all that depends on the state or the log before the snapshot.
+    fn give_up_state(&mut self, meta: &SnapshotMeta, effects: &mut Effects<S>) {
+        self.snapshots.on_installed(meta);
+        self.applying.abandon();
+        self.abandon_bodies(effects);
+        self.abandon_backup(effects);
+        self.repair.begin_anew();
+    }
+
+    /// Does this turn's slice of an install.
+    pub(super) fn continue_install(&mut self, effects: &mut Effects<S>) {
+        let Some(mut install) = self.install.take() else { return };
+        let steps = RESTORE_STEPS_PER_TURN.get();
+        match &mut install.stage {
+            _ if !install.discarded.is_empty() => {
+                install.discarded.pop_if(|sessions| sessions.free_some(steps));
+            }
+            Stage::Saving(_) | Stage::Failed => {}
+            Stage::Restoring(..) => self.restore_slice(&mut install, effects),
+            Stage::Listing(at, live) => {
+                if self.list_live(at, live) {
+                    install.stage = Stage::Settling(LogIndex::ZERO, core::mem::take(live));
+                }
+            }
+            Stage::Settling(ALL_SETTLED, _) => {
+                self.raft.on_restored();
+                self.repair.on_settled();
+                return self.end_install(&install.meta, effects);
+            }
+            Stage::Settling(..) => {}
+        }
+        self.install = Some(install);
+    }
+
+    fn restore_slice(&mut self, install: &mut Install<S::Reply>, effects: &mut Effects<S>) {
+        let Stage::Restoring(restorer, read) = &mut install.stage else { return };
+        let index = install.meta.last.index;
+        match restorer.advance(&mut self.machine, RESTORE_STEPS_PER_TURN.get(), &mut |_| ()) {
+            Ok(None) => {
+                RESTORE_STEPS_PER_TURN.note_if(!restorer.is_starved());
+                if let Some((offset, len)) = restorer.wanted().filter(|_| read.is_none()) {
+                    effects.push(self.fetches.chunk(Purpose::Install, index, offset, len));
+                    *read = Some((self.fetches.last_id(), len));
+                }
+            }
+            Ok(Some(restored)) => {
+                let Restored { shortage, agreed, sessions, replied } = *restored;
+                self.take_state(index, shortage, agreed, sessions);
+                self.note_body_changes();
+                self.live = Referenced::pinning(self.raft.base().index, replied);
+                install.stage = Stage::Listing(0, IndexSet::default());
+            }
+            Err(Unrestorable::Damaged) => {
+                install.stop();
+                self.raft.on_restore_failed();
+                self.repair.count.mark_pending();
+                effects.push(Effect::Event(Event::Damaged { index, is_snapshot: true }));
+            }
+            Err(Unrestorable::Invalid(error)) => self.refuse_snapshot(index, error, effects),
+        }
+    }
+
+    /// Notes a slice of the live entries, from part `at` on. Returns whether that was the last.
+    fn list_live(&mut self, at: &mut usize, before_log: &mut IndexSet) -> bool {
+        let (mut weighed, mut entries) = (Vec::new(), Vec::new());
+        let is_done = !self.machine.weigh_entries(*at, &mut weighed);
+        // A machine without relocation has no parts.
+        if is_done && *at == 0 {
+            self.machine.live_entries(&mut entries);
+        }
+        *at += 1;
+        self.charge_bounded(weighed.len() as u64);
+        for index in entries.into_iter().chain(weighed.into_iter().map(|(index, _)| index)) {
+            self.live.name(index);
+            if index <= self.live.base() {
+                before_log.insert(index);
+            }
+        }
+        is_done
+    }
+
+    /// The entry from which on the store has yet to hear which entries are needed.
+    pub(crate) fn unsettled_from(&self) -> Option<LogIndex> {
+        let Stage::Settling(from, _) = self.install.as_ref()?.stage else { return None };
+        (from != ALL_SETTLED).then_some(from)
+    }
+
+    /// Settles the next range, which ends at `end` at the latest, like an [`Effect::Settle`]: `settle` gets the range
+    /// and its needed entries, and returns the missing ones.
+    pub(crate) fn settle_range(
+        &mut self,
+        end: Option<LogIndex>,
+        settle: impl FnOnce(Range<LogIndex>, &[LogIndex]) -> Vec<LogIndex>,
+    ) {
+        let Some(Stage::Settling(from, live)) = self.install.as_mut().map(|it| &mut it.stage)
+        else {
+            return;
+        };
+        let steps = RESTORE_STEPS_PER_TURN.get();
+        let mut needed: Vec<LogIndex> = live.iter_from(*from).take(steps + 1).collect();
+        needed.extend(self.live.only_pinned_from(*from).take(steps + 1));
+        needed.sort_unstable();
+        let end = needed.get(steps).copied().into_iter().chain(end).fold(ALL_SETTLED, Ord::min);
+        needed.retain(|index| *index < end);
+        let range = core::mem::replace(from, end)..end;
+        self.work.charge_rationed(needed.len() as u64, steps as u64);
+        needed.iter().for_each(|index| live.remove(*index));
+        self.repair.note_missing(&settle(range, &needed));
+    }
+
+    fn end_install(&mut self, meta: &SnapshotMeta, effects: &mut Effects<S>) {
+        let SnapshotMeta { last, stamp, .. } = *meta;
+        (self.applied_index, self.applied_stamp) = (last.index, stamp);
+        // Queries may wait for this state.
+        self.has_applied = true;
+        effects.push(Effect::Event(Event::Installed {
+            index: last.index,
+            term: last.term,
+            hlc: stamp,
+        }));
+    }
+
+    fn refuse_snapshot(&mut self, index: LogIndex, error: RestoreError, effects: &mut Effects<S>) {
+        self.fail(
+            format!("the leader's snapshot of entry {index} cannot be used: {error}"),
+            effects,
+        );
+    }
+
+    /// Adopts all of a snapshot's state that is not the state machine's.
+    fn take_state(
+        &mut self,
+        index: LogIndex,
+        shortage: Option<Shortage>,
+        agreed: Agreed,
+        sessions: Sessions<S::Reply>,
+    ) {
+        self.sessions = sessions;
+        self.take_agreement(index, agreed.agreement_or_own(&self.limits));
+        self.space.shortage = shortage;
+        self.stamping.bounds = agreed.stamp_bounds;
+        self.restore_access(agreed.access, agreed.verified_since);
+    }
+
+    /// At a start: restores the state of the newest snapshot, whose pieces `read` returns by offset and length. Calls
+    /// `tell` with the number of bytes restored so far.
+    pub(crate) fn load<E>(
+        &mut self,
+        meta: &SnapshotMeta,
+        mut read: impl FnMut(u64, usize) -> Result<Bytes, E>,
+        tell: &mut dyn FnMut(usize),
+    ) -> Result<Result<(), Unrestorable>, E> {
+        let mut restorer = Restorer::begin(meta, &self.limits, &mut self.machine);
+        loop {
+            if let Some((offset, len)) = restorer.wanted() {
+                restorer.feed(len, &read(offset, len)?);
+            }
+            let restored = restorer.advance(&mut self.machine, RESTORE_STEPS_PER_TURN.get(), tell);
+            tell(usize::try_from(restorer.position()).unwrap_or(usize::MAX));
+            if let Some(restored) = restored.transpose() {
+                return Ok(restored.map(|restored| {
+                    let Restored { shortage, agreed, sessions, .. } = *restored;
+                    self.take_state(meta.last.index, shortage, agreed, sessions);
+                    self.discard_work();
+                }));
+            }
+        }
+    }
+}
+
+/// For a caller that drives the engine without a replica, and hands over whole snapshots.
+impl<S: StateMachine> Engine<S> {
+    /// Saves the leader's complete snapshot, and restores the state from it.
+    #[cold]
+    pub(super) fn install_whole(&mut self, snapshot: Snapshot, effects: &mut Effects<S>) {
+        effects.push(Effect::SaveSnapshot(Box::new(snapshot.clone())));
+        self.give_up_state(&snapshot.meta, effects);
+        match self.restore_whole(&snapshot, &mut |_| ()) {
+            Ok(()) => self.end_install(&snapshot.meta, effects),
+            Err(error) => self.refuse_snapshot(snapshot.meta.last.index, error, effects),
+        }
+    }
+
+    /// Calls `tell` with the number of bytes restored so far.
+    pub(super) fn restore_whole(
+        &mut self,
+        snapshot: &Snapshot,
+        tell: &mut dyn FnMut(usize),
+    ) -> Result<(), RestoreError> {
+        let Parts { shortage, agreed, machine, sessions } = split(&snapshot.bytes)?;
+        // The machine goes first: it distinguishes a newer version from damage, and the replies share its version.
+        self.machine.restore_telling(machine, tell)?;
+        let sessions = Sessions::restore(&agreed.limits(&self.limits), sessions, S::read_reply)?;
+        self.take_state(snapshot.meta.last.index, shortage, agreed, sessions);
+        tell(snapshot.bytes.len());
+        Ok(())
+    }
+}

@@ -1,0 +1,60 @@
+//! Keeps the log, and the snapshot's file, for a follower that is getting a snapshot or the entries after it.
+//!
+//! Otherwise each new snapshot of the leader would start the transfer over. Owns the bound: a follower that falls too
+//! far behind gets a newer snapshot instead, and nothing is kept while the disk is short of space.
+//! Next: `raft::compact` for who is such a follower, `snapshots` for the purge.
+
+use super::Engine;
+use crate::ids::LogIndex;
+use crate::limits::bounds::KEPT_LOG_BYTES_MAX;
+use crate::raft::Joiner;
+use crate::state_machine::StateMachine;
+use alloc::collections::VecDeque;
+
+/// The intervals between snapshots that a follower may lag beside [`KEPT_LOG_BYTES_MAX`]: two when its transfer begins,
+/// one that is written while a snapshot crosses a link as fast as the writes, and one for rounding.
+const INTERVALS_MAX: u64 = 4;
+
+/// The size of the log, to the nearest snapshot.
+#[derive(Debug, Default)]
+pub(super) struct LogSizes {
+    /// The last entry of each snapshot within the log, and the bytes of entries since the snapshot before it.
+    intervals: VecDeque<(LogIndex, u64)>,
+}
+
+impl LogSizes {
+    /// A snapshot up to `last` begins, in a log that begins after `base`.
+    pub(super) fn push(&mut self, base: LogIndex, last: LogIndex, bytes: u64) {
+        self.intervals.retain(|(last, _)| *last > base);
+        self.intervals.push_back((last, bytes));
+    }
+
+    /// Bytes of the intervals that have entries after `index`.
+    fn after(&self, index: LogIndex) -> u64 {
+        self.intervals.iter().filter(|(last, _)| *last > index).map(|(_, bytes)| bytes).sum()
+    }
+}
+
+impl<S: StateMachine> Engine<S> {
+    /// The followers for which something is kept.
+    fn kept_for(&self) -> impl Iterator<Item = Joiner> {
+        self.raft.joiners(self.turned_at).filter(|joiner| {
+            let usual = self.snapshots.interval_bytes(&self.limits).saturating_mul(INTERVALS_MAX);
+            let beyond = self.snapshots.log_sizes.after(joiner.needs_after).saturating_sub(usual);
+            // Only a newer snapshot gets it past an entry that is missing here.
+            !self.repair.is_missing(joiner.needs_after.next())
+                && !self.space.is_short()
+                && !KEPT_LOG_BYTES_MAX.is_exceeded_by(beyond)
+        })
+    }
+
+    /// The entry after which the log is kept for followers, if any needs that.
+    pub(super) fn log_kept_after(&self) -> Option<LogIndex> {
+        self.kept_for().map(|joiner| joiner.needs_after).min()
+    }
+
+    /// The snapshots whose files must stay, because followers are getting them.
+    pub(crate) fn snapshots_in_transfer(&self) -> impl Iterator<Item = LogIndex> {
+        self.kept_for().filter_map(|joiner| joiner.snapshot)
+    }
+}

@@ -1,0 +1,50 @@
+//! Carries snapshots between the engine and the store, a piece at a time. Next: `engine::snapshots`, `engine::install`.
+
+use super::{OpenError, Replica};
+use crate::engine::Engine;
+use crate::limits::bounds::RESTORE_STEPS_PER_TURN;
+use crate::raft::SnapshotMeta;
+use crate::restorer::Unrestorable;
+use crate::state_machine::StateMachine;
+use crate::storage::disk::{Disk, FileName};
+use crate::storage::{SnapshotDamage, StorageError, Store};
+
+/// Restores the state of the snapshot that recovery has chosen. `tell` gets the restored and the total bytes.
+pub(super) fn load<S: StateMachine>(
+    engine: &mut Engine<S>,
+    store: &Store,
+    disk: &mut impl Disk,
+    meta: &SnapshotMeta,
+    tell: &mut dyn FnMut(usize, usize),
+) -> Result<(), OpenError> {
+    let (index, total) = (meta.last.index, usize::try_from(meta.bytes).unwrap_or(usize::MAX));
+    tell(0, total);
+    let read = |offset, len| store.read_snapshot(disk, index, offset, len);
+    engine.load(meta, read, &mut |done| tell(done, total))?.map_err(|error| match error {
+        Unrestorable::Invalid(error) => error.into(),
+        // Recovery has just found it intact.
+        Unrestorable::Damaged => {
+            let (file, base) = (FileName::Snapshot(index), store.first_index().previous());
+            StorageError::SnapshotDamaged { file, damage: SnapshotDamage::State, base }.into()
+        }
+    })
+}
+
+impl<S: StateMachine> Replica<S> {
+    #[inline]
+    pub(super) fn route_snapshot_writes(&mut self) {
+        for write in self.engine.take_snapshot_writes() {
+            self.store.write_snapshot(write);
+            self.engine.note_unwritten(self.store.unwritten_snapshot_bytes());
+        }
+    }
+
+    /// At the end of an install: has the store compare a turn's share of the needed entries with its own.
+    #[inline]
+    pub(super) fn continue_settling(&mut self) {
+        if let Some(from) = self.engine.unsettled_from() {
+            let end = self.store.nth_archived(from, RESTORE_STEPS_PER_TURN.get());
+            self.engine.settle_range(end, |range, live| self.store.settle_range(range, live));
+        }
+    }
+}

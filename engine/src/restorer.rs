@@ -1,0 +1,272 @@
+//! Restores the state in a snapshot from pieces of its file, a few steps at a time.
+//!
+//! Owns the order of the sections, the buffer and the checksum. Holds about two pieces, unless the state machine can
+//! only be restored at once. Reads nothing itself: it says which bytes it wants.
+//! Next: `snapshot_state` for the layout, `engine::install` for the caller.
+
+use crate::api::Shortage;
+use crate::checksum::RunningChecksum;
+use crate::ids::LogIndex;
+use crate::limits::Limits;
+use crate::raft::SnapshotMeta;
+use crate::session::{RestoringSessions, Sessions};
+use crate::snapshot_state::{Agreed, LENGTH_BYTES, LENGTH_DAMAGED, read_agreed, read_shortage};
+use crate::state_machine::{RestoreError, RestoreProgress, SnapshotReader, StateMachine};
+use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+
+/// A restore that is under way.
+#[derive(Debug)]
+pub(crate) struct Restorer<R> {
+    bytes: u64,
+    checksum: u64,
+    limits: Limits,
+    is_in_pieces: bool,
+    /// The size of the sections after the state machine, once that is known.
+    tail_bytes: Option<u64>,
+    /// Bytes that have come, and their checksum.
+    fed: u64,
+    fed_checksum: RunningChecksum,
+    /// The last of them, of which those before `start` are used up.
+    buffer: Vec<u8>,
+    start: usize,
+    is_starved: bool,
+    stage: Stage,
+    shortage: Option<Shortage>,
+    agreed: Agreed,
+    sessions: Option<RestoringSessions<R>>,
+    replied: BTreeSet<LogIndex>,
+}
+
+/// What is read next.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Stage {
+    Shortage,
+    Machine,
+    Agreed,
+    Sessions,
+    Length,
+    /// The rest of the file, for its checksum. That tells whether an error is the disk's.
+    Verifying(Option<RestoreError>),
+    Damaged,
+}
+
+/// The state beside the state machine's.
+#[derive(Debug)]
+pub(crate) struct Restored<R> {
+    pub(crate) shortage: Option<Shortage>,
+    pub(crate) agreed: Agreed,
+    pub(crate) sessions: Sessions<R>,
+    /// The entries with bodies that remembered replies refer to.
+    pub(crate) replied: BTreeSet<LogIndex>,
+}
+
+/// Why a restore has failed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Unrestorable {
+    /// The file is not what was written.
+    Damaged,
+    /// The file is intact, but this build cannot read it.
+    Invalid(RestoreError),
+}
+
+impl<R: Clone> Restorer<R> {
+    /// Begins to replace the state of `machine`.
+    pub(crate) fn begin(
+        meta: &SnapshotMeta,
+        limits: &Limits,
+        machine: &mut impl StateMachine<Reply = R>,
+    ) -> Self {
+        Self {
+            bytes: meta.bytes,
+            checksum: meta.checksum,
+            limits: limits.clone(),
+            is_in_pieces: machine.begin_restore(),
+            tail_bytes: None,
+            fed: 0,
+            fed_checksum: RunningChecksum::default(),
+            buffer: Vec::new(),
+            start: 0,
+            is_starved: true,
+            stage: Stage::Shortage,
+            shortage: None,
+            agreed: Agreed::default(),
+            sessions: None,
+            replied: BTreeSet::new(),
+        }
+    }
+
+    /// Offset and length of the bytes to [`feed`](Self::feed) next, if there is room for them.
+    pub(crate) fn wanted(&self) -> Option<(u64, usize)> {
+        let piece_bytes = self.limits.snapshot_chunk_bytes_max.max(1);
+        let has_room = self.is_starved || self.buffer.len() - self.start < piece_bytes;
+        if self.stage == Stage::Damaged {
+            return None;
+        }
+        if self.lacks_tail() {
+            return Some((self.bytes - LENGTH_BYTES as u64, LENGTH_BYTES));
+        }
+        let len = (self.bytes - self.fed).min(piece_bytes as u64) as usize;
+        (has_room && len > 0).then_some((self.fed, len))
+    }
+
+    /// A machine that is restored at once has to be told where its bytes end.
+    fn lacks_tail(&self) -> bool {
+        !self.is_in_pieces && self.tail_bytes.is_none() && self.bytes >= LENGTH_BYTES as u64
+    }
+
+    /// Takes what was read for `len` [`wanted`](Self::wanted) bytes. For a machine that is restored in pieces these are
+    /// always the next ones, and may be any number.
+    pub(crate) fn feed(&mut self, len: usize, piece: &[u8]) {
+        self.is_starved = false;
+        if piece.len() != len || len as u64 > self.bytes - self.fed {
+            self.stage = Stage::Damaged;
+        } else if self.lacks_tail() {
+            self.tail_bytes = piece.first_chunk().copied().map(u64::from_le_bytes);
+        } else {
+            self.buffer.drain(..core::mem::take(&mut self.start));
+            self.buffer.extend_from_slice(piece);
+            self.fed += len as u64;
+            self.fed_checksum.update(piece);
+        }
+    }
+
+    /// Whether nothing can be done before the wanted bytes have come.
+    pub(crate) fn is_starved(&self) -> bool {
+        self.is_starved && self.wanted().is_some()
+    }
+
+    /// Bytes that are restored.
+    pub(crate) fn position(&self) -> u64 {
+        self.fed - (self.buffer.len() - self.start) as u64
+    }
+
+    /// The sessions restored so far, for a caller that gives up.
+    pub(crate) fn into_sessions(self) -> Option<Sessions<R>> {
+        self.sessions.map(RestoringSessions::into_sessions)
+    }
+
+    /// Takes up to `steps_max` steps in each section. `tell` gets the progress of a machine that is restored at once.
+    pub(crate) fn advance<S: StateMachine<Reply = R>>(
+        &mut self,
+        machine: &mut S,
+        steps_max: usize,
+        tell: &mut dyn FnMut(usize),
+    ) -> Result<Option<Box<Restored<R>>>, Unrestorable> {
+        loop {
+            let next = match self.stage {
+                Stage::Damaged => return Err(Unrestorable::Damaged),
+                Stage::Verifying(error) => return self.verify(error),
+                Stage::Shortage => Stage::Machine,
+                Stage::Machine => Stage::Agreed,
+                Stage::Agreed => Stage::Sessions,
+                Stage::Sessions => Stage::Length,
+                Stage::Length => Stage::Verifying(None),
+            };
+            match self.read_section(machine, steps_max, tell) {
+                Ok(RestoreProgress::Done) => self.stage = next,
+                Ok(progress) => {
+                    self.is_starved = progress == RestoreProgress::NeedsBytes;
+                    return Ok(None);
+                }
+                Err(error) => self.stage = Stage::Verifying(Some(error)),
+            }
+        }
+    }
+
+    fn read_section<S: StateMachine<Reply = R>>(
+        &mut self,
+        machine: &mut S,
+        steps_max: usize,
+        tell: &mut dyn FnMut(usize),
+    ) -> Result<RestoreProgress, RestoreError> {
+        let sessions_end = self.bytes.saturating_sub(LENGTH_BYTES as u64);
+        let damaged = RestoreError::Damaged { what: LENGTH_DAMAGED, at: sessions_end as usize };
+        let end = match self.stage {
+            Stage::Shortage | Stage::Machine if self.lacks_tail() => {
+                return Ok(RestoreProgress::NeedsBytes);
+            }
+            Stage::Shortage | Stage::Machine => {
+                sessions_end.checked_sub(self.tail_bytes.unwrap_or(0)).ok_or(damaged)?
+            }
+            Stage::Agreed | Stage::Sessions => sessions_end,
+            Stage::Length | Stage::Verifying(_) | Stage::Damaged => self.bytes,
+        };
+        let len = (end.min(self.fed) - self.position()) as usize;
+        let (mut bytes, is_end) = (&self.buffer[self.start..][..len], self.fed >= end);
+        let progress = match self.stage {
+            Stage::Shortage => read_small(&mut bytes, is_end, read_shortage, &mut self.shortage)?,
+            Stage::Machine if self.is_in_pieces => {
+                machine.restore_piece(&mut bytes, is_end, steps_max)?
+            }
+            Stage::Machine if is_end => {
+                machine.restore_telling(core::mem::take(&mut bytes), tell)?;
+                RestoreProgress::Done
+            }
+            Stage::Agreed => read_small(&mut bytes, is_end, read_agreed, &mut self.agreed)?,
+            Stage::Sessions => {
+                let limits = || self.agreed.limits(&self.limits);
+                let sessions =
+                    self.sessions.get_or_insert_with(|| RestoringSessions::new(&limits()));
+                let mut bodies = Vec::new();
+                let note = |reply: &R| S::bodies(reply, &mut bodies);
+                let progress = sessions.read(&mut bytes, is_end, steps_max, S::read_reply, note)?;
+                self.replied.extend(bodies.iter().map(|body| body.position.index));
+                progress
+            }
+            Stage::Length if is_end => {
+                let length = core::mem::take(&mut bytes).try_into().map(u64::from_le_bytes).ok();
+                (length == self.tail_bytes).then_some(RestoreProgress::Done).ok_or(damaged)?
+            }
+            Stage::Machine | Stage::Length | Stage::Verifying(_) | Stage::Damaged => {
+                RestoreProgress::NeedsBytes
+            }
+        };
+        self.start += len - bytes.len();
+        if (self.stage, progress) == (Stage::Machine, RestoreProgress::Done) {
+            self.tail_bytes = Some(sessions_end - self.position());
+        }
+        if is_end && progress == RestoreProgress::NeedsBytes {
+            return Err(RestoreError::Damaged { what: "it ends too early", at: end as usize });
+        }
+        Ok(progress)
+    }
+
+    fn verify(
+        &mut self,
+        error: Option<RestoreError>,
+    ) -> Result<Option<Box<Restored<R>>>, Unrestorable> {
+        (self.start, self.is_starved) = (self.buffer.len(), true);
+        if self.fed < self.bytes {
+            return Ok(None);
+        }
+        if self.fed_checksum.value() != self.checksum {
+            return Err(Unrestorable::Damaged);
+        }
+        if let Some(error) = error {
+            return Err(Unrestorable::Invalid(error));
+        }
+        Ok(Some(Box::new(Restored {
+            shortage: self.shortage.take(),
+            agreed: core::mem::take(&mut self.agreed),
+            sessions: self.sessions.take().expect("the sessions were read").into_sessions(),
+            replied: core::mem::take(&mut self.replied),
+        })))
+    }
+}
+
+/// Reads a section that is small enough to be read again from its start when more bytes have come.
+fn read_small<T>(
+    bytes: &mut &[u8],
+    is_end: bool,
+    read: fn(&mut &[u8]) -> Result<T, RestoreError>,
+    value: &mut T,
+) -> Result<RestoreProgress, RestoreError> {
+    let mut reader = SnapshotReader::resumed(bytes, 0);
+    let Some(read) = reader.attempt(is_end, |reader| reader.with(read))? else {
+        return Ok(RestoreProgress::NeedsBytes);
+    };
+    (*value, *bytes) = (read, reader.rest());
+    Ok(RestoreProgress::Done)
+}
