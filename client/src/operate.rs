@@ -14,7 +14,7 @@ use engine::ids::{LeaseToken, NodeId};
 use engine::queue::Receipt;
 use engine::raft::TimeoutStatus;
 use engine::time::Micros;
-use engine::timekeeping::TimeStatus;
+use engine::timekeeping::{TimeRequest, TimeStatus, TimelineStatus};
 use engine::usage::Usage;
 use engine::wire::operator::{Holder, Question, Told};
 use std::fmt::Debug;
@@ -87,6 +87,27 @@ impl Client {
         }
     }
 
+    /// What `node`, or else the leader, knows of leaps of log time and of its own time servers.
+    /// [`Timeline::utc`](engine::timekeeping::Timeline::utc) turns stamps into UTC.
+    ///
+    /// # Errors
+    /// See [`CallError`]. Also, the node's release may be too old.
+    pub async fn timeline(&self, node: Option<NodeId>) -> Result<TimelineStatus, OperateError> {
+        match self.told(Question::Timeline, node).await? {
+            Told::Timeline(status) => Ok(*status),
+            other => Err(OperateError::unexpected(&other)),
+        }
+    }
+
+    /// Ends the hold after a leap of log time, or sets log time. Repeating a request does no harm.
+    ///
+    /// # Errors
+    /// See [`CallError`]; also [`OperateError::Refused`] while not all members run a build that can do this, or for a
+    /// step while the nodes do not agree on the time.
+    pub async fn change_time(&self, request: TimeRequest) -> Result<Changed, OperateError> {
+        self.done(Question::Ask(Ask::Time(request))).await
+    }
+
     /// The stamps of received messages, in the same order: when each was stored, in cluster time. `None` for a message
     /// that is no longer held or was taken. Accepts at most as many deliveries as one receive returns.
     ///
@@ -144,7 +165,12 @@ impl Client {
     /// See [`CallError`]. [`Unknown::Deadline`] if the cluster does not know the time: the message is stored all the same.
     pub async fn wait_until_past(&self, receipt: &Receipt) -> Result<(), OperateError> {
         let (start, timeout) = (Instant::now(), self.timeout());
-        let passed = Micros::from_millis(receipt.stamp.millis() + 1);
+        let stamp = match self.timeline(None).await {
+            Ok(status) => status.timeline.utc(receipt.stamp),
+            Err(OperateError::TooOld { .. }) => receipt.stamp,
+            Err(error) => return Err(error),
+        };
+        let passed = Micros::from_millis(stamp.millis() + 1);
         while start.elapsed() < timeout {
             let now = match self.told(Question::Now, None).await? {
                 Told::Now(now) => now,

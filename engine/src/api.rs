@@ -9,6 +9,7 @@ use crate::hlc::Hlc;
 use crate::ids::{GroupId, LogIndex, NodeId, Sequence, SessionId};
 use crate::raft::{ChangeError, ChangeRequest, Membership, SnapshotMeta};
 use crate::time::Micros;
+use crate::timekeeping::TimeRequest;
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -68,6 +69,8 @@ pub enum Ask {
     /// Set the bound on the bytes of state, from 64 KiB to 128 GiB; with `None` it follows the members' memory. Since
     /// level 8. Ends with [`Response::Changed`].
     StateBytesMax(Option<u64>),
+    /// End a hold, or set log time. Ends with [`Response::Changed`].
+    Time(TimeRequest),
 }
 
 /// Why an [`Ask`] was refused, possibly only for now. Nothing has changed.
@@ -102,6 +105,9 @@ pub enum AskError {
     /// The caller lacks the right.
     #[error("{0}")]
     Denied(String),
+    /// The voters do not agree on a time that log time could be set to.
+    #[error("the nodes do not agree on the time; `posthaste time` shows who says what")]
+    TimeUnknown,
 }
 
 fn words_of_level(level: u16, needed: u16, held_back_by: &[NodeId]) -> String {

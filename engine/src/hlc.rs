@@ -235,6 +235,30 @@ impl Clock {
         }
         self.last = stamp;
     }
+
+    /// Like [`observe_at`](Self::observe_at), but a stamp that comes late does not set log time back.
+    pub(crate) fn follow(&mut self, stamp: Hlc, clock: Micros, guide: &Guide) {
+        let (before, own) = (self.reference, self.log_time(clock, guide));
+        self.observe_at(stamp, clock);
+        let (Some(before), Some(reference)) = (before, &mut self.reference) else { return };
+        // More than two sound clocks drift apart, so that this one never runs away from the leader's.
+        let own = own - Micros(clock.since(before.clock).0.div_ceil(LEAD_SHARE));
+        let own = match guide {
+            Guide::Wall(_) => return,
+            Guide::Time(claim) => own.min(claim.latest),
+            Guide::Pace(_) => own,
+        };
+        if reference.clock == clock {
+            reference.log = reference.log.max(own);
+        }
+    }
+
+    /// Sets log time to `log` at instant `clock`. From then on it is only slewed.
+    pub(crate) fn set(&mut self, clock: Micros, log: Micros) {
+        let log = log.min(Micros::from_millis(WALL_MILLIS_MAX));
+        let log = log.max(Micros::from_millis(self.last.millis()));
+        self.reference = Some(Reference { clock, log, is_guess: false });
+    }
 }
 
 #[cfg(test)]
@@ -366,6 +390,20 @@ mod tests {
         assert!(clock.is_settled());
         let claim = Guide::Time(Claim::around(Micros::from_millis(900_000), Micros(1_000)));
         assert_eq!(clock.stamp_led(Micros::from_millis(860), &claim).millis(), 80_900);
+    }
+
+    #[test]
+    fn a_stamp_that_comes_late_is_not_taken_for_the_present() {
+        let (mut clock, pace) = (Clock::default(), Guide::Pace(Micros::ZERO));
+        clock.follow(Hlc::from_millis(100_000), Micros::ZERO, &pace);
+        let mut wrong = clock;
+        let late = Micros::from_secs(5);
+        clock.follow(Hlc::from_millis(100_010), late, &pace);
+        assert_eq!(clock.log_time(late, &pace).as_millis(), 104_997);
+        // Its own clock has raced, as the cluster's time shows.
+        let time = Guide::Time(Claim::around(Micros::from_millis(100_010), Micros(1_000)));
+        wrong.follow(Hlc::from_millis(100_010), late, &time);
+        assert_eq!(wrong.log_time(late, &pace).as_millis(), 100_011);
     }
 
     #[test]

@@ -32,7 +32,9 @@ use crate::storage::disk::{Disk, Job, JobDone, JobId};
 use crate::storage::format::Owner;
 use crate::storage::{Damaged, Load, StorageError, Store};
 use crate::time::{Micros, Now};
-use crate::timekeeping::{ClusterTime, Report, TimeEffect, TimeMessage, TimeStatus};
+use crate::timekeeping::{
+    ClusterTime, Report, TimeEffect, TimeMessage, TimeStatus, Timeline, TimelineStatus,
+};
 use crate::work::{BYTES_PER_UNIT, Work};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::{String, ToString};
@@ -465,6 +467,18 @@ impl<S: StateMachine> Replica<S> {
         self.engine.time_status(now)
     }
 
+    /// Leaps of log time, the hold and the offset from UTC, as of the last applied entry.
+    #[must_use]
+    pub fn timeline(&self) -> &Timeline {
+        self.engine.timeline()
+    }
+
+    /// The timeline, and what is wrong with log time or with this member's time servers.
+    #[must_use]
+    pub fn timeline_status(&self, now: Now) -> TimelineStatus {
+        self.engine.timeline_status(now)
+    }
+
     /// The cluster's time now; `None` if the voters agree on none.
     #[must_use]
     pub fn cluster_time(&self, now: Now) -> Option<ClusterTime> {
@@ -477,8 +491,8 @@ impl<S: StateMachine> Replica<S> {
         self.engine.time_report(now)
     }
 
-    /// Whether log time has followed a reference clock, or been measured, since this process started. Until then the
-    /// voters' first time claim may step it forward.
+    /// Whether log time has been set since this process started. Until then the voters' time may step it forward, and a
+    /// leader refuses commands, for two seconds at most if there is no such time.
     #[must_use]
     pub fn is_log_time_settled(&self) -> bool {
         self.engine.is_log_time_settled()

@@ -9,18 +9,20 @@
 //! ```
 //!
 //! Little-endian. Level 1 has neither the version byte 2 nor the agreement: sessions begin with a 1. Version 3 (from
-//! level 3) adds the stamp bounds after the agreement, version 4 (from level 4) the users, and version 5 the entry
-//! since which senders are verified.
+//! level 3) adds the stamp bounds after the agreement, version 4 (from level 4) the users, version 5 the entry
+//! since which senders are verified, and version 6 (from level 8) the timeline.
 //! Next: `engine::snapshots`, which writes the sections in slices, and `restorer`, which reads them so.
 
 use crate::access::Access;
-use crate::agreement::{Agreement, LEVEL_ACCESS, LEVEL_MAX, LEVEL_MIN, LEVEL_SENDERS, LEVEL_TIME};
+use crate::agreement::{
+    Agreement, LEVEL_ACCESS, LEVEL_MAX, LEVEL_MIN, LEVEL_SENDERS, LEVEL_TIME, LEVEL_TIMELINE,
+};
 use crate::api::Shortage;
 use crate::encoding::encode;
 use crate::ids::LogIndex;
 use crate::limits::Limits;
 use crate::state_machine::{RestoreError, read_value};
-use crate::timekeeping::StampBounds;
+use crate::timekeeping::{StampBounds, Timeline};
 use alloc::vec::Vec;
 
 /// The size of the trailing length field.
@@ -35,6 +37,8 @@ const TIME_VERSION: u8 = 3;
 const ACCESS_VERSION: u8 = 4;
 /// Adds the entry since which senders are verified.
 const SENDERS_VERSION: u8 = 5;
+/// Adds the timeline.
+const TIMELINE_VERSION: u8 = 6;
 
 /// The sections of a snapshot.
 pub(crate) struct Parts<'a> {
@@ -54,6 +58,8 @@ pub(crate) struct Agreed {
     pub(crate) agreement: Option<Agreement>,
     /// Bounds on the distance of stamps from true time.
     pub(crate) stamp_bounds: StampBounds,
+    /// Leaps of log time, and what follows from them.
+    pub(crate) timeline: Timeline,
     /// The users and their rights.
     pub(crate) access: Access,
     /// The entry since which senders are verified.
@@ -95,7 +101,7 @@ pub(crate) fn read_shortage(bytes: &mut &[u8]) -> Result<Option<Shortage>, Resto
 pub(crate) fn read_agreed(bytes: &mut &[u8]) -> Result<Agreed, RestoreError> {
     let mut agreed = Agreed::default();
     let empty = RestoreError::Damaged { what: "its version", at: 0 };
-    if let (&version @ AGREEMENT_VERSION..=SENDERS_VERSION, rest) =
+    if let (&version @ AGREEMENT_VERSION..=TIMELINE_VERSION, rest) =
         bytes.split_first().ok_or(empty)?
     {
         *bytes = rest;
@@ -114,6 +120,9 @@ pub(crate) fn read_agreed(bytes: &mut &[u8]) -> Result<Agreed, RestoreError> {
         if version >= SENDERS_VERSION {
             agreed.verified_since = read_value(bytes, "since when senders are known")?;
         }
+        if version >= TIMELINE_VERSION {
+            agreed.timeline = read_value(bytes, "leaps of log time")?;
+        }
     }
     Ok(agreed)
 }
@@ -121,7 +130,7 @@ pub(crate) fn read_agreed(bytes: &mut &[u8]) -> Result<Agreed, RestoreError> {
 /// Encodes what stands between the state machine and the sessions, in the format of the agreed level.
 pub(crate) fn encode_agreed(
     agreement: &Agreement,
-    bounds: &StampBounds,
+    (bounds, timeline): (&StampBounds, &Timeline),
     access: &Access,
     verified_since: Option<LogIndex>,
 ) -> Vec<u8> {
@@ -130,6 +139,9 @@ pub(crate) fn encode_agreed(
         ..LEVEL_TIME => encode(&(AGREEMENT_VERSION, agreement)),
         LEVEL_TIME..LEVEL_ACCESS => encode(&(TIME_VERSION, agreement, bounds)),
         LEVEL_ACCESS..LEVEL_SENDERS => encode(&(ACCESS_VERSION, agreement, bounds, access)),
-        _ => encode(&(SENDERS_VERSION, agreement, bounds, access, verified_since)),
+        LEVEL_SENDERS..LEVEL_TIMELINE => {
+            encode(&(SENDERS_VERSION, agreement, bounds, access, verified_since))
+        }
+        _ => encode(&(TIMELINE_VERSION, agreement, bounds, access, verified_since, timeline)),
     }
 }

@@ -80,7 +80,8 @@
 //!
 //! # What most machines can leave out
 //!
-//! - *Time*: `advance` and `next_deadline` are for machines in which something expires.
+//! - *Time*: `advance` and `next_deadline` are for machines in which something expires. With `note_timeline` and
+//!   `is_holding_back` a wrong clock destroys nothing.
 //! - *Bodies*: a reply may refer to parts of log entries instead of holding copies. `bodies` lists the parts, and the
 //!   engine reads them and sends them along. `take_body_changes` and `live_entries` list the entries that the store
 //!   must keep for later replies. Implement all three or none.
@@ -105,6 +106,7 @@ use crate::access::{Denied, User};
 use crate::agreement::Agreement;
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Position, Term};
+use crate::timekeeping::Timeline;
 use crate::usage::Usage;
 use crate::work::Work;
 use alloc::vec::Vec;
@@ -169,6 +171,17 @@ pub trait StateMachine {
     /// The log time at which [`advance`](Self::advance) would next change anything. The leader adds
     /// an entry by then even without traffic.
     fn next_deadline(&self) -> Option<Hlc> {
+        None
+    }
+
+    /// Log time is about to leap far, or a hold or offset has changed. Called before that entry's
+    /// [`advance`](Self::advance), and after a [`restore`](Self::restore), so a snapshot need not keep it. A machine
+    /// should put off what cannot be undone while [`Timeline::holds_back`] says so.
+    fn note_timeline(&mut self, timeline: &Timeline) {}
+
+    /// Whether part number `part` of the state has anything from before the leap that a hold protects; `None` past the
+    /// last part. A part should take microseconds. The leader ends a hold that protects nothing.
+    fn is_holding_back(&self, part: usize) -> Option<bool> {
         None
     }
 

@@ -75,7 +75,7 @@ fn pull(
 }
 
 /// Begins and pulls a backup while nothing else happens.
-fn file_of(node: &mut SoleVoter) -> Vec<u8> {
+pub(crate) fn file_of(node: &mut SoleVoter) -> Vec<u8> {
     let meta = begin(node, BACKUP).unwrap();
     pull(node, meta, |_| ())
 }
@@ -101,7 +101,7 @@ fn begin(node: &mut SoleVoter, backup_name: u64) -> Result<SnapshotMeta, BackupA
     panic!("a snapshot is saved within a few turns")
 }
 
-fn reader(mut rest: &[u8]) -> impl FnMut(usize) -> Result<Bytes, Infallible> {
+pub(crate) fn reader(mut rest: &[u8]) -> impl FnMut(usize) -> Result<Bytes, Infallible> {
     move |len| {
         let (bytes, after) = rest.split_at(len.min(rest.len()));
         rest = after;

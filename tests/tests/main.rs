@@ -16,6 +16,7 @@ mod full_disk;
 mod gateway_world;
 mod hlc;
 mod imports;
+mod leaps;
 mod lockstep;
 mod madsim_cluster;
 mod model_check;

@@ -12,6 +12,7 @@ use crate::record::Record;
 use crate::restorer::{Restored, Restorer, Unrestorable};
 use crate::session::Sessions;
 use crate::state_machine::{RestoreError, StateMachine};
+use crate::timekeeping::Timeline;
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -26,6 +27,7 @@ pub struct State {
     queues: Queues,
     sessions: Sessions<Reply>,
     has_users: bool,
+    timeline: Timeline,
 }
 
 impl State {
@@ -37,6 +39,18 @@ impl State {
         let mut reader = StateReader::new(meta);
         bytes.chunks(limits::SNAPSHOT_CHUNK_BYTES_MAX).for_each(|piece| reader.push(piece));
         reader.finish()
+    }
+
+    /// What its stamps are in UTC.
+    #[must_use]
+    pub fn timeline(&self) -> &Timeline {
+        &self.timeline
+    }
+
+    /// The queues with something that time destroys: messages under an age limit, or a limit on being unused.
+    #[must_use]
+    pub fn expiring_queues(&self) -> usize {
+        self.queues.expiring_count()
     }
 
     /// Whether the cluster had users or an access policy configured.
@@ -118,7 +132,7 @@ impl StateReader {
                 let access = agreed.access;
                 let has_users =
                     access.admits_strangers.is_some() || access.users().next().is_some();
-                Ok(State { queues: self.queues, sessions, has_users })
+                Ok(State { queues: self.queues, sessions, has_users, timeline: agreed.timeline })
             }
             Some(Err(Unrestorable::Invalid(error))) => Err(error),
             Some(Err(Unrestorable::Damaged)) | None => {

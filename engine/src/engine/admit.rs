@@ -20,7 +20,7 @@ impl<S: StateMachine> Engine<S> {
         request: Request,
         effects: &mut Effects<S>,
     ) {
-        let outcome = match self.admit(&request) {
+        let outcome = match self.admit(now, &request) {
             Err(rejection) => Err(Response::Rejected(rejection)),
             Ok(()) => match request {
                 Request::Propose(block) => self.propose(now, token, &block),
@@ -56,12 +56,16 @@ impl<S: StateMachine> Engine<S> {
             Ask::Move { node, address } => self.move_member(now, token, *node, address),
             Ask::StateBytesMax(bytes) => self.set_state_bound(now, token, *bytes),
             Ask::Access(change) => self.change_access(now, token, change),
+            Ask::Time(request) => self.change_time(now, token, *request),
         }
     }
 
     /// Checks that this member can serve the request now.
-    fn admit(&self, request: &Request) -> Result<(), Rejection> {
+    fn admit(&self, now: Now, request: &Request) -> Result<(), Rejection> {
         match request {
+            Request::Propose(_) if self.raft.is_leader() && self.awaits_time(now) => {
+                return Err(Rejection::NotLeader { leader: None });
+            }
             Request::Propose(_) | Request::Change(_) => self.check_may_append()?,
             Request::Query(_) | Request::Transfer { .. } => self.check_leads()?,
             Request::Watch { .. } => return self.check_leads().and_then(|()| self.check_watches()),

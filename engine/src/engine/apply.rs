@@ -85,6 +85,7 @@ impl<S: StateMachine> Engine<S> {
             };
             self.turn.applied_bytes += record.bytes().len();
             self.charge_bounded((record.bytes().len() / BYTES_PER_UNIT) as u64);
+            self.apply_to_timeline(&record);
             let progress = Progress { is_advanced: false, blocks: 0, commands: 0, begun: None };
             self.apply_record(record, progress, effects);
         }
@@ -148,7 +149,9 @@ impl<S: StateMachine> Engine<S> {
     /// Ends the sessions and lets the state machine end all else that is due. Returns false if the ration ran out.
     fn advance_to(&mut self, record: &Record) -> bool {
         let (index, hlc) = (record.index(), record.hlc());
-        while let Some(replies) = self.sessions.expire_one(hlc) {
+        let window_millis = self.agreement().settings.dedup_window_millis;
+        let retry_time = self.timeline().retry_time(hlc, window_millis);
+        while let Some(replies) = self.sessions.expire_one(retry_time) {
             self.turn.applying.add(Work::bounded(replies as u64));
             if self.turn.applying.is_spent_twice() {
                 return false;
@@ -202,7 +205,7 @@ impl<S: StateMachine> Engine<S> {
         effects.push(Effect::Event(Event::Applied { index, term, hlc }));
     }
 
-    /// Applies an entry of kind `Space`: a stamp bound, a change to the users, an agreement or a shortage.
+    /// Applies an entry of kind `Space`: a stamp bound, a change to the users or to log time, an agreement or a shortage.
     #[cold]
     fn apply_space(
         &mut self,
@@ -219,7 +222,7 @@ impl<S: StateMachine> Engine<S> {
             self.check_spoken(agreed.level)?;
             self.take_agreement(index, agreed);
             self.answer_agreed(index, effects);
-        } else {
+        } else if !self.answer_time_change(record, effects) {
             effects.push(Effect::Event(self.apply_shortage(payload)?));
         }
         Ok(())

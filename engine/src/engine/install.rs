@@ -253,6 +253,7 @@ impl<S: StateMachine> Engine<S> {
     ) {
         self.sessions = sessions;
         self.take_agreement(index, agreed.agreement_or_own(&self.limits));
+        self.take_timeline(agreed.timeline);
         self.space.shortage = shortage;
         self.stamping.bounds = agreed.stamp_bounds;
         self.restore_access(agreed.access, agreed.verified_since);

@@ -11,7 +11,7 @@
 //! | operators' requests | `change` (members and leader), `agreement` (levels and settings), `backups` |
 //! | a short log | `snapshots`, `install`, `kept_log`, `referenced`, `reclaim`, `relocation` |
 //! | missing entries | `repair`, `repair_server`, `repair_count` |
-//! | clocks, disks and links | `stamping`, `fitness`, `space`, `links` |
+//! | clocks, disks and links | `stamping`, `leaps`, `fitness`, `space`, `links` |
 //! | memory | `memory` |
 
 mod access;
@@ -28,6 +28,7 @@ mod index_set;
 mod install;
 mod io;
 mod kept_log;
+mod leaps;
 mod links;
 mod lookahead;
 mod memory;
@@ -75,6 +76,7 @@ use fetches::{Bodies, Fetches, Purpose};
 use fitness::Fitness;
 use install::Install;
 use io::{Effects, Served, not_leader, respond_all};
+use leaps::Leaps;
 use propose::Proposals;
 use read::ReadQueue;
 use reclaim::Reclaim;
@@ -94,6 +96,7 @@ pub struct Engine<S: StateMachine> {
     clock: Clock,
     time: Timekeeper,
     stamping: Stamping,
+    leaps: Leaps,
     machine: S,
     sessions: Sessions<S::Reply>,
     applied_index: LogIndex,
@@ -202,6 +205,7 @@ impl<S: StateMachine> Engine<S> {
             clock: Clock::recovered(recovered.last_stamp.max(applied_stamp)),
             time: Timekeeper::new(config.node, config.seed),
             stamping: Stamping::default(),
+            leaps: Leaps::default(),
             machine,
             sessions: Sessions::new(&config.limits),
             applied_index: meta.map_or(LogIndex::ZERO, |meta| meta.last.index),
@@ -346,6 +350,7 @@ impl<S: StateMachine> Engine<S> {
             self.append_places(now);
             self.append_space(now);
             self.append_agreement(now);
+            self.append_time_change(now);
             self.seal_batch(now);
             self.append_tick(now);
             self.append_reclaim_tick(now);
@@ -391,7 +396,7 @@ impl<S: StateMachine> Engine<S> {
         if self.failure.is_some() {
             return;
         }
-        self.clock.observe_at(self.newest_stamp(), self.time.steady(now));
+        self.follow_stamps(now);
         let role = (self.raft.role(), self.raft.term(), self.raft.leader());
         if self.told != role || !self.changes.is_settled(&self.raft) {
             self.report_changes(now, effects);
@@ -498,7 +503,7 @@ impl<S: StateMachine> Engine<S> {
         if self.raft.transferring_to().is_some() {
             return None;
         }
-        let due = self.machine.next_deadline()?;
+        let due = self.machine.next_deadline().into_iter().chain(self.idle_tick_due()).min()?;
         // One millisecond more, as a deadline may carry a counter.
         let wait = (due.millis() + 1).saturating_sub(self.log_time(now).as_millis());
         Some(now.monotonic + Micros::from_millis(wait))

@@ -245,8 +245,8 @@ impl<S: StateMachine> Engine<S> {
         self.snapshots.log_sizes.push(base, last, applied_bytes);
         self.snapshots.wanted = None;
         let verified_since = self.verified_senders().since;
-        let agreed =
-            encode_agreed(self.agreement(), &self.stamping.bounds, self.access(), verified_since);
+        let time = (&self.stamping.bounds, self.timeline());
+        let agreed = encode_agreed(self.agreement(), time, self.access(), verified_since);
         let meta = self.raft.describe_snapshot(last, self.applied_stamp);
         self.snapshots.sink.push(SnapshotWrite::Begin(Box::new(meta.clone())));
         self.snapshots.writing = Some(Writing {

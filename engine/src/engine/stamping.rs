@@ -11,7 +11,7 @@ use crate::record::EntryKind;
 use crate::state_machine::StateMachine;
 use crate::time::{Micros, Now};
 use crate::timekeeping::{
-    ClusterTime, Report, StampBound, StampBounds, TimeEffect, TimeMessage, TimeStatus,
+    Claim, ClusterTime, Report, StampBound, StampBounds, TimeEffect, TimeMessage, TimeStatus,
 };
 use alloc::vec::Vec;
 
@@ -106,26 +106,53 @@ impl<S: StateMachine> Engine<S> {
     /// See [`Replica::is_log_time_settled`](crate::replica::Replica::is_log_time_settled).
     #[must_use]
     pub fn is_log_time_settled(&self) -> bool {
-        self.clock.is_settled()
+        if self.time.is_kept() { self.leaps.is_settled } else { self.clock.is_settled() }
     }
 }
 
 impl<S: StateMachine> Engine<S> {
-    fn speaks_of_time(&self) -> bool {
+    pub(super) fn speaks_of_time(&self) -> bool {
         self.agreement().level >= LEVEL_TIME
     }
 
     pub(super) fn keep_time(&mut self, now: Now) {
         let voters = if self.speaks_of_time() { self.raft.membership().incoming() } else { &[] };
         self.time.on_turn(now, voters);
+        self.settle_early(now);
     }
 
     /// The reference that log time follows. Without timekeeping it is the leader's wall clock.
     fn guide(&self, now: Now) -> Guide {
-        match self.time.cluster_time(now) {
-            _ if !self.speaks_of_time() || !self.time.is_kept() => Guide::Wall(now.wall),
-            Some(time) => Guide::Time(time.claim),
-            None => Guide::Pace(now.wall),
+        match (self.time.is_kept(), self.leaps.is_settled) {
+            (true, false) => Guide::Pace(now.wall),
+            (true, true) if self.speaks_of_time() => {
+                self.trusted_time(now).map_or(Guide::Pace(now.wall), Guide::Time)
+            }
+            (true, true) | (false, _) => Guide::Wall(now.wall),
+        }
+    }
+
+    /// How far log time is meant to be ahead of UTC.
+    pub(super) fn offset(&self) -> Micros {
+        Micros(self.leaps.timeline.ahead_millis().saturating_mul(1_000))
+    }
+
+    /// What log time should be now.
+    pub(super) fn trusted_time(&self, now: Now) -> Option<Claim> {
+        let offset = self.offset();
+        let own = || self.clock.log_time(self.time.steady(now), &Guide::Pace(now.wall)) - offset;
+        let Claim { earliest, latest } = self.time.trusted(now, own)?;
+        Some(Claim::between(earliest + offset, latest + offset))
+    }
+
+    /// Takes note of the stamps of other members.
+    #[inline]
+    pub(super) fn follow_stamps(&mut self, now: Now) {
+        let newest = self.newest_stamp();
+        if newest > self.clock.last() {
+            self.leaps.has_observed = true;
+            let guide = self.guide(now);
+            self.clock.follow(newest, self.time.steady(now), &guide);
         }
     }
 
@@ -140,10 +167,12 @@ impl<S: StateMachine> Engine<S> {
 
     /// Before an entry with messages: logs a new stamp bound if the last one no longer fits.
     pub(super) fn append_stamp_bound(&mut self, now: Now) {
+        self.leaps.has_served = true;
         if !self.speaks_of_time() {
             return;
         }
-        let needed = StampBound::needed(self.log_time(now), self.time.cluster_time(now));
+        let utc = self.log_time(now) - self.offset();
+        let needed = StampBound::needed(utc, self.time.cluster_time(now));
         if let Some(bound) = self.stamping.bound_to_log(needed, now.monotonic) {
             self.append_with(now, EntryKind::Space, |payload| bound.write(payload));
             (self.stamping.said, self.stamping.narrower) = (Some(bound), None);
@@ -160,7 +189,6 @@ impl<S: StateMachine> Engine<S> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::timekeeping::Claim;
 
     #[test]
     fn the_first_real_bound_of_a_term_is_said_at_once_and_a_flapping_one_is_not() {

@@ -154,4 +154,9 @@ crate::bounds! {
     SCRUB_DAMAGES_MAX: usize = 1_000, lowest 1;
 
     // ---- Time.
+
+    /// The longest step of log time, in milliseconds, after which nothing is held back.
+    LEAP_MILLIS_MAX: u64 = 15 * 60 * 1_000, lowest 1_000;
+    /// Queues in which one turn of the leader looks for what a hold keeps.
+    QUEUES_SEARCHED_PER_TURN: usize = 1_024, lowest 1;
 }

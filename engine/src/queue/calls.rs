@@ -85,7 +85,7 @@ impl Queues {
     }
 
     pub(super) fn refuse_repeated(&self, key: ScopedKey) -> Result<(), Refusal> {
-        let done = self.calls.done.find(key, self.now);
+        let done = self.calls.done.find(key, self.retry_time());
         done.map_or(Ok(()), |done| Err(Refusal::Repeated { result: done.result }))
     }
 
@@ -104,7 +104,7 @@ impl Queues {
             | Outcome::Leases(_) => unreachable!("no such call is remembered"),
         };
         let end = (self.now.after_millis(self.dedup.window_millis()), position);
-        self.calls.done.displace(key, self.now);
+        self.calls.done.displace(key, self.retry_time());
         self.calls.done.insert(CallRecord { key, end, result });
     }
 

@@ -15,6 +15,7 @@ use super::protocol::operation::QueueSettings;
 use super::protocol::outcome::{Outcome, Refusal};
 use crate::hlc::Hlc;
 use crate::limits::bounds::ENDINGS_PER_ENTRY_MAX;
+use crate::timekeeping::Timeline;
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -86,8 +87,9 @@ impl Catalog {
 
     /// When the next unused queue ends, or the next redrive goes on.
     #[inline]
-    pub(super) fn next_deadline(&self) -> Option<Hlc> {
-        self.endings.first().into_iter().chain(self.redrives.first()).map(|timer| timer.0).min()
+    pub(super) fn next_deadline(&self, timeline: &Timeline) -> Option<Hlc> {
+        let ending = self.endings.first().filter(|timer| !timeline.holds_back(timer.0));
+        ending.into_iter().chain(self.redrives.first()).map(|timer| timer.0).min()
     }
 }
 
@@ -279,15 +281,19 @@ impl Queues {
     /// Deletes the queues that have been unused for their time, and are empty and not needed.
     pub(super) fn end_unused(&mut self) {
         let mut count = 0;
-        while let Some(&(_, _, line)) = self.catalog.endings.first().filter(|it| it.0 <= self.now)
+        while let Some(&(due, _, line)) = self.catalog.endings.first().filter(|it| it.0 <= self.now)
+            && !self.timeline.holds_back(due)
             && !ENDINGS_PER_ENTRY_MAX.is_reached_by(count)
         {
             self.messages.work.charge_rationed(1, u64::from(count < ENDINGS_PER_ENTRY_MAX.get()));
             count += 1;
-            if self.is_empty(line) && !(self.has_calls && self.is_needed(line)) {
+            let millis = self.lines[line as usize].life.unused_millis_max().unwrap_or(0);
+            let earliest = self.timeline.ages_from().after_millis(millis);
+            if self.timeline.ages_from() != Hlc::ZERO && earliest > self.now {
+                self.change_life(line, |life| life.ends_at = Some(earliest));
+            } else if self.is_empty(line) && !(self.has_calls && self.is_needed(line)) {
                 self.delete_queue(line);
             } else {
-                let millis = self.lines[line as usize].life.unused_millis_max().unwrap_or(0);
                 let ends_at = self.now.after_millis(millis.max(LOOK_AGAIN_MILLIS_MIN));
                 self.change_life(line, |life| life.ends_at = Some(ends_at));
             }

@@ -41,6 +41,7 @@ use crate::state_machine::{
     BodyChanges, BodyRef, CommandContext, RestoreError, RestoreProgress, StateMachine, Watched,
     read_value,
 };
+use crate::timekeeping::Timeline;
 use crate::usage::Usage;
 use crate::work::Work;
 use alloc::boxed::Box;
@@ -81,6 +82,8 @@ pub struct Queues {
     pub(super) turn_last: u64,
     /// The stamp of the entry that is being applied.
     pub(super) now: Hlc,
+    /// Replicated by the engine, so no part of a snapshot or digest.
+    pub(super) timeline: Timeline,
     /// The index of that entry.
     pub(super) index: LogIndex,
     pub(super) excess: Excess,
@@ -136,6 +139,7 @@ impl Queues {
             purged_so_far: 0,
             turn_last: 0,
             now: Hlc::ZERO,
+            timeline: Timeline::default(),
             index: LogIndex::ZERO,
             lines_by_name: BTreeMap::new(),
             excess: Excess::new(),
@@ -360,12 +364,11 @@ impl StateMachine for Queues {
         let mut expiries = 0;
         while !EXPIRIES_PER_ADVANCE_MAX.is_reached_by(expiries) {
             let Some(hold) = self.leases.take_due(log_time) else { break };
-            self.lapse(hold);
-            self.end_delivery(log_time, hold.slot);
+            self.expire(hold);
             expiries += 1;
         }
         self.messages.work.allow(expiries.min(EXPIRIES_PER_ADVANCE_MAX.get()) as u64);
-        if self.catalog.next_deadline().is_some_and(|at| at <= log_time) {
+        if self.catalog.next_deadline(&self.timeline).is_some_and(|at| at <= log_time) {
             self.continue_redrive();
             self.end_unused();
         }
@@ -374,12 +377,20 @@ impl StateMachine for Queues {
         self.forget_keys();
         self.weigh_marked();
         self.free_tombstones();
-        self.calls.done.forget_ended(log_time, &self.messages.work, drop);
+        self.calls.done.forget_ended(self.retry_time(), &self.messages.work, drop);
         self.calls.receives.forget_ended(log_time, &self.messages.work, drop);
-        let budget = self.dedup.forget_budget(log_time, self.gone());
+        let budget = self.dedup.forget_budget(self.retry_time(), self.gone());
         if budget > 0 {
-            self.forget_due(log_time, budget);
+            self.forget_due(self.retry_time(), budget);
         }
+    }
+
+    fn note_timeline(&mut self, timeline: &Timeline) {
+        self.timeline = *timeline;
+    }
+
+    fn is_holding_back(&self, part: usize) -> Option<bool> {
+        self.search_held_back(part)
     }
 
     fn agree(&mut self, index: LogIndex, agreement: &Agreement) {
@@ -398,11 +409,15 @@ impl StateMachine for Queues {
     /// next entry continues. Ids, keys and calls get entries of their own only if there are many.
     fn next_deadline(&self) -> Option<Hlc> {
         let (hold, excess) = (self.leases.next_deadline(), self.excess.next_deadline());
-        let [done, receives] = [self.calls.done.deadline(), self.calls.receives.deadline()];
-        let forgetting =
-            [self.dedup.deadline(&self.messages), self.keys_deadline(), done, receives];
+        let excess = excess.filter(|at| !self.timeline.holds_back(*at));
+        let [ids, done] = [self.dedup.deadline(&self.messages), self.calls.done.deadline()]
+            .map(|at| Some(self.timeline.retry_deadline(at?, self.dedup.window_millis())));
+        let forgetting = [ids, self.keys_deadline(), done, self.calls.receives.deadline()];
         let forgetting = forgetting.into_iter().flatten().min().filter(|_| self.has_calls);
-        [hold, excess, self.catalog.next_deadline(), forgetting].into_iter().flatten().min()
+        [hold, excess, self.catalog.next_deadline(&self.timeline), forgetting]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     fn query(&self, query: &[u8]) -> Reply {

@@ -43,6 +43,7 @@ mod groups;
 mod id_expiry;
 mod invariants;
 mod keys;
+mod leaps;
 mod leases;
 mod life;
 mod line;

@@ -122,6 +122,7 @@ impl Queues {
         line.push(&mut self.messages, number, room, len);
         self.messages[number].count_attempt();
         let earliest = Hlc::from_millis(now.millis().saturating_sub(window));
+        let sent_at = sent_at.after_millis(self.timeline.ahead_millis());
         let until = sent_at.clamp(earliest, now).after_millis(window);
         self.delay(number, until);
     }

@@ -103,6 +103,9 @@ impl Queues {
             true if line.life.is_paused() => return None,
             true => line.longest_waiting(&self.messages)?.0.max(line.history.resumed),
         };
+        // The place of the queue's first message orders equal times, and never falls.
+        let kept = (self.timeline.ages_from(), self.messages.place(line.first()?));
+        let (since, place) = if since < kept.0 { kept } else { (since, place) };
         Some((since.after_millis(max_age_millis), place))
     }
 
@@ -155,6 +158,7 @@ impl Queues {
         while self.excess.budget > 0
             && let Some(&(known, line)) = self.excess.due.first()
             && known.0 <= now
+            && !self.timeline.holds_back(known.0)
         {
             let due = self.due(line);
             assert!(due.is_none_or(|due| due >= known), "nothing is due unnoticed");

@@ -2,7 +2,7 @@
 //!
 //! Owns the exchange of claims between members, the requests to time servers, and cluster time. Order, elections and
 //! exactly-once depend on none of it. Sets no clock. Next: `time_claim` for the intervals, `bounds` for how the log
-//! records them, `hlc` for the stamps, and docs/time.md for an overview.
+//! records them, `trust` and `timeline` for leaps, `hlc` for the stamps, and docs/time.md for an overview.
 
 mod bounds;
 mod drift;
@@ -10,11 +10,17 @@ mod ntp;
 mod servers;
 mod source;
 mod status;
+mod timeline;
+mod trust;
 
 pub use crate::time_claim::{Claim, Rate, agree};
 pub use bounds::{StampBound, StampBounds};
 pub use ntp::PACKET_BYTES;
-pub use status::{MemberTime, TimeStatus};
+pub use servers::ServerFault;
+pub(crate) use status::ahead;
+pub use status::{MemberTime, TimeStatus, TimelineStatus};
+pub use timeline::{Leap, TimeChange, TimeRequest, Timeline};
+pub(crate) use trust::{TOLERANCE, is_exact};
 
 use crate::ids::NodeId;
 use crate::time::{Micros, Now};
@@ -33,6 +39,8 @@ pub const DRIFT_PPM: u32 = 200;
 const ASK_EVERY: Micros = Micros::from_secs(1);
 /// The first retry delay for a member that has not answered yet; it doubles each time.
 const ASK_AGAIN_AFTER: Micros = Micros::from_millis(50);
+/// The longest retry delay while commands wait for the time.
+const ASK_AGAIN_MAX: Micros = Micros::from_millis(400);
 /// A member's claims expire after this time.
 const MEMBER_AGE_MAX: Micros = Micros::from_secs(10);
 /// Cluster time is recomputed at this interval, and aged in between.
@@ -137,6 +145,10 @@ pub(crate) struct Timekeeper {
     drift: Drift,
     /// The cluster's time, and when it was made, on the steady clock.
     agreed: (Micros, Option<ClusterTime>),
+    /// What the wall clocks said then, if they all contradicted the only time server.
+    dissent: Option<Claim>,
+    /// The first turn, on the monotonic clock.
+    started_at: Option<Micros>,
     /// Whether `agreed` must be recomputed because its inputs changed.
     is_stale: bool,
     rng: Xoshiro256PlusPlus,
@@ -153,6 +165,8 @@ impl Timekeeper {
             servers: Servers::default(),
             drift: Drift::default(),
             agreed: (Micros::ZERO, None),
+            dissent: None,
+            started_at: None,
             is_stale: true,
             // Not the stream that elections draw from.
             rng: Xoshiro256PlusPlus::seed_from_u64(seed ^ 0x7469_6d65),
@@ -215,6 +229,7 @@ impl Timekeeper {
             return;
         }
         let steady = self.steady(now);
+        self.started_at.get_or_insert(now.monotonic);
         if self.voters != voters {
             self.voters = voters.to_vec();
             // A former voter is no longer polled, so its deadline would stay due for ever.
@@ -223,6 +238,7 @@ impl Timekeeper {
         }
         if self.is_stale || steady.since(self.agreed.0) >= AGREE_EVERY {
             self.agreed = (steady, self.agree(now, voters));
+            self.dissent = self.agreed.1.and_then(|time| self.find_dissent(now, voters, &time));
             self.is_stale = false;
         }
         self.servers.ask(now.monotonic, steady, &mut self.rng, &mut self.effects);
@@ -237,6 +253,18 @@ impl Timekeeper {
             member.ask_at = now.monotonic + member.pause;
             self.effects.push(TimeEffect::Send { to, message: TimeMessage::Question { id } });
         }
+    }
+
+    /// Asks the voters again soon, because commands wait for the time. An open question keeps its time to be answered.
+    pub(crate) fn hurry(&mut self, now: Now) {
+        for member in self.members.values_mut() {
+            let pause = if member.asked.is_some() { ASK_AGAIN_MAX } else { ASK_AGAIN_AFTER };
+            member.ask_at = member.ask_at.min(now.monotonic + pause);
+        }
+    }
+
+    pub(crate) fn server_faults(&self) -> Vec<Option<ServerFault>> {
+        self.servers.faults()
     }
 
     /// When [`on_turn`](Self::on_turn) is next due, on the monotonic clock.
@@ -282,7 +310,8 @@ impl Timekeeper {
     /// Handles a packet from a time server's address.
     pub(crate) fn on_server(&mut self, now: Now, server: usize, packet: &[u8]) {
         let (steady, rate) = (self.steady(now), self.rate());
-        if self.servers.on_packet(server, packet, steady, now.wall, &rate) {
+        let wall = self.servers.widen_near_leap(Claim::around(now.wall, now.wall_error));
+        if self.servers.on_packet(server, packet, steady, &wall, &rate) {
             // Measured across a leap second, the clock would seem to be slow.
             self.drift.forget();
         }

@@ -31,8 +31,8 @@ pub(super) fn question(nonce: u64) -> [u8; PACKET_BYTES] {
 /// A server's reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Answer {
-    /// The time, and whether a leap second ends this month.
-    Time { claim: Claim, has_leap: bool },
+    /// The time, and whether a leap second ends this month. `is_local` if the server follows only its own clock.
+    Time { claim: Claim, has_leap: bool, is_local: bool },
     /// A refusal, with its code (RFC 5905, section 7.4).
     Refusal([u8; 4]),
     /// The server is unsynchronised, or its timestamps are implausible.
@@ -67,7 +67,13 @@ pub(super) fn read(
         Micros(short_at(packet, 4).div_ceil(2) + short_at(packet, 8) + precision(packet[3]));
     // Each of the two timestamps was truncated to whole microseconds.
     let latest = sent + error + Micros(2) + (most - held);
-    Some(Answer::Time { claim: Claim::between(sent - error, latest), has_leap: leap != 0 })
+    // The reference ids of the local clock drivers of ntpd and chronyd.
+    let is_local = matches!(&packet[12..16], [127, 127, 1, _] | b"LOCL");
+    Some(Answer::Time {
+        claim: Claim::between(sent - error, latest),
+        has_leap: leap != 0,
+        is_local,
+    })
 }
 
 /// Reads a timestamp as microseconds since 1970. NTP seconds count from 1900 modulo 2^32, so this picks the era nearest
@@ -141,7 +147,8 @@ pub(super) mod tests {
     #[test]
     fn an_answer_is_as_good_as_its_way_was_short() {
         let sent = WALL + Micros::from_millis(500);
-        let Some(Answer::Time { claim, has_leap: false }) = read_after(&answer(NONCE, sent), 30)
+        let Some(Answer::Time { claim, has_leap: false, .. }) =
+            read_after(&answer(NONCE, sent), 30)
         else {
             panic!("it tells the time")
         };

@@ -10,6 +10,7 @@ use crate::hlc::month_end;
 use crate::time::Micros;
 use crate::time_claim::{Claim, Rate, agree};
 use alloc::vec::Vec;
+use bincode::{Decode, Encode};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, RngExt};
 
@@ -22,6 +23,21 @@ const ANSWER_MAX: Micros = Micros::from_secs(5);
 /// Extra error around a leap second: a clock may or may not have applied it, and earlier claims are a second off.
 const LEAP_MARGIN: Micros = Micros::from_secs(1);
 const LEAP_BEFORE: Micros = Micros::from_secs(60);
+
+/// Why a time server that answers is of no use.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode, thiserror::Error)]
+#[non_exhaustive]
+pub enum ServerFault {
+    /// It has answered `DENY` or `RSTR`.
+    #[error("denies access, and is not asked again before a restart")]
+    Denied,
+    /// It says that it does not know the time, or its answer is implausible.
+    #[error("is not synchronised")]
+    Unsynchronised,
+    /// It serves its own clock, which contradicts the wall clock here.
+    #[error("serves its own undisciplined clock, which the node's clock contradicts")]
+    Undisciplined,
+}
 
 #[derive(Clone, Debug)]
 struct Server {
@@ -36,6 +52,7 @@ struct Server {
     unanswered: u32,
     /// The time of an announced leap second; cleared by the first reply after it.
     leap_at: Option<Micros>,
+    fault: Option<ServerFault>,
 }
 
 impl Server {
@@ -84,6 +101,7 @@ impl Servers {
             asked: None,
             unanswered: 0,
             leap_at: None,
+            fault: None,
         };
         Self { servers: intervals.into_iter().map(server).collect() }
     }
@@ -94,6 +112,15 @@ impl Servers {
 
     pub(super) fn answering(&self) -> usize {
         self.servers.iter().filter(|server| server.is_answering()).count()
+    }
+
+    pub(super) fn faults(&self) -> Vec<Option<ServerFault>> {
+        self.servers.iter().map(|server| server.fault).collect()
+    }
+
+    /// Whether any server has not yet shown that it is of no use.
+    pub(super) fn may_answer(&self) -> bool {
+        self.servers.iter().any(|server| server.fault.is_none())
     }
 
     pub(super) fn next_deadline(&self) -> Option<Micros> {
@@ -133,7 +160,7 @@ impl Servers {
         number: usize,
         packet: &[u8],
         steady: Micros,
-        wall: Micros,
+        wall: &Claim,
         rate: &Rate,
     ) -> bool {
         let Some(server) = self.servers.get_mut(number) else { return false };
@@ -142,10 +169,18 @@ impl Servers {
         if after > ANSWER_MAX {
             return false;
         }
-        let Some(answer) = ntp::read(packet, nonce, after, wall, rate) else { return false };
+        let Some(answer) = ntp::read(packet, nonce, after, wall.middle(), rate) else {
+            return false;
+        };
         server.asked = None;
         match answer {
-            Answer::Time { claim, has_leap } => {
+            // Such a server is one more wall clock, and knows no better than this one.
+            Answer::Time { claim, is_local: true, .. } if claim.meet(wall).is_none() => {
+                (server.unanswered, server.fault) = (1, Some(ServerFault::Undisciplined));
+                server.source.forget();
+            }
+            Answer::Time { claim, has_leap, .. } => {
+                server.fault = None;
                 (server.unanswered, server.pause) = (0, server.interval);
                 let has_leapt = server.leap(&claim);
                 server.source.record(steady, claim, true, rate);
@@ -156,7 +191,8 @@ impl Servers {
                 return has_leapt;
             }
             Answer::Refusal(code) if [*b"DENY", *b"RSTR"].contains(&code) => {
-                server.ask_at = None;
+                (server.ask_at, server.fault) = (None, Some(ServerFault::Denied));
+                server.unanswered = server.unanswered.max(1);
                 server.source.forget();
             }
             Answer::Refusal(code) if code == *b"RATE" => {
@@ -165,7 +201,10 @@ impl Servers {
                 server.ask_at = server.ask_at.map(|at| at + server.interval);
             }
             // The server is reachable and may have the time at the next poll, so do not back off.
-            Answer::Refusal(_) | Answer::Unset => server.unanswered = server.unanswered.max(1),
+            Answer::Refusal(_) | Answer::Unset => {
+                server.unanswered = server.unanswered.max(1);
+                server.fault = Some(ServerFault::Unsynchronised);
+            }
         }
         false
     }
@@ -244,7 +283,8 @@ mod tests {
 
         fn say(&mut self, server: usize, packet: &[u8]) -> bool {
             self.now = self.now + Micros(20_000);
-            self.servers.on_packet(server, packet, self.now, NEW_YEARS_EVE, &RATE)
+            let wall = Claim::around(NEW_YEARS_EVE, Micros::from_millis(250));
+            self.servers.on_packet(server, packet, self.now, &wall, &RATE)
         }
     }
 
@@ -276,6 +316,20 @@ mod tests {
         assert!(asked.servers.next_deadline().is_some(), "anybody could have sent that");
         asked.say(0, &refusal(nonce, b"DENY"));
         assert_eq!(asked.servers.next_deadline(), None);
+        assert_eq!(asked.servers.faults(), [Some(ServerFault::Denied)]);
+    }
+
+    #[test]
+    fn a_server_of_its_own_clock_is_believed_only_if_the_wall_clock_agrees() {
+        let mut asked = Asked::new(&[64]);
+        for (ahead, fault) in [(0, None), (60, Some(ServerFault::Undisciplined)), (0, None)] {
+            let mut packet = answer(asked.ask()[0].1, NEW_YEARS_EVE + Micros::from_secs(ahead));
+            packet[12..16].copy_from_slice(&[127, 127, 1, 1]);
+            asked.say(0, &packet);
+            assert_eq!(asked.servers.faults(), [fault]);
+            assert_eq!(asked.servers.claim(asked.now, &RATE).is_some(), fault.is_none());
+            asked.wait();
+        }
     }
 
     #[test]

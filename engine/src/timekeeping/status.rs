@@ -1,7 +1,7 @@
 //! A member's view of all clocks, for operators.
 
 use super::bounds::{StampBound, StampBounds};
-use super::{Claim, ClusterTime, Report, Timekeeper};
+use super::{Claim, ClusterTime, Report, ServerFault, Timekeeper, Timeline};
 use crate::ids::NodeId;
 use crate::time::{Micros, Now};
 use alloc::vec::Vec;
@@ -37,6 +37,21 @@ pub struct TimeStatus {
     pub members: Vec<MemberTime>,
 }
 
+/// A member's view of log time and of its own time servers.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Encode, Decode)]
+#[non_exhaustive]
+pub struct TimelineStatus {
+    /// Leaps, the hold and the offset, as far as the member has applied them.
+    pub timeline: Timeline,
+    /// How far log time, less its offset, is ahead of the cluster's time, microseconds: behind if negative, and 0 if it
+    /// is within a second of what may be right. Only from a leader that knows the time.
+    pub log_ahead_micros: Option<i64>,
+    /// If all wall clocks contradict the only time server: how far it is ahead of them, microseconds.
+    pub lone_server_ahead_micros: Option<i64>,
+    /// Why each of the member's time servers is of no use, in the order of its settings.
+    pub server_faults: Vec<Option<ServerFault>>,
+}
+
 impl Timekeeper {
     pub(crate) fn member_times(&self, now: Now, voters: &[NodeId]) -> Vec<MemberTime> {
         let cluster = self.cluster_time(now).map(|time| time.claim);
@@ -56,7 +71,7 @@ impl Timekeeper {
     }
 
     /// A member's latest report, with its claim and its wall clock aged to `now`.
-    fn last_report(&self, now: Now, node: NodeId) -> Option<(Report, [Claim; 2])> {
+    pub(super) fn last_report(&self, now: Now, node: NodeId) -> Option<(Report, [Claim; 2])> {
         if node == self.node {
             let report = self.report(now);
             return Some((report, [report.claim, report.wall]));
@@ -73,7 +88,7 @@ impl Timekeeper {
 }
 
 /// How far the middle of a claim is ahead of another's.
-fn ahead(one: &Claim, other: &Claim) -> i64 {
+pub(crate) fn ahead(one: &Claim, other: &Claim) -> i64 {
     let [one, other]: [Micros; 2] = [one.middle(), other.middle()];
     one.0.cast_signed().saturating_sub(other.0.cast_signed())
 }

@@ -13,7 +13,7 @@ use crate::api::{Ask, AskError};
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, Position};
 use crate::raft::TimeoutStatus;
-use crate::timekeeping::{ClusterTime, TimeStatus};
+use crate::timekeeping::{ClusterTime, TimeStatus, TimelineStatus};
 use crate::usage::Usage;
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -39,6 +39,8 @@ pub const PROTOCOL_UNWATCH: u16 = 8;
 pub const PROTOCOL_TIMEOUT: u16 = 8;
 /// The first protocol with requests about pools and the bound on the state.
 pub const PROTOCOL_USAGE: u16 = 8;
+/// The first protocol with requests about leaps of log time.
+pub const PROTOCOL_TIMELINE: u16 = 8;
 
 const QUESTION: u8 = 2;
 const ANSWER: u8 = 4;
@@ -83,6 +85,8 @@ pub enum Question {
     Timeout,
     /// Each pool against its bound. For the leader. Since protocol [`PROTOCOL_USAGE`].
     Usage,
+    /// Leaps of log time, and the node's time servers. For any node. Since protocol [`PROTOCOL_TIMELINE`].
+    Timeline,
 }
 
 impl Question {
@@ -96,6 +100,7 @@ impl Question {
             | Self::Security
             | Self::Authority => PROTOCOL_ACCESS,
             Self::Usage | Self::Ask(Ask::StateBytesMax(_)) => PROTOCOL_USAGE,
+            Self::Timeline | Self::Ask(Ask::Time(_)) => PROTOCOL_TIMELINE,
             Self::Agreement | Self::Ask(_) => PROTOCOL,
             Self::Holders(_) | Self::Http => PROTOCOL_CONSOLE,
             Self::Now | Self::Time => PROTOCOL_TIME,
@@ -141,6 +146,8 @@ pub enum Told {
     Timeout(TimeoutStatus),
     /// Each pool against its bound.
     Usage(Box<Usage>),
+    /// The node's view of log time.
+    Timeline(Box<TimelineStatus>),
 }
 
 /// The client that a receive was answered to.

@@ -9,7 +9,9 @@ use crate::lifecycle::Lifecycle;
 use crate::pool::Charge;
 use client::{CallError, Client, QueueError, Rejected, Withdrawal};
 use engine::agreement::LEVEL_CALLS;
+use engine::hlc::Hlc;
 use engine::queue::Message;
+use engine::timekeeping::Timeline;
 use std::cell::Cell;
 use std::ops::Deref;
 use std::rc::Rc;
@@ -25,6 +27,7 @@ pub(crate) struct Resources {
     pub(crate) lifecycle: Lifecycle,
     /// The cluster's level, as far as the node has applied it.
     pub(crate) level: watch::Receiver<u16>,
+    pub(crate) timeline: watch::Receiver<Timeline>,
     /// Work that outlives its request holds a receiver, and a stop waits until none is left.
     pub(crate) background: watch::Sender<()>,
 }
@@ -59,6 +62,11 @@ impl Caller {
     /// Whether the cluster can tell late and repeated calls. Until all members are upgraded, calls go without that.
     pub(crate) fn has_calls(&self) -> bool {
         *self.resources.level.borrow() >= LEVEL_CALLS
+    }
+
+    /// A stamp or deadline in milliseconds since 1970, UTC.
+    pub(crate) fn utc_millis(&self, stamp: Hlc) -> u64 {
+        self.resources.timeline.borrow().utc(stamp).millis()
     }
 
     /// Describes a queue linearizably, and caches the result.

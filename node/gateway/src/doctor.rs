@@ -7,13 +7,14 @@ use client::{CallError, Client, Members, Node, OperateError};
 use engine::agreement::AgreementStatus;
 use engine::ids::NodeId;
 use engine::raft::TimeoutStatus;
-use engine::timekeeping::TimeStatus;
+use engine::timekeeping::{TimeStatus, TimelineStatus};
 use engine::usage::{Full, Pool, PoolUse, Usage};
 use engine::wire::access::SecurityStatus;
 use engine::wire::client::NodeStatus;
 use serde::{Deserialize, Serialize};
 use server::quantities::Span;
 use server::shell::quoted;
+use server::time_findings::{self, Trouble};
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::time::Duration;
@@ -74,6 +75,8 @@ pub(crate) struct Examined {
     security: Result<SecurityStatus, OperateError>,
     /// `None` also from a node that is too old to tell.
     timeout: Option<TimeoutStatus>,
+    /// `None` from an older build.
+    timeline: Option<TimelineStatus>,
     /// Whether other machines can reach its address.
     is_exposed: bool,
 }
@@ -95,11 +98,12 @@ impl Examination {
         for Node { node, address, .. } in client.nodes().nodes {
             let client = client.clone();
             asked.push(tokio::spawn(async move {
-                let (status, security, url, timeout) = tokio::join!(
+                let (status, security, url, timeout, timeline) = tokio::join!(
                     client.status(node),
                     client.security(node),
                     client.http_url(node),
-                    client.timeout_status(node)
+                    client.timeout_status(node),
+                    client.timeline(Some(node))
                 );
                 let is_exposed = is_reached_by_others(&address).await;
                 Examined {
@@ -109,6 +113,7 @@ impl Examination {
                     console: url.ok().flatten(),
                     security,
                     timeout: timeout.ok(),
+                    timeline: timeline.ok(),
                     is_exposed,
                 }
             }));
@@ -147,7 +152,13 @@ impl Examination {
         found.extend(of_security(&security, exposed_at, now_millis / 1_000));
         found.extend(self.nodes.iter().filter_map(|it| of_timeout(it.node, it.timeout.as_ref()?)));
         found.extend(self.members.iter().flat_map(of_members));
-        found.extend(self.time.iter().flat_map(of_time));
+        let timelines = self.nodes.iter().filter_map(|it| Some((it.node, it.timeline.as_ref()?)));
+        let timelines = Vec::from_iter(timelines);
+        found.extend(of_timelines(&timelines));
+        // In a dispute nobody knows whose clock is wrong.
+        if timelines.iter().all(|(_, it)| it.lone_server_ahead_micros.is_none()) {
+            found.extend(self.time.iter().flat_map(of_time));
+        }
         found.extend(self.agreement.iter().flat_map(of_builds));
         found.extend(self.usage.iter().flat_map(of_usage));
         found
@@ -276,6 +287,21 @@ fn of_time(time: &TimeStatus) -> Vec<Finding> {
     if time.cluster.is_none() {
         let what = "the nodes contradict each other about the time".to_owned();
         found.push(Soon.mend(what, "`posthaste time` shows who says what"));
+    }
+    found
+}
+
+fn of_timelines(nodes: &[(NodeId, &TimelineStatus)]) -> Vec<Finding> {
+    let rules: [fn(&TimelineStatus) -> Option<Trouble>; 3] =
+        [time_findings::hold, time_findings::wrong_log_time, time_findings::dispute];
+    let of_all = rules.into_iter().filter_map(|rule| nodes.iter().find_map(|(_, it)| rule(it)));
+    let mut found = Vec::from_iter(of_all.map(|it| Soon.mend(it.what, it.remedy)));
+    for (node, status) in nodes {
+        for (number, fault) in (1..).zip(&status.server_faults) {
+            let name = format!("number {number} of node {node}");
+            let trouble = fault.map(|fault| time_findings::server(&name, fault));
+            found.extend(trouble.map(|it| Soon.mend(it.what, it.remedy)));
+        }
     }
     found
 }

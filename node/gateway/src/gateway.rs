@@ -81,6 +81,7 @@ impl Gateway {
             budget: Budget::new(config.memory_bytes),
             lifecycle: config.lifecycle.clone(),
             level: node.level.clone(),
+            timeline: node.timeline.clone(),
             background: watch::Sender::default(),
         };
         let gateway = Rc::new(Self {

@@ -9,6 +9,7 @@ use engine::raft::{Body, Message};
 use engine::replica::{Effect, Event, Input, Replica};
 use engine::storage::disk::{DiskOp, Lane};
 use engine::time::{Micros, Now};
+use engine::timekeeping::Timeline;
 use server::Observer;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -25,6 +26,7 @@ pub(crate) struct NodeView {
     /// The users, as far as the node has applied them.
     pub(crate) access: watch::Receiver<Access>,
     pub(crate) level: watch::Receiver<u16>,
+    pub(crate) timeline: watch::Receiver<Timeline>,
     /// A moment and the cluster's time then, if the node knows that.
     clock: watch::Receiver<Option<(Instant, u64)>>,
     facts: Arc<Facts>,
@@ -47,6 +49,7 @@ struct Facts {
 struct Publisher {
     access: watch::Sender<Access>,
     level: watch::Sender<u16>,
+    timeline: watch::Sender<Timeline>,
     clock: watch::Sender<Option<(Instant, u64)>>,
     clock_due: Micros,
     facts: Arc<Facts>,
@@ -56,11 +59,13 @@ struct Publisher {
 /// A view, and the observer that feeds it.
 pub(crate) fn open() -> (NodeView, Box<dyn Observer>) {
     let (inspections, pending) = mpsc::channel(bounds::INSPECTIONS_MAX.get());
-    let (access, level, clock, clock_due, facts) = Default::default();
-    let publisher = Publisher { access, level, clock, clock_due, facts, inspections: pending };
+    let (access, level, timeline, clock, clock_due, facts) = Default::default();
+    let publisher =
+        Publisher { access, level, timeline, clock, clock_due, facts, inspections: pending };
     let view = NodeView {
         access: publisher.access.subscribe(),
         level: publisher.level.subscribe(),
+        timeline: publisher.timeline.subscribe(),
         clock: publisher.clock.subscribe(),
         facts: publisher.facts.clone(),
         inspections,
@@ -156,6 +161,9 @@ impl Observer for Publisher {
         }
         if *self.level.borrow() != replica.agreement().level {
             self.level.send_replace(replica.agreement().level);
+        }
+        if *self.timeline.borrow() != *replica.timeline() {
+            self.timeline.send_replace(*replica.timeline());
         }
         if now.monotonic >= self.clock_due {
             self.clock_due = now.monotonic + CLOCK_INTERVAL;

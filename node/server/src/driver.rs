@@ -55,7 +55,7 @@ use engine::ids::{ClusterId, LogIndex, NodeId};
 use engine::limits;
 use engine::limits::bounds::network as bounds;
 use engine::queue::Queues;
-use engine::raft::{Body, Membership, Message};
+use engine::raft::Membership;
 use engine::replica::{Effect, Event, Input, Replica};
 use engine::state_machine::StateMachine;
 use engine::storage::Identity;
@@ -70,6 +70,7 @@ use opener::{Cancellation, open_unless_stopped};
 use std::pin::pin;
 use std::sync::Arc;
 use stop::Stopping;
+use time::LoggedTime;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
@@ -272,10 +273,8 @@ struct Driver<D, C, S: Service> {
     logged_agreement: LoggedAgreement,
     admission: Admission,
     time_servers: TimeServers,
-    is_wall_wrong: bool,
-    /// Until when a restarted node waits for the time.
-    awaits_time_until: Option<Micros>,
     logged_timeout: LoggedTimeout,
+    logged_time: LoggedTime,
     holders: Holders,
     memory: MemoryWatch,
     http_url: Option<String>,
@@ -350,9 +349,8 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             logged_agreement: LoggedAgreement::new(ReplicatedSettings::of(&config.limits)),
             admission: Admission::default(),
             time_servers: TimeServers::default(),
-            is_wall_wrong: false,
-            awaits_time_until: None,
             logged_timeout: LoggedTimeout::new(config.election_timeout),
+            logged_time: LoggedTime::default(),
             holders: Holders::default(),
             memory: MemoryWatch::default(),
             http_url: None,
@@ -418,9 +416,6 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         self.service.on_effect(self.now, &effect);
         match effect {
             Effect::Disk(job) => self.disk.submit(job),
-            // Like a lost message; the next timeout asks again.
-            Effect::Send { message: Message { body: Body::PreVoteRequest { .. }, .. }, .. }
-                if self.awaits_time() => {}
             Effect::Send { to, message } => self.peers.send(self.now.monotonic, to, &message),
             Effect::Respond { token, response } => {
                 if !self.is_handover(token, &response) && !self.is_about_users(token, &response) {
@@ -582,9 +577,9 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         let is_leader = self.replica.raft().is_leader();
         let misplaced = self.peers.watch_places(self.now.monotonic, is_leader);
         self.replica.note_places(misplaced);
-        self.watch_wall_clock();
         self.watch_timeout();
         self.watch_memory();
+        self.watch_time();
         let view = self.peers.view(self.now.monotonic, &self.replica.status());
         self.service.on_view(&view);
         let is_mute = |leader| leader != self.node && !self.peers.is_connected(leader);

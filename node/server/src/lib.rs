@@ -52,6 +52,8 @@ pub mod security;
 mod service;
 pub mod shell;
 pub mod task;
+#[doc(hidden)]
+pub mod time_findings;
 pub mod time_servers;
 mod window;
 

@@ -43,6 +43,8 @@ pub use pages::write_pages;
 #[doc(hidden)]
 pub use server::escape;
 pub use server::shell::quoted;
+#[doc(hidden)]
+pub use server::time_findings;
 
 /// Posthaste's server: a replicated message system that stores each message once and delivers it at least once.
 ///

@@ -16,6 +16,7 @@ use engine::storage::{Identity, restore, restored_node};
 use indicatif::{ProgressBar, ProgressStyle};
 use server::program::program;
 use server::shell::quoted;
+use server::time_findings::END_OF_HOLD;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::PathBuf;
@@ -62,8 +63,11 @@ impl Restore {
         })?;
         bar.finish_and_clear();
         let Contents { queues, messages, .. } = &contents;
-        let (last, of, at) =
-            (header.meta.last.index, header.cluster, header.meta.stamp.to_rfc3339());
+        let (last, of, at) = (
+            header.meta.last.index,
+            header.cluster,
+            state.timeline().utc(header.meta.stamp).to_rfc3339(),
+        );
         say!("{STRONG}cluster {}{STRONG:#}", identity.cluster);
         say!(
             "Restored {messages} messages in {} queues from {file}, cluster {of} up to entry {last} of \
@@ -71,6 +75,14 @@ impl Restore {
             queues.len(),
             self.address
         );
+        let expiring = state.expiring_queues();
+        if expiring > 0 {
+            say!(
+                "{expiring} of the queues limit the age of their messages, or how long they may be unused. The time since \
+                 the backup destroys nothing: drops for age and the end of unused queues are held back until you \
+                 decide. {END_OF_HOLD}.\n"
+            );
+        }
         say!(
             "Start it:\n\n  {program} start --data {}\n\nThen let others join, each on its machine:\n\n  \
              {program} join --data DIR --address HOST:PORT --cluster-address {}",

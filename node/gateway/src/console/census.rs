@@ -4,6 +4,7 @@
 
 use crate::view::NodeView;
 use engine::queue::Summary;
+use engine::timekeeping::Timeline;
 use std::num::NonZeroU64;
 use std::ops::Range;
 
@@ -63,7 +64,7 @@ impl Census {
             self.names.reserve(SLICE * 32);
             let copied = node.inspect(move |_, replica| {
                 let slice = replica.machine().summaries(after.as_deref()).take(SLICE);
-                slice.for_each(|queue| self.copy(&queue));
+                slice.for_each(|queue| self.copy(&queue, replica.timeline()));
                 self
             });
             self = copied.await?;
@@ -73,14 +74,15 @@ impl Census {
         }
     }
 
-    fn copy(&mut self, queue: &Summary<'_>) {
+    fn copy(&mut self, queue: &Summary<'_>, timeline: &Timeline) {
         let row = self.push(queue.name, queue.retention.dead_letter.as_deref().unwrap_or_default());
         row.available = queue.available as u32;
         row.leased = queue.leased as u32;
         row.delayed = queue.delayed as u32;
         row.sent = queue.sent_total as u32;
         row.dead_lettered_total = queue.dead_lettered_total;
-        row.oldest_millis = queue.oldest.and_then(|oldest| NonZeroU64::new(oldest.millis()));
+        row.oldest_millis =
+            queue.oldest.and_then(|oldest| NonZeroU64::new(timeline.utc(oldest).millis()));
         (row.paused, row.grouped) = (queue.paused, queue.grouped);
     }
 

@@ -38,7 +38,7 @@ pub(super) struct Sample {
     uptime: Micros,
     level: u16,
     timeout: TimeoutStatus,
-    clocks: [ClockMetric; 5],
+    clocks: [ClockMetric; 10],
     /// Each with its bytes of state and its share.
     queues: Vec<(QueueInfo, (u64, Option<u64>))>,
     usage: Usage,
@@ -57,12 +57,20 @@ type Metric = (&'static str, &'static str, Option<u64>);
 type ClockMetric = (&'static str, &'static str, Option<i64>);
 
 #[rustfmt::skip] // As below.
-fn of_clocks(now: Now, replica: &Replica<Queues>) -> [ClockMetric; 5] {
+fn of_clocks(now: Now, replica: &Replica<Queues>) -> [ClockMetric; 10] {
     let (cluster, report) = (replica.cluster_time(now), replica.time_report(now));
     let micros = |time: Micros| time.0.cast_signed();
     let offset = |time: ClusterTime| micros(report.wall.middle()) - micros(time.claim.middle());
     let stamps = replica.time_status(now).stamps.within_millis;
+    let log = replica.timeline_status(now);
+    let held_millis = log.timeline.hold().map_or(0, |leap| leap.millis());
+    let faulty = log.server_faults.iter().flatten().count();
     [
+        ("posthaste_is_holding_back_drops", "1 while drops for age and the end of unused queues are held back after a leap of time", Some(log.timeline.hold().is_some().into())),
+        ("posthaste_held_leap_seconds", "how far log time has leapt, while drops are held back for that", Some((held_millis / 1_000).cast_signed())),
+        ("posthaste_log_time_ahead_microseconds", "on the leader: how far stamps are ahead of the cluster's time, behind if negative; 0 within a second", log.log_ahead_micros),
+        ("posthaste_is_time_disputed", "1 if the clocks of all nodes contradict the only time server", Some(log.lone_server_ahead_micros.is_some().into())),
+        ("posthaste_time_servers_faulty", "time servers that deny access, are not synchronised or serve a wrong clock of their own", i64::try_from(faulty).ok()),
         ("posthaste_clock_offset_microseconds", "how far the node's wall clock is ahead of the cluster's time; behind if negative", cluster.map(offset)),
         ("posthaste_clock_error_microseconds", "how far the cluster's time may be off", cluster.map(|time| micros(time.claim.error()))),
         ("posthaste_clock_drift_ppm", "by how much true time passes faster than the node's own clock measures", report.drift_ppb.map(|ppb| i64::from(ppb / 1_000))),

@@ -4,7 +4,6 @@ use crate::exchange::{Rejection, Response, respond};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use client::{CallError, QueueError, Refusal, Rejected};
-use engine::hlc::Hlc;
 use engine::ids::Position;
 use engine::queue::{Invalid, Message};
 use hyper::StatusCode;
@@ -28,14 +27,19 @@ pub(super) fn bad_request(reason: impl Into<String>) -> Rejection {
 }
 
 /// A message with at most `body_max` bytes of its body, which is `body_base64` unless it is UTF-8.
-pub(super) fn message(message: &Message, position: Position, stamp: Hlc, body_max: usize) -> Value {
+pub(super) fn message(
+    message: &Message,
+    position: Position,
+    stored_at_millis: u64,
+    body_max: usize,
+) -> Value {
     let mut value = json!({
         "id": message.id.to_string(),
         "queue": message.to,
         "from": message.from,
         "headers": message.headers,
         "position": position.to_string(),
-        "stored_at_millis": stamp.millis(),
+        "stored_at_millis": stored_at_millis,
         "body_bytes": message.body.len(),
     });
     let shown = &message.body[..message.body.len().min(body_max)];

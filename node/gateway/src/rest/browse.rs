@@ -2,6 +2,7 @@
 
 use super::answer::{Answer, bad_request, message, ok};
 use super::call::{Call, message_id};
+use crate::caller::Caller;
 use crate::exchange::Rejection;
 use client::{Handle, Stored};
 use engine::access::Right;
@@ -64,7 +65,7 @@ async fn describe(
     found: &[Stored],
     body_max: usize,
 ) -> Result<Vec<Value>, Rejection> {
-    let mut values = Vec::from_iter(found.iter().map(|it| stored(it, body_max)));
+    let mut values = Vec::from_iter(found.iter().map(|it| stored(call.caller, it, body_max)));
     let user = call.caller.user.as_ref();
     let may = |right| user.is_none_or(|user| user.check(right, call.queue.name()).is_ok());
     let sees_leases =
@@ -83,7 +84,7 @@ async fn describe(
     for ((value, position), lease) in values.iter_mut().zip(positions).zip(leases) {
         if let Some(lease) = lease {
             value["state"] = "leased".into();
-            value["until_millis"] = lease.until.millis().into();
+            value["until_millis"] = call.caller.utc_millis(lease.until).into();
             value["handle"] = Handle(Held { position, token: lease.token }).to_string().into();
             if let Some(holder) = holders.next().flatten() {
                 value["holder"] = json!({"user": holder.user, "address": holder.address});
@@ -95,10 +96,11 @@ async fn describe(
     Ok(values)
 }
 
-fn stored(it: &Stored, body_max: usize) -> Value {
-    let mut value = message(&it.message, it.receipt.position, it.receipt.stamp, body_max);
+fn stored(caller: &Caller, it: &Stored, body_max: usize) -> Value {
+    let mut value =
+        message(&it.message, it.receipt.position, caller.utc_millis(it.receipt.stamp), body_max);
     value["attempts"] = it.attempts.into();
-    value["until_millis"] = it.unavailable_until.map(|until| until.millis()).into();
+    value["until_millis"] = it.unavailable_until.map(|until| caller.utc_millis(until)).into();
     value["state"] = it.unavailable_until.map_or("available", |_| "unavailable").into();
     value
 }

@@ -44,18 +44,23 @@ pub(super) async fn receive(call: Call<'_>) -> Answer {
     let receive =
         Receive { queue: call.queue.name(), precondition: Precondition::None, max, mode, id: None };
     let (received, leases) = poll::receive(call.caller, receive, wait).await?;
-    let messages = Value::from_iter(received.iter().map(|it| delivery(it, mode)));
+    let messages = Value::from_iter(received.iter().map(|it| delivery(&call, it, mode)));
     let mut response = ok(&Value::from_iter([("messages", messages)]))?;
     leases.attach(&mut response);
     Ok(response)
 }
 
-fn delivery(Received { delivery, stamp, .. }: &Received, mode: ReceiveMode) -> Value {
-    let mut value = message(&delivery.message, delivery.handle.0.position, *stamp, usize::MAX);
+fn delivery(
+    call: &Call<'_>,
+    Received { delivery, stamp, .. }: &Received,
+    mode: ReceiveMode,
+) -> Value {
+    let stored_at = call.caller.utc_millis(*stamp);
+    let mut value = message(&delivery.message, delivery.handle.0.position, stored_at, usize::MAX);
     value["attempts"] = delivery.attempt.into();
     if mode != ReceiveMode::Take {
         value["handle"] = delivery.handle.to_string().into();
-        value["leased_until_millis"] = delivery.leased_until.millis().into();
+        value["leased_until_millis"] = call.caller.utc_millis(delivery.leased_until).into();
     }
     value
 }

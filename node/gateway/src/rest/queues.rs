@@ -45,10 +45,10 @@ pub(super) async fn create(call: Call<'_>) -> Answer {
 pub(super) async fn describe(call: Call<'_>) -> Answer {
     let description = call.queue.describe().await?;
     let mut value = with_settings(counters(&description.info), &description.settings);
-    value["created_at_millis"] = description.created.millis().into();
-    value["modified_at_millis"] = description.modified.millis().into();
+    value["created_at_millis"] = call.caller.utc_millis(description.created).into();
+    value["modified_at_millis"] = call.caller.utc_millis(description.modified).into();
     value["state_bytes"] = description.state_bytes.into();
-    value["redrives"] = description.redrives.iter().map(progress).collect();
+    value["redrives"] = description.redrives.iter().map(|it| progress(&call, it)).collect();
     ok(&value)
 }
 
@@ -77,12 +77,13 @@ pub(super) async fn redrive(call: Call<'_>) -> Answer {
     call.check_no_body()?;
     let per_second = call.parameters.number("per_second", 1..=4_096)?;
     let start = async |queue: Queue| queue.redrive(call.parameters.text("to"), per_second).await;
-    ok(&progress(&fence::change(call.caller, call.queue.name(), start).await?))
+    ok(&progress(&call, &fence::change(call.caller, call.queue.name(), start).await?))
 }
 
-pub(super) async fn cancel_redrive(Call { queue, id, .. }: Call<'_>) -> Answer {
+pub(super) async fn cancel_redrive(call: Call<'_>) -> Answer {
+    let Call { queue, id, .. } = &call;
     let id = id.parse().map_err(|_| bad_request(format!("`{id}` is not the id of a redrive")))?;
-    ok(&progress(&queue.cancel_redrive(id).await?))
+    ok(&progress(&call, &queue.cancel_redrive(id).await?))
 }
 
 fn counters(queue: &QueueInfo) -> Value {
@@ -98,12 +99,12 @@ fn counters(queue: &QueueInfo) -> Value {
     })
 }
 
-fn progress(redrive: &Redrive) -> Value {
+fn progress(call: &Call<'_>, redrive: &Redrive) -> Value {
     json!({
         "id": redrive.id,
         "to": redrive.to,
         "per_second": redrive.per_second,
-        "started_at_millis": redrive.started.millis(),
+        "started_at_millis": call.caller.utc_millis(redrive.started),
         "total": redrive.total,
         "moved": redrive.moved,
         "state": match redrive.state {

@@ -106,7 +106,7 @@ pub(super) async fn one(call: Call<'_>) -> Answer {
     let id = message.id.or_else(|| Some(idempotent(&call)?.message_id(0)));
     let id = id.unwrap_or_else(|| call.caller.client.mint_id());
     match call.queue.send(message.id(id).body(call.body), options).await.map_err(Rejection::from) {
-        Ok(accepted) => ok(&receipt(&accepted)),
+        Ok(accepted) => ok(&receipt(&call, &accepted)),
         Err(Rejection { status: status @ StatusCode::GATEWAY_TIMEOUT, reason }) => {
             Err(Rejection::new(status, format!("{reason}; the id is {id}")))
         }
@@ -132,7 +132,7 @@ pub(super) async fn batch(call: Call<'_>) -> Answer {
         message.id = message.id.or(idempotent.map(|it| it.message_id(index)));
     }
     let accepted = call.queue.send_many(messages).await?;
-    ok(&json!({"receipts": Value::from_iter(accepted.iter().map(receipt))}))
+    ok(&json!({"receipts": Value::from_iter(accepted.iter().map(|it| receipt(&call, it)))}))
 }
 
 pub(super) fn parse_batch(body: &[u8]) -> Result<Vec<(NewMessage, SendOptions)>, Rejection> {
@@ -166,11 +166,11 @@ fn inherit(message: &mut NewMessage, options: &SendOptions, headers: &[(String, 
     }
 }
 
-fn receipt(Accepted { id, sent }: &Accepted) -> Value {
+fn receipt(call: &Call<'_>, Accepted { id, sent }: &Accepted) -> Value {
     json!({
         "id": id.to_string(),
         "position": sent.receipt.position.to_string(),
-        "stored_at_millis": sent.receipt.stamp.millis(),
+        "stored_at_millis": call.caller.utc_millis(sent.receipt.stamp),
         "duplicate": sent.duplicate,
     })
 }

@@ -8,6 +8,7 @@ use super::error::{Error, Kind, Result};
 use super::input::Value;
 use super::names::queue_in;
 use client::{Description, QueueSettings};
+use engine::hlc::Hlc;
 use engine::limits::QUEUE_LABELS_BYTES_MAX;
 use std::ops::RangeInclusive;
 
@@ -64,6 +65,7 @@ enum Rule {
     /// Any text that passes this check; an empty one removes the attribute.
     Optional(fn(&str) -> bool),
     ReadOnly(fn(&Description) -> u64),
+    Timestamp(fn(&Description) -> Hlc),
     Arn,
     Fifo,
     Retention,
@@ -76,8 +78,8 @@ const OF_ALL_QUEUES: &[(&str, Rule)] = &[
     ("ApproximateNumberOfMessages", Rule::ReadOnly(|queue| queue.info.available)),
     ("ApproximateNumberOfMessagesNotVisible", Rule::ReadOnly(|queue| queue.info.leased)),
     ("ApproximateNumberOfMessagesDelayed", Rule::ReadOnly(|queue| queue.info.delayed)),
-    ("CreatedTimestamp", Rule::ReadOnly(|queue| queue.created.millis() / 1_000)),
-    ("LastModifiedTimestamp", Rule::ReadOnly(|queue| queue.modified.millis() / 1_000)),
+    ("CreatedTimestamp", Rule::Timestamp(|queue| queue.created)),
+    ("LastModifiedTimestamp", Rule::Timestamp(|queue| queue.modified)),
     (VISIBILITY.name, Rule::Number(VISIBILITY)),
     (DELAY.name, Rule::Number(DELAY)),
     (WAIT.name, Rule::Number(WAIT)),
@@ -144,6 +146,7 @@ fn value(call: &Call<'_>, queue: &Description, name: &str, rule: Rule) -> Option
         Rule::Choice([default, _]) => kept.unwrap_or_else(|| default.to_owned()),
         Rule::Optional(_) => kept?,
         Rule::ReadOnly(read) => read(queue).to_string(),
+        Rule::Timestamp(read) => (call.caller.utc_millis(read(queue)) / 1_000).to_string(),
         Rule::Arn => call.arn(&queue.info.name),
         Rule::Fifo => queue.settings.grouped.to_string(),
         Rule::Retention => retention.max_age_millis?.div_ceil(1_000).to_string(),
@@ -221,7 +224,7 @@ fn write(settings: &mut QueueSettings, name: &str, text: &str) -> Result<()> {
                 format!("{} Reason: Modifying queue type is not supported.", invalid().message);
             return Err(Kind::InvalidAttributeValue.because(text));
         }
-        Rule::ReadOnly(_) | Rule::Arn => return Err(unknown(name)),
+        Rule::ReadOnly(_) | Rule::Timestamp(_) | Rule::Arn => return Err(unknown(name)),
         Rule::Retention => {
             let seconds = RETENTION.parse(text).ok_or_else(invalid)?;
             settings.retention.max_age_millis = Some(u64::from(seconds) * 1_000);

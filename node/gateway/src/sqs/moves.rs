@@ -99,7 +99,7 @@ fn write(call: &Call<'_>, output: &mut Output<'_>, queue: &Description, redrive:
     redrive.per_second.into_iter().for_each(|rate| output.literal(RATE, rate));
     output.literal(MOVED, redrive.moved);
     output.literal("ApproximateNumberOfMessagesToMove", redrive.total);
-    output.literal("StartedTimestamp", redrive.started.millis());
+    output.literal("StartedTimestamp", call.caller.utc_millis(redrive.started));
 }
 
 /// Amazon's code, and which messages were left if their source is gone.

@@ -105,8 +105,8 @@ impl Format<'_> {
     fn receipt_handle(&self, delivery: &Delivery) -> String {
         // The handle may go to any member.
         let is_understood = self.call.caller.has_calls();
-        let received_millis =
-            is_understood.then(|| delivery.leased_until.millis().saturating_sub(self.lease_millis));
+        let until_millis = self.call.caller.utc_millis(delivery.leased_until);
+        let received_millis = is_understood.then(|| until_millis.saturating_sub(self.lease_millis));
         self.seal.close_receipt(Receipt { handle: delivery.handle, received_millis })
     }
 
@@ -134,8 +134,10 @@ impl Format<'_> {
             }
         };
         add("SenderId", &|| Some(sender.to_owned()));
-        add("SentTimestamp", &|| Some(stamp.millis().to_string()));
-        add("ApproximateFirstReceiveTimestamp", &|| Some(first_delivered.millis().to_string()));
+        add("SentTimestamp", &|| Some(self.call.caller.utc_millis(*stamp).to_string()));
+        add("ApproximateFirstReceiveTimestamp", &|| {
+            Some(self.call.caller.utc_millis(*first_delivered).to_string())
+        });
         add("ApproximateReceiveCount", &|| Some(attempt.to_string()));
         add("AWSTraceHeader", &|| header(TRACE_HEADER));
         add("DeadLetterQueueSourceArn", &|| source.map(|source| self.call.arn(source)));

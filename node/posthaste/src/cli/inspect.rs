@@ -72,7 +72,7 @@ impl ReadArgs {
         let Read { at, node, .. } = read;
         let mut value = json!({"answered_by": node.0, "at": at.0});
         let mut text = format!("answered by node {node}, true after entry {at}");
-        if let Some(log_time) = read.log_time {
+        if let Some(log_time) = read.log_time.map(|stamp| printer.utc(stamp)) {
             value["log_time"] = json!(time(log_time));
             text.push_str(&format!(" of {}", time(log_time)));
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -111,6 +111,13 @@ pub(super) struct NodesArgs {
     follow: bool,
 }
 
+/// A stored message with its times in UTC.
+fn in_utc(mut stored: Stored, printer: Printer) -> Stored {
+    stored.receipt.stamp = printer.utc(stored.receipt.stamp);
+    stored.unavailable_until = stored.unavailable_until.map(|until| printer.utc(until));
+    stored
+}
+
 /// A stored message and its metadata as JSON.
 fn stored_json(stored: &Stored, metadata: &Metadata) -> (Value, Remarks) {
     let mut value = message_json(&stored.message);
@@ -127,7 +134,7 @@ fn stored_json(stored: &Stored, metadata: &Metadata) -> (Value, Remarks) {
 pub(super) async fn get(client: &Client, args: GetArgs, printer: Printer) -> Outcome {
     let read = args.read.reader(client).get(&args.queue, args.id).await?;
     args.read.note(&read, printer);
-    let Some(stored) = read.value else {
+    let Some(stored) = read.value.map(|stored| in_utc(stored, printer)) else {
         let what = format!("`{}` holds no message {}", args.queue, args.id);
         return Err(Failure::Nothing(what));
     };
@@ -175,7 +182,7 @@ pub(super) async fn browse(client: &Client, args: BrowseArgs, printer: Printer) 
         if page.value.is_empty() {
             break;
         }
-        found.extend(page.value);
+        found.extend(page.value.into_iter().map(|stored| in_utc(stored, printer)));
     }
     if found.is_empty() {
         return Err(Failure::Nothing(format!("`{}` holds no messages", args.queue)));

@@ -1,6 +1,6 @@
 //! Message metadata that takes extra requests: the stamp, its accuracy, and whether the sender is verified.
 
-use super::output::time;
+use super::output::{Printer, time};
 use super::time::{annotate_bound, stamp_bounds};
 use super::users::{annotate_sender, verified_senders};
 use client::{Client, Delivery};
@@ -48,11 +48,15 @@ impl Metadata {
     }
 
     /// Adds a delivery's metadata to `value`, using the fetched stamp.
-    pub(super) fn annotate(&self, position: Position, value: &mut Value) {
-        self.annotate_stamped(position, self.stamps.get(&position).copied(), value);
+    pub(super) fn annotate(&self, printer: Printer, position: Position, value: &mut Value) {
+        self.annotate_stamped(
+            position,
+            self.stamps.get(&position).map(|stamp| printer.utc(*stamp)),
+            value,
+        );
     }
 
-    /// Adds a message's metadata to `value`, and returns it as text.
+    /// Adds a message's metadata to `value`, and returns it as text. `stamp` is in UTC.
     pub(super) fn annotate_stamped(
         &self,
         position: Position,

@@ -143,8 +143,8 @@ enum Command {
     Members(members::MembersArgs),
     /// Show or change the cluster-wide settings
     Settings(settings::SettingsArgs),
-    /// Show the cluster time, its accuracy, and which clocks are wrong
-    Time,
+    /// Show the cluster time, its accuracy, and which clocks are wrong; decide after a leap of time
+    Time(time::TimeArgs),
     /// Transfer leadership to another node
     Transfer(members::TransferArgs),
     /// Manage the users of a secured cluster and their rights
@@ -235,6 +235,7 @@ async fn run(shared: &Shared, command: Command, printer: Printer) -> Outcome {
         Command::Send(args) => {
             let load = args.load()?;
             let client = shared.connect(Options::default()).await?;
+            let printer = time::in_utc(&client, printer).await;
             let outcome = send::send(&client, args, load, printer).await;
             client.close(CLOSE_TIMEOUT).await;
             outcome
@@ -252,6 +253,15 @@ async fn run(shared: &Shared, command: Command, printer: Printer) -> Outcome {
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 async fn ask(client: &Client, shared: &Shared, command: Command, printer: Printer) -> Outcome {
+    let shows_stamps = matches!(
+        command,
+        Command::Receive(_)
+            | Command::Get(_)
+            | Command::Browse(_)
+            | Command::List(_)
+            | Command::Queue(_)
+    );
+    let printer = if shows_stamps { time::in_utc(client, printer).await } else { printer };
     match command {
         Command::Receive(args) => receive::receive(client, args, printer).await,
         Command::Ack(args) => settle::ack(client, args, printer).await,
@@ -270,7 +280,7 @@ async fn ask(client: &Client, shared: &Shared, command: Command, printer: Printe
         Command::Settings(args) => settings::settings(client, args, printer).await,
         Command::Doctor => doctor::doctor(client, printer).await,
         Command::Top => top::top(client, shared.read_pass()?, printer).await,
-        Command::Time => time::time(client, printer).await,
+        Command::Time(args) => time::time(client, args, printer).await,
         Command::Transfer(args) => members::transfer(client, args, printer).await,
         Command::Backup(args) => backup::backup(client, &args, printer).await,
         Command::User(command) => users::user(client, command, printer).await,

@@ -6,6 +6,7 @@ use anstyle::{AnsiColor, Style};
 use comfy_table::{ColumnConstraint, ContentArrangement, Row, Table, Width, presets};
 use engine::hlc::Hlc;
 use engine::queue::Message;
+use engine::timekeeping::Timeline;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use node::cli::escape::is_active;
 use serde::Serialize;
@@ -25,11 +26,21 @@ impl<T: IntoIterator<Item = (Value, Vec<String>)>> Rows for T {}
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Printer {
     json: bool,
+    timeline: Timeline,
 }
 
 impl Printer {
     pub(super) fn new(json: bool) -> Self {
-        Self { json }
+        Self { json, timeline: Timeline::default() }
+    }
+
+    pub(super) fn with_timeline(self, timeline: Timeline) -> Self {
+        Self { timeline, ..self }
+    }
+
+    /// What to show for a stamp or deadline of the log.
+    pub(super) fn utc(self, stamp: Hlc) -> Hlc {
+        self.timeline.utc(stamp)
     }
 
     pub(super) fn is_json(self) -> bool {

@@ -198,7 +198,7 @@ async fn show(client: &Client, queue: &str, printer: Printer) -> Outcome {
         Err(error) => return Err(error.into()),
     };
     let mut rows: Vec<_> = queues::TITLES.into_iter().zip(cells).collect();
-    let known = |stamp| json!((stamp != Hlc::ZERO).then(|| time(stamp)));
+    let known = |stamp| json!((stamp != Hlc::ZERO).then(|| time(printer.utc(stamp))));
     let facts = [
         ("grouped", json!(settings.grouped)),
         ("paused", json!(settings.paused)),
@@ -218,8 +218,8 @@ async fn show(client: &Client, queue: &str, printer: Printer) -> Outcome {
     value["max_unused_ms"] = json!(settings.unused_millis_max);
     let unused = settings.unused_millis_max.map(|it| Span::from(Duration::from_millis(it)));
     rows.extend(unused.map(|span| ("ends", format!("when empty and unused for {span}"))));
-    value["redrives"] = redrives.iter().map(|redrive| redrive_facts(redrive).0).collect();
-    rows.extend(redrives.first().map(|redrive| ("redrive", redrive_facts(redrive).1)));
+    value["redrives"] = redrives.iter().map(|redrive| redrive_facts(redrive, printer).0).collect();
+    rows.extend(redrives.first().map(|redrive| ("redrive", redrive_facts(redrive, printer).1)));
     let lines = rows.iter().map(|(name, text)| format!("{name:<12}{}", escape(text.as_bytes())));
     Ok(printer.line(&value, &lines.collect::<Vec<_>>().join("\n"))?)
 }
@@ -232,7 +232,7 @@ async fn redrive(client: &Client, args: RedriveArgs, printer: Printer) -> Outcom
     } else {
         follow(&queue, queue.redrive(args.to.as_deref(), args.per_second).await?, printer).await?
     };
-    let (value, text) = redrive_facts(&ended);
+    let (value, text) = redrive_facts(&ended, printer);
     let remedy = match ended.state {
         RedriveState::Failed => "the others have no queue to go to; name one with --to",
         RedriveState::Cancelled if !args.cancel => "another client stopped it",
@@ -260,7 +260,7 @@ async fn follow(queue: &Queue, mut redrive: Redrive, printer: Printer) -> Result
 }
 
 /// A redrive for programs and for people.
-fn redrive_facts(redrive: &Redrive) -> (Value, String) {
+fn redrive_facts(redrive: &Redrive, printer: Printer) -> (Value, String) {
     let Redrive { id, to, started, total, moved, .. } = redrive;
     let state = match redrive.state {
         RedriveState::Running => "running",
@@ -269,7 +269,7 @@ fn redrive_facts(redrive: &Redrive) -> (Value, String) {
         RedriveState::Failed => "failed",
     };
     let value = json!({
-        "id": id, "state": state, "to": to, "started": time(*started), "total": total, "moved": moved,
+        "id": id, "state": state, "to": to, "started": time(printer.utc(*started)), "total": total, "moved": moved,
     });
     (value, format!("{state}, {moved} of {total} messages moved"))
 }

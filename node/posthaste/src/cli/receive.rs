@@ -258,7 +258,7 @@ impl<'a> Relay<'a> {
         }
         let mut value = message_json(message);
         value["position"] = json!(handle.0.position.to_string());
-        self.metadata.annotate(handle.0.position, &mut value);
+        self.metadata.annotate(self.printer, handle.0.position, &mut value);
         value["attempt"] = json!(attempt);
         value["attempts"] = json!(attempt);
         // What was taken is gone from the queue, so there is nothing left to name.
@@ -266,7 +266,8 @@ impl<'a> Relay<'a> {
         if !self.args.take {
             name = handle.to_string();
             value["handle"] = json!(name);
-            value["leased_until"] = json!(time(*leased_until));
+            let leased_until = self.printer.utc(*leased_until);
+            value["leased_until"] = json!(time(leased_until));
             value["leased_until_millis"] = json!(leased_until.millis());
         }
         self.printer.delivery(&value, &name, message)

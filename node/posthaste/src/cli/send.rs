@@ -194,8 +194,8 @@ fn print(
         "stamp": stamp.0,
         // Also as text: stamps exceed 2^53, above which some languages round numbers.
         "stamp_text": stamp.0.to_string(),
-        "stored_at": time(stamp),
-        "stored_at_millis": stamp.millis(),
+        "stored_at": time(printer.utc(stamp)),
+        "stored_at_millis": printer.utc(stamp).millis(),
         "duplicate": sent.duplicate,
     });
     if let Some(line) = line {

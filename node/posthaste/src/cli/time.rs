@@ -1,20 +1,49 @@
-//! `posthaste time`: the cluster time, its accuracy, and which clocks are wrong.
+//! `posthaste time`: the cluster time, its accuracy, and which clocks are wrong; an operator's decisions after a leap.
 //!
 //! Next: `engine::timekeeping` for how that is known.
 
 use super::Outcome;
 use super::output::{Printer, time as written};
-use client::Client;
+use clap::{Args, Subcommand};
+use client::{Client, OperateError};
 use engine::hlc::Hlc;
 use engine::ids::LogIndex;
 use engine::time::Micros;
-use engine::timekeeping::{MemberTime, Report, StampBounds, TimeStatus};
-use node::cli::{describe_span, describe_time};
+use engine::timekeeping::{
+    MemberTime, Report, StampBounds, TimeRequest, TimeStatus, TimelineStatus,
+};
+use node::cli::{describe_span, describe_time, time_findings};
 use serde_json::{Value, json};
 use std::time::Duration;
 
 /// Timeout for fetching the accuracy of stamps, which is optional output.
 const PATIENCE: Duration = Duration::from_millis(300);
+/// Timeout for fetching the offset of stamps from UTC, which is 0 in nearly all clusters.
+const TIMELINE_PATIENCE: Duration = Duration::from_secs(1);
+
+#[derive(Args, Debug)]
+pub(super) struct TimeArgs {
+    #[command(subcommand)]
+    command: Option<TimeCommand>,
+}
+
+#[derive(Subcommand, Clone, Copy, Debug)]
+enum TimeCommand {
+    /// End the hold after a leap of time, and drop the messages and unused queues that are too old
+    Release,
+    /// End the hold after a leap of time, and let all ages begin anew at the leap
+    Keep,
+    /// Set the time of stamps to the cluster's time at once, back or forward
+    Step,
+}
+
+/// A printer that shows stamps in UTC. Any node knows enough for that, so it needs no leader.
+pub(super) async fn in_utc(client: &Client, printer: Printer) -> Printer {
+    let connected = client.nodes().nodes.into_iter().filter(|node| node.connected);
+    let node = connected.max_by_key(|node| node.leader).map(|node| node.node);
+    let status = client.with_timeout(TIMELINE_PATIENCE).timeline(node).await;
+    printer.with_timeline(status.unwrap_or_default().timeline)
+}
 
 /// The accuracy of message stamps; `None` if the cluster is too old or does not answer.
 pub(super) async fn stamp_bounds(client: &Client) -> Option<StampBounds> {
@@ -37,10 +66,56 @@ pub(super) fn annotate_bound(
     within.map_or(String::new(), |millis| format!(", within {millis} ms"))
 }
 
-pub(super) async fn time(client: &Client, printer: Printer) -> Outcome {
+pub(super) async fn time(client: &Client, args: TimeArgs, printer: Printer) -> Outcome {
+    match args.command {
+        Some(command) => decide(client, command, printer).await,
+        None => show(client, printer).await,
+    }
+}
+
+async fn decide(client: &Client, command: TimeCommand, printer: Printer) -> Outcome {
+    let request = match command {
+        TimeCommand::Release => TimeRequest::Release,
+        TimeCommand::Keep => TimeRequest::Keep,
+        TimeCommand::Step => TimeRequest::Step,
+    };
+    let was_held = client.timeline(None).await?.timeline.hold().is_some();
+    client.change_time(request).await?;
+    let after = client.timeline(None).await?;
+    let done = match (command, was_held) {
+        (TimeCommand::Step, _) => "stamps are at the cluster's time",
+        (TimeCommand::Release, true) => "the hold has ended, and what is too old is dropped",
+        (TimeCommand::Keep, true) => "the hold has ended, and ages count from the leap",
+        (TimeCommand::Release | TimeCommand::Keep, false) => "nothing was held back",
+    };
+    let mut value = json!({"was_held": was_held});
+    let text = annotate_timeline(&after, &mut value, done.to_owned());
+    Ok(printer.line(&value, &text)?)
+}
+
+/// Adds what is known of leaps to `value` and to `text`.
+fn annotate_timeline(status: &TimelineStatus, value: &mut Value, text: String) -> String {
+    let hold = status.timeline.hold();
+    value["is_held"] = json!(hold.is_some());
+    value["held_leap_millis"] = json!(hold.map(|leap| leap.millis()));
+    value["stamp_offset_millis"] = json!(status.timeline.ahead_millis());
+    value["log_ahead_micros"] = json!(status.log_ahead_micros);
+    value["lone_server_ahead_micros"] = json!(status.lone_server_ahead_micros);
+    let rules = [time_findings::hold, time_findings::wrong_log_time, time_findings::dispute];
+    let troubles = rules.into_iter().filter_map(|rule| rule(status));
+    troubles.fold(text, |text, trouble| format!("{text}\n{trouble}"))
+}
+
+async fn show(client: &Client, printer: Printer) -> Outcome {
     let status = client.time().await?;
+    let timeline = match client.timeline(None).await {
+        Err(OperateError::TooOld { .. }) => TimelineStatus::default(),
+        other => other?,
+    };
     let leader = client.nodes().nodes.iter().find(|node| node.leader).map(|node| node.node);
-    printer.line(&cluster_json(&status), &describe_time(&status))?;
+    let mut value = cluster_json(&status);
+    let text = annotate_timeline(&timeline, &mut value, describe_time(&status));
+    printer.line(&value, &text)?;
     let rows = status.members.iter().map(|member| {
         let is_leader = Some(member.node) == leader;
         (member_json(member, is_leader), cells(member, is_leader))

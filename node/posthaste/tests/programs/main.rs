@@ -16,6 +16,7 @@ mod embedded;
 mod fake_cluster;
 mod full;
 mod https;
+mod leaps;
 mod lost_quorum;
 mod machines;
 mod membership;

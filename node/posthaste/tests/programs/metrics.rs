@@ -11,7 +11,7 @@ use std::net::TcpStream;
 use std::time::Instant;
 
 /// The head and body of the response to `GET path`.
-fn get(address: &str, path: &str) -> (String, String) {
+pub(crate) fn get(address: &str, path: &str) -> (String, String) {
     ask(address, "GET", path, "")
 }
 

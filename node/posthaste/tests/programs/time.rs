@@ -24,6 +24,11 @@ fn now() -> Duration {
 /// Starts a local time server whose clock is `ahead_ms` ahead, and returns its address. It runs until the process
 /// exits.
 pub(crate) fn time_server(ahead_ms: u64) -> String {
+    altered_time_server(ahead_ms, |_| ())
+}
+
+/// Like [`time_server`], but `alter` changes each answer.
+pub(crate) fn altered_time_server(ahead_ms: u64, alter: fn(&mut [u8; 48])) -> String {
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     let address = socket.local_addr().unwrap().to_string();
     std::thread::spawn(move || {
@@ -38,6 +43,7 @@ pub(crate) fn time_server(ahead_ms: u64) -> String {
             answer[24..32].copy_from_slice(&question[40..]);
             answer[32..40].copy_from_slice(&stamp);
             answer[40..].copy_from_slice(&stamp);
+            alter(&mut answer);
             let _ = socket.send_to(&answer, client);
         }
     });

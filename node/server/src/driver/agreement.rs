@@ -110,6 +110,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                 Told::Authority(self.dialling.security.as_ref().map(Security::authority_and_roots))
             }
             Question::Time => Told::Time(Box::new(self.replica.time_status(self.now))),
+            Question::Timeline => Told::Timeline(Box::new(self.replica.timeline_status(self.now))),
             Question::Ask(ask) => {
                 let Some(token) = self.clients.on_call(connection, request) else { return };
                 let asked = match self.is_removed || self.stopping.is_some() {

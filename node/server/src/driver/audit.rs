@@ -51,6 +51,7 @@ impl fmt::Display for Deed<'_> {
                 _ => f.write_str("lets in nobody any more who has no pass"),
             },
             Self::Ask(Ask::Move { node, address }) => write!(f, "moves node {node} to {address}"),
+            Self::Ask(Ask::Time(request)) => write!(f, "decides on log time: {request:?}"),
             Self::Ask(_) => f.write_str("changes settings of the cluster"),
         }
     }

@@ -42,12 +42,6 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             // The client picks another node from its view of the cluster.
             return self.respond(token, Response::Rejected(Rejection::ShuttingDown));
         }
-        if matches!(asked, Request::Propose(_))
-            && self.awaits_time()
-            && self.replica.raft().is_leader()
-        {
-            return self.respond(token, Response::Rejected(Rejection::NotLeader { leader: None }));
-        }
         self.audit(connection, &Deed::Request(&asked));
         let who = self.clients.who(connection);
         if who == Who::Anybody && self.dialling.security.is_none() {

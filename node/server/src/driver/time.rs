@@ -1,40 +1,36 @@
-//! Performs the effects of timekeeping, and warns when the wall clock is wrong.
+//! Performs the effects of timekeeping, and logs what is wrong with clocks, time servers and log time.
 
 use super::Driver;
 use crate::log;
 use crate::ports::{ClockPort, DiskPort};
 use crate::service::Service;
+use crate::time_findings::{self, Trouble};
 use crate::time_servers::{self, TimeServers};
-use engine::agreement::LEVEL_TIME;
-use engine::ids::NodeId;
 use engine::time::Micros;
-use engine::timekeeping::TimeEffect;
+use engine::timekeeping::{ServerFault, TimeEffect, TimelineStatus};
 
-/// How long a restarted node waits for the time. The voters may never agree on one.
-const TIME_TIMEOUT: Micros = Micros::from_secs(2);
+/// A hold is announced once it has lasted this long: one that protects nothing ends sooner.
+const HOLD_ANNOUNCED_AFTER: Micros = Micros::from_secs(1);
+/// The interval at which it is announced again.
+const HOLD_ANNOUNCED_EVERY: Micros = Micros::from_secs(3_600);
+
+/// What this node has logged about time.
+#[derive(Debug, Default)]
+pub(super) struct LoggedTime {
+    is_wall_wrong: bool,
+    is_disputed: bool,
+    is_log_time_wrong: bool,
+    /// When the hold is announced next, and whether it has been.
+    hold: Option<(Micros, bool)>,
+    /// The name and the fault of each time server.
+    servers: Vec<(String, Option<ServerFault>)>,
+}
 
 impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
-    /// Whether this node has restarted, and should neither seek election nor take commands before it knows the time.
-    ///
-    /// As a leader it would go on from the stamp on its disk, and its followers would take that for the present. Log time
-    /// would later leap over the outage, and end the leases, delays and ages that began in between.
-    pub(super) fn awaits_time(&mut self) -> bool {
-        if self.replica.is_log_time_settled() || self.replica.agreement().level < LEVEL_TIME {
-            return false;
-        }
-        let voters = self.replica.raft().membership().incoming();
-        let is_reached = |voter: &&NodeId| **voter == self.node || self.peers.is_connected(**voter);
-        if voters.iter().filter(is_reached).count() <= voters.len() / 2 {
-            // The wait is bounded only once there are enough voters to tell the time.
-            self.awaits_time_until = None;
-        }
-        let until = *self.awaits_time_until.get_or_insert(self.now.monotonic + TIME_TIMEOUT);
-        self.now.monotonic < until && self.replica.cluster_time(self.now).is_none()
-    }
-
     pub(super) fn ask_for_time(&mut self, servers: &[String]) {
         self.replica.set_time_servers(servers.iter().map(|name| time_servers::interval(name)));
         self.time_servers = TimeServers::new(servers, &self.dialling.inbox);
+        self.logged_time.servers = servers.iter().map(|name| (name.clone(), None)).collect();
     }
 
     pub(super) fn perform_for_time(&mut self) {
@@ -47,12 +43,43 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         }
     }
 
+    /// One line for each trouble when it begins.
+    pub(super) fn watch_time(&mut self) {
+        let status = self.replica.timeline_status(self.now);
+        let logged = &mut self.logged_time;
+        warn_once(&mut logged.is_disputed, time_findings::dispute(&status));
+        warn_once(&mut logged.is_log_time_wrong, time_findings::wrong_log_time(&status));
+        for ((name, before), fault) in logged.servers.iter_mut().zip(&status.server_faults) {
+            match (std::mem::replace(before, *fault) == *fault, fault) {
+                (true, _) => {}
+                (false, Some(fault)) => log::warn!("{}", time_findings::server(name, *fault)),
+                (false, None) => log::info!("the time server {name} tells the time again"),
+            }
+        }
+        self.watch_hold(&status);
+        if !self.logged_time.is_disputed {
+            self.watch_wall_clock();
+        }
+    }
+
+    fn watch_hold(&mut self, status: &TimelineStatus) {
+        let (now, logged) = (self.now.monotonic, &mut self.logged_time.hold);
+        if status.timeline.hold().is_none() {
+            if logged.take().is_some_and(|(_, is_announced)| is_announced) {
+                log::info!("the hold has ended: messages and unused queues expire again");
+            }
+        } else if now >= logged.get_or_insert((now + HOLD_ANNOUNCED_AFTER, false)).0 {
+            *logged = Some((now + HOLD_ANNOUNCED_EVERY, true));
+            warn_once(&mut false, time_findings::hold(status));
+        }
+    }
+
     /// One line when the wall clock turns out to be wrong, and one when it is right again.
-    pub(super) fn watch_wall_clock(&mut self) {
+    fn watch_wall_clock(&mut self) {
         let Some(cluster) = self.replica.cluster_time(self.now) else { return };
         let wall = self.replica.time_report(self.now).wall;
         let is_wrong = wall.meet(&cluster.claim).is_none();
-        if std::mem::replace(&mut self.is_wall_wrong, is_wrong) == is_wrong {
+        if std::mem::replace(&mut self.logged_time.is_wall_wrong, is_wrong) == is_wrong {
             return;
         }
         let (wall, truth) = (wall.middle(), cluster.claim.middle());
@@ -69,5 +96,12 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         } else {
             log::info!("the clock of this machine is right again");
         }
+    }
+}
+
+fn warn_once(is_logged: &mut bool, trouble: Option<Trouble>) {
+    let was_logged = std::mem::replace(is_logged, trouble.is_some());
+    if let Some(trouble) = trouble.filter(|_| !was_logged) {
+        log::warn!("{trouble}");
     }
 }

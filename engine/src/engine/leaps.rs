@@ -1,0 +1,252 @@
+//! When log time leaps: after a restart, and at an operator's request.
+//!
+//! A stamp from the disk, or from another member, only tells that it is no earlier than that. A process therefore sets
+//! its log time once, by the cluster's time, and takes no commands as a leader before: a later leap would end the leases
+//! that they begin. Owns that step, the [`Timeline`] as of the last applied entry, and the end of a hold.
+//! Next: `stamping` for how log time goes on, `timekeeping::trust` for how far it may leap.
+
+use super::{Effects, Engine};
+use crate::agreement::LEVEL_TIMELINE;
+use crate::api::{AskError, Token};
+use crate::hlc::Hlc;
+use crate::limits::bounds::LEAP_MILLIS_MAX;
+use crate::record::{EntryKind, Record};
+use crate::state_machine::StateMachine;
+use crate::time::{Micros, Now};
+use crate::timekeeping::{
+    TOLERANCE, TimeChange, TimeRequest, Timeline, TimelineStatus, ahead, is_exact,
+};
+
+/// How long commands wait for the time once there is a leader and the log is applied. The voters may never agree on one.
+const TIME_TIMEOUT: Micros = Micros::from_secs(2);
+/// The pause before a leader looks again at something that is held back.
+const LOOK_AGAIN_AFTER: Micros = Micros::from_secs(1);
+/// So many ticks fall into the longest step that begins no hold, so that an idle cluster does not look like an outage.
+const TICKS_PER_LEAP: u64 = 3;
+
+/// What a member knows of leaps.
+#[derive(Debug, Default)]
+pub(super) struct Leaps {
+    pub(super) timeline: Timeline,
+    /// Whether this process has set its log time.
+    pub(super) is_settled: bool,
+    /// Whether it has seen a stamp of another member.
+    pub(super) has_observed: bool,
+    /// Whether it has stamped commands.
+    pub(super) has_served: bool,
+    /// Whether the log was restored or rescued, and has had neither a step nor commands since.
+    is_restored: bool,
+    /// Until when commands wait for the time.
+    waits_until: Option<Micros>,
+    /// On a leader: the part of the state in which it looks for what is held back, and when.
+    search: (usize, Micros),
+}
+
+impl<S: StateMachine> Engine<S> {
+    /// See [`Replica::timeline`](crate::replica::Replica::timeline).
+    #[must_use]
+    pub fn timeline(&self) -> &Timeline {
+        &self.leaps.timeline
+    }
+
+    /// See [`Replica::timeline_status`](crate::replica::Replica::timeline_status).
+    #[must_use]
+    pub fn timeline_status(&self, now: Now) -> TimelineStatus {
+        let dispute = self.time.cluster_time(now).zip(self.time.dissent(now));
+        TimelineStatus {
+            timeline: self.leaps.timeline,
+            log_ahead_micros: self.log_time_error(now).filter(|_| self.raft.is_leader()),
+            lone_server_ahead_micros: dispute.map(|(time, walls)| ahead(&time.claim, &walls)),
+            server_faults: self.time.server_faults(),
+        }
+    }
+
+    /// How far log time, less its offset, is ahead of the cluster's time: 0 if it may be right, `None` if nobody knows.
+    fn log_time_error(&self, now: Now) -> Option<i64> {
+        let claim = self.trusted_time(now).filter(|claim| is_exact(claim, now))?;
+        let error = self.log_time(now).0.cast_signed() - claim.middle().0.cast_signed();
+        Some(if error.unsigned_abs() > (claim.error() + TOLERANCE).0 { error } else { 0 })
+    }
+
+    fn has_timeline(&self) -> bool {
+        self.agreement().level >= LEVEL_TIMELINE
+    }
+
+    /// Whether log time is still a guess, which no leader should stamp commands with.
+    fn is_unsettled(&self) -> bool {
+        !self.leaps.is_settled && self.time.is_kept() && self.clock.last() != Hlc::ZERO
+    }
+
+    /// Whether a leader refuses commands, because its log time is about to be set.
+    #[inline]
+    pub(super) fn awaits_time(&self, now: Now) -> bool {
+        self.is_unsettled()
+            && (self.leaps.waits_until.is_none_or(|until| now.monotonic < until)
+                || self.leap_target(now).is_some())
+    }
+
+    /// The log time that this member should step to, if it knows.
+    fn leap_target(&self, now: Now) -> Option<Micros> {
+        let (log, offset) = (self.log_time(now), self.offset());
+        Some(log.max(self.time.leap_target(now, log - offset)? + offset))
+    }
+
+    fn is_large(&self, now: Now, target: Micros) -> bool {
+        target.since(self.log_time(now)).as_millis() > LEAP_MILLIS_MAX.get()
+    }
+
+    fn set_log_time(&mut self, now: Now, log: Micros) {
+        self.clock.set(self.time.steady(now), log);
+        self.leaps.is_settled = true;
+    }
+
+    /// Sets log time ahead of leading, if that is a small step. A fail-over then waits for nothing.
+    pub(super) fn settle_early(&mut self, now: Now) {
+        if !self.is_unsettled() {
+            // The first stamp of all comes from the wall clock.
+            self.leaps.is_settled |= self.time.is_kept() && self.raft.is_leader();
+            return;
+        }
+        if self.raft.leader().is_some() && self.knows_earlier_terms() {
+            self.leaps.waits_until.get_or_insert(now.monotonic + TIME_TIMEOUT);
+        }
+        let has_begun = self.raft.is_leader() && !self.raft.wants_first_entry();
+        // What is not applied yet may be an offset, or the entry of a restore.
+        let is_informed = !self.has_unapplied()
+            && self.raft.membership_index() <= self.applied_index
+            && !self.leaps.is_restored;
+        if is_informed
+            && !has_begun
+            && let Some(target) = self.leap_target(now)
+            && !self.is_large(now, target)
+        {
+            self.set_log_time(now, target);
+        }
+    }
+
+    /// On a leader: sets log time once it has applied the whole log, and ends a hold that holds nothing back. Comes after
+    /// a rise of the level, so that a backup of an older release gets its hold too.
+    #[inline]
+    pub(super) fn append_time_change(&mut self, now: Now) {
+        if self.is_unsettled() {
+            self.settle_as_leader(now);
+        } else if self.leaps.timeline.hold().is_some() {
+            self.end_idle_hold(now);
+        }
+    }
+
+    #[cold]
+    fn settle_as_leader(&mut self, now: Now) {
+        if self.awaits_time(now) {
+            self.time.hurry(now);
+        }
+        if !self.may_agree() {
+            return;
+        }
+        let log = self.log_time(now);
+        let target = match self.speaks_of_time() {
+            true => self.leap_target(now),
+            false => Some(if self.leaps.has_observed { log } else { log.max(now.wall) }),
+        };
+        let Some(target) = target else { return };
+        // The time has come too late for a small step: catching up spares the leases that have begun.
+        let is_late = self.leaps.has_served && !self.is_large(now, target);
+        self.set_log_time(now, if is_late { log } else { target });
+        if self.has_timeline() {
+            let step = TimeChange::Step { ahead_millis: self.leaps.timeline.ahead_millis() };
+            let change = if self.leaps.is_restored { TimeChange::Restored } else { step };
+            self.append_agreed(now, None, |payload| change.write(payload));
+        }
+    }
+
+    #[cold]
+    fn end_idle_hold(&mut self, now: Now) {
+        let (part, look_at) = self.leaps.search;
+        if now.monotonic < look_at || !self.may_agree() {
+            return;
+        }
+        match self.machine.is_holding_back(part) {
+            Some(true) => self.leaps.search.1 = now.monotonic + LOOK_AGAIN_AFTER,
+            Some(false) => self.leaps.search.0 += 1,
+            None => self.append_agreed(now, None, |payload| TimeChange::Keep.write(payload)),
+        }
+    }
+
+    /// When an idle leader appends a tick, to record that the cluster was up.
+    pub(super) fn idle_tick_due(&self) -> Option<Hlc> {
+        let every = LEAP_MILLIS_MAX.get() / TICKS_PER_LEAP;
+        self.has_timeline().then(|| self.applied_stamp.after_millis(every))
+    }
+
+    /// Proposes an operator's request. Answered when it is applied.
+    pub(super) fn change_time(
+        &mut self,
+        now: Now,
+        token: Token,
+        request: TimeRequest,
+    ) -> Result<(), AskError> {
+        self.check_level(now, LEVEL_TIMELINE)?;
+        self.check_agreeing()?;
+        if self.awaits_time(now) {
+            return Err(AskError::Pending);
+        }
+        let change = match request {
+            TimeRequest::Release => TimeChange::Release,
+            TimeRequest::Keep => TimeChange::Keep,
+            TimeRequest::Step => self.step_log_time(now)?,
+        };
+        self.append_agreed(now, Some(token), |payload| change.write(payload));
+        Ok(())
+    }
+
+    /// Takes the error of log time into the offset, and leaps only as far as the offset does not reach.
+    fn step_log_time(&mut self, now: Now) -> Result<TimeChange, AskError> {
+        let error = self.log_time_error(now).ok_or(AskError::TimeUnknown)?;
+        let ahead = self.offset().0.cast_signed().saturating_add(error);
+        self.set_log_time(now, self.log_time(now) + Micros(ahead.min(0).unsigned_abs()));
+        Ok(TimeChange::Step { ahead_millis: Micros(ahead.max(0).unsigned_abs()).as_millis() })
+    }
+
+    /// Applies what an entry means for the timeline, before log time advances to its stamp.
+    #[inline]
+    pub(super) fn apply_to_timeline(&mut self, record: &Record) {
+        let (from, to, mut timeline) = (self.applied_stamp, record.hlc(), self.leaps.timeline);
+        match record.kind() {
+            EntryKind::Commands => self.leaps.is_restored = false,
+            // A leader begins its term with another kind of entry.
+            EntryKind::Membership => {
+                let before = self.raft.term_at(self.applied_index);
+                self.leaps.is_restored |= before.is_some_and(|term| term != record.term());
+            }
+            // The entry with which an earlier leader leapt may be lost, while its stamp lives on.
+            EntryKind::Noop if self.has_timeline() => {
+                timeline.note_step(from, to);
+                self.take_timeline(timeline);
+            }
+            // One that does not decode stops the engine when its turn comes.
+            EntryKind::Space => {
+                if let Ok(Some(change)) = TimeChange::read(record.kind(), record.payload()) {
+                    self.leaps.is_restored = false;
+                    timeline.apply(change, from, to);
+                    self.take_timeline(timeline);
+                }
+            }
+            EntryKind::Noop | EntryKind::Tick | EntryKind::Relocation => {}
+        }
+    }
+
+    /// Answers the request that waits for this entry, and returns true, if the entry is about log time.
+    pub(super) fn answer_time_change(&mut self, record: &Record, effects: &mut Effects<S>) -> bool {
+        let is_change = matches!(TimeChange::read(record.kind(), record.payload()), Ok(Some(_)));
+        if is_change {
+            self.answer_agreed(record.index(), effects);
+        }
+        is_change
+    }
+
+    /// Puts a timeline into effect, from an entry or a snapshot.
+    pub(super) fn take_timeline(&mut self, timeline: Timeline) {
+        (self.leaps.timeline, self.leaps.search) = (timeline, Default::default());
+        self.machine.note_timeline(&timeline);
+    }
+}

@@ -1,0 +1,87 @@
+//! How far log time may rely on the cluster's time: it leaps on the word of no single source.
+//!
+//! Voters that all ask one time server are one witness, and their wall clocks are another. Next: `engine::leaps`, which
+//! sets log time.
+
+use super::{Claim, ClusterTime, Report, Timekeeper, agree};
+use crate::ids::NodeId;
+use crate::limits::bounds::LEAP_MILLIS_MAX;
+use crate::time::{Micros, Now};
+use alloc::vec::Vec;
+
+/// Sources that are this close are taken to agree, and a claim this much wider than a wall clock's is still exact.
+pub(crate) const TOLERANCE: Micros = Micros::from_secs(1);
+/// How long after its start a member waits for its time servers before it relies on wall clocks.
+const SERVERS_TIMEOUT: Micros = Micros::from_millis(1_500);
+
+/// The distance between two claims; zero if they overlap.
+pub(super) fn gap(one: &Claim, other: &Claim) -> Micros {
+    one.earliest.since(other.latest).max(other.earliest.since(one.latest))
+}
+
+fn has_several_sources(report: &Report) -> bool {
+    u32::from(report.servers_answering) > 1 + report.servers_wrong.count_ones()
+}
+
+impl Timekeeper {
+    /// What the wall clocks agree on, if `time` rests on one time server a voter and each of them contradicts it.
+    pub(super) fn find_dissent(
+        &self,
+        now: Now,
+        voters: &[NodeId],
+        time: &ClusterTime,
+    ) -> Option<Claim> {
+        if !time.is_known {
+            return None;
+        }
+        let reports = voters.iter().filter_map(|voter| self.last_report(now, *voter));
+        let dissenting = reports.map(|(report, [_, wall])| {
+            (!has_several_sources(&report) && gap(&wall, &time.claim) > TOLERANCE).then_some(wall)
+        });
+        agree(&dissenting.collect::<Option<Vec<_>>>()?, voters.len())
+    }
+
+    /// The time of the wall clocks now, if they all contradict the only time server.
+    pub(crate) fn dissent(&self, now: Now) -> Option<Claim> {
+        Some(self.dissent?.aged(self.steady(now).since(self.agreed.0), &self.rate()))
+    }
+
+    /// The claim that leads a clock which reads `time`. In a large dispute that clock is the third witness.
+    pub(crate) fn trusted(&self, now: Now, time: impl FnOnce() -> Micros) -> Option<Claim> {
+        let cluster = self.cluster_time(now)?.claim;
+        let is_large = |walls: &Claim| gap(walls, &cluster).as_millis() > LEAP_MILLIS_MAX.get();
+        let Some(walls) = self.dissent(now).filter(is_large) else { return Some(cluster) };
+        let own = Claim::around(time(), Micros::ZERO);
+        Some(if gap(&walls, &own) < gap(&cluster, &own) { walls } else { cluster })
+    }
+
+    /// How far a clock that stopped at `time` may leap: to what all witnesses have reached. `None` while they do not tell.
+    pub(crate) fn leap_target(&self, now: Now, time: Micros) -> Option<Micros> {
+        let cluster = self.cluster_time(now)?;
+        let is_early = self.started_at.is_none_or(|at| now.monotonic.since(at) < SERVERS_TIMEOUT);
+        if !cluster.is_known && self.servers.may_answer() && is_early {
+            return None;
+        }
+        let claim =
+            self.dissent(now).map_or(cluster.claim, |walls| lesser(cluster.claim, walls, time));
+        // With voters missing, one wrong clock widens the claim, and its middle is half as wrong.
+        match is_exact(&claim, now) {
+            true => Some(claim.middle()),
+            false => Some(claim.earliest).filter(|earliest| *earliest > time),
+        }
+    }
+}
+
+/// The earlier of two claims. But the log, which has reached `time`, refutes one that is before that, and bears out one
+/// that is shortly after.
+fn lesser(one: Claim, other: Claim, time: Micros) -> Claim {
+    let (earlier, later) = if one.earliest < other.earliest { (one, other) } else { (other, one) };
+    let is_refuted = earlier.latest + TOLERANCE < time;
+    let is_near = later.earliest.since(time).as_millis() <= LEAP_MILLIS_MAX.get();
+    if is_refuted && is_near { later } else { earlier }
+}
+
+/// Whether a claim is about as narrow as the clocks that it comes from.
+pub(crate) fn is_exact(claim: &Claim, now: Now) -> bool {
+    claim.error() <= now.wall_error + TOLERANCE
+}

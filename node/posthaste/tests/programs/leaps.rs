@@ -1,0 +1,128 @@
+//! Time that leaps, on real nodes with local time servers: what an operator is told, and what the commands do.
+
+use crate::metrics::get;
+use crate::support::{
+    Cluster, PATIENCE, assert_says, free_addresses, objects, posthaste, run, succeeded,
+};
+use crate::time::{altered_time_server, time_server};
+use engine::ids::NodeId;
+use serde_json::Value;
+use std::time::{Duration, Instant, UNIX_EPOCH};
+
+const MONTH_MS: u64 = 30 * 86_400_000;
+const FIRST: NodeId = NodeId(1);
+
+fn ask(cluster: &Cluster, arguments: &[&str]) -> Vec<Value> {
+    let nodes = ["--nodes", &cluster.addresses.join(","), "--timeout", "30s", "--json"];
+    objects(&succeeded(&posthaste(&[&nodes, arguments].concat())))
+}
+
+/// Waits until a finding of `doctor` or its remedy contains `what`.
+fn await_finding(cluster: &Cluster, what: &str) {
+    let (start, nodes) = (Instant::now(), cluster.addresses.join(","));
+    loop {
+        let found =
+            String::from_utf8(posthaste(&["doctor", "--json", "--nodes", &nodes]).stdout).unwrap();
+        if found.contains(what) {
+            return;
+        }
+        assert!(start.elapsed() < PATIENCE, "no {what:?} in {found}");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+/// A cluster with one message in a queue that limits its age.
+fn loaded(nodes: usize) -> Cluster {
+    let cluster = Cluster::start(nodes, &[]);
+    ask(&cluster, &["queue", "create", "q", "--max-age", "1h"]);
+    ask(&cluster, &["send", "q", "old"]);
+    cluster
+}
+
+fn waiting(cluster: &Cluster) -> u64 {
+    let queues = ask(cluster, &["list"]);
+    queues.iter().find(|it| it["queue"] == "q").unwrap()["available"].as_u64().unwrap()
+}
+
+/// Sends a message to another queue. Returns its stamp, and by how many minutes the time shown for it is off.
+fn probe(cluster: &Cluster) -> (u64, u64) {
+    let sent = &ask(cluster, &["send", "probe", "x"])[0];
+    let now = u64::try_from(UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap();
+    (
+        sent["stamp"].as_u64().unwrap(),
+        sent["stored_at_millis"].as_u64().unwrap().abs_diff(now) / 60_000,
+    )
+}
+
+#[test]
+fn log_time_does_not_leap_to_one_time_server_that_all_wall_clocks_contradict() {
+    let mut cluster = loaded(3);
+    cluster.kill_all();
+    cluster.start_all(&[&format!("--time-servers={}", time_server(MONTH_MS))]);
+    assert_eq!((probe(&cluster).1, waiting(&cluster)), (0, 1));
+    let dispute = "the only time server is 30 days ahead of the clocks of all nodes";
+    await_finding(&cluster, dispute);
+    cluster.process(FIRST).wait_for_line(dispute);
+}
+
+#[test]
+fn a_leap_is_announced_and_drops_nothing_and_stamps_come_back() {
+    let (mut cluster, http) = (loaded(1), free_addresses(2));
+    let liars = format!("--time-servers={},{}", time_server(MONTH_MS), time_server(MONTH_MS));
+    cluster.kill_all();
+    cluster.start_all(&[&liars, "--metrics", &http[0]]);
+    let (wrong, off) = probe(&cluster);
+    assert!(off > 40_000 && waiting(&cluster) == 1, "{off} minutes");
+    assert_says(&cluster.process(FIRST).wait_for_line("held back"), "has leapt by 30 days");
+    await_finding(&cluster, "posthaste time release");
+    assert_says(&get(&http[0], "/metrics").1, "\nposthaste_is_holding_back_drops 1\n");
+
+    cluster.kill_all();
+    cluster.start_all(&["--http", &http[1]]);
+    await_finding(&cluster, "stamps are 30 days ahead");
+    assert_eq!(ask(&cluster, &["time", "step"])[0]["is_held"], false);
+    let (right, off) = probe(&cluster);
+    assert!(wrong < right && off == 0 && waiting(&cluster) == 1, "{off} minutes");
+    ask(&cluster, &["send", "probe", "x", "--settled"]);
+    let shown = ask(&cluster, &["browse", "probe"]);
+    let page: Value = serde_json::from_str(&get(&http[1], "/queues/probe/messages").1).unwrap();
+    assert_eq!(page["messages"][1]["stored_at_millis"], shown[1]["stored_at_millis"]);
+    assert!(shown[1]["stored_at_millis"].as_u64().unwrap() < (right >> 16) - MONTH_MS / 2);
+}
+
+#[test]
+fn a_restored_cluster_drops_what_is_too_old_only_when_it_is_told_to() {
+    let cluster = loaded(1);
+    let backup = cluster.file("backup");
+    ask(&cluster, &["backup", &backup]);
+    let restore = ["restore", &backup, "--data", &cluster.file("new"), "--address", "127.0.0.1:1"];
+    assert_says(&succeeded(&run(&restore)), "`posthaste time release` drops what is too old");
+
+    let restored = Cluster::restore(&backup, &[]);
+    ask(&restored, &["queue", "set", "q", "--max-age", "1ms"]);
+    await_finding(&restored, "held back");
+    assert_eq!(ask(&restored, &["time"])[0]["is_held"], true);
+    assert_eq!(waiting(&restored), 1);
+    assert_eq!(ask(&restored, &["time", "release"])[0]["was_held"], true);
+    assert_eq!(waiting(&restored), 0);
+}
+
+#[test]
+fn time_servers_that_are_of_no_use_are_named() {
+    let denying = altered_time_server(0, |answer| {
+        answer[1] = 0;
+        answer[12..16].copy_from_slice(b"DENY");
+    });
+    let unset = altered_time_server(0, |answer| answer[0] |= 0xc0);
+    let local =
+        altered_time_server(MONTH_MS, |answer| answer[12..16].copy_from_slice(&[127, 127, 1, 1]));
+    let mut cluster = Cluster::start(1, &[&format!("--time-servers={denying},{unset},{local}")]);
+    assert_eq!(probe(&cluster).1, 0);
+    await_finding(&cluster, "number 1 of node 1 denies access");
+    await_finding(&cluster, "number 2 of node 1 is not synchronised");
+    await_finding(&cluster, "number 3 of node 1 serves its own undisciplined clock");
+    // The lines come in any order.
+    let lines = [(); 3].map(|()| cluster.process(FIRST).wait_for_line("mend that server")).concat();
+    assert_says(&lines, &format!("{denying} denies access"));
+    assert_says(&lines, &format!("{unset} is not synchronised"));
+}

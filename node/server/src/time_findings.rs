@@ -1,0 +1,86 @@
+//! What is wrong with log time or a time server, in the words that the log, `posthaste time` and `doctor` share.
+
+use engine::timekeeping::{ServerFault, TimelineStatus};
+use std::fmt;
+
+/// A smaller error of log time is slewed away within minutes.
+const LOG_TIME_ERROR_MICROS_MAX: u64 = 60_000_000;
+
+/// How an operator ends a hold.
+pub const END_OF_HOLD: &str = "`posthaste time release` drops what is too old, if the time is right; \
+                               `posthaste time keep` lets all ages begin anew";
+
+/// Something that an operator should look at.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Trouble {
+    /// What is wrong.
+    pub what: String,
+    /// What mends it.
+    pub remedy: &'static str,
+}
+
+impl fmt::Display for Trouble {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}; {}", self.what, self.remedy)
+    }
+}
+
+/// The hold after a leap, while it lasts.
+#[must_use]
+pub fn hold(status: &TimelineStatus) -> Option<Trouble> {
+    let (timeline, leap) = (&status.timeline, status.timeline.hold()?);
+    let [from, to] = [leap.from, leap.to].map(|stamp| timeline.utc(stamp).to_rfc3339());
+    let what = format!(
+        "log time has leapt by {}, from {from} to {to}, so drops for age and the end of unused queues are held back",
+        roughly(leap.millis())
+    );
+    Some(Trouble { what, remedy: END_OF_HOLD })
+}
+
+/// The only time server, if all wall clocks contradict it.
+#[must_use]
+pub fn dispute(status: &TimelineStatus) -> Option<Trouble> {
+    let what = format!(
+        "the only time server is {} the clocks of all nodes, and log time does not leap on its word",
+        distance(status.lone_server_ahead_micros?)
+    );
+    Some(Trouble {
+        what,
+        remedy: "set right whichever is wrong, and name several servers in time_servers",
+    })
+}
+
+/// Log time, if it is far from the cluster's time.
+#[must_use]
+pub fn wrong_log_time(status: &TimelineStatus) -> Option<Trouble> {
+    let ahead =
+        status.log_ahead_micros.filter(|it| it.unsigned_abs() > LOG_TIME_ERROR_MICROS_MAX)?;
+    let what = format!(
+        "stamps are {} the cluster's time, and leases and delays are an eighth off until they meet",
+        distance(ahead)
+    );
+    Some(Trouble {
+        what,
+        remedy: "if `posthaste time` shows the right time: `posthaste time step`",
+    })
+}
+
+/// A time server that is of no use.
+#[must_use]
+pub fn server(name: &str, fault: ServerFault) -> Trouble {
+    let what = format!("the time server {name} {fault}");
+    Trouble { what, remedy: "mend that server, or name another one in time_servers" }
+}
+
+fn distance(ahead_micros: i64) -> String {
+    let way = if ahead_micros < 0 { "behind" } else { "ahead of" };
+    format!("{} {way}", roughly(ahead_micros.unsigned_abs() / 1_000))
+}
+
+/// A span in the largest unit that it has two of.
+fn roughly(millis: u64) -> String {
+    let units =
+        [(86_400_000, "days"), (3_600_000, "hours"), (60_000, "minutes"), (1_000, "seconds")];
+    let (unit, name) = units.into_iter().find(|(unit, _)| millis >= 2 * unit).unwrap_or((1, "ms"));
+    format!("{} {name}", (millis + unit / 2) / unit)
+}
