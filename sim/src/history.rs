@@ -12,6 +12,7 @@ use engine::ids::{LogIndex, MessageId, NodeId, Sequence, SessionId, Term};
 use engine::queue::{Command, Query, Reply, Sent};
 use engine::raft::Membership;
 use engine::record::EntryKind;
+use engine::timekeeping::TimeChange;
 use engine::wire;
 
 /// What a client asked for.
@@ -240,6 +241,11 @@ impl CommittedEntry {
             }
             _ => None,
         }
+    }
+
+    /// What it says of log time, if anything.
+    pub(crate) fn time_change(&self) -> Option<TimeChange> {
+        TimeChange::read(self.kind, &self.payload).expect("a node has applied it")
     }
 }
 

@@ -10,6 +10,7 @@ mod bounds;
 mod draw;
 mod fault;
 mod gateway;
+mod leaps;
 mod levels;
 mod mix;
 mod mutate;
@@ -20,7 +21,7 @@ mod point;
 mod streams;
 pub mod tape;
 
-pub use fault::{Blow, Fault, Moment, TimedFault, follow_time_server};
+pub use fault::{Blow, Decision, Fault, Moment, TimedFault, follow_time_server};
 pub use mix::Mix;
 pub use network::{Network, PoorLink, Shape};
 #[cfg(any(test, feature = "sim"))]

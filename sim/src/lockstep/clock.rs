@@ -52,6 +52,8 @@ pub(crate) struct Clock {
     has_leap: bool,
     /// Whether the machine is notified of the leap second.
     knows_of_leap: bool,
+    /// True time that has passed in outages, beside simulated time.
+    skipped_us: u64,
 }
 
 /// How far a sound steady clock may drift.
@@ -117,10 +119,27 @@ impl Clock {
         }
     }
 
+    /// True time, UTC, at a simulated time.
+    pub(crate) fn truth(&self, true_us: u64) -> Micros {
+        Micros(utc_us(true_us, self.has_leap) + self.skipped_us)
+    }
+
+    /// True time passes in an instant, while the machine is off.
+    pub(crate) fn skip(&mut self, true_us: u64, span_us: u64) {
+        self.skipped_us += span_us;
+        self.jump(true_us, span_us.cast_signed());
+    }
+
+    /// Sets the wall clock to `ahead_us` after true time.
+    pub(crate) fn set(&mut self, true_us: u64, ahead_us: i64) {
+        self.repair(true_us);
+        self.jump(true_us, ahead_us);
+    }
+
     /// How far the wall clock is ahead of true time, microseconds.
     pub(crate) fn wall_ahead_us(&self, true_us: u64) -> i64 {
         let wall_us = i64::try_from(self.now(true_us).wall.0).expect("wall times fit");
-        wall_us - utc_us(true_us, self.has_leap).cast_signed()
+        wall_us - self.truth(true_us).0.cast_signed()
     }
 
     /// The earliest simulated time, not before `from_us`, at which the monotonic clock has reached
@@ -180,7 +199,7 @@ impl Clock {
     pub(crate) fn repair(&mut self, true_us: u64) {
         self.rebase(true_us);
         self.is_wall_frozen = false;
-        self.wall_us = utc_us(true_us, self.has_leap).cast_signed();
+        self.wall_us = self.truth(true_us).0.cast_signed();
     }
 
     /// A process starts, with a monotonic clock unrelated to that of its predecessor.

@@ -31,7 +31,7 @@ use engine::state_machine::StateMachine;
 use engine::storage::Identity;
 use engine::storage::disk::JobDone;
 use engine::time::{Micros, Now};
-use engine::timekeeping::{PACKET_BYTES, TimeMessage};
+use engine::timekeeping::{PACKET_BYTES, TimeMessage, TimeRequest};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -116,6 +116,8 @@ pub(super) enum Arrival {
     ServerTime(usize, [u8; PACKET_BYTES]),
     /// A request, with the client's number and the request's number.
     Call(u64, u64, Call),
+    /// An operator's decision on log time, whose answer nobody waits for.
+    Decision(TimeRequest),
     /// A client has closed its connection.
     Disconnected(u64),
     /// Bytes of a long message move between it and another node.
@@ -225,7 +227,7 @@ impl<S: StateMachine> Node<S> {
             ..Identity::founder(CLUSTER, GROUP, id, scenario.founders(id, address))
         };
         let skew_us = stream.skewed_signed(0, 100_000);
-        let has_leap = TimeServers::of(scenario.seed).has_leap;
+        let has_leap = TimeServers::of_scenario(scenario).has_leap;
         Self {
             id,
             life: 0,
@@ -403,6 +405,13 @@ impl<S: StateMachine> Node<S> {
                         self.seen.wake_ups.asked(token, query);
                     }
                     call.make(replica, now, token, effects);
+                }
+                Arrival::Decision(request) => {
+                    let token = Token(self.next_token);
+                    self.next_token += 1;
+                    if replica.ask(now, token, &Ask::Time(request)).is_ok() {
+                        self.driver.forgotten.insert(token);
+                    }
                 }
                 Arrival::Disconnected(client) => {
                     let tokens =

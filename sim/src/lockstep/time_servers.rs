@@ -4,6 +4,7 @@
 //! `queues::peers` delivers requests and replies.
 
 use super::clock::{LEAP_US, utc_us};
+use crate::scenario::{Fault, Scenario};
 use crate::streams::Stream;
 use engine::time::Micros;
 use engine::timekeeping::PACKET_BYTES;
@@ -12,6 +13,8 @@ use engine::timekeeping::PACKET_BYTES;
 const NTP_EPOCH_US: u64 = 2_208_988_800_000_000;
 /// The polling interval; a realistic one would be longer than most runs.
 const ASKED_EVERY: Micros = Micros::from_millis(700);
+/// As many as a node takes.
+const SERVERS_MAX: u64 = 8;
 
 /// The month's last minute has 61 seconds.
 const LEAP_INSERTED: u8 = 0x40;
@@ -36,6 +39,10 @@ pub(crate) struct TimeServers {
     servers: Vec<Behaviour>,
     /// They announce a leap second.
     pub(super) has_leap: bool,
+    /// True time that has passed in outages, beside simulated time.
+    pub(crate) skipped_us: u64,
+    /// How far a fault makes all of them wrong, and whether one ever has.
+    lie: (i64, bool),
 }
 
 impl TimeServers {
@@ -46,7 +53,28 @@ impl TimeServers {
         let right = servers.iter().filter(|it| matches!(it, Behaviour::Right { .. })).count();
         // An unannounced leap second would leave every node a second off.
         let has_leap = 2 * right > servers.len() && Stream::new(seed, "leap second").one_in(3);
-        Self { servers, has_leap }
+        Self { servers, has_leap, skipped_us: 0, lie: (0, false) }
+    }
+
+    /// Those of its seed, unless a fault says how many there are. A leap second would not fit a leap of time.
+    pub(crate) fn of_scenario(scenario: &Scenario) -> Self {
+        let drawn = Self::of(scenario.seed);
+        let servers = scenario.faults.iter().find_map(|timed| match timed.fault {
+            Fault::WrongTime { servers, .. } => Some(
+                (0..servers.min(SERVERS_MAX)).map(|_| Behaviour::Right { ahead_us: 0 }).collect(),
+            ),
+            Fault::Outage { .. } => Some(drawn.servers.clone()),
+            _ => None,
+        });
+        match servers {
+            Some(servers) => Self { servers, has_leap: false, ..drawn },
+            None => drawn,
+        }
+    }
+
+    /// Makes all servers wrong by this much; 0 ends that.
+    pub(crate) fn lie(&mut self, ahead_us: i64) {
+        self.lie = (ahead_us, self.lie.1 || ahead_us != 0 && !self.servers.is_empty());
     }
 
     #[cfg(feature = "sim")]
@@ -64,12 +92,12 @@ impl TimeServers {
         self.servers.iter().map(|_| ASKED_EVERY)
     }
 
-    /// Whether fewer than half of the servers lie.
+    /// Whether fewer than half of the servers lie, or have lied.
     pub(crate) fn are_sound(&self) -> bool {
         let is_lying =
             |it: &&Behaviour| matches!(it, Behaviour::Lying { .. } | Behaviour::Jumping { .. });
         let lying = self.servers.iter().filter(is_lying).count();
-        lying <= self.servers.len().saturating_sub(1) / 2
+        !self.lie.1 && lying <= self.servers.len().saturating_sub(1) / 2
     }
 
     /// A server's reply to a request that arrives at `at_us`.
@@ -101,8 +129,8 @@ impl TimeServers {
         at_us: u64,
         ahead_us: i64,
     ) -> [u8; PACKET_BYTES] {
-        let utc_us = utc_us(at_us, self.has_leap);
-        let time_us = utc_us.wrapping_add_signed(ahead_us) + NTP_EPOCH_US;
+        let utc_us = utc_us(at_us, self.has_leap) + self.skipped_us;
+        let time_us = utc_us.wrapping_add_signed(ahead_us + self.lie.0) + NTP_EPOCH_US;
         let part = ((time_us % 1_000_000) << 32) / 1_000_000;
         let stamp = ((time_us / 1_000_000) << 32 | part).to_be_bytes();
         let mut packet = [0; PACKET_BYTES];

@@ -13,6 +13,7 @@ use crate::streams::Stream;
 use crate::trace::Party;
 use client::{CallError, Client, Options};
 use engine::raft::{ChangeRequest, Leave, Membership, Step};
+use engine::timekeeping::TimeRequest;
 use madsim::runtime::NodeHandle;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -54,6 +55,16 @@ impl Admin {
     /// Whether the operator is still running.
     pub(super) fn is_busy(&self) -> bool {
         self.is_busy.load(Ordering::Relaxed)
+    }
+
+    /// Asks for a decision on log time, once.
+    pub(super) fn decide_on_time(self: &Arc<Self>, request: TimeRequest) {
+        let admin = Arc::clone(self);
+        self.host.spawn(async move {
+            let scenario = admin.shared.lock().scenario.clone();
+            // Any outcome will do: the rules judge the log.
+            drop(admin.connect(&scenario).await.change_time(request).await);
+        });
     }
 
     fn membership(&self) -> Membership {

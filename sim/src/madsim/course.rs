@@ -105,6 +105,9 @@ impl Course for Stage {
     }
 
     async fn inject(&mut self, number: usize, fault: &Fault) -> Result<FollowUps, Violation> {
+        if let Fault::DecideOnTime { decision } = *fault {
+            self.admin.decide_on_time(decision.into());
+        }
         Ok(self.faults.inject(number, fault))
     }
 }
@@ -127,6 +130,7 @@ fn verify(world: &World, history: &History, has_converged: bool) -> Result<(), V
     let log = world.committed.log();
     let model = check_history(history, Some(log), dedup_window_millis, sessions_max)?;
     let model = model.expect("there was a log");
+    world.true_time.check_expiries(world.now_us(), log, &model)?;
     world.committed.memberships().check_answers(&world.changes, log)?;
     for machine in world.members().filter(|_| has_converged) {
         let Some(seen) = &machine.seen else { continue };

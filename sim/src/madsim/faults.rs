@@ -108,6 +108,20 @@ impl Faults {
             Fault::TimeServer { ref nodes, by_ms, slew_ppm } => {
                 return follow_time_server(nodes, by_ms, slew_ppm);
             }
+            Fault::WrongTime { walls, by_ms, .. } => {
+                let (mut world, ahead_us) = (self.shared.lock(), by_ms.saturating_mul(1_000));
+                world.time_servers.lie(ahead_us);
+                let machines = world.machines.iter_mut().filter(|_| walls);
+                machines.for_each(|machine| machine.clock.set(now_us, ahead_us));
+            }
+            Fault::Outage { for_ms } => {
+                (1..=self.nodes.len() as u64).for_each(|node| self.crash(node));
+                let (mut world, span_us) = (self.shared.lock(), for_ms.saturating_mul(1_000));
+                world.time_servers.skipped_us += span_us;
+                world.machines.iter_mut().for_each(|machine| machine.clock.skip(now_us, span_us));
+            }
+            // The operator does that.
+            Fault::DecideOnTime { .. } => {}
             Fault::ClockJump { node, by_ms } => {
                 self.on(node, |it| it.clock.jump(now_us, by_ms.saturating_mul(1_000)));
             }
@@ -267,6 +281,7 @@ impl Faults {
             config.send_latency.end = config.send_latency.end.min(HEALED_LATENCY_MAX);
         });
         self.shared.lock().is_healed = true;
+        self.shared.lock().time_servers.lie(0);
         let now_us = self.shared.lock().now_us();
         for node in 1..=self.nodes.len() as u64 {
             self.on(node, |it| it.repair(now_us));

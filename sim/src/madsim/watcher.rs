@@ -24,7 +24,7 @@ use engine::queue::{Queues, Reply};
 use engine::raft::{Body, Membership, Message};
 use engine::replica::{Effect, Event, Input, Replica};
 use engine::state_machine::StateMachine;
-use engine::time::{Micros, Now};
+use engine::time::Now;
 use node::Observer;
 use std::sync::Arc;
 
@@ -109,6 +109,7 @@ impl Watcher {
         self.memberships[0] = self.memberships[1].clone();
         if raft.is_leader() && raft.term_at(raft.last_index()) == Some(status.term) {
             let at = world.machine(self.node.0).clock.steady(now_us);
+            self.pace.note_steps(raft);
             self.pace.stamped(now_us, self.node, status.term, at, raft.last_stamp())?;
             if !replica.is_log_time_settled() {
                 self.pace.begin_anew();
@@ -116,7 +117,7 @@ impl Watcher {
         }
         let clock = &world.machine(self.node.0).clock;
         let is_steady_sound = clock.is_steady_sound();
-        let truth = Micros(EPOCH_US + now_us);
+        let truth = clock.truth(now_us);
         let are_servers_sound = world.time_servers.are_sound();
         let moment = Moment { at_us: now_us, truth, now, is_steady_sound, are_servers_sound };
         world.true_time.turned(&moment, replica)?;

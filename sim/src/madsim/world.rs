@@ -97,7 +97,7 @@ impl Shared {
         let machines = (1..=scenario.machines()).map(|node| Machine::new(&scenario, NodeId(node)));
         let machines = machines.collect();
         let founders = scenario.founders(NodeId(1), address);
-        let time_servers = TimeServers::of(scenario.seed).without_leap_second();
+        let time_servers = TimeServers::of_scenario(&scenario).without_leap_second();
         Self(Arc::new(Mutex::new(World {
             physics: scenario.physics(),
             timeliness: Timeliness::new(&scenario),

@@ -5,10 +5,10 @@
 
 use super::{Rule, Violation};
 use engine::access::Decided;
-use engine::agreement::{Agreement, LEVEL_ACCESS, LEVEL_MIN, LEVEL_TIME};
+use engine::agreement::{Agreement, LEVEL_ACCESS, LEVEL_MIN, LEVEL_TIME, LEVEL_TIMELINE};
 use engine::ids::NodeId;
 use engine::record::Record;
-use engine::timekeeping::StampBound;
+use engine::timekeeping::{StampBound, TimeChange};
 
 /// The lowest level at which a build can apply this record.
 #[must_use]
@@ -19,6 +19,9 @@ pub fn needed(record: &Record) -> u16 {
     }
     if !matches!(Decided::read(record.kind(), record.payload()), Ok(None)) {
         return LEVEL_ACCESS;
+    }
+    if !matches!(TimeChange::read(record.kind(), record.payload()), Ok(None)) {
+        return LEVEL_TIMELINE;
     }
     match Agreement::read(record.kind(), record.payload()) {
         Ok(agreement) => agreement.map_or(LEVEL_MIN, |agreement| agreement.level),

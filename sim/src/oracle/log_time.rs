@@ -7,8 +7,10 @@
 
 use super::{Rule, Violation};
 use engine::hlc::Hlc;
-use engine::ids::{NodeId, Term};
+use engine::ids::{LogIndex, NodeId, Term};
+use engine::raft::Raft;
 use engine::time::Micros;
+use engine::timekeeping::TimeChange;
 
 /// How much faster or slower log time may run than the steady clock: one part in so many.
 const CATCH_UP_SHARE: u64 = 8;
@@ -19,12 +21,27 @@ const SLACK_US: u64 = 3_000;
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Pace {
     latest: Option<(Term, Micros, Hlc)>,
+    /// The stamp at which the measurement was given up: it was made before log time was set.
+    given_up: Option<(Term, Hlc)>,
+    /// The last entry that was searched for a step.
+    searched: LogIndex,
 }
 
 impl Pace {
     /// Restarts the measurement, because log time may still step forward.
     pub fn begin_anew(&mut self) {
-        self.latest = None;
+        self.given_up = self.latest.take().map(|(term, _, stamp)| (term, stamp)).or(self.given_up);
+    }
+
+    /// Restarts the measurement if the leader has just logged a step of its clock.
+    pub(crate) fn note_steps(&mut self, raft: &Raft) {
+        let new = (self.searched.0 + 1..=raft.last_index().0).rev();
+        let new = new.map_while(|index| raft.cached(LogIndex(index)));
+        let mut changes = new.filter_map(|it| TimeChange::read(it.kind(), it.payload()).ok()?);
+        if changes.any(|change| matches!(change, TimeChange::Step { .. })) {
+            self.begin_anew();
+        }
+        self.searched = raft.last_index();
     }
 
     /// Checks the `stamp` of the last entry that the leader of `term` appended; its steady clock reads `at`. Call this
@@ -41,7 +58,8 @@ impl Pace {
         stamp: Hlc,
     ) -> Result<(), Violation> {
         let before = self.latest;
-        if before.is_some_and(|(known, _, last)| known == term && last == stamp) {
+        let last = before.map(|(term, _, stamp)| (term, stamp)).or(self.given_up);
+        if last == Some((term, stamp)) {
             return Ok(());
         }
         self.latest = Some((term, at, stamp));

@@ -73,6 +73,7 @@ pub mod snapshots;
 pub mod stale_reads;
 pub mod stamps;
 pub(crate) mod timeliness;
+mod true_spans;
 pub mod true_time;
 pub mod wake_ups;
 mod withheld;

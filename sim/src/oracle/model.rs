@@ -132,8 +132,9 @@ impl Model {
 
     /// Begins an entry: advances time to its stamp, and applies its agreement if it has one.
     pub fn advance(&mut self, entry: &CommittedEntry) {
+        self.queues.note_time(entry);
         self.queues.advance(entry.index, entry.stamp);
-        self.expire(entry.stamp);
+        self.expire(self.queues.retry_time());
         let replies = self.sessions.values().map(|session| session.replies.len()).sum();
         self.queues.note_sessions(self.sessions.len(), replies);
         if let Some(agreement) = entry.agreement() {

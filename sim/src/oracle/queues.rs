@@ -11,6 +11,7 @@ mod age;
 mod calls;
 mod commands;
 mod journal;
+mod leaps;
 mod lifecycle;
 mod operations;
 mod pools;
@@ -18,6 +19,7 @@ mod queue;
 mod reads;
 
 pub(crate) use journal::{Departure, Fact};
+pub(crate) use leaps::Expiry;
 pub(crate) use queue::ROOM;
 
 use crate::envelope;
@@ -85,6 +87,7 @@ pub struct QueueModel {
     index: LogIndex,
     calls: calls::Calls,
     pools: pools::Pools,
+    leaps: leaps::Leaps,
     /// What has happened to messages since it was last taken, if anybody takes it.
     journal: Option<Vec<(Position, Fact)>>,
 }
@@ -116,6 +119,7 @@ impl QueueModel {
             index: LogIndex::ZERO,
             calls: calls::Calls::default(),
             pools: pools::Pools::default(),
+            leaps: leaps::Leaps::default(),
             journal: None,
         }
     }
@@ -128,8 +132,15 @@ impl QueueModel {
         self.place_next = Position { index: LogIndex(index.0 - 1), offset: 1 << 31 };
         for _ in 0..EXPIRIES_PER_ADVANCE_MAX.get() {
             let due = self.deadlines.first().copied().filter(|(until, ..)| *until <= now);
-            let Some((_, position, queue)) = due else { break };
-            self.release(queue, position, 0);
+            let Some((until, position, queue)) = due else { break };
+            let holder = self.message_mut(queue, position).holder;
+            match holder {
+                Holder::Receiver { token, .. } if self.leaps.has_ended_lease(until) => {
+                    self.message_mut(queue, position).lapsed = Some(token);
+                    self.set_holder(queue, position, Holder::Nobody);
+                }
+                _ => self.release(queue, position, 0),
+            }
         }
         self.continue_redrive();
         self.end_unused();
@@ -140,7 +151,9 @@ impl QueueModel {
         let sends = self.window.len() - self.window_len_before;
         for _ in 0..FORGET_PER_ADVANCE_MIN.get() + 2 * sends as u64 {
             let Some((stamp, name)) = self.window.front().copied() else { break };
-            if stamp.after_millis(self.window_millis) >= now && !self.are_too_many_gone() {
+            if stamp.after_millis(self.window_millis) >= self.retry_time()
+                && !self.are_too_many_gone()
+            {
                 break;
             }
             self.window.pop_front();
@@ -307,8 +320,14 @@ impl QueueModel {
         while self.drops_left > 0 {
             let limited = self.limited.iter();
             let excess = limited.filter_map(|queue| Some((self.due(*queue)?, *queue)));
-            let due = excess.min().filter(|(((at, _), _), _)| *at <= now);
-            let Some(((_, place), queue)) = due else { return };
+            let due =
+                excess.min().filter(|(((at, _), _), _)| *at <= now && !self.leaps.holds_back(*at));
+            let Some((((at, _), place), queue)) = due else { return };
+            if let Some(millis) = self.queues[queue].settings.retention.max_age_millis
+                && at != Hlc::ZERO
+            {
+                self.note_expiry(queue, at, millis);
+            }
             let position = self.queues[queue].messages[&place].receipt.position;
             self.remove(queue, position);
             self.queues[queue].dropped_total += 1;

@@ -3,8 +3,11 @@
 //! Both are promised as long as fewer than half of the voters are wrong about their own clocks. A simulation knows true
 //! time, so this is checked and not estimated. Next: `engine::timekeeping` for how it is done, `log_time` for the pace.
 
+use super::model::Model;
+use super::true_spans::TrueSpans;
 use super::{Rule, Violation};
 use crate::clocks::Clocks;
+use crate::history::CommittedLog;
 use engine::agreement::LEVEL_TIME;
 use engine::hlc::Hlc;
 use engine::ids::{LogIndex, NodeId, Term};
@@ -47,6 +50,8 @@ struct Appended {
     bound: Option<StampBound>,
     /// Whether the agreed level was at least `LEVEL_TIME` in its last turn.
     speaks_of_time: bool,
+    /// Whether its log time was set in its last turn.
+    is_settled: bool,
 }
 
 /// Checks the clocks of all nodes against true time.
@@ -61,6 +66,7 @@ pub struct TrueTime {
     appended: BTreeMap<NodeId, Appended>,
     /// How far the latest stamp of any leader was ahead of true time, microseconds.
     ahead_us: u64,
+    spans: TrueSpans,
     /// How wide claims were, and how far stamps were off.
     pub clocks: Clocks,
 }
@@ -81,6 +87,7 @@ impl TrueTime {
         if !is_steady_sound {
             self.unsteady.insert(node);
         }
+        self.spans.turned(moment, replica);
         let report = replica.time_report(now);
         let is_right = report.claim.allows(truth);
         if !is_steady_sound || !is_right {
@@ -117,6 +124,16 @@ impl TrueTime {
         if raft.is_leader() { self.check_appended(moment, replica, is_excused) } else { Ok(()) }
     }
 
+    /// Checks a finished run: nothing that has expired in `model` did so by a leap.
+    pub(crate) fn check_expiries(
+        &self,
+        at_us: u64,
+        log: &CommittedLog,
+        model: &Model,
+    ) -> Result<(), Violation> {
+        self.spans.check_expiries(at_us, log, model.queues.expiries())
+    }
+
     /// Checks the entries that a leader has appended since its last turn against the time of this turn.
     fn check_appended<S: StateMachine>(
         &mut self,
@@ -132,13 +149,22 @@ impl TrueTime {
         }
         let speaks_of_time = replica.agreement().level >= LEVEL_TIME;
         let spoke_of_time = core::mem::replace(&mut appended.speaks_of_time, speaks_of_time);
+        let was_settled =
+            core::mem::replace(&mut appended.is_settled, replica.is_log_time_settled());
+        let ahead_millis = replica.timeline().ahead_millis();
         let new = (appended.last.0 + 1..=raft.last_index().0).map(LogIndex);
         let new = new.filter_map(|index| raft.cached(index));
         let allowed_us = self.ahead_us + AHEAD_SLACK_US;
         let error_us = replica.cluster_time(moment.now).map_or(0, |time| time.claim.error().0);
         for record in new.filter(|record| record.term() == appended.term) {
+            self.spans.stamped(moment, replica, record, was_settled)?;
             self.ahead_us = (record.hlc().millis() * 1_000).saturating_sub(moment.truth.0);
-            if spoke_of_time && !is_excused && self.ahead_us > allowed_us + 2 * error_us {
+            // Behind an offset, log time is meant to be ahead.
+            if spoke_of_time
+                && !is_excused
+                && ahead_millis == 0
+                && self.ahead_us > allowed_us + 2 * error_us
+            {
                 let explanation = format!(
                     "entry {} is stamped {} us ahead of true time, and an earlier one {allowed_us} us at most",
                     record.index(),
@@ -149,7 +175,7 @@ impl TrueTime {
             let said = StampBound::read(record.kind(), record.index(), record.payload());
             appended.bound = said.ok().flatten().or(appended.bound);
             if record.kind() == EntryKind::Commands && spoke_of_time && !is_excused {
-                let off_us = check_stamp(moment, record, appended.bound)?;
+                let off_us = check_stamp(moment, record, ahead_millis, appended.bound)?;
                 self.clocks.stamps.add(off_us);
             }
         }
@@ -162,10 +188,11 @@ impl TrueTime {
 fn check_stamp(
     moment: &Moment,
     record: &Record,
+    ahead_millis: u64,
     bound: Option<StampBound>,
 ) -> Result<u64, Violation> {
     let stamp: Hlc = record.hlc();
-    let off_us = (stamp.millis() * 1_000).abs_diff(moment.truth.0);
+    let off_us = (stamp.millis().saturating_sub(ahead_millis) * 1_000).abs_diff(moment.truth.0);
     let within = bound.and_then(|bound| bound.within_millis);
     let is_right = match (bound, within) {
         (None, _) => false,

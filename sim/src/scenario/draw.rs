@@ -62,7 +62,7 @@ impl Scenario {
         scenario.workload.mix.set_operations_percent(percent);
         scenario.make_room();
         scenario.draw_bounds();
-        scenario
+        scenario.with_leap()
     }
 
     /// Gives one scenario in fifteen very many clients. The total request rate hardly rises, so the run stays short,

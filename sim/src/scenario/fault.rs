@@ -4,6 +4,7 @@
 //! for their schedule.
 
 use crate::damage::Decay;
+use engine::timekeeping::TimeRequest;
 use serde::{Deserialize, Serialize};
 
 /// A fault and its time.
@@ -158,6 +159,25 @@ pub enum Fault {
         /// The rate at which the clocks slew to that time, in parts per million; 0 makes them jump.
         slew_ppm: u32,
     },
+    /// All time servers tell one wrong time. In a scenario with this fault they are right until then.
+    WrongTime {
+        /// How many time servers the nodes have. The scenario's first such fault decides that.
+        servers: u64,
+        /// Whether all wall clocks tell that time too.
+        walls: bool,
+        /// Offset from true time in milliseconds, negative if behind; 0 ends the fault.
+        by_ms: i64,
+    },
+    /// All nodes lose power, and true time passes in an instant: their data is as old as a backup that is restored late.
+    Outage {
+        /// How much time passes, in milliseconds.
+        for_ms: u64,
+    },
+    /// The operator asks the leader, if there is one, to end a hold or to set log time.
+    DecideOnTime {
+        /// What the operator asks for.
+        decision: Decision,
+    },
     /// The wall clock jumps.
     ClockJump {
         /// The id of the affected node.
@@ -267,6 +287,29 @@ pub enum Fault {
         /// The time that one unit of work takes, in nanoseconds. A unit is about one message in the state.
         unit_ns: u64,
     },
+}
+
+/// What an operator can do about log time; see [`TimeRequest`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Decision {
+    /// End the hold, and count the leap.
+    Release,
+    /// End the hold, and let ages begin anew.
+    Keep,
+    /// Set log time to the cluster's time.
+    Step,
+}
+
+impl From<Decision> for TimeRequest {
+    fn from(decision: Decision) -> Self {
+        match decision {
+            Decision::Release => Self::Release,
+            Decision::Keep => Self::Keep,
+            Decision::Step => Self::Step,
+        }
+    }
 }
 
 /// A point in the life of a leader.
@@ -390,6 +433,7 @@ impl Fault {
             Self::ClientLinks { .. } | Self::DiskReads { .. } | Self::WorkPrice { .. } => {
                 Vec::new()
             }
+            Self::WrongTime { .. } | Self::Outage { .. } | Self::DecideOnTime { .. } => Vec::new(),
             Self::Bridge { node }
             | Self::Lag { node, .. }
             | Self::Rejoin { node }

@@ -148,6 +148,9 @@ impl Fault {
                 | Self::ClockRate { .. }
                 | Self::ClockFreeze { .. }
                 | Self::ClockRepair { .. }
+                | Self::WrongTime { .. }
+                | Self::Outage { .. }
+                | Self::DecideOnTime { .. }
         )
     }
 }

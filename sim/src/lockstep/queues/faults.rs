@@ -3,7 +3,7 @@
 //! Next: `damage` for the faults of disks.
 
 use super::{Own, QueueTest};
-use crate::lockstep::node::Node;
+use crate::lockstep::node::{Arrival, Node};
 use crate::lockstep::world::{Checked, Subject, World};
 use crate::scenario::{Blow, Fault, Moment, follow_time_server};
 use engine::engine::RoleName;
@@ -21,6 +21,21 @@ impl World<'_, QueueTest> {
                     }
                 }
             }
+            Fault::WrongTime { walls, by_ms, .. } => {
+                let ahead_us = by_ms.saturating_mul(1_000);
+                self.own.time_servers.lie(ahead_us);
+                let machines = self.nodes.iter_mut().filter(|_| walls);
+                machines.for_each(|machine| machine.clock.set(self.now_us, ahead_us));
+            }
+            Fault::Outage { for_ms } => {
+                let span_us = for_ms.saturating_mul(1_000);
+                self.on_fault(Fault::CrashAll)?;
+                self.own.time_servers.skipped_us += span_us;
+                self.nodes.iter_mut().for_each(|machine| machine.clock.skip(self.now_us, span_us));
+            }
+            // All but the leader refuse.
+            Fault::DecideOnTime { decision } => (1..=self.scenario.machines())
+                .for_each(|node| self.arrive(node, Arrival::Decision(decision.into()))),
             Fault::DiskRot { node, how } => self.rot(node, how),
             Fault::DiskMisdirect { node } => self.misdirect(node),
             Fault::DiskLies { node, lies } => self.node(node).drive.set_lying(lies),

@@ -126,7 +126,7 @@ pub(super) fn run(scenario: &Scenario, trace: Trace, recorder: &Recorder) -> Run
         wakes: HashMap::default(),
         wishes: Vec::new(),
         history: History::default(),
-        time_servers: TimeServers::of(scenario.seed),
+        time_servers: TimeServers::of_scenario(scenario),
         ambush: (VecDeque::new(), false),
         ambushed: None,
         sent_lately: VecDeque::new(),
@@ -237,6 +237,7 @@ impl Subject for QueueTest {
     fn on_repair(world: &mut World<Self>) {
         world.own.clients.iter_mut().for_each(Client::stop_generating);
         (0..world.scenario.workload.clients).for_each(|client| world.wake_after(1, client));
+        world.own.time_servers.lie(0);
         world.own.admin.stop();
         world.own.users.stop();
         world.send_probe();

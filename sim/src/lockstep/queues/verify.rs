@@ -4,7 +4,6 @@ use super::QueueTest;
 use super::actors::ADMIN;
 use crate::envelope;
 use crate::history::Outcome;
-use crate::lockstep::clock::utc_us;
 use crate::lockstep::node::{Node, slot};
 use crate::lockstep::world::{Checked, World, kind};
 use crate::oracle::committed::{Applied, Indices, check_logs_match};
@@ -122,6 +121,7 @@ impl World<'_, QueueTest> {
         machine.seen.wake_ups.settle(now_us, replica, has_applied || replica.is_within_entry())?;
         if leads && raft.term_at(raft.last_index()) == Some(term) {
             let at = machine.clock.steady(now_us);
+            machine.seen.pace.note_steps(raft);
             machine.seen.pace.stamped(now_us, NodeId(node), term, at, raft.last_stamp())?;
             if !replica.is_log_time_settled() {
                 machine.seen.pace.begin_anew();
@@ -155,7 +155,7 @@ impl World<'_, QueueTest> {
         let Some(replica) = &machine.replica else { return Ok(()) };
         let moment = Moment {
             at_us,
-            truth: Micros(utc_us(at_us, self.own.time_servers.has_leap)),
+            truth: machine.clock.truth(at_us),
             now: machine.clock.now(at_us),
             is_steady_sound: machine.clock.is_steady_sound(),
             are_servers_sound: self.own.time_servers.are_sound(),
@@ -313,6 +313,7 @@ impl World<'_, QueueTest> {
     /// All rules over the whole run.
     pub(super) fn verify_all(&mut self) -> Checked {
         let model = self.own.judge.finish(&self.own.history, self.committed.log())?;
+        self.own.true_time.check_expiries(self.now_us, self.committed.log(), model)?;
         let memberships = self.committed.memberships();
         memberships.check_answers(&self.own.history.changes, self.committed.log())?;
         let up = self.members().filter_map(|it| Some((it.id, it.replica.as_ref()?)));

@@ -6,12 +6,15 @@
 use crate::history::CommittedEntry;
 use crate::oracle::{Rule, Violation};
 use crate::sweep;
+use engine::agreement::{Agreement, LEVEL_TIMELINE};
 use engine::block::{self, Block, BlockKind};
+use engine::hlc::Hlc;
 use engine::ids::{LogIndex, Sequence, SessionId};
 use engine::limits::Limits;
 use engine::record::EntryKind;
 use engine::session::{Sessions, Verdict};
 use engine::state_machine::{CommandContext, StateMachine};
+use engine::timekeeping::Timeline;
 use std::collections::BTreeMap;
 
 /// A query that a client waits for.
@@ -29,6 +32,10 @@ pub(super) struct Reference<'r, S: StateMachine> {
     invariant: &'r dyn Fn(&S),
     sessions: Sessions<S::Reply>,
     applied: LogIndex,
+    /// The stamp of that entry, and the agreement as of it.
+    stamp: Hlc,
+    agreement: Option<Agreement>,
+    timeline: Timeline,
     /// The reply to every command that took effect.
     replies: BTreeMap<(SessionId, Sequence), S::Reply>,
     /// By client; each waits for one at most.
@@ -42,6 +49,9 @@ impl<'r, S: StateMachine> Reference<'r, S> {
             invariant,
             sessions: Sessions::new(limits),
             applied: LogIndex::ZERO,
+            stamp: Hlc::ZERO,
+            agreement: None,
+            timeline: Timeline::default(),
             replies: BTreeMap::new(),
             reads: BTreeMap::new(),
         }
@@ -66,8 +76,10 @@ impl<'r, S: StateMachine> Reference<'r, S> {
     /// If the entry is a relocation, which only the engine can decode.
     pub(super) fn apply(&mut self, now_us: u64, entry: &CommittedEntry) -> Result<(), Violation> {
         assert_eq!(entry.index, self.applied.next());
+        self.note_time(entry);
         self.machine.advance(entry.index, entry.stamp);
-        self.sessions.advance(entry.stamp);
+        let window_millis = self.agreement.map_or(0, |it| it.settings.dedup_window_millis);
+        self.sessions.advance(self.timeline.retry_time(entry.stamp, window_millis));
         match entry.kind {
             EntryKind::Commands => {
                 for block in block::in_payload(&entry.payload) {
@@ -77,6 +89,7 @@ impl<'r, S: StateMachine> Reference<'r, S> {
             }
             EntryKind::Space => {
                 if let Some(agreement) = entry.agreement() {
+                    self.agreement = Some(agreement);
                     self.sessions.limit(&agreement.settings);
                     self.machine.agree(entry.index, &agreement);
                 }
@@ -96,6 +109,19 @@ impl<'r, S: StateMachine> Reference<'r, S> {
             let explanation = format!("after entry {}: {what}", entry.index);
             Violation::new(Rule::Application, now_us, explanation)
         })
+    }
+
+    fn note_time(&mut self, entry: &CommittedEntry) {
+        let from = core::mem::replace(&mut self.stamp, entry.stamp);
+        let has_timeline = self.agreement.is_some_and(|it| it.level >= LEVEL_TIMELINE);
+        match entry.time_change() {
+            Some(change) => self.timeline.apply(change, from, entry.stamp),
+            None if has_timeline && entry.kind == EntryKind::Noop => {
+                self.timeline.note_step(from, entry.stamp)
+            }
+            None => return,
+        }
+        self.machine.note_timeline(&self.timeline);
     }
 
     fn apply_block(&mut self, entry: &CommittedEntry, start: usize, block: &Block<'_>) {

@@ -10,7 +10,8 @@ impl QueueModel {
     /// When the next message is dropped, if nothing else happens.
     #[must_use]
     pub fn next_drop(&self) -> Option<Hlc> {
-        self.limited.iter().filter_map(|queue| Some(self.due(*queue)?.0.0)).min()
+        let all = self.limited.iter().filter_map(|queue| Some(self.due(*queue)?.0.0));
+        all.min().filter(|at| !self.leaps.holds_back(*at))
     }
 
     /// When a queue's next drop is due, with a place that orders equal times; and the place of the message.
@@ -41,7 +42,10 @@ impl QueueModel {
         if is_too_full {
             return Some(((Hlc::ZERO, first), oldest.1));
         }
-        let (since, place) = oldest.max(queue.resumed);
+        let (mut since, mut place) = oldest.max(queue.resumed);
+        if since < self.leaps.ages_from {
+            (since, place) = (self.leaps.ages_from, *queue.messages.keys().next()?);
+        }
         let is_aging = !(self.has_calls() && queue.settings.paused);
         is_aging.then_some(((since.after_millis(max_age_millis?), place), oldest.1))
     }

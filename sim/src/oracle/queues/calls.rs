@@ -35,7 +35,9 @@ fn bucket(name: &str) -> u8 {
 impl QueueModel {
     pub(super) fn refuse_repeated(&self, name: &str, call: CallId) -> Result<(), Refusal> {
         match self.calls.done.get(&(name.to_owned(), call)) {
-            Some(&(until, result)) if self.now < until => Err(Refusal::Repeated { result }),
+            Some(&(until, result)) if self.retry_time() < until => {
+                Err(Refusal::Repeated { result })
+            }
             _ => Ok(()),
         }
     }
@@ -55,7 +57,7 @@ impl QueueModel {
         };
         let until = self.now.after_millis(self.window_millis);
         self.calls.done.insert((name.to_owned(), call), (until, result));
-        self.pools.calls.add((until, at), (name.to_owned(), call), 1, self.now);
+        self.pools.calls.add((until, at), (name.to_owned(), call), 1, self.retry_time());
     }
 
     pub(super) fn note_deletion(&mut self, name: &str) {

@@ -183,6 +183,7 @@ impl QueueModel {
         let window =
             self.queues[room].settings.retention.max_age_millis.expect("rooms have a window");
         let earliest = Hlc::from_millis(receipt.stamp.millis().saturating_sub(window));
+        let sent_at = sent_at.after_millis(self.leaps.ahead_millis);
         let until = sent_at.max(earliest).min(receipt.stamp).after_millis(window);
         self.message_mut(room, receipt.position).attempts = 1;
         self.set_holder(room, receipt.position, Holder::Delay { until });

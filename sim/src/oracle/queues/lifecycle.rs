@@ -108,11 +108,18 @@ impl QueueModel {
         timed.dedup();
         timed.retain(|queue| self.queues[*queue].ends_at.is_some());
         for queue in timed.into_iter().take(ENDINGS_PER_ENTRY_MAX.get()) {
-            if self.queues[queue].ends_at.is_some_and(|at| at <= self.now) {
-                let it = &mut self.queues[queue];
+            let is_due = |at: &Hlc| *at <= self.now && !self.leaps.holds_back(*at);
+            if let Some(at) = self.queues[queue].ends_at.filter(is_due) {
+                let (it, ages_from) = (&mut self.queues[queue], self.leaps.ages_from);
+                let millis = it.settings.unused_millis_max.unwrap_or(0);
+                if ages_from != Hlc::ZERO && self.now < ages_from.after_millis(millis) {
+                    it.touch(ages_from);
+                    continue;
+                }
                 it.touch(self.now);
                 it.ends_at = it.ends_at.max(Some(self.now.after_millis(RECHECK_MILLIS_MIN)));
                 if self.is_empty(queue) && !(self.has_calls() && self.is_needed(queue)) {
+                    self.note_expiry(queue, at, millis);
                     self.delete(queue);
                 }
             }

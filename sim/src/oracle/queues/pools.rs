@@ -108,7 +108,7 @@ impl QueueModel {
     /// Frees an entry's ration of each kind of record.
     pub(super) fn free_records(&mut self) {
         self.pools.keys.forget_ended(self.now);
-        self.pools.calls.forget_ended(self.now);
+        self.pools.calls.forget_ended(self.retry_time());
         self.pools.receives.forget_ended(self.now);
         let is_purged = |(scope, position, _): &(u64, Position, Hlc)| {
             let owner = self.queues.iter().find(|queue| queue.key_scope == *scope);

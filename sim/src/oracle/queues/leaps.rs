@@ -1,0 +1,96 @@
+//! What the reference model spares after a large leap of log time.
+
+use super::QueueModel;
+use crate::history::CommittedEntry;
+use engine::agreement::LEVEL_TIMELINE;
+use engine::hlc::Hlc;
+use engine::limits::bounds::LEAP_MILLIS_MAX;
+use engine::record::EntryKind;
+use engine::timekeeping::TimeChange;
+
+#[derive(Clone, Default, Debug)]
+pub(super) struct Leaps {
+    /// The stamps before and after the latest large leap.
+    latest: Option<(Hlc, Hlc)>,
+    is_held: bool,
+    /// No age begins before this.
+    pub(super) ages_from: Hlc,
+    /// How far log time is ahead of UTC.
+    pub(super) ahead_millis: u64,
+    expiries: Vec<Expiry>,
+}
+
+/// A message was dropped for its age, or a queue ended for being unused.
+#[derive(Clone, Debug)]
+pub(crate) struct Expiry {
+    pub(crate) queue: String,
+    /// The stamp from which its time counted.
+    pub(crate) since: Hlc,
+    pub(crate) at: Hlc,
+    /// The limit that it had exceeded.
+    pub(crate) millis: u64,
+}
+
+impl Leaps {
+    /// Whether a drop or an ending that is due at `deadline` has to wait.
+    pub(super) fn holds_back(&self, deadline: Hlc) -> bool {
+        self.is_held && self.latest.is_some_and(|(from, _)| deadline > from)
+    }
+
+    /// Whether a lease that ended at `until` was over before its receiver could reach the cluster again.
+    pub(super) fn has_ended_lease(&self, until: Hlc) -> bool {
+        self.latest.is_some_and(|(_, to)| until <= to)
+    }
+
+    fn keep(&mut self) {
+        if let Some((_, to)) = self.latest.filter(|_| self.is_held) {
+            (self.ages_from, self.is_held) = (to, false);
+        }
+    }
+}
+
+impl QueueModel {
+    /// Notes what an entry means for log time. Comes before [`advance`](Self::advance).
+    pub(crate) fn note_time(&mut self, entry: &CommittedEntry) {
+        let leaps = &mut self.leaps;
+        let is_large = entry.stamp.millis() > self.now.millis() + LEAP_MILLIS_MAX.get();
+        let mut begins_hold = false;
+        match entry.time_change() {
+            None => begins_hold = is_large && entry.kind == EntryKind::Noop,
+            Some(TimeChange::Step { ahead_millis }) => {
+                match ahead_millis > leaps.ahead_millis {
+                    true => leaps.keep(),
+                    false => begins_hold = is_large,
+                }
+                leaps.ahead_millis = ahead_millis;
+            }
+            Some(TimeChange::Restored) => begins_hold = true,
+            Some(TimeChange::Release) => leaps.is_held = false,
+            Some(TimeChange::Keep) => leaps.keep(),
+            Some(other) => unimplemented!("the model does not know {other:?}"),
+        }
+        if begins_hold && self.level >= LEVEL_TIMELINE {
+            let from = leaps.latest.filter(|_| leaps.is_held).map_or(self.now, |(from, _)| from);
+            (leaps.latest, leaps.is_held) = (Some((from, entry.stamp)), true);
+        }
+    }
+
+    /// The time by which sessions and ids are forgotten: for one window after a leap, that from before it.
+    pub(crate) fn retry_time(&self) -> Hlc {
+        match self.leaps.latest {
+            Some((from, to)) if self.now < to.after_millis(self.window_millis) => from,
+            Some(_) | None => self.now,
+        }
+    }
+
+    pub(super) fn note_expiry(&mut self, queue: usize, due: Hlc, millis: u64) {
+        let since = Hlc(due.0.saturating_sub(Hlc::from_millis(millis).0));
+        let queue = self.queues[queue].name.clone();
+        self.leaps.expiries.push(Expiry { queue, since, at: self.now, millis });
+    }
+
+    /// All that has expired so far.
+    pub(crate) fn expiries(&self) -> &[Expiry] {
+        &self.leaps.expiries
+    }
+}

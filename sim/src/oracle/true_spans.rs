@@ -1,0 +1,160 @@
+//! Nothing ends before its time in true time.
+//!
+//! | while | this holds |
+//! |---|---|
+//! | all clocks are right, or only a lone time server lies | commands are stamped near true time, so leases, delays and ages last their time |
+//! | any clocks are wrong | no large leap counts for an age, unless an operator has released it |
+//! | the cluster's time is right | an operator's step brings stamps to true time |
+//!
+//! Next: `true_time`, the caller, for the bounds that members claim.
+
+use super::queues::Expiry;
+use super::true_time::Moment;
+use super::{Rule, Violation};
+use crate::history::{CommittedEntry, CommittedLog};
+use engine::agreement::{LEVEL_TIME, LEVEL_TIMELINE};
+use engine::hlc::Hlc;
+use engine::ids::Term;
+use engine::limits::bounds::LEAP_MILLIS_MAX;
+use engine::record::{EntryKind, Record};
+use engine::replica::Replica;
+use engine::state_machine::StateMachine;
+use engine::timekeeping::TimeChange;
+use std::collections::BTreeMap;
+
+/// A clock that is further off is wrong. Sound wall clocks are off by 100 ms, and lying servers by 60 ms or more.
+const WRONG_US: u64 = 150_000;
+/// How far stamps may be from true time while no clock is wrong, beside the error of the cluster's time.
+const NEAR_US: u64 = 600_000;
+/// An operator's step leaves an error of a second alone.
+const STEP_SLACK_US: u64 = 1_200_000;
+
+/// The true time of all stamps, and what excuses them.
+#[derive(Default, Debug)]
+pub(super) struct TrueSpans {
+    /// By the term and the stamp of each entry, microseconds since 1970.
+    truth: BTreeMap<(Term, Hlc), u64>,
+    /// Whether anything has happened that log time takes a while to recover from.
+    is_disturbed: bool,
+    has_bad_crystal: bool,
+    /// The largest error that a leader's cluster time has had, microseconds.
+    error_us: u64,
+}
+
+impl TrueSpans {
+    /// Notes what is wrong with the clocks of a node.
+    pub(super) fn turned<S: StateMachine>(&mut self, moment: &Moment, replica: &Replica<S>) {
+        let report = replica.time_report(moment.now);
+        let [claim_us, wall_us] =
+            [report.claim, report.wall].map(|it| it.middle().0.abs_diff(moment.truth.0));
+        let is_refuted = report.servers == 1 && claim_us / 2_000 > LEAP_MILLIS_MAX.get();
+        self.has_bad_crystal |= !moment.is_steady_sound;
+        self.is_disturbed |=
+            self.has_bad_crystal || wall_us > WRONG_US || claim_us > WRONG_US && !is_refuted;
+    }
+
+    /// Checks an entry that a leader has just stamped. `was_settled` is of its previous turn.
+    pub(super) fn stamped<S: StateMachine>(
+        &mut self,
+        moment: &Moment,
+        replica: &Replica<S>,
+        record: &Record,
+        was_settled: bool,
+    ) -> Result<(), Violation> {
+        self.truth.insert((record.term(), record.hlc()), moment.truth.0);
+        let time = replica.cluster_time(moment.now).map(|time| time.claim);
+        let off_us = |ahead_millis: u64| {
+            (record.hlc().millis().saturating_sub(ahead_millis) * 1_000).abs_diff(moment.truth.0)
+        };
+        let broken = |off_us: u64, why: &str| {
+            let explanation =
+                format!("entry {} is stamped {off_us} us off true time, {why}", record.index());
+            Err(Violation::new(Rule::LogTime, moment.at_us, explanation))
+        };
+        if let Ok(Some(TimeChange::Step { ahead_millis })) =
+            TimeChange::read(record.kind(), record.payload())
+            && was_settled
+            && replica.timeline_status(moment.now).lone_server_ahead_micros.is_none()
+            && let Some(time) = time.filter(|time| time.allows(moment.truth))
+            && off_us(ahead_millis) > STEP_SLACK_US + 2 * time.error().0
+        {
+            return broken(off_us(ahead_millis), "although the operator has asked for a step");
+        }
+        if record.kind() != EntryKind::Commands {
+            return Ok(());
+        }
+        let off_us = off_us(replica.timeline().ahead_millis());
+        // Below that level a late stamp is taken for the present, and a leader that gets no time goes on without.
+        let is_guess = replica.agreement().level < LEVEL_TIME || !replica.is_log_time_settled();
+        self.is_disturbed |= is_guess && off_us > WRONG_US;
+        let error_us = time.map_or(0, |time| time.error().0);
+        self.error_us = self.error_us.max(if error_us < 10_000_000 { error_us } else { 0 });
+        if self.is_disturbed || off_us <= NEAR_US + self.error_us {
+            return Ok(());
+        }
+        broken(
+            off_us,
+            "although no wall clock was wrong, so its leases and ages do not last their time",
+        )
+    }
+
+    /// Checks that no large leap of log time, beyond true time, is what made anything expire.
+    pub(super) fn check_expiries(
+        &self,
+        at_us: u64,
+        log: &CommittedLog,
+        expiries: &[Expiry],
+    ) -> Result<(), Violation> {
+        let has_timeline = |it: &&CommittedEntry| {
+            it.agreement().is_some_and(|agreed| agreed.level >= LEVEL_TIMELINE)
+        };
+        let start = log.entries().iter().find(has_timeline).filter(|_| !self.has_bad_crystal);
+        let Some(start) = start.map(|entry| entry.stamp) else { return Ok(()) };
+        let gains = self.gains(log, start);
+        for Expiry { queue, since, at, millis } in expiries {
+            let between = gains.iter().filter(|gain| *since < gain.at && gain.at <= *at);
+            let counted = between.filter(|gain| gain.released_at.is_none_or(|it| it > *at));
+            let gained_millis: u64 = counted.map(|gain| gain.millis).sum();
+            if gained_millis > 0 && at.millis() - since.millis() < millis + gained_millis {
+                let explanation = format!(
+                    "something in {queue:?} expired at {at}, by a limit of {millis} ms since {since}; {gained_millis} ms \
+                     of that were a leap and no true time, and nobody has released it"
+                );
+                return Err(Violation::new(Rule::NothingLost, at_us, explanation));
+            }
+        }
+        Ok(())
+    }
+
+    /// The large steps by which log time has outrun true time since the stamp `start`.
+    fn gains(&self, log: &CommittedLog, start: Hlc) -> Vec<Gain> {
+        let (mut gains, mut before) = (Vec::<Gain>::new(), None);
+        for entry in log.entries().iter().filter(|entry| entry.stamp >= start) {
+            if entry.time_change() == Some(TimeChange::Release) {
+                for gain in &mut gains {
+                    gain.released_at.get_or_insert(entry.stamp);
+                }
+            }
+            let now =
+                self.truth.get(&(entry.term, entry.stamp)).map(|us| (entry.stamp, us / 1_000));
+            if let Some(((from, began), (at, ended))) =
+                core::mem::replace(&mut before, now).zip(now)
+            {
+                // Log time may run an eighth fast.
+                let passed = ended.saturating_sub(began);
+                let millis = (at.millis() - from.millis()).saturating_sub(passed + passed / 7);
+                if millis > LEAP_MILLIS_MAX.get() {
+                    gains.push(Gain { at, millis, released_at: None });
+                }
+            }
+        }
+        gains
+    }
+}
+
+/// A large step of log time in which no true time passed.
+struct Gain {
+    at: Hlc,
+    millis: u64,
+    released_at: Option<Hlc>,
+}

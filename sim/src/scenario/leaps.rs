@@ -1,0 +1,78 @@
+//! Scenarios in which time leaps: all nodes restart while it is wrong, or come back after a long time.
+//!
+//! Next: `oracle::true_spans` for the rules.
+
+use super::{Decision, Fault, Scenario, TimedFault};
+use crate::streams::Stream;
+
+const HOUR_MS: u64 = 3_600_000;
+const DAY_MS: u64 = 24 * HOUR_MS;
+/// The shortest fault phase with room for all steps, in milliseconds.
+const FAULTS_MS_MIN: u64 = 9_000;
+
+impl Scenario {
+    /// One scenario in twelve has a leap of time, or an entry that comes late to the next leader.
+    pub(super) fn with_leap(mut self) -> Self {
+        let stream = &mut Stream::new(self.seed, "leap of time");
+        if !stream.one_in(12) {
+            return self;
+        }
+        // Other faults of clocks would excuse what the rules look for.
+        if !stream.one_in(4) {
+            self.faults.retain(|timed| !timed.fault.is_of_clocks());
+        }
+        self.faults_ms = self.faults_ms.max(FAULTS_MS_MIN);
+        let percent = self.workload.mix.operations_percent();
+        self.workload.mix.configure = self.workload.mix.configure_weight().max(8);
+        self.workload.mix.set_operations_percent(percent);
+        let at_ms = stream.between(2_000, self.faults_ms / 3);
+        let steps = match stream.weighted(&[3, 3, 3, 2]) {
+            0 => self.draw_wrong_time(stream, 1, false),
+            1 => {
+                let servers = stream.pick(&[0, 0, 1, 3]);
+                self.draw_wrong_time(stream, servers, true)
+            }
+            2 => self.draw_outage(stream),
+            _ => self.draw_late_entry(stream),
+        };
+        let timed = |(after_ms, fault)| TimedFault { at_ms: at_ms + after_ms, fault };
+        self.faults.extend(steps.into_iter().map(timed));
+        self.faults.sort_by_key(|timed| timed.at_ms);
+        self
+    }
+
+    fn restarts(&self, stream: &mut Stream) -> Vec<(u64, Fault)> {
+        (1..=self.machines()).map(|node| (stream.skewed(2, 800), Fault::Restart { node })).collect()
+    }
+
+    /// All nodes restart while the time is wrong. Then it is right again, and the operator may step in.
+    fn draw_wrong_time(&self, stream: &mut Stream, servers: u64, walls: bool) -> Vec<(u64, Fault)> {
+        let far_ms = stream.skewed(HOUR_MS, 400 * DAY_MS).cast_signed();
+        let by_ms = if stream.one_in(5) { -far_ms } else { far_ms };
+        let mut steps = vec![(0, Fault::CrashAll), (1, Fault::WrongTime { servers, walls, by_ms })];
+        steps.extend(self.restarts(stream));
+        let right_ms = stream.between(2_000, 3_500);
+        steps.push((right_ms, Fault::WrongTime { servers, walls, by_ms: 0 }));
+        let decision = stream.pick(&[Decision::Step, Decision::Step, Decision::Keep]);
+        steps.push((right_ms + stream.between(0, 2_400), Fault::DecideOnTime { decision }));
+        steps
+    }
+
+    fn draw_outage(&self, stream: &mut Stream) -> Vec<(u64, Fault)> {
+        let mut steps = vec![(0, Fault::Outage { for_ms: stream.skewed(HOUR_MS, 400 * DAY_MS) })];
+        steps.extend(self.restarts(stream));
+        let decision = stream.pick(&[Decision::Release, Decision::Release, Decision::Keep]);
+        steps.push((stream.between(1_500, 5_000), Fault::DecideOnTime { decision }));
+        steps
+    }
+
+    /// All but one node stand still while entries come. That one, perhaps the leader, is gone when they go on.
+    fn draw_late_entry(&self, stream: &mut Stream) -> Vec<(u64, Fault)> {
+        let (node, for_ms) = (stream.between(1, self.nodes), stream.between(1_500, 4_000));
+        let mut steps = vec![(80, Fault::Kill { node }), (for_ms + 1_500, Fault::Restart { node })];
+        for node in (1..=self.machines()).filter(|other| *other != node) {
+            steps.extend([(0, Fault::Pause { node }), (for_ms, Fault::Resume { node })]);
+        }
+        steps
+    }
+}
