@@ -415,6 +415,11 @@ impl<R: Clone> Sessions<R> {
         self.least_recent_first().flat_map(|session| &session.replies)
     }
 
+    /// The cached replies in slot `at`, where they stay for as long as they are kept. `None` past the last slot.
+    pub(crate) fn replies_in_slot(&self, at: usize) -> Option<impl Iterator<Item = &R>> {
+        Some(self.slots.get(at)?.replies.iter())
+    }
+
     /// Appends a snapshot: a version byte, the last id, the session count, then the sessions, least recently active
     /// first. Each has its id, activity time (a delta from the previous session's), expected sequence, reply count,
     /// owner (version 2 only) and replies. Equal on nodes that have applied the same entries.

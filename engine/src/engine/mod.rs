@@ -313,7 +313,7 @@ impl<S: StateMachine> Engine<S> {
         if self.can_apply_more() || self.can_answer_more() || !self.machine.is_tidy() {
             return Some(Micros::ZERO);
         }
-        if self.snapshots.is_writing() || self.snapshots.is_preparing {
+        if self.live.is_passing() || self.snapshots.is_writing() || self.snapshots.is_preparing {
             return Some(Micros::ZERO);
         }
         if self.install.as_ref().is_some_and(|install| install.has_work()) {

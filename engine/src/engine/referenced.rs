@@ -6,9 +6,11 @@
 //! missing entries.
 
 use super::Engine;
+use super::index_set::IndexSet;
 use crate::ids::LogIndex;
-use crate::limits::bounds::WEIGHED_AT_ONCE_MAX;
+use crate::limits::bounds::{PASSED_PER_TURN_MAX, WEIGHED_AT_ONCE_MAX};
 use crate::state_machine::{BodyChanges, StateMachine};
+use crate::work::Meter;
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
@@ -35,10 +37,25 @@ pub(super) struct Referenced {
     noted_index: LogIndex,
     /// A reused buffer.
     changes: BodyChanges,
+    pass: Option<Pass>,
 }
 
-/// How a purge changes the archive.
-#[derive(PartialEq, Eq, Debug)]
+/// A purge of the log that goes on over several turns. It searches the remembered replies, and then releases
+/// archived entries and moves the base.
+#[derive(Debug)]
+struct Pass {
+    /// Where the log is to begin.
+    first: LogIndex,
+    /// The next slot of the sessions to search.
+    slot: Option<usize>,
+    /// The next archived entry to look at.
+    release_from: Option<LogIndex>,
+    /// Also has the entries that died since the pass began: a reply in a slot that was searched before may refer to them.
+    pinned: IndexSet,
+}
+
+/// How a slice of a purge changes the archive.
+#[derive(PartialEq, Eq, Default, Debug)]
 pub(super) struct ArchiveChanges {
     /// Purged entries that are still needed, ascending.
     pub(super) keep: Vec<LogIndex>,
@@ -100,6 +117,9 @@ impl Referenced {
     fn take(&mut self, changes: &mut BodyChanges) {
         changes.begun.drain(..).for_each(|index| self.name(index));
         for index in changes.ended.drain(..) {
+            if let Some(pass) = self.pass.as_mut().filter(|pass| index < pass.first) {
+                pass.pinned.insert(index);
+            }
             if index > self.base {
                 self.set(index, false);
             } else {
@@ -127,34 +147,63 @@ impl Referenced {
         if index > self.base { self.is_set(index) } else { !self.ended.contains(&index) }
     }
 
-    /// The log begins with `first` from now on.
-    fn pass(&mut self, first: LogIndex, pinned: &BTreeSet<LogIndex>) -> ArchiveChanges {
-        (self.dead_bytes, self.unweighed) = (0, Vec::new());
-        let mut release = Vec::new();
-        self.ended.retain(|index| {
-            let is_pinned = pinned.contains(index);
-            if !is_pinned {
-                release.push(*index);
-            }
-            is_pinned
-        });
-        let mut keep = Vec::new();
-        let mut index = self.base.next();
-        while index < first {
+    /// The pass to `first`, begun now unless it is under way.
+    fn pass_to(&mut self, first: LogIndex) -> &mut Pass {
+        if self.pass.as_ref().is_none_or(|pass| pass.first != first) {
+            (self.dead_bytes, self.unweighed, self.pass) = (0, Vec::new(), None);
+        }
+        let (slot, release_from) = (Some(0), Some(LogIndex::ZERO));
+        self.pass.get_or_insert_with(|| Pass {
+            first,
+            slot,
+            release_from,
+            pinned: IndexSet::default(),
+        })
+    }
+
+    /// Whether a pass is under way.
+    pub(super) fn is_passing(&self) -> bool {
+        self.pass.is_some()
+    }
+
+    /// Gives up a pass that has to wait. What it has done stays done.
+    pub(super) fn abandon_pass(&mut self) {
+        self.pass = None;
+    }
+
+    /// Does a slice of a pass that knows what is pinned, and ends it after the last.
+    fn pass_some(&mut self, work: &Meter) -> ArchiveChanges {
+        let mut changes = ArchiveChanges::default();
+        let Some(mut pass) = self.pass.take() else { return changes };
+        let ration = PASSED_PER_TURN_MAX.get();
+        if let Some(from) = pass.release_from {
+            let mut dead = self.ended.range(from..).copied();
+            changes.release.extend(dead.by_ref().take(ration));
+            pass.release_from = dead.next();
+            work.charge_rationed(changes.release.len() as u64, ration as u64);
+            changes.release.retain(|index| !pass.pinned.contains(*index));
+            changes.release.iter().for_each(|index| _ = self.ended.remove(index));
+        }
+        let before = self.base.next();
+        let first = pass.first.min(LogIndex(before.0 + ration as u64));
+        work.charge_rationed(first.0.saturating_sub(before.0), ration as u64);
+        for index in (before.0..first.0).map(LogIndex) {
             if self.is_set(index) {
-                keep.push(index);
-            } else if pinned.contains(&index) {
-                keep.push(index);
+                changes.keep.push(index);
+            } else if pass.pinned.contains(index) {
+                changes.keep.push(index);
                 self.ended.insert(index);
             }
-            index = index.next();
+        }
+        if PASSED_PER_TURN_MAX.note_if(first < pass.first || pass.release_from.is_some()) {
+            self.pass = Some(pass);
         }
         self.base = self.base.max(first.previous());
         let first_word = self.base.next().0 / WORD_BITS;
         let gone = usize::try_from(first_word - self.first_word).unwrap_or(usize::MAX);
         self.words.drain(..gone.min(self.words.len()));
         self.first_word = first_word;
-        ArchiveChanges { keep, release }
+        changes
     }
 }
 
@@ -193,11 +242,32 @@ impl<S: StateMachine> Engine<S> {
         entries
     }
 
-    /// The log begins with `first` from now on.
-    pub(super) fn pass_live(&mut self, first: LogIndex) -> ArchiveChanges {
+    /// Does a slice of the purge that lets the log begin with `first`. `None` while it searches the replies.
+    pub(super) fn pass_live(&mut self, first: LogIndex) -> Option<ArchiveChanges> {
         self.note_body_changes();
-        let pinned = self.pinned_until(first.previous());
-        self.live.pass(first, &pinned)
+        let pass = self.live.pass_to(first);
+        let (mut searched, mut bodies) = (0, Vec::new());
+        while let Some(slot) = pass.slot {
+            if PASSED_PER_TURN_MAX.is_reached_by(searched) {
+                return None;
+            }
+            let replies = self.sessions.replies_in_slot(slot);
+            pass.slot = replies.is_some().then_some(slot + 1);
+            let mut count = 1;
+            for reply in replies.into_iter().flatten() {
+                S::bodies(reply, &mut bodies);
+                count += 1 + bodies.len();
+                bodies.dedup_by_key(|body| body.position.index);
+                let entries = bodies.drain(..).map(|body| body.position.index);
+                entries.filter(|index| *index < first).for_each(|index| pass.pinned.insert(index));
+            }
+            let ration = if searched < PASSED_PER_TURN_MAX.get() { count } else { 0 };
+            self.work.charge_rationed(count as u64, ration as u64);
+            searched += count;
+        }
+        let awaited = self.bodies.awaited().take_while(|index| *index < first);
+        awaited.for_each(|index| pass.pinned.insert(index));
+        Some(self.live.pass_some(&self.work))
     }
 
     /// The entries up to `last` that remembered replies, and answers under way, refer to.
@@ -242,13 +312,31 @@ mod tests {
         indices(numbers).into_iter().collect()
     }
 
+    fn pass(live: &mut Referenced, first: LogIndex, pinned: &BTreeSet<LogIndex>) -> ArchiveChanges {
+        pinned.iter().for_each(|index| live.pass_to(first).pinned.insert(*index));
+        live.pass_to(first);
+        live.pass_some(&Meter::default())
+    }
+
+    #[test]
+    fn what_dies_during_a_pass_is_kept_for_the_next() {
+        let far = LogIndex(PASSED_PER_TURN_MAX.get() as u64 + 5);
+        let mut live = Referenced::default();
+        live.take(&mut changes(&[1, far.0], &[]));
+        assert_eq!(pass(&mut live, far.next(), &set(&[])).keep, indices(&[1]));
+        live.take(&mut changes(&[], &[1, far.0]));
+        let rest = ArchiveChanges { keep: indices(&[far.0]), release: Vec::new() };
+        assert_eq!((pass(&mut live, far.next(), &set(&[])), live.is_passing()), (rest, false));
+        assert_eq!(pass(&mut live, far.next(), &set(&[])).release, indices(&[1, far.0]));
+    }
+
     #[test]
     fn what_is_named_or_pinned_is_kept_when_the_log_passes_it() {
         let mut live = Referenced::default();
         live.take(&mut changes(&[1, 2, 63, 64, 130], &[2]));
-        let passing = live.pass(LogIndex(65), &set(&[2, 200]));
+        let passing = pass(&mut live, LogIndex(65), &set(&[2, 200]));
         assert_eq!(passing, ArchiveChanges { keep: indices(&[1, 2, 63, 64]), release: Vec::new() });
-        let passing = live.pass(LogIndex(131), &BTreeSet::new());
+        let passing = pass(&mut live, LogIndex(131), &BTreeSet::new());
         assert_eq!(passing, ArchiveChanges { keep: indices(&[130]), release: indices(&[2]) });
     }
 
@@ -258,9 +346,9 @@ mod tests {
         live.take(&mut changes(&[], &[70]));
         assert!(live.is_named(LogIndex(5)) && live.is_named(LogIndex(101)));
         assert!(!live.is_named(LogIndex(70)) && !live.is_named(LogIndex(7)));
-        assert_eq!(live.pass(LogIndex(101), &set(&[7, 70])).release, []);
-        assert_eq!(live.pass(LogIndex(101), &set(&[7])).release, indices(&[70]));
-        assert_eq!(live.pass(LogIndex(101), &set(&[])).release, indices(&[7]));
+        assert_eq!(pass(&mut live, LogIndex(101), &set(&[7, 70])).release, []);
+        assert_eq!(pass(&mut live, LogIndex(101), &set(&[7])).release, indices(&[70]));
+        assert_eq!(pass(&mut live, LogIndex(101), &set(&[])).release, indices(&[7]));
     }
 
     #[test]
@@ -269,7 +357,7 @@ mod tests {
             let mut live =
                 Referenced::restored(LogIndex(base), &indices(&[base + 1, base + 64]), &set(&[]));
             assert!(live.is_named(LogIndex(base + 1)) && !live.is_named(LogIndex(base + 2)));
-            let passing = live.pass(LogIndex(base + 65), &BTreeSet::new());
+            let passing = pass(&mut live, LogIndex(base + 65), &BTreeSet::new());
             assert_eq!(passing.keep, indices(&[base + 1, base + 64]));
             live.take(&mut changes(&[base + 65], &[]));
             assert!(live.is_named(LogIndex(base + 65)));

@@ -208,12 +208,21 @@ impl<S: StateMachine> Engine<S> {
         {
             self.snapshots.purge = Some(self.raft.purge(None));
         }
-        let is_pinned = self.backups.is_any();
-        if let Some(first) = self.snapshots.purge.take_if(|_| !is_pinned) {
-            let before = self.live.base().next();
-            let ArchiveChanges { keep, release } = self.pass_live(first);
-            self.give_up_missing(before..first, &keep, &release);
-            effects.push(Effect::Purge { first, keep, release });
+        self.purge_log(effects);
+    }
+
+    /// Does a slice of the purge that is due, unless a backup needs the log as it is.
+    fn purge_log(&mut self, effects: &mut Effects<S>) {
+        let Some(goal) = self.snapshots.purge.filter(|_| !self.backups.is_any()) else {
+            return self.live.abandon_pass();
+        };
+        let before = self.live.base().next();
+        let Some(ArchiveChanges { keep, release }) = self.pass_live(goal) else { return };
+        let first = self.live.base().next().min(goal);
+        self.give_up_missing(before..first, &keep, &release);
+        effects.push(Effect::Purge { first, keep, release });
+        if !self.live.is_passing() {
+            self.snapshots.purge = None;
             if self.raft.is_leader() {
                 self.relocation.begin(2 * self.snapshots.interval_bytes(&self.limits));
             }

@@ -28,6 +28,13 @@ crate::bounds! {
     FREED_PER_STEP_MAX: usize = 4_096, lowest 1;
     /// Later messages that a purge up to an entry links anew. With more, it removes the earlier ones one by one.
     KEPT_PER_PURGE_MAX: usize = 16_384, lowest 1;
+    /// Entries that one turn takes out of the log, archived entries that it releases, and sessions and remembered
+    /// bodies that it searches before.
+    PASSED_PER_TURN_MAX: usize = 8_192, lowest 1;
+    /// Queues whose outdated time of the next drop one step corrects.
+    CORRECTED_PER_STEP_MAX: usize = 4_096, lowest 1;
+    /// The average number of values in a shard of a hash table, beyond which a shard is split. One is rehashed at once.
+    VALUES_PER_SHARD_MAX: usize = 16_384, lowest 1;
     /// Dead entries whose sizes one turn adds up.
     WEIGHED_AT_ONCE_MAX: usize = 32_768, lowest 1;
 

@@ -13,8 +13,9 @@ use super::order::{is_room, room_of};
 use super::protocol::command::Retention;
 use super::protocol::operation::QueueSettings;
 use super::protocol::outcome::{Outcome, Refusal};
+use super::table::Table;
 use crate::hlc::Hlc;
-use crate::limits::bounds::ENDINGS_PER_ENTRY_MAX;
+use crate::limits::bounds::{ENDINGS_PER_ENTRY_MAX, FREED_PER_STEP_MAX};
 use crate::timekeeping::Timeline;
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -22,7 +23,6 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Bound;
-use hashbrown::HashTable;
 
 /// An unused queue with messages costs an entry at most this often.
 const LOOK_AGAIN_MILLIS_MIN: u64 = 1_000;
@@ -34,7 +34,7 @@ pub(super) type Timer = (Hlc, u64, u32);
 #[derive(Default, Debug)]
 pub(super) struct Catalog {
     /// Line numbers by the hash of the name.
-    by_key: HashTable<u32>,
+    by_key: Table<u32>,
     /// Caches the line of the latest send; lookups try it first. Never a tombstone.
     last: u32,
     /// Numbers of lines that are not in use.
@@ -77,6 +77,7 @@ impl Catalog {
     }
 
     pub(super) fn discard(self, garbage: &mut Garbage) {
+        self.by_key.discard(garbage);
         garbage.add(self.queues);
         garbage.add(self.rooms);
         garbage.add(self.destinations);
@@ -146,7 +147,7 @@ impl Queues {
         let end = u32::try_from(self.lines.len()).expect("fewer than 2^32 queues");
         let number = self.catalog.free.pop_first().unwrap_or(end);
         let lines = &self.lines;
-        self.catalog.by_key.insert_unique(line.key, number, |line| lines[*line as usize].key);
+        self.catalog.by_key.insert(line.key, number, |line| lines[*line as usize].key);
         self.lines_by_name.insert(line.name.clone(), number);
         match self.lines.get_mut(number as usize) {
             Some(free) => *free = line,
@@ -369,8 +370,14 @@ impl Queues {
         }
     }
 
+    /// Whether the list of lines can be made shorter.
+    #[inline]
+    pub(super) fn ends_with_free_line(&self) -> bool {
+        self.catalog.free.last().is_some_and(|last| *last as usize + 1 == self.lines.len())
+    }
+
     #[cold]
-    fn free_unreferenced(&mut self) {
+    pub(super) fn free_unreferenced(&mut self) {
         let Self { lines, lines_by_name, catalog, keys, .. } = self;
         for number in catalog.unreferenced.drain(..) {
             let line = &mut lines[number as usize];
@@ -381,13 +388,17 @@ impl Queues {
                 *line = Line::tombstone(Arc::default(), keys.mask(""));
             }
         }
-        while catalog.free.last().is_some_and(|last| *last as usize + 1 == lines.len()) {
-            catalog.free.pop_last();
-            lines.pop();
+        // The last queue to go may leave a million free lines before it.
+        let mut popped = 0;
+        while popped < FREED_PER_STEP_MAX.get() && self.ends_with_free_line() {
+            self.catalog.free.pop_last();
+            self.lines.pop();
+            popped += 1;
         }
+        self.messages.work.charge_rationed(popped as u64, FREED_PER_STEP_MAX.get() as u64);
+        let lines = &mut self.lines;
         if lines.len() < lines.capacity() / 4 {
             lines.shrink_to_fit();
-            catalog.by_key.shrink_to_fit(|line| lines[*line as usize].key);
         }
     }
 

@@ -3,43 +3,47 @@
 //! Owns only the order; [`leases`](super::leases) owns the holds. Most leases have the same duration and are settled in
 //! the order they were granted, so deadlines are usually added at the back and removed at the front. A deque does that
 //! in a few instructions, where a tree needs hundreds. The deque is split into parts, so that a change in the middle
-//! shifts few elements.
+//! shifts few elements, and only the parts are in a tree.
 
 use super::garbage::Garbage;
 use crate::hlc::Hlc;
 use crate::ids::Position;
 use crate::limits::bounds;
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
+use core::ops::Bound;
 
 /// When the hold on a message ends. The position makes each deadline unique.
 pub(super) type Deadline = (Hlc, Position);
 
-/// The deadlines of all holds.
+type Part = VecDeque<Deadline>;
+
+/// The deadlines of all holds, sorted within and across parts.
 #[derive(Debug)]
 pub(super) struct Deadlines {
-    /// Sorted within and across parts. A part is empty only if it is the only one.
-    parts: VecDeque<VecDeque<Deadline>>,
+    /// Each part under a bound that its deadlines do not exceed, and those of later parts do. None is empty.
+    earlier: BTreeMap<Deadline, Part>,
+    last: Part,
     len: usize,
 }
 
 impl Deadlines {
     pub(super) fn new() -> Self {
-        Self { parts: VecDeque::from([VecDeque::new()]), len: 0 }
+        Self { earlier: BTreeMap::new(), last: Part::new(), len: 0 }
     }
 
     pub(super) fn discard(self, garbage: &mut Garbage) {
-        garbage.add_blocks(self.parts, |part| part.capacity() * size_of::<Deadline>());
+        garbage.add_blocks(self.earlier.into_values(), |part| part.capacity() * size_of::<Deadline>());
     }
 
-    /// The index of the part that contains, or would contain, `deadline`.
+    /// The part that contains, or would contain, `deadline`, and its bound.
     #[inline]
-    fn part_of(&self, deadline: &Deadline) -> usize {
-        let last = self.parts.len() - 1;
-        let is_behind = |part: &VecDeque<Deadline>| part.front() <= Some(deadline);
-        if is_behind(&self.parts[last]) {
-            return last;
+    fn part_of(&mut self, deadline: Deadline) -> (Option<Deadline>, &mut Part) {
+        if self.last.front().is_none_or(|first| *first > deadline)
+            && let Some((bound, part)) = self.earlier.range_mut(deadline..).next()
+        {
+            return (Some(*bound), part);
         }
-        self.parts.partition_point(is_behind).saturating_sub(1)
+        (None, &mut self.last)
     }
 
     /// Adds a deadline.
@@ -49,13 +53,11 @@ impl Deadlines {
     #[inline]
     pub(super) fn insert(&mut self, deadline: Deadline) {
         self.len += 1;
-        let at = self.part_of(&deadline);
-        let part = &mut self.parts[at];
-        let is_last = part.back() < Some(&deadline);
-        if bounds::DEADLINES_PER_PART_MAX.is_reached_by(part.len()) {
-            return self.insert_into_full(at, deadline);
+        let (_, part) = self.part_of(deadline);
+        if part.len() == PART_LEN_MAX {
+            return self.insert_into_full(deadline);
         }
-        if is_last {
+        if part.back() < Some(&deadline) {
             part.push_back(deadline);
         } else {
             part.insert(place_in(part, &deadline), deadline);
@@ -63,60 +65,61 @@ impl Deadlines {
     }
 
     /// Starts a new part if `deadline` sorts last in the full part; otherwise splits that part in half.
-    fn insert_into_full(&mut self, at: usize, deadline: Deadline) {
-        let part = &mut self.parts[at];
-        let place = place_in(part, &deadline);
-        let len = part.len();
-        let mut second = VecDeque::with_capacity(len);
-        if place < len {
-            second.extend(part.drain(len / 2..));
+    fn insert_into_full(&mut self, deadline: Deadline) {
+        let (_, second) = self.part_of(deadline);
+        let place = place_in(second, &deadline);
+        let mut first = core::mem::replace(second, Part::with_capacity(PART_LEN_MAX));
+        if place < PART_LEN_MAX {
+            second.extend(first.drain(PART_LEN_MAX / 2..));
         }
-        match place.checked_sub(part.len()) {
+        match place.checked_sub(first.len()) {
             Some(place) => second.insert(place, deadline),
-            None => part.insert(place, deadline),
+            None => first.insert(place, deadline),
         }
-        self.parts.insert(at + 1, second);
+        self.earlier.insert(*first.back().expect("it has half a part"), first);
     }
 
     /// Removes a deadline and returns whether it was present.
     #[inline]
     pub(super) fn remove(&mut self, deadline: Deadline) -> bool {
-        let is_first = self.parts[0].front() == Some(&deadline);
-        let at = if is_first { 0 } else { self.part_of(&deadline) };
-        let part = &mut self.parts[at];
-        if is_first {
+        let first = self.earlier.first_entry().filter(|first| deadline <= *first.key());
+        let (bound, part) = match first {
+            Some(first) => (Some(*first.key()), first.into_mut()),
+            None => self.part_of(deadline),
+        };
+        if part.front() == Some(&deadline) {
             part.pop_front();
         } else {
             let Ok(place) = part.binary_search(&deadline) else { return false };
             part.remove(place);
         }
+        let left = part.len();
         self.len -= 1;
-        if part.len() < bounds::DEADLINES_PER_PART_MAX.get() / 4 {
-            self.join(at);
+        // Looking at the successor costs a search, so not every removal does.
+        if let Some(bound) = bound.filter(|_| left < PART_LEN_MAX / 4 && left.is_multiple_of(8)) {
+            self.join(bound, left);
         }
         true
     }
 
-    /// Merges a small part into its predecessor, or drops it if it is empty.
-    fn join(&mut self, at: usize) {
-        let small = self.parts[at].len();
-        if self.parts.len() > 1 && small == 0 {
-            self.parts.remove(at);
-        } else if at > 0
-            && self.parts[at - 1].len() + small <= bounds::DEADLINES_PER_PART_MAX.get() / 2
-        {
-            let part = self.parts.remove(at).expect("the part exists");
-            self.parts[at - 1].extend(part);
+    /// Merges a small part into its successor, or drops it if it is empty.
+    fn join(&mut self, bound: Deadline, len: usize) {
+        let later = (Bound::Excluded(bound), Bound::Unbounded);
+        let next = self.earlier.range(later).next().map_or(&self.last, |(_, part)| part);
+        if len == 0 || next.len() + len <= PART_LEN_MAX / 2 {
+            let part = self.earlier.remove(&bound).expect("the part exists");
+            let next = self.earlier.range_mut(later).next().map_or(&mut self.last, |(_, part)| part);
+            part.into_iter().rev().for_each(|deadline| next.push_front(deadline));
         }
     }
 
     #[inline]
     pub(super) fn first(&self) -> Option<Deadline> {
-        self.parts[0].front().copied()
+        self.earlier.first_key_value().map_or(&self.last, |(_, part)| part).front().copied()
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = Deadline> {
-        self.parts.iter().flatten().copied()
+        self.earlier.values().chain([&self.last]).flatten().copied()
     }
 
     pub(super) fn len(&self) -> usize {
@@ -168,13 +171,13 @@ mod tests {
                 prop_assert_eq!(deadlines.first(), set.first().copied());
                 prop_assert_eq!(deadlines.len(), set.len());
             }
-            let parts = deadlines.parts.len();
+            let parts = deadlines.earlier.len() + 1;
             prop_assert!(parts <= 1 + set.len() * 8 / bounds::DEADLINES_PER_PART_MAX.get(), "{parts} for {}", set.len());
             while let Some(first) = set.pop_first() {
                 prop_assert_eq!(deadlines.first(), Some(first));
                 prop_assert!(deadlines.remove(first));
             }
-            prop_assert_eq!((deadlines.first(), deadlines.parts.len()), (None, 1));
+            prop_assert_eq!((deadlines.first(), deadlines.earlier.len()), (None, 0));
         }
     }
 }

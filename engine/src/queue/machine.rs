@@ -330,19 +330,19 @@ impl StateMachine for Queues {
     }
 
     fn prepare_advance(&mut self, log_time: Hlc) -> bool {
-        self.free_obstacles(log_time)
+        self.free_obstacles(log_time) && self.correct_stale(log_time)
     }
 
     fn tidy(&mut self) {
         if !self.is_tidy() {
             self.free_detached(FREED_PER_STEP_MAX.get());
-            self.free_tombstones();
+            self.free_unreferenced();
         }
     }
 
     #[inline]
     fn is_tidy(&self) -> bool {
-        self.detached.is_empty() && self.garbage.is_empty()
+        self.detached.is_empty() && self.garbage.is_empty() && !self.ends_with_free_line()
     }
 
     fn permits(user: &User, command: &[u8]) -> Result<(), Denied> {
@@ -397,12 +397,12 @@ impl StateMachine for Queues {
         self.dedup.limit(agreement);
         self.bounds = Bounds::of(agreement);
         self.raise_level(index, agreement);
-        self.level = agreement.level;
+        let level_before = core::mem::replace(&mut self.level, agreement.level);
         self.has_operations |= agreement.level >= LEVEL_OPERATIONS;
         if agreement.level >= LEVEL_CALLS && !self.has_calls {
             self.begin_calls(index);
         }
-        self.attach_rooms();
+        self.attach_rooms(level_before);
     }
 
     /// The next expiry of a hold or a queue, drop, or move. In the past if more was due than one entry handles: the

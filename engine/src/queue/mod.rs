@@ -53,6 +53,9 @@ mod order;
 mod perform;
 mod protocol;
 mod purge;
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "a test may fail")]
+mod purge_tests;
 mod query;
 mod redrive;
 mod restore;

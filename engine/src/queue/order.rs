@@ -67,8 +67,11 @@ pub(super) fn strip_room(name: &str) -> &str {
 
 impl Queues {
     /// Attaches all waiting rooms anew, by the rules of the agreed level.
-    pub(super) fn attach_rooms(&mut self) {
-        if self.level >= LEVEL_LASTING_ROOMS {
+    pub(super) fn attach_rooms(&mut self, level_before: u16) {
+        if level_before >= LEVEL_LASTING_ROOMS && self.level >= LEVEL_LASTING_ROOMS {
+            return;
+        }
+        if level_before >= LEVEL_TIME && self.level >= LEVEL_LASTING_ROOMS {
             self.lines.iter_mut().for_each(|line| line.room = None);
         }
         let rooms = self

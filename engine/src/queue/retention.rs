@@ -18,8 +18,9 @@ use super::protocol::outcome::Outcome;
 use super::protocol::reply::Reply;
 use crate::hlc::Hlc;
 use crate::ids::Position;
-use crate::limits::bounds::DROPS_PER_ENTRY_MAX;
+use crate::limits::bounds::{CORRECTED_PER_STEP_MAX, DROPS_PER_ENTRY_MAX};
 use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
 
 /// When the oldest available message of a queue is to be dropped, and its place.
 pub(super) type Due = (Hlc, Position);
@@ -146,6 +147,29 @@ impl Queues {
         }
     }
 
+    /// Corrects a slice of the stale bounds that the drops of an entry at `now` would meet. Returns whether none is left.
+    #[inline]
+    pub(super) fn correct_stale(&mut self, now: Hlc) -> bool {
+        self.excess.next_deadline().is_none_or(|at| at > now) || self.correct_due(now)
+    }
+
+    fn correct_due(&mut self, now: Hlc) -> bool {
+        let (mut exact, mut stale) = (0, Vec::new());
+        for &(known, line) in self.excess.due.iter().take_while(|(known, _)| known.0 <= now) {
+            match self.due(line) == Some(known) {
+                true => exact += 1,
+                false => stale.push(line),
+            }
+            if exact == DROPS_PER_ENTRY_MAX.get() || stale.len() == CORRECTED_PER_STEP_MAX.get() {
+                break;
+            }
+        }
+        let ration = u64::from(DROPS_PER_ENTRY_MAX.get()) + CORRECTED_PER_STEP_MAX.get() as u64;
+        self.messages.work.charge_rationed(u64::from(exact) + stale.len() as u64, ration);
+        stale.iter().for_each(|line| self.register(*line, self.due(*line)));
+        !CORRECTED_PER_STEP_MAX.is_reached_by(stale.len())
+    }
+
     /// Drops due messages, within this entry's budget.
     #[inline]
     pub(super) fn drop_excess(&mut self, now: Hlc) {
@@ -155,11 +179,14 @@ impl Queues {
     }
 
     fn drop_due(&mut self, now: Hlc) {
+        // For the bounds that this very step has made stale.
+        self.messages.work.allow(1);
         while self.excess.budget > 0
             && let Some(&(known, line)) = self.excess.due.first()
             && known.0 <= now
             && !self.timeline.holds_back(known.0)
         {
+            self.messages.work.charge(1);
             let due = self.due(line);
             assert!(due.is_none_or(|due| due >= known), "nothing is due unnoticed");
             if due == Some(known) {

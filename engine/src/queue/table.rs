@@ -2,10 +2,12 @@
 //!
 //! Owns the split into shards: rehashing millions of values at once stalls the node, while a shard has only a few
 //! thousand. Shards differ in size, the last being twice the first. So they double at different times, and the total
-//! share of free space stays about constant. Nothing depends on table order; hashes are the same on
+//! share of free space stays about constant. Beyond millions of values, shards are split one at a time.
+//! Nothing depends on table order; hashes are the same on
 //! every node. Next: `dedup`, `keys` and `leases`, which use it.
 
 use super::garbage::{Garbage, Inert};
+use crate::limits::bounds::VALUES_PER_SHARD_MAX;
 use alloc::vec::Vec;
 use hashbrown::HashTable;
 use hashbrown::hash_table::{Entry, OccupiedEntry};
@@ -28,6 +30,9 @@ pub(super) fn fold(left: u64, right: u64) -> u64 {
 /// The bits of a hash that choose its shard. Buckets use the lowest bits, and tags the highest.
 const SHARD_BITS: u64 = (EVEN as u64 - 1) << 40;
 
+/// The 16 bits from here on choose among the shards that one has been split into.
+const SPLIT_SHIFT: u32 = 24;
+
 /// `hash`, changed so that it falls into the shard of `neighbour`. Values that are used together then share cache lines.
 #[inline]
 pub(super) fn beside(neighbour: u64, hash: u64) -> u64 {
@@ -38,27 +43,67 @@ pub(super) fn beside(neighbour: u64, hash: u64) -> u64 {
 #[derive(Debug)]
 pub(super) struct Table<T> {
     shards: Vec<HashTable<T>>,
+    /// Inserts since the size was last looked at.
+    inserts: usize,
+}
+
+impl<T> Default for Table<T> {
+    fn default() -> Self {
+        Self::new()
+    }
 }
 
 impl<T> Table<T> {
     pub(super) fn new() -> Self {
-        Self { shards: (0..SHARDS).map(|_| HashTable::new()).collect() }
+        Self { shards: (0..SHARDS).map(|_| HashTable::new()).collect(), inserts: 0 }
     }
 
-    fn shard(hash: u64) -> usize {
+    #[inline]
+    fn shard(&self, hash: u64) -> usize {
         let even = ((hash & SHARD_BITS) >> SHARD_BITS.trailing_zeros()) as usize;
         // Close to the logarithm of 1 + even / EVEN, so that each shard gets a little more than the one before.
         let bent = even + even * (EVEN - even) / EVEN * 11 / 32;
-        bent / (EVEN / SHARDS)
+        let first = bent / (EVEN / SHARDS);
+        let count = self.shards.len();
+        if count == SHARDS {
+            return first;
+        }
+        let span = count.next_power_of_two();
+        let split = (first + (hash >> SPLIT_SHIFT) as u16 as usize * SHARDS) & (span - 1);
+        if split < count { split } else { split - span / 2 }
+    }
+
+    #[inline]
+    fn before_insert(&mut self, rehash: impl Fn(&T) -> u64) {
+        self.inserts += 1;
+        if self.inserts > VALUES_PER_SHARD_MAX.get() / 2 {
+            self.inserts = 0;
+            if VALUES_PER_SHARD_MAX.is_exceeded_by(self.len() / self.shards.len()) {
+                self.split(rehash);
+            }
+        }
+    }
+
+    /// Adds a shard, which takes half the values of the one whose turn it is (linear hashing).
+    #[cold]
+    fn split(&mut self, hash_of: impl Fn(&T) -> u64) {
+        let from = self.shards.len() - (self.shards.len() + 1).next_power_of_two() / 2;
+        let half = self.shards[from].len() / 2;
+        self.shards.push(HashTable::with_capacity(half));
+        let whole = core::mem::replace(&mut self.shards[from], HashTable::with_capacity(half));
+        for (hash, value) in hashed(whole, &hash_of) {
+            let at = self.shard(hash);
+            self.shards[at].insert_unique(hash, value, &hash_of);
+        }
     }
 
     pub(super) fn find(&self, hash: u64, is_it: impl FnMut(&T) -> bool) -> Option<&T> {
-        self.shards[Self::shard(hash)].find(hash, is_it)
+        self.shards[self.shard(hash)].find(hash, is_it)
     }
 
     /// All values with this hash. Their order depends on insertion history, so no reply may depend on it.
     pub(super) fn find_all(&self, hash: u64) -> impl Iterator<Item = &T> {
-        self.shards[Self::shard(hash)].iter_hash(hash)
+        self.shards[self.shard(hash)].iter_hash(hash)
     }
 
     pub(super) fn find_entry(
@@ -66,7 +111,8 @@ impl<T> Table<T> {
         hash: u64,
         is_it: impl FnMut(&T) -> bool,
     ) -> Option<OccupiedEntry<'_, T>> {
-        self.shards[Self::shard(hash)].find_entry(hash, is_it).ok()
+        let at = self.shard(hash);
+        self.shards[at].find_entry(hash, is_it).ok()
     }
 
     /// Removes a value, and [trims](Self::trim) its shard; `rehash` computes the hash of any value.
@@ -85,7 +131,8 @@ impl<T> Table<T> {
     /// Gives back the memory of this hash's shard, if it is mostly empty.
     #[inline]
     pub(super) fn trim(&mut self, hash: u64, rehash: impl Fn(&T) -> u64) {
-        let shard = &mut self.shards[Self::shard(hash)];
+        let at = self.shard(hash);
+        let shard = &mut self.shards[at];
         let buckets = shard.num_buckets();
         if shard.len() < buckets / 16 && buckets * size_of::<T>() > SHARD_BYTES_KEPT {
             grow(shard, rehash);
@@ -100,7 +147,9 @@ impl<T> Table<T> {
         is_it: impl FnMut(&T) -> bool,
         rehash: impl Fn(&T) -> u64,
     ) -> Entry<'_, T> {
-        let shard = &mut self.shards[Self::shard(hash)];
+        self.before_insert(&rehash);
+        let at = self.shard(hash);
+        let shard = &mut self.shards[at];
         if shard.len() == shard.capacity() {
             grow(shard, &rehash);
         }
@@ -109,7 +158,9 @@ impl<T> Table<T> {
 
     /// Adds a value that is not yet present; `rehash` computes the hash of any value.
     pub(super) fn insert(&mut self, hash: u64, value: T, rehash: impl Fn(&T) -> u64) {
-        self.shards[Self::shard(hash)].insert_unique(hash, value, rehash);
+        self.before_insert(&rehash);
+        let at = self.shard(hash);
+        self.shards[at].insert_unique(hash, value, rehash);
     }
 
     pub(super) fn discard(self, garbage: &mut Garbage)
@@ -125,14 +176,19 @@ impl<T> Table<T> {
     }
 }
 
-/// Makes room for as many values again. Their keys are scattered over memory: hashing them all first waits for many at
-/// once, where rehashing would wait for one after another.
+/// The values with their hashes. Their keys are scattered over memory: hashing them all first waits for many at once,
+/// where rehashing would wait for one after another.
+fn hashed<T>(shard: HashTable<T>, hash_of: impl Fn(&T) -> u64) -> impl Iterator<Item = (u64, T)> {
+    let values: Vec<T> = shard.into_iter().collect();
+    let hashes: Vec<u64> = values.iter().map(hash_of).collect();
+    hashes.into_iter().zip(values)
+}
+
+/// Makes room for as many values again.
 #[cold]
 fn grow<T>(shard: &mut HashTable<T>, hash_of: impl Fn(&T) -> u64) {
     let grown = HashTable::with_capacity(2 * shard.len());
-    let values: Vec<T> = core::mem::replace(shard, grown).into_iter().collect();
-    let hashes: Vec<u64> = values.iter().map(&hash_of).collect();
-    for (hash, value) in hashes.into_iter().zip(values) {
+    for (hash, value) in hashed(core::mem::replace(shard, grown), &hash_of) {
         shard.insert_unique(hash, value, &hash_of);
     }
 }
@@ -141,7 +197,7 @@ impl Table<u32> {
     /// Brings the place of a hash into the processor's cache: its tag and, if that is taken, the values around it.
     #[inline]
     pub(super) fn prefetch(&self, hash: u64) {
-        let shard = &self.shards[Self::shard(hash)];
+        let shard = &self.shards[self.shard(hash)];
         let value = shard.get_bucket(hash as usize & (shard.num_buckets() - 1));
         core::hint::black_box(*value.unwrap_or(&0));
     }
@@ -182,6 +238,17 @@ mod tests {
         }
         assert_eq!(table.len(), kept as usize);
         assert!(room_in(&table) < 3 * table.len(), "room for {}", room_in(&table));
+    }
+
+    #[test]
+    fn a_table_of_many_millions_has_more_shards_and_not_larger_ones() {
+        let per_shard = VALUES_PER_SHARD_MAX.get();
+        let (mut table, count) = (Table::new(), (SHARDS * per_shard * 9 / 4) as u32);
+        (0..count).for_each(|number| table.insert(hash_of(number), number, |n| hash_of(*n)));
+        let largest = table.shards.iter().map(HashTable::len).max();
+        assert!(table.shards.len() > 2 * SHARDS && largest < Some(2 * per_shard), "{largest:?}");
+        let is_found = |number| table.find(hash_of(number), |n| *n == number).is_some();
+        assert!(table.len() == count as usize && (0..count).step_by(7).all(is_found));
     }
 
     #[test]

@@ -203,6 +203,9 @@ fn a_busy_past_is_forgotten_in_steps_and_its_slots_are_used_again() {
         fed.send(batch * 4_096..(batch + 1) * 4_096);
     }
     fed.apply(&Command::Purge { queue: "q".into() });
+    while !fed.machine.is_tidy() {
+        fed.machine.tidy();
+    }
     let known = |fed: &Fed| fed.machine.dedup.len();
     fed.wait(2 * WINDOW_MILLIS);
     assert_eq!(known(&fed), 2 * 4_096);

@@ -1,0 +1,237 @@
+//! What has made turns long, each at a size that the caller chooses.
+
+use super::{Recorder, Rig};
+use engine::host::{self, Session};
+use engine::ids::{MessageId, NodeId};
+use engine::limits::Limits;
+use engine::queue::{
+    Action, CallOptions, Command, Message, Operation, Outcome, QueueSettings, ReceiveMode,
+    Retention, SendOptions,
+};
+use engine::time::Micros;
+use std::ops::Range;
+
+/// A name, and a function of the number of messages.
+pub(crate) type Scenario = (&'static str, fn(&mut Recorder, u64));
+
+pub(crate) const SCENARIOS: &[Scenario] = &[
+    ("plain", |recorder, size| backlog(recorder, size, Kind::Plain)),
+    ("delayed", |recorder, size| backlog(recorder, size, Kind::Delayed)),
+    ("grouped", |recorder, size| backlog(recorder, size, Kind::Grouped)),
+    ("keyed", |recorder, size| backlog(recorder, size / 2, Kind::Keyed)),
+    ("entries", |recorder, size| lone_messages(recorder, size / 10)),
+    ("queues", |recorder, size| queues(recorder, size / 10)),
+    ("sessions", |recorder, size| sessions(recorder, (size / 50).min(99_000))),
+    ("gap", gap),
+    ("log", catch_up_by_log),
+    ("install", catch_up_by_snapshot),
+];
+
+const QUEUE: &str = "q";
+const BATCH: u64 = 1_000;
+const HOUR_MILLIS: u64 = 3_600_000;
+const SECOND: Micros = Micros::from_secs(1);
+
+#[derive(Clone, Copy, PartialEq, Debug)]
+enum Kind {
+    Plain,
+    Delayed,
+    Grouped,
+    Keyed,
+}
+
+/// Snapshots follow each other as closely as they may.
+fn eager() -> Limits {
+    Limits { snapshot_log_bytes: 64 * 1024, ..Limits::default() }
+}
+
+fn encoded(operation: &Operation) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    operation.encode_into(&mut bytes);
+    bytes
+}
+
+fn message(queue: &str, number: u64) -> Message {
+    let id = (u128::from(number) + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835);
+    Message { id: MessageId(id.to_le_bytes()), ..host::message(queue, 0, Vec::new()) }
+}
+
+fn batches(numbers: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+    numbers.clone().step_by(BATCH as usize).map(move |first| first..numbers.end.min(first + BATCH))
+}
+
+fn receive(max: u32, mode: ReceiveMode) -> Vec<u8> {
+    host::encode(&Command::Receive { queue: QUEUE.into(), max, mode })
+}
+
+impl Rig<'_> {
+    fn perform(&mut self, operation: &Operation) -> Outcome {
+        Outcome::of(&self.apply([encoded(operation)])[0]).expect("an operation has an outcome")
+    }
+
+    fn send(&mut self, numbers: Range<u64>, kind: Kind) {
+        let mut settings = QueueSettings::default();
+        settings.grouped = kind == Kind::Grouped;
+        self.perform(&Operation::new(QUEUE, Action::Create(Box::new(settings))));
+        let options = |number: u64| match kind {
+            Kind::Plain => SendOptions::default(),
+            Kind::Delayed => SendOptions::default().delayed(HOUR_MILLIS + number % 1_000),
+            Kind::Grouped => SendOptions::default().in_group((number % 100_000).to_string()),
+            Kind::Keyed => SendOptions::default().keyed(number.to_string(), HOUR_MILLIS),
+        };
+        for batch in batches(numbers) {
+            let all = batch.map(|number| (message(QUEUE, number), options(number))).collect();
+            let outcome = self.perform(&Operation::new(QUEUE, Action::Send(all)));
+            assert!(matches!(outcome, Outcome::Sent(_)), "{outcome:?}");
+        }
+    }
+
+    /// Lengthens the log, but not the state, until two snapshots have begun and the log is cut to them.
+    fn take_snapshots(&mut self) {
+        let filler = host::encode(&host::send("filler", 0..1, 128 * 1024));
+        for _ in 0..2 {
+            let start = self.replica().applied_index();
+            while self.replica().status().snapshot_index <= start {
+                self.apply([filler.clone()]);
+            }
+        }
+        self.wait(SECOND);
+    }
+
+    fn remove(&mut self, operation: &Operation, count: u64) {
+        assert_eq!(self.perform(operation), Outcome::Removed(count));
+        self.wait(SECOND);
+    }
+
+    fn cut_off_a_follower(&mut self) -> NodeId {
+        let follower = NodeId(self.leader.0 % 3 + 1);
+        self.cluster.cut_off.insert(follower);
+        follower
+    }
+
+    fn catch_up(&mut self, follower: NodeId) {
+        self.cluster.cut_off.clear();
+        let goal = self.replica().applied_index();
+        self.run_until(|rig| rig.cluster.hosts[&follower].replica.applied_index() >= goal);
+        self.wait(SECOND);
+    }
+}
+
+fn backlog(recorder: &mut Recorder, size: u64, kind: Kind) {
+    let name = |phase| format!("{kind:?} messages: {phase}").to_lowercase();
+    let mut rig = Rig::new(recorder, 1, &eager());
+    rig.begin(name("sends"));
+    rig.send(0..size, kind);
+    rig.begin(name("snapshots"));
+    rig.take_snapshots();
+    // Clients purge up to an entry, and senders go on meanwhile.
+    let mut options = CallOptions::default();
+    options.as_of = Some(rig.replica().applied_index());
+    rig.send(size..size + BATCH, kind);
+    rig.begin(name("purge"));
+    rig.remove(&Operation::new(QUEUE, Action::Purge).with(options), size);
+    drop(rig);
+
+    let mut rig = Rig::new(recorder, 1, &Limits::default());
+    rig.send(0..size, kind);
+    rig.begin(name("deletion"));
+    rig.remove(&Operation::new(QUEUE, Action::Delete), size);
+}
+
+/// Each message has an entry of its own, which the store keeps and later releases.
+fn lone_messages(recorder: &mut Recorder, count: u64) {
+    let mut rig = Rig::new(recorder, 1, &eager());
+    for number in 0..count {
+        rig.apply([host::encode(&Command::Send { messages: vec![message(QUEUE, number)] })]);
+    }
+    rig.begin("an entry a message: snapshots, purge".into());
+    rig.take_snapshots();
+    rig.remove(&Operation::new(QUEUE, Action::Purge), count);
+    rig.take_snapshots();
+}
+
+fn queues(recorder: &mut Recorder, count: u64) {
+    let mut rig = Rig::new(recorder, 1, &eager());
+    let mut for_all = |name: &str, command: &dyn Fn(String, u64) -> Vec<u8>| {
+        rig.begin(format!("queues: {name}"));
+        for batch in batches(0..count) {
+            rig.apply(batch.map(|number| command(number.to_string(), number)));
+        }
+        rig.take_snapshots();
+    };
+    let retention = Retention { max_age_millis: Some(HOUR_MILLIS / 10), ..Retention::default() };
+    for_all("creation, snapshots", &|queue, _| {
+        host::encode(&Command::Configure { queue, retention: retention.clone() })
+    });
+    for_all("sends, snapshots", &|queue, number| {
+        host::encode(&Command::Send { messages: vec![message(&queue, number)] })
+    });
+    // Each queue stays scheduled for the age of a message that it no longer has.
+    for_all("purges", &|queue, _| host::encode(&Command::Purge { queue }));
+    rig.begin("queues: age limits, deletion".into());
+    rig.cluster.advance(Micros::from_millis(HOUR_MILLIS / 9));
+    for batch in batches(0..count) {
+        rig.apply(batch.map(|number| encoded(&Operation::new(number.to_string(), Action::Delete))));
+    }
+    rig.wait(SECOND);
+    assert_eq!(rig.replica().machine().queue_count(), 1, "only the filler's is left");
+}
+
+/// Each session remembers a receive. All expire in one entry.
+fn sessions(recorder: &mut Recorder, count: u64) {
+    let mut rig = Rig::new(recorder, 1, &eager());
+    rig.send(0..count * 10, Kind::Plain);
+    for batch in batches(0..count) {
+        let mut session =
+            Session::from_response(&rig.ask(batch.clone().map(|_| Session::open_request())));
+        let last = session.id.0;
+        rig.ask((0..batch.end - batch.start).map(|back| {
+            session.id.0 = last - back;
+            session.clone().request(&receive(10, ReceiveMode::Take))
+        }));
+    }
+    rig.begin("sessions: snapshots, expiry".into());
+    rig.take_snapshots();
+    rig.cluster.advance(Micros::from_millis(HOUR_MILLIS));
+    rig.ask([Session::open_request()]);
+    assert_eq!(rig.replica().status().sessions, 1);
+}
+
+/// Delayed messages stand between two available ones.
+fn gap(recorder: &mut Recorder, size: u64) {
+    let mut rig = Rig::new(recorder, 1, &Limits::default());
+    rig.send(0..1, Kind::Plain);
+    rig.send(1..size, Kind::Delayed);
+    rig.send(size..size + 1, Kind::Plain);
+    rig.wait(SECOND);
+    rig.begin("a receive across delayed messages".into());
+    rig.apply([receive(2, ReceiveMode::Take)]);
+    assert_eq!(rig.replica().machine().message_count(), size - 1);
+}
+
+/// Few bytes of the log are much work: blocks of large receives, and the ticks that end their leases.
+fn catch_up_by_log(recorder: &mut Recorder, size: u64) {
+    let limits = Limits { snapshot_log_bytes: u64::MAX / 4, ..Limits::default() };
+    let mut rig = Rig::new(recorder, 3, &limits);
+    let follower = rig.cut_off_a_follower();
+    rig.send(0..size, Kind::Plain);
+    for _ in 0..size.div_ceil(32 * 4_096) {
+        rig.apply(vec![receive(4_096, ReceiveMode::Lease { millis: 5_000 }); 32]);
+    }
+    assert_eq!(rig.replica().machine().available(QUEUE), 0);
+    rig.run_until(|rig| rig.replica().machine().available(QUEUE) == size);
+    rig.begin("a follower catches up by the log".into());
+    rig.catch_up(follower);
+}
+
+fn catch_up_by_snapshot(recorder: &mut Recorder, size: u64) {
+    for kind in [Kind::Plain, Kind::Grouped] {
+        let mut rig = Rig::new(recorder, 3, &eager());
+        rig.send(0..size / 2, kind);
+        let follower = rig.cut_off_a_follower();
+        rig.send(size / 2..size, kind);
+        rig.take_snapshots();
+        rig.begin(format!("a follower installs {kind:?} messages").to_lowercase());
+        rig.catch_up(follower);
+    }
+}

@@ -1,0 +1,71 @@
+//! The longest turn of a real replica, at a tenth of a size and at that size. It must not grow with the state.
+//!
+//! `cargo bench -p engine --bench turns -- [MESSAGES] [SCENARIO]...`; by default 5,000,000 messages and all scenarios.
+//! Times are the thread's CPU time, and the least of `TURNS_REPEATS` runs (default 1) for each turn. Fails if a turn
+//! takes over a sixth of the election timeout, or more than doubles with the size and is not short anyway.
+
+mod rig;
+
+use engine::limits::ELECTION_TIMEOUT_DEFAULT;
+use rig::scenarios::{SCENARIOS, Scenario};
+use rig::{Phase, Recorder};
+use rustix::time::{ClockId, clock_gettime};
+use std::process::ExitCode;
+use std::time::Duration;
+
+const GOAL: Duration = Duration::from_micros(ELECTION_TIMEOUT_DEFAULT.0 / 6);
+/// Below this a ratio says more about caches and page faults than about the code.
+const SHORT: Duration = Duration::from_millis(3);
+
+fn main() -> ExitCode {
+    let arguments: Vec<String> = std::env::args().skip(1).filter(|it| it != "--bench").collect();
+    let size = arguments.first().and_then(|size| size.parse().ok());
+    let names = &arguments[usize::from(size.is_some())..];
+    let size: u64 = size.unwrap_or(5_000_000);
+    println!(
+        "{:<42} {:>12} {size:>12} {:>6} {:>8}",
+        "longest turn, by messages",
+        size / 10,
+        "ratio",
+        "units"
+    );
+    let mut code = ExitCode::SUCCESS;
+    for scenario in SCENARIOS.iter().filter(|it| names.is_empty() || names.contains(&it.0.into())) {
+        for (small, large) in measure(scenario, size / 10).iter().zip(measure(scenario, size)) {
+            let longest =
+                |phase: &Phase| phase.turns.iter().map(|it| it.0).max().unwrap_or_default();
+            let units = large.turns.iter().map(|it| it.1.units).max().unwrap_or_default();
+            let (name, small, large) = (&large.name, longest(small), longest(&large));
+            let ratio = large.div_duration_f64(small);
+            let is_long = large > GOAL || ratio > 2.0 && large > SHORT;
+            let verdict = if is_long { "  too long" } else { "" };
+            println!("{name:<42} {small:>12.2?} {large:>12.2?} {ratio:>6.2} {units:>8}{verdict}");
+            if is_long {
+                code = ExitCode::FAILURE;
+            }
+        }
+    }
+    code
+}
+
+fn measure((_, run): &Scenario, size: u64) -> Vec<Phase> {
+    let once = || {
+        let mut recorder = Recorder::new(cpu_time);
+        run(&mut recorder, size);
+        recorder.phases
+    };
+    let repeats = std::env::var("TURNS_REPEATS").ok().and_then(|it| it.parse().ok());
+    let mut least = once();
+    // Runs are deterministic, so their turns correspond.
+    for _ in 1..repeats.unwrap_or(1) {
+        let again = once().into_iter().flat_map(|phase| phase.turns);
+        for (turn, again) in least.iter_mut().flat_map(|phase| &mut phase.turns).zip(again) {
+            turn.0 = turn.0.min(again.0);
+        }
+    }
+    least
+}
+
+fn cpu_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
+}

@@ -1,0 +1,199 @@
+//! Detached messages are invisible: a machine that frees them late acts like one that frees them at once.
+
+use crate::agreement::{Agreement, LEVEL_MAX, LEVEL_MIN, LEVEL_OPERATIONS};
+use crate::host::{self, Feeder};
+use crate::ids::LogIndex;
+use crate::limits::Limits;
+use crate::limits::bounds::{FREED_PER_STEP_MAX, KEPT_PER_PURGE_MAX};
+use crate::queue::*;
+use crate::state_machine::StateMachine;
+use alloc::boxed::Box;
+use alloc::string::ToString;
+use alloc::vec::Vec;
+use core::ops::Range;
+
+const WINDOW_MILLIS: u64 = 10_000;
+
+/// More than a purge and the entries after it free.
+fn many() -> u64 {
+    2 * FREED_PER_STEP_MAX.get() as u64
+}
+
+struct Twins {
+    prompt: Feeder<Queues>,
+    late: Feeder<Queues>,
+}
+
+impl Twins {
+    fn new(level: u16) -> Self {
+        let limits = Limits { dedup_window_millis: WINDOW_MILLIS, ..Limits::default() };
+        let [prompt, late] = [(); 2].map(|()| {
+            let mut feeder = Feeder::new(Queues::new(&limits));
+            feeder.begin_entry(feeder.context.log_time);
+            feeder.machine.agree(LogIndex(1), &Agreement { level, ..Agreement::newest(&limits) });
+            feeder
+        });
+        Self { prompt, late }
+    }
+
+    fn wait(&mut self, millis: u64) {
+        let log_time = self.late.context.log_time.after_millis(millis);
+        self.prompt.begin_entry(log_time);
+        self.late.begin_entry(log_time);
+    }
+
+    /// The prompt machine gets the command in parts, as from the engine.
+    fn apply(&mut self, command: &[u8]) -> Reply {
+        self.wait(1);
+        let Feeder { machine, context } = &mut self.prompt;
+        let reply =
+            core::iter::repeat_with(|| machine.apply_part(*context, command)).flatten().next();
+        while !machine.is_tidy() {
+            machine.tidy();
+        }
+        assert_eq!(reply, Some(self.late.apply(command)));
+        reply.unwrap()
+    }
+
+    fn perform(&mut self, operation: &Operation) -> Outcome {
+        let mut bytes = Vec::new();
+        operation.encode_into(&mut bytes);
+        Outcome::of(&self.apply(&bytes)).unwrap()
+    }
+
+    fn create(&mut self, queue: &str, settings: QueueSettings) {
+        self.perform(&Operation::new(queue, Action::Create(Box::new(settings))));
+    }
+
+    fn send(&mut self, queue: &str, numbers: Range<u64>) {
+        for first in numbers.clone().step_by(4_096) {
+            self.apply(&host::encode(&host::send(queue, first..numbers.end.min(first + 4_096), 1)));
+        }
+    }
+
+    /// Leases all messages, and returns the last one's handle.
+    fn lease(&mut self, queue: &str, millis: u64) -> Held {
+        let mode = ReceiveMode::Lease { millis };
+        let receive = host::encode(&Command::Receive { queue: queue.into(), max: 4_096, mode });
+        let leases = core::iter::from_fn(|| self.apply(&receive).last_lease());
+        leases.last().unwrap()
+    }
+
+    fn purge(&mut self, queue: &str) -> Reply {
+        self.apply(&host::encode(&Command::Purge { queue: queue.into() }))
+    }
+
+    fn check(&self) {
+        let [prompt, late] = [&self.prompt.machine, &self.late.machine].map(|machine| {
+            machine.check_invariants();
+            let mut bytes = Vec::new();
+            machine.snapshot(&mut bytes);
+            (machine.digest(), bytes)
+        });
+        assert!(prompt == late, "the states differ");
+    }
+
+    fn check_while_detached(&self) {
+        assert!(!self.late.machine.detached.is_empty());
+        self.check();
+    }
+}
+
+#[test]
+fn the_id_of_a_purged_message_is_known_for_its_window_and_no_longer() {
+    for level in [LEVEL_MIN, LEVEL_OPERATIONS, LEVEL_MAX] {
+        let mut twins = Twins::new(level);
+        twins.send("q", 0..many());
+        (0..3).for_each(|_| twins.wait(WINDOW_MILLIS));
+        twins.send("q", many()..many() + 1);
+        assert_eq!(twins.purge("q"), Reply::Purged(many() + 1));
+        twins.check_while_detached();
+        let Reply::SentMany(sent) =
+            twins.apply(&host::encode(&host::send("q", many() - 1..many() + 1, 1)))
+        else {
+            panic!("two messages were sent")
+        };
+        assert_eq!([sent[0].duplicate, sent[1].duplicate], [false, true]);
+        twins.wait(2 * WINDOW_MILLIS);
+        twins.check_while_detached();
+    }
+}
+
+#[test]
+fn a_purged_lease_cannot_be_settled_and_does_not_come_back() {
+    let mut twins = Twins::new(LEVEL_MAX);
+    twins.send("q", 0..many());
+    twins.send("other", 0..1);
+    let held = twins.lease("q", 1_000);
+    twins.lease("other", 1_000);
+    twins.purge("q");
+    let acknowledge = Command::Acknowledge { queue: "q".into(), held: [held].into() };
+    assert_eq!(twins.apply(&host::encode(&acknowledge)), Reply::Settled([false].into()));
+    let settle = Action::Settle([(held, Settlement::Remove)].into());
+    assert_eq!(
+        twins.perform(&Operation::new("q", settle)),
+        Outcome::Settled([Settled::Gone].into())
+    );
+    let get = Query::Get { queue: "q".into(), id: host::message_id(many() - 1) };
+    assert_eq!(twins.late.machine.query(&get.encode()), Reply::Got(None));
+    assert_eq!(twins.late.machine.stamp_of_held(held.position), None);
+    twins.check_while_detached();
+    twins.wait(1_000);
+    assert_eq!(["q", "other"].map(|queue| twins.late.machine.available(queue)), [0, 1]);
+    twins.check();
+}
+
+#[test]
+fn purged_dead_letters_keep_no_queue_and_no_tombstone() {
+    for is_deleted in [false, true] {
+        let mut twins = Twins::new(LEVEL_MAX);
+        let dead_letter = Some("dead".into());
+        let retention = Retention { max_deliveries: Some(1), dead_letter, ..Retention::default() };
+        twins.create(
+            "q",
+            QueueSettings { retention, unused_millis_max: Some(5_000), ..Default::default() },
+        );
+        twins.send("q", 0..many());
+        twins.lease("q", 1_000);
+        twins.wait(1_000);
+        if is_deleted {
+            twins.perform(&Operation::new("q", Action::Delete));
+        }
+        let removed = twins.perform(&Operation::new("dead", Action::Delete));
+        assert_eq!(removed, Outcome::Removed(many()));
+        twins.check_while_detached();
+        twins.wait(5_000);
+        assert_eq!(twins.late.machine.queue_count(), 0);
+        twins.check();
+    }
+}
+
+#[test]
+fn a_purge_up_to_an_entry_keeps_the_later_messages_and_their_groups_however_many() {
+    for later in [3, KEPT_PER_PURGE_MAX.get() as u64 + 1] {
+        let mut twins = Twins::new(LEVEL_MAX);
+        twins.create("q", QueueSettings { grouped: true, ..QueueSettings::default() });
+        let send = |twins: &mut Twins, numbers: Range<u64>| {
+            let in_group = |it: u64| SendOptions::default().in_group((it % 2).to_string());
+            let all: Vec<_> =
+                numbers.map(|it| (host::message("q", it, Vec::new()), in_group(it))).collect();
+            for some in all.chunks(4_096) {
+                twins.perform(&Operation::new("q", Action::Send(some.into())));
+            }
+        };
+        send(&mut twins, 0..many());
+        let options = CallOptions {
+            as_of: Some(twins.late.context.index),
+            once: Some(CallId([1; 16])),
+            ..Default::default()
+        };
+        send(&mut twins, many()..many() + later);
+        let purge = Operation::new("q", Action::Purge).with(options);
+        assert_eq!(twins.perform(&purge), Outcome::Removed(many()));
+        assert_eq!(twins.perform(&purge), Outcome::Refused(Refusal::Repeated { result: many() }));
+        twins.check();
+        assert_eq!(twins.late.machine.available("q"), later);
+        twins.lease("q", 1_000);
+        twins.check();
+    }
+}

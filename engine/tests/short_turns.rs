@@ -1,0 +1,64 @@
+//! No turn grows with the state: the scenarios of the benchmark `turns`, judged by units of work instead of time.
+
+#[path = "../benches/rig/mod.rs"]
+mod rig;
+
+use rig::Recorder;
+use rig::scenarios::SCENARIOS;
+use std::time::Duration;
+
+/// Well above the rations of a turn, so that handling every message at once shows.
+const MESSAGES: u64 = 120_000;
+
+fn keeps_its_rations(scenario: &str, messages: u64) {
+    let (_, run) = SCENARIOS.iter().find(|it| it.0 == scenario).expect("there is such a scenario");
+    let mut recorder = Recorder::new(|| Duration::ZERO);
+    run(&mut recorder, messages);
+    for phase in recorder.phases {
+        assert!(!phase.turns.is_empty(), "{}: no turn", phase.name);
+        for (_, work) in phase.turns {
+            assert!(work.units <= work.max(), "{}: {work:?}", phase.name);
+            assert!(work.units < MESSAGES, "{}: {work:?}", phase.name);
+        }
+    }
+}
+
+#[test]
+fn plain_messages_are_purged_and_deleted_in_short_turns() {
+    keeps_its_rations("plain", MESSAGES);
+}
+
+#[test]
+fn delayed_messages_are_purged_and_deleted_in_short_turns() {
+    keeps_its_rations("delayed", MESSAGES);
+}
+
+#[test]
+fn grouped_messages_are_purged_and_deleted_in_short_turns() {
+    keeps_its_rations("grouped", MESSAGES);
+}
+
+#[test]
+fn a_log_of_many_entries_is_cut_in_short_turns() {
+    keeps_its_rations("entries", 10 * MESSAGES);
+}
+
+#[test]
+fn many_queues_come_and_go_in_short_turns() {
+    keeps_its_rations("queues", 5 * MESSAGES);
+}
+
+#[test]
+fn many_sessions_are_searched_and_expire_in_short_turns() {
+    keeps_its_rations("sessions", 5 * MESSAGES);
+}
+
+#[test]
+fn a_receive_jumps_over_delayed_messages() {
+    keeps_its_rations("gap", MESSAGES);
+}
+
+#[test]
+fn a_follower_applies_expensive_blocks_and_ticks_in_short_turns() {
+    keeps_its_rations("log", MESSAGES);
+}
