@@ -6,12 +6,12 @@
 //! Next: `turn` has the rations, `session` decides whether a command takes effect, `fetches` sends what replies refer to.
 
 use super::lookahead::Lookahead;
-use super::{Effect, Effects, Engine, Event, respond_all};
+use super::{Effect, Effects, Engine, Event};
 use crate::access::Decided;
 use crate::agreement::Agreement;
-use crate::api::{CommandError, Response, Token};
+use crate::api::{CommandError, Response};
 use crate::block::{self, Block, BlockKind};
-use crate::ids::{LogIndex, Sequence};
+use crate::ids::Sequence;
 use crate::record::{EntryKind, Record};
 use crate::session::Verdict;
 use crate::state_machine::{CommandContext, StateMachine};
@@ -32,6 +32,9 @@ pub(super) struct Applying<R> {
     pub(super) fetched: VecDeque<Record>,
     /// The entry that was too expensive for one turn.
     paused: Option<(Record, Progress<R>)>,
+    /// The responses to the blocks of one entry, without their bodies. They wait until it is applied, and the next
+    /// entry waits for them.
+    responses: VecDeque<Response<R>>,
 }
 
 /// How far an entry is applied.
@@ -49,11 +52,16 @@ type Results<R> = Vec<Result<R, CommandError>>;
 
 impl<R> Default for Applying<R> {
     fn default() -> Self {
-        Self { fetched: VecDeque::new(), paused: None }
+        Self { fetched: VecDeque::new(), paused: None, responses: VecDeque::new() }
     }
 }
 
 impl<R> Applying<R> {
+    /// Whether responses wait for their entry's end or for a ration.
+    pub(super) fn has_responses(&self) -> bool {
+        !self.responses.is_empty()
+    }
+
     /// A snapshot replaces the state.
     pub(super) fn abandon(&mut self) {
         *self = Self::default();
@@ -65,7 +73,11 @@ impl<S: StateMachine> Engine<S> {
     #[inline]
     pub(super) fn apply_committed(&mut self, effects: &mut Effects<S>) {
         // Most inputs commit nothing.
-        if self.has_unapplied() || self.has_applied || self.reads.has_due() {
+        if self.has_unapplied()
+            || self.has_applied
+            || self.applying.has_responses()
+            || self.reads.has_due()
+        {
             self.apply_and_answer(effects);
         }
     }
@@ -76,7 +88,11 @@ impl<S: StateMachine> Engine<S> {
             let (record, progress) = self.applying.paused.take().expect("an entry is paused");
             self.apply_record(record, progress, effects);
             self.turn.has_resumed = true;
+        } else if self.is_between_entries() && self.applying.has_responses() {
+            self.send_responses(effects);
+            self.turn.has_resumed = true;
         }
+        // Responses are left over only when the ration is spent.
         while self.may_apply() && self.turn.may_begin_entry() && self.is_between_entries() {
             let Some(record) = self.next_record().cloned() else {
                 self.applying.fetched.clear();
@@ -130,7 +146,7 @@ impl<S: StateMachine> Engine<S> {
         // Without the next entry in memory, a turn that has its ration asks the disk.
         let next = self.applied_index.next();
         let is_at_hand = || self.next_record().is_some() || self.may_fetch_to_apply(next);
-        self.is_within_entry() || self.may_apply() && is_at_hand()
+        self.is_within_entry() || self.applying.has_responses() || self.may_apply() && is_at_hand()
     }
 
     /// The entry after the applied index, if it is in memory.
@@ -183,7 +199,7 @@ impl<S: StateMachine> Engine<S> {
         let is_done = match record.kind() {
             _ if !progress.is_advanced => Ok(false),
             EntryKind::Noop | EntryKind::Tick | EntryKind::Membership => Ok(true),
-            EntryKind::Commands => self.apply_blocks(&record, &mut progress, effects),
+            EntryKind::Commands => self.apply_blocks(&record, &mut progress),
             EntryKind::Space => self.apply_space(&record, effects).map(|()| true),
             EntryKind::Relocation => self.apply_relocation(&record).map(|()| true),
         };
@@ -201,6 +217,7 @@ impl<S: StateMachine> Engine<S> {
         if self.applying.fetched.back().is_some_and(|last| last.index() <= index) {
             self.applying.fetched.clear();
         }
+        self.send_responses(effects);
         self.snapshots.on_applied(record.bytes().len());
         effects.push(Effect::Event(Event::Applied { index, term, hlc }));
     }
@@ -233,7 +250,6 @@ impl<S: StateMachine> Engine<S> {
         &mut self,
         record: &Record,
         progress: &mut Progress<S::Reply>,
-        effects: &mut Effects<S>,
     ) -> Result<bool, Unappliable> {
         let (index, term, log_time) = (record.index(), record.term(), record.hlc());
         let upcoming = block::commands_in_payload(record.payload()).skip(progress.commands);
@@ -256,15 +272,14 @@ impl<S: StateMachine> Engine<S> {
                     let start = CommandContext { term, index, log_time, offset };
                     let results = self.apply_commands(start, &block, progress, &mut lookahead);
                     let Some(results) = results else { return Ok(false) };
-                    progress.blocks += 1;
-                    let token = self.proposals.take_token(index);
-                    self.respond_applied(token, index, results, effects);
-                    continue;
+                    Response::Applied { index, results, bodies: Vec::new() }
                 }
             };
             progress.blocks += 1;
             self.turn.applying.add(Work::default());
-            respond_all(self.proposals.take_token(index), &response, effects);
+            if self.proposals.is_awaited(index) {
+                self.applying.responses.push_back(response);
+            }
         }
         Ok(true)
     }
@@ -326,22 +341,24 @@ impl<S: StateMachine> Engine<S> {
         Some(results)
     }
 
-    fn respond_applied(
-        &mut self,
-        token: Option<Token>,
-        index: LogIndex,
-        mut results: Results<S::Reply>,
-        effects: &mut Effects<S>,
-    ) {
-        let Some(token) = token else { return };
-        let mut wanted = Vec::new();
-        for reply in results.iter().flatten() {
-            S::bodies(reply, &mut wanted);
+    /// Answers the blocks of the last applied entry, as far as the ration goes.
+    fn send_responses(&mut self, effects: &mut Effects<S>) {
+        while !self.turn.applying.is_spent_twice()
+            && let Some(mut response) = self.applying.responses.pop_front()
+        {
+            // A deposed leader has told its clients that it does not know.
+            let Some(token) = self.proposals.take_token(self.applied_index) else {
+                return self.applying.responses.clear();
+            };
+            let mut wanted = Vec::new();
+            if let Response::Applied { results, .. } = &mut response {
+                results.iter().flatten().for_each(|reply| S::bodies(reply, &mut wanted));
+                if !wanted.is_empty() {
+                    results.iter_mut().flatten().for_each(S::tell);
+                }
+            }
+            self.turn.applying.add(Work::bounded(wanted.len() as u64));
+            self.respond_with_bodies(token, response, wanted, effects);
         }
-        if !wanted.is_empty() {
-            results.iter_mut().flatten().for_each(S::tell);
-        }
-        let response = Response::Applied { index, results, bodies: Vec::new() };
-        self.respond_with_bodies(token, response, wanted, effects);
     }
 }

@@ -216,6 +216,10 @@ impl<S: StateMachine> Engine<S> {
         let Some(goal) = self.snapshots.purge.filter(|_| !self.backups.is_any()) else {
             return self.live.abandon_pass();
         };
+        // They may refer to bodies that no session remembers any more.
+        if self.applying.has_responses() {
+            return;
+        }
         let before = self.live.base().next();
         let Some(ArchiveChanges { keep, release }) = self.pass_live(goal) else { return };
         let first = self.live.base().next().min(goal);

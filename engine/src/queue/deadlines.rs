@@ -54,7 +54,7 @@ impl Deadlines {
     pub(super) fn insert(&mut self, deadline: Deadline) {
         self.len += 1;
         let (_, part) = self.part_of(deadline);
-        if part.len() == PART_LEN_MAX {
+        if bounds::DEADLINES_PER_PART_MAX.is_reached_by(part.len()) {
             return self.insert_into_full(deadline);
         }
         if part.back() < Some(&deadline) {
@@ -68,9 +68,10 @@ impl Deadlines {
     fn insert_into_full(&mut self, deadline: Deadline) {
         let (_, second) = self.part_of(deadline);
         let place = place_in(second, &deadline);
-        let mut first = core::mem::replace(second, Part::with_capacity(PART_LEN_MAX));
-        if place < PART_LEN_MAX {
-            second.extend(first.drain(PART_LEN_MAX / 2..));
+        let len = second.len();
+        let mut first = core::mem::replace(second, Part::with_capacity(len));
+        if place < len {
+            second.extend(first.drain(len / 2..));
         }
         match place.checked_sub(first.len()) {
             Some(place) => second.insert(place, deadline),
@@ -95,8 +96,9 @@ impl Deadlines {
         }
         let left = part.len();
         self.len -= 1;
-        // Looking at the successor costs a search, so not every removal does.
-        if let Some(bound) = bound.filter(|_| left < PART_LEN_MAX / 4 && left.is_multiple_of(8)) {
+        if let Some(bound) =
+            bound.filter(|_| left < bounds::DEADLINES_PER_PART_MAX.get().div_ceil(4))
+        {
             self.join(bound, left);
         }
         true
@@ -106,9 +108,10 @@ impl Deadlines {
     fn join(&mut self, bound: Deadline, len: usize) {
         let later = (Bound::Excluded(bound), Bound::Unbounded);
         let next = self.earlier.range(later).next().map_or(&self.last, |(_, part)| part);
-        if len == 0 || next.len() + len <= PART_LEN_MAX / 2 {
+        if len == 0 || next.len() + len <= bounds::DEADLINES_PER_PART_MAX.get() / 2 {
             let part = self.earlier.remove(&bound).expect("the part exists");
-            let next = self.earlier.range_mut(later).next().map_or(&mut self.last, |(_, part)| part);
+            let next =
+                self.earlier.range_mut(later).next().map_or(&mut self.last, |(_, part)| part);
             part.into_iter().rev().for_each(|deadline| next.push_front(deadline));
         }
     }

@@ -23,9 +23,10 @@ const HEALING_MS: u64 = 60_000;
 /// What a unit of work takes on a real processor, in nanoseconds.
 const REAL_UNIT_NS: u64 = 150;
 /// The bounds that keep a turn short.
-const RATIONS: [&str; 11] = [
+const RATIONS: [&str; 13] = [
     "APPLY_BYTES_PER_TURN",
     "APPLY_WORK_PER_TURN",
+    "CORRECTED_PER_STEP_MAX",
     "DROPS_PER_ENTRY_MAX",
     "ENDINGS_PER_ENTRY_MAX",
     "EXPIRIES_PER_ADVANCE_MAX",
@@ -34,6 +35,7 @@ const RATIONS: [&str; 11] = [
     "FREED_PER_STEP_MAX",
     "KEPT_PER_PURGE_MAX",
     "MOVES_PER_ENTRY_MAX",
+    "PASSED_PER_TURN_MAX",
     "WEIGHED_AT_ONCE_MAX",
 ];
 
