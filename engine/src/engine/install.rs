@@ -118,6 +118,7 @@ impl<S: StateMachine> Engine<S> {
     fn give_up_state(&mut self, meta: &SnapshotMeta, effects: &mut Effects<S>) {
         self.snapshots.on_installed(meta);
         self.applying.abandon();
+        self.live.abandon_pass();
         self.abandon_bodies(effects);
         self.abandon_backup(effects);
         self.repair.begin_anew();

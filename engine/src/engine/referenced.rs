@@ -16,7 +16,7 @@ use alloc::vec::Vec;
 
 const WORD_BITS: u64 = u64::BITS as u64;
 
-/// The state machine's body changes are collected after this many applied entries.
+/// The state machine's body changes are collected after this many applied entries, or units of work in a turn.
 const NOTED_EVERY: u64 = 64;
 
 /// The set of referenced entries.
@@ -210,8 +210,8 @@ impl Referenced {
 impl<S: StateMachine> Engine<S> {
     /// Collects the state machine's body changes before too many accumulate.
     pub(super) fn note_many_body_changes(&mut self) {
-        let is_freeing = !self.machine.is_tidy();
-        if is_freeing || self.applied_index.0 - self.live.noted_index.0 >= NOTED_EVERY {
+        let is_busy = !self.machine.is_tidy() || self.turn.applying.units() >= NOTED_EVERY;
+        if is_busy || self.applied_index.0 - self.live.noted_index.0 >= NOTED_EVERY {
             self.note_body_changes();
         }
     }

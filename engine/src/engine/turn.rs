@@ -25,6 +25,10 @@ impl Steps {
         self.allowed_max = self.allowed_max.max(work.allowed + 1);
     }
 
+    pub(super) fn units(&self) -> u64 {
+        self.units
+    }
+
     #[inline]
     pub(super) fn is_spent(&self) -> bool {
         APPLY_WORK_PER_TURN.is_reached_by(self.units)

@@ -32,7 +32,8 @@ impl Deadlines {
     }
 
     pub(super) fn discard(self, garbage: &mut Garbage) {
-        garbage.add_blocks(self.earlier.into_values(), |part| part.capacity() * size_of::<Deadline>());
+        garbage
+            .add_blocks(self.earlier.into_values(), |part| part.capacity() * size_of::<Deadline>());
     }
 
     /// The part that contains, or would contain, `deadline`, and its bound.
