@@ -155,7 +155,8 @@ impl Queues {
 
     fn correct_due(&mut self, now: Hlc) -> bool {
         let (mut exact, mut stale) = (0, Vec::new());
-        for &(known, line) in self.excess.due.iter().take_while(|(known, _)| known.0 <= now) {
+        let is_due = |at| at <= now && !self.timeline.holds_back(at);
+        for &(known, line) in self.excess.due.iter().take_while(|(known, _)| is_due(known.0)) {
             match self.due(line) == Some(known) {
                 true => exact += 1,
                 false => stale.push(line),
