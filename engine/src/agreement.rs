@@ -15,7 +15,7 @@
 //! | 5 | the state records from which entry senders are verified |
 //! | 6 | a queue keeps its waiting room after it has returned to log order |
 //! | 7 | operations on queues: delays, groups, keys, late settlement, settings, deletion, redrive |
-//! | 8 | calls that are safe to repeat or to arrive late; returned deliveries; the sources of dead letters; watches can be taken back; a bound on the state, and shares; holds after a leap of time |
+//! | 8 | calls that are safe to repeat or to arrive late; returned deliveries; the sources of dead letters; watches can be taken back; a bound on the state, and shares; holds after a leap of time; page checksums in long records |
 //!
 //! Owns the values. Next: `crate::engine::agreement` for when the level is raised, `wire::operator` for the related
 //! requests.
@@ -53,6 +53,8 @@ pub const LEVEL_OPERATIONS: u16 = 7;
 pub const LEVEL_CALLS: u16 = 8;
 /// The first level with a [`Timeline`](crate::timekeeping::Timeline).
 pub const LEVEL_TIMELINE: u16 = 8;
+/// The first level at which long records have a checksum for each page; see [`record`](crate::record).
+pub const LEVEL_PAGES: u16 = 8;
 
 /// Settings that decide what the replicated state does, and so are the same on every member.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]

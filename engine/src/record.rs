@@ -6,14 +6,20 @@
 //!
 //! ```text
 //!  0        8        12  13  14   16       24       32       40       44    48
-//!  +--------+--------+---+---+----+--------+--------+--------+--------+-----+---------+
-//!  |checksum| payload|ver|knd|zero| index  |  term  |  hlc   | group  |zero | payload |
-//!  |  u64   | len u32|u8 |u8 |u16 |  u64   |  u64   |  u64   |  u32   | u32 |  bytes  |
-//!  +--------+--------+---+---+----+--------+--------+--------+--------+-----+---------+
+//!  +--------+--------+---+---+----+--------+--------+--------+--------+-----+---------+-------+
+//!  |checksum| length |ver|knd|zero| index  |  term  |  hlc   | group  |table| payload | page  |
+//!  |  u64   |  u32   |u8 |u8 |u16 |  u64   |  u64   |  u64   |  u32   | u32 |  bytes  | table |
+//!  +--------+--------+---+---+----+--------+--------+--------+--------+-----+---------+-------+
 //! ```
 //!
 //! Little-endian. The checksum is XXH3-64 over everything after itself, seeded with the cluster and
 //! the group, so that a record of another cluster never passes for one of ours.
+//!
+//! `length` counts all bytes after the header, and `table` those of the page table. Version 1 has no table. Version 2
+//! has one, with a checksum for each page of the payload (`pages`); a leader writes it for long payloads from
+//! [`LEVEL_PAGES`](crate::agreement::LEVEL_PAGES) on.
+
+pub(crate) mod pages;
 
 use crate::encoding::{self, WireError};
 use crate::hlc::Hlc;
@@ -27,7 +33,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// Bytes before the payload.
 pub const RECORD_HEADER_BYTES: usize = 48;
-/// The version of the layout in the module's diagram.
+/// The version of a record without a page table.
 pub const RECORD_VERSION: u8 = 1;
 
 /// Binds checksums to a cluster and group.
@@ -178,6 +184,11 @@ fn u64_at(bytes: &[u8], at: usize) -> u64 {
     u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"))
 }
 
+/// The length of the page table, according to this header.
+fn table_bytes(header: &[u8]) -> usize {
+    if header[12] == pages::VERSION { u32_at(header, pages::TABLE_BYTES_AT) as usize } else { 0 }
+}
+
 impl Record {
     /// The length of the record at the start of `bytes`, header included, according to its unverified header; `None` if
     /// the header is incomplete.
@@ -227,7 +238,11 @@ impl Record {
             return Err(RecordError::Checksum { found, computed });
         }
         let (version, kind) = (bytes[12], bytes[13]);
-        let (RECORD_VERSION, Some(kind)) = (version, EntryKind::of(kind)) else {
+        let is_known = version == RECORD_VERSION
+            || version == pages::VERSION
+                && (1..=len - RECORD_HEADER_BYTES).contains(&table_bytes(bytes))
+                && kind != EntryKind::Membership as u8;
+        let Some(kind) = EntryKind::of(kind).filter(|_| is_known) else {
             return Err(RecordError::Unknown { version, kind });
         };
         Ok(RecordHead {
@@ -270,10 +285,17 @@ impl Record {
         EntryKind::of(self.bytes[13]).expect("it was verified")
     }
 
-    /// The bytes after the header.
+    /// Whether the record has a page table.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_paged(&self) -> bool {
+        table_bytes(&self.bytes) > 0
+    }
+
+    /// The bytes after the header, without the page table.
     #[must_use]
     pub fn payload(&self) -> &[u8] {
-        &self.bytes[RECORD_HEADER_BYTES..]
+        &self.bytes[RECORD_HEADER_BYTES..self.bytes.len() - table_bytes(&self.bytes)]
     }
 
     /// A part of the payload, sharing the memory; `None` if it reaches outside.
@@ -281,7 +303,7 @@ impl Record {
     pub fn payload_slice(&self, offset: u32, len: u32) -> Option<Bytes> {
         let start = RECORD_HEADER_BYTES.checked_add(offset as usize)?;
         let end = start.checked_add(len as usize)?;
-        (end <= self.bytes.len()).then(|| self.bytes.slice(start..end))
+        (end <= RECORD_HEADER_BYTES + self.payload().len()).then(|| self.bytes.slice(start..end))
     }
 
     /// The whole record as it is stored and sent.
@@ -301,6 +323,7 @@ impl Record {
 #[derive(Debug)]
 pub struct RecordBuilder {
     bytes: Vec<u8>,
+    is_paged: bool,
 }
 
 impl Default for RecordBuilder {
@@ -315,7 +338,15 @@ impl RecordBuilder {
     pub fn with_capacity(payload_bytes: usize) -> Self {
         let mut bytes = Vec::with_capacity(RECORD_HEADER_BYTES + payload_bytes);
         bytes.resize(RECORD_HEADER_BYTES, 0);
-        Self { bytes }
+        Self { bytes, is_paged: false }
+    }
+
+    /// Sets whether the record gets a page table if its payload is long. A membership never does: indices of segments
+    /// hold its payload, and take the length from the record's.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn paged(self, is_paged: bool) -> Self {
+        Self { is_paged, ..self }
     }
 
     /// Payload bytes so far.
@@ -343,14 +374,21 @@ impl RecordBuilder {
         let mut bytes = self.bytes;
         let payload_len = bytes.len() - RECORD_HEADER_BYTES;
         assert!(payload_len <= limits::RECORD_PAYLOAD_BYTES_MAX);
-        let payload_len = u32::try_from(payload_len).expect("bounded by the line above");
-        bytes[8..12].copy_from_slice(&payload_len.to_le_bytes());
+        let is_paged = self.is_paged && kind != EntryKind::Membership;
+        let table_len = if is_paged { pages::table_bytes(payload_len) } else { 0 };
+        let field = |len: usize| u32::try_from(len).expect("within the limit").to_le_bytes();
+        bytes[8..12].copy_from_slice(&field(payload_len + table_len));
         bytes[12] = RECORD_VERSION;
         bytes[13] = kind as u8;
         bytes[16..24].copy_from_slice(&index.0.to_le_bytes());
         bytes[24..32].copy_from_slice(&term.0.to_le_bytes());
         bytes[32..40].copy_from_slice(&hlc.0.to_le_bytes());
         bytes[40..44].copy_from_slice(&group.0.to_le_bytes());
+        if table_len > 0 {
+            bytes[12] = pages::VERSION;
+            bytes[pages::TABLE_BYTES_AT..RECORD_HEADER_BYTES].copy_from_slice(&field(table_len));
+            pages::append_table(seed, &mut bytes);
+        }
         let checksum = seed.checksum(&bytes[8..]);
         bytes[..8].copy_from_slice(&checksum.to_le_bytes());
         Record { bytes: Bytes::from(bytes) }

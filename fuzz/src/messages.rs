@@ -133,8 +133,10 @@ fn peer(head: Vec<u8>, records: &[Entry], garbage: &[u8]) {
 }
 
 fn sealed(entry: &Entry) -> Record {
-    let mut builder = RecordBuilder::with_capacity(entry.payload.len());
-    builder.payload_mut().extend_from_slice(&entry.payload);
+    let mut builder = RecordBuilder::with_capacity(entry.payload.len()).paged(entry.kind >= 128);
+    // Only a long payload gets a page table, and the fuzzer's are short.
+    let copies = if entry.kind >= 192 { 64 } else { 1 };
+    builder.payload_mut().extend(entry.payload.repeat(copies));
     let kind = match entry.kind % 3 {
         0 => EntryKind::Noop,
         1 => EntryKind::Commands,

@@ -284,8 +284,10 @@ impl Log {
     }
 
     fn seal(&self, index: u64, payload: u8) -> Record {
-        let mut builder = RecordBuilder::default();
-        builder.payload_mut().extend(std::iter::repeat_n(payload, payload.into()));
+        let mut builder = RecordBuilder::default().paged(true);
+        // The longest payload gets a page table.
+        let bytes = if payload == u8::MAX { 3_100 } else { payload.into() };
+        builder.payload_mut().extend(std::iter::repeat_n(payload, bytes));
         let seed = ChecksumSeed::of(CLUSTER, GROUP);
         let index = LogIndex(index);
         builder.seal(seed, GROUP, index, self.term, Hlc(index.0), EntryKind::Commands)

@@ -437,7 +437,7 @@ impl Cluster {
             let is_record = |start: &usize| Record::verify(seed, &bytes[*start..]).is_ok();
             let start = (0..at).rev().find(is_record).expect("the mark is in a record");
             let record = Record::take(seed, &mut bytes.split_off(start)).expect("just seen");
-            let mut older = RecordBuilder::default();
+            let mut older = RecordBuilder::default().paged(record.is_paged());
             older.payload_mut().extend(record.payload());
             let mark_at = at - start - RECORD_HEADER_BYTES;
             older.payload_mut()[mark_at + 1..mark_at + 6].fill(b'9');

@@ -163,6 +163,19 @@ fn restored(file: &[u8]) -> SoleVoter {
 }
 
 #[test]
+fn a_restored_entry_has_page_checksums_of_its_new_cluster() {
+    let mut node = SoleVoter::new(&small_limits());
+    node.host.replica.note_level(NodeId(1), engine::agreement::LEVEL_PAGES);
+    node.wait(Micros::from_millis(1));
+    node.command(&host::send("q", 0..200, BODY_BYTES));
+    let mut node = restored(&file_of(&mut node));
+    node.open_session();
+    node.reads = 0;
+    assert_eq!(node.command(&take("q", 1)).1[0].body, [0; BODY_BYTES]);
+    assert_eq!(node.reads, 3, "the header, a page and its sum, but not the whole entry");
+}
+
+#[test]
 fn what_a_backup_holds_is_there_once_and_in_order_in_a_new_cluster() {
     let mut node = restored(&FILE);
     node.open_session();

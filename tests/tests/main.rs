@@ -8,6 +8,7 @@ mod agreement;
 mod answers;
 mod apply_after_restart;
 mod backup;
+mod bodies;
 mod conformance;
 mod crash_points;
 mod dead_letters;

@@ -2,13 +2,14 @@
 //! answers refer to. Recent entries are in Raft's cache; the rest is fetched from the store.
 //!
 //! Owns a small cache of fetched entries, since a batch is often delivered in several receives. An answer that needs a
-//! missing entry waits for its repair, up to a timeout. Next: `repair`.
+//! missing entry waits for its repair, up to a timeout. Next: `excerpts` for how much is read, `repair`.
 
 use super::{Effect, Effects, Engine, Fetch, FetchId, SnapshotRead};
 use crate::api::{Response, Token};
 use crate::ids::{LogIndex, NodeId};
 use crate::limits::{self, bounds};
 use crate::record::Record;
+use crate::record::pages::Excerpt;
 use crate::state_machine::{BodyRef, StateMachine};
 use crate::time::{Micros, Now};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -16,9 +17,6 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::iter::Peekable;
 use core::ops::Range;
-
-/// The size of the cache of fetched entries.
-const FETCHED_BYTES_MAX: usize = 2 * limits::RECORD_PAYLOAD_BYTES_MAX;
 
 /// How long an answer waits for the repair of a missing entry.
 const REPAIR_TIMEOUT: Micros = Micros::from_secs(5);
@@ -76,6 +74,10 @@ impl Fetches {
 
     fn bodies<R>(&mut self, entries: Range<LogIndex>) -> Effect<R> {
         self.entries(Purpose::Bodies(entries.clone()), entries, limits::DELIVERY_BYTES_TARGET)
+    }
+
+    pub(super) fn is_for_bodies(&self, id: FetchId) -> bool {
+        matches!(self.under_way.get(&id), Some(Purpose::Bodies(_)))
     }
 
     /// Begins a read of a chunk of the snapshot whose last entry is `index`.
@@ -156,6 +158,12 @@ impl<R> Bodies<R> {
         self.asked.keys().copied()
     }
 
+    /// The parts of an entry's payload that answers wait for.
+    pub(super) fn awaited_parts(&self, index: LogIndex) -> impl Iterator<Item = Range<usize>> {
+        let waiters = self.asked.get(&index).into_iter().flatten();
+        waiters.map(|(answer, slot)| part_of(self.waiting[answer].wanted[*slot]))
+    }
+
     /// A fetched entry, if it is still cached.
     pub(super) fn recent(&self, index: LogIndex) -> Option<&Record> {
         self.recent.entries.get(&index)
@@ -163,7 +171,7 @@ impl<R> Bodies<R> {
 
     /// Serves and caches an entry that arrived from the disk or from another member.
     pub(super) fn take(&mut self, record: &Record, effects: &mut Vec<Effect<R>>) {
-        self.hand_out(record, effects);
+        self.hand_out(record.index(), |body| Some(body_of(record, body)), effects);
         self.recent.keep(record.clone());
     }
 
@@ -194,11 +202,20 @@ impl<R> Bodies<R> {
         Some(waiting)
     }
 
-    /// Fills in the bodies that waiting answers need from `record`, and sends the completed answers.
-    fn hand_out(&mut self, record: &Record, effects: &mut Vec<Effect<R>>) {
-        for (answer, slot) in self.asked.remove(&record.index()).unwrap_or_default() {
+    /// Fills in the bodies of an entry that waiting answers need and `find` has, and sends the completed answers.
+    fn hand_out(
+        &mut self,
+        index: LogIndex,
+        find: impl Fn(BodyRef) -> Option<Bytes>,
+        effects: &mut Vec<Effect<R>>,
+    ) {
+        for (answer, slot) in self.asked.remove(&index).unwrap_or_default() {
             let waiting = self.waiting.get_mut(&answer).expect("incomplete answers are kept");
-            waiting.found[slot] = body_of(record, waiting.wanted[slot]);
+            let Some(body) = find(waiting.wanted[slot]) else {
+                self.asked.entry(index).or_default().push((answer, slot));
+                continue;
+            };
+            waiting.found[slot] = body;
             waiting.missing -= 1;
             if waiting.missing == 0 {
                 let Waiting { token, response, found, bytes, .. } =
@@ -225,7 +242,7 @@ impl Recent {
             self.ages.push_back(index);
             self.bytes += bytes;
         }
-        while self.bytes > FETCHED_BYTES_MAX {
+        while bounds::FETCHED_BYTES_MAX.is_exceeded_by(self.bytes) {
             let oldest = self.ages.pop_front().expect("a cache over its limit is not empty");
             let record = self.entries.remove(&oldest).expect("every index in `ages` is cached");
             self.bytes -= record.bytes().len();
@@ -233,11 +250,29 @@ impl Recent {
     }
 }
 
-/// A body shares its entry's memory, unless it would keep a much larger entry alive.
 pub(super) fn body_of(record: &Record, body: BodyRef) -> Bytes {
     let slice = record.payload_slice(body.position.offset, body.len);
     let slice = slice.expect("a state machine refers only to what it was given");
-    if slice.len() * 4 < record.bytes().len() { Bytes::copy_from_slice(&slice) } else { slice }
+    detached(slice, record.bytes().len())
+}
+
+/// A body from the ascending excerpts of its entry, if one of them holds it.
+fn body_among(excerpts: &[Excerpt], body: BodyRef) -> Option<Bytes> {
+    let part = part_of(body);
+    let before = excerpts.partition_point(|excerpt| excerpt.offset <= part.start);
+    let Excerpt { offset, bytes, .. } = excerpts[..before].last()?;
+    let within = part.start - offset..part.end - offset;
+    (within.end <= bytes.len()).then(|| detached(bytes.slice(within), bytes.len()))
+}
+
+/// A body shares the memory that it was read into, unless it would keep much more alive.
+fn detached(body: Bytes, read_bytes: usize) -> Bytes {
+    if body.len() * 4 < read_bytes { Bytes::copy_from_slice(&body) } else { body }
+}
+
+fn part_of(body: BodyRef) -> Range<usize> {
+    let start = body.position.offset as usize;
+    start..start + body.len as usize
 }
 
 fn with_bodies<R>(mut response: Response<R>, found: Vec<Bytes>) -> Response<R> {
@@ -271,12 +306,14 @@ impl<S: StateMachine> Engine<S> {
         }
         let answer = self.bodies.last_answer + 1;
         let mut found = Vec::with_capacity(wanted.len());
-        let mut missing = 0;
+        let (mut missing, mut old_bytes) = (0, 0);
         let mut is_stuck = false;
         let mut to_fetch = BTreeSet::new();
         for (slot, body) in wanted.iter().enumerate() {
             let index = body.position.index;
-            if let Some(record) = self.in_memory(index) {
+            let cached = self.raft.cached(index);
+            old_bytes += if cached.is_some() { 0 } else { body.len as usize };
+            if let Some(record) = cached.or_else(|| self.bodies.recent(index)) {
                 found.push(body_of(record, *body));
                 continue;
             }
@@ -290,6 +327,7 @@ impl<S: StateMachine> Engine<S> {
             }
             waiters.push((answer, slot));
         }
+        self.read_credit.earn(old_bytes);
         if missing == 0 {
             effects.push(Effect::Respond { token, response: with_bodies(response, found) });
             return;
@@ -439,6 +477,35 @@ impl<S: StateMachine> Engine<S> {
             effects.push(Effect::Respond { token, response: Response::Unknown { leader } });
         }
         self.fetches.under_way.retain(|_, purpose| !matches!(purpose, Purpose::Bodies(_)));
+    }
+
+    /// Fetches an entry if answers wait for it.
+    pub(super) fn fetch_if_awaited(&mut self, index: LogIndex, effects: &mut Effects<S>) {
+        if self.bodies.asked.contains_key(&index) {
+            effects.push(self.fetches.bodies(index..index.next()));
+        }
+    }
+
+    /// Completes a fetch of bodies with excerpts of its first entries, in order; at least one.
+    pub(crate) fn on_excerpts(
+        &mut self,
+        now: Now,
+        id: FetchId,
+        excerpts: &[Excerpt],
+        effects: &mut Effects<S>,
+    ) {
+        let Some(Purpose::Bodies(mut run)) = self.fetches.under_way.remove(&id) else { return };
+        for of_entry in excerpts.chunk_by(|one, next| one.index == next.index) {
+            let index = of_entry[0].index;
+            self.bodies.hand_out(index, |body| body_among(of_entry, body), effects);
+            // Answers that came during the read may need other pages.
+            self.fetch_if_awaited(index, effects);
+            run.start = index.next();
+        }
+        if !run.is_empty() {
+            effects.push(self.fetches.bodies(run));
+        }
+        self.after_raft(now, effects);
     }
 
     /// Completes a fetch of bodies. `records` is empty if the first entry is missing from the store.

@@ -6,7 +6,7 @@
 //! | for | read |
 //! |---|---|
 //! | the vocabulary | `io`, `event`, `config` |
-//! | a request, in order | `access`, `admit`, `propose` or `read`, `apply` with `lookahead`, `fetches` |
+//! | a request, in order | `access`, `admit`, `propose` or `read`, `apply` with `lookahead`, `fetches` with `excerpts` |
 //! | short turns | `turn` |
 //! | operators' requests | `change` (members and leader), `agreement` (levels and settings), `backups` |
 //! | a short log | `snapshots`, `install`, `kept_log`, `referenced`, `reclaim`, `relocation` |
@@ -22,6 +22,7 @@ mod backups;
 mod change;
 mod config;
 mod event;
+mod excerpts;
 mod fetches;
 mod fitness;
 mod index_set;
@@ -48,11 +49,13 @@ mod turn;
 pub use crate::raft::RoleName;
 pub use config::{Config, Status};
 pub use event::Event;
+pub(crate) use excerpts::Reading;
 pub use io::{Effect, Fetch, FetchId, Input, SnapshotRead};
 pub(crate) use read::request_bytes;
 pub use space::Space;
 
 use crate::access::Who;
+use crate::agreement::LEVEL_PAGES;
 use crate::hlc::{Clock, Hlc};
 use crate::ids::{GroupId, LogIndex, NodeId, Term};
 use crate::limits::Limits;
@@ -72,6 +75,7 @@ use alloc::vec::Vec;
 use apply::Applying;
 use backups::Backups;
 use change::Changes;
+use excerpts::ReadCredit;
 use fetches::{Bodies, Fetches, Purpose};
 use fitness::Fitness;
 use install::Install;
@@ -126,6 +130,7 @@ pub struct Engine<S: StateMachine> {
     reads: ReadQueue,
     bodies: Bodies<S::Reply>,
     fetches: Fetches,
+    read_credit: ReadCredit,
     live: Referenced,
     relocation: Relocation,
     repair: Repair,
@@ -229,6 +234,7 @@ impl<S: StateMachine> Engine<S> {
             reads: ReadQueue::default(),
             bodies: Bodies::default(),
             fetches: Fetches::default(),
+            read_credit: ReadCredit::default(),
             live: Referenced::default(),
             relocation: Relocation::default(),
             repair: Repair::default(),
@@ -512,6 +518,7 @@ impl<S: StateMachine> Engine<S> {
     fn append(&mut self, now: Now, builder: RecordBuilder, kind: EntryKind) -> LogIndex {
         let index = self.raft.next_index();
         let stamp = self.stamp(now);
+        let builder = builder.paged(self.agreement().level >= LEVEL_PAGES);
         let record = builder.seal(self.seed, self.group, index, self.raft.term(), stamp, kind);
         self.raft.append(record);
         index

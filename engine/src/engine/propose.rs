@@ -8,7 +8,7 @@ use crate::api::{Bounded, Rejection, Response, Token};
 use crate::block::{Block, BlockKind, LENGTH_BYTES};
 use crate::ids::{LogIndex, NodeId, UserId};
 use crate::limits::bounds;
-use crate::record::{EntryKind, RecordBuilder};
+use crate::record::{EntryKind, RecordBuilder, pages};
 use crate::state_machine::StateMachine;
 use crate::time::Now;
 use alloc::collections::VecDeque;
@@ -78,11 +78,14 @@ impl<S: StateMachine> Engine<S> {
         }
         self.check_block(now, bytes)?;
         let would_be = self.proposals.batch.payload_len() + LENGTH_BYTES + bytes.len();
-        if bounds::BATCH_BYTES_MAX.is_exceeded_by(would_be) {
+        if bounds::BATCH_BYTES_MAX.is_exceeded_by(would_be) || would_be > pages::payload_bytes_max()
+        {
             self.seal_open_batch(now);
         }
         let len = u32::try_from(bytes.len()).expect("a checked block fits a record");
         let payload = self.proposals.batch.payload_mut();
+        // Room for the page table too, or sealing would move the whole batch to make it.
+        payload.reserve(LENGTH_BYTES + bytes.len() + would_be / 64);
         payload.extend_from_slice(&len.to_le_bytes());
         payload.extend_from_slice(bytes);
         self.proposals.tokens.push_back(token);

@@ -200,6 +200,8 @@ impl<S: StateMachine> Engine<S> {
                 self.repair.archiving_bytes -= bytes;
                 self.repair.forget(*index);
                 self.repair.count.add_entry();
+                // An answer may have come after the record had left the cache.
+                self.fetch_if_awaited(*index, effects);
             }
         }
         self.apply_committed(effects);
@@ -388,8 +390,12 @@ impl<S: StateMachine> Engine<S> {
     /// Whether an intact record from the disk should have been replaced by the durable entry at its index, which means
     /// that the disk dropped a synced write. For an entry that is not durable yet, an older record is normal.
     pub(crate) fn is_outdated(&self, record: &Record) -> bool {
-        let index = record.index();
-        let is_other = |term| term != record.term();
+        self.is_outdated_term(record.index(), record.term())
+    }
+
+    /// [`is_outdated`](Self::is_outdated), for a record with this index and term.
+    pub(crate) fn is_outdated_term(&self, index: LogIndex, found: Term) -> bool {
+        let is_other = |term| term != found;
         index <= self.raft.durable_index() && self.known_term(index).is_some_and(is_other)
     }
 

@@ -111,6 +111,17 @@ crate::bounds! {
 
     // ---- Reading bodies.
 
+    /// The part of a long record's payload that one checksum covers. Records that were written with another value are
+    /// read whole.
+    RECORD_PAGE_BYTES: usize = 1024, lowest 16;
+    /// The cache of entries that were read whole; the oldest leaves it first.
+    FETCHED_BYTES_MAX: usize = 2 * super::RECORD_PAYLOAD_BYTES_MAX, lowest 0;
+    /// The credit for reading whole entries that deliveries can save up; without credit, only pages are read.
+    READ_CREDIT_BYTES_MAX: usize = super::DELIVERY_BYTES_TARGET, lowest 0;
+    /// The gap between two entries of one read: room for flush headers and a few replaced entries. A longer one ends
+    /// the read.
+    READ_GAP_BYTES_MAX: u64 = 4_096, lowest 0;
+
     // ---- Repair, cleaning and relocation.
 
     /// Records in one repair request.

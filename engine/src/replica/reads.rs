@@ -4,13 +4,13 @@
 //! Data that the disk cannot return is damaged. Next: `engine::repair`, which fetches it from other members.
 
 use super::{Effect, Effects, Event, Replica};
-use crate::engine::{self, Fetch, SnapshotRead};
+use crate::engine::{self, Fetch, Reading, SnapshotRead};
 use crate::ids::LogIndex;
 use crate::limits::bounds;
 use crate::record::Record;
 use crate::state_machine::StateMachine;
 use crate::storage::disk::{DiskError, DiskOp, FileName};
-use crate::storage::{CleaningPlan, Damage, Damaged, ReadPlan, ScrubPlan, Scrubbed};
+use crate::storage::{CleaningPlan, Damage, Damaged, ExcerptPlan, ReadPlan, ScrubPlan, Scrubbed};
 use crate::time::{Micros, Now};
 use alloc::string::ToString;
 use alloc::vec;
@@ -27,6 +27,7 @@ const SCRUB_REST: Micros = Micros::from_secs(60);
 #[derive(Debug)]
 pub(super) enum Read {
     Entries(Fetch, ReadPlan),
+    Excerpts(Fetch, ExcerptPlan),
     Snapshot(SnapshotRead),
     Cleaning(CleaningPlan),
     Scrub(ScrubPlan),
@@ -36,6 +37,7 @@ impl Read {
     fn file(&self) -> FileName {
         match self {
             Self::Entries(_, plan) => plan.file(),
+            Self::Excerpts(_, plan) => plan.file(),
             Self::Snapshot(read) => FileName::Snapshot(read.index),
             Self::Cleaning(plan) => plan.file(),
             Self::Scrub(plan) => plan.file(),
@@ -50,7 +52,14 @@ fn read_len(op: &DiskOp) -> u64 {
 impl<S: StateMachine> Replica<S> {
     /// Reads from the store. The engine fetches missing entries from other members.
     pub(super) fn begin_read(&mut self, fetch: Fetch, effects: &mut Effects<S>) {
-        self.begin_read_until(fetch, fetch.end, effects);
+        match self.engine.plan_reading(fetch, |index, parts| self.store.locate(index, parts)) {
+            Reading::Whole(end) => self.begin_read_until(fetch, end, effects),
+            Reading::Excerpts(plan) => {
+                let id = self.next_job();
+                effects.push(Effect::Disk(plan.job(id)));
+                self.reads.insert(id, Read::Excerpts(fetch, plan));
+            }
+        }
     }
 
     /// Reads the entries of a fetch before `end`; the engine requests the rest again.
@@ -140,8 +149,13 @@ impl<S: StateMachine> Replica<S> {
             (Read::Entries(fetch, plan), Some(reads)) => {
                 self.on_entries(fetch, &plan, &reads, effects)
             }
+            (Read::Excerpts(fetch, plan), Some(reads)) => {
+                self.on_excerpts(now, fetch, &plan, &reads, effects)
+            }
             // The file's live records have moved; retry at their new location.
-            (Read::Entries(fetch, _), None) => self.begin_read(fetch, effects),
+            (Read::Entries(fetch, _) | Read::Excerpts(fetch, _), None) => {
+                self.begin_read(fetch, effects)
+            }
             (Read::Snapshot(SnapshotRead { id, .. }), reads) => {
                 let bytes = reads.and_then(|mut reads| reads.pop()).unwrap_or_default();
                 self.engine_inputs.push_back(engine::Input::SnapshotRead { id, bytes });
@@ -168,6 +182,7 @@ impl<S: StateMachine> Replica<S> {
                 Some(end) => self.begin_read_until(fetch, end, effects),
                 None => self.on_entries(fetch, &plan, &[], effects),
             },
+            Read::Excerpts(fetch, _) => self.begin_read_until(fetch, fetch.end, effects),
             Read::Snapshot(SnapshotRead { id, index, .. }) => {
                 self.report_damage(Scrubbed::Snapshot(index), effects);
                 let bytes = Bytes::new();
@@ -205,6 +220,25 @@ impl<S: StateMachine> Replica<S> {
             Some(_) | None => {}
         }
         self.engine_inputs.push_back(engine::Input::Fetched { id: fetch.id, records });
+    }
+
+    /// Passes the excerpts of a read to the engine, up to the first entry that fails. If that is the first, it is read
+    /// whole: it may lack a page table, and damage is then handled as in any other read.
+    fn on_excerpts(
+        &mut self,
+        now: Now,
+        fetch: Fetch,
+        plan: &ExcerptPlan,
+        reads: &[Bytes],
+        effects: &mut Effects<S>,
+    ) {
+        let is_outdated = |index, term| self.engine.is_outdated_term(index, term);
+        let excerpts = plan.decode(self.engine.checksum_seed(), reads, is_outdated);
+        if excerpts.is_empty() {
+            return self.begin_read_until(fetch, fetch.first.next(), effects);
+        }
+        self.engine.on_excerpts(now, fetch.id, &excerpts, &mut self.scratch);
+        self.route_effects(effects);
     }
 
     /// Reports these records as damaged, so that they are repaired.

@@ -28,7 +28,7 @@
 //! | `scrub` | the search for damage while the node runs |
 //! | `directory`, `recovery` | making a directory, and opening it |
 //! | `offline` | inspection and rescue of a stopped node's directory |
-//! | [`mod@format`], `filler`, [`scan`], `read` | the bytes, and their checks |
+//! | [`mod@format`], `filler`, [`scan`], `read`, `excerpts` | the bytes, and their checks |
 //!
 //! Next: `store`.
 
@@ -36,6 +36,7 @@ mod archive;
 mod directory;
 pub mod disk;
 mod error;
+mod excerpts;
 mod filler;
 pub mod format;
 mod identity;
@@ -43,6 +44,8 @@ mod log;
 mod offline;
 mod prefix;
 mod read;
+#[doc(hidden)]
+pub mod read_ahead;
 mod recovery;
 pub mod scan;
 mod scrub;
@@ -54,6 +57,7 @@ pub use crate::damage::{Damage, Damaged, SnapshotDamage};
 pub use crate::raft::{HardState, IoId, Persist, Recovered};
 pub use archive::CleaningPlan;
 pub use error::{StorageError, Whose};
+pub(crate) use excerpts::{ExcerptPlan, Pages};
 pub use identity::{FoundersError, Identity};
 pub(crate) use offline::LogWriter;
 pub use offline::{

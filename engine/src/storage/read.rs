@@ -7,16 +7,14 @@ use super::disk::{DiskOp, FileName};
 use super::error::StorageError;
 use super::log::Slot;
 use crate::ids::LogIndex;
+use crate::limits::bounds::READ_GAP_BYTES_MAX;
 use crate::record::{ChecksumSeed, Record};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// Largest gap between two entries of one read, bytes: room for flush headers and a few replaced entries.
-const GAP_BYTES_MAX: u64 = 4_096;
-
 /// Whether a read that ends at offset `end` can go on to `slot`. An archived entry may lie before its predecessor.
 pub(super) fn is_within_reach(end: u64, slot: Slot) -> bool {
-    (end..=end + GAP_BYTES_MAX).contains(&slot.offset())
+    slot.offset().checked_sub(end).is_some_and(|gap| !READ_GAP_BYTES_MAX.is_exceeded_by(gap))
 }
 
 /// The entries that a read job fetches, and their locations.

@@ -7,6 +7,7 @@ use super::archive::{Archive, CleaningPlan, Places};
 use super::directory::{create_log, read_identity, write_identity};
 use super::disk::{Disk, DiskOp, FileName, Job, JobId, Lane};
 use super::error::StorageError;
+use super::excerpts::Pages;
 use super::format::{Owner, SEGMENT_FIRST, SEGMENT_HEADER_BYTES};
 use super::identity::Identity;
 use super::log::Log;
@@ -265,6 +266,17 @@ impl Store {
     ) -> Option<(Job, ReadPlan)> {
         let plan = self.archive.plan_read(&self.log, first..limit_index, bytes_max)?;
         Some((Job::read(id, [plan.op()]), plan))
+    }
+
+    /// The length of an entry's record, and the pages that hold these parts of its payload if it can have any. `None`
+    /// where [`plan_read`](Self::plan_read) has no plan.
+    pub(crate) fn locate(
+        &self,
+        index: LogIndex,
+        parts: impl Iterator<Item = Range<usize>>,
+    ) -> Option<(usize, Option<Pages>)> {
+        let slot = self.archive.slot(&self.log, index)?;
+        Some((slot.len(), Pages::of(index, slot, parts)))
     }
 
     /// A job for the read lane that fetches one entry; see [`plan_read`](Self::plan_read).

@@ -46,7 +46,6 @@ mod peers;
 mod ports;
 pub mod program;
 pub mod quantities;
-mod read_ahead;
 mod resolver;
 pub mod security;
 mod service;

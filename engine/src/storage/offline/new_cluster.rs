@@ -10,7 +10,7 @@ use crate::limits::Limits;
 use crate::raft::{
     HardState, IoId, LogPosition, Membership, Persist, Reset, Snapshot, SnapshotWrite,
 };
-use crate::record::{EntryKind, RECORD_HEADER_BYTES, Record, RecordBuilder};
+use crate::record::{EntryKind, Record, RecordBuilder};
 use crate::storage::directory::{create_log, write_identity};
 use crate::storage::disk::{Disk, DiskOp, FileName, JobId};
 use crate::storage::error::StorageError;
@@ -129,12 +129,13 @@ impl<'a, D: Disk> LogWriter<'a, D> {
 
     fn reseal(&self, record: &Record) -> Record {
         let payload = record.payload();
-        let mut builder = RecordBuilder::with_capacity(payload.len());
+        let mut builder =
+            RecordBuilder::with_capacity(record.bytes().len()).paged(record.is_paged());
         builder.payload_mut().extend_from_slice(payload);
         let (index, term, hlc, kind) = (record.index(), record.term(), record.hlc(), record.kind());
         let seed = self.store.record_seed();
         let sealed = builder.seal(seed, self.identity.group, index, term, hlc, kind);
-        assert_eq!(sealed.bytes().len(), RECORD_HEADER_BYTES + payload.len());
+        assert_eq!(sealed.bytes().len(), record.bytes().len());
         sealed
     }
 }

@@ -1,17 +1,18 @@
 //! Detects sequential reads, and chooses the range that the kernel should prefetch.
 //!
 //! A receiver that works off a backlog reads the log in order, one delivery at a time, and each would wait
-//! for the disk. The kernel reads ahead only while a file stays open, and the reader thread closes its files. Owns the
-//! prediction, but no data: that is in the page cache. Next: `disk`.
+//! for the disk. The kernel reads ahead only while a file stays open, and a node's reader thread closes its files. Owns
+//! the prediction, but no data: that is in the page cache. Never prefetches more than a reader has read in sequence, so
+//! scattered reads stay small. Next: `server::disk`, which asks the kernel.
 
-use engine::storage::disk::FileName;
-use std::collections::VecDeque;
-use std::ops::Range;
+use super::disk::FileName;
+use alloc::collections::VecDeque;
+use core::ops::Range;
 
-/// How far to prefetch past the last read: two deliveries.
-const AHEAD_BYTES: u64 = 8 * 1024 * 1024;
-/// The largest gap between sequential reads; allows for headers and other receivers' messages.
-const GAP_BYTES_MAX: u64 = 1024 * 1024;
+/// How far to prefetch past the last read at most: two deliveries.
+const AHEAD_BYTES_MAX: u64 = 8 * 1024 * 1024;
+/// What a reader has read in sequence before anything is prefetched for it.
+const STREAK_BYTES_MIN: u64 = 32 * 1024;
 /// Receivers of different queues read at different places.
 const CURSORS_MAX: usize = 16;
 
@@ -23,31 +24,41 @@ struct Cursor {
     end: u64,
     /// The end of the range already prefetched.
     asked_to: u64,
+    /// Bytes that it has read, less those that it has skipped.
+    streak_bytes: u64,
 }
 
 /// Recent read positions, oldest first.
 #[derive(Debug, Default)]
-pub(crate) struct ReadAhead {
+pub struct ReadAhead {
     cursors: VecDeque<Cursor>,
 }
 
 impl ReadAhead {
     /// Records a read, and returns the range to prefetch, if any. The first read at a position prefetches nothing: most
     /// such reads fetch a single message.
-    pub(crate) fn after(&mut self, file: FileName, read: Range<u64>) -> Option<Range<u64>> {
+    pub fn after(&mut self, file: FileName, read: Range<u64>) -> Option<Range<u64>> {
+        // Gaps allow for headers and other receivers' messages.
         let goes_on = |cursor: &Cursor| {
-            cursor.file == file && (cursor.end..=cursor.end + GAP_BYTES_MAX).contains(&read.start)
+            let reach = cursor.end + cursor.streak_bytes;
+            cursor.file == file && (cursor.end..=reach).contains(&read.start)
         };
         let known = self.cursors.iter().position(goes_on).and_then(|at| self.cursors.remove(at));
         let asked_to = known.as_ref().map_or(read.end, |cursor| cursor.asked_to.max(read.end));
-        let wanted_to = read.end + AHEAD_BYTES;
+        let before = known.as_ref().map_or(0, |it| it.streak_bytes - (read.start - it.end));
+        let streak_bytes = (before + read.end - read.start).min(AHEAD_BYTES_MAX);
+        let wanted_to = read.end + streak_bytes;
         // Refill only once half is used, to save a system call on most reads.
-        let asks = known.is_some() && asked_to < wanted_to - AHEAD_BYTES / 2;
+        let asks = before >= STREAK_BYTES_MIN && asked_to < wanted_to - streak_bytes / 2;
         if self.cursors.len() == CURSORS_MAX {
             self.cursors.pop_front();
         }
-        let cursor =
-            Cursor { file, end: read.end, asked_to: if asks { wanted_to } else { asked_to } };
+        let cursor = Cursor {
+            file,
+            end: read.end,
+            asked_to: if asks { wanted_to } else { asked_to },
+            streak_bytes,
+        };
         self.cursors.push_back(cursor);
         asks.then_some(asked_to..wanted_to)
     }
@@ -66,10 +77,18 @@ mod tests {
         assert_eq!(after(1, 0, 4), None, "it may be the only one");
         assert_eq!(after(1, 4, 8), Some(8 * MIB..16 * MIB));
         assert_eq!(after(2, 8, 9), None, "another file");
-        assert_eq!(after(1, 20, 21), None, "another place");
+        assert_eq!(after(1, 30, 31), None, "another place");
         assert_eq!(after(1, 8, 10), None, "enough is under way");
         assert_eq!(after(1, 10, 13), Some(16 * MIB..21 * MIB));
-        assert_eq!(after(1, 21, 22), Some(22 * MIB..30 * MIB), "the other place goes on too");
+        assert_eq!(after(1, 31, 32), Some(32 * MIB..34 * MIB), "as much as that one has read");
+    }
+
+    #[test]
+    fn a_reader_that_skips_more_than_it_reads_gets_nothing() {
+        let mut ahead = ReadAhead::default();
+        for at in (0..64 * MIB).step_by(5_000) {
+            assert_eq!(ahead.after(FileName::Segment(1), at..at + 2_048), None);
+        }
     }
 
     #[test]
