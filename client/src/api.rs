@@ -9,7 +9,7 @@ use crate::entropy::Entropy;
 use crate::error::{
     CallError, ConnectError, Rejected, closed, full_or_unexpected, invalid, no_entropy, unexpected,
 };
-use crate::handover::{Answered, Ask, BODIES_WEIGHT, Caller, CommandCall, Payload};
+use crate::handover::{Answered, Ask, Caller, CommandCall, Payload, ReplySize};
 use crate::members::{Changed, Members};
 use crate::message::{
     Delivery, Handle, NewMessage, ReceiveOptions, check_count, check_queue, decode,
@@ -505,25 +505,25 @@ impl Client {
 
     /// Hands a command to the driver. `bytes_max` bounds the size of its names, messages and handles.
     async fn submit(&self, command: Command, bytes_max: usize) -> Result<Answer, CallError> {
-        let weight = reply_weight(&command);
-        self.submit_payload(Payload::Fresh(command), bytes_max, weight).await
+        let reply = reply_size(&command);
+        self.submit_payload(Payload::Fresh(command), bytes_max, reply).await
     }
 
     pub(crate) async fn submit_payload(
         &self,
         payload: Payload,
         bytes_max: usize,
-        weight: usize,
+        reply: ReplySize,
     ) -> Result<Answer, CallError> {
         let bytes = BLOCK_HEADER_BYTES + LENGTH_BYTES + COMMAND_FIXED_BYTES + bytes_max;
         if bytes > limits::BLOCK_BYTES_MAX {
             return Err(Rejected::TooLarge { bytes, max: limits::BLOCK_BYTES_MAX }.into());
         }
         let (mut caller, answer) = Caller::new(self.timeout, self.withdrawal.clone());
-        // Only a receive has a reply with bodies.
-        caller.wants_late_answer = weight == BODIES_WEIGHT;
+        caller.is_receiver = matches!(reply, ReplySize::Deliveries(_));
+        let (ReplySize::Items(reply_items) | ReplySize::Deliveries(reply_items)) = reply;
         let bytes_max = LENGTH_BYTES + COMMAND_FIXED_BYTES + bytes_max;
-        let call = CommandCall { payload, bytes_max, weight, caller };
+        let call = CommandCall { payload, bytes_max, reply_items, caller };
         hand_over(&self.ports.commands, call, self.timeout).await?;
         Ok(answer)
     }
@@ -551,15 +551,15 @@ async fn nobody_there(news: &watch::Receiver<Published>, patience: Duration) {
     wait_for(news, |news| news.is_nobody_there).await;
 }
 
-fn reply_weight(command: &Command) -> usize {
+fn reply_size(command: &Command) -> ReplySize {
     match command {
-        Command::Send { messages } => messages.len(),
-        Command::Receive { .. } => BODIES_WEIGHT,
+        Command::Send { messages } => ReplySize::Items(messages.len()),
+        Command::Receive { max, .. } => ReplySize::Deliveries(*max as usize),
         Command::Acknowledge { held, .. }
         | Command::Nack { held, .. }
-        | Command::Extend { held, .. } => held.len(),
-        Command::Delete { ids, .. } => ids.len(),
-        Command::Purge { .. } | Command::Configure { .. } => 1,
+        | Command::Extend { held, .. } => ReplySize::Items(held.len()),
+        Command::Delete { ids, .. } => ReplySize::Items(ids.len()),
+        Command::Purge { .. } | Command::Configure { .. } => ReplySize::Items(1),
     }
 }
 

@@ -90,6 +90,8 @@ pub(crate) struct Driver {
     /// Commands without a sequence yet.
     waiting: VecDeque<CommandCall>,
     session: Session,
+    /// The bytes of bodies that a receive is expected to bring, going by the last ones.
+    receive_bytes: usize,
     asks: Asks,
     clock: SendingClock,
     /// The origin of monotonic time for `clock`.
@@ -144,6 +146,7 @@ impl Driver {
             target: None,
             waiting: VecDeque::new(),
             session: Session::Closed { opening: None },
+            receive_bytes: 0,
             asks: Asks::default(),
             clock: SendingClock::default(),
             started_at: Instant::now(),
@@ -355,7 +358,7 @@ impl Driver {
         let mut next = waiting.chain(self.asks.deadlines()).min();
         if let Session::Open(window) = &mut self.session {
             let is_over = |caller: &Caller| {
-                caller.deadline <= now || caller.is_withdrawn() && !caller.wants_late_answer
+                caller.deadline <= now || caller.is_withdrawn() && !caller.is_receiver
             };
             window.abandon(is_over, |caller| caller.end_unknown(&trouble));
             window.withdraw(Caller::is_withdrawn);

@@ -7,7 +7,6 @@ use crate::withdrawal::Withdrawal;
 use bytes::Bytes;
 use engine::api::{AskError, BackupAnswer, BackupRequest};
 use engine::ids::NodeId;
-use engine::limits;
 use engine::queue::{Command, Operation, Query, Reply};
 use engine::raft::ChangeRequest;
 use engine::time::Micros;
@@ -27,8 +26,8 @@ pub(crate) struct Caller<R = Answered> {
     pub(crate) deadline: Instant,
     timeout: Duration,
     withdrawal: Option<Withdrawal>,
-    /// Whether it still wants the answer to a command that was sent before it was withdrawn.
-    pub(crate) wants_late_answer: bool,
+    /// Whether it waits for deliveries. Then it still wants the answer if it is withdrawn after its command was sent.
+    pub(crate) is_receiver: bool,
 }
 
 impl<R> Caller<R> {
@@ -39,7 +38,7 @@ impl<R> Caller<R> {
     ) -> (Self, oneshot::Receiver<Result<R, CallError>>) {
         let (done, answer) = oneshot::channel();
         let deadline = Instant::now() + timeout;
-        (Self { done, deadline, timeout, withdrawal, wants_late_answer: false }, answer)
+        (Self { done, deadline, timeout, withdrawal, is_receiver: false }, answer)
     }
 
     pub(crate) fn is_withdrawn(&self) -> bool {
@@ -90,23 +89,18 @@ pub(crate) struct CommandCall {
     pub(crate) payload: Payload,
     /// Upper bound on the encoded size.
     pub(crate) bytes_max: usize,
-    /// This reply's share of the block's answer; see [`BLOCK_WEIGHT_MAX`].
-    pub(crate) weight: usize,
+    /// The most items in its reply, which take room in the head of the block's answer; see `BLOCK_ITEMS_MAX`.
+    pub(crate) reply_items: usize,
     pub(crate) caller: Caller,
 }
 
-/// A block's answer must fit into one frame. A reply of one item weighs 1, and takes less than 40
-/// bytes of the frame's head. A reply with bodies may take nearly all of the frame's tail, so no two
-/// of them go together.
-pub(crate) const BLOCK_WEIGHT_MAX: usize = 16_384;
-/// The weight of a reply with bodies.
-pub(crate) const BODIES_WEIGHT: usize = BLOCK_WEIGHT_MAX / 2 + 1;
-
-const _: () = {
-    assert!(BLOCK_WEIGHT_MAX * 40 < limits::FRAME_HEAD_BYTES_MAX);
-    assert!(BODIES_WEIGHT + limits::MESSAGES_PER_SEND_MAX <= BLOCK_WEIGHT_MAX);
-    assert!(limits::MESSAGES_PER_RECEIVE_MAX <= BODIES_WEIGHT);
-};
+/// What the reply to a command may hold. An item takes less than 40 bytes, not counting a body.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum ReplySize {
+    Items(usize),
+    /// The items of a receive, which come with bodies.
+    Deliveries(usize),
+}
 
 /// A command, encoded or not yet.
 #[derive(Debug)]
@@ -137,31 +131,29 @@ pub(crate) enum Ask {
     Transfer { to: Option<NodeId>, asked: Option<NodeId>, unanswered: u32, caller: Caller<NodeId> },
 }
 
+/// Evaluates `$then` with the caller of any kind of request; the callers differ in the type of their answer.
+macro_rules! with_caller {
+    ($ask:expr, |$caller:ident| $then:expr) => {
+        match $ask {
+            Ask::Query { caller: $caller, .. } => $then,
+            Ask::Watch { caller: $caller, .. } => $then,
+            Ask::Status { caller: $caller, .. } => $then,
+            Ask::Backup { caller: $caller, .. } => $then,
+            Ask::Change { caller: $caller, .. } => $then,
+            Ask::Operate { caller: $caller, .. } => $then,
+            Ask::Transfer { caller: $caller, .. } => $then,
+        }
+    };
+}
+
 impl Ask {
     pub(crate) fn deadline(&self) -> Instant {
-        match self {
-            Self::Query { caller, .. } => caller.deadline,
-            Self::Watch { caller, .. } => caller.deadline,
-            Self::Status { caller, .. } => caller.deadline,
-            Self::Backup { caller, .. } => caller.deadline,
-            Self::Change { caller, .. } => caller.deadline,
-            Self::Operate { caller, .. } => caller.deadline,
-            Self::Transfer { caller, .. } => caller.deadline,
-        }
+        with_caller!(self, |caller| caller.deadline)
     }
 
     /// Whether its deadline has passed, or it was withdrawn.
     pub(crate) fn is_over(&self, now: Instant) -> bool {
-        let is_withdrawn = match self {
-            Self::Query { caller, .. } => caller.is_withdrawn(),
-            Self::Watch { caller, .. } => caller.is_withdrawn(),
-            Self::Status { caller, .. } => caller.is_withdrawn(),
-            Self::Backup { caller, .. } => caller.is_withdrawn(),
-            Self::Change { caller, .. } => caller.is_withdrawn(),
-            Self::Operate { caller, .. } => caller.is_withdrawn(),
-            Self::Transfer { caller, .. } => caller.is_withdrawn(),
-        };
-        is_withdrawn || self.deadline() <= now
+        with_caller!(self, |caller| caller.is_withdrawn() || caller.deadline <= now)
     }
 
     /// Which nodes may answer this request.
@@ -183,29 +175,15 @@ impl Ask {
     /// Fails the request because its deadline has passed.
     pub(crate) fn end_overdue(self, trouble: &str) {
         match self {
-            Self::Query { caller, .. } => caller.end_unreached(trouble),
-            Self::Watch { caller, .. } => caller.end_unreached(trouble),
-            Self::Status { caller, .. } => caller.end_unreached(trouble),
-            Self::Backup { caller, .. } => caller.end_unreached(trouble),
-            Self::Change { caller, unanswered: 0, .. } => caller.end_unreached(trouble),
-            Self::Change { caller, .. } => caller.end_unknown(trouble),
-            Self::Operate { caller, unanswered: 0, .. } => caller.end_unreached(trouble),
-            Self::Operate { caller, .. } => caller.end_unknown(trouble),
-            Self::Transfer { caller, unanswered: 0, .. } => caller.end_unreached(trouble),
-            Self::Transfer { caller, .. } => caller.end_unknown(trouble),
+            Self::Change { caller, unanswered: 1.., .. } => caller.end_unknown(trouble),
+            Self::Operate { caller, unanswered: 1.., .. } => caller.end_unknown(trouble),
+            Self::Transfer { caller, unanswered: 1.., .. } => caller.end_unknown(trouble),
+            ask => with_caller!(ask, |caller| caller.end_unreached(trouble)),
         }
     }
 
     pub(crate) fn began(&self) -> Instant {
-        match self {
-            Self::Query { caller, .. } => caller.began(),
-            Self::Watch { caller, .. } => caller.began(),
-            Self::Status { caller, .. } => caller.began(),
-            Self::Backup { caller, .. } => caller.began(),
-            Self::Change { caller, .. } => caller.began(),
-            Self::Operate { caller, .. } => caller.began(),
-            Self::Transfer { caller, .. } => caller.began(),
-        }
+        with_caller!(self, |caller| caller.began())
     }
 
     /// Fails the request because the cluster does not let this client in.
@@ -236,15 +214,7 @@ impl Ask {
     }
 
     pub(crate) fn reject(self, rejected: Rejected) {
-        match self {
-            Self::Query { caller, .. } => caller.end(Err(rejected.into())),
-            Self::Watch { caller, .. } => caller.end(Err(rejected.into())),
-            Self::Status { caller, .. } => caller.end(Err(rejected.into())),
-            Self::Backup { caller, .. } => caller.end(Err(rejected.into())),
-            Self::Change { caller, .. } => caller.end(Err(rejected.into())),
-            Self::Operate { caller, .. } => caller.end(Err(rejected.into())),
-            Self::Transfer { caller, .. } => caller.end(Err(rejected.into())),
-        }
+        with_caller!(self, |caller| caller.end(Err(rejected.into())));
     }
 }
 

@@ -5,7 +5,7 @@
 use crate::api::{Answer, Client, millis};
 use crate::error::{CallError, Rejected, closed, invalid, unexpected};
 use crate::freshness::ReadFrom;
-use crate::handover::{Ask, BODIES_WEIGHT, Payload};
+use crate::handover::{Ask, Payload, ReplySize};
 use crate::message::{Delivery, Handle, NewMessage, check_queue, decode, encoded_bytes_max};
 use bytes::Bytes;
 use engine::hlc::Hlc;
@@ -22,10 +22,10 @@ use tokio::time::Instant;
 
 /// Maximum bytes of a message's options in an operation, without its group and key.
 const OPTIONS_FIXED_BYTES: usize = 4 * 9 + 2;
-/// The weight of one message's outcome, which has an id beside the receipt.
-const ACCEPTED_WEIGHT: usize = 2;
-/// The weight of an outcome that may name a queue.
-const NAMING_WEIGHT: usize = 10;
+/// The items of one message's outcome, which has an id beside the receipt, or stamps beside the delivery.
+const MESSAGE_ITEMS: usize = 2;
+/// The items of an outcome that may name a queue.
+const NAMING_ITEMS: usize = 10;
 
 /// The least time before a waiting client touches its queue, and between two touches.
 const TOUCH_PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -456,11 +456,11 @@ impl Queue {
 
     async fn submit(&self, action: Action, options: CallOptions) -> Result<Answer, QueueError> {
         check_queue(&self.name).map_err(invalid)?;
-        let weight = match &action {
-            Action::Send(messages) => ACCEPTED_WEIGHT * messages.len(),
-            Action::Receive { .. } => BODIES_WEIGHT,
-            Action::Settle(held) => held.len(),
-            _ => NAMING_WEIGHT,
+        let reply = match &action {
+            Action::Send(messages) => ReplySize::Items(MESSAGE_ITEMS * messages.len()),
+            Action::Receive { max, .. } => ReplySize::Deliveries(MESSAGE_ITEMS * *max as usize),
+            Action::Settle(held) => ReplySize::Items(held.len()),
+            _ => ReplySize::Items(NAMING_ITEMS),
         };
         let operation =
             Operation::new(&self.name, action).provided(self.precondition).with(options);
@@ -472,7 +472,7 @@ impl Queue {
             operation.encode_into(&mut bytes);
             (bytes.len(), Payload::Encoded(bytes.into()))
         };
-        Ok(self.client.submit_payload(payload, bytes_max, weight).await?)
+        Ok(self.client.submit_payload(payload, bytes_max, reply).await?)
     }
 
     fn outcome(&self, reply: Reply) -> Result<(Outcome, Vec<Detail>), QueueError> {

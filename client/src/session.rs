@@ -11,8 +11,9 @@
 //!             acked below                 sent               next
 //! ```
 //!
-//! A block is answered as a whole. A command whose caller gave up keeps its sequence. If its block must be resent, a
-//! no-op placeholder replaces the command, so that later commands proceed and no unwanted work is done.
+//! A block is answered as a whole. If it was applied but its answer cannot come, it is split, and its parts are sent
+//! again for the replies that the session remembers. A command whose caller gave up keeps its sequence. If its block must
+//! be resent, a no-op placeholder replaces the command, so that later commands proceed and no unwanted work is done.
 
 use bytes::Bytes;
 use engine::access::Denied;
@@ -31,7 +32,7 @@ pub(crate) struct Window<T> {
     next: Sequence,
     blocks: VecDeque<InFlight<T>>,
     /// The first `sent` blocks were sent to the current leader or are answered. Later blocks may have been answered by
-    /// a previous leader.
+    /// a previous leader, or await their answers behind one that was split.
     sent: usize,
 }
 
@@ -130,6 +131,11 @@ impl<T> Window<T> {
         self.blocks.iter().filter(|block| !block.is_answered()).count()
     }
 
+    /// Blocks that were sent, and whose answers may come.
+    pub(crate) fn awaited_blocks(&self) -> usize {
+        self.blocks.iter().filter(|block| block.request.is_some()).count()
+    }
+
     /// Whether every block was sent to the leader, so that a new one may follow.
     pub(crate) fn is_all_sent(&self) -> bool {
         self.sent == self.blocks.len()
@@ -170,7 +176,8 @@ impl<T> Window<T> {
     /// Takes the next block to send and marks it as sent under the number `request`, which must be
     /// greater than all before it.
     pub(crate) fn transmit(&mut self, request: u64) -> Option<Bytes> {
-        while self.blocks.get(self.sent).is_some_and(InFlight::is_answered) {
+        let is_sent = |block: &InFlight<T>| block.is_answered() || block.request.is_some();
+        while self.blocks.get(self.sent).is_some_and(is_sent) {
             self.sent += 1;
         }
         let block = self.blocks.get_mut(self.sent)?;
@@ -221,8 +228,52 @@ impl<T> Window<T> {
                 if own.len() == wanted { Ended::Applied(reply, own) } else { Ended::BodiesMissing };
             slot.end(how, &mut ended);
         }
-        block.bytes = Bytes::new();
-        block.request = None;
+        self.end_block(at)
+    }
+
+    /// The block of `request` was applied, but its answer is too large: asks for it in about so many `parts`.
+    pub(crate) fn on_too_large(&mut self, request: u64, parts: usize) -> Progress {
+        let Some(at) = self.position_of(request) else { return Progress::Stale };
+        // The reply to a single command always fits.
+        if self.blocks[at].count == 1 {
+            Progress::Contradiction
+        } else {
+            self.split(at, parts.max(2))
+        }
+    }
+
+    /// The block of `request` was applied, but a body of its answer cannot be read. Asks for it in halves, so that in
+    /// the end only the command that needs this body waits for it.
+    pub(crate) fn on_body_missing(&mut self, request: u64) -> Progress {
+        self.position_of(request).map_or(Progress::Stale, |at| self.split(at, 2))
+    }
+
+    /// Replaces a block that was applied with parts that are to be sent. Later blocks stay as they are.
+    fn split(&mut self, at: usize, parts: usize) -> Progress {
+        if self.blocks[at].slots.iter().all(|slot| slot.caller.is_none()) {
+            return self.end_block(at);
+        }
+        let acked_below = self.acked_below();
+        let whole = self.blocks.remove(at).expect("the caller has found it");
+        let (commands, transmissions) = (whole.commands(), whole.transmissions);
+        let (mut first, mut slots) = (whole.first, whole.slots.into_iter());
+        for (part, commands) in commands.chunks(commands.len().div_ceil(parts)).enumerate() {
+            let mut builder = BlockBuilder::commands(self.session, first, acked_below);
+            commands.iter().for_each(|command| builder.push(command));
+            let (bytes, count) = (Bytes::from(builder.finish()), commands.len() as u64);
+            let slots = slots.by_ref().take(commands.len()).collect();
+            let block = InFlight { first, bytes, slots, count, request: None, transmissions };
+            self.blocks.insert(at + part, block);
+            first = Sequence(first.0 + count);
+        }
+        self.sent = self.sent.min(at);
+        Progress::Rewound
+    }
+
+    /// Nobody waits for this block any more.
+    fn end_block(&mut self, at: usize) -> Progress {
+        let block = &mut self.blocks[at];
+        (block.slots, block.bytes, block.request) = (Vec::new(), Bytes::new(), None);
         while self.blocks.front().is_some_and(InFlight::is_answered) {
             self.blocks.pop_front();
             // An answered block may lie beyond what was sent again.
@@ -334,11 +385,12 @@ impl<T> Window<T> {
     }
 
     /// Resolves all commands after the answer to `request` reported the session expired. Expiry is final, so that block
-    /// and later ones were not applied if they were sent at most once. The fate of all others is unknown.
+    /// and later ones were not applied unless they were sent before it. The fate of all others is unknown.
     pub(crate) fn expire(self, request: Option<u64>, mut ended: impl FnMut(T, Fate)) {
         let dead_from = request.and_then(|request| self.position_of(request)).unwrap_or(usize::MAX);
         for (at, block) in self.blocks.into_iter().enumerate() {
-            let never_applied = at >= dead_from && block.transmissions <= 1;
+            let is_late = block.transmissions == 1 && block.request >= request;
+            let never_applied = at >= dead_from && (block.transmissions == 0 || is_late);
             let commands = block.commands();
             for (slot, command) in block.slots.into_iter().zip(commands) {
                 let Some(caller) = slot.caller else { continue };

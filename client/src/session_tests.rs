@@ -346,6 +346,59 @@ fn commands_sent_once_to_an_expired_session_may_be_sent_in_another() {
     assert_eq!(fates, [(0, Fate::Unknown), (1, again(1)), (2, again(2))]);
 }
 
+/// Sends all that is due under the numbers from `first` on, and answers it.
+fn answer_all(log: &mut Log, window: &mut Window<u64>, first: u64) -> Vec<Vec<u64>> {
+    let blocks: Vec<_> = (first..).map_while(|it| Some((it, window.transmit(it)?))).collect();
+    let each = blocks.into_iter().map(|(request, block)| {
+        let mut ended = Vec::new();
+        assert_eq!(answer(window, request, log.propose(&block), &mut ended), Progress::Answered);
+        assert!(ended.iter().all(|(it, how)| *how == Ended::Applied(Reply::Purged(*it), vec![])));
+        ended.into_iter().map(|(caller, _)| caller).collect()
+    });
+    each.collect()
+}
+
+#[test]
+fn an_answer_that_is_too_large_is_fetched_in_parts_and_later_blocks_are_not_sent_again() {
+    let (mut log, mut window) = Log::new(|_| false);
+    push(&mut window, 0..5);
+    push(&mut window, 5..6);
+    let [_, later] = [1, 2].map(|request| log.propose(&window.transmit(request).unwrap()));
+    window.withdraw(|caller| *caller == 1);
+    assert_eq!(window.on_too_large(1, 3), Progress::Rewound);
+    assert_eq!(answer_all(&mut log, &mut window, 3), [vec![0, 1], vec![2, 3], vec![4]]);
+    assert_eq!(window.on_too_large(2, 3), Progress::Contradiction, "it has only one command");
+    assert_eq!(answer(&mut window, 2, later, &mut Vec::new()), Progress::Answered);
+    assert_eq!((log.applied.len(), window.span()), (6, 0));
+}
+
+#[test]
+fn a_missing_body_holds_up_only_its_own_command_and_only_while_its_caller_waits() {
+    let (mut log, mut window) = Log::new(|_| false);
+    push(&mut window, 0..2);
+    log.propose(&window.transmit(1).unwrap());
+    assert_eq!(window.on_body_missing(1), Progress::Rewound);
+    window.transmit(2);
+    assert_eq!(answer_all(&mut log, &mut window, 3), [[1]]);
+    assert_eq!(window.on_body_missing(2), Progress::Rewound);
+    window.transmit(4);
+    window.abandon(|_| true, drop);
+    assert_eq!((window.on_body_missing(4), window.span()), (Progress::Answered, 0));
+}
+
+#[test]
+fn what_was_sent_before_a_part_that_met_an_expired_session_may_have_been_applied() {
+    let (_, mut window) = Log::new(|_| false);
+    push(&mut window, 0..2);
+    push(&mut window, 2..3);
+    assert!(window.transmit(1).is_some() && window.transmit(2).is_some());
+    window.on_too_large(1, 2);
+    window.transmit(3);
+    let mut fates = Vec::new();
+    window.expire(Some(3), |_, fate| fates.push(fate));
+    assert_eq!(fates, [Fate::Unknown, Fate::Unknown, Fate::Unknown]);
+}
+
 #[test]
 fn a_reply_without_its_bodies_is_not_passed_off_as_whole() {
     let (_, mut window) = Log::new(|_| false);

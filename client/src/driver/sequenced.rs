@@ -1,10 +1,12 @@
 //! The driver's side of the session: opens and closes it, packs waiting commands into blocks, and answers their callers.
 //!
+//! Receives share blocks like all other commands. Their answers must fit a frame, but the size of messages is not known
+//! beforehand. So it is guessed from the last receives, and an answer that turns out too large is fetched in parts.
 //! Next: `session` for the window, which decides what is sent again.
 
 use super::{Driver, Session};
 use crate::error::{Rejected, Unknown};
-use crate::handover::{BLOCK_WEIGHT_MAX, BODIES_WEIGHT, Caller, CommandCall, Payload};
+use crate::handover::{Caller, CommandCall, Payload};
 use crate::peers::LinkId;
 use crate::session::{Ended, Fate, Progress, Window};
 use bytes::Bytes;
@@ -13,20 +15,17 @@ use engine::api::{Rejection, Response};
 use engine::block::{BlockBuilder, LENGTH_BYTES};
 use engine::ids::SessionId;
 use engine::limits;
+use engine::limits::bounds::network::{
+    ANSWER_BYTES_TARGET, BLOCK_BYTES_TARGET, BLOCK_ITEMS_MAX, BLOCKS_IN_FLIGHT_MAX,
+};
 use engine::queue::{Action, Command, Invalid, Reply};
 use engine::wire::client::{Call, ClientFrame};
 use engine::wire::operator::Question;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A block takes no further command once it has this many bytes.
-const BLOCK_BYTES_TARGET: usize = 256 * 1024;
-/// Unanswered blocks beyond which commands wait and batch.
-const BLOCKS_IN_FLIGHT_MAX: usize = 4;
 /// Timeout for closing the session.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(200);
-
-const _: () = assert!(BLOCK_BYTES_TARGET <= limits::BLOCK_BYTES_MAX);
 
 impl Driver {
     pub(super) fn send_session(&mut self, now: Instant) {
@@ -52,12 +51,17 @@ impl Driver {
     fn send_blocks(&mut self, link: LinkId) {
         let Session::Open(mut window) = self.take_session() else { return };
         loop {
-            while let Some(block) = window.transmit(self.requests + 1) {
+            // The parts of a block take turns too: a node cuts off a client for which too many answers wait.
+            while window.awaited_blocks() < BLOCKS_IN_FLIGHT_MAX.get()
+                && let Some(block) = window.transmit(self.requests + 1)
+            {
                 self.propose(link, block);
             }
             let room = self.options.window_clamped().saturating_sub(window.span());
-            let is_turn = window.unanswered_blocks() < BLOCKS_IN_FLIGHT_MAX;
-            if room == 0 || !is_turn || self.waiting.is_empty() {
+            if room == 0
+                || self.waiting.is_empty()
+                || BLOCKS_IN_FLIGHT_MAX.is_reached_by(window.unanswered_blocks())
+            {
                 break;
             }
             self.build_block(&mut window, room.min(limits::COMMANDS_PER_BLOCK_MAX));
@@ -71,18 +75,25 @@ impl Driver {
         let now = self.now();
         let mut builder = window.start_block();
         let bytes: usize = self.waiting.iter().take(count_max).map(|call| call.bytes_max).sum();
-        builder.reserve(bytes.min(BLOCK_BYTES_TARGET));
+        builder.reserve(bytes.min(BLOCK_BYTES_TARGET.get()));
         let mut callers = Vec::with_capacity(count_max.min(self.waiting.len()));
-        let mut weight = 0;
+        let (mut items, mut receives) = (0, 0);
         while callers.len() < count_max
             && let Some(call) = self.waiting.front()
-            && (builder.is_empty()
-                || builder.bytes_len() + call.bytes_max <= BLOCK_BYTES_TARGET
-                    && weight + call.weight <= BLOCK_WEIGHT_MAX)
         {
+            let is_full = !builder.is_empty()
+                && (BLOCK_BYTES_TARGET.is_exceeded_by(builder.bytes_len() + call.bytes_max)
+                    || BLOCK_ITEMS_MAX.is_exceeded_by(items + call.reply_items)
+                    || call.caller.is_receiver
+                        && receives > 0
+                        && ANSWER_BYTES_TARGET.is_exceeded_by((receives + 1) * self.receive_bytes));
+            if is_full {
+                break;
+            }
             let Some(call) = self.waiting.pop_front() else { break };
-            let CommandCall { payload, caller, weight: own, .. } = call;
-            weight += own;
+            let CommandCall { payload, caller, reply_items, .. } = call;
+            items += reply_items;
+            receives += usize::from(caller.is_receiver);
             match payload {
                 Payload::Encoded(command) => builder.push(&command),
                 Payload::Unstamped(mut operation) => {
@@ -135,7 +146,20 @@ impl Driver {
         }
         let progress = match response {
             Response::Applied { results, bodies, .. } => {
-                window.on_applied(request, results, bodies, answer_command)
+                let mut largest = None;
+                let progress = window.on_applied(request, results, bodies, |caller, ended| {
+                    if caller.is_receiver
+                        && let Ended::Applied(_, bodies) = &ended
+                    {
+                        largest = largest.max(Some(bodies.iter().map(Bytes::len).sum::<usize>()));
+                    }
+                    answer_command(caller, ended);
+                });
+                if let Some(largest) = largest {
+                    // Rises at once and falls in steps, so that one small answer among large ones does not count.
+                    self.receive_bytes = largest.max(self.receive_bytes / 2);
+                }
+                progress
             }
             Response::Invalid { command, reply } => {
                 window.on_invalid(request, command as usize, reply)
@@ -147,9 +171,12 @@ impl Driver {
             Response::Rejected(Rejection::NoSpace(shortage)) => {
                 window.on_no_space(request, &shortage, Command::is_send)
             }
-            Response::Rejected(_) | Response::Unknown { .. } | Response::BodyMissing { .. } => {
-                window.on_undone(request)
+            Response::TooLarge { bytes, .. } => {
+                let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
+                window.on_too_large(request, bytes.div_ceil(ANSWER_BYTES_TARGET.get()))
             }
+            Response::BodyMissing { .. } => window.on_body_missing(request),
+            Response::Rejected(_) | Response::Unknown { .. } => window.on_undone(request),
             Response::SessionOpened(_)
             | Response::SessionClosed
             | Response::Answer { .. }
@@ -157,8 +184,6 @@ impl Driver {
             | Response::Changed { .. }
             | Response::Transferred { .. }
             | Response::Backup { .. }
-            // Blocks are built so that their answers fit.
-            | Response::TooLarge { .. }
             | Response::Ready
             | Response::TimedOut => Progress::Contradiction,
         };
@@ -216,8 +241,8 @@ impl Driver {
             }
             Fate::NeverApplied(command) => again.push(CommandCall {
                 bytes_max: LENGTH_BYTES + command.len(),
-                // The command's kind is no longer known, so assume the largest reply.
-                weight: BODIES_WEIGHT,
+                // The command's kind is no longer known, so assume a large reply.
+                reply_items: limits::MESSAGES_PER_RECEIVE_MAX,
                 payload: Payload::Encoded(command),
                 caller,
             }),
