@@ -17,10 +17,8 @@ use tokio::time::Instant;
 
 /// How long a call may take. Below the 30 s after which the first SDKs give up.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(25);
-/// Clients of one account; all but the first connect only when receives overlap.
-pub(crate) const CLIENTS_MAX: usize = 4;
-/// The receives that one client keeps in flight.
-const RECEIVES_PER_CLIENT: usize = 4;
+/// Clients of one account. The second connects when receives overlap, so that other calls do not queue behind them.
+pub(crate) const CLIENTS_MAX: usize = 2;
 /// An estimate for a description without attributes and tags.
 const DESCRIPTION_BYTES: usize = 1 << 10;
 
@@ -29,7 +27,7 @@ pub(crate) struct Dial {
     pub(crate) cluster: ClusterId,
     pub(crate) addresses: Vec<String>,
     pub(crate) pass: Option<Pass>,
-    /// Whether to connect to every member, with several clients; otherwise one client keeps to the leader.
+    /// Whether to connect to every member, with two clients; otherwise one client keeps to the leader.
     pub(crate) is_full: bool,
     pub(crate) environment: Rc<Environment>,
 }
@@ -54,8 +52,10 @@ pub(crate) struct Account {
     /// Empty without a pass.
     pub(crate) name: String,
     dial: Dial,
-    /// Each receive in flight holds a reference to its lane.
-    lanes: [Rc<OnceCell<Client>>; CLIENTS_MAX],
+    /// The client for receives that overlap.
+    receiver: OnceCell<Client>,
+    /// Each receive in flight on `client` holds a reference.
+    shared_receives: Rc<()>,
     cache: RefCell<BTreeMap<String, Rc<Known>>>,
     cache_bytes: Cell<usize>,
     traffic: RefCell<BTreeMap<String, Rc<Traffic>>>,
@@ -75,10 +75,9 @@ impl Account {
         if !dial.is_full {
             client.keep_to_leader();
         }
-        let lane =
-            |at| Rc::new(OnceCell::new_with((at == 0 || !dial.is_full).then(|| client.clone())));
         Ok(Self {
-            lanes: std::array::from_fn(lane),
+            receiver: OnceCell::new_with((!dial.is_full).then(|| client.clone())),
+            shared_receives: Rc::default(),
             name: dial.pass.as_ref().map(|pass| pass.user.clone()).unwrap_or_default(),
             client,
             user,
@@ -94,12 +93,13 @@ impl Account {
         self.dial.is_full
     }
 
-    /// A client with room for a receive, or else the least busy one, and a value to hold during the receive.
+    /// The client for a receive, and a value to hold during it.
     pub(crate) async fn lane(&self) -> (Client, impl Sized + use<>) {
-        let load = |lane: &&Rc<_>| Rc::strong_count(lane).max(RECEIVES_PER_CLIENT);
-        let lane = self.lanes.iter().min_by_key(load).expect("there are lanes").clone();
-        let client = lane.get_or_try_init(|| Box::pin(self.dial.connect())).await;
-        (client.unwrap_or(&self.client).clone(), lane)
+        if !bounds::SHARED_RECEIVES_MAX.is_reached_by(Rc::strong_count(&self.shared_receives) - 1) {
+            return (self.client.clone(), Some(self.shared_receives.clone()));
+        }
+        let client = self.receiver.get_or_try_init(|| Box::pin(self.dial.connect())).await;
+        (client.unwrap_or(&self.client).clone(), None)
     }
 
     pub(crate) fn cached(&self, queue: &str) -> Option<Rc<Known>> {

@@ -18,7 +18,7 @@ const MIB: usize = 1 << 20;
 pub(crate) const BODY_BYTES_MAX: usize = 8 * MIB;
 /// The largest small request. It is also all that is read from a caller whom the head does not admit.
 pub(crate) const SMALL_BODY_BYTES: usize = 64 << 10;
-/// What a read of messages reserves at least.
+/// What a read of messages reserves at least, unless it is a small receive.
 pub(crate) const FETCH_BYTES_MIN: usize = MIB;
 /// The memory of all batches of plain HTTP in flight, beyond twice their bodies. A further one waits, unparsed.
 pub(crate) const PARSED_BYTES_MAX: usize = 32 * MIB;
@@ -34,6 +34,8 @@ pub(crate) struct Budget {
     pub(crate) requests: Pools,
     /// Messages on their way from the cluster.
     pub(crate) fetches: Pools,
+    /// The same for receives that are expected to bring little, and give back what they find no room for.
+    pub(crate) small_receives: Pool,
     /// Answers, until the kernel has them.
     pub(crate) answers: Pools,
 }
@@ -63,7 +65,8 @@ impl Budget {
         Self {
             requests: Pools::new(SMALL_BODY_BYTES, 16 * unit, 24 * unit),
             fetches: Pools::new(FETCH_BYTES_MIN, 20 * unit, 16 * unit),
-            answers: Pools::new(256 << 10, 16 * unit, 48 * unit),
+            small_receives: Pool::new(8 * unit),
+            answers: Pools::new(256 << 10, 16 * unit, 40 * unit),
         }
     }
 

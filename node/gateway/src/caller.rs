@@ -7,6 +7,7 @@ use crate::budget::{Budget, ROOM_TIMEOUT, SMALL_BODY_BYTES, STALL};
 use crate::exchange::Request;
 use crate::lifecycle::Lifecycle;
 use crate::pool::Charge;
+use crate::traffic::Traffic;
 use client::{CallError, Client, QueueError, Rejected, Withdrawal};
 use engine::agreement::LEVEL_CALLS;
 use engine::hlc::Hlc;
@@ -91,21 +92,50 @@ impl Caller {
         };
         let _held = timeout(ROOM_TIMEOUT, reserved).await.map_err(|_| no_room())?;
         let fetched = call.await?;
-        let (mut bytes, mut written) = (0, 0);
-        for message in messages(&fetched) {
-            let headers = message.headers.iter().flat_map(|(name, value)| [name, value]);
-            for part in headers.map(String::as_bytes).chain([&message.body[..]]) {
-                bytes += part.len();
-                written += escaped_bytes_max(part);
-            }
-            written += MESSAGE_OVERHEAD_BYTES;
-        }
+        let (bytes, written) = measure(&messages(&fetched));
         if written > 0 {
             traffic.note_fetched(bytes);
-            let room = timeout(ROOM_TIMEOUT, budget.answers.of(written).reserve(written)).await;
-            self.room.set(Some(room.map_err(|_| no_room())?));
+            self.reserve_answer(written).await?;
         }
         Ok(fetched)
+    }
+
+    /// Like [`fetch`](Self::fetch), for a receive that is expected to bring at most `guess` bytes, which is little. Many
+    /// of those run at once, so one that brings more must not wait with it: unless its answer has room at once, its
+    /// result is dropped, and this returns `None`.
+    pub(crate) async fn fetch_small<T, E: From<CallError>>(
+        &self,
+        traffic: &Traffic,
+        guess: usize,
+        call: impl Future<Output = Result<T, E>>,
+        messages: impl for<'a> FnOnce(&'a T) -> Vec<&'a Message>,
+    ) -> Result<Option<T>, E> {
+        let budget = &self.resources.budget;
+        let reserved = async {
+            let share = traffic.small_receives.reserve(guess).await;
+            (share, budget.small_receives.reserve(guess).await)
+        };
+        let _room = timeout(ROOM_TIMEOUT, reserved).await.map_err(|_| no_room())?;
+        let fetched = call.await?;
+        let (bytes, written) = measure(&messages(&fetched));
+        if written == 0 {
+            return Ok(Some(fetched));
+        }
+        traffic.note_fetched(bytes);
+        if bytes <= guess {
+            self.reserve_answer(written).await?;
+        } else if let Some(room) = budget.answers.of(written).try_reserve(written) {
+            self.room.set(Some(room));
+        } else {
+            return Ok(None);
+        }
+        Ok(Some(fetched))
+    }
+
+    async fn reserve_answer(&self, bytes: usize) -> Result<(), CallError> {
+        let room = self.resources.budget.answers.of(bytes).reserve(bytes);
+        self.room.set(Some(timeout(ROOM_TIMEOUT, room).await.map_err(|_| no_room())?));
+        Ok(())
     }
 
     /// Completes if this request is large and others wait for its room.
@@ -117,6 +147,20 @@ impl Caller {
             sleep(STALL).await;
         }
     }
+}
+
+/// The bytes of these messages, and the most that they take in an answer.
+fn measure(messages: &[&Message]) -> (usize, usize) {
+    let (mut bytes, mut written) = (0, 0);
+    for message in messages {
+        let headers = message.headers.iter().flat_map(|(name, value)| [name, value]);
+        for part in headers.map(String::as_bytes).chain([&message.body[..]]) {
+            bytes += part.len();
+            written += escaped_bytes_max(part);
+        }
+        written += MESSAGE_OVERHEAD_BYTES;
+    }
+    (bytes, written)
 }
 
 /// What these bytes take at most in JSON or XML, as text or in base64.

@@ -54,6 +54,12 @@ impl Pool {
         self.charge(bytes)
     }
 
+    /// Reserves without waiting, if there is room and nobody waits.
+    pub(crate) fn try_reserve(&self, bytes: usize) -> Option<Charge> {
+        let has_room = self.0.used.get() + bytes <= self.0.bytes_max && !self.is_contended();
+        has_room.then(|| self.charge(bytes))
+    }
+
     /// Counts bytes that are in memory already, even beyond the bound.
     pub(crate) fn charge(&self, bytes: usize) -> Charge {
         self.0.used.update(|used| used + bytes);
@@ -118,6 +124,15 @@ mod tests {
         assert!(granted(large.as_mut()).is_none());
         drop(small);
         assert!(granted(large).is_some() && !pool.is_contended());
+    }
+
+    #[test]
+    fn whoever_will_not_wait_gets_only_free_room_and_overtakes_nobody() {
+        let pool = Pool::new(10);
+        let _held = pool.try_reserve(8).expect("the pool is empty");
+        assert!(pool.try_reserve(3).is_none() && pool.try_reserve(2).is_some());
+        let mut waiter = pin!(pool.reserve(3));
+        assert!(granted(waiter.as_mut()).is_none() && pool.try_reserve(2).is_none());
     }
 
     #[test]

@@ -11,6 +11,7 @@ use client::{
     Unknown,
 };
 use engine::limits::LEASE_MILLIS_DEFAULT;
+use engine::queue::Message;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -61,14 +62,8 @@ pub(crate) async fn now(
     // A take that came late would destroy messages that nobody gets. So it leases, and removes what it has in hand.
     let is_take = receive.mode == ReceiveMode::Take;
     let lease = ReceiveMode::Lease { millis: LEASE_MILLIS_DEFAULT };
-    let leased = lease_in_task(
-        caller,
-        Receive { mode: if is_take { lease } else { receive.mode }, ..receive },
-    );
-    let fetched = caller.fetch(receive.queue, leased, |(all, _)| {
-        all.iter().map(|it| &it.delivery.message).collect()
-    });
-    let (mut messages, leases) = fetched.await?;
+    let mode = if is_take { lease } else { receive.mode };
+    let (mut messages, leases) = lease_within_budget(caller, Receive { mode, ..receive }).await?;
     if !is_take || messages.is_empty() {
         return Ok((messages, leases));
     }
@@ -87,6 +82,31 @@ pub(crate) async fn settle(
     settlement: Settlement,
 ) -> Result<Vec<Settled>, QueueError> {
     queue.settle(&Vec::from_iter(messages.iter().map(|it| (it.delivery.handle, settlement)))).await
+}
+
+async fn lease_within_budget(
+    caller: &Caller,
+    receive: Receive<'_>,
+) -> Result<(Vec<Received>, Leases), QueueError> {
+    fn messages((all, _): &(Vec<Received>, Leases)) -> Vec<&Message> {
+        all.iter().map(|it| &it.delivery.message).collect()
+    }
+    let traffic = caller.traffic(receive.queue);
+    let described = || {
+        let Some(known) = caller.cached(receive.queue) else { return 0 };
+        let info = &known.description.info;
+        (info.bytes / info.available.max(1) * info.available.min(receive.max.into())) as usize
+    };
+    // A small receive may give its messages back. That must not count as a delivery, nor race with a repetition.
+    if caller.has_calls()
+        && receive.id.is_none()
+        && let Some(guess) = traffic.small_receive_bytes(described)
+        && let Some(leased) =
+            caller.fetch_small(&traffic, guess, lease_in_task(caller, receive), messages).await?
+    {
+        return Ok(leased);
+    }
+    caller.fetch(receive.queue, lease_in_task(caller, receive), messages).await
 }
 
 async fn lease_in_task(

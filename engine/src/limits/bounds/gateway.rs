@@ -7,4 +7,8 @@ crate::bounds! {
     IDLE_TRAFFIC_MAX: usize = 1_024, lowest 1;
     /// Inspections that one turn of the node answers; further ones wait.
     INSPECTIONS_MAX: usize = 64, lowest 1;
+    /// A receive that is expected to need more bytes than this reserves room as any other fetch does.
+    SMALL_RECEIVE_BYTES_MAX: usize = 256 << 10, lowest 1;
+    /// Receives in flight on the client that carries an account's other calls; further ones use a second client.
+    SHARED_RECEIVES_MAX: usize = 2, lowest 0;
 }
