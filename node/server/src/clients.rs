@@ -8,6 +8,7 @@ use crate::escape::Escaped;
 use crate::log;
 use crate::log_limit::LogLimit;
 use crate::outbound::Outbound;
+use crate::proposal_room::ProposalShare;
 use bytes::BytesMut;
 use engine::access::{Denied, TokenHash, Who};
 use engine::api::{AskError, Bounded, Rejection, Token};
@@ -105,6 +106,8 @@ struct Client {
 struct Slot {
     generation: u32,
     call: Option<Call>,
+    /// The room of its block, if it has one.
+    share: ProposalShare,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -338,12 +341,17 @@ impl Clients {
         self.connections.get_mut(&connection)?.unanswered += 1;
         let slot = self.vacant.pop().map_or(self.calls.len(), |slot| slot as usize);
         if slot == self.calls.len() {
-            self.calls.push(Slot { generation: 0, call: None });
+            self.calls.push(Slot { generation: 0, call: None, share: ProposalShare::default() });
         }
         let place = &mut self.calls[slot];
         assert!(place.call.is_none());
         place.call = Some(Call { connection, request });
         Some(join(place.generation, slot))
+    }
+
+    /// Keeps `share` until the call that has just got `token` ends.
+    pub(crate) fn hold(&mut self, token: Token, share: ProposalShare) {
+        self.calls[split(token).1].share = share;
     }
 
     /// Answers the call of `token`; `write` gets the client's request number. Does nothing if the call was forgotten.
@@ -399,7 +407,7 @@ impl Clients {
 
     fn vacate(&mut self, slot: usize) {
         let place = &mut self.calls[slot];
-        place.call = None;
+        (place.call, place.share) = Default::default();
         place.generation = place.generation.wrapping_add(1);
         self.vacant.push(u32::try_from(slot).expect("fewer calls than the engine's bound"));
     }

@@ -7,6 +7,7 @@
 use crate::address_book::Reached;
 use crate::outbound::Outbound;
 use crate::peers::DialerId;
+use crate::proposal_room::ProposalShare;
 use crate::security::Claimed;
 use bytes::{Bytes, BytesMut};
 use engine::ids::NodeId;
@@ -46,9 +47,9 @@ pub(crate) struct ConnectionId(pub(crate) u64);
 pub(crate) enum Inbound {
     /// A caller sent a valid hello; the driver sends the greeting.
     Opened { connection: ConnectionId, caller: Admitted, outbound: Arc<Outbound> },
-    /// Frames of a client.
-    Calls { connection: ConnectionId, calls: Vec<Asked>, room: TakenRoom },
-    /// A long frame of a client is still arriving.
+    /// Frames of a client, with the room that its blocks take until they are answered.
+    Calls { connection: ConnectionId, calls: Vec<Asked>, room: TakenRoom, share: ProposalShare },
+    /// A long frame of a client is still arriving, or its frames wait for room.
     Uploading { connection: ConnectionId },
     /// The client is gone.
     Closed { connection: ConnectionId },

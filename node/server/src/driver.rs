@@ -512,11 +512,13 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                     }
                 }
             }
-            Inbound::Calls { connection, calls, room: _room } => {
+            Inbound::Calls { connection, calls, room: _room, mut share } => {
                 self.clients.on_heard(self.now.monotonic, connection);
                 for asked in calls {
                     match asked {
-                        Asked::Frame(call, tail) => self.on_client_frame(connection, call, tail),
+                        Asked::Frame(call, tail) => {
+                            self.on_client_frame(connection, call, tail, &mut share)
+                        }
                         Asked::Question { request, question } => {
                             self.on_question(connection, request, &question);
                         }

@@ -45,6 +45,7 @@ mod ownership;
 mod peers;
 mod ports;
 pub mod program;
+mod proposal_room;
 pub mod quantities;
 mod resolver;
 pub mod security;

@@ -18,6 +18,7 @@ use crate::levels::Levels;
 use crate::log;
 use crate::log_limit::LogLimit;
 use crate::outbound::Outbound;
+use crate::proposal_room::{ProposalRoom, ProposalShare};
 use crate::security::{Claimed, Shown};
 use crate::window::Window;
 use bytes::{BufMut, BytesMut};
@@ -92,6 +93,7 @@ struct Shared {
     outbound_bytes_max: usize,
     heartbeat_interval: Duration,
     client_room: InboxRoom,
+    proposal_room: ProposalRoom,
     /// A separate budget, so that a flood of clients cannot block peer traffic.
     peer_room: InboxRoom,
     started: Instant,
@@ -112,6 +114,7 @@ pub(crate) async fn accept_all(
         outbound_bytes_max: config.connection_outbound_bytes_max,
         heartbeat_interval: Duration::from_micros(config.heartbeat_interval.0),
         client_room: InboxRoom::new(bounds::INBOX_BYTES_MAX.get()),
+        proposal_room: ProposalRoom::new(config.limits.uncommitted_bytes_max),
         peer_room: InboxRoom::new(bounds::INBOX_BYTES_MAX.get()),
         started: Instant::now(),
         log_limit: Mutex::default(),
@@ -269,6 +272,7 @@ impl Shared {
     ) -> Result<(), ConnectionError> {
         let mut frames = Vec::new();
         let mut uploading = Throttle::new(HEARD_EVERY);
+        let mut waiting_told_at = Instant::now();
         while reader.next_frames(&mut frames).await? {
             if reader.is_within_long_frame() && uploading.admit() {
                 // If the node is stopping, the connection ends anyway.
@@ -277,14 +281,38 @@ impl Shared {
             if frames.is_empty() {
                 continue;
             }
+            let bytes = frames.iter().map(|frame| frame.tail.len()).sum();
+            let share = match self.proposal_room.try_take(bytes) {
+                Some(share) => share,
+                None => self.wait_for_share(connection, bytes, &mut waiting_told_at).await,
+            };
             let room = self.client_room.take(&frames).await;
             let calls: Result<Vec<_>, _> = frames.drain(..).map(Asked::read).collect();
-            let calls = Inbound::Calls { connection, calls: calls?, room };
+            let calls = Inbound::Calls { connection, calls: calls?, room, share };
             if self.node.inbox.send(calls).await.is_err() {
                 break;
             }
         }
         Ok(())
+    }
+
+    /// Waits for room for a client's blocks. Its pings are not read meanwhile, so both ends need other signs of life.
+    async fn wait_for_share(
+        &self,
+        connection: ConnectionId,
+        bytes: usize,
+        told_at: &mut Instant,
+    ) -> ProposalShare {
+        let mut share = pin!(self.proposal_room.take(bytes));
+        loop {
+            tokio::select! {
+                biased;
+                share = &mut share => return share,
+                () = sleep_until(*told_at + HEARD_EVERY) => *told_at = Instant::now(),
+            }
+            // If the node is stopping, the connection ends anyway.
+            let _ = self.node.inbox.send(Inbound::Uploading { connection }).await;
+        }
     }
 
     async fn read_messages(

@@ -7,6 +7,7 @@
 
 mod backup;
 mod certificates;
+mod crowds;
 mod damage;
 mod dead_letters;
 mod directory;

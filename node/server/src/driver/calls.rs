@@ -4,6 +4,7 @@ use super::audit::Deed;
 use super::{Driver, role_name};
 use crate::connection::ConnectionId;
 use crate::ports::{ClockPort, DiskPort};
+use crate::proposal_room::ProposalShare;
 use crate::service::Service;
 use bytes::Bytes;
 use engine::access::{User, Who};
@@ -17,6 +18,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         connection: ConnectionId,
         frame: ClientFrame,
         tail: Bytes,
+        share: &mut ProposalShare,
     ) {
         let (request, call) = match frame {
             ClientFrame::Ping(number) => {
@@ -38,6 +40,9 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             Call::Status => return self.tell_status(connection, request),
         };
         let Some(token) = self.clients.on_call(connection, request) else { return };
+        if let Request::Propose(block) = &asked {
+            self.clients.hold(token, share.split(block.len()));
+        }
         if self.is_removed || self.stopping.is_some() {
             // The client picks another node from its view of the cluster.
             return self.respond(token, Response::Rejected(Rejection::ShuttingDown));

@@ -1,0 +1,128 @@
+//! Many calls at once: receives share blocks, and senders that outrun the cluster are held back instead of refused.
+
+use crate::support::{Cluster, free_addresses, until};
+use crate::{QUEUE, say_hello};
+use bytes::{Bytes, BytesMut};
+use client::{Client, Delivery, NewMessage, ReceiveOptions};
+use engine::block::BlockBuilder;
+use engine::host;
+use engine::ids::{NodeId, Sequence, SessionId};
+use engine::wire::client::{
+    Answer, Call, ClientFrame, ServerFrame, read_server_frame, write_client_frame,
+};
+use engine::wire::take_frame;
+use std::collections::BTreeSet;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+/// Makes `count` receives of one message at the same instant, and checks that each message comes once, in order.
+async fn receive_at_once(client: &Client, count: u8) {
+    let options = || ReceiveOptions { max: 1, ..ReceiveOptions::default() };
+    let receive =
+        |client: Client| tokio::spawn(async move { client.receive(QUEUE, options()).await });
+    let receives = Vec::from_iter((0..count).map(|_| receive(client.clone())));
+    for (number, receive) in (0..).zip(receives) {
+        let [Delivery { message, attempt, .. }] = &receive.await.unwrap().unwrap()[..] else {
+            panic!("receive {number} has not got one message")
+        };
+        assert_eq!((message.body[0], *attempt), (number, 1));
+    }
+}
+
+#[tokio::test]
+async fn many_receives_of_one_client_take_only_a_few_entries() {
+    let (_cluster, client) = Cluster::with_client(1, &[]).await;
+    let messages = (0..240).map(|number| NewMessage::to(QUEUE).body(vec![number]));
+    client.send_many(messages.collect()).await.unwrap();
+    let before = client.status(NodeId(1)).await.unwrap().last_index;
+    receive_at_once(&client, 240).await;
+    let entries = client.status(NodeId(1)).await.unwrap().last_index.0 - before.0;
+    assert!(entries < 20, "{entries}; with four receives in flight it would be 60");
+}
+
+#[tokio::test]
+async fn receives_that_share_a_block_get_their_messages_although_those_outgrow_any_answer() {
+    let (_cluster, client) = Cluster::with_client(1, &[]).await;
+    for number in 0..24 {
+        client.send(NewMessage::to(QUEUE).body(vec![number; 1 << 20])).await.unwrap();
+    }
+    receive_at_once(&client, 24).await;
+}
+
+/// Proposes a block of `body_bytes` so many times without waiting, and returns the answers.
+fn flood(address: &str, count: u64, body_bytes: usize) -> Vec<Answer> {
+    // No session has this id, but that shows only when the block is applied.
+    let mut block = BlockBuilder::commands(SessionId(1 << 40), Sequence(1), Sequence(1));
+    block.push(&host::encode(&host::send(QUEUE, 0..1, body_bytes)));
+    let (block, mut bytes) = ([Bytes::from(block.finish())], BytesMut::new());
+    for request in 0..count {
+        write_client_frame(&mut bytes, &ClientFrame::Call { request, call: Call::Propose }, &block);
+    }
+    let (mut stream, _) = say_hello(address, None);
+    stream.write_all(&bytes.split()).unwrap();
+    let mut answers = Vec::new();
+    while answers.len() < count as usize {
+        let mut piece = [0; 4_096];
+        let read = stream.read(&mut piece).unwrap();
+        assert_ne!(read, 0, "the node has closed the connection");
+        bytes.extend_from_slice(&piece[..read]);
+        while let Some(frame) = take_frame(&mut bytes).unwrap() {
+            if let (ServerFrame::Response { answer, .. }, _) = read_server_frame(&frame).unwrap() {
+                answers.push(answer);
+            }
+        }
+    }
+    answers
+}
+
+#[tokio::test]
+async fn a_flood_of_large_blocks_is_held_back_and_neither_they_nor_small_ones_are_refused() {
+    let (cluster, client) = Cluster::with_client(1, &["--uncommitted-bytes-max", "1MiB"]).await;
+    client.send(NewMessage::to(QUEUE)).await.unwrap();
+    let address = &cluster.addresses[0];
+    std::thread::scope(|scope| {
+        let sizes = [300_000; 16].into_iter().chain([10]);
+        let senders = sizes.map(|bytes| scope.spawn(move || flood(address, 6, bytes)));
+        for answer in Vec::from_iter(senders).into_iter().flat_map(|it| it.join().unwrap()) {
+            assert!(matches!(answer, Answer::Applied { .. }), "{answer:?}");
+        }
+    });
+}
+
+/// Posts to a plain HTTP listener, and returns the JSON of a successful answer.
+fn post(address: &str, path: &str, body: &[u8]) -> Option<serde_json::Value> {
+    let mut stream = TcpStream::connect(address).ok()?;
+    let length = body.len();
+    let head =
+        format!("POST {path} HTTP/1.0\r\nHost: {address}\r\nContent-Length: {length}\r\n\r\n");
+    stream.write_all(&[head.as_bytes(), body].concat()).ok()?;
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).ok()?;
+    let (head, json) = answer.split_once("\r\n\r\n")?;
+    serde_json::from_str(json).ok().filter(|_| head[9..].starts_with('2'))
+}
+
+#[tokio::test]
+async fn http_receives_that_expect_small_messages_and_meet_large_ones_deliver_each_once() {
+    let address = &free_addresses(1)[0];
+    let (_cluster, client) = Cluster::with_client(1, &["--http", address]).await;
+    let receive = || {
+        let answer = post(address, "/queues/orders/receive?wait=1s&lease=1h", b"")?;
+        answer["messages"].get(0).cloned()
+    };
+    client.send(NewMessage::to(QUEUE).body("small")).await.unwrap();
+    until("the listener serves", async || receive().is_some()).await;
+    // Each of these may take six times its size in an answer, so that only a dozen answers have room at once.
+    for _ in 0..48 {
+        client.send(NewMessage::to(QUEUE).body(vec![b'<'; 500_000])).await.unwrap();
+    }
+    let ids = std::thread::scope(|scope| {
+        let receivers = [(); 48].map(|()| scope.spawn(|| (0..30).find_map(|_| receive())));
+        BTreeSet::from(receivers.map(|receiver| {
+            let message = receiver.join().unwrap().expect("there is a message for each");
+            assert_eq!(message["attempts"], 1);
+            message["id"].to_string()
+        }))
+    });
+    assert_eq!(ids.len(), 48);
+}

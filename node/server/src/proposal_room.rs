@@ -1,0 +1,83 @@
+//! Back-pressure for proposals: a connection is not read further while too many bytes of blocks await their answers.
+//!
+//! The engine refuses blocks beyond its bound on uncommitted bytes, and a refused block crosses the link again. So the
+//! blocks of all connections share less than that bound, and those that find no room wait in the order of their coming.
+//! Small ones have room of their own, and so wait only for the large ones that are already in the log.
+//! Next: `listener`, which takes the room, and `clients`, which holds it until the answer.
+
+use std::sync::Arc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// The room of each kind at least, so that a few slow answers do not hold up everybody.
+const ROOM_BYTES_MIN: usize = 64 * 1024;
+/// What takes more than this part of the room is large: 64 KiB by default.
+const SMALL_PARTS: usize = 256;
+
+/// The room for the unanswered blocks of all clients.
+#[derive(Debug)]
+pub(crate) struct ProposalRoom {
+    small: Arc<Semaphore>,
+    large: Arc<Semaphore>,
+    /// The size of each.
+    bytes_max: usize,
+}
+
+/// A part of the room, returned on drop.
+#[derive(Debug, Default)]
+pub(crate) struct ProposalShare(Option<OwnedSemaphorePermit>);
+
+impl ProposalRoom {
+    /// Each kind gets a quarter of the engine's bound: by default, what a follower may have in flight.
+    pub(crate) fn new(uncommitted_bytes_max: usize) -> Self {
+        let bytes_max = (uncommitted_bytes_max / 4).clamp(ROOM_BYTES_MIN, 1 << 28);
+        let room = || Arc::new(Semaphore::new(bytes_max));
+        Self { small: room(), large: room(), bytes_max }
+    }
+
+    /// A share for `bytes`, if there is room and nobody of the same kind waits.
+    pub(crate) fn try_take(&self, bytes: usize) -> Option<ProposalShare> {
+        let (room, permits) = self.claim(bytes);
+        room.try_acquire_many_owned(permits).ok().map(|permit| ProposalShare(Some(permit)))
+    }
+
+    /// Waits for a share for `bytes`.
+    pub(crate) async fn take(&self, bytes: usize) -> ProposalShare {
+        let (room, permits) = self.claim(bytes);
+        ProposalShare(room.acquire_many_owned(permits).await.ok())
+    }
+
+    /// No share exceeds half of the room, so that the largest blocks still overlap.
+    fn claim(&self, bytes: usize) -> (Arc<Semaphore>, u32) {
+        let room = if bytes <= self.bytes_max / SMALL_PARTS { &self.small } else { &self.large };
+        (room.clone(), bytes.min(self.bytes_max / 2) as u32)
+    }
+}
+
+impl ProposalShare {
+    /// Splits off the part for a block of `bytes`.
+    pub(crate) fn split(&mut self, bytes: usize) -> Self {
+        Self(self.0.as_mut().and_then(|all| all.split(bytes.min(all.num_permits()))))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
+    const MIB: usize = 1 << 20;
+
+    #[test]
+    fn large_blocks_wait_in_turn_and_small_ones_pass_them() {
+        let (room, cx) = (ProposalRoom::new(64 * MIB), &mut Context::from_waker(Waker::noop()));
+        let mut all = [8 * MIB, 17 * MIB].map(|bytes| room.try_take(bytes).expect("two overlap"));
+        let mut first = pin!(room.take(2 * MIB));
+        assert!(first.as_mut().poll(cx).is_pending());
+        assert!(room.try_take(64 << 10).is_some(), "it is small");
+        drop(all[0].split(MIB));
+        assert!(room.try_take(MIB).is_none(), "it has come later");
+        drop(all[0].split(MIB));
+        assert!(first.poll(cx).is_ready());
+    }
+}
