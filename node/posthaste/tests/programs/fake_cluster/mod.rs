@@ -224,9 +224,6 @@ impl World {
                 return Some(Response::Invalid { command: at as u32, reply });
             }
         }
-        let receives = block.commands().map(|(_, command)| Command::decode(command).unwrap());
-        let receives = receives.filter(|command| matches!(command, Command::Receive { .. }));
-        assert!(receives.count() <= 1, "the bodies of two receives may not fit into one frame");
         let response = self.apply(bytes, &block);
         let is_lost = self.mood == Mood::AppliesAndHangsUp && block.kind == BlockKind::Commands;
         (!is_lost).then_some(response)
@@ -262,7 +259,13 @@ impl World {
             sequence = sequence.next();
         }
         self.woken.send_modify(|count| *count += 1);
-        let bodies = results.iter().flatten().flat_map(|reply| self.read_bodies(reply)).collect();
+        let each = results.iter().flatten().map(|reply| self.read_bodies(reply));
+        let each: Vec<_> = each.filter(|bodies| !bodies.is_empty()).collect();
+        // The bodies of two receives may not fit into one frame. Here they never do.
+        if each.len() > 1 {
+            return Response::TooLarge { bytes: 2, max: 1 };
+        }
+        let bodies = each.concat();
         Response::Applied { index, results, bodies }
     }
 
