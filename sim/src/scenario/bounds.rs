@@ -75,6 +75,8 @@ impl Scenario {
             "VOTERS_MAX" | "MEMBERS_MAX" => self.nodes,
             // Each client has a connection to each node, and so have the operator and the probe.
             "CLIENT_CONNECTIONS_MAX" => self.workload.clients + 2,
+            // A greedy reader's answers have megabytes.
+            "CONNECTION_OUTBOUND_BYTES_MAX" if Self::has_greedy_reader(self.seed) => bound.default,
             _ => 0,
         };
         needed.clamp(bound.lowest, bound.default)
