@@ -49,8 +49,10 @@ pub(crate) enum Inbound {
     Opened { connection: ConnectionId, caller: Admitted, outbound: Arc<Outbound> },
     /// Frames of a client, with the room that its blocks take until they are answered.
     Calls { connection: ConnectionId, calls: Vec<Asked>, room: TakenRoom, share: ProposalShare },
-    /// A long frame of a client is still arriving, or its frames wait for room.
+    /// A long frame of a client is still arriving.
     Uploading { connection: ConnectionId },
+    /// Blocks of a client wait for room, and its connection is not read.
+    HeldBack { connection: ConnectionId },
     /// The client is gone.
     Closed { connection: ConnectionId },
     /// Messages of another node.

@@ -528,6 +528,11 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             Inbound::Uploading { connection } => {
                 self.clients.on_uploading(self.now.monotonic, connection)
             }
+            Inbound::HeldBack { connection } => {
+                // Its pings are not read either. Clients of all releases take any pong for a sign of life.
+                self.clients.on_heard(self.now.monotonic, connection);
+                self.clients.send(connection, &ServerFrame::Pong(0));
+            }
             Inbound::BytesMoving { node } => self.on_bytes_moving(node),
             Inbound::RoundTrip { node, round_trip } => self.on_round_trip(node, round_trip),
             Inbound::Opened { connection, caller, outbound } => {

@@ -311,7 +311,7 @@ impl Shared {
                 () = sleep_until(*told_at + HEARD_EVERY) => *told_at = Instant::now(),
             }
             // If the node is stopping, the connection ends anyway.
-            let _ = self.node.inbox.send(Inbound::Uploading { connection }).await;
+            let _ = self.node.inbox.send(Inbound::HeldBack { connection }).await;
         }
     }
 
