@@ -32,10 +32,11 @@ impl<S: StateMachine> Engine<S> {
         self.moved_at.values().copied().max()
     }
 
-    /// Timekeeping has measured a round trip. One that waited behind a long message says nothing of the distance.
+    /// Timekeeping has measured a round trip. One that may have waited behind a long message is only an upper bound.
     pub(super) fn on_time_round_trip(&mut self, now: Now, node: NodeId, round_trip: Micros) {
         let asked_at = now.monotonic.since(round_trip);
-        if self.moved_at.get(&node).is_none_or(|at| *at < asked_at) {
+        let has_waited = self.moved_at.get(&node).is_some_and(|at| *at >= asked_at);
+        if !has_waited || self.raft.round_trip(node).is_none_or(|known| round_trip < known) {
             self.note_round_trip(now, node, round_trip);
         }
     }

@@ -104,7 +104,7 @@ impl Raft {
     /// off, and must not let its clients wait.
     fn hears_quorum(&self, now: Micros) -> bool {
         let heard_at = self.quorum_of(now, Micros::ZERO, |progress| progress.responded_at);
-        now.since(heard_at) <= self.settings.election_timeout
+        now.since(heard_at) <= self.quorum_timeout(now)
     }
 
     /// The greatest value that a quorum has reached, where this member has reached `own`.
@@ -213,6 +213,13 @@ impl Raft {
             return None;
         }
         let progress = role.progress_mut(from)?;
+        if progress.has_responded {
+            self.timing.note_answer(
+                now.since(progress.responded_at),
+                self.settings.election_timeout,
+                now,
+            );
+        }
         progress.on_response(round, standing, now);
         Some(progress)
     }

@@ -22,6 +22,11 @@ const ROUND_TRIPS_MIN: u64 = 3;
 const ROUND_TRIP_STEP: Micros = Micros::from_millis(10);
 /// A round trip is the least of this many samples, as queues and busy nodes only ever add to it.
 const SAMPLES_KEPT: usize = 8;
+/// How much longer a leader waits for its quorum while packets are lost. However near the peer, Linux resends a segment
+/// after 200 ms, and again 400 ms later.
+const STALL_ALLOWANCE: Micros = Micros::from_millis(500);
+/// For how long after a stall the links count as lossy.
+const STALL_MEMORY: Micros = Micros::from_secs(60);
 
 /// A member's election timeout, and the round trips that it has to cover.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
@@ -59,6 +64,8 @@ pub(super) struct Timing {
     is_adaptive: bool,
     /// The latest round trips to each member, oldest first.
     samples: BTreeMap<NodeId, VecDeque<Micros>>,
+    /// When a follower last answered again after a stall.
+    stalled_at: Option<Micros>,
     /// The version of the membership that the timeout in force reflects.
     membership_version: u64,
 }
@@ -66,11 +73,24 @@ pub(super) struct Timing {
 impl Timing {
     pub(super) fn new(configured: Micros) -> Self {
         let is_adaptive = configured == ELECTION_TIMEOUT_DEFAULT;
-        Self { configured, is_adaptive, samples: BTreeMap::new(), membership_version: 0 }
+        Self {
+            configured,
+            is_adaptive,
+            samples: BTreeMap::new(),
+            stalled_at: None,
+            membership_version: 0,
+        }
     }
 
     fn round_trip(&self, node: NodeId) -> Option<Micros> {
         self.samples.get(&node)?.iter().copied().min()
+    }
+
+    /// A follower answers after `silence`. If that outlasted `timeout` just a little, packets were lost.
+    pub(super) fn note_answer(&mut self, silence: Micros, timeout: Micros, now: Micros) {
+        if self.is_adaptive && silence > timeout && silence <= timeout + STALL_ALLOWANCE {
+            self.stalled_at = Some(now);
+        }
     }
 }
 
@@ -139,6 +159,17 @@ impl Raft {
         let round_trip = self.timing.round_trip(node).filter(|_| self.timing.is_adaptive);
         let own = stretched(self.timing.configured, round_trip.unwrap_or_default());
         own.max(self.settings.election_timeout)
+    }
+
+    /// How long a leader stays without a quorum. On lossy links all followers are bound to stall at once some time.
+    /// Their own timers stay as they are, so a dead leader is replaced as quickly as ever.
+    pub(super) fn quorum_timeout(&self, now: Micros) -> Micros {
+        let is_lossy = self.timing.stalled_at.is_some_and(|at| now.since(at) < STALL_MEMORY);
+        self.settings.election_timeout + if is_lossy { STALL_ALLOWANCE } else { Micros::ZERO }
+    }
+
+    pub(crate) fn round_trip(&self, node: NodeId) -> Option<Micros> {
+        self.timing.round_trip(node)
     }
 
     /// The round trip that timers allow for; 0 if the timeout is set.

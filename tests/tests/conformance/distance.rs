@@ -210,3 +210,27 @@ fn a_leader_stays_while_its_bytes_reach_a_quorum_and_they_confirm_nothing() {
     solo.wait(100);
     assert!(!solo.raft.is_leader());
 }
+
+#[test]
+fn after_a_stall_a_leader_waits_longer_for_its_quorum_for_a_minute() {
+    // The silence of node 3, the time since its end, and how long the leader then outlasts all silence.
+    for (silence_ms, since_ms, stays_ms) in
+        [(50, 0, 100), (250, 0, 600), (250, 60_000, 100), (2_000, 0, 100)]
+    {
+        let mut solo = adaptive(SingleRaft::replicating(3, 1, &[]));
+        let run = |solo: &mut SingleRaft, millis| {
+            for _ in 0..millis / 50 {
+                solo.wait(50);
+                solo.hear(2, matched(solo.raft.term().0, 1));
+            }
+        };
+        run(&mut solo, silence_ms);
+        solo.hear(3, matched(solo.raft.term().0, 1));
+        run(&mut solo, since_ms);
+        let began = solo.now;
+        while solo.raft.is_leader() {
+            solo.wait(10);
+        }
+        assert_eq!(solo.now.since(began).as_millis(), stays_ms + 10, "{silence_ms} ms");
+    }
+}
