@@ -203,7 +203,7 @@ impl Context<'_> {
 
     /// The release of each member that answers.
     async fn releases(&self, members: &Members) -> BTreeMap<NodeId, String> {
-        let client = self.client.with_timeout(RELEASE_TIMEOUT);
+        let client = self.client.with_timeout(self.client.allow_for_distance(RELEASE_TIMEOUT));
         let nodes = members.list.iter().map(|member| member.node).collect();
         let rows = ask_all(&client, &client.nodes(), nodes).await.into_iter();
         rows.filter_map(|row| Some((row.node, row.answer.ok()?.version))).collect()
