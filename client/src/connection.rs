@@ -5,7 +5,7 @@
 //! ends the connection. Next: `peers` for who dials again and when.
 
 use crate::pass::Pass;
-use crate::tls::Wire;
+use crate::tls::{Watched, Wire};
 use bytes::{Buf, Bytes, BytesMut};
 use engine::ids::ClusterId;
 use engine::limits::bounds::network as bounds;
@@ -32,7 +32,7 @@ pub(crate) const ROUND_TRIPS_ALLOWED: u32 = 4;
 
 /// A connection after its handshake.
 #[derive(Debug)]
-pub(crate) struct Connection<S = Wire> {
+pub(crate) struct Connection<S = Watched> {
     stream: S,
     inbound: BytesMut,
     /// The size of the next read buffer.
@@ -41,6 +41,8 @@ pub(crate) struct Connection<S = Wire> {
     is_flushed: bool,
     /// As measured while connecting.
     round_trip: Duration,
+    /// Whether any byte has come since [`take_heard`](Self::take_heard).
+    has_heard: bool,
 }
 
 /// Why a connection failed.
@@ -140,11 +142,11 @@ pub(crate) async fn dial(
 }
 
 /// Performs the handshake on an open stream. `credentials` are empty for an anonymous client.
-async fn greet<S: AsyncRead + AsyncWrite + Unpin>(
-    mut stream: S,
+async fn greet(
+    mut stream: Wire,
     cluster: Option<ClusterId>,
     credentials: Bytes,
-) -> Result<(Connection<S>, Welcome), Trouble> {
+) -> Result<(Connection, Welcome), Trouble> {
     let broken = Trouble::of_greeting;
     let asked_at = Instant::now();
     let mut outbound = BytesMut::new();
@@ -152,7 +154,6 @@ async fn greet<S: AsyncRead + AsyncWrite + Unpin>(
     wire::write_frame(&mut outbound, &hello, &[credentials], TailCheck::Frame);
     stream.write_all(&outbound).await.map_err(broken)?;
     stream.flush().await.map_err(broken)?;
-    outbound.clear();
 
     let mut inbound = BytesMut::new();
     let frame = loop {
@@ -175,17 +176,27 @@ async fn greet<S: AsyncRead + AsyncWrite + Unpin>(
     }
     match wire::decode("a greeting", &frame.head).map_err(|error| error.to_string())? {
         Greeting::Welcome(welcome) => {
-            let (read_bytes, is_flushed, round_trip) = (READ_BYTES_MIN, true, asked_at.elapsed());
-            Ok((
-                Connection { stream, inbound, read_bytes, outbound, is_flushed, round_trip },
-                welcome,
-            ))
+            Ok((Connection::new(stream.into(), inbound, asked_at.elapsed()), welcome))
         }
         Greeting::Refused(refusal) => Err(refusal.to_string().into()),
     }
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
+    /// `inbound` is what the handshake has read too much.
+    fn new(stream: S, inbound: BytesMut, round_trip: Duration) -> Self {
+        let (read_bytes, outbound) = (READ_BYTES_MIN, BytesMut::new());
+        Self {
+            stream,
+            inbound,
+            read_bytes,
+            outbound,
+            is_flushed: true,
+            round_trip,
+            has_heard: false,
+        }
+    }
+
     /// Queues a frame.
     pub(crate) fn write(&mut self, frame: &ClientFrame, tail: &[Bytes]) {
         write_client_frame(&mut self.outbound, frame, tail);
@@ -205,9 +216,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         self.round_trip
     }
 
-    /// The bytes that have come of an incomplete frame.
-    pub(crate) fn inbound_bytes(&self) -> usize {
-        self.inbound.len()
+    /// Whether any byte has come since the last call.
+    pub(crate) fn take_heard(&mut self) -> bool {
+        std::mem::take(&mut self.has_heard)
+    }
+
+    /// Whether a frame has begun to arrive, and is not complete.
+    pub(crate) fn is_within_frame(&self) -> bool {
+        !self.inbound.is_empty()
     }
 
     /// Reads available bytes, at most `READS_PER_TURN` times, and appends the complete frames to `frames`.
@@ -228,12 +244,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             }
             self.make_room();
             let read = pin!(self.stream.read_buf(&mut self.inbound)).poll(cx);
+            self.has_heard |= read.is_ready();
             match read {
                 Poll::Pending => return Ok(()),
                 Poll::Ready(Ok(0)) => return Err("closed by the node".to_owned()),
                 Poll::Ready(Ok(count)) => {
                     self.read_bytes = (2 * count).clamp(self.read_bytes, READ_BYTES_MAX)
                 }
+                Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::Interrupted => {}
                 Poll::Ready(Err(error)) => return Err(format!("cannot read: {error}")),
             }
         }
@@ -293,11 +311,7 @@ mod tests {
 
     #[test]
     fn short_answers_share_one_small_buffer() {
-        let end = |stream| {
-            let (inbound, outbound, round_trip) = Default::default();
-            let (read_bytes, is_flushed) = (READ_BYTES_MIN, true);
-            Connection { stream, inbound, read_bytes, outbound, is_flushed, round_trip }
-        };
+        let end = |stream| Connection::new(stream, BytesMut::new(), Duration::ZERO);
         let (near, far) = tokio::io::duplex(1_000);
         let (mut near, mut far, mut frames) = (end(near), end(far), Vec::new());
         let cx = &mut Context::from_waker(Waker::noop());

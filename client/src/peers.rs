@@ -419,9 +419,8 @@ impl Peers {
     fn poll_link(&mut self, at: usize, cx: &mut Context<'_>, now: Instant) {
         let peer = &mut self.list[at];
         let (State::Up(link), Some(node)) = (&mut peer.state, peer.node) else { return };
-        let bytes_before = link.connection.inbound_bytes();
         let read = link.connection.poll_frames(cx, &mut self.frames);
-        if !self.frames.is_empty() || link.connection.inbound_bytes() != bytes_before {
+        if link.connection.take_heard() {
             link.on_heard(now);
         }
         let id = link.id;
@@ -449,7 +448,7 @@ impl Link {
         self.heard_at = now;
         self.pinged_at = None;
         // A long answer leaves no silence to ping in, and a node drops a client that it does not hear.
-        if self.connection.inbound_bytes() > 0 && now >= self.keepalive_at {
+        if self.connection.is_within_frame() && now >= self.keepalive_at {
             self.keepalive_at = now + QUIET_UNUSED;
             self.connection.write(&ClientFrame::Ping(self.id.0), &[]);
         }

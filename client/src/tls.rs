@@ -6,6 +6,9 @@
 
 #[cfg(feature = "sim")]
 mod simulated;
+mod watched;
+
+pub use watched::Watched;
 
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;

@@ -151,11 +151,18 @@ pub(crate) struct FrameReader<S> {
     stream: S,
     buffer: BytesMut,
     read_bytes: usize,
+    /// Whether the last read brought only a part of a long TLS record; see [`Watched`](client::tls::Watched).
+    is_within_record: bool,
 }
 
 impl<S: AsyncRead + Unpin> FrameReader<S> {
     pub(crate) fn new(stream: S) -> Self {
-        Self { stream, buffer: BytesMut::new(), read_bytes: READ_BYTES_MIN }
+        Self {
+            stream,
+            buffer: BytesMut::new(),
+            read_bytes: READ_BYTES_MIN,
+            is_within_record: false,
+        }
     }
 
     /// Continues with the buffered bytes of an earlier reader.
@@ -178,7 +185,13 @@ impl<S: AsyncRead + Unpin> FrameReader<S> {
             self.buffer.reserve(wanted);
         }
         let room = self.buffer.capacity() - self.buffer.len();
-        let count = self.stream.read_buf(&mut self.buffer).await?;
+        let read = self.stream.read_buf(&mut self.buffer).await;
+        self.is_within_record =
+            read.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::Interrupted);
+        if self.is_within_record {
+            return Ok(true);
+        }
+        let count = read?;
         if count == room && self.read_bytes < READ_BYTES_MAX {
             self.read_bytes *= 2;
         }
@@ -208,7 +221,7 @@ impl<S: AsyncRead + Unpin> FrameReader<S> {
 
     /// Whether the last read ended inside a frame that may be long.
     pub(crate) fn is_within_long_frame(&self) -> bool {
-        wire::is_tail_pending(&self.buffer)
+        self.is_within_record || wire::is_tail_pending(&self.buffer)
     }
 
     /// Waits for the first frame, which is short; `None` when the stream ends before it.

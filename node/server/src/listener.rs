@@ -22,7 +22,7 @@ use crate::proposal_room::{ProposalRoom, ProposalShare};
 use crate::security::{Claimed, Shown};
 use crate::window::Window;
 use bytes::{BufMut, BytesMut};
-use client::tls::Wire;
+use client::tls::{Watched, Wire};
 use engine::ids::NodeId;
 use engine::limits::bounds::network as bounds;
 use engine::record::ChecksumSeed;
@@ -176,7 +176,7 @@ impl Shared {
         };
         let Some((wire, shown, introduction)) = met else { return Ok(()) };
         let Introduction { hello, acquaintance, credentials, read } = introduction;
-        let (reader, mut writer) = tokio::io::split(wire);
+        let (reader, mut writer) = tokio::io::split(Watched::from(wire));
         let mut reader = FrameReader::resumed(reader, read);
         let claimed = match &self.node.security {
             Some(security) => security.check(&hello.caller, &shown, credentials.as_ref()),

@@ -1,0 +1,66 @@
+//! Shows the progress that TLS hides: it yields nothing until a record of up to 16 KiB is whole, which on a slow link
+//! takes longer than an election timeout.
+
+use super::Wire;
+use std::io::{self, ErrorKind};
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use tokio::io::{AsyncBufRead, AsyncRead, AsyncWrite, ReadBuf};
+
+/// A record is long from this size on. A short one that happens to be split is no sign of a long message.
+const LONG_RECORD_BYTES: usize = 512;
+
+/// A connection whose read ends with [`ErrorKind::Interrupted`] if a part of a long record has come, and no plaintext
+/// yet. The caller just reads again.
+#[derive(Debug)]
+pub struct Watched {
+    wire: Wire,
+    /// What TLS has taken since it last yielded plaintext.
+    hidden_bytes: usize,
+}
+
+impl From<Wire> for Watched {
+    fn from(wire: Wire) -> Self {
+        Self { wire, hidden_bytes: 0 }
+    }
+}
+
+impl AsyncRead for Watched {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        into: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let mut arrived = 0;
+        if let Wire::Encrypted(stream) = &mut self.wire
+            // After an error the socket is at its end, which TLS reports once its plaintext is read.
+            && let Poll::Ready(Ok(bytes)) = Pin::new(stream.get_mut().0).poll_fill_buf(cx)
+        {
+            arrived = bytes.len();
+        }
+        let read = Pin::new(&mut self.wire).poll_read(cx, into);
+        self.hidden_bytes = if read.is_ready() { 0 } else { self.hidden_bytes + arrived };
+        if arrived > 0 && self.hidden_bytes >= LONG_RECORD_BYTES {
+            return Poll::Ready(Err(ErrorKind::Interrupted.into()));
+        }
+        read
+    }
+}
+
+impl AsyncWrite for Watched {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.wire).poll_write(cx, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.wire).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.wire).poll_shutdown(cx)
+    }
+}
