@@ -44,7 +44,9 @@ pub(super) async fn run(scenario: Scenario, trace: Trace) -> Run {
     let obstacles = |world: &World| Ok(world.obstacles(&clients.poll(), clients.is_drained()));
     let stage = Stage { shared: shared.clone(), scenario, faults, admin };
     let result = stage.play(deadline_us, on_repair, obstacles).await;
-    judge(&shared.lock(), result)
+    let run = judge(&shared.lock(), result);
+    shared.end_trace();
+    run
 }
 
 /// A started cluster, whoever its clients are.

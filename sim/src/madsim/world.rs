@@ -132,6 +132,11 @@ impl Shared {
         lock(&self.0)
     }
 
+    /// Drops the trace, for which its reader waits: sockets that madsim never frees may keep the world alive.
+    pub(super) fn end_trace(&self) {
+        self.lock().trace = Trace::hash_only();
+    }
+
     /// The addresses of all nodes.
     pub(super) fn addresses(&self) -> Vec<String> {
         (1..=self.lock().scenario.machines()).map(address).collect()

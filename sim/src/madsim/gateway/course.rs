@@ -43,8 +43,7 @@ pub(super) async fn run(scenario: Scenario, trace: Trace) -> Outcome {
     let answered = state.history.calls.iter().filter(|call| call.reply.is_some());
     (outcome.counts.operations, outcome.counts.answered) =
         (state.calls as u64, answered.count() as u64);
-    // Sockets that madsim never frees may keep the world alive, and a reader waits until its trace is dropped.
-    shared.lock().trace = Trace::hash_only();
+    shared.end_trace();
     outcome
 }
 
