@@ -23,6 +23,7 @@ mod madsim_cluster;
 mod model_check;
 mod moves;
 mod operations;
+mod physics;
 mod queue_model;
 mod raft;
 mod recovery;

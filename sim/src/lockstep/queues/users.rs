@@ -71,12 +71,12 @@ pub(super) struct Users {
 }
 
 impl Users {
-    /// Active in one scenario out of three.
+    /// Active in one scenario out of three, unless the workload was drawn to fit the links.
     pub(super) fn new(scenario: &Scenario) -> Self {
         Self {
             seed: scenario.seed,
             machines: scenario.machines(),
-            is_active: Stream::new(scenario.seed, "users").one_in(3),
+            is_active: Stream::new(scenario.seed, "users").one_in(3) && !scenario.is_gentle(),
             number: 1,
             standing: Standing::Coming,
             next_request: 1,
