@@ -53,9 +53,10 @@ impl<S: StateMachine> Engine<S> {
     #[must_use]
     pub fn timeline_status(&self, now: Now) -> TimelineStatus {
         let dispute = self.time.cluster_time(now).zip(self.time.dissent(now));
+        let is_serving = self.raft.is_leader() && !self.awaits_time(now);
         TimelineStatus {
             timeline: self.leaps.timeline,
-            log_ahead_micros: self.log_time_error(now).filter(|_| self.raft.is_leader()),
+            log_ahead_micros: self.log_time_error(now).filter(|_| is_serving),
             lone_server_ahead_micros: dispute.map(|(time, walls)| ahead(&time.claim, &walls)),
             server_faults: self.time.server_faults(),
         }

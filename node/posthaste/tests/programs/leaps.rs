@@ -1,6 +1,6 @@
 //! Time that leaps, on real nodes with local time servers: what an operator is told, and what the commands do.
 
-use crate::metrics::get;
+use crate::metrics;
 use crate::support::{
     Cluster, PATIENCE, assert_says, free_addresses, objects, posthaste, run, succeeded,
 };
@@ -15,6 +15,10 @@ const FIRST: NodeId = NodeId(1);
 fn ask(cluster: &Cluster, arguments: &[&str]) -> Vec<Value> {
     let nodes = ["--nodes", &cluster.addresses.join(","), "--timeout", "30s", "--json"];
     objects(&succeeded(&posthaste(&[&nodes, arguments].concat())))
+}
+
+fn get(address: &str, path: &str) -> String {
+    metrics::ask(address, "GET", path, "Connection: close\r\n").1
 }
 
 /// Waits until a finding of `doctor` or its remedy contains `what`.
@@ -75,7 +79,7 @@ fn a_leap_is_announced_and_drops_nothing_and_stamps_come_back() {
     assert!(off > 40_000 && waiting(&cluster) == 1, "{off} minutes");
     assert_says(&cluster.process(FIRST).wait_for_line("held back"), "has leapt by 30 days");
     await_finding(&cluster, "posthaste time release");
-    assert_says(&get(&http[0], "/metrics").1, "\nposthaste_is_holding_back_drops 1\n");
+    assert_says(&get(&http[0], "/metrics"), "\nposthaste_is_holding_back_drops 1\n");
 
     cluster.kill_all();
     cluster.start_all(&["--http", &http[1]]);
@@ -85,21 +89,24 @@ fn a_leap_is_announced_and_drops_nothing_and_stamps_come_back() {
     assert!(wrong < right && off == 0 && waiting(&cluster) == 1, "{off} minutes");
     ask(&cluster, &["send", "probe", "x", "--settled"]);
     let shown = ask(&cluster, &["browse", "probe"]);
-    let page: Value = serde_json::from_str(&get(&http[1], "/queues/probe/messages").1).unwrap();
+    let page: Value = serde_json::from_str(&get(&http[1], "/queues/probe/messages")).unwrap();
     assert_eq!(page["messages"][1]["stored_at_millis"], shown[1]["stored_at_millis"]);
     assert!(shown[1]["stored_at_millis"].as_u64().unwrap() < (right >> 16) - MONTH_MS / 2);
 }
 
 #[test]
 fn a_restored_cluster_drops_what_is_too_old_only_when_it_is_told_to() {
-    let cluster = loaded(1);
+    let (start, cluster) = (Instant::now(), loaded(1));
     let backup = cluster.file("backup");
     ask(&cluster, &["backup", &backup]);
+    // A limit that the message had not reached in the backup, and has exceeded at the restore.
+    let max_age = start.elapsed();
+    std::thread::sleep(max_age);
     let restore = ["restore", &backup, "--data", &cluster.file("new"), "--address", "127.0.0.1:1"];
     assert_says(&succeeded(&run(&restore)), "`posthaste time release` drops what is too old");
 
     let restored = Cluster::restore(&backup, &[]);
-    ask(&restored, &["queue", "set", "q", "--max-age", "1ms"]);
+    ask(&restored, &["queue", "set", "q", "--max-age", &format!("{}ms", max_age.as_millis())]);
     await_finding(&restored, "held back");
     assert_eq!(ask(&restored, &["time"])[0]["is_held"], true);
     assert_eq!(waiting(&restored), 1);

@@ -11,12 +11,12 @@ use std::net::TcpStream;
 use std::time::Instant;
 
 /// The head and body of the response to `GET path`.
-pub(crate) fn get(address: &str, path: &str) -> (String, String) {
+fn get(address: &str, path: &str) -> (String, String) {
     ask(address, "GET", path, "")
 }
 
 /// The response to a request with these extra header lines.
-fn ask(address: &str, method: &str, path: &str, headers: &str) -> (String, String) {
+pub(crate) fn ask(address: &str, method: &str, path: &str, headers: &str) -> (String, String) {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
     write!(stream, "{method} {path} HTTP/1.1\r\nHost: {address}\r\n{headers}\r\n").unwrap();
