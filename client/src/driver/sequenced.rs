@@ -15,9 +15,8 @@ use engine::api::{Rejection, Response};
 use engine::block::{BlockBuilder, LENGTH_BYTES};
 use engine::ids::SessionId;
 use engine::limits;
-use engine::limits::bounds::network::{
-    ANSWER_BYTES_TARGET, BLOCK_BYTES_TARGET, BLOCK_ITEMS_MAX, BLOCKS_IN_FLIGHT_MAX,
-};
+use engine::limits::bounds::gateway::ANSWER_BYTES_TARGET;
+use engine::limits::bounds::network::{BLOCK_BYTES_TARGET, BLOCK_ITEMS_MAX, BLOCKS_IN_FLIGHT_MAX};
 use engine::queue::{Action, Command, Invalid, Reply};
 use engine::wire::client::{Call, ClientFrame};
 use engine::wire::operator::Question;

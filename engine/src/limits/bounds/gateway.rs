@@ -11,4 +11,10 @@ crate::bounds! {
     SMALL_RECEIVE_BYTES_MAX: usize = 256 << 10, lowest 1;
     /// Receives in flight on the client that carries an account's other calls; further ones use a second client.
     SHARED_RECEIVES_MAX: usize = 2, lowest 0;
+
+    // ---- Client. Only a gateway makes many receives at once in a simulation.
+
+    /// A block takes no further receive if its answer would then be expected to have more bytes of bodies. Four
+    /// such answers fit the least that a node can be told to queue for a connection.
+    ANSWER_BYTES_TARGET: usize = 256 * 1024, lowest 1;
 }

@@ -31,9 +31,6 @@ crate::bounds! {
     /// The items in the replies to a block, each of less than 40 bytes, so that they fit the head of a frame. Further
     /// commands go into the next block.
     BLOCK_ITEMS_MAX: usize = 16_384, lowest 1;
-    /// A block takes no further receive if its answer would then be expected to have more bytes of bodies. Four
-    /// such answers fit the least that a node can be told to queue for a connection.
-    ANSWER_BYTES_TARGET: usize = 256 * 1024, lowest 1;
     /// Blocks that await their answers; beyond it commands wait and batch.
     BLOCKS_IN_FLIGHT_MAX: usize = 4, lowest 1;
 }

@@ -2,6 +2,7 @@
 
 use super::super::world::{Shared, World};
 use super::history::{Conditions, History, Limits, NEVER, SECOND_US, Stop};
+use crate::oracle::Violation;
 use crate::real_nodes::lock;
 use crate::real_nodes::pause::pause_us;
 use crate::scenario::{DiskSettings, Fault, Network};
@@ -35,6 +36,8 @@ pub(super) struct State {
     /// The nodes that said that they are ready when the balancer last asked.
     pub(super) ready: Vec<u64>,
     pub(super) has_greedy_caller: bool,
+    /// What a crowd of receivers has found; its requests are not in the history.
+    pub(super) crowd_violation: Option<Violation>,
 }
 
 #[derive(Clone, Debug)]
@@ -69,6 +72,7 @@ impl Context {
             calls: 0,
             ready: Vec::new(),
             has_greedy_caller: false,
+            crowd_violation: None,
         };
         let state = Arc::new(Mutex::new(state));
         let links = [world.physics.peers, world.physics.clients].into_iter().flatten();

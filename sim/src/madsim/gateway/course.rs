@@ -9,7 +9,7 @@ use super::super::{process, time_servers};
 use super::context::{Context, Phase};
 use super::sdk::{Dialect, Habits, Sdk};
 use super::workload::Workload;
-use super::{balancer, greedy, judge};
+use super::{balancer, crowd, greedy, judge};
 use crate::outcome::Outcome;
 use crate::scenario::Scenario;
 use crate::streams::Stream;
@@ -39,6 +39,7 @@ pub(super) async fn run(scenario: Scenario, trace: Trace) -> Outcome {
 
     let (conditions, state) = (context.conditions(), context.lock());
     let result = result.and_then(|()| judge::check(&state.history, &conditions));
+    let result = result.and_then(|()| state.crowd_violation.clone().map_or(Ok(()), Err));
     let mut outcome = shared.lock().outcome(result);
     let answered = state.history.calls.iter().filter(|call| call.reply.is_some());
     (outcome.counts.operations, outcome.counts.answered) =
@@ -52,7 +53,7 @@ fn is_secured(scenario: &Scenario) -> bool {
     Stream::new(scenario.seed, "secured").one_in(4) && scenario.streams.window_bytes == 0
 }
 
-/// Starts the clients, the one who sets up and drains, the greedy one and the balancer. Returns their hosts.
+/// Starts the clients, the one who sets up and drains, the greedy ones and the balancer. Returns their hosts.
 fn start_clients(context: &Context, scenario: &Scenario) -> Vec<NodeHandle> {
     let count = scenario.workload.clients.min(CLIENTS_MAX);
     let host = |client| Subnet::Clients.host(client + 1, &format!("c{client}"));
@@ -71,6 +72,7 @@ fn start_clients(context: &Context, scenario: &Scenario) -> Vec<NodeHandle> {
         workload.drain(&mut sdk).await;
     });
     greedy.spawn(greedy::act(context.clone()));
+    greedy.spawn(crowd::act(context.clone(), scenario.clone()));
     let balancer = Subnet::Visitors.host(3, "balancer");
     for node in 1..=context.machines {
         balancer.spawn(balancer::watch(context.clone(), node));

@@ -10,6 +10,7 @@
 mod balancer;
 mod context;
 mod course;
+mod crowd;
 mod greedy;
 mod history;
 mod http;
