@@ -2,6 +2,7 @@
 //!
 //! The cluster sees an ordinary client, so rights, verified senders and the audit log apply unchanged.
 
+use crate::budget::SMALL_BODY_BYTES;
 use crate::ports::Environment;
 use crate::traffic::Traffic;
 use client::{Client, ConnectError, Description, Options, Pass, QueueError};
@@ -17,8 +18,9 @@ use tokio::time::Instant;
 
 /// How long a call may take. Below the 30 s after which the first SDKs give up.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(25);
-/// Clients of one account. The second connects when receives overlap, so that other calls do not queue behind them.
-pub(crate) const CLIENTS_MAX: usize = 2;
+/// Clients of one account. A client's calls go in order, so receives that overlap and large requests each get their own,
+/// which connects when it is first needed.
+pub(crate) const CLIENTS_MAX: usize = 3;
 /// An estimate for a description without attributes and tags.
 const DESCRIPTION_BYTES: usize = 1 << 10;
 
@@ -27,7 +29,7 @@ pub(crate) struct Dial {
     pub(crate) cluster: ClusterId,
     pub(crate) addresses: Vec<String>,
     pub(crate) pass: Option<Pass>,
-    /// Whether to connect to every member, with two clients; otherwise one client keeps to the leader.
+    /// Whether to connect to every member, with several clients; otherwise one client keeps to the leader.
     pub(crate) is_full: bool,
     pub(crate) environment: Rc<Environment>,
 }
@@ -54,6 +56,8 @@ pub(crate) struct Account {
     dial: Dial,
     /// The client for receives that overlap.
     receiver: OnceCell<Client>,
+    /// The client for large requests.
+    uploader: OnceCell<Client>,
     /// Each receive in flight on `client` holds a reference.
     shared_receives: Rc<()>,
     cache: RefCell<BTreeMap<String, Rc<Known>>>,
@@ -75,8 +79,10 @@ impl Account {
         if !dial.is_full {
             client.keep_to_leader();
         }
+        let further = || OnceCell::new_with((!dial.is_full).then(|| client.clone()));
         Ok(Self {
-            receiver: OnceCell::new_with((!dial.is_full).then(|| client.clone())),
+            receiver: further(),
+            uploader: further(),
             shared_receives: Rc::default(),
             name: dial.pass.as_ref().map(|pass| pass.user.clone()).unwrap_or_default(),
             client,
@@ -98,8 +104,21 @@ impl Account {
         if !bounds::SHARED_RECEIVES_MAX.is_reached_by(Rc::strong_count(&self.shared_receives) - 1) {
             return (self.client.clone(), Some(self.shared_receives.clone()));
         }
-        let client = self.receiver.get_or_try_init(|| Box::pin(self.dial.connect())).await;
-        (client.unwrap_or(&self.client).clone(), None)
+        (self.connected(&self.receiver).await.clone(), None)
+    }
+
+    /// The client for a request with a body of this size.
+    pub(crate) async fn client_for(&self, body_bytes: usize) -> &Client {
+        if body_bytes <= SMALL_BODY_BYTES {
+            &self.client
+        } else {
+            self.connected(&self.uploader).await
+        }
+    }
+
+    /// A further client, or the first one if that cannot connect.
+    async fn connected<'a>(&'a self, further: &'a OnceCell<Client>) -> &'a Client {
+        further.get_or_try_init(|| Box::pin(self.dial.connect())).await.unwrap_or(&self.client)
     }
 
     pub(crate) fn cached(&self, queue: &str) -> Option<Rc<Known>> {

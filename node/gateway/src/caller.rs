@@ -53,10 +53,14 @@ impl Deref for Caller {
 }
 
 impl Caller {
-    pub(crate) fn new(account: Rc<Account>, resources: Rc<Resources>, request: &Request) -> Self {
+    pub(crate) async fn new(
+        account: Rc<Account>,
+        resources: Rc<Resources>,
+        request: &Request,
+    ) -> Self {
         let withdrawal: Withdrawal = request.extensions().get().cloned().unwrap_or_default();
-        let client = account.client.with_withdrawal(&withdrawal);
         let (request_bytes, room) = (request.body().len(), Cell::default());
+        let client = account.client_for(request_bytes).await.with_withdrawal(&withdrawal);
         Self { client, account, resources, withdrawal, request_bytes, room }
     }
 

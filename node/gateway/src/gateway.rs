@@ -310,7 +310,7 @@ impl Gateway {
                 ))
             };
         let account = slot.get_or_try_init(dial).await?.clone();
-        Ok(Rc::new(Caller::new(account, self.resources.clone(), request)))
+        Ok(Rc::new(Caller::new(account, self.resources.clone(), request).await))
     }
 
     fn key_of(&self, login: Option<&Login>) -> AccountKey {

@@ -126,3 +126,17 @@ async fn http_receives_that_expect_small_messages_and_meet_large_ones_deliver_ea
     });
     assert_eq!(ids.len(), 48);
 }
+
+#[tokio::test]
+async fn large_http_sends_have_a_session_of_their_own_so_that_small_ones_do_not_queue_behind_them()
+{
+    let address = &free_addresses(1)[0];
+    let (_cluster, client) = Cluster::with_client(1, &["--http", address]).await;
+    let mut sessions = Vec::new();
+    for bytes in [10, 100_000, 10, 100_000] {
+        let send = async || post(address, "/queues/orders/messages", &vec![b'x'; bytes]).is_some();
+        until("the listener serves", send).await;
+        sessions.push(client.status(NodeId(1)).await.unwrap().sessions);
+    }
+    assert_eq!(sessions[1..], [sessions[0] + 1; 3]);
+}

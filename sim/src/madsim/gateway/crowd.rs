@@ -57,7 +57,7 @@ async fn measure(context: &Context, node: u64, receivers: usize) -> io::Result<(
     for _ in 0..SAMPLES {
         alone_us = alone_us.max(at_once(context, &mut connections[..1], &receive).await?);
     }
-    // The first crowd makes the gateway connect its second client.
+    // The first crowd makes the gateway connect its client for receives.
     at_once(context, &mut connections, &receive).await?;
     let crowd_us = at_once(context, &mut connections, &receive).await?;
     connections[0].exchange(&request("DELETE", "", String::new())).await?;
