@@ -53,10 +53,12 @@ async fn measure(context: &Context, node: u64, receivers: usize) -> io::Result<(
     let send = request("POST", "/batch", format!(r#"{{"messages":[{messages}]}}"#));
     connections[0].exchange(&send).await?;
     let receive = request("POST", "/receive?lease=1h", String::new()).encode();
+    let mut alone = vec![connections.swap_remove(0)];
     let mut alone_us = 0;
     for _ in 0..SAMPLES {
-        alone_us = alone_us.max(at_once(context, &mut connections[..1], &receive).await?);
+        alone_us = alone_us.max(at_once(context, &mut alone, &receive).await?);
     }
+    connections.append(&mut alone);
     // The first crowd makes the gateway connect its client for receives.
     at_once(context, &mut connections, &receive).await?;
     let crowd_us = at_once(context, &mut connections, &receive).await?;
@@ -64,14 +66,18 @@ async fn measure(context: &Context, node: u64, receivers: usize) -> io::Result<(
     Ok((alone_us, crowd_us))
 }
 
-/// How long it takes until each connection has its answer to `request`.
-async fn at_once(context: &Context, all: &mut [Connection], request: &[u8]) -> io::Result<u64> {
+/// How long it takes until each connection has its answer to `request`. Each has a task, as every write takes time.
+async fn at_once(context: &Context, all: &mut Vec<Connection>, request: &[u8]) -> io::Result<u64> {
     let began_us = context.now_us();
-    for connection in &mut *all {
-        connection.write(request).await?;
-    }
-    for connection in all {
-        connection.read().await?;
+    let exchange = |mut connection: Connection| {
+        let request = request.to_vec();
+        madsim::task::spawn(async move {
+            connection.write(&request).await?;
+            connection.read().await.map(|_| connection)
+        })
+    };
+    for task in Vec::from_iter(all.drain(..).map(exchange)) {
+        all.push(task.await.expect("a client that panics ends the run")?);
     }
     Ok(context.now_us() - began_us)
 }
