@@ -14,7 +14,7 @@ use engine::block::{Block, BlockKind};
 use engine::hlc::Hlc;
 use engine::ids::{ClusterId, LogIndex, NodeId, Term};
 use engine::limits::Limits;
-use engine::queue::{Command, QueueInfo, Queues, Reply};
+use engine::queue::{QueueInfo, Queues, Reply};
 use engine::raft::{ChangeError, ChangeRequest, Membership};
 use engine::session::{Sessions, Verdict};
 use engine::state_machine::{CommandContext, StateMachine, Watched};
