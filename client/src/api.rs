@@ -18,6 +18,7 @@ use crate::message::{
 use crate::options::{Cluster, Options};
 use crate::pass::Pass;
 use crate::peers::DIAL_TIMEOUT;
+use crate::transient::Transient;
 use crate::unfinished::{Asked, Unfinished};
 use crate::withdrawal::Withdrawal;
 use bytes::Bytes;
@@ -60,6 +61,7 @@ pub struct Client {
     entropy: Arc<Entropy>,
     timeout: Duration,
     unfinished: Arc<Unfinished>,
+    transient: Arc<Transient>,
     /// The client's credentials, in a secured cluster.
     pass: Option<Arc<Pass>>,
     withdrawal: Option<Withdrawal>,
@@ -141,8 +143,8 @@ impl Client {
             }
             return Err(ConnectError { waited: start.elapsed(), attempts });
         }
-        let (ports, unfinished) = (Arc::new(ports), Arc::default());
-        Ok(Self { ports, entropy, timeout, unfinished, pass, withdrawal: None })
+        let (ports, unfinished, transient) = (Arc::new(ports), Arc::default(), Arc::default());
+        Ok(Self { ports, entropy, timeout, unfinished, transient, pass, withdrawal: None })
     }
 
     /// The same client with another deadline for every call made through this handle.
@@ -219,10 +221,9 @@ impl Client {
         &self,
         message: impl Into<NewMessage>,
     ) -> Result<Pending<Sent>, CallError> {
-        let message = self.message(message.into())?;
-        let bytes = encoded_bytes_max(&message);
-        let command = Command::Send { messages: vec![message] };
-        let answer = self.submit(command, bytes).await?;
+        let message = message.into();
+        let is_minted = message.id.is_none();
+        let answer = self.submit_send(vec![self.message(message)?], is_minted).await?;
         Ok(Pending { answer, read: read_sent })
     }
 
@@ -233,11 +234,10 @@ impl Client {
     /// (16 MiB).
     pub async fn send_many(&self, messages: Vec<NewMessage>) -> Result<Vec<Sent>, CallError> {
         check_count(messages.len(), limits::MESSAGES_PER_SEND_MAX).map_err(invalid)?;
+        let are_minted = messages.iter().all(|message| message.id.is_none());
         let messages: Result<Vec<Message>, CallError> =
             messages.into_iter().map(|message| self.message(message)).collect();
-        let messages = messages?;
-        let bytes = messages.iter().map(encoded_bytes_max).sum();
-        match self.apply(Command::Send { messages }, bytes).await? {
+        match self.submit_send(messages?, are_minted).await?.await.map_err(closed)??.0 {
             Reply::SentOne(sent) => Ok(vec![sent]),
             Reply::SentMany(sent) => Ok(sent),
             other => Err(full_or_unexpected(&other)),
@@ -507,6 +507,21 @@ impl Client {
     async fn submit(&self, command: Command, bytes_max: usize) -> Result<Answer, CallError> {
         let reply = reply_size(&command);
         self.submit_payload(Payload::Fresh(command), bytes_max, reply).await
+    }
+
+    /// Hands a send to the driver; `are_minted` if the caller has chosen none of its ids.
+    async fn submit_send(
+        &self,
+        messages: Vec<Message>,
+        are_minted: bool,
+    ) -> Result<Answer, CallError> {
+        let (count, bytes_max) = (messages.len(), messages.iter().map(encoded_bytes_max).sum());
+        let payload =
+            match are_minted && self.transient.is_taken(count, &self.ports.asks, self.timeout) {
+                true => Payload::Transient(messages),
+                false => Payload::Fresh(Command::Send { messages }),
+            };
+        self.submit_payload(payload, bytes_max, ReplySize::Items(count)).await
     }
 
     pub(crate) async fn submit_payload(

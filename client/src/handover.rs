@@ -7,7 +7,7 @@ use crate::withdrawal::Withdrawal;
 use bytes::Bytes;
 use engine::api::{AskError, BackupAnswer, BackupRequest};
 use engine::ids::NodeId;
-use engine::queue::{Command, Operation, Query, Reply};
+use engine::queue::{Command, Message, Operation, Query, Reply};
 use engine::raft::ChangeRequest;
 use engine::time::Micros;
 use engine::wire::client::NodeStatus;
@@ -106,6 +106,8 @@ pub(crate) enum ReplySize {
 #[derive(Debug)]
 pub(crate) enum Payload {
     Fresh(Command),
+    /// A send whose ids nobody can repeat; see `transient`.
+    Transient(Vec<Message>),
     /// A send with options.
     Unstamped(Box<Operation>),
     /// Any other operation, or a command from the block of an expired session.

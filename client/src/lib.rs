@@ -59,6 +59,7 @@ mod sending_clock;
 mod session;
 #[doc(hidden)]
 pub mod tls;
+mod transient;
 mod unfinished;
 mod users;
 mod withdrawal;

@@ -16,7 +16,8 @@ use std::time::Duration;
 /// A message to be sent.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct NewMessage {
-    /// The message id; the client mints one if `None`. Sending the same id again has no effect.
+    /// The message id; the client mints one if `None`. Sending the same id again has no effect. An id that
+    /// [`Client`](crate::Client) mints by itself may be forgotten as soon as its message has left the queue.
     pub id: Option<MessageId>,
     /// The sender's name, at most 255 bytes. In a secured cluster it must be the user's name (the default) or a name
     /// under it, such as `shop/till-3`.

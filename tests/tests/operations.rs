@@ -3,6 +3,7 @@
 mod calls;
 mod full;
 mod lasting;
+mod transient;
 
 use engine::agreement::{LEVEL_MAX, LEVEL_OPERATIONS};
 use engine::hlc::Hlc;

@@ -101,6 +101,10 @@ impl Driver {
                     }
                     builder.push_with(|out| operation.encode_into(out));
                 }
+                Payload::Transient(mut messages) => {
+                    messages.iter_mut().for_each(|m| m.sent_at = self.clock.stamp(now));
+                    builder.push_with(|out| Command::encode_transient(&messages, out));
+                }
                 Payload::Fresh(mut command) => {
                     if let Command::Send { messages } = &mut command {
                         messages.iter_mut().for_each(|m| m.sent_at = self.clock.stamp(now));

@@ -81,10 +81,11 @@ impl Queues {
         &self,
         all: impl Iterator<Item = (SentView<'a>, Option<&'a SendOptions>)>,
         has_keys: bool,
+        is_transient: bool,
     ) -> Admitted {
         let is_full = self.state(self.accounts.sessions_bytes).is_full() || self.ids().is_full();
         match self.has_calls && (is_full || has_keys || self.catalog.shares > 0) {
-            true => self.admit_each(all),
+            true => self.admit_each(all, is_transient),
             false => Ok(()),
         }
     }
@@ -93,6 +94,7 @@ impl Queues {
     fn admit_each<'a>(
         &self,
         all: impl Iterator<Item = (SentView<'a>, Option<&'a SendOptions>)>,
+        is_transient: bool,
     ) -> Admitted {
         for (sent, options) in all {
             let queue = core::str::from_utf8(sent.to).expect("parsing checked UTF-8");
@@ -103,7 +105,7 @@ impl Queues {
             let pools = [
                 share,
                 Some(self.state(self.accounts.sessions_bytes)),
-                Some(self.ids()),
+                (!is_transient).then(|| self.ids()),
                 key.and(own_keys),
                 key.map(|_| self.all_keys()),
             ];

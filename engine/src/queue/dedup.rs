@@ -1,7 +1,7 @@
 //! Deduplication by id: a message that is sent twice arrives once.
 //!
 //! Owns the table from keys to messages, and the expiry of ids. An id is known while its message is in a queue, and for
-//! at least the dedup window after its send. The exception, below level 8: if too many ids of removed messages are
+//! at least the dedup window after its send unless it is transient. The exception, below level 8: if too many ids of removed messages are
 //! remembered, the oldest are forgotten early. Never iterates the table; its hash is the same on every node.
 //! Next: `keys` for how keys are derived, `execute` for the caller.
 

@@ -8,7 +8,9 @@ use super::keys::Mask;
 use super::leases::Hold;
 use super::machine::Queues;
 use super::messages::{SlotNo, State};
-use super::protocol::codec::{CommandView, Items, Messages as SentMessages, SentView};
+use super::protocol::codec::{
+    CommandView, Items, Messages as SentMessages, SentView, TAG_TRANSIENT,
+};
 use super::protocol::command::{Held, ReceiveMode};
 use super::protocol::operation::SendOptions;
 use super::protocol::operation_codec::{OperationView, TAG_OPERATION};
@@ -53,6 +55,10 @@ impl Queues {
     // reached the cache.
     #[inline(never)]
     pub(super) fn execute(&mut self, context: CommandContext, command: &[u8]) -> Reply {
+        let is_transient = command.first() == Some(&TAG_TRANSIENT);
+        if is_transient && !self.has_calls {
+            return Reply::Invalid(Invalid::Undecodable);
+        }
         // The absolute bound: nodes may be configured with different lower ones.
         let command = match Self::parse(command, limits::BODY_BYTES_MAX) {
             Ok(command) => command,
@@ -67,7 +73,7 @@ impl Queues {
         };
         let now = context.log_time;
         match command {
-            CommandView::Send(sent) => self.send(context, &sent),
+            CommandView::Send(sent) => self.send(context, &sent, is_transient),
             CommandView::Receive { queue, max, mode } => self.receive(queue, max, mode),
             CommandView::Acknowledge { queue, held } => {
                 self.settle(now, queue, held, |queues, hold| {
@@ -91,15 +97,22 @@ impl Queues {
         }
     }
 
-    fn send(&mut self, context: CommandContext, sent: &SentMessages<'_>) -> Reply {
-        if let Err(full) = self.admit_send(sent.iter().map(|sent| (sent, None)), false) {
+    fn send(
+        &mut self,
+        context: CommandContext,
+        sent: &SentMessages<'_>,
+        is_transient: bool,
+    ) -> Reply {
+        if let Err(full) =
+            self.admit_send(sent.iter().map(|sent| (sent, None)), false, is_transient)
+        {
             return Outcome::Full(full).wrapped();
         }
         // The usual send is read once.
         if sent.count == 1
             && let Some(sent) = sent.first()
         {
-            return Reply::SentOne(self.send_one(context, sent, None));
+            return Reply::SentOne(self.send_one(context, sent, None, is_transient));
         }
         let mut replies = Vec::with_capacity(sent.count);
         let mut upcoming = sent.iter().map(|sent| (sent.id(), sent.to));
@@ -107,7 +120,7 @@ impl Queues {
             if replies.len() % limits::PREFETCH_MAX == 0 {
                 self.prefetch_sends(&mut upcoming);
             }
-            replies.push(self.send_one(context, sent, None));
+            replies.push(self.send_one(context, sent, None, is_transient));
         }
         Reply::SentMany(replies)
     }
@@ -117,6 +130,7 @@ impl Queues {
         context: CommandContext,
         sent: SentView<'_>,
         options: Option<&SendOptions>,
+        is_transient: bool,
     ) -> Sent {
         self.messages.work.allow(1);
         if !self.is_tidy() {
@@ -139,11 +153,17 @@ impl Queues {
         let offset = context.offset.checked_add(sent.offset).expect(fits);
         let number = self.messages.insert(context, offset, sent.len, key);
         vacant.insert(number);
-        self.dedup.remember(number);
         let line = line.unwrap_or_else(|| self.line_of_send(sent.to));
         self.message_count += 1;
         let CommandContext { term, index, log_time: stamp, offset: _ } = context;
         self.enqueue(line, number, &sent, options);
+        if is_transient {
+            let wait = &mut self.messages[number];
+            wait.set_remembered(false);
+            self.lines[wait.queue as usize].past_window += 1;
+        } else {
+            self.dedup.remember(number);
+        }
         let receipt = Receipt { position: Position { index, offset }, term, stamp };
         Sent { receipt, duplicate: false }
     }

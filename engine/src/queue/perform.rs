@@ -139,7 +139,7 @@ impl Queues {
             return Err(Refusal::NotGrouped.into());
         }
         let has_keys = all.iter().any(|sending| sending.options.key.is_some());
-        self.admit_send(all.iter().map(|it| (it.sent, Some(&it.options))), has_keys)?;
+        self.admit_send(all.iter().map(|it| (it.sent, Some(&it.options))), has_keys, false)?;
         let line = self.line_of_send(queue.as_bytes());
         let mut accepted = Vec::with_capacity(all.len());
         for some in all.chunks(PREFETCH_MAX) {
@@ -159,7 +159,7 @@ impl Queues {
         if let Some((id, receipt)) = key.and_then(|(key, _)| self.find_key(line, key)) {
             return Accepted { id, sent: Sent { receipt, duplicate: true } };
         }
-        let (id, sent) = (sent.id(), self.send_one(context, *sent, Some(options)));
+        let (id, sent) = (sent.id(), self.send_one(context, *sent, Some(options), false));
         if let Some(key) = key.filter(|_| !sent.duplicate) {
             self.remember_key(line, key, id, sent.receipt);
         }

@@ -194,7 +194,11 @@ impl Queues {
         let state = State::from_bits(u32::from(flags & STATE_MASK));
         let is_remembered = flags & REMEMBERED != 0;
         last.read_receipt(reader, flags & ENTRY != 0)?;
-        reader.check(is_remembered >= last.is_remembered, "ids are not forgotten in log order")?;
+        // Since level 8 some are never remembered.
+        reader.check(
+            self.has_calls || is_remembered >= last.is_remembered,
+            "ids are not forgotten in log order",
+        )?;
         last.is_remembered = is_remembered;
         if state == State::Gone {
             reader.check(is_remembered, "a message is gone and forgotten")?;

@@ -46,7 +46,7 @@
 //!
 //! Numbers without a size are bincode's varints. A queue has the count of messages that have left it, how many of those
 //! were dropped and dead-lettered, and its limits (0 or an empty name for none). Queues are ordered and numbered by
-//! name. Messages are in log order, so those with remembered ids come last.
+//! name. Messages are in log order. Below level 8 those with remembered ids therefore come last.
 //!
 //! Index, term and stamp are deltas from the previous entry; an offset is a delta from the previous message of the same
 //! entry. A hold's end, a dead letter's stamp and place index, and a moved body's index are deltas from the message's
@@ -145,6 +145,8 @@ struct LineHead {
     history: Option<History>,
     first: SlotNo,
     has_letters: bool,
+    /// Its messages whose ids are not remembered, and which are still to be written.
+    past_window: u64,
     gone: u64,
     dropped: u64,
     dead_lettered: u64,
@@ -175,6 +177,7 @@ impl LineHead {
             history: has_calls.then(|| line.history.clone()),
             first: line.first().unwrap_or(NO_SLOT),
             has_letters: line.has_letters,
+            past_window: line.past_window,
             gone: line.sent_total - line.len(),
             dropped: line.dropped_total,
             dead_lettered: line.dead_lettered_total,
@@ -208,11 +211,8 @@ enum Stage {
     Firsts(usize),
     /// Collects all messages of a queue with dead letters, starting at this slot.
     Letters(usize, SlotNo),
-    /// Queued messages past the dedup window, in log order. Ids expire in that order, so these messages are at the
-    /// front of their queues, except for dead letters.
-    PastWindow,
-    /// Messages within the dedup window.
-    Remembered,
+    /// Merges the messages whose ids are remembered with the other queued ones, in log order.
+    Messages,
     /// The keys that end after this one.
     Keys(Option<End>),
     /// Likewise the calls.
@@ -244,8 +244,8 @@ pub(super) struct SnapshotWriter {
     by_name: Vec<u32>,
     /// Each queue's rank by name: creation order is not part of the state.
     ordinals: Vec<u32>,
-    /// Each queue's next message past the dedup window. A queue with dead letters is not in log order, so it
-    /// contributes all such messages at once.
+    /// The next message of each queue that has some whose ids are not remembered. A queue with dead letters is not in log
+    /// order, so it contributes all such messages at once.
     heads: BinaryHeap<Reverse<(Position, SlotNo)>>,
     remembered: (Cursor, u64),
     last: Last,
@@ -256,6 +256,9 @@ impl core::fmt::Debug for SnapshotWriter {
         f.debug_struct("SnapshotWriter").field("lines", &self.lines.len()).finish_non_exhaustive()
     }
 }
+
+/// Greater than the position of any message.
+const AFTER_ALL: Position = Position { index: LogIndex(u64::MAX), offset: u32::MAX };
 
 /// Bytes of a snapshot that take as long to write as one unit of work, and as copying a queue's head.
 const BYTES_PER_UNIT: usize = 32;
@@ -303,11 +306,13 @@ impl SnapshotWriter {
                 Stage::Firsts(line) => self.look_at_first(queues, line),
                 Stage::Letters(line, NO_SLOT) => Stage::Firsts(line + 1),
                 Stage::Letters(line, number) => {
-                    self.heads.extend(self.head(queues, number));
-                    Stage::Letters(line, self.next(queues, number))
+                    let wait = queues.messages.wait_at(self.at, number).expect("it is queued");
+                    if !wait.is_remembered() {
+                        self.push_head(queues, number);
+                    }
+                    Stage::Letters(line, wait.next)
                 }
-                Stage::PastWindow => self.write_past_window(queues, out),
-                Stage::Remembered => self.write_remembered(queues, len_max, out),
+                Stage::Messages => self.write_run(queues, len_max, out),
                 Stage::Keys(last) => self
                     .write_record(0, &queues.send_keys, last, out)
                     .map_or(Stage::Calls(None), |end| Stage::Keys(Some(end))),
@@ -375,75 +380,93 @@ impl SnapshotWriter {
 
     fn look_at_first(&mut self, queues: &Queues, line: usize) -> Stage {
         match self.lines.get(line) {
-            None => Stage::PastWindow,
-            Some(head) if head.has_letters => Stage::Letters(line, head.first),
-            Some(head) => {
-                self.heads.extend(self.head(queues, head.first));
-                Stage::Firsts(line + 1)
-            }
+            None => return Stage::Messages,
+            Some(head) if head.past_window == 0 => {}
+            Some(head) if head.has_letters => return Stage::Letters(line, head.first),
+            Some(head) => self.push_head(queues, head.first),
         }
+        Stage::Firsts(line + 1)
     }
 
-    fn next(&self, queues: &Queues, number: SlotNo) -> SlotNo {
-        queues.messages.wait_at(self.at, number).expect("the message is queued").next
+    fn push_head(&mut self, queues: &Queues, number: SlotNo) {
+        self.heads.push(Reverse((queues.messages.position_at(self.at, number), number)));
     }
 
-    /// The heap item for a message, if it is past the dedup window.
-    fn head(&self, queues: &Queues, number: SlotNo) -> Option<Reverse<(Position, SlotNo)>> {
-        if number == NO_SLOT {
-            return None;
-        }
-        let wait = queues.messages.wait_at(self.at, number).expect("the message is queued");
-        (!wait.is_remembered())
-            .then(|| Reverse((queues.messages.position_at(self.at, number), number)))
+    fn first_head(&self) -> Position {
+        self.heads.peek().map_or(AFTER_ALL, |Reverse((position, _))| *position)
     }
 
-    fn write_past_window(&mut self, queues: &Queues, out: &mut Vec<u8>) -> Stage {
-        let Some(Reverse((_, number))) = self.heads.pop() else { return Stage::Remembered };
-        let wait = queues.messages.wait_at(self.at, number).expect("the message is queued");
-        if !self.lines[wait.queue as usize].has_letters {
-            self.heads.extend(self.head(queues, wait.next));
-        }
-        self.write_messages(queues, number..number + 1, usize::MAX, out);
-        Stage::PastWindow
-    }
-
-    /// Writes messages whose ids are remembered until `out` is `len_max` bytes long.
-    fn write_remembered(&mut self, queues: &Queues, len_max: usize, out: &mut Vec<u8>) -> Stage {
-        while self.remembered.1 > 0 {
-            if out.len() >= len_max {
-                return Stage::Remembered;
-            }
-            let (cursor, left) = &mut self.remembered;
-            let numbers = queues.dedup.remembered.consecutive(cursor);
-            let Range { start, end } = numbers.expect("as many as were counted");
+    /// Handles the next message in log order, and those that follow it in the slots too, until `out` is `len_max` bytes
+    /// long.
+    fn write_run(&mut self, queues: &Queues, len_max: usize, out: &mut Vec<u8>) -> Stage {
+        let (cursor, left) = &mut self.remembered;
+        let numbers = (*left > 0).then(|| {
+            let Range { start, end } =
+                queues.dedup.remembered.consecutive(cursor).expect("as many as were counted");
             // The last run may have grown since the snapshot began.
-            let count = u32::try_from(*left).unwrap_or(u32::MAX).min(end - start);
-            let written = self.write_messages(queues, start..start + count, len_max, out);
-            self.remembered.0.skip(written);
-            self.remembered.1 -= u64::from(written);
+            start..start + u32::try_from(*left).unwrap_or(u32::MAX).min(end - start)
+        });
+        let position = |it: &Range<SlotNo>| queues.messages.position_at(self.at, it.start);
+        let remembered = numbers.as_ref().map_or(AFTER_ALL, position);
+        if let Some(numbers) = numbers.filter(|_| remembered < self.first_head()) {
+            self.write_remembered(queues, numbers, len_max, out);
+        } else if let Some(Reverse((_, number))) = self.heads.pop() {
+            self.write_unremembered(queues, number, remembered, len_max, out);
+        } else {
+            return Stage::Keys(None);
         }
-        Stage::Keys(None)
+        Stage::Messages
     }
 
-    /// Writes messages from the start of `numbers`: at least one, and no further one once `out` is `len_max` bytes
-    /// long. Returns how many.
-    fn write_messages(
+    fn write_remembered(
         &mut self,
         queues: &Queues,
         numbers: Range<SlotNo>,
         len_max: usize,
         out: &mut Vec<u8>,
-    ) -> u32 {
-        let mut written = 0;
-        for row in queues.messages.rows(self.at, numbers) {
+    ) {
+        let (end, mut written) = (self.first_head(), 0);
+        for row in queues.messages.rows(self.at, numbers).take_while(|it| it.receipt.position < end)
+        {
             self.write_message(queues, &row, out);
             written += 1;
             if out.len() >= len_max {
                 break;
             }
         }
-        written
+        self.remembered.0.skip(written);
+        self.remembered.1 -= u64::from(written);
+    }
+
+    /// Walks a queue from its head `first`, at most up to the next message that is `remembered`.
+    fn write_unremembered(
+        &mut self,
+        queues: &Queues,
+        first: SlotNo,
+        remembered: Position,
+        len_max: usize,
+        out: &mut Vec<u8>,
+    ) {
+        let (end, mut next) = (self.first_head().min(remembered), first);
+        for row in queues.messages.rows(self.at, first..NO_SLOT) {
+            if next != first && row.receipt.position >= end {
+                break;
+            }
+            let wait = row.wait.expect("the message is queued");
+            if !wait.is_remembered() {
+                self.write_message(queues, &row, out);
+            }
+            let line = &mut self.lines[wait.queue as usize];
+            line.past_window -= u64::from(!wait.is_remembered());
+            if line.past_window == 0 || line.has_letters {
+                return;
+            }
+            next = wait.next;
+            if next != row.number + 1 || out.len() >= len_max {
+                break;
+            }
+        }
+        self.push_head(queues, next);
     }
 
     #[inline(always)]

@@ -40,6 +40,8 @@ const TAG_EXTEND: u8 = 5;
 const TAG_DELETE: u8 = 6;
 const TAG_PURGE: u8 = 7;
 const TAG_CONFIGURE: u8 = 8;
+/// A send whose ids are known only while their messages are queued. Since level 8.
+pub(in crate::queue) const TAG_TRANSIENT: u8 = 10;
 
 /// Bytes before each message of a send.
 const MESSAGE_LENGTH_BYTES: usize = 4;
@@ -48,7 +50,7 @@ impl Command {
     /// Whether the bytes encode a send, as a command or an [`Operation`]. Nothing else adds messages.
     #[must_use]
     pub fn is_send(bytes: &[u8]) -> bool {
-        bytes.first() == Some(&TAG_SEND) || Operation::is_send(bytes)
+        matches!(bytes.first(), Some(&(TAG_SEND | TAG_TRANSIENT))) || Operation::is_send(bytes)
     }
 
     /// Decodes a command that acts on a whole queue (purge or configure); `None` for any other.
@@ -61,7 +63,9 @@ impl Command {
     /// If the bytes encode a send: the id and queue name of its first message.
     #[inline]
     pub(in crate::queue) fn first_sent(bytes: &[u8]) -> Option<(MessageId, &[u8])> {
-        let ([TAG_SEND, _], message) = bytes.split_first_chunk()? else { return None };
+        let ([TAG_SEND | TAG_TRANSIENT, _], message) = bytes.split_first_chunk()? else {
+            return None;
+        };
         let (_, message) = message.split_first_chunk::<MESSAGE_LENGTH_BYTES>()?;
         let mut reader = Reader(message);
         let id = MessageId::read(&mut reader)?;
@@ -96,6 +100,14 @@ impl Command {
             Self::Purge { queue } => encoding::encode_into(queue, out),
             Self::Configure { queue, retention } => encoding::encode_into(&(queue, retention), out),
         }
+    }
+
+    /// Appends a send whose ids nobody can repeat, so that each is forgotten when its message leaves the queues. Needs
+    /// [`LEVEL_CALLS`](crate::agreement::LEVEL_CALLS), and decodes as an ordinary send.
+    #[doc(hidden)]
+    pub fn encode_transient(messages: &[Message], out: &mut Vec<u8>) {
+        out.extend_from_slice(&[TAG_TRANSIENT, COMMAND_VERSION]);
+        messages.iter().for_each(|message| append(message, out));
     }
 
     /// Decodes a command, whether or not its counts and spans are within their bounds.
@@ -325,7 +337,7 @@ impl<'a> CommandView<'a> {
             return None;
         }
         Some(match tag {
-            TAG_SEND => Self::Send(Messages::read(bytes, body_bytes_max, reader)?),
+            TAG_SEND | TAG_TRANSIENT => Self::Send(Messages::read(bytes, body_bytes_max, reader)?),
             TAG_RECEIVE => {
                 let (queue, max) = (reader.string()?, reader.number_u32()?);
                 let mode = match reader.number()? {

@@ -170,6 +170,23 @@ async fn sends_to_ever_new_queues_are_refused_until_they_are_deleted() {
 }
 
 #[tokio::test]
+async fn ids_that_the_client_minted_are_not_kept_and_chosen_ones_are() {
+    let (_cluster, client) = Cluster::with_client(1, &[]).await;
+    let ids = async || client.usage().await.unwrap().pool(Pool::Ids).unwrap().used;
+    let send_and_purge = async || {
+        let before = ids().await;
+        send(&client, Load::Plain, 0).await.unwrap();
+        client.purge("big").await.unwrap();
+        ids().await - before
+    };
+    until("the client knows the level", async || send_and_purge().await == 0).await;
+    let chosen = NewMessage::to("big").id(client.mint_id());
+    client.send_many(vec![NewMessage::to("big"), chosen.clone()]).await.unwrap();
+    client.purge("big").await.unwrap();
+    assert!(client.send(chosen).await.unwrap().duplicate);
+}
+
+#[tokio::test]
 async fn every_way_in_says_what_is_full_and_what_to_do() {
     let addresses = free_addresses(2);
     let (gateway, metrics) = (&addresses[0], &addresses[1]);

@@ -1,0 +1,62 @@
+//! Whether the cluster takes *transient* ids: those that it forgets as soon as their message leaves its queue.
+//!
+//! An id that [`Client::send`](crate::Client::send) mints is never shown to its caller, and the library repeats a send
+//! only within its session. So no sender can repeat it. A cluster takes such sends from level 8 on, and a level never falls.
+
+use crate::error::CallError;
+use crate::handover::{Ask, Caller, Operated};
+use engine::agreement::LEVEL_CALLS;
+use engine::wire::operator::{Question, Told};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+use tokio::sync::{mpsc, oneshot};
+
+/// A client asks for the level each time that it has minted this many more ids. One that sends a few never asks.
+const IDS_PER_QUESTION: usize = 1_024;
+
+/// What a client and its clones know of the level.
+#[derive(Default, Debug)]
+pub(crate) struct Transient {
+    is_taken: AtomicBool,
+    asking: Mutex<Asking>,
+}
+
+#[derive(Default, Debug)]
+struct Asking {
+    /// Ids since the last question.
+    minted: usize,
+    answer: Option<oneshot::Receiver<Result<Operated, CallError>>>,
+}
+
+impl Transient {
+    /// Whether a send whose `count` ids are all minted now may be transient. Never waits.
+    pub(crate) fn is_taken(
+        &self,
+        count: usize,
+        asks: &mpsc::Sender<Ask>,
+        timeout: Duration,
+    ) -> bool {
+        if self.is_taken.load(Relaxed) {
+            return true;
+        }
+        let mut asking = self.asking.lock().unwrap_or_else(PoisonError::into_inner);
+        asking.minted += count;
+        if let Some(answer) = &mut asking.answer {
+            match answer.try_recv() {
+                Err(oneshot::error::TryRecvError::Empty) => return false,
+                Ok(Ok(Operated::Told(Told::Agreement(status)))) => {
+                    self.is_taken.store(status.agreement.level >= LEVEL_CALLS, Relaxed);
+                }
+                Ok(_) | Err(oneshot::error::TryRecvError::Closed) => {}
+            }
+            asking.answer = None;
+        } else if asking.minted >= IDS_PER_QUESTION {
+            let (caller, answer) = Caller::new(timeout, None);
+            let ask =
+                Ask::Operate { question: Question::Agreement, node: None, unanswered: 0, caller };
+            *asking = Asking { minted: 0, answer: asks.try_send(ask).is_ok().then_some(answer) };
+        }
+        self.is_taken.load(Relaxed)
+    }
+}
