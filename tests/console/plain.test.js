@@ -84,7 +84,7 @@ test("browsing shows leases and delays page by page, and takes nothing", async (
 });
 
 test("a queue is created, changed in part, purged and deleted", async () => {
-  const limits = { max_age_ms: 9e6, max_bytes: 8e6, max_messages: 7, max_deliveries: 6, max_unused_ms: 5e6 };
+  const limits = { max_age_ms: 9e6, max_bytes: 8e6, max_messages: 7, max_deliveries: 6, max_unused_ms: 5e6, share_bytes: 4e6 };
   const settings = { ...limits, dead_letter: "life.dead", grouped: false, paused: false, tags: { team: "a" } };
   assert.deepEqual(await cluster.create("life", settings), settings);
   await call("PUT /queues/life", "", { status: 409 });
