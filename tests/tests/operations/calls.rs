@@ -262,7 +262,9 @@ fn a_dead_letter_whose_source_is_gone_stops_no_other() {
         .machine
         .query(&Inquiry::DescribeInDetail { queue: "dead".into() }.encode());
     let details = Outcome::with_details_of(&reply).expect("an outcome").1;
-    let [Detail::Skipped(skipped)] = &details[..] else { panic!("{details:?}") };
+    let [Detail::Skipped(skipped), Detail::Usage { .. }] = &details[..] else {
+        panic!("{details:?}")
+    };
     assert_eq!((skipped.count, skipped.source.as_deref()), (2, Some("gone")));
     assert!(it.queues.get("there", 2).is_some());
 }
