@@ -270,11 +270,14 @@ impl<S: StateMachine> Engine<S> {
     ) -> Result<Result<(), Unrestorable>, E> {
         let mut restorer = Restorer::begin(meta, &self.limits, &mut self.machine);
         loop {
+            let before = restorer.position();
             if let Some((offset, len)) = restorer.wanted() {
                 restorer.feed(len, &read(offset, len)?);
             }
             let restored = restorer.advance(&mut self.machine, RESTORE_STEPS_PER_TURN.get(), tell);
-            tell(usize::try_from(restorer.position()).unwrap_or(usize::MAX));
+            if restorer.position() > before {
+                tell(usize::try_from(restorer.position()).unwrap_or(usize::MAX));
+            }
             if let Some(restored) = restored.transpose() {
                 return Ok(restored.map(|restored| {
                     let Restored { shortage, agreed, sessions, .. } = *restored;

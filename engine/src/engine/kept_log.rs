@@ -42,7 +42,7 @@ impl<S: StateMachine> Engine<S> {
             let usual = self.snapshots.interval_bytes(&self.limits).saturating_mul(INTERVALS_MAX);
             let beyond = self.snapshots.log_sizes.after(joiner.needs_after).saturating_sub(usual);
             // Only a newer snapshot gets it past an entry that is missing here.
-            !self.repair.is_missing(joiner.needs_after.next())
+            !self.repair.is_any_missing_after(joiner.needs_after)
                 && !self.space.is_short()
                 && !KEPT_LOG_BYTES_MAX.is_exceeded_by(beyond)
         })

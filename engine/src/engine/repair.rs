@@ -123,6 +123,10 @@ impl Repair {
         self.missing.contains(index)
     }
 
+    pub(super) fn is_any_missing_after(&self, index: LogIndex) -> bool {
+        self.missing.iter_from(index.next()).next().is_some()
+    }
+
     pub(super) fn is_lost(&self, index: LogIndex) -> bool {
         self.lost.contains(&index)
     }

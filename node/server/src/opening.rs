@@ -140,6 +140,8 @@ impl<D: Disk, C, T> Reading<'_, D, C, T> {
     fn note(&mut self, file: FileName, offset: u64, len: u64) {
         self.read_bytes += len;
         let FileName::Segment(number) = file else {
+            // Of an index one read is all; a snapshot comes in pieces.
+            let len = if let FileName::Snapshot(_) = file { len } else { u64::MAX };
             let unread = self.whole.iter_mut().filter(|(other, _)| *other == file);
             return unread.for_each(|(_, bytes)| *bytes = bytes.saturating_sub(len));
         };

@@ -4,6 +4,7 @@
 mod ballast;
 
 use ballast::{Ballast, SparseDisk};
+use engine::bound::lowered::Lowered;
 use engine::host::{self, Cluster, Host, Packet, Session};
 use engine::ids::NodeId;
 use engine::limits::{Limits, SNAPSHOT_BYTES_MAX, SNAPSHOT_CHUNK_BYTES_MAX};
@@ -219,6 +220,23 @@ fn nothing_stays_kept_for_a_member_that_falls_silent() {
     let raft = joining.host(leader).replica.raft();
     assert_eq!(raft.base(), raft.snapshot().unwrap().base);
     assert_eq!(joining.snapshot_files(leader), 2);
+}
+
+#[test]
+fn the_log_that_is_kept_for_a_member_has_a_bound() {
+    let _lowered = Lowered::new([("KEPT_LOG_BYTES_MAX", SNAPSHOT_BYTES)]);
+    let mut joining = Joining::with_ballast();
+    let (leader, mut entries_max) = (joining.leader, 0);
+    // The link is a hundred times slower than the writes.
+    for _ in 0..1_500 {
+        joining.write(&[1; 1_000]);
+        joining.step(10);
+        let raft = joining.host(leader).replica.raft();
+        entries_max = entries_max.max(raft.last_index().0 - raft.base().index.0);
+    }
+    // A snapshot comes every hundred entries.
+    assert!((400..700).contains(&entries_max), "{entries_max}");
+    joining.catch_up(10 * CHUNK_BYTES);
 }
 
 #[test]
