@@ -494,6 +494,19 @@ mod tests {
     }
 
     #[test]
+    fn a_client_whose_long_frame_is_arriving_stays_and_is_told_so_if_it_expects_that() {
+        for (protocol, is_told) in [(PROTOCOL_RECEIVING - 1, false), (PROTOCOL_RECEIVING, true)] {
+            let mut clients = Clients::new(1);
+            let outbound = connect(&mut clients, 1);
+            clients.connections.get_mut(&ConnectionId(1)).unwrap().protocol = protocol;
+            outbound.take_appended();
+            clients.on_uploading(at(29), ConnectionId(1));
+            clients.expire(at(30));
+            assert_eq!((outbound.is_open(), outbound.take_appended()), (true, is_told));
+        }
+    }
+
+    #[test]
     fn where_all_places_are_taken_a_silent_client_gives_up_its_own_unless_it_waits() {
         let mut clients = Clients::new(2);
         let (silent, waiting) = (connect(&mut clients, 1), connect(&mut clients, 2));
