@@ -38,7 +38,13 @@ impl Timekeeper {
         let dissenting = reports.map(|(report, [_, wall])| {
             (!has_several_sources(&report) && gap(&wall, &time.claim) > TOLERANCE).then_some(wall)
         });
-        agree(&dissenting.collect::<Option<Vec<_>>>()?, voters.len())
+        let walls = dissenting.collect::<Option<Vec<_>>>()?;
+        // Wall clocks that differ among themselves still contradict the server, if all are on one side of it.
+        agree(&walls, voters.len()).or_else(|| {
+            let earliest = walls.iter().map(|wall| wall.earliest).min()?;
+            let all = Claim::between(earliest, walls.iter().map(|wall| wall.latest).max()?);
+            (gap(&all, &time.claim) > TOLERANCE).then_some(all)
+        })
     }
 
     /// The time of the wall clocks now, if they all contradict the only time server.
