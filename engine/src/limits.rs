@@ -240,7 +240,7 @@ impl Default for Limits {
             scrub_bytes_per_second: SCRUB_BYTES_PER_SECOND,
             snapshot_log_bytes: SNAPSHOT_LOG_BYTES,
             snapshot_chunk_bytes_max: SNAPSHOT_CHUNK_BYTES_MAX,
-            waiting_bytes_max: WAITING_BYTES_MAX,
+            waiting_bytes_max: bounds::WAITING_BYTES_MAX.get(),
             reserve_bytes: RESERVE_BYTES_DEFAULT,
             data_bytes_max: u64::MAX,
         }

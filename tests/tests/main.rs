@@ -9,6 +9,7 @@ mod answers;
 mod apply_after_restart;
 mod backup;
 mod bodies;
+mod bounds;
 mod conformance;
 mod crash_points;
 mod dead_letters;

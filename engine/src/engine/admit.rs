@@ -6,6 +6,7 @@
 use super::{Effect, Effects, Engine};
 use crate::access::Who;
 use crate::api::{Ask, AskError, Bounded, Rejection, Request, Response, Token};
+use crate::limits::bounds::WAITING_BYTES_MAX;
 use crate::limits::bounds::{REQUESTS_MAX, WATCHES_MAX};
 use crate::state_machine::StateMachine;
 use crate::time::Now;
@@ -114,7 +115,7 @@ impl<S: StateMachine> Engine<S> {
 
     fn check_bytes(&self, used: u64) -> Result<(), Rejection> {
         let max = self.limits.waiting_bytes_max as u64;
-        if used >= max {
+        if WAITING_BYTES_MAX.note_if(used >= max) {
             return Err(Rejection::Full { what: Bounded::WaitingBytes, used, max });
         }
         Ok(())

@@ -91,6 +91,10 @@ crate::bounds! {
     WATCHES_MAX: u64 = u32::MAX as u64, lowest 1;
     /// Other requests that wait on a member, likewise.
     REQUESTS_MAX: u64 = u32::MAX as u64, lowest 2;
+    /// Bytes of queries, and of answers that wait for the disk, unless the node is configured otherwise.
+    WAITING_BYTES_MAX: usize = super::WAITING_BYTES_MAX, lowest 500;
+    /// The redrives that a queue remembers.
+    REDRIVES_MAX: usize = 10, lowest 1;
 
     // ---- Replication.
 

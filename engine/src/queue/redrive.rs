@@ -10,11 +10,9 @@ use super::order::is_room;
 use super::protocol::outcome::{Redrive, RedriveState, Refusal, Skipped};
 use crate::hlc::Hlc;
 use crate::limits::bounds::MOVES_PER_ENTRY_MAX;
+use crate::limits::bounds::REDRIVES_MAX;
 use alloc::string::String;
 use alloc::vec::Vec;
-
-/// The redrives that a queue remembers.
-const REDRIVES_MAX: usize = 10;
 
 impl Queues {
     pub(super) fn start_redrive(
@@ -33,7 +31,7 @@ impl Queues {
         let (total, state) = (self.lines[line as usize].available, RedriveState::Running);
         let redrive = Redrive { id, to, per_second, started, total, moved: 0, state };
         self.change_life(line, |life| {
-            life.redrives.truncate(REDRIVES_MAX - 1);
+            life.redrives.truncate(REDRIVES_MAX.cap(life.redrives.len() + 1) - 1);
             life.redrives.insert(0, redrive.clone());
             life.redrive_at = Some(started);
         });

@@ -21,6 +21,7 @@ pub struct TimedFault {
 /// repairs of what is not broken.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(tag = "fault", rename_all = "snake_case", deny_unknown_fields)]
+#[non_exhaustive]
 pub enum Fault {
     /// Nodes in the group and nodes outside it don't hear each other.
     Partition {

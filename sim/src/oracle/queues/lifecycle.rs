@@ -4,11 +4,10 @@ use super::QueueModel;
 use super::queue::{Queue, QueueNumber, ROOM};
 use engine::hlc::Hlc;
 use engine::ids::Position;
+use engine::limits::bounds::REDRIVES_MAX;
 use engine::limits::bounds::{ENDINGS_PER_ENTRY_MAX, MOVES_PER_ENTRY_MAX};
 use engine::queue::{Outcome, QueueSettings, Redrive, RedriveState, Refusal, Retention, Skipped};
 
-/// The redrives that a description shows.
-const REDRIVES_MAX: usize = 10;
 /// An unused queue that has messages is looked at again after at least this long.
 const RECHECK_MILLIS_MIN: u64 = 1_000;
 
@@ -143,7 +142,7 @@ impl QueueModel {
         let (queue, id, started) = (&mut self.queues[from], self.serial_last, self.now);
         let (total, state) = (queue.counts.available, RedriveState::Running);
         queue.redrives.insert(0, Redrive { id, to, per_second, started, total, moved: 0, state });
-        queue.redrives.truncate(REDRIVES_MAX);
+        queue.redrives.truncate(REDRIVES_MAX.get());
         queue.skipped.retain(|it| queue.redrives.iter().any(|kept| kept.id == it.redrive));
         (queue.redrive_at, queue.skipped_last) = (Some(started), None);
         queue.redriven_in = self.index;
