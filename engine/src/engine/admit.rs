@@ -6,8 +6,7 @@
 use super::{Effect, Effects, Engine};
 use crate::access::Who;
 use crate::api::{Ask, AskError, Bounded, Rejection, Request, Response, Token};
-use crate::limits::bounds::WAITING_BYTES_MAX;
-use crate::limits::bounds::{REQUESTS_MAX, WATCHES_MAX};
+use crate::limits::bounds::{REQUESTS_MAX, WAITING_BYTES_MAX, WATCHES_MAX};
 use crate::state_machine::StateMachine;
 use crate::time::Now;
 use crate::usage::{Pool, PoolUse};

@@ -9,8 +9,7 @@ use super::messages::{At, Letter, SlotNo};
 use super::order::is_room;
 use super::protocol::outcome::{Redrive, RedriveState, Refusal, Skipped};
 use crate::hlc::Hlc;
-use crate::limits::bounds::MOVES_PER_ENTRY_MAX;
-use crate::limits::bounds::REDRIVES_MAX;
+use crate::limits::bounds::{MOVES_PER_ENTRY_MAX, REDRIVES_MAX};
 use alloc::string::String;
 use alloc::vec::Vec;
 

@@ -4,8 +4,7 @@ use super::QueueModel;
 use super::queue::{Queue, QueueNumber, ROOM};
 use engine::hlc::Hlc;
 use engine::ids::Position;
-use engine::limits::bounds::REDRIVES_MAX;
-use engine::limits::bounds::{ENDINGS_PER_ENTRY_MAX, MOVES_PER_ENTRY_MAX};
+use engine::limits::bounds::{ENDINGS_PER_ENTRY_MAX, MOVES_PER_ENTRY_MAX, REDRIVES_MAX};
 use engine::queue::{Outcome, QueueSettings, Redrive, RedriveState, Refusal, Retention, Skipped};
 
 /// An unused queue that has messages is looked at again after at least this long.
