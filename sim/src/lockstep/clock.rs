@@ -5,6 +5,7 @@
 //! freeze. The steady clock belongs to the machine and survives restarts. Corrections to the other two do not affect
 //! it; a bad crystal affects all three.
 
+use crate::scenario::{Fault, Scenario};
 use crate::streams::Stream;
 use engine::time::{Micros, Now};
 
@@ -82,6 +83,14 @@ impl Clock {
         self.sleeps = Stream::of(seed, "sleep", node).one_in(3);
         if !stream.one_in(6) {
             self.wall_error_us += self.wall_ahead_us(0).unsigned_abs() + stream.between(0, 5_000);
+        }
+        self
+    }
+
+    /// Where time servers are made to lie, they are believed: the wall clock claims no more than a real one.
+    pub(crate) fn of_scenario(mut self, scenario: &Scenario) -> Self {
+        if scenario.faults.iter().any(|timed| matches!(timed.fault, Fault::WrongTime { .. })) {
+            self.wall_error_us = 250_000;
         }
         self
     }

@@ -233,6 +233,7 @@ impl<S: StateMachine> Node<S> {
             life: 0,
             clock: Clock::new(stream.between(0, 1 << 40), skew_us)
                 .of_machine(scenario.seed, id.0)
+                .of_scenario(scenario)
                 .with_leap_second(has_leap, scenario.seed, id.0),
             replica: None,
             remains: None,

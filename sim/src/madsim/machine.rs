@@ -119,7 +119,7 @@ impl Machine {
             began_us: 0,
             stop: None,
             stops: Vec::new(),
-            clock: Clock::new(0, skew_us).of_machine(scenario.seed, id.0),
+            clock: Clock::new(0, skew_us).of_machine(scenario.seed, id.0).of_scenario(scenario),
             disk,
             process: Process::Killed,
             seen: None,

@@ -14,7 +14,7 @@ use super::{Rule, Violation};
 use crate::history::{CommittedEntry, CommittedLog};
 use engine::agreement::{LEVEL_TIME, LEVEL_TIMELINE};
 use engine::hlc::Hlc;
-use engine::ids::Term;
+use engine::ids::{NodeId, Term};
 use engine::limits::bounds::LEAP_MILLIS_MAX;
 use engine::record::{EntryKind, Record};
 use engine::replica::Replica;
@@ -28,6 +28,8 @@ const WRONG_US: u64 = 150_000;
 const NEAR_US: u64 = 600_000;
 /// An operator's step leaves an error of a second alone.
 const STEP_SLACK_US: u64 = 1_200_000;
+/// A leader waits at least this long for the time before it takes commands without.
+const PATIENCE_US: u64 = 1_500_000;
 
 /// The true time of all stamps, and what excuses them.
 #[derive(Default, Debug)]
@@ -37,6 +39,8 @@ pub(super) struct TrueSpans {
     /// Whether anything has happened that log time takes a while to recover from.
     is_disturbed: bool,
     has_bad_crystal: bool,
+    /// Since when each node has not set its log time.
+    unsettled_us: BTreeMap<NodeId, u64>,
     /// The largest error that a leader's cluster time has had, microseconds.
     error_us: u64,
 }
@@ -44,6 +48,12 @@ pub(super) struct TrueSpans {
 impl TrueSpans {
     /// Notes what is wrong with the clocks of a node.
     pub(super) fn turned<S: StateMachine>(&mut self, moment: &Moment, replica: &Replica<S>) {
+        let node = replica.raft().node();
+        if replica.is_log_time_settled() {
+            self.unsettled_us.remove(&node);
+        } else {
+            self.unsettled_us.entry(node).or_insert(moment.at_us);
+        }
         let report = replica.time_report(moment.now);
         let [claim_us, wall_us] =
             [report.claim, report.wall].map(|it| it.middle().0.abs_diff(moment.truth.0));
@@ -85,7 +95,9 @@ impl TrueSpans {
         }
         let off_us = off_us(replica.timeline().ahead_millis());
         // Below that level a late stamp is taken for the present, and a leader that gets no time goes on without.
-        let is_guess = replica.agreement().level < LEVEL_TIME || !replica.is_log_time_settled();
+        let since_us = self.unsettled_us.get(&replica.raft().node());
+        let has_waited = since_us.is_some_and(|since_us| moment.at_us - since_us >= PATIENCE_US);
+        let is_guess = replica.agreement().level < LEVEL_TIME || has_waited;
         self.is_disturbed |= is_guess && off_us > WRONG_US;
         let error_us = time.map_or(0, |time| time.error().0);
         self.error_us = self.error_us.max(if error_us < 10_000_000 { error_us } else { 0 });

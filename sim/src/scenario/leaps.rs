@@ -2,7 +2,7 @@
 //!
 //! Next: `oracle::true_spans` for the rules.
 
-use super::{Decision, Fault, Scenario, TimedFault};
+use super::{Decision, Fault, Network, Scenario, TimedFault, Workload};
 use crate::streams::Stream;
 
 const HOUR_MS: u64 = 3_600_000;
@@ -22,6 +22,9 @@ impl Scenario {
             self.faults.retain(|timed| !timed.fault.is_of_clocks());
         }
         self.faults_ms = self.faults_ms.max(FAULTS_MS_MIN);
+        if stream.one_in(2) {
+            self.leave_only_the_leap();
+        }
         let percent = self.workload.mix.operations_percent();
         self.workload.mix.configure = self.workload.mix.configure_weight().max(8);
         self.workload.mix.set_operations_percent(percent);
@@ -39,6 +42,19 @@ impl Scenario {
         self.faults.extend(steps.into_iter().map(timed));
         self.faults.sort_by_key(|timed| timed.at_ms);
         self
+    }
+
+    /// A leap shows only in a cluster that works, and has messages with an age limit.
+    fn leave_only_the_leap(&mut self) {
+        self.faults.retain(|timed| timed.fault.is_condition());
+        (self.faults_ms, self.network) = (FAULTS_MS_MIN, Network::default());
+        self.engine.election_timeout_ms = 150;
+        self.engine.heartbeat_interval_ms = 30;
+        (self.disk, self.admin) = Default::default();
+        self.workload = Workload { pause_us: 20_000, ..Workload::default() };
+        self.workload.mix.configure = 20;
+        self.workload.mix.set_operations_percent(30);
+        self.make_room();
     }
 
     fn restarts(&self, stream: &mut Stream) -> Vec<(u64, Fault)> {
