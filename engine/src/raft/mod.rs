@@ -34,6 +34,7 @@ mod snapshot;
 mod space;
 mod status;
 mod timeout;
+mod timing;
 mod transfer;
 
 pub use crate::ids::LogPosition;
@@ -48,7 +49,7 @@ pub use reconfigure::Planned;
 pub(crate) use snapshot::SnapshotWrite;
 pub use snapshot::{Reset, Snapshot, SnapshotMeta};
 pub use space::Shortage;
-pub use timeout::TimeoutStatus;
+pub use timing::TimeoutStatus;
 
 use crate::ids::{LogIndex, NodeId, Term};
 use crate::limits::Limits;
@@ -61,7 +62,7 @@ use promises::Promises;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt, SeedableRng};
 use role::{Follower, Role};
-use timeout::Timing;
+use timing::Timing;
 
 /// A term that no cluster reaches: an election every microsecond takes 36,000 years to get there.
 /// A message with a greater one is damaged or malicious, and believing it would end all elections.

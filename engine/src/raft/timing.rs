@@ -1,0 +1,100 @@
+//! What a member has measured of its links, and the arithmetic from round trips to timeouts.
+//!
+//! Pure bookkeeping; sets no timer. Next: `timeout`, which does.
+
+use crate::ids::NodeId;
+use crate::limits::{ELECTION_TIMEOUT_DEFAULT, ROUND_TRIP_MAX};
+use crate::time::Micros;
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec::Vec;
+use bincode::{Decode, Encode};
+
+/// Round trips that are added to the configured timeout: enough for TCP to resend a segment twice.
+const ROUND_TRIPS_ADDED: u64 = 5;
+/// A timeout of fewer round trips is too short: a candidate needs one and a half to be heard of as the leader, and a
+/// lost segment takes another one and a half.
+const ROUND_TRIPS_MIN: u64 = 3;
+/// Round trips count in whole steps, so that a near link adds nothing and jitter changes little.
+const ROUND_TRIP_STEP: Micros = Micros::from_millis(10);
+/// A round trip is the least of this many samples, as queues and busy nodes only ever add to it.
+pub(super) const SAMPLES_KEPT: usize = 8;
+/// How much longer a leader waits for its quorum while packets are lost. However near the peer, Linux resends a segment
+/// after 200 ms, and again 400 ms later.
+pub(super) const STALL_ALLOWANCE: Micros = Micros::from_millis(500);
+/// For how long after a stall the links count as lossy.
+pub(super) const STALL_MEMORY: Micros = Micros::from_secs(60);
+
+/// A member's election timeout, and the round trips that it has to cover.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+#[non_exhaustive]
+pub struct TimeoutStatus {
+    /// The shortest election timeout in force.
+    pub election_timeout: Micros,
+    /// Whether it follows the round trip; otherwise somebody has set it.
+    pub is_adaptive: bool,
+    /// The measured round trip to each other voter.
+    pub round_trips: Vec<(NodeId, Micros)>,
+}
+
+impl TimeoutStatus {
+    /// The voter with the longest round trip.
+    #[must_use]
+    pub fn farthest(&self) -> Option<(NodeId, Micros)> {
+        self.round_trips.iter().copied().max_by_key(|(_, round_trip)| *round_trip)
+    }
+
+    /// If the timeout was set and is too short for the farthest voter: one that would do.
+    #[must_use]
+    pub fn needed(&self) -> Option<Micros> {
+        let (_, round_trip) = self.farthest().filter(|_| !self.is_adaptive)?;
+        let is_short = self.election_timeout.0 < counted(round_trip).0 * ROUND_TRIPS_MIN;
+        is_short.then(|| stretched(ELECTION_TIMEOUT_DEFAULT, round_trip))
+    }
+}
+
+/// What the timeout in force is made from.
+#[derive(Clone, Debug)]
+pub(super) struct Timing {
+    /// The election timeout of the settings as they were given.
+    pub(super) configured: Micros,
+    pub(super) is_adaptive: bool,
+    /// The latest round trips to each member, oldest first.
+    pub(super) samples: BTreeMap<NodeId, VecDeque<Micros>>,
+    /// When a follower last answered again after a stall.
+    pub(super) stalled_at: Option<Micros>,
+    /// The version of the membership that the timeout in force reflects.
+    pub(super) membership_version: u64,
+}
+
+impl Timing {
+    pub(super) fn new(configured: Micros) -> Self {
+        let is_adaptive = configured == ELECTION_TIMEOUT_DEFAULT;
+        Self {
+            configured,
+            is_adaptive,
+            samples: BTreeMap::new(),
+            stalled_at: None,
+            membership_version: 0,
+        }
+    }
+
+    pub(super) fn round_trip(&self, node: NodeId) -> Option<Micros> {
+        self.samples.get(&node)?.iter().copied().min()
+    }
+
+    /// A follower answers after `silence`. If that outlasted `timeout` just a little, packets were lost.
+    pub(super) fn note_answer(&mut self, silence: Micros, timeout: Micros, now: Micros) {
+        if self.is_adaptive && silence > timeout && silence <= timeout + STALL_ALLOWANCE {
+            self.stalled_at = Some(now);
+        }
+    }
+}
+
+/// As much of a round trip as counts for timeouts.
+pub(super) fn counted(round_trip: Micros) -> Micros {
+    Micros(round_trip.min(ROUND_TRIP_MAX).0 / ROUND_TRIP_STEP.0 * ROUND_TRIP_STEP.0)
+}
+
+pub(super) fn stretched(timeout: Micros, round_trip: Micros) -> Micros {
+    timeout + Micros(counted(round_trip).0 * ROUND_TRIPS_ADDED)
+}
