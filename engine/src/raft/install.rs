@@ -7,116 +7,14 @@
 //! Next: `replicate` for the sender, `snapshot` for the effect on the log.
 
 use super::message::{AppendOutcome, Body};
+use super::receiving::{Receiving, Sink, State};
 use super::role::Role;
-use super::snapshot::{Snapshot, SnapshotMeta, SnapshotWrite};
+use super::snapshot::{SnapshotMeta, SnapshotWrite};
 use super::{Output, Raft};
-use crate::checksum::RunningChecksum;
-use crate::ids::{LogIndex, NodeId, Term};
+use crate::ids::{LogIndex, NodeId};
 use crate::limits;
-use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::Bytes;
-
-/// The follower's side of transfers.
-#[derive(Clone, Hash, Default, Debug)]
-pub(super) struct Receiving {
-    incoming: Option<Incoming>,
-    sink: Sink,
-    /// Whether too many chunks wait for the disk. They are not acknowledged meanwhile, which stops the leader.
-    is_disk_behind: bool,
-    state: State,
-}
-
-/// Where chunks go.
-#[derive(Clone, Hash, Debug)]
-enum Sink {
-    Memory(Vec<u8>),
-    /// To the caller, who takes the writes after each message.
-    File(Vec<SnapshotWrite>),
-}
-
-impl Default for Sink {
-    fn default() -> Self {
-        Self::Memory(Vec::new())
-    }
-}
-
-/// Whether the caller has the state of the newest snapshot.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
-enum State {
-    #[default]
-    Present,
-    Restoring,
-    /// The file could not be read back.
-    Lost,
-}
-
-/// A partly received snapshot.
-#[derive(Clone, Hash, Debug)]
-struct Incoming {
-    /// As of the latest chunk: the base may differ between leaders.
-    meta: SnapshotMeta,
-    received: u64,
-    checksum: RunningChecksum,
-    /// The term and the latest round of the chunks that are not acknowledged yet.
-    unanswered: Option<(Term, u64)>,
-}
-
-impl Receiving {
-    /// Whether the state machine is usable, as a leader's must be.
-    pub(super) fn has_state(&self) -> bool {
-        self.state == State::Present
-    }
-
-    /// Takes a chunk if it is the next one. A chunk of another snapshot begins that one.
-    fn take(&mut self, meta: &SnapshotMeta, offset: u64, chunk: &Bytes) -> &mut Incoming {
-        let identity = |meta: &SnapshotMeta| (meta.last, meta.bytes, meta.checksum);
-        if self.incoming.as_ref().is_some_and(|it| identity(&it.meta) != identity(meta)) {
-            self.abandon();
-        }
-        let incoming = self.incoming.get_or_insert_with(|| {
-            if let Sink::File(writes) = &mut self.sink {
-                writes.push(SnapshotWrite::Begin(Box::new(meta.clone())));
-            }
-            let checksum = RunningChecksum::default();
-            Incoming { meta: meta.clone(), received: 0, checksum, unanswered: None }
-        });
-        incoming.meta.clone_from(meta);
-        let len = chunk.len() as u64;
-        if offset == incoming.received && (1..=meta.bytes - offset).contains(&len) {
-            incoming.received += len;
-            incoming.checksum.update(chunk);
-            match &mut self.sink {
-                Sink::Memory(bytes) => bytes.extend_from_slice(chunk),
-                Sink::File(writes) => writes.push(SnapshotWrite::Append(chunk.clone())),
-            }
-        }
-        incoming
-    }
-
-    fn abandon(&mut self) {
-        if self.incoming.take().is_some() {
-            match &mut self.sink {
-                Sink::Memory(bytes) => *bytes = Vec::new(),
-                Sink::File(writes) => writes.push(SnapshotWrite::Abandon),
-            }
-        }
-    }
-
-    fn finish(&mut self, meta: &SnapshotMeta, out: &mut Vec<Output>) {
-        self.incoming = None;
-        match &mut self.sink {
-            Sink::Memory(bytes) => {
-                let bytes = Bytes::from(core::mem::take(bytes));
-                out.push(Output::Install(Box::new(Snapshot { meta: meta.clone(), bytes })));
-            }
-            Sink::File(writes) => {
-                writes.push(SnapshotWrite::Finish { checksum: meta.checksum });
-                self.state = State::Restoring;
-            }
-        }
-    }
-}
 
 impl Raft {
     pub(super) fn on_snapshot(

@@ -92,7 +92,8 @@ impl Snapshots {
         after: IoId,
         is_counted_on: impl Fn(LogIndex) -> bool,
     ) {
-        match (write, self.unsaved.pop_back_if(|last| last.after.is_none())) {
+        let is_open = self.unsaved.back().is_some_and(|last| last.after.is_none());
+        match (write, if is_open { self.unsaved.pop_back() } else { None }) {
             (SnapshotWrite::Begin(meta), None) => self.unsaved.push_back(Unsaved::new(*meta)),
             (SnapshotWrite::Append(piece), Some(mut open)) => {
                 open.meta.bytes += piece.len() as u64;
@@ -102,8 +103,11 @@ impl Snapshots {
             (SnapshotWrite::Finish { checksum }, Some(mut open)) => {
                 assert!(Some(open.meta.last.index) >= self.newest(), "snapshots come in order");
                 (open.meta.checksum, open.after) = (checksum, Some(after));
-                self.unsaved
-                    .pop_back_if(|last| last.written == 0 && !is_counted_on(last.meta.last.index));
+                let is_replaced =
+                    |last: &Unsaved| last.written == 0 && !is_counted_on(last.meta.last.index);
+                if self.unsaved.back().is_some_and(is_replaced) {
+                    self.unsaved.pop_back();
+                }
                 self.unsaved.push_back(open);
             }
             (SnapshotWrite::Abandon, Some(open)) => self.has_leftover |= open.written > 0,
@@ -297,7 +301,9 @@ impl Unsaved {
             let part = piece.split_to(piece.len().min(room));
             room -= part.len();
             parts.push(part);
-            self.pieces.pop_front_if(|piece| piece.is_empty());
+            if piece.is_empty() {
+                self.pieces.pop_front();
+            }
         }
         if !parts.is_empty() {
             ops.push(DiskOp::Write { file, offset: self.written, parts });

@@ -57,7 +57,8 @@ impl<S: StateMachine> Joining<S> {
             let identity = host::founder(node, 3);
             let disk = host::formatted(SparseDisk::default(), &identity);
             let config = host::config(&identity, &limits);
-            Host::open(config, machine(), host::clocks(Micros::ZERO), disk).unwrap()
+            Host::open(config, machine(), host::clocks(Micros::ZERO), disk)
+                .expect("the disk is whole")
         }));
         let session = Session::from_response(&cluster.ask_leader(&Session::open_request()));
         let leader = cluster.elect();
@@ -95,8 +96,8 @@ impl<S: StateMachine> Joining<S> {
             });
         }
         self.crossed += rate;
-        while let Some(packet) =
-            self.link.pop_front_if(|it| rate > 0 && bytes_of(it) <= self.crossed)
+        while self.link.front().is_some_and(|it| rate > 0 && bytes_of(it) <= self.crossed)
+            && let Some(packet) = self.link.pop_front()
         {
             self.crossed -= bytes_of(&packet);
             if let Body::Snapshot { chunk, .. } = &packet.message.body {
@@ -218,7 +219,7 @@ fn nothing_stays_kept_for_a_member_that_falls_silent() {
     );
     (0..6_000).for_each(|_| joining.step(0));
     let raft = joining.host(leader).replica.raft();
-    assert_eq!(raft.base(), raft.snapshot().unwrap().base);
+    assert_eq!(raft.base(), raft.snapshot().expect("a snapshot").base);
     assert_eq!(joining.snapshot_files(leader), 2);
 }
 
@@ -246,7 +247,7 @@ fn a_snapshot_that_is_damaged_before_it_is_read_back_is_sent_again() {
     while joining.snapshot_files(joiner) == 0 {
         joining.step(CHUNK_BYTES);
     }
-    let (len, writes) = joining.host(joiner).disk.snapshots.values_mut().next().unwrap();
+    let (len, writes) = joining.host(joiner).disk.snapshots.values_mut().next().expect("a file");
     writes.push((*len - 1_000, vec![1].into()));
     joining.catch_up(CHUNK_BYTES);
     let is_damage = |event: &Event| matches!(event, Event::Damaged { is_snapshot: true, .. });
@@ -264,13 +265,13 @@ fn a_snapshot_beyond_4_gib_is_taken_sent_installed_and_loaded_in_pieces() {
     joining.cluster.cut_off.insert(joiner);
     // Only the leader takes a large snapshot.
     let config = host::config(&host::founder(joiner.0, 3), &joining.limits);
-    joining.host(joiner).restart(config.clone(), Ballast::new(zeros)).unwrap();
+    joining.host(joiner).restart(config.clone(), Ballast::new(zeros)).expect("it starts");
     joining.host(leader).replica.machine().grow_to(zeros);
     while joining.host(leader).disk.snapshots.values().all(|(len, _)| *len < 10_000) {
         joining.write(&[1; 2_000]);
         joining.step(0);
     }
-    while joining.host(leader).replica.raft().snapshot().unwrap().bytes < zeros {
+    while joining.host(leader).replica.raft().snapshot().expect("a snapshot").bytes < zeros {
         joining.step(0);
     }
     joining.cluster.cut_off.clear();
@@ -278,7 +279,7 @@ fn a_snapshot_beyond_4_gib_is_taken_sent_installed_and_loaded_in_pieces() {
     assert!(joining.moved > zeros && joining.installs() == 1);
     let count = joining.host(leader).replica.machine().count;
     assert_eq!(joining.host(joiner).replica.machine().count, count);
-    joining.host(joiner).restart(config, Ballast::new(zeros)).unwrap();
+    joining.host(joiner).restart(config, Ballast::new(zeros)).expect("it starts");
     joining.catch_up(SNAPSHOT_CHUNK_BYTES_MAX);
     let machine = joining.host(joiner).replica.machine();
     assert_eq!(machine.count, count);

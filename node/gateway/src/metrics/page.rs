@@ -226,7 +226,8 @@ impl Collector for Sample {
                 write_value(&mut metric.encode_family(&[("reason", *reason)])?, kind, *count)?;
             }
         }
-        let of_pools: [(_, _, fn(&PoolUse) -> u64); 2] = [
+        type Figure = fn(&PoolUse) -> u64;
+        let of_pools: [(_, _, Figure); 2] = [
             ("posthaste_pool_used", "how much of a bounded pool is in use", |it| it.used),
             ("posthaste_pool_max", "the pool's bound, in the same unit", |it| it.max),
         ];
