@@ -3,6 +3,8 @@
 //! Owns the regression directories beside the tests, one per simulated world: every file in them is run. Next:
 //! `sim::scenario` for the file format.
 
+use engine::agreement::LEVEL_MAX;
+use engine::ids::NodeId;
 use sim::cli::World;
 use sim::coverage::Coverage;
 use sim::lockstep::{Run, run_traced};
@@ -46,6 +48,30 @@ pub fn with_operations(seed: u64) -> Scenario {
     scenario.workload.pause_us = 9_000;
     scenario.workload.mix.set_operations_percent(90);
     scenario
+}
+
+/// Scenarios [`with_operations`], and those of the newest level again with each pool made small.
+pub fn with_all_outcomes() -> impl Iterator<Item = Scenario> {
+    let pools = [
+        ("STATE_BYTES_MAX", 24 * 1024, 3),
+        ("REMEMBERED_IDS_MAX", 8, 3),
+        ("KEYS_MAX", 8, 3),
+        ("KEYS_MAX", 16, 1),
+        ("CALLS_MAX", 8, 3),
+    ];
+    (0..12).flat_map(move |seed| {
+        let is_newest =
+            (1..=3).all(|node| with_operations(seed).level(NodeId(node), 1) == LEVEL_MAX);
+        let small =
+            pools.into_iter().filter(move |_| is_newest).map(move |(name, value, queues)| {
+                let mut scenario = with_operations(seed);
+                let fault = Fault::LowerBound { name: name.to_owned(), value };
+                scenario.faults.insert(0, TimedFault { at_ms: 0, fault });
+                scenario.workload.queues = queues;
+                scenario
+            });
+        [with_operations(seed)].into_iter().chain(small)
+    })
 }
 
 /// The outcomes of operations that no client of these runs saw. Makes four runs, and more while any is missing.

@@ -33,8 +33,9 @@ const FIXED: &[(&str, &str)] = &[
     ),
     ("a factor of a bound that is lowered", "INTERVALS_MAX UNPAGED_PAGES_MAX"),
     (
-        "a duration or tolerance of timekeeping, which the faults of clocks reach as it is",
-        "ANSWER_MAX ASK_AGAIN_MAX ERROR_PPB_MAX MEMBER_AGE_MAX PAUSE_MAX REFERENCE_AGE_MAX REFUSED_PAUSE_MAX",
+        "a duration or tolerance of timekeeping and timeouts, which no amount of work or state runs into",
+        "ANSWER_MAX ASK_AGAIN_MAX ERROR_PPB_MAX MEMBER_AGE_MAX PAUSE_MAX REFERENCE_AGE_MAX REFUSED_PAUSE_MAX \
+         ROUND_TRIP_MAX",
     ),
 ];
 

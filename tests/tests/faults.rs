@@ -130,8 +130,9 @@ fn what_a_running_node_cannot_read_it_gets_from_the_others() {
 #[test]
 fn a_disk_is_struck_where_the_tape_says() {
     let rot = |at_ms, how| (at_ms, Fault::DiskRot { node: 2, how });
-    let misdirect = (1_000, Fault::DiskMisdirect { node: 2 });
-    let faults = vec![misdirect, rot(2_000, Decay::Bit), rot(3_000, Decay::Page)];
+    // By then commands have waited for silent time servers, and filled a segment.
+    let misdirect = (2_500, Fault::DiskMisdirect { node: 2 });
+    let faults = vec![misdirect, rot(3_000, Decay::Bit), rot(3_500, Decay::Page)];
     let mut scenario = calm(1, faults);
     // Node 2 must not lead: a leader's writes have no other copy yet, so they are spared.
     scenario.engine.priorities = vec![1, 0, 0];

@@ -13,7 +13,7 @@ use sim::shrink::{self, Progress, Search, Target};
 use sim::sweep::run_guarded;
 use sim::trace::Trace;
 use std::time::{Duration, Instant};
-use tests::scenarios::{NOTHING, calm, run_lockstep, run_regressions, unseen, with_operations};
+use tests::scenarios::{NOTHING, calm, run_lockstep, run_regressions, unseen, with_all_outcomes};
 
 #[test]
 fn drawn_clusters_keep_every_rule_and_recover() {
@@ -24,7 +24,7 @@ fn drawn_clusters_keep_every_rule_and_recover() {
 
 #[test]
 fn operations_keep_every_rule_and_have_every_outcome() {
-    let runs = (0..12).map(|seed| run_lockstep(&with_operations(seed)).outcome);
+    let runs = with_all_outcomes().map(|scenario| run_lockstep(&scenario).outcome);
     assert_eq!(unseen(runs), [""; 0]);
 }
 

@@ -16,7 +16,9 @@ use sim::trace::Trace;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use tests::scenarios::{NOTHING, calm, run_regressions, run_well, unseen, with_operations};
+use tests::scenarios::{
+    NOTHING, calm, run_regressions, run_well, unseen, with_all_outcomes, with_operations,
+};
 
 /// Three nodes under a busy workload of `mix`; faults are (milliseconds, what).
 fn scenario(seed: u64, mix: Mix, faults: Vec<(u64, Fault)>) -> Scenario {
@@ -349,7 +351,7 @@ fn disks_that_lie_about_syncs_are_found_out() {
 
 #[test]
 fn operations_through_the_library_have_every_outcome_and_replay_to_the_bit() {
-    let mut runs = (0..12).map(|seed| run(&with_operations(seed)).outcome).peekable();
+    let mut runs = with_all_outcomes().map(|scenario| run(&scenario).outcome).peekable();
     assert_eq!(Some(&run_scenario(&with_operations(0))), runs.peek());
     assert_eq!(unseen(runs), [""; 0]);
 }

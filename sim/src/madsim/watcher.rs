@@ -111,9 +111,7 @@ impl Watcher {
             let at = world.machine(self.node.0).clock.steady(now_us);
             self.pace.note_steps(raft);
             self.pace.stamped(now_us, self.node, status.term, at, raft.last_stamp())?;
-            if !replica.is_log_time_settled() {
-                self.pace.begin_anew();
-            }
+            self.pace.note_settled(replica.is_log_time_settled());
         }
         let clock = &world.machine(self.node.0).clock;
         let is_steady_sound = clock.is_steady_sound();

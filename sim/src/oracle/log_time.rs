@@ -25,12 +25,20 @@ pub struct Pace {
     given_up: Option<(Term, Hlc)>,
     /// The last entry that was searched for a step.
     searched: LogIndex,
+    was_unsettled: bool,
 }
 
 impl Pace {
     /// Restarts the measurement, because log time may still step forward.
     pub fn begin_anew(&mut self) {
         self.given_up = self.latest.take().map(|(term, _, stamp)| (term, stamp)).or(self.given_up);
+    }
+
+    /// Restarts the measurement until the turn in which log time is set, which may stamp an entry before it does so.
+    pub(crate) fn note_settled(&mut self, is_settled: bool) {
+        if std::mem::replace(&mut self.was_unsettled, !is_settled) || !is_settled {
+            self.begin_anew();
+        }
     }
 
     /// Restarts the measurement if the leader has just logged a step of its clock.

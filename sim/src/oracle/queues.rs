@@ -138,6 +138,7 @@ impl QueueModel {
                 Holder::Receiver { token, .. } if self.leaps.has_ended_lease(until) => {
                     self.message_mut(queue, position).lapsed = Some(token);
                     self.set_holder(queue, position, Holder::Nobody);
+                    self.queues[queue].returned += 1;
                 }
                 _ => self.release(queue, position, 0),
             }

@@ -167,8 +167,10 @@ mod tests {
         }
         let is_orderly =
             |it: &TimedFault| matches!(it.fault, Fault::Stop { .. } | Fault::Restart { .. });
-        let has_only_stops =
-            |it: &&Scenario| !it.faults.is_empty() && it.faults.iter().all(is_orderly);
+        let has_only_stops = |it: &&Scenario| {
+            let mut faults = it.faults.iter().filter(|timed| !timed.fault.is_condition());
+            faults.clone().next().is_some() && faults.all(is_orderly)
+        };
         let count = scenarios.iter().filter(has_only_stops).count();
         assert!((25..70).contains(&count), "{count} of 200");
     }

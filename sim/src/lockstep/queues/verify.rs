@@ -123,9 +123,7 @@ impl World<'_, QueueTest> {
             let at = machine.clock.steady(now_us);
             machine.seen.pace.note_steps(raft);
             machine.seen.pace.stamped(now_us, NodeId(node), term, at, raft.last_stamp())?;
-            if !replica.is_log_time_settled() {
-                machine.seen.pace.begin_anew();
-            }
+            machine.seen.pace.note_settled(replica.is_log_time_settled());
         }
         let is_at_index = has_applied && !replica.is_within_entry();
         if is_at_index && Digests::is_due(applied, replica.machine().message_count()) {
