@@ -150,13 +150,14 @@ fn a_leader_whose_disk_stalls_hands_leadership_over() {
 fn power_failures_of_all_nodes_at_once_lose_nothing_acknowledged() {
     for seed in 0..10 {
         let faults = (0..5).flat_map(|round| {
-            let at_ms = 700 + round * 1_000;
+            // After a start, commands wait up to 1.5 s for time servers that are silent.
+            let at_ms = 700 + round * 2_500;
             let back = (1..=3).map(move |node| (at_ms + 20 * node, Fault::Restart { node }));
             std::iter::once((at_ms, Fault::CrashAll)).chain(back)
         });
-        let run = run(&scenario(seed, 3, faults.collect()));
-        for at_ms in (700..4_700).step_by(1_000) {
-            let count = answered(&run, at_ms, at_ms + 1_000);
+        let run = run(&Scenario { faults_ms: 12_000, ..scenario(seed, 3, faults.collect()) });
+        for at_ms in (700..10_700).step_by(2_500) {
+            let count = answered(&run, at_ms, at_ms + 2_500);
             assert!(count > 0, "seed {seed}: nothing between two failures");
         }
     }
