@@ -118,9 +118,9 @@ impl Servers {
         self.servers.iter().map(|server| server.fault).collect()
     }
 
-    /// Whether any server has not yet shown that it is of no use.
-    pub(super) fn may_answer(&self) -> bool {
-        self.servers.iter().any(|server| server.fault.is_none())
+    /// How many servers have not yet shown that they are of no use.
+    pub(super) fn usable(&self) -> usize {
+        self.servers.iter().filter(|server| server.fault.is_none()).count()
     }
 
     pub(super) fn next_deadline(&self) -> Option<Micros> {

@@ -65,11 +65,14 @@ impl Timekeeper {
     pub(crate) fn leap_target(&self, now: Now, time: Micros) -> Option<Micros> {
         let cluster = self.cluster_time(now)?;
         let is_early = self.started_at.is_none_or(|at| now.monotonic.since(at) < SERVERS_TIMEOUT);
-        if !cluster.is_known && self.servers.may_answer() && is_early {
+        let dissent = self.dissent(now);
+        // The first server to answer is a lone one only if no other follows.
+        let usable = self.servers.usable();
+        let awaits_second = dissent.is_some() && self.servers.answering() < usable;
+        if is_early && (awaits_second || !cluster.is_known && usable > 0) {
             return None;
         }
-        let claim =
-            self.dissent(now).map_or(cluster.claim, |walls| lesser(cluster.claim, walls, time));
+        let claim = dissent.map_or(cluster.claim, |walls| lesser(cluster.claim, walls, time));
         // With voters missing, one wrong clock widens the claim, and its middle is half as wrong.
         match is_exact(&claim, now) {
             true => Some(claim.middle()),

@@ -38,7 +38,7 @@ pub(crate) fn run<S: AsRef<OsStr>>(arguments: &[S]) -> Output {
 }
 
 /// Runs a program and returns its output; kills it after a timeout.
-fn output_of(mut command: Command) -> Output {
+pub(crate) fn output_of(mut command: Command) -> Output {
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let (pid, (ended, is_ended)) = (Pid::from_child(&child), channel::<()>());
     std::thread::spawn(move || {

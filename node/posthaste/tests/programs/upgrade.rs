@@ -7,7 +7,7 @@ mod traffic;
 
 use crate::block_on;
 use crate::secured::{done, pass_file, secure};
-use crate::support::{Cluster, Process, assert_says, free_addresses, until};
+use crate::support::{Cluster, assert_says, complaint, free_addresses, output_of, until};
 use builds::Build;
 use client::Client;
 use engine::agreement::LEVEL_MAX;
@@ -73,9 +73,11 @@ async fn go_back_after_the_switch(cluster: &mut Cluster, client: &Client, releas
     let data = cluster.data(node);
     let mut command = Command::new(&released.server);
     command.args(["start", "--data", &data]).stdin(Stdio::null());
-    let mut old = Process::spawn(command);
-    old.wait_for_line("upgrade this node");
-    assert!(!old.wait().success());
+    let old = output_of(command);
+    // It meets the entry that raises the level first, or else a record with page checksums.
+    let ways_out = ["upgrade this node", "start the build that wrote it"];
+    let told = complaint(&old);
+    assert!(!old.status.success() && ways_out.iter().any(|it| told.contains(it)), "{told}");
     cluster.start_node(node, FLAGS);
 }
 
