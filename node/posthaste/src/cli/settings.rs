@@ -16,6 +16,9 @@ use std::str::FromStr;
 pub(super) struct SettingsArgs {
     #[command(subcommand)]
     command: Option<SettingsCommand>,
+    /// With --json, list state_bytes_max too
+    #[arg(long)]
+    all: bool,
 }
 
 #[derive(Subcommand, Debug)]
@@ -59,10 +62,13 @@ impl FromStr for Assignment {
 }
 
 pub(super) async fn settings(client: &Client, args: SettingsArgs, printer: Printer) -> Outcome {
+    // Programs of earlier releases expect three lines.
+    let mut lists_state = args.all || !printer.is_json();
     if let Some(SettingsCommand::Set { changes }) = args.command {
         let (change, state_bytes_max) = change_of(&changes);
         if let Some(size) = state_bytes_max {
             client.set_state_bytes_max(size.map(|size| size.0)).await?;
+            lists_state = true;
         }
         if change != SettingsChange::default() {
             client.change_settings(change).await?;
@@ -70,7 +76,7 @@ pub(super) async fn settings(client: &Client, args: SettingsArgs, printer: Print
     }
     let agreement = client.agreement().await?.agreement;
     let state = match client.usage().await {
-        Ok(usage) => state_row(&usage).filter(|_| agreement.level >= LEVEL_CALLS),
+        Ok(usage) => state_row(&usage).filter(|_| lists_state && agreement.level >= LEVEL_CALLS),
         // An older cluster has no such setting, and only observers see it.
         Err(OperateError::TooOld { .. } | OperateError::Refused(_)) => None,
         Err(error) => return Err(error.into()),

@@ -243,6 +243,8 @@ async fn every_way_in_says_what_is_full_and_what_to_do() {
     assert_eq!(metric(metrics, "posthaste_is_full"), 1);
     assert_eq!(metric(metrics, r#"posthaste_pool_max{pool="state_bytes"}"#), 128 << 10);
     assert_eq!(client.send(stored).await.unwrap().receipt, receipt);
+    assert_eq!(succeeded(&run("settings --json")).lines().count(), 3);
+    assert_says(&succeeded(&run("settings --all --json")), "128KiB");
     succeeded(&run("settings set state_bytes_max=auto"));
     succeeded(&run("send a x"));
 }
