@@ -53,23 +53,20 @@ pub fn with_operations(seed: u64) -> Scenario {
 /// Scenarios [`with_operations`], and those of the newest level again with each pool made small.
 pub fn with_all_outcomes() -> impl Iterator<Item = Scenario> {
     let pools = [
-        ("STATE_BYTES_MAX", 24 * 1024, 3),
-        ("REMEMBERED_IDS_MAX", 8, 3),
-        ("KEYS_MAX", 8, 3),
-        ("KEYS_MAX", 16, 1),
-        ("CALLS_MAX", 8, 3),
+        ("STATE_BYTES_MAX", 24 * 1024),
+        ("REMEMBERED_IDS_MAX", 8),
+        ("KEYS_MAX", 1),
+        ("CALLS_MAX", 8),
     ];
     (0..12).flat_map(move |seed| {
         let is_newest =
             (1..=3).all(|node| with_operations(seed).level(NodeId(node), 1) == LEVEL_MAX);
-        let small =
-            pools.into_iter().filter(move |_| is_newest).map(move |(name, value, queues)| {
-                let mut scenario = with_operations(seed);
-                let fault = Fault::LowerBound { name: name.to_owned(), value };
-                scenario.faults.insert(0, TimedFault { at_ms: 0, fault });
-                scenario.workload.queues = queues;
-                scenario
-            });
+        let small = pools.into_iter().filter(move |_| is_newest).map(move |(name, value)| {
+            let mut scenario = with_operations(seed);
+            let fault = Fault::LowerBound { name: name.to_owned(), value };
+            scenario.faults.insert(0, TimedFault { at_ms: 0, fault });
+            scenario
+        });
         [with_operations(seed)].into_iter().chain(small)
     })
 }

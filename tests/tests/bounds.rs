@@ -20,7 +20,7 @@ const FIXED: &[(&str, &str)] = &[
     ),
     (
         "a setting that scenarios lower in their table `engine`",
-        "BODY_BYTES_MAX SNAPSHOT_CHUNK_BYTES_MAX WAITING_REQUESTS_MAX",
+        "BODY_BYTES_MAX WAITING_REQUESTS_MAX",
     ),
     (
         "no simulated actor comes near it: backups, users, snapshots held in memory",

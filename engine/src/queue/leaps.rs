@@ -3,7 +3,7 @@
 //! | | |
 //! |---|---|
 //! | drops for age, the end of unused queues | wait for the end of the hold; see `retention` and `catalog` |
-//! | a lease that the leap has ended | does not make its message a dead letter, nor drop it |
+//! | a lease that the leap has ended | does not drop its message; a dead letter can be redriven, and is made as usual |
 //! | ids of messages and calls | are remembered for one more window |
 //!
 //! Senders' keys end with the leap: one that outlived its window would swallow a message.
@@ -27,7 +27,8 @@ impl Queues {
     pub(super) fn expire(&mut self, hold: Hold) {
         self.lapse(hold);
         let is_leapt = self.timeline.leap().is_some_and(|leap| hold.until <= leap.to);
-        if is_leapt && hold.token != LeaseToken::ZERO {
+        let line = &self.lines[self.messages[hold.slot].queue as usize];
+        if is_leapt && hold.token != LeaseToken::ZERO && line.dead_letter.is_none() {
             self.make_available(hold.slot);
         } else {
             self.end_delivery(self.now, hold.slot);

@@ -134,8 +134,11 @@ impl QueueModel {
             let due = self.deadlines.first().copied().filter(|(until, ..)| *until <= now);
             let Some((until, position, queue)) = due else { break };
             let holder = self.message_mut(queue, position).holder;
+            let would_drop = self.queues[queue].settings.retention.dead_letter.is_none();
             match holder {
-                Holder::Receiver { token, .. } if self.leaps.has_ended_lease(until) => {
+                Holder::Receiver { token, .. }
+                    if would_drop && self.leaps.has_ended_lease(until) =>
+                {
                     self.message_mut(queue, position).lapsed = Some(token);
                     self.set_holder(queue, position, Holder::Nobody);
                     self.queues[queue].returned += 1;
