@@ -331,11 +331,12 @@ mod tests {
             let mut bytes = BytesMut::new();
             write_client_frame(&mut bytes, &ClientFrame::Ping(1), &[vec![7; tail].into()]);
             let mut reader = FrameReader::new(Pieces { bytes: bytes.freeze(), piece: 10 });
-            let (mut frames, mut parts) = (Vec::new(), 0);
+            let (mut frames, mut whole, mut parts) = (Vec::new(), 0, 0);
             while block_on(reader.next_frames(&mut frames)).unwrap() {
+                whole += frames.drain(..).count();
                 parts += usize::from(reader.is_within_long_frame());
             }
-            assert_eq!((frames.len(), parts), (1, reports));
+            assert_eq!((whole, parts), (1, reports));
         }
     }
 
