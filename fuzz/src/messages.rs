@@ -1,12 +1,12 @@
 //! Feeds arbitrary bytes to every decoder of network or log data.
 //!
 //! Claims: a decoder never panics; an accepted value survives a round trip; the queues answer any command and any
-//! query, and `validate` rejects exactly the commands that `apply` answers as invalid. Below their level, all operations
-//! are undecodable to `apply`, as they are to older builds.
+//! query, and `validate` rejects exactly the commands that `apply` answers as invalid. Below their level, operations and
+//! sends with transient ids are undecodable to `apply`, as they are to older builds.
 
 use arbitrary::{Arbitrary, Unstructured};
 use bytes::{Bytes, BytesMut};
-use engine::agreement::{Agreement, LEVEL_MAX, LEVEL_MIN, LEVEL_OPERATIONS};
+use engine::agreement::{Agreement, LEVEL_CALLS, LEVEL_MAX, LEVEL_MIN, LEVEL_OPERATIONS};
 use engine::block::{Block, BlockBuilder, BlockKind};
 use engine::hlc::Hlc;
 use engine::ids::{ClusterId, GroupId, LogIndex, Term};
@@ -24,6 +24,8 @@ use engine::wire::{self, Frame, TailCheck, take_frame, write_frame};
 const GROUP: GroupId = GroupId(0);
 /// The first byte of every operation on a queue.
 const TAG_OPERATION: u8 = 9;
+/// The first byte of a send whose ids nobody can repeat.
+const TAG_TRANSIENT: u8 = 10;
 
 #[derive(Arbitrary, Debug)]
 enum Case {
@@ -199,7 +201,11 @@ fn queue_commands(commands: &[Vec<u8>], level: u16) {
         let index = LogIndex(ordinal as u64 + 1);
         queues.advance(index, log_time);
         let context = CommandContext { term: Term(1), index, log_time, offset: 0 };
-        let is_too_early = level < LEVEL_OPERATIONS && command.first() == Some(&TAG_OPERATION);
+        let is_too_early = match command.first() {
+            Some(&TAG_OPERATION) => level < LEVEL_OPERATIONS,
+            Some(&TAG_TRANSIENT) => level < LEVEL_CALLS,
+            _ => false,
+        };
         let too_early = is_too_early.then_some(Reply::Invalid(Invalid::Undecodable));
         let refused = too_early.or(queues.validate(command).err());
         let before = queues.digest();
