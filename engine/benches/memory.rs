@@ -107,6 +107,10 @@ fn measure_queues(count: usize) {
     let before = allocated();
     let [created, deleted] = [Action::Create(Box::default()), Action::Delete].map(|action| {
         (0..count).for_each(|at| load.perform(&format!("queue-{at}"), action.clone()));
+        // A node does this in its next turns.
+        while !load.feeder.machine.is_tidy() {
+            load.feeder.machine.tidy();
+        }
         allocated().saturating_sub(before)
     });
     println!("{count} queues: {} bytes each; {deleted} bytes in all once deleted", created / count);
