@@ -21,7 +21,6 @@ use engine::ids::{LogIndex, NodeId, Term};
 use engine::queue::Queues;
 use engine::replica::{Event, Replica};
 use engine::state_machine::StateMachine;
-use engine::time::Micros;
 use std::sync::Arc;
 
 impl World<'_, QueueTest> {
@@ -174,13 +173,13 @@ impl World<'_, QueueTest> {
 
     /// A leader whose disk is stalled must consider itself unfit, so that it transfers leadership.
     fn check_fitness(&mut self, node: u64) -> Checked {
-        let patience = Micros::from_millis(2 * self.scenario.engine.election_timeout_ms);
         let (now_us, machine) = (self.now_us, &self.nodes[slot(node)]);
+        let Some(raft) = machine.replica.as_ref().map(Replica::raft) else { return Ok(()) };
+        // The timeout in force, which follows the round trip.
+        let patience = raft.election_timeout() + raft.election_timeout();
         let waits = machine.drive.durable.waits(machine.clock.now(now_us).monotonic);
-        let takes_itself_for_fit =
-            machine.replica.as_ref().is_some_and(|replica| replica.raft().is_fit());
         // A damaged disk also writes repaired records, which a leader does not wait for.
-        if waits < patience || !takes_itself_for_fit || machine.drive.is_struck {
+        if waits < patience || !raft.is_fit() || machine.drive.is_struck {
             return Ok(());
         }
         let explanation = format!(
