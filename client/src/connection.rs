@@ -5,7 +5,7 @@
 //! ends the connection. Next: `peers` for who dials again and when.
 
 use crate::pass::Pass;
-use crate::tls::{Watched, Wire};
+use crate::tls::{UNVERIFIED_STEP_BYTES, Watched, Wire};
 use bytes::{Buf, Bytes, BytesMut};
 use engine::ids::ClusterId;
 use engine::limits::bounds::network as bounds;
@@ -216,7 +216,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         self.round_trip
     }
 
-    /// Whether any byte has come since the last call.
+    /// Whether the node has given a sign of life since the last call.
     pub(crate) fn take_heard(&mut self) -> bool {
         std::mem::take(&mut self.has_heard)
     }
@@ -243,15 +243,18 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 frames.push(frame);
             }
             self.make_room();
+            let before = self.inbound.len();
             let read = pin!(self.stream.read_buf(&mut self.inbound)).poll(cx);
-            self.has_heard |= read.is_ready();
+            self.has_heard |= is_sign_of_life(before, &self.inbound);
             match read {
                 Poll::Pending => return Ok(()),
                 Poll::Ready(Ok(0)) => return Err("closed by the node".to_owned()),
                 Poll::Ready(Ok(count)) => {
                     self.read_bytes = (2 * count).clamp(self.read_bytes, READ_BYTES_MAX)
                 }
-                Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::Interrupted => {}
+                Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::Interrupted => {
+                    self.has_heard = true;
+                }
                 Poll::Ready(Err(error)) => return Err(format!("cannot read: {error}")),
             }
         }
@@ -304,10 +307,30 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     }
 }
 
+/// Whether a read that has grown `inbound` from `before` bytes shows that the node lives.
+fn is_sign_of_life(before: usize, inbound: &[u8]) -> bool {
+    let has_stepped = inbound.len() / UNVERIFIED_STEP_BYTES > before / UNVERIFIED_STEP_BYTES;
+    has_stepped || inbound.len() > before && wire::has_head(inbound)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use std::task::Waker;
+
+    #[test]
+    fn frames_that_vanish_behind_a_damaged_length_are_no_sign_of_life() {
+        let end = |stream| Connection::new(stream, BytesMut::new(), Duration::ZERO);
+        let (near, far) = tokio::io::duplex(1_000);
+        let (mut near, mut far, mut frames) = (end(near), end(far), Vec::new());
+        let cx = &mut Context::from_waker(Waker::noop());
+        for number in 0..5 {
+            far.write(&ClientFrame::Ping(number), &[]);
+            far.outbound[2] ^= u8::from(number == 1);
+            assert_eq!((far.poll_write(cx), near.poll_frames(cx, &mut frames)), (Ok(()), Ok(())));
+            assert_eq!(near.take_heard(), number == 0);
+        }
+    }
 
     #[test]
     fn short_answers_share_one_small_buffer() {

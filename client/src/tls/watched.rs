@@ -7,15 +7,16 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::io::{AsyncBufRead, AsyncRead, AsyncWrite, ReadBuf};
 
-/// A record is long from this size on. A short one that happens to be split is no sign of a long message.
-const LONG_RECORD_BYTES: usize = 512;
+/// Bytes whose length no checksum has confirmed count as a sign of life only in steps of this size. Under a damaged
+/// length, the heartbeats and pongs that follow pass for parts of a long message, but they come too slowly.
+pub(crate) const UNVERIFIED_STEP_BYTES: usize = 512;
 
 /// A connection whose read ends with [`ErrorKind::Interrupted`] if a part of a long record has come, and no plaintext
 /// yet. The caller just reads again.
 #[derive(Debug)]
 pub struct Watched {
     wire: Wire,
-    /// What TLS has taken since it last yielded plaintext.
+    /// What TLS has taken since it last yielded plaintext or reported a part.
     hidden_bytes: usize,
 }
 
@@ -40,7 +41,8 @@ impl AsyncRead for Watched {
         }
         let read = Pin::new(&mut self.wire).poll_read(cx, into);
         self.hidden_bytes = if read.is_ready() { 0 } else { self.hidden_bytes + arrived };
-        if arrived > 0 && self.hidden_bytes >= LONG_RECORD_BYTES {
+        if self.hidden_bytes >= UNVERIFIED_STEP_BYTES {
+            self.hidden_bytes = 0;
             return Poll::Ready(Err(ErrorKind::Interrupted.into()));
         }
         read

@@ -108,6 +108,13 @@ pub fn take_frame(buffer: &mut BytesMut) -> Result<Option<Frame>, WireError> {
     if head > limits::FRAME_HEAD_BYTES_MAX || head + tail > limits::FRAME_BYTES_MAX {
         return Err(WireError::TooLong { head, tail });
     }
+    let Some(head_bytes) = buffer.get(FRAME_HEADER_BYTES..FRAME_HEADER_BYTES + head) else {
+        return Ok(None);
+    };
+    // Before the tail is awaited: under a damaged length, all later frames would pass for its parts.
+    if head_found != head_checksum(head_len, tail_len, head_bytes) {
+        return Err(WireError::Checksum);
+    }
     if buffer.len() < FRAME_HEADER_BYTES + head + tail {
         return Ok(None);
     }
@@ -115,17 +122,23 @@ pub fn take_frame(buffer: &mut BytesMut) -> Result<Option<Frame>, WireError> {
     frame.advance(FRAME_HEADER_BYTES);
     let head = frame.split_to(head);
     let tail = frame;
-    let tail_fits = tail_found == 0 || tail_found == xxh3_64(&tail).max(1);
-    if head_found != head_checksum(head_len, tail_len, &head) || !tail_fits {
+    if tail_found != 0 && tail_found != xxh3_64(&tail).max(1) {
         return Err(WireError::Checksum);
     }
     Ok(Some(Frame { head, tail }))
 }
 
-/// Whether `buffer` begins with an incomplete frame that has a tail. Only such frames can be long.
+/// Whether `buffer` begins with a frame whose head has arrived, so that [`take_frame`] can verify its lengths.
+#[must_use]
+pub fn has_head(buffer: &[u8]) -> bool {
+    let head_len = buffer.first_chunk().map(|bytes| u32::from_le_bytes(*bytes) as usize);
+    head_len.is_some_and(|head_len| buffer.len() >= FRAME_HEADER_BYTES.saturating_add(head_len))
+}
+
+/// Whether `buffer` begins with a frame of which only a part of the tail is missing.
 #[must_use]
 pub fn is_tail_pending(buffer: &[u8]) -> bool {
-    buffer.get(4..8).is_some_and(|tail_len| tail_len != [0; 4]) && missing_bytes(buffer) > 0
+    has_head(buffer) && missing_bytes(buffer) > 0
 }
 
 /// A lower bound on the bytes that the frame at the front of `buffer` still needs. A reader reserves this much before

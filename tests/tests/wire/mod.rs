@@ -231,6 +231,16 @@ fn the_checks_of_a_frame_cover_its_lengths() {
 }
 
 #[test]
+fn a_damaged_length_never_passes_for_a_tail_that_is_on_its_way() {
+    for bit in 0..64 {
+        let mut out = BytesMut::new();
+        write_client_frame(&mut out, &ClientFrame::Ping(1), &[Bytes::from_static(b"tail")]);
+        out[bit / 8] ^= 1 << (bit % 8);
+        assert!(take_frame(&mut out).is_err() || !wire::is_tail_pending(&out), "bit {bit}");
+    }
+}
+
+#[test]
 fn a_frame_longer_than_the_limit_is_refused_by_its_header_alone() {
     let mut header = BytesMut::from(&[0xff; FRAME_HEADER_BYTES][..]);
     assert!(matches!(take_frame(&mut header), Err(wire::WireError::TooLong { .. })));
