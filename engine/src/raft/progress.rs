@@ -10,6 +10,9 @@ use crate::time::Micros;
 use alloc::collections::VecDeque;
 use bincode::{Decode, Encode};
 
+/// Rejections never narrow a follower's congestion window below this many appends.
+const CONGESTION_WINDOW_FLOOR: usize = 2;
+
 /// A leader's status report on one follower.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 pub struct FollowerStatus {
@@ -57,6 +60,9 @@ pub(super) struct Progress {
     /// The next entry to send (Figure 2: nextIndex).
     pub(super) next_index: LogIndex,
     pub(super) flow: Flow,
+    /// How many appends may be unanswered. A rejection halves it and each acknowledged append adds one, as in TCP:
+    /// on a transport that reorders, each rejection would otherwise send a whole window, and so cause many more.
+    congestion_window: usize,
     /// When it last answered anything in this term.
     pub(super) responded_at: Micros,
     /// Whether it has answered at all in this term.
@@ -108,11 +114,14 @@ pub(super) struct Window {
 }
 
 impl Window {
-    fn release(&mut self, match_index: LogIndex) {
+    /// Returns the number of appends released.
+    fn release(&mut self, match_index: LogIndex) -> usize {
+        let before = self.sent.len();
         while self.sent.front().is_some_and(|(last_index, _)| *last_index <= match_index) {
             let (_, bytes) = self.sent.pop_front().expect("checked by the loop");
             self.bytes -= bytes;
         }
+        before - self.sent.len()
     }
 }
 
@@ -124,6 +133,7 @@ impl Progress {
             match_index,
             next_index,
             flow: Flow::Probe,
+            congestion_window: usize::MAX,
             responded_at: now,
             has_responded: false,
             confirmed_round: 0,
@@ -167,7 +177,8 @@ impl Progress {
         match &self.flow {
             Flow::Probe | Flow::Snapshot(_) => false,
             Flow::Replicate(window) => {
-                !bounds::INFLIGHT_ENTRIES_MAX.note_if(self.room_entries(limits) == 0)
+                window.sent.len() < self.congestion_window
+                    && !bounds::INFLIGHT_ENTRIES_MAX.note_if(self.room_entries(limits) == 0)
                     && !bounds::INFLIGHT_BYTES_MAX
                         .note_if(window.bytes >= limits.inflight_bytes_max)
             }
@@ -209,7 +220,8 @@ impl Progress {
                 self.flow = Flow::Replicate(Window::default());
             }
             Flow::Replicate(window) => {
-                window.release(self.match_index);
+                let released = window.release(self.match_index);
+                self.congestion_window = self.congestion_window.saturating_add(released);
                 self.next_index = self.next_index.max(self.match_index.next());
             }
             // The follower has installed the snapshot, or never needed it.
@@ -248,6 +260,11 @@ impl Progress {
         };
         if is_stale || previous_index <= self.match_index {
             return false;
+        }
+        if let Flow::Replicate(window) = &self.flow
+            && window.sent.len() / 2 >= CONGESTION_WINDOW_FLOOR
+        {
+            self.congestion_window = window.sent.len() / 2;
         }
         self.flow = Flow::Probe;
         self.next_index =

@@ -30,6 +30,24 @@ fn a_match_starts_the_flow_of_entries_and_a_refusal_stops_it() {
     assert_eq!(append_of(&answer[0].1), Some((position(1, 1), 0, vec![])), "it asks at once");
 }
 
+/// On a transport that reorders, whole windows that are sent again would cause ever more rejections.
+#[test]
+fn a_rejection_halves_the_appends_under_way_and_acknowledgements_add_to_them() {
+    let mut solo = SingleRaft::leader(narrow_settings(1_000_000), 3);
+    solo.hear(2, matched(1, 1));
+    solo.propose_many(8);
+    solo.hear(2, rejected(1, 2, position(1, 1)));
+    solo.hear(2, matched(1, 9));
+    solo.sent.clear();
+    solo.propose_many(20);
+    assert_eq!(solo.entries_sent_to(2), [[10], [11], [12], [13]]);
+    solo.hear(2, matched(1, 13));
+    solo.hear(2, matched(1, 29));
+    solo.sent.clear();
+    solo.propose_many(20);
+    assert_eq!(solo.entries_sent_to(2).len(), 9);
+}
+
 /// Case: progress probe. While nothing is known of a follower's log, it gets one empty append for each
 /// heartbeat, however much there is to send.
 #[test]
