@@ -29,11 +29,13 @@ const TICKS_PER_LEAP: u64 = 3;
 pub(super) struct Leaps {
     pub(super) timeline: Timeline,
     /// Whether this process has set its log time.
-    pub(super) is_settled: bool,
+    is_settled: bool,
+    /// Whether it did so below the level of timekeeping, and has stamped no commands since.
+    is_provisional: bool,
     /// Whether it has seen a stamp of another member.
     pub(super) has_observed: bool,
     /// Whether it has stamped commands.
-    pub(super) has_served: bool,
+    has_served: bool,
     /// Whether the log was restored or rescued, and has had neither a step nor commands since.
     is_restored: bool,
     /// Until when commands wait for the time.
@@ -73,9 +75,21 @@ impl<S: StateMachine> Engine<S> {
         self.agreement().level >= LEVEL_TIMELINE
     }
 
+    /// Whether this process has set its log time. A provisional one is set again once the members keep time together.
+    #[inline]
+    pub(super) fn is_settled(&self) -> bool {
+        self.leaps.is_settled && !(self.leaps.is_provisional && self.speaks_of_time())
+    }
+
+    /// Commands are about to be stamped.
+    pub(super) fn note_serving(&mut self) {
+        self.leaps.has_served = true;
+        self.leaps.is_provisional &= self.speaks_of_time();
+    }
+
     /// Whether log time is still a guess, which no leader should stamp commands with.
     fn is_unsettled(&self) -> bool {
-        !self.leaps.is_settled && self.time.is_kept() && self.clock.last() != Hlc::ZERO
+        !self.is_settled() && self.time.is_kept() && self.clock.last() != Hlc::ZERO
     }
 
     /// Whether a leader refuses commands, because its log time is about to be set.
@@ -99,6 +113,8 @@ impl<S: StateMachine> Engine<S> {
     fn set_log_time(&mut self, now: Now, log: Micros) {
         self.clock.set(self.time.steady(now), log);
         self.leaps.is_settled = true;
+        self.leaps.is_provisional = !self.speaks_of_time() && !self.leaps.has_served;
+        self.leaps.waits_until = None;
     }
 
     /// Sets log time ahead of leading, if that is a small step. A fail-over then waits for nothing.

@@ -106,7 +106,7 @@ impl<S: StateMachine> Engine<S> {
     /// See [`Replica::is_log_time_settled`](crate::replica::Replica::is_log_time_settled).
     #[must_use]
     pub fn is_log_time_settled(&self) -> bool {
-        if self.time.is_kept() { self.leaps.is_settled } else { self.clock.is_settled() }
+        if self.time.is_kept() { self.is_settled() } else { self.clock.is_settled() }
     }
 }
 
@@ -123,7 +123,7 @@ impl<S: StateMachine> Engine<S> {
 
     /// The reference that log time follows. Without timekeeping it is the leader's wall clock.
     fn guide(&self, now: Now) -> Guide {
-        match (self.time.is_kept(), self.leaps.is_settled) {
+        match (self.time.is_kept(), self.is_settled()) {
             (true, false) => Guide::Pace(now.wall),
             (true, true) if self.speaks_of_time() => {
                 self.trusted_time(now).map_or(Guide::Pace(now.wall), Guide::Time)
@@ -167,7 +167,7 @@ impl<S: StateMachine> Engine<S> {
 
     /// Before an entry with messages: logs a new stamp bound if the last one no longer fits.
     pub(super) fn append_stamp_bound(&mut self, now: Now) {
-        self.leaps.has_served = true;
+        self.note_serving();
         if !self.speaks_of_time() {
             return;
         }
