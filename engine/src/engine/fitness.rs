@@ -1,8 +1,8 @@
 //! Checks outside Raft of whether this member is fit to lead: its clocks, and its progress in applying entries.
 //!
 //! A frozen or racing monotonic clock breaks leases and timeouts, and is detected against cluster time. Without cluster
-//! time the only reference is the wall clock, whose faults are harmless, and either clock may be the wrong one. A
-//! single jump, as when a clock is set, is then ignored: it takes two bad windows in a row.
+//! time the only reference is the wall clock, whose faults are harmless. Either clock may be the wrong one, so a single
+//! jump, as when a wall clock or a time server is set, is ignored: it takes two bad windows in a row.
 //! Next: `raft::transfer` for the consequences.
 
 use crate::ids::LogIndex;
@@ -27,6 +27,8 @@ pub(super) struct Fitness {
     compared: Option<(Micros, Claim)>,
     /// Consecutive windows in which the clocks diverged.
     bad_windows: u32,
+    /// Whether the monotonic clock was behind cluster time in the last such window.
+    was_slow: bool,
     /// The applied index, and when it last advanced or had nothing to wait for.
     applied: (LogIndex, Micros),
     look_at: Micros,
@@ -76,11 +78,17 @@ impl Fitness {
         if went.max(least) < WINDOW {
             return;
         }
-        let is_apart = went.0 + went.0 / 100 < least.0 || went.0 > most.0 + most.0 / 100;
-        if is_apart || went >= SOUND_WINDOW {
-            self.bad_windows = if is_apart { 2 } else { 0 };
-            self.compared = Some((now, claim));
+        let is_slow = went.0 + went.0 / 100 < least.0;
+        if is_slow || went.0 > most.0 + most.0 / 100 {
+            // A reference that jumps back undoes its first jump.
+            let is_certain = self.bad_windows > u32::from(self.was_slow != is_slow);
+            (self.bad_windows, self.was_slow) = (if is_certain { 2 } else { 1 }, is_slow);
+        } else if went >= SOUND_WINDOW {
+            self.bad_windows = 0;
+        } else {
+            return;
         }
+        self.compared = Some((now, claim));
     }
 
     fn watch_clocks(&mut self, now: Now) {
@@ -155,6 +163,22 @@ mod tests {
         assert!(watch(1_400, 5, 9));
         assert!(!watch(1_500, 6, 9), "it moves");
     }
+
+    #[test]
+    fn the_clusters_time_may_jump_to_and_fro_but_not_run_away() {
+        let ever_bad = |ahead_millis: fn(u64) -> u64| {
+            let mut fitness = Fitness::default();
+            (0..30).any(|second| {
+                let middle = Micros::from_millis(1_000 * second + 100 + ahead_millis(second));
+                let claim = Claim::around(middle, Micros::from_millis(5));
+                let now = at(1_000 * second, 7);
+                fitness.watch(now, LogIndex(1), LogIndex(1), STALL, false, Some(claim)).is_clock_bad
+            })
+        };
+        assert!(!ever_bad(|second| second / 3 % 2 * 80));
+        assert!(ever_bad(|second| second * 80));
+    }
+
     #[test]
     fn a_clock_that_does_not_go_as_the_clusters_time_is_bad_until_it_has_for_ten_seconds() {
         let mut fitness = Fitness::default();
@@ -175,6 +199,6 @@ mod tests {
         }
         let first = is_bad.iter().position(|is_bad| *is_bad);
         let last = is_bad.iter().rposition(|is_bad| *is_bad);
-        assert!(first == Some(5) && (16..20).contains(&last.unwrap_or(0)), "{is_bad:?}");
+        assert!(first == Some(6) && (16..20).contains(&last.unwrap_or(0)), "{is_bad:?}");
     }
 }

@@ -386,7 +386,9 @@ impl<S: StateMachine> Engine<S> {
         if !self.fitness.is_due(now, is_incomplete) {
             return;
         }
-        let (applied, commit) = (self.applied_index, self.raft.commit_index());
+        let applied = self.applied_index;
+        // An entry that takes many turns is no stall, and would take a successor as many.
+        let commit = if self.is_within_entry() { applied } else { self.raft.commit_index() };
         let cluster = self.time.cluster_time(now).map(|time| time.claim);
         let handicap =
             self.fitness.watch(now, applied, commit, self.patience(), is_incomplete, cluster);
