@@ -4,6 +4,7 @@
 
 use super::{Fault, Scenario, ScenarioError, TimedFault, within};
 use crate::bounds;
+use crate::damage::Decay;
 use crate::streams::Stream;
 use engine::bound::Declared;
 use engine::bound::lowered::Lowered;
@@ -26,6 +27,11 @@ impl Scenario {
                 let value = if stream.one_in(2) { lowest } else { stream.skewed(lowest, highest) };
                 self.lower(bound.name, value);
             }
+        }
+        // Only a lost segment reaches this one, which is too rare to wait for chance.
+        if self.faults.iter().any(|it| matches!(it.fault, Fault::DiskRot { how: Decay::File, .. }))
+        {
+            self.lower("SEGMENT_GAP_MAX", 1);
         }
     }
 
