@@ -25,7 +25,7 @@ crate::bounds! {
     /// Ended keys, calls or receives that one entry forgets, beside one for each that it adds.
     FORGOTTEN_PER_ENTRY_MAX: usize = 1_024, lowest 1;
     /// Purged messages that a turn frees, and that the purge itself frees.
-    FREED_PER_STEP_MAX: usize = 4_096, lowest 1;
+    FREED_PER_STEP_MAX: usize = 1_024, lowest 1;
     /// Later messages that a purge up to an entry links anew. With more, it removes the earlier ones one by one.
     KEPT_PER_PURGE_MAX: usize = 16_384, lowest 1;
     /// Entries that one turn takes out of the log, archived entries that it releases, and sessions and remembered
@@ -34,7 +34,7 @@ crate::bounds! {
     /// Queues whose outdated time of the next drop one step corrects.
     CORRECTED_PER_STEP_MAX: usize = 4_096, lowest 1;
     /// The average number of values in a shard of a hash table, beyond which a shard is split. One is rehashed at once.
-    VALUES_PER_SHARD_MAX: usize = 16_384, lowest 1;
+    VALUES_PER_SHARD_MAX: usize = 4_096, lowest 1;
     /// Dead entries whose sizes one turn adds up.
     WEIGHED_AT_ONCE_MAX: usize = 32_768, lowest 1;
 

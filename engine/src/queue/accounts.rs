@@ -130,7 +130,7 @@ impl Queues {
 
     /// A queue's share, if it has one, and its keys.
     pub(super) fn pools_of(&self, line: u32) -> [Option<PoolUse>; 2] {
-        let Line { history, life, .. } = &self.lines[line as usize];
+        let Line { history, life, .. } = &*self.lines[line as usize];
         let share = |max| PoolUse::new(Pool::Share, self.queue_bytes(line), max);
         let keys = || {
             let used = self.key_owners.count(life.key_scope);

@@ -150,8 +150,8 @@ impl Queues {
         self.catalog.by_key.insert(line.key, number, |line| lines[*line as usize].key);
         self.lines_by_name.insert(line.name.clone(), number);
         match self.lines.get_mut(number as usize) {
-            Some(free) => *free = line,
-            None => self.lines.push(line),
+            Some(free) => **free = line,
+            None => self.lines.push(line.into()),
         }
         number
     }
@@ -172,7 +172,7 @@ impl Queues {
     /// Changes a queue's life, and all that is derived from it.
     pub(super) fn change_life(&mut self, number: u32, change: impl FnOnce(&mut Life)) {
         let (Line { name, life, groups, .. }, catalog) =
-            (&mut self.lines[number as usize], &mut self.catalog);
+            (&mut *self.lines[number as usize], &mut self.catalog);
         self.accounts.mark(number);
         let destination = |life: &Life| Some((life.running_redrive()?.to.clone()?, number));
         let (before, was_deleted) = (timers(life, number), life.is_deleted);
@@ -341,7 +341,7 @@ impl Queues {
             self.woken.retain(|woken| *woken != number);
         }
         let (references, purged) = (line.references, line.purged);
-        *line = Line::tombstone(line.name.clone(), line.mask);
+        **line = Line::tombstone(line.name.clone(), line.mask);
         (line.references, line.purged) = (references, purged);
         self.catalog.unreferenced.push(number);
         count
@@ -385,7 +385,7 @@ impl Queues {
                 lines_by_name.remove(&line.name);
                 let found = catalog.by_key.find_entry(line.key, |other| *other == number);
                 found.expect("every line is in the table").remove();
-                *line = Line::tombstone(Arc::default(), keys.mask(""));
+                **line = Line::tombstone(Arc::default(), keys.mask(""));
             }
         }
         // The last queue to go may leave a million free lines before it.

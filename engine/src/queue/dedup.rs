@@ -15,6 +15,7 @@ use crate::agreement::{Agreement, LEVEL_CALLS};
 use crate::hlc::Hlc;
 use crate::limits::PREFETCH_MAX;
 use crate::limits::bounds::FORGET_PER_ADVANCE_MIN;
+use alloc::vec::Vec;
 use core::ops::Range;
 use hashbrown::hash_table::Entry;
 
@@ -22,6 +23,9 @@ use hashbrown::hash_table::Entry;
 #[derive(Debug)]
 pub(super) struct Dedup {
     table: Table<SlotNo>,
+    /// Removed messages that are still in the table, with their hashes. They leave it together, so that the cache misses
+    /// overlap. Their slots are free, and must not be read.
+    leaving: Vec<(u64, SlotNo)>,
     /// The messages whose ids are within the window, in the order of sending.
     pub(super) remembered: IdExpiry,
     window_millis: u64,
@@ -54,6 +58,7 @@ impl Dedup {
     pub(super) fn new(window_millis: u64, gone_max: u64) -> Self {
         Self {
             table: Table::new(),
+            leaving: Vec::new(),
             remembered: IdExpiry::default(),
             window_millis,
             gone_max,
@@ -81,8 +86,12 @@ impl Dedup {
 
     /// The message with this key, in a queue or only remembered.
     pub(super) fn find(&self, messages: &Messages, key: HashedKey) -> Option<SlotNo> {
-        let is_it = |number: &SlotNo| messages.key(*number) == key.key;
+        let is_it = |number: &SlotNo| !self.is_leaving(*number) && messages.key(*number) == key.key;
         self.table.find(key.hash, is_it).copied()
+    }
+
+    fn is_leaving(&self, number: SlotNo) -> bool {
+        self.leaving.iter().any(|(_, leaving)| *leaving == number)
     }
 
     /// Loads what the lookups of up to [`PREFETCH_MAX`] hashes will read into the CPU cache: their buckets, and the keys
@@ -94,7 +103,7 @@ impl Dedup {
             alike[count] = number;
             count += 1;
         }
-        for number in &alike[..count] {
+        for number in alike[..count].iter().filter(|number| !self.is_leaving(***number)) {
             core::hint::black_box(messages.key(**number).low);
         }
     }
@@ -103,6 +112,9 @@ impl Dedup {
     /// [`remove`](Self::remove) it later.
     #[inline]
     pub(super) fn entry(&mut self, messages: &Messages, key: HashedKey) -> Entry<'_, SlotNo> {
+        if !self.leaving.is_empty() {
+            self.remove_leaving(messages);
+        }
         let is_it = |number: &SlotNo| messages.key(*number) == key.key;
         let rehash = |number: &SlotNo| HashedKey::new(messages.key(*number)).hash;
         self.table.entry(key.hash, is_it, rehash)
@@ -131,11 +143,18 @@ impl Dedup {
     }
 
     /// Takes a message that is neither in a queue nor remembered out of the table.
+    #[inline]
     pub(super) fn remove(&mut self, messages: &Messages, number: SlotNo) {
-        let key = HashedKey::new(messages.key(number));
+        self.leaving.push((HashedKey::new(messages.key(number)).hash, number));
+        if self.leaving.len() == PREFETCH_MAX {
+            self.remove_leaving(messages);
+        }
+    }
+
+    fn remove_leaving(&mut self, messages: &Messages) {
         let rehash = |number: &SlotNo| HashedKey::new(messages.key(*number)).hash;
-        let found = self.table.remove(key.hash, |other| *other == number, rehash);
-        found.expect("every number is in the table");
+        self.table.remove_all(&self.leaving, rehash);
+        self.leaving.clear();
     }
 
     /// When an entry is needed to forget ids; never while the next command's entry can forget them all.
@@ -183,6 +202,6 @@ impl Dedup {
 
     /// Ids in the table.
     pub(super) fn len(&self) -> u64 {
-        self.table.len() as u64
+        (self.table.len() - self.leaving.len()) as u64
     }
 }

@@ -138,7 +138,7 @@ impl Queues {
     fn regroup(&mut self, line: u32, number: SlotNo, stays: bool) {
         let member = self.member(number);
         let Self { messages, lines, turn_last, .. } = self;
-        let Line { groups, aging, .. } = &mut lines[line as usize];
+        let Line { groups, aging, .. } = &mut *lines[line as usize];
         let groups = groups.as_mut().expect("the queue is grouped");
         match stays {
             true => groups.members.insert(member, number),

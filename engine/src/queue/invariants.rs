@@ -50,7 +50,7 @@ impl Queues {
 
     /// Checks that each leased or delayed message has a matching hold.
     fn check_holds(&self, line: u32) {
-        let Line { leased, delayed, .. } = &self.lines[line as usize];
+        let Line { leased, delayed, .. } = &*self.lines[line as usize];
         if leased + delayed == 0 {
             return;
         }

@@ -15,7 +15,7 @@
 
 use super::dedup::HashedKey;
 use super::garbage::Garbage;
-use super::line::Line;
+use super::line::Lines;
 use super::machine::Queues;
 use super::messages::{At, Messages, SlotNo, Wait};
 use super::protocol::codec::SentView;
@@ -136,7 +136,7 @@ impl Keys {
 }
 
 /// The key that a dead letter would have if it had been sent to its current queue, `line`.
-fn letter_key(messages: &Messages, lines: &[Line], number: SlotNo, line: u32) -> HashedKey {
+fn letter_key(messages: &Messages, lines: &Lines, number: SlotNo, line: u32) -> HashedKey {
     let sent_to = messages.letter_sent_to(number).expect("plain keys are not indexed");
     let id = lines[sent_to as usize].mask.id(messages.key(number));
     HashedKey::new(lines[line as usize].mask.key(id))

@@ -19,6 +19,7 @@ use crate::ids::Position;
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 use core::ops::Bound;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -102,6 +103,9 @@ pub(super) struct Line {
     pub(super) life: Life,
     pub(super) history: History,
 }
+
+/// All queues by number. They are boxed, so that growing the list does not copy hundreds of megabytes.
+pub(super) type Lines = Vec<Box<Line>>;
 
 /// The key of a queue's watchers.
 pub(super) fn watch_key(name: &str) -> u64 {

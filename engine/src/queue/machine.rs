@@ -17,7 +17,7 @@ use super::expiring::Expiring;
 use super::garbage::Garbage;
 use super::keys::{Keys, PerQueue};
 use super::leases::Leases;
-use super::line::{Line, watch_key};
+use super::line::{Lines, watch_key};
 use super::messages::{Messages, SlotNo, State, Wait};
 use super::protocol::codec::{CommandView, SentView};
 use super::protocol::command::{Command, Query};
@@ -62,7 +62,7 @@ pub struct Queues {
     pub(super) dedup: Dedup,
     pub(super) keys: Keys,
     pub(super) leases: Leases,
-    pub(super) lines: Vec<Line>,
+    pub(super) lines: Lines,
     pub(super) lines_by_name: BTreeMap<Arc<str>, u32>,
     pub(super) catalog: Catalog,
     pub(super) send_keys: Expiring<KeyRecord>,

@@ -60,7 +60,7 @@ impl Queues {
     fn lines_after(&self, after: Option<&str>, with_rooms: bool) -> impl Iterator<Item = &Line> {
         self.catalog.listed_after(after, with_rooms).map(|line| {
             self.messages.work.charge(1);
-            &self.lines[line as usize]
+            &*self.lines[line as usize]
         })
     }
 

@@ -35,7 +35,7 @@ impl Queues {
             life.redrive_at = Some(started);
         });
         if self.has_calls {
-            let Line { life, history, .. } = &mut self.lines[line as usize];
+            let Line { life, history, .. } = &mut *self.lines[line as usize];
             (history.redriven, history.skipped_last) = (self.index, None);
             history.skipped.retain(|it| life.redrives.iter().any(|kept| kept.id == it.redrive));
         }

@@ -3,7 +3,7 @@
 //! Owns the order of the stages. No step takes time in proportion to the state. Next: `restore` for what a step reads.
 
 use super::garbage::Garbage;
-use super::line::Line;
+use super::line::Lines;
 use super::machine::Queues;
 use super::messages::{NO_SLOT, SlotNo, State};
 use super::protocol::command::Retention;
@@ -25,7 +25,7 @@ const STEPS_PER_QUEUE: usize = 4;
 pub(super) struct Restoring {
     /// What is left of the old state.
     garbage: Garbage,
-    old_lines: Vec<Vec<Line>>,
+    old_lines: Vec<Lines>,
     new: Queues,
     stage: Stage,
     /// Bytes that have been read.
@@ -135,7 +135,7 @@ impl Queues {
     }
 
     /// Hands all that is large over to `garbage`, except the lines, which it returns.
-    fn discard(self, garbage: &mut Garbage) -> Vec<Line> {
+    fn discard(self, garbage: &mut Garbage) -> Lines {
         self.messages.discard(garbage);
         self.dedup.discard(garbage);
         self.keys.discard(garbage);

@@ -7,6 +7,7 @@
 //! every node. Next: `dedup`, `keys` and `leases`, which use it.
 
 use super::garbage::{Garbage, Inert};
+use crate::limits::PREFETCH_MAX;
 use crate::limits::bounds::VALUES_PER_SHARD_MAX;
 use alloc::vec::Vec;
 use hashbrown::HashTable;
@@ -78,7 +79,12 @@ impl<T> Table<T> {
         self.inserts += 1;
         if self.inserts > VALUES_PER_SHARD_MAX.get() / 2 {
             self.inserts = 0;
-            if VALUES_PER_SHARD_MAX.is_exceeded_by(self.len() / self.shards.len()) {
+            // An odd stride samples shards of all sizes.
+            let sample = self.shards.iter().step_by((self.shards.len() / SHARDS) | 1);
+            let count = sample.len();
+            if VALUES_PER_SHARD_MAX
+                .is_exceeded_by(sample.map(HashTable::len).sum::<usize>() / count)
+            {
                 self.split(rehash);
             }
         }
@@ -132,11 +138,7 @@ impl<T> Table<T> {
     #[inline]
     pub(super) fn trim(&mut self, hash: u64, rehash: impl Fn(&T) -> u64) {
         let at = self.shard(hash);
-        let shard = &mut self.shards[at];
-        let buckets = shard.num_buckets();
-        if shard.len() < buckets / 16 && buckets * size_of::<T>() > SHARD_BYTES_KEPT {
-            grow(shard, rehash);
-        }
+        trim(&mut self.shards[at], rehash);
     }
 
     /// The occupied or vacant entry for a value; `rehash` computes the hash of any value.
@@ -184,6 +186,14 @@ fn hashed<T>(shard: HashTable<T>, hash_of: impl Fn(&T) -> u64) -> impl Iterator<
     hashes.into_iter().zip(values)
 }
 
+#[inline]
+fn trim<T>(shard: &mut HashTable<T>, rehash: impl Fn(&T) -> u64) {
+    let buckets = shard.num_buckets();
+    if shard.len() < buckets / 16 && buckets * size_of::<T>() > SHARD_BYTES_KEPT {
+        grow(shard, rehash);
+    }
+}
+
 /// Makes room for as many values again.
 #[cold]
 fn grow<T>(shard: &mut HashTable<T>, hash_of: impl Fn(&T) -> u64) {
@@ -200,6 +210,28 @@ impl Table<u32> {
         let shard = &self.shards[self.shard(hash)];
         let value = shard.get_bucket(hash as usize & (shard.num_buckets() - 1));
         core::hint::black_box(*value.unwrap_or(&0));
+    }
+
+    /// Removes up to [`PREFETCH_MAX`] values, each given with its hash. `rehash` is never called for one of them.
+    pub(super) fn remove_all(&mut self, values: &[(u64, u32)], rehash: impl Fn(&u32) -> u64) {
+        let mut places = [0; PREFETCH_MAX];
+        let places = &mut places[..values.len()];
+        places.iter_mut().zip(values).for_each(|(at, (hash, _))| *at = self.shard(*hash));
+        // Tags first, then values: in short loops whose loads do not depend on each other, the cache misses overlap.
+        let all = || places.iter().zip(values).map(|(at, (hash, _))| (&self.shards[*at], *hash));
+        let tags =
+            all().filter_map(|(it, hash)| it.get_bucket(hash as usize & (it.num_buckets() - 1)));
+        core::hint::black_box(tags.count());
+        let mut alike = [&0; PREFETCH_MAX];
+        for (value, (shard, hash)) in alike.iter_mut().zip(all()) {
+            *value = shard.iter_hash(hash).next().unwrap_or(&0);
+        }
+        core::hint::black_box(alike.into_iter().fold(0, |all, value| all ^ value));
+        for (at, (hash, value)) in places.iter().zip(values) {
+            let found = self.shards[*at].find_entry(*hash, |other| other == value);
+            found.expect("the value is in the table").remove();
+        }
+        places.iter().for_each(|at| trim(&mut self.shards[*at], &rehash));
     }
 }
 
