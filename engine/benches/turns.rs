@@ -17,6 +17,10 @@ const GOAL: Duration = Duration::from_micros(ELECTION_TIMEOUT_DEFAULT.0 / 6);
 /// Below this a ratio says more about caches and page faults than about the code.
 const SHORT: Duration = Duration::from_millis(3);
 
+/// As in the server.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).filter(|it| it != "--bench").collect();
     let size = arguments.first().and_then(|size| size.parse().ok());

@@ -2,6 +2,9 @@
 //!
 //! Next: [`node::cli`], which implements it.
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn main() -> std::process::ExitCode {
     node::cli::main()
 }

@@ -3,6 +3,9 @@
 #[cfg(not(feature = "sim"))]
 mod cli;
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 #[cfg(not(feature = "sim"))]
 fn main() -> std::process::ExitCode {
     cli::main()

@@ -6,6 +6,7 @@
 mod print;
 
 mod addresses;
+mod allocator;
 mod bench;
 mod children;
 mod cluster;

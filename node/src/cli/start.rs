@@ -19,6 +19,7 @@ use engine::storage::Identity;
 use gateway::Lifecycle;
 use server::program::program;
 use server::shell::variable;
+use server::task::AbortOnDrop;
 use std::env;
 use std::ffi::OsString;
 use std::net::ToSocketAddrs;
@@ -322,6 +323,7 @@ impl Setup {
         let input = self.stop_with_parent.then(end_of_input);
         let parent_is_gone = async { Some(input?.await) };
         // A task of its own, so that the loop does not poll four sources in every turn.
+        let _collecting = AbortOnDrop(tokio::spawn(super::allocator::keep_collecting()));
         let watching = tokio::spawn(async move {
             let reason = tokio::select! {
                 biased;

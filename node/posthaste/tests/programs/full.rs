@@ -170,6 +170,17 @@ async fn sends_to_ever_new_queues_are_refused_until_they_are_deleted() {
 }
 
 #[tokio::test]
+async fn what_a_purge_frees_goes_back_to_the_system() {
+    let metrics = free_addresses(1).remove(0);
+    let (_cluster, client) =
+        Cluster::with_client(1, &["--metrics", &metrics, "--memory-bytes", "256MiB"]).await;
+    let resident = || metric(&metrics, "posthaste_resident_bytes");
+    flood(&client, Load::Delayed, &Arc::default(), Duration::ZERO).await;
+    let (full, messages) = (resident(), client.purge("big").await.unwrap());
+    until("100 bytes a message are returned", async || resident() + 100 * messages < full).await;
+}
+
+#[tokio::test]
 async fn ids_that_the_client_minted_are_not_kept_and_chosen_ones_are() {
     let (_cluster, client) = Cluster::with_client(1, &[]).await;
     let ids = async || client.usage().await.unwrap().pool(Pool::Ids).unwrap().used;

@@ -80,7 +80,7 @@ impl Backlog {
             .into());
         }
         let process = only(&mut nodes).process_id().ok_or("the node has ended")?;
-        let restarted_resident_bytes = memory_bytes(process, "VmRSS:")?;
+        let restarted_resident_bytes = at_rest(process).await?;
         let of_each = |bytes: u64, count: u64| (bytes as f64 / count as f64 * 10.0).round() / 10.0;
         let report = Report {
             messages: self.messages,
@@ -203,7 +203,7 @@ impl Backlog {
     }
 }
 
-/// Resident memory once it stops falling: a snapshot that is still being written stays in memory until it is done.
+/// Resident memory once it stops falling: snapshots and the allocator take a while to let go of it.
 async fn at_rest(process: u32) -> Result<u64, Failure> {
     let mut least = memory_bytes(process, "VmRSS:")?;
     let mut looks_left = LOOKS_AT_REST;
