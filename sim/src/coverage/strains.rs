@@ -1,4 +1,4 @@
-//! The situations that physics brings about, without which its rules would hold for no reason.
+//! The situations that physics and late restores bring about, without which their rules would hold for no reason.
 
 use super::Coverage;
 
@@ -10,15 +10,17 @@ pub(crate) enum Strain {
     LongTransfer,
     FailOver,
     LongTurn,
+    LateRestore,
 }
 
 /// In the order of the variants.
-const NAMES: [&str; 5] = [
+const NAMES: [&str; 6] = [
     "a frame between nodes outlasts the election timeout",
     "a frame from or to a client outlasts the election timeout",
     "a snapshot outlasts the election timeout",
     "a leader is replaced over slow links",
     "a turn takes a tenth of the election timeout",
+    "a backup with messages is restored days after it was made",
 ];
 
 impl Coverage {
@@ -26,7 +28,7 @@ impl Coverage {
         self.strains |= 1 << strain as u8;
     }
 
-    /// Each situation that physics can bring about, and whether a run met it.
+    /// Each situation of this kind, and whether a run met it.
     pub fn strains(&self) -> impl Iterator<Item = (&'static str, bool)> {
         NAMES.into_iter().enumerate().map(|(at, name)| (name, self.strains >> at & 1 == 1))
     }

@@ -9,6 +9,7 @@ mod client;
 mod damage;
 mod faults;
 pub(super) mod judge;
+mod late_restore;
 mod peers;
 mod session;
 mod tracing;
@@ -145,7 +146,7 @@ pub(super) fn run(scenario: &Scenario, trace: Trace, recorder: &Recorder) -> Run
         told: Told::default(),
     };
     let mut world = World::new(scenario, own, trace, recorder);
-    let result = world.run().and_then(|()| world.verify_all());
+    let result = world.run().and_then(|()| world.verify_all()).and_then(|()| world.restore_late());
     let QueueTest { history, leaders, coverage, true_time, .. } = &world.own;
     let counts = Counts {
         operations: history.operations.len() as u64,

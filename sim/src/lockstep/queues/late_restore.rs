@@ -1,0 +1,157 @@
+//! The end of some runs: a member's backup is restored long after it was made.
+//!
+//! The backup must hold what the member held, and the time since must not count for any message's age. The run's own
+//! nodes are left as they are. Next: `oracle::true_spans` for leaps within a run.
+
+use super::QueueTest;
+use crate::coverage::Strain;
+use crate::disk::SimDisk;
+use crate::lockstep::node::address;
+use crate::lockstep::world::{Checked, World};
+use crate::oracle::Rule;
+use crate::streams::Stream;
+use bytes::Bytes;
+use engine::agreement::LEVEL_MAX;
+use engine::api::{BackupAnswer, BackupRequest, Request, Response, Token};
+use engine::backup::{Encoder, Header, State};
+use engine::host::{self, Host, Session};
+use engine::ids::{ClusterId, NodeId};
+use engine::limits::Limits;
+use engine::queue::{Command, Query, QueueInfo, Queues, Reply, Retention};
+use engine::raft::SnapshotMeta;
+use engine::replica::Input;
+use engine::state_machine::StateMachine;
+use engine::storage::{Identity, restore, restored_node};
+use engine::time::{Micros, Now};
+use std::convert::Infallible;
+
+const DAY_SECONDS: u64 = 86_400;
+const SECOND: Micros = Micros::from_secs(1);
+
+type QueueHost = Host<Queues, SimDisk>;
+
+impl World<'_, QueueTest> {
+    /// For a quarter of the runs whose disks were sound and whose cluster takes calls from anybody.
+    pub(super) fn restore_late(&mut self) -> Checked {
+        let stream = &mut Stream::new(self.scenario.seed, "late restore");
+        let is_sound = self.own.damaged == 0 && self.nodes.iter().all(|it| !it.is_excused());
+        let leader =
+            self.members().find(|it| it.replica.as_ref().is_some_and(|it| it.raft().is_leader()));
+        let Some(member) = leader.filter(|_| stream.one_in(4) && is_sound) else { return Ok(()) };
+        let config = self.scenario.engine_config(member.id, address, 0);
+        let (cluster, group, limits) = (config.cluster, config.group, config.limits.clone());
+        let now = member.clock.now(self.now_us);
+        let opened = Host::open(config, Queues::new(&limits), now, member.drive.disk.clone());
+        let Ok(mut old) = opened else { return Ok(()) };
+        old.checks_invariants = false;
+        old.run(Input::Turn);
+        let Some((header, file)) =
+            back_up(&mut old, |node, meta| Header { cluster, group, node, meta })
+        else {
+            return Ok(());
+        };
+        let late = Micros::from_secs(stream.between(2, 4_000) * DAY_SECONDS);
+        let now =
+            Now { wall: Micros::from_millis(header.meta.stamp.millis()) + late, ..Now::default() };
+        let mut new = start_restored(&header, &file, &limits, now);
+        let (had, has) = (queues(&old), queues(&new));
+        if had != has && old.replica.applied_index() == header.meta.last.index {
+            return self.fail(Rule::NothingLost, format!("a backup of {had:?} restores {has:?}"));
+        }
+        let Some(session) = open_session(&mut new) else { return Ok(()) };
+        if new.replica.machine().message_count() > 0 {
+            self.own.coverage.add_strain(Strain::LateRestore);
+        }
+        let Some(queue) = dropped_for_age(&mut new, session) else { return Ok(()) };
+        let explanation =
+            format!("{queue:?} drops messages for the time between backup and restore");
+        self.fail(Rule::NothingLost, explanation)
+    }
+}
+
+fn ask(host: &mut QueueHost, request: BackupRequest) -> Option<(BackupAnswer, Vec<Bytes>)> {
+    match host.ask(Token(1), Request::Backup(request))? {
+        Response::Backup { answer, bodies } => Some((answer, bodies)),
+        _ => None,
+    }
+}
+
+/// The header and the file of a backup; `None` if the member refuses.
+fn back_up(
+    host: &mut QueueHost,
+    header: impl FnOnce(NodeId, SnapshotMeta) -> Header,
+) -> Option<(Header, Vec<u8>)> {
+    let (backup, at_least) = (1, host.replica.applied_index());
+    let meta = (0..10).find_map(|_| {
+        host.wait(Micros::from_millis(1));
+        match ask(host, BackupRequest::Begin { backup, at_least })?.0 {
+            BackupAnswer::Ready { meta, .. } => Some(*meta),
+            _ => None,
+        }
+    })?;
+    let header = header(host.replica.raft().node(), meta);
+    let ((mut encoder, mut file), mut state) = (Encoder::new(&header), Vec::new());
+    while (state.len() as u64) < header.meta.bytes {
+        let request = BackupRequest::State { backup, offset: state.len() as u64, len: 64 * 1024 };
+        let piece = ask(host, request)?.1.pop()?;
+        file.extend_from_slice(&encoder.state(&piece));
+        file.extend_from_slice(&piece);
+        state.extend_from_slice(&piece);
+    }
+    let live =
+        State::restore(&header.meta, &state).expect("a backup's state is sound").live_entries();
+    for index in live {
+        let (_, records) = ask(host, BackupRequest::Records { backup, indices: vec![index] })?;
+        file.extend_from_slice(&encoder.records(&records));
+        file.extend_from_slice(records.first()?);
+    }
+    file.extend_from_slice(&encoder.finish());
+    Some((header, file))
+}
+
+fn start_restored(header: &Header, mut file: &[u8], limits: &Limits, now: Now) -> QueueHost {
+    let node = restored_node(header);
+    let members = vec![(node, "restored:1".to_owned())];
+    let cluster = ClusterId::mint([7; 8], header.group, &members);
+    let (identity, mut disk) =
+        (Identity::founder(cluster, header.group, node, members), SimDisk::new());
+    let read = |len: usize| {
+        let bytes = file.split_off(..len.min(file.len())).unwrap_or_default();
+        Ok::<_, Infallible>(Bytes::copy_from_slice(bytes))
+    };
+    restore(&mut disk, &identity, read, |_| ()).expect("a whole backup is restored");
+    let mut host = Host::open(host::config(&identity, limits), Queues::new(limits), now, disk)
+        .expect("a restored directory opens");
+    host.checks_invariants = false;
+    host.replica.note_level(node, LEVEL_MAX);
+    host.replica.note_steady(now, now.monotonic);
+    host
+}
+
+fn queues(host: &QueueHost) -> Vec<QueueInfo> {
+    match host.replica.machine().query(&Query::List { after: None, max: 1_000 }.encode()) {
+        Reply::Queues(queues) => queues,
+        other => unreachable!("a list is answered with {other:?}"),
+    }
+}
+
+/// Lets the node lead; `None` if it then refuses callers without a name.
+fn open_session(host: &mut QueueHost) -> Option<Session> {
+    (0..3).for_each(|_| host.wait(SECOND));
+    let response = host.ask(Token(1), Session::open_request())?;
+    matches!(response, Response::SessionOpened(_)).then(|| Session::from_response(&response))
+}
+
+/// Limits all ages to a day, and returns a queue that then drops a message.
+fn dropped_for_age(host: &mut QueueHost, mut session: Session) -> Option<String> {
+    let before = queues(host);
+    let retention = Retention { max_age_millis: Some(DAY_SECONDS * 1_000), ..Retention::default() };
+    for queue in &before {
+        let limit = Command::Configure { queue: queue.name.clone(), retention: retention.clone() };
+        host.ask(Token(1), session.request(&host::encode(&limit)));
+    }
+    let has_dropped = |now: &QueueInfo| {
+        before.iter().any(|it| it.name == now.name && it.dropped_total < now.dropped_total)
+    };
+    queues(host).into_iter().find(has_dropped).map(|queue| queue.name)
+}
