@@ -304,6 +304,14 @@ impl<S: StateMachine> Replica<S> {
         self.engine.is_within_entry()
     }
 
+    /// Whether the [`machine`](Self::machine) is exactly as of the applied index: neither within an entry, nor being
+    /// replaced by a snapshot.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_between_entries(&self) -> bool {
+        self.engine.is_between_entries()
+    }
+
     /// Records the highest level that a member speaks (see [`agreement`](crate::agreement)). Call it for this member
     /// before its first turn, and for a peer on every reconnection, as it may run another build by then. The level
     /// rises once all members support it. A driver that never calls this stays at level 1.

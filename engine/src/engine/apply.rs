@@ -125,7 +125,7 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Whether the state is that of the applied index.
-    pub(super) fn is_between_entries(&self) -> bool {
+    pub(crate) fn is_between_entries(&self) -> bool {
         !self.is_within_entry() && !self.is_installing() && self.failure.is_none()
     }
 

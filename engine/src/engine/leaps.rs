@@ -30,10 +30,10 @@ pub(super) struct Leaps {
     pub(super) timeline: Timeline,
     /// Whether this process has set its log time.
     is_settled: bool,
-    /// Whether it did so below the level of timekeeping, and has stamped no commands since.
+    /// Whether it did so, or followed stamps, below the level of timekeeping, and has stamped no commands.
     is_provisional: bool,
     /// Whether it has seen a stamp of another member.
-    pub(super) has_observed: bool,
+    has_observed: bool,
     /// Whether it has stamped commands.
     has_served: bool,
     /// Whether the log was restored or rescued, and has had neither a step nor commands since.
@@ -79,6 +79,17 @@ impl<S: StateMachine> Engine<S> {
     #[inline]
     pub(super) fn is_settled(&self) -> bool {
         self.leaps.is_settled && !(self.leaps.is_provisional && self.speaks_of_time())
+    }
+
+    /// Whether log time is set, and will not be set again by itself.
+    pub(super) fn is_settled_for_good(&self) -> bool {
+        self.leaps.is_settled && !self.leaps.is_provisional
+    }
+
+    /// Log time is about to follow a stamp of another member, which may be late.
+    pub(super) fn note_observed(&mut self) {
+        self.leaps.has_observed = true;
+        self.leaps.is_provisional |= !self.speaks_of_time() && !self.leaps.has_served;
     }
 
     /// Commands are about to be stamped.

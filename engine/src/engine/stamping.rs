@@ -106,7 +106,7 @@ impl<S: StateMachine> Engine<S> {
     /// See [`Replica::is_log_time_settled`](crate::replica::Replica::is_log_time_settled).
     #[must_use]
     pub fn is_log_time_settled(&self) -> bool {
-        if self.time.is_kept() { self.is_settled() } else { self.clock.is_settled() }
+        if self.time.is_kept() { self.is_settled_for_good() } else { self.clock.is_settled() }
     }
 }
 
@@ -150,7 +150,7 @@ impl<S: StateMachine> Engine<S> {
     pub(super) fn follow_stamps(&mut self, now: Now) {
         let newest = self.newest_stamp();
         if newest > self.clock.last() {
-            self.leaps.has_observed = true;
+            self.note_observed();
             let guide = self.guide(now);
             self.clock.follow(newest, self.time.steady(now), &guide);
         }

@@ -125,7 +125,7 @@ impl Watcher {
         };
         let turn = Turn { at_us: now_us, node: self.node, replica };
         world.timeliness.turned(&turn, life_of, world.committed.log())?;
-        let is_at_index = has_applied && !replica.is_within_entry();
+        let is_at_index = has_applied && replica.is_between_entries();
         if is_at_index && Digests::is_due(indices.applied, replica.machine().message_count()) {
             replica.machine().check_invariants();
             let digest = replica.machine().digest();

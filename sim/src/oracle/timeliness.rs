@@ -96,6 +96,9 @@ impl Timeliness {
         while let Some(entry) = log.entry(LogIndex(self.catch_up.last_index().0 + 1)) {
             self.catch_up.committed(at_us, entry.payload.len() as u64);
         }
+        if self.lives[slot(node)].is_none() && replica.raft().is_leader() {
+            self.elections.saw_draining(at_us);
+        }
         if self.lives[slot(node)].is_some() {
             let raft = replica.raft();
             let view = View { term: raft.term(), leader: raft.leader() };

@@ -36,10 +36,14 @@ impl Scenario {
     }
 
     /// Without the low bounds at which the log refuses calls, for clients that expect every send to be stored.
-    pub(crate) fn never_full(mut self) -> Self {
-        let pools = ["STATE_BYTES_MAX", "REMEMBERED_IDS_MAX", "KEYS_MAX", "CALLS_MAX"];
+    pub(crate) fn never_full(self) -> Self {
+        self.without_bounds(&["STATE_BYTES_MAX", "REMEMBERED_IDS_MAX", "KEYS_MAX", "CALLS_MAX"])
+    }
+
+    /// With these bounds at their defaults.
+    pub(super) fn without_bounds(mut self, names: &[&str]) -> Self {
         self.faults.retain(
-            |timed| !matches!(&timed.fault, Fault::LowerBound { name, .. } if pools.contains(&&**name)),
+            |timed| !matches!(&timed.fault, Fault::LowerBound { name, .. } if names.contains(&&**name)),
         );
         self
     }

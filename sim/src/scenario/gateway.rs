@@ -36,8 +36,8 @@ impl Scenario {
         scenario.faults.retain(|timed| timed.at_ms < scenario.faults_ms);
         scenario.faults.sort_by_key(|timed| timed.at_ms);
         scenario.draw_bounds();
-        scenario = scenario.never_full();
-        scenario
+        // Gateways are clients too, with several connections each. One that is refused cannot serve.
+        scenario.never_full().without_bounds(&["CLIENT_CONNECTIONS_MAX"])
     }
 
     /// Whether a caller of this seed asks for 100 MB at once, which makes a run several times as expensive.

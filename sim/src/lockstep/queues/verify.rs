@@ -124,7 +124,7 @@ impl World<'_, QueueTest> {
             machine.seen.pace.stamped(now_us, NodeId(node), term, at, raft.last_stamp())?;
             machine.seen.pace.note_settled(replica.is_log_time_settled());
         }
-        let is_at_index = has_applied && !replica.is_within_entry();
+        let is_at_index = has_applied && replica.is_between_entries();
         if is_at_index && Digests::is_due(applied, replica.machine().message_count()) {
             replica.machine().check_invariants();
             let digest = replica.machine().digest();
@@ -240,7 +240,7 @@ impl World<'_, QueueTest> {
     }
 
     /// The machines of the current members; other nodes need not converge.
-    fn members(&self) -> impl Iterator<Item = &Node> {
+    pub(super) fn members(&self) -> impl Iterator<Item = &Node> {
         let (_, membership) = self.committed.memberships().newest();
         self.nodes.iter().filter(|machine| membership.contains(machine.id))
     }

@@ -174,7 +174,7 @@ impl<S: StateMachine> Subject for MachineTest<'_, S> {
         let (term, commit, applied) = (raft.term(), raft.commit_index(), replica.applied_index());
         let before = machine.seen.indices.applied;
         machine.seen.indices.advance(now_us, NodeId(node), Indices { term, commit, applied })?;
-        if applied == before || replica.is_within_entry() {
+        if applied == before || !replica.is_between_entries() {
             return Ok(());
         }
         let digest = replica.machine().digest();

@@ -162,7 +162,8 @@ impl QueueModel {
         let (end, token, positions) = self.calls.receives.get(call)?.clone();
         let is_held = |position: &Position| {
             let holder = self.message(queue, *position).map(|message| message.holder);
-            matches!(holder, Some(Holder::Receiver { token: current, .. }) if current == token)
+            // A lease may be over and not yet ended, if more were due than one entry ends.
+            matches!(holder, Some(Holder::Receiver { token: current, until }) if current == token && until > self.now)
         };
         if end <= self.now || self.queues[queue].settings.paused || !positions.iter().all(is_held) {
             return None;

@@ -57,6 +57,13 @@ impl Elections {
         }
     }
 
+    /// A leader that was asked to stop still leads, while its callers leave. No successor is due yet.
+    pub(super) fn saw_draining(&mut self, at_us: u64) {
+        if self.settled.is_none() {
+            self.since_us = at_us;
+        }
+    }
+
     pub(super) fn started(&mut self, at_us: u64, node: NodeId) {
         let member = &mut self.members[slot(node)];
         member.is_up = true;
