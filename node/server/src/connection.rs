@@ -326,8 +326,8 @@ mod tests {
     }
 
     #[test]
-    fn each_part_of_a_long_frame_is_reported_and_no_part_of_a_short_one() {
-        for (tail, reports) in [(0, 0), (1_000, 102)] {
+    fn each_part_of_a_tail_is_reported_and_no_part_of_a_head() {
+        for (tail, reports) in [(0, 0), (1_000, 100)] {
             let mut bytes = BytesMut::new();
             write_client_frame(&mut bytes, &ClientFrame::Ping(1), &[vec![7; tail].into()]);
             let mut reader = FrameReader::new(Pieces { bytes: bytes.freeze(), piece: 10 });
