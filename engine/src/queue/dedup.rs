@@ -19,13 +19,18 @@ use alloc::vec::Vec;
 use core::ops::Range;
 use hashbrown::hash_table::Entry;
 
+/// Ids that leave the table together: under a millisecond of work.
+const REMOVAL_BATCH: usize = 8_192;
+
 /// The known ids.
 #[derive(Debug)]
 pub(super) struct Dedup {
     table: Table<SlotNo>,
-    /// Removed messages that are still in the table, with their hashes. They leave it together, so that the cache misses
-    /// overlap. Their slots are free, and must not be read.
+    /// Removed messages that are still in the table, with their hashes. They leave it together, at the latest
+    /// before the next insert, so that they share cache and TLB misses. Their slots are free, and must not be read.
     leaving: Vec<(u64, SlotNo)>,
+    /// A bit for each slot, set for those that are leaving.
+    leaving_bits: Vec<u64>,
     /// The messages whose ids are within the window, in the order of sending.
     pub(super) remembered: IdExpiry,
     window_millis: u64,
@@ -59,6 +64,7 @@ impl Dedup {
         Self {
             table: Table::new(),
             leaving: Vec::new(),
+            leaving_bits: Vec::new(),
             remembered: IdExpiry::default(),
             window_millis,
             gone_max,
@@ -91,7 +97,9 @@ impl Dedup {
     }
 
     fn is_leaving(&self, number: SlotNo) -> bool {
-        self.leaving.iter().any(|(_, leaving)| *leaving == number)
+        self.leaving_bits
+            .get(number as usize / 64)
+            .is_some_and(|bits| bits >> (number % 64) & 1 == 1)
     }
 
     /// Loads what the lookups of up to [`PREFETCH_MAX`] hashes will read into the CPU cache: their buckets, and the keys
@@ -146,7 +154,12 @@ impl Dedup {
     #[inline]
     pub(super) fn remove(&mut self, messages: &Messages, number: SlotNo) {
         self.leaving.push((HashedKey::new(messages.key(number)).hash, number));
-        if self.leaving.len() == PREFETCH_MAX {
+        let word = number as usize / 64;
+        if word >= self.leaving_bits.len() {
+            self.leaving_bits.resize(word + 1, 0);
+        }
+        self.leaving_bits[word] |= 1 << (number % 64);
+        if self.leaving.len() == REMOVAL_BATCH {
             self.remove_leaving(messages);
         }
     }
@@ -154,7 +167,7 @@ impl Dedup {
     fn remove_leaving(&mut self, messages: &Messages) {
         let rehash = |number: &SlotNo| HashedKey::new(messages.key(*number)).hash;
         self.table.remove_all(&self.leaving, rehash);
-        self.leaving.clear();
+        self.leaving.drain(..).for_each(|(_, number)| self.leaving_bits[number as usize / 64] = 0);
     }
 
     /// When an entry is needed to forget ids; never while the next command's entry can forget them all.

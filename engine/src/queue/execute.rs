@@ -302,6 +302,9 @@ impl Queues {
         mut then: impl FnMut(&mut Self, Hold),
     ) -> Reply {
         let line = self.find_line(queue);
+        if held.iter().nth(1).is_some() {
+            self.leases.prefetch(held.iter().map(|held| held.position));
+        }
         let each = held.iter().map(|held| {
             self.messages.work.charge_rationed(1, 1);
             let Some(hold) = self.end_lease(line, held, now) else { return false };

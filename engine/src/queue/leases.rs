@@ -13,6 +13,7 @@ use super::protocol::command::Held;
 use super::table::{Table, beside, fold};
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, Position};
+use crate::limits::PREFETCH_MAX;
 
 /// A lease or delay, which hides a message from receives.
 #[derive(Clone, Copy, Debug)]
@@ -73,6 +74,18 @@ impl Leases {
     /// The hold on a message.
     pub(super) fn find(&self, position: Position) -> Option<&Hold> {
         self.table.find(hash(position), |hold| hold.position == position)
+    }
+
+    /// Loads the holds on these messages into the CPU cache, many at a time.
+    pub(super) fn prefetch(&self, positions: impl Iterator<Item = Position>) {
+        let mut holds = positions.filter_map(|it| self.table.find_all(hash(it)).next()).peekable();
+        while let Some(first) = holds.peek() {
+            let mut some = [*first; PREFETCH_MAX];
+            some.iter_mut().zip(&mut holds).for_each(|(place, hold)| *place = hold);
+            // A hold may lie across two cache lines.
+            let ends = some.iter().map(|it| it.position.index.0 ^ u64::from(it.slot));
+            core::hint::black_box(ends.fold(0, |all, it| all ^ it));
+        }
     }
 
     /// Removes the hold on a message, whatever its token.

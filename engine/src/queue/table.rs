@@ -212,8 +212,17 @@ impl Table<u32> {
         core::hint::black_box(*value.unwrap_or(&0));
     }
 
-    /// Removes up to [`PREFETCH_MAX`] values, each given with its hash. `rehash` is never called for one of them.
+    /// Removes values, each given with its hash. `rehash` is never called for one of them.
     pub(super) fn remove_all(&mut self, values: &[(u64, u32)], rehash: impl Fn(&u32) -> u64) {
+        values.chunks(PREFETCH_MAX).for_each(|some| self.remove_some(some));
+        if values.len() < self.shards.len() {
+            values.iter().for_each(|(hash, _)| self.trim(*hash, &rehash));
+        } else {
+            self.shards.iter_mut().for_each(|shard| trim(shard, &rehash));
+        }
+    }
+
+    fn remove_some(&mut self, values: &[(u64, u32)]) {
         let mut places = [0; PREFETCH_MAX];
         let places = &mut places[..values.len()];
         places.iter_mut().zip(values).for_each(|(at, (hash, _))| *at = self.shard(*hash));
@@ -231,7 +240,6 @@ impl Table<u32> {
             let found = self.shards[*at].find_entry(*hash, |other| other == value);
             found.expect("the value is in the table").remove();
         }
-        places.iter().for_each(|at| trim(&mut self.shards[*at], &rehash));
     }
 }
 
