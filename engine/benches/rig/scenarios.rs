@@ -157,13 +157,14 @@ fn queues(recorder: &mut Recorder, count: u64) {
         for batch in batches(0..count) {
             rig.apply(batch.map(|number| command(number.to_string(), number)));
         }
+        rig.begin("queues: snapshots".into());
         rig.take_snapshots();
     };
     let retention = Retention { max_age_millis: Some(HOUR_MILLIS / 10), ..Retention::default() };
-    for_all("creation, snapshots", &|queue, _| {
+    for_all("creation", &|queue, _| {
         host::encode(&Command::Configure { queue, retention: retention.clone() })
     });
-    for_all("sends, snapshots", &|queue, number| {
+    for_all("sends", &|queue, number| {
         host::encode(&Command::Send { messages: vec![message(&queue, number)] })
     });
     // Each queue stays scheduled for the age of a message that it no longer has.

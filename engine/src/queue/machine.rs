@@ -51,6 +51,9 @@ use alloc::vec::Vec;
 use core::ops::Range;
 use xxhash_rust::xxh3::xxh3_64;
 
+/// So many messages fill a processor's caches. Beyond that each takes about twice as long, and so counts as twice the work.
+const MESSAGES_IN_CACHE: u64 = 1 << 20;
+
 /// The queues of a group: a [`StateMachine`] whose replies are [`Reply`].
 ///
 /// A message costs 50 to 56 bytes while it is queued (plus 24 per log entry with messages), then 30 to 36 until its id
@@ -326,7 +329,9 @@ impl StateMachine for Queues {
 
     #[inline]
     fn take_work(&mut self) -> Work {
-        self.messages.work.take()
+        let Work { units, allowed } = self.messages.work.take();
+        let weight = if self.messages.used() > MESSAGES_IN_CACHE { 2 } else { 1 };
+        Work { units: weight * units, allowed: weight * allowed }
     }
 
     fn prepare_advance(&mut self, log_time: Hlc) -> bool {
