@@ -66,13 +66,29 @@ mod withdrawal;
 
 pub use api::{Client, Pending};
 pub use backup::{BackupError, BackupProgress};
+pub use engine::access::{Rights, User, VerifiedSenders};
+pub use engine::agreement::{AgreementStatus, SettingsChange};
+pub use engine::api::{AskError, Shortage, TransferError};
+pub use engine::backup::Header;
+pub use engine::hlc::Hlc;
+pub use engine::ids::{ClusterId, LeaseToken, LogIndex, MessageId, NodeId, Position, Term};
 #[doc(hidden)]
 pub use engine::queue::CallId;
 pub use engine::queue::{
-    Accepted, Description, GROUP_HEADER, Lease, Precondition, QueueSettings, ReceiveMode, Redrive,
-    RedriveState, Refusal, Retention, SendOptions, Settled, Settlement, Skipped,
+    Accepted, Description, GROUP_HEADER, Held, Invalid, Lease, Message, Precondition, QueueInfo,
+    QueueSettings, Receipt, ReceiveMode, Redrive, RedriveState, Refusal, Retention, SendOptions,
+    Sent, Settled, Settlement, Skipped,
 };
+pub use engine::raft::{
+    ChangeError, ChangeRequest, Claim, FlowStatus, Member, Membership, TimeoutStatus,
+};
+pub use engine::time::Micros;
+pub use engine::timekeeping::{TimeRequest, TimeStatus, TimelineStatus};
 pub use engine::usage::{Full, Pool, PoolUse, QueueUse, Usage};
+pub use engine::wire::WireError;
+pub use engine::wire::access::SecurityStatus;
+pub use engine::wire::client::{Health, NodeStatus};
+pub use engine::wire::operator::Holder;
 pub use error::{CallError, ConnectError, Rejected, Unknown};
 pub use freshness::{Read, ReadFrom};
 pub use machine::{MachineAnswer, MachineClient, MachineError};
