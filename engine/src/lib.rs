@@ -43,8 +43,8 @@ pub mod wire;
 #[doc(hidden)]
 pub mod work;
 
-/// Compiles the README's examples as doctests.
+/// Compiles the examples of the page on embedding as doctests.
 #[cfg(doctest)]
-#[doc = include_str!("../../README.md")]
+#[doc = include_str!("../../docs/guide/embedding.md")]
 #[doc(test(attr(allow(dead_code))))]
-struct Readme;
+struct Embedding;

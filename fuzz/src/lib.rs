@@ -2,7 +2,7 @@
 //!
 //! The binaries in `fuzz_targets/` only hand over to `run` of the module of the same name, so that
 //! the same code can be fed a saved input in a debugger. `fuzz/smoke` builds and runs them all; see
-//! `docs/testing.md#longer-searches`.
+//! `docs/internals/testing.md#longer-searches`.
 #![forbid(unsafe_code)]
 
 pub mod cluster;

@@ -4,7 +4,7 @@
 //! affects all ways alike; compares medians within the run. The cost of preparing a file, such as filling it with
 //! zeros, is reported separately. Needs no privileges.
 //!
-//! The store fills ahead of small flushes only; docs/decisions.md (41) says why.
+//! The store fills ahead of small flushes only; docs/internals/decisions.md (41) says why.
 //!
 //! ```text
 //! cargo run --release -p node --example flush -- DIRECTORY [ROUNDS]

@@ -15,5 +15,5 @@ ENV POSTHASTE_DATA=/var/lib/posthaste POSTHASTE_LISTEN=0.0.0.0:7400 POSTHASTE_ME
 # A member of a cluster serves SQS, plain HTTP and the console with POSTHASTE_HTTP=0.0.0.0:9324.
 EXPOSE 7400 7401 9324
 ENTRYPOINT ["posthasted"]
-# One node for a test suite, unless the variables or the volume are those of a cluster: see docs/containers.md.
+# One node for a test suite, unless the variables or the volume are those of a cluster: see docs/guide/containers.md.
 CMD ["single", "--or-start"]

@@ -1,6 +1,6 @@
 # Three nodes on one machine, each with a volume of its own:
 #     docker compose -f node/package/compose.yaml up
-# They serve SQS, plain HTTP and the console at localhost:9324 to 9326. See docs/containers.md.
+# They serve SQS, plain HTTP and the console at localhost:9324 to 9326. See docs/guide/containers.md.
 x-node: &node
   image: posthaste:0.1.1
   # node1 builds it.

@@ -1,5 +1,5 @@
 # Three nodes, each with a disk and a name that stay its own: kubectl apply -f node/package/kubernetes.yaml
-# The cluster is secured if the Secret `posthaste` is there at its first start. See docs/containers.md.
+# The cluster is secured if the Secret `posthaste` is there at its first start. See docs/guide/containers.md.
 apiVersion: v1
 kind: Service
 metadata:

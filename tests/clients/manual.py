@@ -12,7 +12,7 @@ ROOT = Path(__file__).parents[2]
 
 def block(page: str, heading: str, language: str) -> str:
     """The first block in this language below the heading."""
-    _, below = re.split(rf"^#+ {re.escape(heading)}$", (ROOT / "docs" / page).read_text(), flags=re.MULTILINE)
+    _, below = re.split(rf"^#+ {re.escape(heading)}$", (ROOT / "docs/guide" / page).read_text(), flags=re.MULTILINE)
     found = re.search(rf"^```{language}\n(.*?)^```$", below, re.MULTILINE | re.DOTALL)
     assert found, f"{page} has no {language} below `{heading}`"
     return found[1]

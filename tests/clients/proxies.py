@@ -1,4 +1,4 @@
-"""nginx and HAProxy with the configurations of docs/load-balancer.md. Only addresses and paths are replaced."""
+"""nginx and HAProxy with the configurations of docs/guide/load-balancer.md. Only addresses and paths are replaced."""
 
 import contextlib
 import dataclasses

@@ -8,7 +8,7 @@ import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from broker import app  # Written by the test, from docs/sqs.md.
+from broker import app  # Written by the test, from docs/guide/sqs.md.
 
 assert os.environ["AWS_EC2_METADATA_DISABLED"] == "true"
 assert app.connection().hostname in ("127.0.0.1", "localhost")

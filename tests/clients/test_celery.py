@@ -1,4 +1,4 @@
-"""Celery as docs/sqs.md sets it up, while one node after another is restarted or killed."""
+"""Celery as docs/guide/sqs.md sets it up, while one node after another is restarted or killed."""
 
 import collections
 import contextlib

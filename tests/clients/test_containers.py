@@ -1,4 +1,4 @@
-"""The image, compose.yaml and kubernetes.yaml do what docs/containers.md says."""
+"""The image, compose.yaml and kubernetes.yaml do what docs/guide/containers.md says."""
 
 import dataclasses
 import os

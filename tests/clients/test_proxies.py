@@ -1,4 +1,4 @@
-"""What docs/load-balancer.md promises besides restarts, for a proxy that has a name of its own."""
+"""What docs/guide/load-balancer.md promises besides restarts, for a proxy that has a name of its own."""
 
 import contextlib
 import http.client

@@ -364,7 +364,7 @@ fn a_short_sweep_is_clean() {
 }
 
 /// Scenarios that once failed, as `sim show SEED` prints them: see
-/// docs/testing.md#from-a-seed-that-failed-to-a-regression.
+/// docs/internals/testing.md#from-a-seed-that-failed-to-a-regression.
 #[test]
 fn what_was_found_once_stays_repaired() {
     let count = run_regressions("regressions_madsim", World::Madsim, run_scenario);

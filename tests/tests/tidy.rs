@@ -67,7 +67,8 @@ fn no_page_links_to_a_file_or_a_heading_that_is_not_there() {
 fn no_source_names_a_page_or_a_heading_that_is_not_there() {
     let mut sources = vec![root().join(".ci/run")];
     files_below(&root(), &["rs", "toml", "patch"], &mut sources);
-    let is_of_link = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '#' | '.');
+    let is_of_link =
+        |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '#' | '.' | '/');
     for source in sources {
         let text = read(&source);
         for rest in text.split("docs/").skip(1) {

@@ -2,7 +2,7 @@
 //!
 //! Owns the exchange of claims between members, the requests to time servers, and cluster time. Order, elections and
 //! exactly-once depend on none of it. Sets no clock. Next: `time_claim` for the intervals, `bounds` for how the log
-//! records them, `trust` and `timeline` for leaps, `hlc` for the stamps, and docs/time.md for an overview.
+//! records them, `trust` and `timeline` for leaps, `hlc` for the stamps, and docs/guide/time.md for an overview.
 
 mod bounds;
 mod drift;

@@ -1,6 +1,6 @@
 //! The probes that load balancers use for routing, and Kubernetes for restarts and rolling updates.
 //!
-//! Next: docs/operations.md, which describes them for operators.
+//! Next: docs/guide/operating.md, which describes them for operators.
 
 use crate::exchange::{Response, respond};
 use crate::lifecycle::{Lifecycle, Phase, Reach};

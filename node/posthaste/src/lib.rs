@@ -18,3 +18,9 @@
 //! the library is built.
 
 pub use client::*;
+
+/// Compiles the examples of the page on the Rust client as doctests.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/guide/rust.md")]
+#[doc(test(attr(allow(dead_code))))]
+struct Guide;

@@ -1,4 +1,4 @@
-//! Settings of the HTTP listener. See docs/http.md.
+//! Settings of the HTTP listener. See docs/guide/http.md.
 
 use super::quantities::read_written_list;
 use super::ranges::is_address;

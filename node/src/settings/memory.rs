@@ -1,4 +1,4 @@
-//! The setting of a node's memory. See docs/memory.md.
+//! The setting of a node's memory. See docs/guide/memory.md.
 
 use super::{SettingsError, Size};
 use serde::Deserialize;

@@ -1,4 +1,4 @@
-//! Security settings other than the secret. See docs/security.md.
+//! Security settings other than the secret. See docs/guide/security.md.
 
 use super::quantities::read_written_flag;
 use crate::security::OwnFiles;

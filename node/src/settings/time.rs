@@ -1,4 +1,4 @@
-//! Settings of timekeeping. See docs/time.md.
+//! Settings of timekeeping. See docs/guide/time.md.
 
 use super::quantities::read_written_list;
 use super::{SettingsError, Span};

@@ -6,7 +6,7 @@
 //! cargo run -p sim --features sim --example order_service -- --remembers --seed 9   # all that happened in it
 //! ```
 //!
-//! `service` is the application. docs/test-your-app.md walks through it.
+//! `service` is the application. docs/guide/test-your-app.md walks through it.
 
 mod service;
 

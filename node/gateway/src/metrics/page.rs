@@ -25,6 +25,10 @@ use std::fmt;
 /// Only this many queues, the first by name, get their own metrics: a scraper stores each series for weeks.
 const QUEUES_MAX: u32 = 1_000;
 
+/// Name and meaning.
+#[rustfmt::skip] // As the tables below.
+const REFUSED_CONNECTIONS: (&str, &str) = ("posthaste_refused_connections_total", "connections of callers that may not come in");
+
 /// The values of one scrape.
 #[derive(Debug)]
 pub(super) struct Sample {
@@ -171,7 +175,7 @@ fn of_queue((queue, (bytes, share)): &(QueueInfo, (u64, Option<u64>))) -> [Metri
         ("posthaste_queue_available_messages", "messages that a receive would get now", Some(queue.available)),
         ("posthaste_queue_available_bytes", "bytes of the messages that a receive would get now", Some(queue.bytes)),
         ("posthaste_queue_leased_messages", "messages under a lease", Some(queue.leased)),
-        ("posthaste_queue_delayed_messages", "messages that a nack put off", Some(queue.delayed)),
+        ("posthaste_queue_delayed_messages", "messages that a send or a nack put off", Some(queue.delayed)),
         ("posthaste_queue_sent_total", "messages that ever came to the queue, dead letters too", Some(queue.sent_total)),
         ("posthaste_queue_dropped_total", "messages that were dropped because the queue exceeded its limits", Some(queue.dropped_total)),
         ("posthaste_queue_dead_lettered_total", "messages that went on to a dead-letter queue", Some(queue.dead_lettered_total)),
@@ -219,8 +223,7 @@ impl Collector for Sample {
             value.map_or(Ok(()), |value| metric.encode_gauge(&value))?;
         }
         if let Some(Counted { refused, .. }) = &self.turned_away {
-            let meaning = "connections of callers that may not come in";
-            let name = "posthaste_refused_connections_total";
+            let (name, meaning) = REFUSED_CONNECTIONS;
             let (mut metric, kind) = describe(&mut encoder, name, meaning)?;
             for (reason, count) in refused {
                 write_value(&mut metric.encode_family(&[("reason", *reason)])?, kind, *count)?;

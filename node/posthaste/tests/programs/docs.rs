@@ -1,5 +1,5 @@
-//! Tests the commands in the README and docs/operations.md: each `sh` block is run as written, in page order, on real
-//! processes.
+//! Tests the commands in the README and in the operator's pages: each `sh` block is run as written, in page order, on
+//! real processes.
 //!
 //! Marks after the `sh`, which readers do not see, control how a block is run:
 //!
@@ -23,21 +23,29 @@ const MACHINES: usize = 5;
 
 #[test]
 fn the_commands_of_the_readme_do_what_they_say() {
-    follow("README.md", include_str!("../../../../README.md"));
+    follow(&[("README", include_str!("../../../../README.md"))]);
 }
 
 #[test]
-fn the_commands_of_the_operations_page_do_what_they_say() {
-    follow("docs/operations.md", include_str!("../../../../docs/operations.md"));
+fn the_commands_of_the_pages_for_operators_do_what_they_say() {
+    follow(&[
+        ("operating", include_str!("../../../../docs/guide/operating.md")),
+        ("queues", include_str!("../../../../docs/guide/queues.md")),
+        ("failures", include_str!("../../../../docs/guide/failures.md")),
+        ("backup", include_str!("../../../../docs/guide/backup.md")),
+    ]);
 }
 
-fn follow(page: &str, text: &str) {
+/// Each page goes on with the machines as the one before has left them.
+fn follow(pages: &[(&str, &str)]) {
     let mut story = Story::begin();
-    let blocks = blocks(text);
-    assert!(!blocks.is_empty(), "{page} shows no commands");
-    for block in blocks {
-        eprintln!("{page}, line {}: sh {}", block.line, block.marks.join(" "));
-        story.run(&block);
+    for (page, text) in pages {
+        let blocks = blocks(text);
+        assert!(!blocks.is_empty(), "{page} shows no commands");
+        for block in blocks {
+            eprintln!("{page}, line {}: sh {}", block.line, block.marks.join(" "));
+            story.run(&block);
+        }
     }
 }
 

@@ -25,6 +25,7 @@ mod metrics;
 mod moved;
 mod ownership;
 mod processes;
+mod reference;
 mod secured;
 mod senders;
 mod server;

@@ -1,0 +1,56 @@
+//! The page that follows from the exit codes in `--help` and from the enums of errors.
+
+use super::help::{CLIENT, Help};
+use super::{source, table};
+
+/// The variants of an enum, each with its documentation.
+fn variants(path: &str, name: &str) -> Vec<[String; 2]> {
+    let code = source(path);
+    let (_, rest) = code.split_once(&format!("enum {name} {{\n")).unwrap();
+    let (mut found, mut said) = (Vec::new(), Vec::new());
+    for line in
+        rest.lines().take_while(|line| *line != "}").filter_map(|it| it.strip_prefix("    "))
+    {
+        if let Some(words) = line.strip_prefix("/// ") {
+            said.push(words);
+        } else if line.starts_with(char::is_uppercase) {
+            let variant = line.split(|c: char| !c.is_alphanumeric()).next().unwrap();
+            found.push([format!("`{variant}`"), unlinked(&said.join(" "))]);
+            said.clear();
+        }
+    }
+    found
+}
+
+/// The text without rustdoc's links.
+fn unlinked(text: &str) -> String {
+    let mut parts = text.split("](");
+    let first = parts.next().unwrap_or_default().to_owned();
+    let text = parts.fold(first, |all, part| all + part.split_once(')').map_or(part, |it| it.1));
+    text.replace(['[', ']'], "")
+}
+
+pub(super) fn page() -> String {
+    let mut page = "# Errors\n\n\
+        Every error says whether the call may have had an effect. The statuses of plain HTTP are in [HTTP](../guide/http.md#errors).\n\n\
+        ## Exit codes\n\n\
+        `posthasted` exits with 0 when it is done or was stopped by a signal, with 2 for wrong usage, and with 1 if it could not\n\
+        start or its disk failed; its last line then says what to do. `posthaste` has these:\n"
+        .to_owned();
+    page += &table(["code", "meaning"], Help::of(CLIENT, &[]).items("Exit codes").cloned());
+    page += "\n## The Rust library\n\n[The guide](../guide/rust.md#errors-and-retries) says when to call again.\n";
+    for (name, path) in [
+        ("CallError", "client/src/error.rs"),
+        ("Rejected", "client/src/error.rs"),
+        ("Unknown", "client/src/error.rs"),
+        ("Invalid", "engine/src/queue/protocol/reply.rs"),
+        ("QueueError", "client/src/queue.rs"),
+        ("Refusal", "engine/src/queue/protocol/outcome.rs"),
+    ] {
+        page += &format!("\n### {name}\n{}", table(["variant", "meaning"], variants(path, name)));
+    }
+    let names = variants("node/gateway/src/sqs/error.rs", "Kind").into_iter();
+    let names: String = names.map(|[name, _]| format!("- {name}\n")).collect();
+    page + "\n## SQS\n\nThe errors have the names that Amazon's JSON protocol gives them:\n\n"
+        + &names
+}

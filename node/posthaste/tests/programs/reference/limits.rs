@@ -1,0 +1,76 @@
+//! The page that follows from `engine::limits`.
+
+use super::table;
+use engine::limits::*;
+
+fn count(value: impl TryInto<u64, Error: std::fmt::Debug>) -> String {
+    let digits = value.try_into().unwrap().to_string();
+    let groups = digits.as_bytes().rchunks(3).rev().map(|it| str::from_utf8(it).unwrap());
+    groups.collect::<Vec<_>>().join(",")
+}
+
+/// The value in the first unit that divides it.
+fn scaled(value: u64, units: &[(u64, &str)]) -> String {
+    let (size, unit) = units.iter().find(|(size, _)| value.is_multiple_of(*size)).unwrap();
+    format!("{} {unit}", count(value / size))
+}
+
+fn bytes(value: impl TryInto<u64, Error: std::fmt::Debug>) -> String {
+    scaled(value.try_into().unwrap(), &[(1 << 20, "MiB"), (1 << 10, "KiB"), (1, "bytes")])
+}
+
+fn span(millis: u64) -> String {
+    scaled(millis, &[(86_400_000, "days"), (3_600_000, "h"), (60_000, "min"), (1_000, "s")])
+}
+
+fn section<const N: usize>(heading: &str, rows: [(&str, String, &str); N]) -> String {
+    let rows = rows.map(|(what, limit, note)| [what.to_owned(), limit, note.to_owned()]);
+    format!("\n## {heading}\n{}", table(["what", "limit", "note"], rows))
+}
+
+#[rustfmt::skip] // Tables: a limit a line.
+pub(super) fn page() -> String {
+    "# Limits\n\n\
+     A call beyond one of these limits is refused and has no effect, unless its note says otherwise. [HTTP](../guide/http.md#bounds)\n\
+     and [SQS](../guide/sqs.md#compared-with-amazon) have further ones, and [memory](../guide/memory.md) bounds how many messages wait.\n"
+        .to_owned()
+    + &section("A message", [
+        ("body, by default", bytes(BODY_BYTES_DEFAULT), "The setting `body_bytes_max` changes it."),
+        ("body, at the most", bytes(BODY_BYTES_MAX), "Plain HTTP takes [less](../guide/http.md#routes)."),
+        ("name of a queue or a sender", bytes(NAME_BYTES_MAX), "Any UTF-8 will do. A queue's name is not empty."),
+        ("headers, from a `Client`", count(HEADERS_MAX), ""),
+        ("one such header", bytes(HEADER_BYTES_MAX), "This is its name and value together."),
+        ("headers, from a `Queue`, HTTP or SQS", count(OPERATION_HEADERS_MAX), ""),
+        ("all such headers", bytes(OPERATION_HEADERS_BYTES_MAX), ""),
+        ("group, or deduplication key", bytes(KEY_BYTES_MAX), ""),
+    ])
+    + &section("A batch", [
+        ("messages of one send", count(MESSAGES_PER_SEND_MAX), "All are stored, or none."),
+        ("bytes of one send", bytes(BLOCK_BYTES_MAX), "That is the largest body and its overhead."),
+        ("messages of one receive, browse or settlement", count(MESSAGES_PER_RECEIVE_MAX), ""),
+        ("bytes of one receive or browse", bytes(DELIVERY_BYTES_TARGET), "Further messages wait for the next call. A larger message comes alone."),
+        ("unanswered commands of one client", count(SESSION_WINDOW), "Further ones wait in the client."),
+    ])
+    + &section("Times", [
+        ("delay of a send", span(DELAY_MILLIS_MAX), ""),
+        ("window of a deduplication key", span(DELAY_MILLIS_MAX), ""),
+        ("lease, or delay of a nack", span(LEASE_MILLIS_MAX), "A lease can be extended any number of times."),
+        ("lease, by default", span(LEASE_MILLIS_DEFAULT), ""),
+        ("age limit of a queue", span(RETENTION_MILLIS_MAX), "Without one, a message waits for ever."),
+        ("window in which an id is known, by default", span(DEDUP_WINDOW_MILLIS_DEFAULT), "The setting `dedup_window` changes it. A later repetition is stored anew."),
+    ])
+    + &section("A cluster", [
+        ("voters", count(VOTERS_MAX), ""),
+        ("members, with learners", count(MEMBERS_MAX), ""),
+        ("tags and attributes of a queue", bytes(QUEUE_LABELS_BYTES_MAX), ""),
+        ("deduplication keys", count(KEYS_MAX), "One queue may have seven eighths of them."),
+        ("remembered ids of messages that are gone, by default", count(REMEMBERED_IDS_DEFAULT), "The setting `remembered_ids_max` changes it."),
+        ("sessions, by default", count(SESSIONS_MAX), "The idlest ends, and its client is told."),
+        ("connections of clients to one node, by default", count(CLIENT_CONNECTIONS_MAX), "The setting `client_connections_max` changes it."),
+    ])
+    + &section("The wire protocol", [
+        ("commands of one block", count(COMMANDS_PER_BLOCK_MAX), ""),
+        ("head of a frame", bytes(FRAME_HEAD_BYTES_MAX), "A longer one ends the connection."),
+        ("whole frame", bytes(FRAME_BYTES_MAX), "A longer one ends the connection."),
+    ])
+}
