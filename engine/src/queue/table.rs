@@ -17,8 +17,8 @@ const SHARDS: usize = 256;
 /// The number of uniform hash values that are mapped to shards.
 const EVEN: usize = 1 << 16;
 
-/// A shard of this size is never shrunk, so that a backlog of thousands that comes and goes allocates nothing.
-const SHARD_BYTES_KEPT: usize = 16 * 1_024;
+/// A table of this size is never shrunk, so that a backlog of thousands that comes and goes allocates nothing.
+const TABLE_BYTES_KEPT: usize = SHARDS * 16 * 1_024;
 
 /// Folds two words into 64 well-mixed bits: one multiplication, the same on every platform.
 #[inline]
@@ -137,8 +137,17 @@ impl<T> Table<T> {
     /// Gives back the memory of this hash's shard, if it is mostly empty.
     #[inline]
     pub(super) fn trim(&mut self, hash: u64, rehash: impl Fn(&T) -> u64) {
-        let at = self.shard(hash);
-        trim(&mut self.shards[at], rehash);
+        self.trim_shard(self.shard(hash), rehash);
+    }
+
+    #[inline]
+    fn trim_shard(&mut self, at: usize, rehash: impl Fn(&T) -> u64) {
+        let count = self.shards.len();
+        let shard = &mut self.shards[at];
+        let buckets = shard.num_buckets();
+        if shard.len() < buckets / 16 && buckets * size_of::<T>() * count > TABLE_BYTES_KEPT {
+            grow(shard, rehash);
+        }
     }
 
     /// The occupied or vacant entry for a value; `rehash` computes the hash of any value.
@@ -186,14 +195,6 @@ fn hashed<T>(shard: HashTable<T>, hash_of: impl Fn(&T) -> u64) -> impl Iterator<
     hashes.into_iter().zip(values)
 }
 
-#[inline]
-fn trim<T>(shard: &mut HashTable<T>, rehash: impl Fn(&T) -> u64) {
-    let buckets = shard.num_buckets();
-    if shard.len() < buckets / 16 && buckets * size_of::<T>() > SHARD_BYTES_KEPT {
-        grow(shard, rehash);
-    }
-}
-
 /// Makes room for as many values again.
 #[cold]
 fn grow<T>(shard: &mut HashTable<T>, hash_of: impl Fn(&T) -> u64) {
@@ -218,7 +219,7 @@ impl Table<u32> {
         if values.len() < self.shards.len() {
             values.iter().for_each(|(hash, _)| self.trim(*hash, &rehash));
         } else {
-            self.shards.iter_mut().for_each(|shard| trim(shard, &rehash));
+            (0..self.shards.len()).for_each(|at| self.trim_shard(at, &rehash));
         }
     }
 
