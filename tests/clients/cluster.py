@@ -60,8 +60,8 @@ def run(program, *arguments):
 class Cluster(contextlib.AbstractContextManager):
     NODES = (1, 2, 3)
 
-    def __init__(self, home, secure=False, flags=lambda node: []):
-        self.home, self.processes, self.flags = home, {}, flags
+    def __init__(self, home, secure=False, flags=lambda node: [], launcher=()):
+        self.home, self.processes, self.flags, self.launcher = home, {}, flags, launcher
         self.ports = {node: free_port() for node in self.NODES}
         addresses = {node: f"127.0.0.1:{free_port()}" for node in self.NODES}
         self.way_in = f"--pass={home}/1/admin.pass" if secure else f"--nodes={','.join(addresses.values())}"
@@ -80,7 +80,7 @@ class Cluster(contextlib.AbstractContextManager):
     def start(self, node):
         flags = [f"--data={self.home}/{node}", f"--sqs=127.0.0.1:{self.ports[node]}", "--stop-with-parent"]
         with open(self.home / f"{node}.log", "w") as log:
-            command = [f"{PROGRAMS}/posthasted", "start", *flags, *self.flags(node)]
+            command = [*self.launcher, f"{PROGRAMS}/posthasted", "start", *flags, *self.flags(node)]
             self.processes[node] = subprocess.Popen(command, stdin=subprocess.PIPE, stderr=log)
         until(lambda: "log recovered" in self.log(node) or self.processes[node].poll())
         assert self.processes[node].poll() is None, self.log(node)

@@ -9,7 +9,6 @@ import functools
 import itertools
 import json
 import re
-import resource
 import shutil
 import socket
 import ssl
@@ -29,6 +28,8 @@ from manual import ROOT
 
 MIB = 1 << 20
 CAP = 512 * MIB
+# The cap must be there from the start: without one, the allocator reserves 1 GiB at once.
+CAPPED = ["sh", "-c", f'ulimit -d {CAP >> 10} && exec "$0" "$@"']
 AT_ONCE = 200
 BODY_BYTES_MAX = 8 * MIB
 # A probe that takes longer counts as unanswered. A caller gives up when its node takes nothing for that long.
@@ -38,14 +39,8 @@ QUIET_SECONDS, HOLD_SECONDS_MAX = 1.5, 4
 ADMITTED, REFUSED = ["anybody", "administrator"], ["stranger", "no rights"]
 
 
-def cap(process):
-    resource.prlimit(process.pid, resource.RLIMIT_DATA, (CAP, CAP))
-
-
 def test_the_cap_binds():
-    with subprocess.Popen([sys.executable, "-c", f"input(); b'x' * {CAP}"], stdin=subprocess.PIPE, stderr=subprocess.PIPE) as it:
-        cap(it)
-        assert b"MemoryError" in it.communicate(b"\n")[1]
+    assert b"MemoryError" in subprocess.run([*CAPPED, sys.executable, "-c", f"b'x' * {CAP}"], capture_output=True).stderr
 
 
 class Caller:
@@ -137,9 +132,8 @@ class Target:
 
     def __init__(self, cluster, metrics):
         self.cluster, self.metrics = cluster, metrics
-        for process in cluster.processes.values():
-            cap(process)
         cluster.wait_until_ready()
+        assert self.largest("VmData") <= CAP
         self.node = cluster.leader()["node"]
         caller = functools.partial(Caller, cluster, self.node)
         if isinstance(cluster, Secured):
@@ -157,9 +151,11 @@ class Target:
     def can_send(self, queue, body):
         return self.owner.call(self.owner.http("POST", f"/queues/{queue}/messages", body)) in (200, 201)
 
-    def peak_bytes(self):
+    def largest(self, field):
+        """The bytes of a field of /proc/PID/status, for the node that has the most."""
+
         def of(process):
-            return 1024 * int(re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{process.pid}/status").read_text())[1])
+            return 1024 * int(re.search(rf"{field}:\s*(\d+)", Path(f"/proc/{process.pid}/status").read_text())[1])
 
         return max(map(of, self.cluster.processes.values()))
 
@@ -188,8 +184,9 @@ class Target:
         for watcher in watchers:
             watcher.result()
         until(lambda: self.assert_alive() or self.can_send("afterwards", b"boots"))
-        print(f"peak {self.peak_bytes() // MIB} MiB, slowest probe {max(waits, default=0):.1f} s")
-        assert self.peak_bytes() < CAP
+        peak = self.largest("VmHWM")
+        print(f"peak {peak // MIB} MiB, slowest probe {max(waits, default=0):.1f} s")
+        assert peak < CAP
 
 
 @pytest.fixture(scope="module")
@@ -204,7 +201,9 @@ def target_of(tmp_path_factory):
                 # pytest would keep a gigabyte.
                 clusters.callback(shutil.rmtree, home / str(node), ignore_errors=True)
             # Busy nodes must not hold elections, which would take the load away from the leader.
-            cluster = kind(home, flags=lambda node: [f"--metrics=127.0.0.1:{metrics[node]}", "--election-timeout=1s"])
+            cluster = kind(
+                home, launcher=CAPPED, flags=lambda node: [f"--metrics=127.0.0.1:{metrics[node]}", "--election-timeout=1s"]
+            )
             targets[kind] = Target(clusters.enter_context(cluster), metrics)
         return targets[kind]
 
