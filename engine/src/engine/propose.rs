@@ -144,7 +144,9 @@ impl<S: StateMachine> Engine<S> {
         self.append_first_entry(now);
         self.append_stamp_bound(now);
         let expected_bytes = self.proposals.batch.payload_len();
-        let next_batch = RecordBuilder::with_capacity(expected_bytes.min(64 * 1024));
+        // Growing would copy the batch.
+        let capacity = (expected_bytes + expected_bytes / 8).min(self.limits.batch_bytes_target);
+        let next_batch = RecordBuilder::with_capacity(capacity);
         let batch = core::mem::replace(&mut self.proposals.batch, next_batch);
         let blocks = core::mem::take(&mut self.proposals.batch_blocks);
         let index = self.append(now, batch, EntryKind::Commands);

@@ -53,6 +53,13 @@ crate::bounds! {
 
     // ---- State.
 
+    /// Ids in a shard of their table up to which each is removed at once. A larger shard is swept from time to time.
+    IDS_PER_SMALL_SHARD_MAX: usize = 128, lowest 0;
+    /// The latest leases and delays that are kept in order, and not in a hash table.
+    RECENT_HOLDS_MAX: usize = 8_192, lowest 1;
+    /// Messages that fit the CPU cache. With more, each takes about twice as long, and counts as twice the work.
+    MESSAGES_IN_CACHE_MAX: u64 = 1 << 20, lowest 1;
+
     // ---- Consensus.
 
     /// A batch takes no further block once it has this many payload bytes.
@@ -95,8 +102,6 @@ crate::bounds! {
     WAITING_BYTES_MAX: usize = super::WAITING_BYTES_MAX, lowest 500;
     /// The redrives that a queue remembers.
     REDRIVES_MAX: usize = 10, lowest 1;
-
-    // ---- Replication.
 
     // ---- Snapshots.
 

@@ -5,7 +5,7 @@
 
 use super::execute::Handed;
 use super::expiring::{End, Expiring, Record, ScopedKey};
-use super::leases::Hold;
+use super::holds::Hold;
 use super::machine::Queues;
 use super::protocol::operation::CallId;
 use super::protocol::outcome::{Outcome, Refusal, Settled};

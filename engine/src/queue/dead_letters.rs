@@ -12,7 +12,7 @@
 //!
 //! A message moves at most once per delivery, so a cycle of dead-letter queues is harmless.
 
-use super::leases::Hold;
+use super::holds::Hold;
 use super::machine::Queues;
 use super::messages::{At, Letter, SlotNo};
 use super::order::is_room;

@@ -10,27 +10,18 @@ use super::garbage::Garbage;
 use super::id_expiry::IdExpiry;
 use super::keys::Key;
 use super::messages::{Messages, SlotNo, State};
-use super::table::{Table, fold};
+use super::table::{LazyTable, fold};
 use crate::agreement::{Agreement, LEVEL_CALLS};
 use crate::hlc::Hlc;
 use crate::limits::PREFETCH_MAX;
 use crate::limits::bounds::FORGET_PER_ADVANCE_MIN;
-use alloc::vec::Vec;
 use core::ops::Range;
 use hashbrown::hash_table::Entry;
-
-/// Ids that leave the table together: under a millisecond of work.
-const REMOVAL_BATCH: usize = 8_192;
 
 /// The known ids.
 #[derive(Debug)]
 pub(super) struct Dedup {
-    table: Table<SlotNo>,
-    /// Removed messages that are still in the table, with their hashes. They leave it together, at the latest
-    /// before the next insert, so that they share cache and TLB misses. Their slots are free, and must not be read.
-    leaving: Vec<(u64, SlotNo)>,
-    /// A bit for each slot, set for those that are leaving.
-    leaving_bits: Vec<u64>,
+    table: LazyTable,
     /// The messages whose ids are within the window, in the order of sending.
     pub(super) remembered: IdExpiry,
     window_millis: u64,
@@ -59,12 +50,14 @@ impl HashedKey {
     }
 }
 
+fn hasher(messages: &Messages) -> impl Fn(&SlotNo) -> Option<u64> + Copy {
+    |number| Some(HashedKey::new(messages.find_key(*number)?).hash)
+}
+
 impl Dedup {
     pub(super) fn new(window_millis: u64, gone_max: u64) -> Self {
         Self {
-            table: Table::new(),
-            leaving: Vec::new(),
-            leaving_bits: Vec::new(),
+            table: LazyTable::new(),
             remembered: IdExpiry::default(),
             window_millis,
             gone_max,
@@ -92,27 +85,20 @@ impl Dedup {
 
     /// The message with this key, in a queue or only remembered.
     pub(super) fn find(&self, messages: &Messages, key: HashedKey) -> Option<SlotNo> {
-        let is_it = |number: &SlotNo| !self.is_leaving(*number) && messages.key(*number) == key.key;
-        self.table.find(key.hash, is_it).copied()
-    }
-
-    fn is_leaving(&self, number: SlotNo) -> bool {
-        self.leaving_bits
-            .get(number as usize / 64)
-            .is_some_and(|bits| bits >> (number % 64) & 1 == 1)
+        self.table.candidates(key.hash).copied().find(|it| messages.find_key(*it) == Some(key.key))
     }
 
     /// Loads what the lookups of up to [`PREFETCH_MAX`] hashes will read into the CPU cache: their buckets, and the keys
     /// of other messages that have the same tag there. About one lookup in ten meets such a key.
     pub(super) fn prefetch(&self, messages: &Messages, hashes: &[u64]) {
-        hashes.iter().for_each(|hash| self.table.prefetch(*hash));
+        self.table.prefetch(hashes);
         let (mut alike, mut count) = ([&0; PREFETCH_MAX], 0);
-        for number in hashes.iter().filter_map(|hash| self.table.find_all(*hash).next()) {
+        for number in hashes.iter().filter_map(|hash| self.table.candidates(*hash).next()) {
             alike[count] = number;
             count += 1;
         }
-        for number in alike[..count].iter().filter(|number| !self.is_leaving(***number)) {
-            core::hint::black_box(messages.key(**number).low);
+        for number in &alike[..count] {
+            core::hint::black_box(messages.find_key(**number).map(|key| key.low));
         }
     }
 
@@ -120,18 +106,16 @@ impl Dedup {
     /// [`remove`](Self::remove) it later.
     #[inline]
     pub(super) fn entry(&mut self, messages: &Messages, key: HashedKey) -> Entry<'_, SlotNo> {
-        if !self.leaving.is_empty() {
-            self.remove_leaving(messages);
-        }
-        let is_it = |number: &SlotNo| messages.key(*number) == key.key;
-        let rehash = |number: &SlotNo| HashedKey::new(messages.key(*number)).hash;
-        self.table.entry(key.hash, is_it, rehash)
+        let is_it = |number: &SlotNo| messages.find_key(*number) == Some(key.key);
+        self.table.entry(key.hash, is_it, hasher(messages))
     }
 
     /// Indexes up to [`PREFETCH_MAX`] restored messages. Returns whether all their keys are new.
     pub(super) fn index(&mut self, messages: &Messages, numbers: Range<SlotNo>) -> bool {
         let key = |number| HashedKey::new(messages.key(number));
-        numbers.clone().for_each(|number| self.table.prefetch(key(number).hash));
+        let mut hashes = [0; PREFETCH_MAX];
+        hashes.iter_mut().zip(numbers.clone()).for_each(|(hash, number)| *hash = key(number).hash);
+        self.table.prefetch(&hashes[..numbers.len()]);
         numbers.into_iter().all(|number| {
             let Entry::Vacant(vacant) = self.entry(messages, key(number)) else { return false };
             vacant.insert(number);
@@ -150,24 +134,12 @@ impl Dedup {
         self.remembered.push(number);
     }
 
-    /// Takes a message that is neither in a queue nor remembered out of the table.
+    /// Frees a message that is neither in a queue nor remembered.
     #[inline]
-    pub(super) fn remove(&mut self, messages: &Messages, number: SlotNo) {
-        self.leaving.push((HashedKey::new(messages.key(number)).hash, number));
-        let word = number as usize / 64;
-        if word >= self.leaving_bits.len() {
-            self.leaving_bits.resize(word + 1, 0);
-        }
-        self.leaving_bits[word] |= 1 << (number % 64);
-        if self.leaving.len() == REMOVAL_BATCH {
-            self.remove_leaving(messages);
-        }
-    }
-
-    fn remove_leaving(&mut self, messages: &Messages) {
-        let rehash = |number: &SlotNo| HashedKey::new(messages.key(*number)).hash;
-        self.table.remove_all(&self.leaving, rehash);
-        self.leaving.drain(..).for_each(|(_, number)| self.leaving_bits[number as usize / 64] = 0);
+    pub(super) fn remove(&mut self, messages: &mut Messages, number: SlotNo) {
+        let hash = HashedKey::new(messages.key(number)).hash;
+        messages.remove(number);
+        self.table.remove(hash, number, hasher(messages));
     }
 
     /// When an entry is needed to forget ids; never while the next command's entry can forget them all.
@@ -215,6 +187,6 @@ impl Dedup {
 
     /// Ids in the table.
     pub(super) fn len(&self) -> u64 {
-        (self.table.len() - self.leaving.len()) as u64
+        self.table.len() as u64
     }
 }

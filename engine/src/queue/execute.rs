@@ -4,8 +4,8 @@
 //! Next: `machine` for the moves of a message between its states, `retention` for `configure`.
 
 use super::dedup::HashedKey;
+use super::holds::Hold;
 use super::keys::Mask;
-use super::leases::Hold;
 use super::machine::Queues;
 use super::messages::{SlotNo, State};
 use super::protocol::codec::{

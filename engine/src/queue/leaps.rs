@@ -9,7 +9,7 @@
 //! Senders' keys end with the leap: one that outlived its window would swallow a message.
 //! Next: `timekeeping::Timeline` for what is known of the leap.
 
-use super::leases::Hold;
+use super::holds::Hold;
 use super::line::Line;
 use super::machine::Queues;
 use crate::hlc::Hlc;

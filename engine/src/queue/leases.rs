@@ -1,35 +1,22 @@
 //! Who holds which message until when: leases, and the delays that a nack asks for.
 //!
 //! Owns the deadlines, in log time, and the tokens that fence them. A message is held here exactly
-//! while its slot says leased or delayed. Never iterates the table; the deadlines are ordered.
-//! Next: `deadlines` for their order, `machine` for what happens when one passes.
+//! while its slot says leased or delayed.
+//! Next: `holds` for finding them, `deadlines` for their order, `machine` for what happens when one passes.
 //!
 //! Memory: 40 bytes in the table and 24 in the order, and their slack, for each message held.
 
 use super::deadlines::Deadlines;
 use super::garbage::Garbage;
-use super::messages::SlotNo;
+use super::holds::{Hold, Holds};
 use super::protocol::command::Held;
-use super::table::{Table, beside, fold};
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, Position};
-use crate::limits::PREFETCH_MAX;
-
-/// A lease or delay, which hides a message from receives.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Hold {
-    pub(super) position: Position,
-    /// When it becomes available.
-    pub(super) until: Hlc,
-    /// The lease's token; zero for a delay, which cannot be settled.
-    pub(super) token: LeaseToken,
-    pub(super) slot: SlotNo,
-}
 
 /// All leases and delays.
 #[derive(Debug)]
 pub(super) struct Leases {
-    table: Table<Hold>,
+    holds: Holds,
     deadlines: Deadlines,
     frozen: Option<Frozen>,
 }
@@ -37,55 +24,39 @@ pub(super) struct Leases {
 /// Holds that have ended since the open snapshot began.
 #[derive(Debug)]
 struct Frozen {
-    ended: Table<Hold>,
+    ended: Holds,
     /// A lease with a greater token is newer than the snapshot.
     token_last: LeaseToken,
 }
 
-/// Messages of nearby entries are leased and settled together, so they share a shard.
-fn hash(Position { index, offset }: Position) -> u64 {
-    beside(fold(index.0 / 16, 0), fold(index.0, u64::from(offset)))
-}
-
 impl Frozen {
-    fn find(&self, position: Position) -> Option<&Hold> {
-        self.ended.find(hash(position), |hold| hold.position == position)
-    }
-
     /// Keeps the first hold to end for each message: only that hold can predate the snapshot.
     fn keep(&mut self, hold: Hold) {
-        if hold.token <= self.token_last && self.find(hold.position).is_none() {
-            self.ended.insert(hash(hold.position), hold, |other| hash(other.position));
+        if hold.token <= self.token_last && self.ended.find(hold.position).is_none() {
+            self.ended.insert(hold);
         }
     }
 }
 
 impl Leases {
     pub(super) fn new() -> Self {
-        Self { table: Table::new(), deadlines: Deadlines::new(), frozen: None }
+        Self { holds: Holds::default(), deadlines: Deadlines::new(), frozen: None }
     }
 
     /// Holds a message that is not held.
     pub(super) fn insert(&mut self, hold: Hold) {
-        self.table.insert(hash(hold.position), hold, |other| hash(other.position));
+        self.holds.insert(hold);
         self.deadlines.insert((hold.until, hold.position));
     }
 
     /// The hold on a message.
     pub(super) fn find(&self, position: Position) -> Option<&Hold> {
-        self.table.find(hash(position), |hold| hold.position == position)
+        self.holds.find(position)
     }
 
     /// Loads the holds on these messages into the CPU cache, many at a time.
     pub(super) fn prefetch(&self, positions: impl Iterator<Item = Position>) {
-        let mut holds = positions.filter_map(|it| self.table.find_all(hash(it)).next()).peekable();
-        while let Some(first) = holds.peek() {
-            let mut some = [*first; PREFETCH_MAX];
-            some.iter_mut().zip(&mut holds).for_each(|(place, hold)| *place = hold);
-            // A hold may lie across two cache lines.
-            let ends = some.iter().map(|it| it.position.index.0 ^ u64::from(it.slot));
-            core::hint::black_box(ends.fold(0, |all, it| all ^ it));
-        }
+        self.holds.prefetch(positions);
     }
 
     /// Removes the hold on a message, whatever its token.
@@ -113,13 +84,7 @@ impl Leases {
         position: Position,
         is_wanted: impl FnOnce(&Hold) -> bool,
     ) -> Option<Hold> {
-        let is_it = |hold: &Hold| hold.position == position;
-        let found = self.table.find_entry(hash(position), is_it)?;
-        if !is_wanted(found.get()) {
-            return None;
-        }
-        let (hold, _) = found.remove();
-        self.table.trim(hash(position), |other| hash(other.position));
+        let hold = self.holds.remove_if(position, is_wanted)?;
         let was_there = self.deadlines.remove((hold.until, hold.position));
         assert!(was_there, "each hold has its deadline");
         if let Some(frozen) = &mut self.frozen {
@@ -130,12 +95,12 @@ impl Leases {
 
     /// Preserves the current holds for [`frozen`](Self::frozen).
     pub(super) fn freeze(&mut self, token_last: LeaseToken) {
-        self.frozen = Some(Frozen { ended: Table::new(), token_last });
+        self.frozen = Some(Frozen { ended: Holds::default(), token_last });
     }
 
     /// The hold on a message that was held when the holds were frozen.
     pub(super) fn frozen(&self, position: Position) -> Option<&Hold> {
-        let ended = self.frozen.as_ref().and_then(|frozen| frozen.find(position));
+        let ended = self.frozen.as_ref().and_then(|frozen| frozen.ended.find(position));
         ended.or_else(|| self.find(position))
     }
 
@@ -164,14 +129,14 @@ impl Leases {
     }
 
     pub(super) fn discard(self, garbage: &mut Garbage) {
-        self.table.discard(garbage);
+        self.holds.discard(garbage);
         self.deadlines.discard(garbage);
         self.frozen.into_iter().for_each(|frozen| frozen.ended.discard(garbage));
     }
 
     /// Messages held.
     pub(super) fn len(&self) -> usize {
-        assert!(self.table.len() == self.deadlines.len(), "each hold has its deadline");
-        self.table.len()
+        assert!(self.holds.len() == self.deadlines.len(), "each hold has its deadline");
+        self.holds.len()
     }
 }

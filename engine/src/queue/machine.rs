@@ -35,7 +35,9 @@ use crate::agreement::{Agreement, LEVEL_CALLS, LEVEL_MIN, LEVEL_OPERATIONS};
 use crate::encoding;
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, LogIndex, Position};
-use crate::limits::bounds::{EXPIRIES_PER_ADVANCE_MAX, FORGET_PER_ADVANCE_MIN, FREED_PER_STEP_MAX};
+use crate::limits::bounds::{
+    EXPIRIES_PER_ADVANCE_MAX, FORGET_PER_ADVANCE_MIN, FREED_PER_STEP_MAX, MESSAGES_IN_CACHE_MAX,
+};
 use crate::limits::{self, Limits};
 use crate::state_machine::{
     BodyChanges, BodyRef, CommandContext, RestoreError, RestoreProgress, StateMachine, Watched,
@@ -50,9 +52,6 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Range;
 use xxhash_rust::xxh3::xxh3_64;
-
-/// So many messages fill a processor's caches. Beyond that each takes about twice as long, and so counts as twice the work.
-const MESSAGES_IN_CACHE: u64 = 1 << 20;
 
 /// The queues of a group: a [`StateMachine`] whose replies are [`Reply`].
 ///
@@ -238,8 +237,7 @@ impl Queues {
     /// Frees a message that is neither queued nor remembered.
     fn forget(&mut self, number: SlotNo) {
         self.leave_plain(number);
-        self.dedup.remove(&self.messages, number);
-        self.messages.remove(number);
+        self.dedup.remove(&mut self.messages, number);
     }
 
     pub(super) fn set_state(&mut self, number: SlotNo, state: State) {
@@ -330,7 +328,7 @@ impl StateMachine for Queues {
     #[inline]
     fn take_work(&mut self) -> Work {
         let Work { units, allowed } = self.messages.work.take();
-        let weight = if self.messages.used() > MESSAGES_IN_CACHE { 2 } else { 1 };
+        let weight = if MESSAGES_IN_CACHE_MAX.is_exceeded_by(self.messages.used()) { 2 } else { 1 };
         Work { units: weight * units, allowed: weight * allowed }
     }
 

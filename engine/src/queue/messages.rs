@@ -356,6 +356,12 @@ impl Messages {
         self.known[number].key
     }
 
+    /// Like [`key`](Self::key), for a number that may be free.
+    #[inline]
+    pub(super) fn find_key(&self, number: SlotNo) -> Option<Key> {
+        self.numbers.is_used(number).then(|| self.key(number))
+    }
+
     /// The queue that a dead letter was sent to; `None` if its key is plain.
     pub(super) fn letter_sent_to(&self, number: SlotNo) -> Option<u32> {
         self.letters[number].sent_to()

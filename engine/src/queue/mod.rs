@@ -40,6 +40,7 @@ mod expiring;
 mod extras;
 mod garbage;
 mod groups;
+mod holds;
 mod id_expiry;
 mod invariants;
 mod keys;

@@ -4,8 +4,8 @@
 use super::entries::ENTRY_BYTES_MAX;
 use super::expiring::{Expiring, Record};
 use super::extras::Extras;
+use super::holds::Hold;
 use super::keys::{Key, PerQueue};
-use super::leases::Hold;
 use super::life::{History, Life};
 use super::machine::Queues;
 use super::messages::{ATTEMPTS_MAX, Letter, NO_SLOT, SlotNo, State, Wait};

@@ -1,6 +1,6 @@
 //! What each [`Settlement`] does, and which handles count for it. Next: `leases` for the holds.
 
-use super::leases::Hold;
+use super::holds::Hold;
 use super::machine::Queues;
 use super::messages::{SlotNo, State};
 use super::protocol::command::Held;

@@ -279,6 +279,13 @@ impl Numbers {
         used.count == 0
     }
 
+    /// Whether a number that was once allocated is in use.
+    #[inline]
+    pub(super) fn is_used(&self, number: u32) -> bool {
+        let word = self.chunks[chunk_of(number)].bits[number as usize / 64 % WORDS];
+        word >> (number % 64) & 1 == 1 && !(self.run.0..self.run.1).contains(&number)
+    }
+
     /// Numbers in use.
     pub(super) fn used(&self) -> u32 {
         self.used - (self.run.1 - self.run.0)

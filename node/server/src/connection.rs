@@ -151,6 +151,8 @@ pub(crate) struct FrameReader<S> {
     stream: S,
     buffer: BytesMut,
     read_bytes: usize,
+    /// A decaying maximum of the bytes taken at once. A frame of up to twice as many gets its whole buffer at once.
+    taken_bytes: usize,
     /// Whether the last read brought only a part of a long TLS record; see [`Watched`](client::tls::Watched).
     is_within_record: bool,
 }
@@ -161,6 +163,7 @@ impl<S: AsyncRead + Unpin> FrameReader<S> {
             stream,
             buffer: BytesMut::new(),
             read_bytes: READ_BYTES_MIN,
+            taken_bytes: 0,
             is_within_record: false,
         }
     }
@@ -181,7 +184,8 @@ impl<S: AsyncRead + Unpin> FrameReader<S> {
         let room = self.buffer.capacity() - self.buffer.len();
         if room < READ_ROOM_MIN.max(missing) {
             // Doubling: a long frame is copied once on average, whatever its length.
-            let wanted = missing.min(self.buffer.len()).max(self.read_bytes);
+            let wanted =
+                missing.min(self.buffer.len().max(2 * self.taken_bytes)).max(self.read_bytes);
             self.buffer.reserve(wanted);
         }
         let room = self.buffer.capacity() - self.buffer.len();
@@ -206,8 +210,10 @@ impl<S: AsyncRead + Unpin> FrameReader<S> {
     ) -> Result<bool, ConnectionError> {
         let mut has_read = false;
         loop {
+            let buffered = self.buffer.len();
             while let Some(frame) = wire::take_frame(&mut self.buffer)? {
                 frames.push(frame);
+                self.taken_bytes = (buffered - self.buffer.len()).max(self.taken_bytes / 8 * 7);
             }
             if !frames.is_empty() || has_read && self.is_within_long_frame() {
                 return Ok(true);
@@ -349,6 +355,17 @@ mod tests {
         let mut reader = FrameReader::new(Pieces { bytes: head, piece: 100 });
         while block_on(reader.next_frames(&mut Vec::new())).unwrap() {}
         assert!(reader.buffer.capacity() < 64 * 1024, "{}", reader.buffer.capacity());
+    }
+
+    #[test]
+    fn a_frame_like_the_one_before_gets_its_whole_buffer_at_once() {
+        let (mut bytes, tail) = (BytesMut::new(), Bytes::from(vec![0; 300_000]));
+        wire::write_frame(&mut bytes, &0_u8, &[tail], TailCheck::Records);
+        let bytes = Bytes::from([&bytes[..], &bytes[..100]].concat());
+        let (mut reader, mut frames) =
+            (FrameReader::new(Pieces { bytes, piece: 1_000 }), Vec::new());
+        while block_on(reader.next_frames(&mut frames)).unwrap() {}
+        assert!(frames.len() == 1 && reader.buffer.capacity() > 300_000);
     }
 
     #[test]

@@ -540,6 +540,7 @@ impl Item for MessageId {
 }
 
 impl Item for Held {
+    #[inline]
     fn read(reader: &mut Reader<'_>) -> Option<Self> {
         let index = LogIndex(reader.number()?);
         let offset = reader.number_u32()?;

@@ -6,12 +6,15 @@
 //! Nothing depends on table order; hashes are the same on
 //! every node. Next: `dedup`, `keys` and `leases`, which use it.
 
+mod lazy;
+
+pub(super) use lazy::LazyTable;
+
 use super::garbage::{Garbage, Inert};
-use crate::limits::PREFETCH_MAX;
 use crate::limits::bounds::VALUES_PER_SHARD_MAX;
 use alloc::vec::Vec;
 use hashbrown::HashTable;
-use hashbrown::hash_table::{Entry, OccupiedEntry};
+use hashbrown::hash_table::OccupiedEntry;
 
 const SHARDS: usize = 256;
 /// The number of uniform hash values that are mapped to shards.
@@ -74,26 +77,25 @@ impl<T> Table<T> {
         if split < count { split } else { split - span / 2 }
     }
 
+    /// Counts an insert. Returns the shard that has to be [split](Self::split) first, if any (linear hashing).
     #[inline]
-    fn before_insert(&mut self, rehash: impl Fn(&T) -> u64) {
+    fn before_insert(&mut self) -> Option<usize> {
         self.inserts += 1;
-        if self.inserts > VALUES_PER_SHARD_MAX.get() / 2 {
-            self.inserts = 0;
-            // An odd stride samples shards of all sizes.
-            let sample = self.shards.iter().step_by((self.shards.len() / SHARDS) | 1);
-            let count = sample.len();
-            if VALUES_PER_SHARD_MAX
-                .is_exceeded_by(sample.map(HashTable::len).sum::<usize>() / count)
-            {
-                self.split(rehash);
-            }
+        if self.inserts <= VALUES_PER_SHARD_MAX.get() / 2 {
+            return None;
         }
+        self.inserts = 0;
+        let count = self.shards.len();
+        // An odd stride samples shards of all sizes.
+        let sample = self.shards.iter().step_by((count / SHARDS) | 1).map(HashTable::len);
+        let average = sample.clone().sum::<usize>() / sample.len();
+        let is_due = VALUES_PER_SHARD_MAX.is_exceeded_by(average);
+        is_due.then(|| count - (count + 1).next_power_of_two() / 2)
     }
 
-    /// Adds a shard, which takes half the values of the one whose turn it is (linear hashing).
+    /// Adds a shard, which takes half the values of the shard `from`.
     #[cold]
-    fn split(&mut self, hash_of: impl Fn(&T) -> u64) {
-        let from = self.shards.len() - (self.shards.len() + 1).next_power_of_two() / 2;
+    fn split(&mut self, from: usize, hash_of: impl Fn(&T) -> u64) {
         let half = self.shards[from].len() / 2;
         self.shards.push(HashTable::with_capacity(half));
         let whole = core::mem::replace(&mut self.shards[from], HashTable::with_capacity(half));
@@ -137,39 +139,19 @@ impl<T> Table<T> {
     /// Gives back the memory of this hash's shard, if it is mostly empty.
     #[inline]
     pub(super) fn trim(&mut self, hash: u64, rehash: impl Fn(&T) -> u64) {
-        self.trim_shard(self.shard(hash), rehash);
-    }
-
-    #[inline]
-    fn trim_shard(&mut self, at: usize, rehash: impl Fn(&T) -> u64) {
-        let count = self.shards.len();
+        let (at, count) = (self.shard(hash), self.shards.len());
         let shard = &mut self.shards[at];
         let buckets = shard.num_buckets();
         if shard.len() < buckets / 16 && buckets * size_of::<T>() * count > TABLE_BYTES_KEPT {
-            grow(shard, rehash);
+            shrink(shard, rehash);
         }
-    }
-
-    /// The occupied or vacant entry for a value; `rehash` computes the hash of any value.
-    #[inline]
-    pub(super) fn entry(
-        &mut self,
-        hash: u64,
-        is_it: impl FnMut(&T) -> bool,
-        rehash: impl Fn(&T) -> u64,
-    ) -> Entry<'_, T> {
-        self.before_insert(&rehash);
-        let at = self.shard(hash);
-        let shard = &mut self.shards[at];
-        if shard.len() == shard.capacity() {
-            grow(shard, &rehash);
-        }
-        shard.entry(hash, is_it, rehash)
     }
 
     /// Adds a value that is not yet present; `rehash` computes the hash of any value.
     pub(super) fn insert(&mut self, hash: u64, value: T, rehash: impl Fn(&T) -> u64) {
-        self.before_insert(&rehash);
+        if let Some(from) = self.before_insert() {
+            self.split(from, &rehash);
+        }
         let at = self.shard(hash);
         self.shards[at].insert_unique(hash, value, rehash);
     }
@@ -187,60 +169,19 @@ impl<T> Table<T> {
     }
 }
 
-/// The values with their hashes. Their keys are scattered over memory: hashing them all first waits for many at once,
-/// where rehashing would wait for one after another.
-fn hashed<T>(shard: HashTable<T>, hash_of: impl Fn(&T) -> u64) -> impl Iterator<Item = (u64, T)> {
+/// The values with their hashes. Hashes all keys first, so that the cache misses overlap.
+fn hashed<T, H>(shard: HashTable<T>, hash_of: impl Fn(&T) -> H) -> impl Iterator<Item = (H, T)> {
     let values: Vec<T> = shard.into_iter().collect();
-    let hashes: Vec<u64> = values.iter().map(hash_of).collect();
+    let hashes: Vec<H> = values.iter().map(hash_of).collect();
     hashes.into_iter().zip(values)
 }
 
-/// Makes room for as many values again.
+/// Leaves room for as many values again.
 #[cold]
-fn grow<T>(shard: &mut HashTable<T>, hash_of: impl Fn(&T) -> u64) {
-    let grown = HashTable::with_capacity(2 * shard.len());
-    for (hash, value) in hashed(core::mem::replace(shard, grown), &hash_of) {
+fn shrink<T>(shard: &mut HashTable<T>, hash_of: impl Fn(&T) -> u64) {
+    let smaller = HashTable::with_capacity(2 * shard.len());
+    for (hash, value) in hashed(core::mem::replace(shard, smaller), &hash_of) {
         shard.insert_unique(hash, value, &hash_of);
-    }
-}
-
-impl Table<u32> {
-    /// Brings the place of a hash into the processor's cache: its tag and, if that is taken, the values around it.
-    #[inline]
-    pub(super) fn prefetch(&self, hash: u64) {
-        let shard = &self.shards[self.shard(hash)];
-        let value = shard.get_bucket(hash as usize & (shard.num_buckets() - 1));
-        core::hint::black_box(*value.unwrap_or(&0));
-    }
-
-    /// Removes values, each given with its hash. `rehash` is never called for one of them.
-    pub(super) fn remove_all(&mut self, values: &[(u64, u32)], rehash: impl Fn(&u32) -> u64) {
-        values.chunks(PREFETCH_MAX).for_each(|some| self.remove_some(some));
-        if values.len() < self.shards.len() {
-            values.iter().for_each(|(hash, _)| self.trim(*hash, &rehash));
-        } else {
-            (0..self.shards.len()).for_each(|at| self.trim_shard(at, &rehash));
-        }
-    }
-
-    fn remove_some(&mut self, values: &[(u64, u32)]) {
-        let mut places = [0; PREFETCH_MAX];
-        let places = &mut places[..values.len()];
-        places.iter_mut().zip(values).for_each(|(at, (hash, _))| *at = self.shard(*hash));
-        // Tags first, then values: in short loops whose loads do not depend on each other, the cache misses overlap.
-        let all = || places.iter().zip(values).map(|(at, (hash, _))| (&self.shards[*at], *hash));
-        let tags =
-            all().filter_map(|(it, hash)| it.get_bucket(hash as usize & (it.num_buckets() - 1)));
-        core::hint::black_box(tags.count());
-        let mut alike = [&0; PREFETCH_MAX];
-        for (value, (shard, hash)) in alike.iter_mut().zip(all()) {
-            *value = shard.iter_hash(hash).next().unwrap_or(&0);
-        }
-        core::hint::black_box(alike.into_iter().fold(0, |all, value| all ^ value));
-        for (at, (hash, value)) in places.iter().zip(values) {
-            let found = self.shards[*at].find_entry(*hash, |other| other == value);
-            found.expect("the value is in the table").remove();
-        }
     }
 }
 
@@ -266,19 +207,6 @@ mod tests {
                 assert!((1.3..1.6).contains(&room), "room for {room} times {number}");
             }
         }
-    }
-
-    #[test]
-    fn a_table_whose_values_come_and_go_keeps_them_and_stays_small() {
-        let (mut table, kept, count) = (Table::new(), 20_000, 400_000);
-        for number in 0..count {
-            table.entry(hash_of(number), |n| *n == number, |n| hash_of(*n)).insert(number);
-            if let Some(oldest) = number.checked_sub(kept) {
-                table.find_entry(hash_of(oldest), |n| *n == oldest).expect("it is kept").remove();
-            }
-        }
-        assert_eq!(table.len(), kept as usize);
-        assert!(room_in(&table) < 3 * table.len(), "room for {}", room_in(&table));
     }
 
     #[test]
