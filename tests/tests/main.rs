@@ -27,6 +27,7 @@ mod operations;
 mod physics;
 mod queue_model;
 mod raft;
+mod recordings;
 mod recovery;
 mod relocation;
 mod repair;

@@ -1,0 +1,28 @@
+//! The queues answer recorded logs to the byte: each reply, each digest and each snapshot.
+//!
+//! There is one recording for each level. It begins at level 1, and uses every command, operation and query, also below
+//! their level. Release 8162c28 gives the same answers for levels 1 to 7, so those files never change.
+//! `RECORD_LEVEL=8 cargo test --test suites recordings::` records the level that is not released yet.
+
+mod draw;
+mod replay;
+
+use engine::agreement::{LEVEL_MAX, LEVEL_MIN};
+use replay::{Player, SEPARATOR};
+
+#[test]
+fn every_level_answers_as_it_was_recorded() {
+    for level in LEVEL_MIN..=LEVEL_MAX {
+        let path = format!("tests/recordings/level-{level}.txt");
+        if std::env::var("RECORD_LEVEL").is_ok_and(|wanted| wanted == level.to_string()) {
+            std::fs::write(&path, draw::record(level, level.into())).expect("a writable file");
+        }
+        let mut player = Player::new();
+        for (number, line) in
+            (1..).zip(std::fs::read_to_string(&path).expect("a recording").lines())
+        {
+            let (step, recorded) = line.split_once(SEPARATOR).expect("a step and its answer");
+            assert_eq!(player.play(step), recorded, "{path}:{number}");
+        }
+    }
+}
