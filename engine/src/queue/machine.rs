@@ -1,54 +1,34 @@
-//! The machine itself: its state, and the entry points of [`StateMachine`].
-//!
-//! Owns the parts and the moves between them: a message is in exactly one state of one queue, and
-//! each state's bookkeeping is kept by the part that it belongs to. Reads no time but the stamps of
-//! log entries, and no limit that may differ between nodes while it applies.
-//! Next: `execute` for commands, `query` for reads, `line` for order, `leases` for holds, `dead_letters` for the
-//! delivery limit, `dedup` and `keys` for ids, `messages` for metadata, `snapshot` for serialisation.
+//! [`Queues`] as a [`StateMachine`]: decodes a command or query, hands it to `verbs`, and encodes the answer.
 
-use super::accounts::Accounts;
-use super::admit::Bounds;
-use super::as_of::{Deletions, Pausing};
-use super::calls::Calls;
-use super::catalog::Catalog;
-use super::dead_letters::place_before;
-use super::dedup::Dedup;
-use super::expiring::Expiring;
-use super::garbage::Garbage;
-use super::keys::{Keys, PerQueue};
-use super::leases::Leases;
-use super::line::{Lines, watch_key};
-use super::messages::{Messages, SlotNo, State, Wait};
-use super::protocol::codec::{CommandView, SentView};
-use super::protocol::command::{Command, Query};
+use super::compat::v1::{Command, Query, Reply};
+use super::compat::{self, carrier, reorder, v1_codec};
+use super::protocol::invalid::Invalid;
 use super::protocol::operation::Inquiry;
-use super::protocol::operation_codec::{ActionView, OperationView, TAG_OPERATION};
-use super::protocol::reply::Reply;
-use super::purge::Detached;
-use super::restoring::Restoring;
-use super::retention::Excess;
-use super::rights::{check_command, check_query};
-use super::send_keys::{KeyOwners, KeyRecord};
-use super::snapshot::{LineHeads, SnapshotWriter};
+use super::protocol::outcome::{Outcome, Refusal};
+use super::protocol::request::{Request, Verb};
+use super::protocol::response::Page;
+use super::snapshot::{self, Snapshots};
+use super::state::dedup::Dedup;
+use super::state::queue::watch_key;
+use super::state::{Pausing, State};
+use super::store::key::IdScope;
+use super::verbs::read::Summary;
+use super::verbs::rights::{check_command, check_query};
 use crate::access::{Denied, User};
-use crate::agreement::{Agreement, LEVEL_CALLS, LEVEL_MIN, LEVEL_OPERATIONS};
+use crate::agreement::Agreement;
 use crate::encoding;
 use crate::hlc::Hlc;
-use crate::ids::{LeaseToken, LogIndex, Position};
-use crate::limits::bounds::{
-    EXPIRIES_PER_ADVANCE_MAX, FORGET_PER_ADVANCE_MIN, FREED_PER_STEP_MAX, MESSAGES_IN_CACHE_MAX,
-};
+use crate::ids::{LogIndex, Position};
+use crate::limits::bounds::{FREED_PER_STEP_MAX, MESSAGES_IN_CACHE_MAX, RESTORE_STEPS_PER_TURN};
 use crate::limits::{self, Limits};
 use crate::state_machine::{
-    BodyChanges, BodyRef, CommandContext, RestoreError, RestoreProgress, StateMachine, Watched,
-    read_value,
+    BodyChanges, BodyRef, CommandContext, RestoreError, RestoreProgress, SnapshotReader,
+    StateMachine, Watched, read_value,
 };
 use crate::timekeeping::Timeline;
 use crate::usage::Usage;
 use crate::work::Work;
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Range;
 use xxhash_rust::xxh3::xxh3_64;
@@ -60,292 +40,162 @@ use xxhash_rust::xxh3::xxh3_64;
 /// twice.
 #[derive(Debug)]
 pub struct Queues {
-    pub(super) messages: Messages,
-    pub(super) dedup: Dedup,
-    pub(super) keys: Keys,
-    pub(super) leases: Leases,
-    pub(super) lines: Lines,
-    pub(super) lines_by_name: BTreeMap<Arc<str>, u32>,
-    pub(super) catalog: Catalog,
-    pub(super) send_keys: Expiring<KeyRecord>,
-    pub(super) key_owners: KeyOwners,
-    pub(super) accounts: Accounts,
-    pub(super) bounds: Bounds,
-    /// The last scope of keys; see `send_keys`.
-    pub(super) key_scope_last: u64,
-    pub(super) calls: Calls,
-    pub(super) deletions: Deletions,
-    pub(super) detached: Detached,
-    pub(super) garbage: Garbage,
-    pub(super) pausing: Pausing,
-    /// The messages that a paused purge has removed.
-    pub(super) purged_so_far: u64,
-    /// The last turn that a group got; see `groups`.
-    pub(super) turn_last: u64,
-    /// The stamp of the entry that is being applied.
-    pub(super) now: Hlc,
-    /// Replicated by the engine, so no part of a snapshot or digest.
-    pub(super) timeline: Timeline,
-    /// The index of that entry.
-    pub(super) index: LogIndex,
-    pub(super) excess: Excess,
-    pub(super) token_last: LeaseToken,
-    pub(super) message_count: u64,
-    /// The place of the next dead letter. Set before any step that can produce one.
-    pub(super) place_next: Position,
-    /// Lines whose watchers are due to be woken.
-    pub(super) woken: Vec<u32>,
-    /// What is copied ahead for the next snapshot.
-    pub(super) line_heads: LineHeads,
-    /// The snapshot that is being written in pieces.
-    pub(super) snapshot: Option<Box<SnapshotWriter>>,
-    /// The snapshot that is being restored in pieces. All else is empty meanwhile.
-    pub(super) restoring: Option<Box<Restoring>>,
-    /// The level that the members have agreed on.
-    pub(super) level: u16,
-    /// Whether the members have agreed on operations. Unlike `level`, a snapshot restores it.
-    pub(super) has_operations: bool,
-    /// Likewise for the level of calls.
-    pub(super) has_calls: bool,
+    pub(super) state: State,
+    snapshots: Snapshots,
     /// Only for validation: it may differ between nodes.
-    pub(super) body_bytes_max: u32,
+    body_bytes_max: u32,
 }
 
 impl Queues {
     /// Creates a machine without queues.
     #[must_use]
     pub fn new(limits: &Limits) -> Self {
-        let body_bytes_max = limits.body_bytes_max.min(limits::BODY_BYTES_MAX);
         let dedup = Dedup::new(limits.dedup_window_millis, limits.remembered_ids_max);
-        Self::empty(dedup, None, body_bytes_max)
-    }
-
-    pub(super) fn empty(dedup: Dedup, per_queue: Option<PerQueue>, body_bytes_max: u32) -> Self {
         Self {
-            messages: Messages::new(),
-            dedup,
-            keys: Keys::new(per_queue),
-            leases: Leases::new(),
-            lines: Vec::new(),
-            catalog: Catalog::default(),
-            send_keys: Expiring::new(),
-            key_owners: KeyOwners::default(),
-            accounts: Accounts::default(),
-            bounds: Bounds::NONE,
-            key_scope_last: 0,
-            calls: Calls::new(),
-            deletions: Deletions::at(LogIndex::ZERO),
-            detached: Detached::default(),
-            garbage: Garbage::default(),
-            pausing: Pausing::Forbidden,
-            purged_so_far: 0,
-            turn_last: 0,
-            now: Hlc::ZERO,
-            timeline: Timeline::default(),
-            index: LogIndex::ZERO,
-            lines_by_name: BTreeMap::new(),
-            excess: Excess::new(),
-            token_last: LeaseToken::ZERO,
-            message_count: 0,
-            place_next: Position::default(),
-            woken: Vec::new(),
-            line_heads: LineHeads::default(),
-            snapshot: None,
-            restoring: None,
-            level: LEVEL_MIN,
-            has_operations: false,
-            has_calls: false,
-            body_bytes_max,
+            state: State::new(dedup, IdScope::default()),
+            snapshots: Snapshots::default(),
+            body_bytes_max: limits.body_bytes_max.min(limits::BODY_BYTES_MAX),
         }
     }
 
     /// Messages in all queues: available, leased and delayed.
     #[must_use]
     pub fn message_count(&self) -> u64 {
-        self.message_count
+        self.state.message_count
     }
 
-    /// Removes a message that is in a queue, whatever its state.
-    pub(super) fn remove_message(&mut self, number: SlotNo) {
-        self.withhold(number);
-        self.remove_withheld(number);
+    /// Queues that exist.
+    #[must_use]
+    pub fn queue_count(&self) -> u64 {
+        self.state.queues.listed_count()
     }
 
-    /// Hides an available message from receives, or ends the hold of any other. The caller changes its state next.
-    pub(super) fn withhold(&mut self, number: SlotNo) {
-        match self.messages[number].state() {
-            State::Available => {
-                let line = self.messages[number].queue as usize;
-                self.lines[line].withhold(&self.messages, number);
+    /// The queues whose names are greater than `after`, in the order of their names.
+    pub fn summaries(&self, after: Option<&str>) -> impl Iterator<Item = Summary<'_>> {
+        self.state.summaries(after, false)
+    }
+
+    /// The number of available messages in a queue; 0 if there is no such queue.
+    #[must_use]
+    pub fn available(&self, queue: &str) -> u64 {
+        self.state.queues.find(queue).map_or(0, |queue| self.state.queues[queue].available)
+    }
+
+    /// A queue's bytes of state and its share, if the queue exists.
+    #[must_use]
+    pub fn state_bytes_of(&self, queue: &str) -> Option<(u64, Option<u64>)> {
+        let State { queues, accounts, .. } = &self.state;
+        queues
+            .find(queue)
+            .map(|queue| (accounts.bytes_of(queues, queue), queues[queue].share_bytes()))
+    }
+
+    /// The receipt stamp of the message at `position`, if it is leased or delayed.
+    #[must_use]
+    pub fn stamp_of_held(&self, position: Position) -> Option<Hlc> {
+        let hold =
+            self.state.leases.find(position).filter(|hold| !self.state.is_detached(hold.slot))?;
+        Some(self.state.messages.stamp(hold.slot))
+    }
+
+    /// Checks every named invariant; tests and simulations call it after each step.
+    ///
+    /// # Panics
+    /// With the name of the invariant that does not hold.
+    pub fn check_invariants(&self) {
+        self.state.check_invariants();
+    }
+
+    /// See [`State::expiring_count`].
+    pub(crate) fn expiring_count(&self) -> usize {
+        self.state.expiring_count()
+    }
+
+    // Not inlined, so that the reply is built in place. A copy within `apply` would stall until all earlier stores had
+    // reached the cache.
+    #[inline(never)]
+    fn execute(&mut self, context: CommandContext, command: &[u8]) -> Reply {
+        // The absolute bound: nodes may be configured with different lower ones.
+        let request = compat::decode(command, limits::BODY_BYTES_MAX);
+        // Below its level a request gets the answer of the builds that cannot decode it.
+        let Some(request) = request.as_ref().filter(|it| self.state.features.has_level(it.level))
+        else {
+            return Reply::Invalid(Invalid::Undecodable);
+        };
+        if let Err(invalid) = request.check(limits::BODY_BYTES_MAX) {
+            return Reply::Invalid(invalid);
+        }
+        match (self.state.execute(context, request), &request.terms) {
+            (Ok(response), None) => v1_codec::reply(response),
+            (Ok(response), Some(terms)) => carrier::reply(response, terms.options.is_detailed),
+            (Err(refused), _) => carrier::refusal(refused),
+        }
+    }
+
+    fn inquire(&self, inquiry: &Inquiry) -> Reply {
+        let (queue, is_detailed) = match inquiry {
+            Inquiry::Leases { queue, positions } => {
+                return Outcome::Leases(self.state.find_leases(queue, positions)).wrapped();
             }
-            State::Leased | State::Delayed => self.end_hold(number),
-            State::Gone => unreachable!("the message is in a queue"),
-        }
-    }
-
-    /// Ends the lease or delay of a message.
-    pub(super) fn end_hold(&mut self, number: SlotNo) {
-        let hold = self.leases.remove(self.messages.position(number));
-        assert!(hold.is_some(), "a leased or delayed message is held");
-    }
-
-    /// Removes a message that is hidden from receives and has no hold. Returns its last record and its position.
-    // Inlined, like `on_gone` and `unlink`: three calls per message make taking 256 messages a sixth slower.
-    #[inline(always)]
-    pub(super) fn remove_withheld(&mut self, number: SlotNo) -> (Wait, Position) {
-        self.leave_group(number);
-        let (wait, position) = self.messages.on_gone(number);
-        let line = &mut self.lines[wait.queue as usize];
-        line.unlink(&mut self.messages, number, &wait);
-        self.accounts.mark(wait.queue);
-        self.message_count -= 1;
-        self.release_slot(number, &wait);
-        (wait, position)
-    }
-
-    /// Finishes the removal of a message; `wait` is its last record.
-    pub(super) fn release_slot(&mut self, number: SlotNo, wait: &Wait) {
-        self.unindex_letter(number, wait);
-        if !wait.is_remembered() {
-            self.forget(number);
-        }
-    }
-
-    /// The number of removed messages whose ids are still remembered.
-    pub(super) fn gone(&self) -> u64 {
-        self.messages.used() - self.message_count - self.detached.past_window
-    }
-
-    /// Forgets up to `budget` expired or excess ids.
-    fn forget_due(&mut self, log_time: Hlc, budget: u64) {
-        for _ in 0..budget {
-            let gone = self.gone();
-            let next = self.dedup.forget_next(&mut self.messages, log_time, gone);
-            let Some(number) = next else { return };
-            self.messages.work.charge_rationed(1, 1);
-            if self.messages.state(number) == State::Gone {
-                self.forget(number);
-            } else if self.is_detached(number) {
-                self.detached.past_window += 1;
-            } else {
-                self.lines[self.messages[number].queue as usize].past_window += 1;
-            }
-        }
-        FORGET_PER_ADVANCE_MIN.note_if(true);
-    }
-
-    /// Frees a message that is neither queued nor remembered.
-    fn forget(&mut self, number: SlotNo) {
-        self.leave_plain(number);
-        self.dedup.remove(&mut self.messages, number);
-    }
-
-    pub(super) fn set_state(&mut self, number: SlotNo, state: State) {
-        self.messages.work.charge(1);
-        let slot = &mut self.messages[number];
-        let line = &mut self.lines[slot.queue as usize];
-        *line.count_mut(slot.state()) -= 1;
-        *line.count_mut(state) += 1;
-        if slot.state() == State::Available {
-            line.bytes -= u64::from(slot.len);
-        }
-        if state == State::Available {
-            line.bytes += u64::from(slot.len);
-        }
-        slot.set_state(state);
-        let line = slot.queue;
-        self.accounts.mark(line);
-        self.update_group(line, number);
-    }
-
-    /// Returns a message whose hold has ended to its old place.
-    pub(super) fn make_available(&mut self, number: SlotNo) {
-        if self.has_calls {
-            self.age_after_hold(number);
-            self.lines[self.messages[number].queue as usize].history.returned += 1;
-        }
-        self.set_state(number, State::Available);
-        let line = self.messages[number].queue;
-        self.lines[line as usize].put_back(&self.messages, number);
-        self.wake(line);
-        self.schedule_drop(line);
-    }
-
-    /// Notes that one more message is available.
-    pub(super) fn wake(&mut self, line: u32) {
-        let woken = &mut self.lines[line as usize].woken;
-        if *woken == 0 {
-            self.woken.push(line);
-        }
-        *woken += 1;
+            Inquiry::Describe { queue } => (queue, false),
+            Inquiry::DescribeInDetail { queue } if self.state.features.calls => (queue, true),
+            Inquiry::DescribeInDetail { .. } => return Reply::Invalid(Invalid::Undecodable),
+        };
+        let Some((description, details)) = self.state.describe(queue) else {
+            return Outcome::Refused(Refusal::NoQueue).wrapped();
+        };
+        Outcome::Described(Box::new(description)).wrapped_with(if is_detailed {
+            &details
+        } else {
+            &[]
+        })
     }
 }
 
 impl StateMachine for Queues {
     type Reply = Reply;
 
+    /// The log decides whether the level allows a command: a new leader may not have applied the agreement yet.
     fn validate(&self, command: &[u8]) -> Result<(), Reply> {
-        if command.first() == Some(&TAG_OPERATION) {
-            // The log decides whether the level allows it: a new leader may not have applied the agreement yet.
-            return Self::parse_operation(command, self.body_bytes_max)
-                .map(drop)
-                .map_err(Reply::Invalid);
+        match &compat::decode(command, self.body_bytes_max) {
+            Some(request) => request.check(self.body_bytes_max).map_err(Reply::Invalid),
+            None => Err(Reply::Invalid(Invalid::Undecodable)),
         }
-        Self::parse(command, self.body_bytes_max).map(drop).map_err(Reply::Invalid)
+    }
+
+    fn apply(&mut self, context: CommandContext, command: &[u8]) -> Reply {
+        (self.state.index, self.state.now) = (context.index, context.log_time);
+        let reply = self.execute(context, command);
+        self.state.finish_request();
+        reply
     }
 
     fn grows(&self, command: &[u8]) -> bool {
         Command::is_send(command)
     }
 
-    fn apply(&mut self, context: CommandContext, command: &[u8]) -> Reply {
-        (self.index, self.now) = (context.index, context.log_time);
-        let reply = self.execute(context, command);
-        if self.pausing != Pausing::Paused {
-            self.drop_excess(context.log_time);
-        }
-        self.weigh_marked();
-        self.free_tombstones();
-        reply
-    }
-
     fn note_sessions(&mut self, bytes: u64) {
-        self.accounts.sessions_bytes = bytes;
+        self.state.accounts.sessions_bytes = bytes;
     }
 
     fn usage(&self, sessions_bytes: u64, usage: &mut Usage) {
-        self.report_usage(sessions_bytes, usage);
+        self.state.report_usage(sessions_bytes, usage);
     }
 
     #[inline]
     fn apply_part(&mut self, context: CommandContext, command: &[u8]) -> Option<Reply> {
-        self.pausing = Pausing::Allowed;
+        self.state.pausing = Pausing::Allowed;
         let reply = self.apply(context, command);
-        let pausing = core::mem::replace(&mut self.pausing, Pausing::Forbidden);
+        let pausing = core::mem::replace(&mut self.state.pausing, Pausing::Forbidden);
         (pausing != Pausing::Paused).then_some(reply)
     }
 
     #[inline]
     fn take_work(&mut self) -> Work {
-        let Work { units, allowed } = self.messages.work.take();
-        let weight = if MESSAGES_IN_CACHE_MAX.is_exceeded_by(self.messages.used()) { 2 } else { 1 };
+        let Work { units, allowed } = self.state.messages.work.take();
+        let weight =
+            if MESSAGES_IN_CACHE_MAX.is_exceeded_by(self.state.messages.used()) { 2 } else { 1 };
         Work { units: weight * units, allowed: weight * allowed }
-    }
-
-    fn prepare_advance(&mut self, log_time: Hlc) -> bool {
-        self.free_obstacles(log_time) && self.correct_stale(log_time)
-    }
-
-    fn tidy(&mut self) {
-        if !self.is_tidy() {
-            self.free_detached(FREED_PER_STEP_MAX.get());
-            self.free_unreferenced();
-        }
-    }
-
-    #[inline]
-    fn is_tidy(&self) -> bool {
-        self.detached.is_empty() && self.garbage.is_empty() && !self.ends_with_free_line()
     }
 
     fn permits(user: &User, command: &[u8]) -> Result<(), Denied> {
@@ -356,83 +206,63 @@ impl StateMachine for Queues {
         check_query(user, query)
     }
 
+    fn note_timeline(&mut self, timeline: &Timeline) {
+        self.state.timeline = *timeline;
+    }
+
+    fn prepare_advance(&mut self, log_time: Hlc) -> bool {
+        self.state.prepare_advance(log_time)
+    }
+
     fn advance(&mut self, index: LogIndex, log_time: Hlc) {
-        (self.index, self.now) = (index, log_time);
-        self.place_next = place_before(index);
-        if !self.is_tidy() {
-            while !self.free_obstacles(log_time) {}
-            // For callers that never tidy.
-            self.free_detached(FREED_PER_STEP_MAX.get().div_ceil(16));
-        }
-        let mut expiries = 0;
-        while !EXPIRIES_PER_ADVANCE_MAX.is_reached_by(expiries) {
-            let Some(hold) = self.leases.take_due(log_time) else { break };
-            self.expire(hold);
-            expiries += 1;
-        }
-        self.messages.work.allow(expiries.min(EXPIRIES_PER_ADVANCE_MAX.get()) as u64);
-        if self.catalog.next_deadline(&self.timeline).is_some_and(|at| at <= log_time) {
-            self.continue_redrive();
-            self.end_unused();
-        }
-        self.excess.renew_budget();
-        self.drop_excess(log_time);
-        self.forget_keys();
-        self.weigh_marked();
-        self.free_tombstones();
-        self.calls.done.forget_ended(self.retry_time(), &self.messages.work, drop);
-        self.calls.receives.forget_ended(log_time, &self.messages.work, drop);
-        let budget = self.dedup.forget_budget(self.retry_time(), self.gone());
-        if budget > 0 {
-            self.forget_due(self.retry_time(), budget);
+        self.state.advance(index, log_time);
+    }
+
+    fn next_deadline(&self) -> Option<Hlc> {
+        self.state.next_deadline()
+    }
+
+    fn tidy(&mut self) {
+        if !self.state.is_tidy() {
+            self.state.free_detached(FREED_PER_STEP_MAX.get());
+            self.state.queues.shrink(&self.state.messages.work);
         }
     }
 
-    fn note_timeline(&mut self, timeline: &Timeline) {
-        self.timeline = *timeline;
+    #[inline]
+    fn is_tidy(&self) -> bool {
+        self.state.is_tidy()
     }
 
     fn is_holding_back(&self, part: usize) -> Option<bool> {
-        self.search_held_back(part)
+        self.state.is_holding_back(part)
     }
 
     fn agree(&mut self, index: LogIndex, agreement: &Agreement) {
-        self.dedup.limit(agreement);
-        self.bounds = Bounds::of(agreement);
-        self.raise_level(index, agreement);
-        let level_before = core::mem::replace(&mut self.level, agreement.level);
-        self.has_operations |= agreement.level >= LEVEL_OPERATIONS;
-        if agreement.level >= LEVEL_CALLS && !self.has_calls {
-            self.begin_calls(index);
-        }
-        self.attach_rooms(level_before);
-    }
-
-    /// The next expiry of a hold or a queue, drop, or move. In the past if more was due than one entry handles: the
-    /// next entry continues. Ids, keys and calls get entries of their own only if there are many.
-    fn next_deadline(&self) -> Option<Hlc> {
-        let (hold, excess) = (self.leases.next_deadline(), self.excess.next_deadline());
-        let excess = excess.filter(|at| !self.timeline.holds_back(*at));
-        let [ids, done] = [self.dedup.deadline(&self.messages), self.calls.done.deadline()]
-            .map(|at| Some(self.timeline.retry_deadline(at?, self.dedup.window_millis())));
-        let forgetting = [ids, self.keys_deadline(), done, self.calls.receives.deadline()];
-        let forgetting = forgetting.into_iter().flatten().min().filter(|_| self.has_calls);
-        [hold, excess, self.catalog.next_deadline(&self.timeline), forgetting]
-            .into_iter()
-            .flatten()
-            .min()
+        self.state.agree(index, agreement);
     }
 
     fn query(&self, query: &[u8]) -> Reply {
-        if let Some(inquiry) = Inquiry::decode(query).filter(|_| self.has_operations) {
-            return self.inquire(inquiry);
+        if let Some(inquiry) = Inquiry::decode(query).filter(|_| self.state.features.operations) {
+            return self.inquire(&inquiry);
         }
         match Query::decode(query) {
             Err(invalid) => Reply::Invalid(invalid),
-            Ok(Query::Get { queue, id }) => self.get(&queue, id),
-            Ok(Query::Browse { queue, after, max }) => self.browse(&queue, after, max),
-            Ok(Query::List { after, max }) => self.list(after.as_deref(), max),
-            Ok(Query::Available { queue }) => Reply::Available(self.ready_line(&queue).is_some()),
+            Ok(Query::Get { queue, id }) => {
+                let Page { mut messages, relocated } = self.state.get(&queue, id);
+                Reply::Got(messages.pop().map(Box::new)).with_relocated(&relocated)
+            }
+            Ok(Query::Browse { queue, after, max }) => {
+                let Page { messages, relocated } = self.state.browse(&queue, after, max);
+                Reply::Browsed(messages).with_relocated(&relocated)
+            }
+            Ok(Query::List { after, max }) => {
+                let after = after.as_deref();
+                Reply::Queues(self.state.list(after, reorder::lists_buffers(after), max))
+            }
+            Ok(Query::Available { queue }) => {
+                Reply::Available(self.state.find_ready(&queue).is_some())
+            }
         }
     }
 
@@ -441,12 +271,14 @@ impl StateMachine for Queues {
     }
 
     fn tell(reply: &mut Reply) {
-        reply.forget_moved();
+        reply.strip_relocated();
     }
 
     fn watch(&self, query: &[u8]) -> Watched {
         match Query::decode(query) {
-            Ok(Query::Available { queue }) if self.ready_line(&queue).is_some() => Watched::Ready,
+            Ok(Query::Available { queue }) if self.state.find_ready(&queue).is_some() => {
+                Watched::Ready
+            }
             Ok(Query::Available { queue }) => Watched::Wait(watch_key(&queue)),
             Ok(Query::Get { .. } | Query::Browse { .. } | Query::List { .. }) | Err(_) => {
                 Watched::Invalid
@@ -457,9 +289,10 @@ impl StateMachine for Queues {
     /// Hashes position and delivery count, so that a message that was delivered and returned counts as new.
     fn first_ready(&self, query: &[u8]) -> Option<u64> {
         let Ok(Query::Available { queue }) = Query::decode(query) else { return None };
-        let number = self.next_to_deliver(self.ready_line(&queue)?, &mut None)?;
-        let Position { index, offset } = self.messages.receipt(number).position;
-        let deliveries = self.messages.deliveries(number);
+        let slot = self.state.queues[self.state.find_ready(&queue)?]
+            .next_to_deliver(&self.state.messages, &mut None)?;
+        let Position { index, offset } = self.state.messages.receipt(slot).position;
+        let deliveries = self.state.messages.deliveries(slot);
         let numbers = [index.0, u64::from(offset), u64::from(deliveries)];
         Some(xxh3_64(&numbers.map(u64::to_le_bytes).concat()))
     }
@@ -469,98 +302,32 @@ impl StateMachine for Queues {
     }
 
     fn foresee_all(&self, commands: &[&[u8]]) {
-        self.prefetch_sends(commands.iter().filter_map(|command| Command::first_sent(command)));
-    }
-
-    /// At most one key for each message that is available now, and for each request that can wait.
-    fn take_woken(&mut self, keys: &mut Vec<u64>) {
-        for line in self.woken.drain(..) {
-            let line = &mut self.lines[line as usize];
-            let woken = core::mem::take(&mut line.woken).min(line.ready_count());
-            let count = woken.min(limits::WAITING_REQUESTS_MAX as u64) as usize;
-            keys.extend(core::iter::repeat_n(line.key, count));
-        }
-    }
-
-    fn digest(&self) -> u64 {
-        self.digest_state()
-    }
-
-    fn snapshot(&self, out: &mut Vec<u8>) {
-        self.write_snapshot(out);
-    }
-
-    fn prepare_snapshot(&mut self, bytes_max: usize) -> bool {
-        self.copy_line_heads(bytes_max)
-    }
-
-    fn begin_snapshot(&mut self) {
-        self.open_snapshot();
-    }
-
-    fn snapshot_piece(&mut self, bytes_max: usize, out: &mut Vec<u8>) -> bool {
-        self.write_snapshot_piece(bytes_max, out)
-    }
-
-    fn restore(&mut self, bytes: &[u8]) -> Result<(), RestoreError> {
-        self.read_snapshot(bytes, &mut |_| ())
-    }
-
-    fn restore_telling(
-        &mut self,
-        bytes: &[u8],
-        tell: &mut dyn FnMut(usize),
-    ) -> Result<(), RestoreError> {
-        self.read_snapshot(bytes, tell)
-    }
-
-    fn begin_restore(&mut self) -> bool {
-        self.open_restore();
-        true
-    }
-
-    fn restore_piece(
-        &mut self,
-        bytes: &mut &[u8],
-        is_end: bool,
-        steps_max: usize,
-    ) -> Result<RestoreProgress, RestoreError> {
-        self.read_snapshot_piece(bytes, is_end, steps_max)
+        self.state
+            .prefetch_sends(commands.iter().filter_map(|command| Command::first_sent(command)));
     }
 
     fn take_body_changes(&mut self, changes: &mut BodyChanges) {
-        self.messages.take_changes(changes);
+        self.state.messages.take_changes(changes);
     }
 
     fn live_entries(&self, entries: &mut Vec<LogIndex>) {
         let before = entries.len();
-        entries.extend(self.messages.live_entries());
+        entries.extend(self.state.messages.live_entries());
         entries[before..].sort_unstable();
     }
 
     fn weigh_entries(&self, at: usize, entries: &mut Vec<(LogIndex, u32)>) -> bool {
-        let some = self.messages.weigh(at);
+        let some = self.state.messages.weigh(at);
         some.map(|some| entries.extend(some)).is_some()
     }
 
-    fn bodies_of(command: &[u8], bodies: &mut Vec<Range<usize>>) {
-        let range = |sent: SentView<'_>| sent.offset as usize..(sent.offset + sent.len) as usize;
-        if let Ok(CommandView::Send(sent)) = CommandView::parse(command, limits::BODY_BYTES_MAX) {
-            bodies.extend(sent.iter().map(range));
-        } else if let Some(ActionView::Send(all)) =
-            OperationView::parse(command).map(|it| it.action)
-        {
-            bodies.extend(all.iter().map(|sending| range(sending.sent)));
-        }
-    }
-
     fn is_live(&self, position: Position, body: &[u8]) -> bool {
-        self.find_body(position, body).is_some()
+        self.state.find_body(position, body).is_some()
     }
 
     fn relocate(&mut self, from: Position, context: CommandContext, body: &[u8]) {
-        if let Some(number) = self.find_body(from, body) {
-            self.messages.relocate(number, context);
+        if let Some(slot) = self.state.find_body(from, body) {
+            self.state.messages.relocate(slot, context);
         }
     }
 
@@ -570,5 +337,68 @@ impl StateMachine for Queues {
 
     fn read_reply(bytes: &mut &[u8]) -> Result<Reply, RestoreError> {
         read_value(bytes, "a remembered reply")
+    }
+
+    fn bodies_of(command: &[u8], bodies: &mut Vec<Range<usize>>) {
+        if let Some(Request { verb: Verb::Send { messages, .. }, .. }) =
+            compat::decode(command, limits::BODY_BYTES_MAX)
+        {
+            bodies.extend(messages.iter().map(|(sent, _)| sent.span()));
+        }
+    }
+
+    fn take_woken(&mut self, keys: &mut Vec<u64>) {
+        self.state.queues.take_woken(keys);
+    }
+
+    fn digest(&self) -> u64 {
+        self.state.digest()
+    }
+
+    fn snapshot(&self, out: &mut Vec<u8>) {
+        snapshot::write(&self.state, out);
+    }
+
+    fn prepare_snapshot(&mut self, bytes_max: usize) -> bool {
+        self.snapshots.prepare(&mut self.state, bytes_max)
+    }
+
+    fn begin_snapshot(&mut self) {
+        self.snapshots.begin(&mut self.state);
+    }
+
+    fn snapshot_piece(&mut self, bytes_max: usize, out: &mut Vec<u8>) -> bool {
+        self.snapshots.write_piece(&mut self.state, bytes_max, out)
+    }
+
+    fn restore(&mut self, bytes: &[u8]) -> Result<(), RestoreError> {
+        self.restore_telling(bytes, &mut |_| ())
+    }
+
+    fn restore_telling(
+        &mut self,
+        bytes: &[u8],
+        on_progress: &mut dyn FnMut(usize),
+    ) -> Result<(), RestoreError> {
+        self.begin_restore();
+        let (mut rest, steps) = (bytes, RESTORE_STEPS_PER_TURN.get());
+        while self.restore_piece(&mut rest, true, steps)? != RestoreProgress::Done {
+            on_progress(bytes.len() - rest.len());
+        }
+        SnapshotReader::resumed(rest, bytes.len() - rest.len()).finish()
+    }
+
+    fn begin_restore(&mut self) -> bool {
+        self.snapshots.begin_restore(&mut self.state);
+        true
+    }
+
+    fn restore_piece(
+        &mut self,
+        bytes: &mut &[u8],
+        is_end: bool,
+        steps_max: usize,
+    ) -> Result<RestoreProgress, RestoreError> {
+        self.snapshots.restore_piece(&mut self.state, bytes, is_end, steps_max)
     }
 }

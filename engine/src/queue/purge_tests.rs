@@ -72,7 +72,7 @@ impl Twins {
     }
 
     /// Leases all messages, and returns the last one's handle.
-    fn lease(&mut self, queue: &str, millis: u64) -> Held {
+    fn lease(&mut self, queue: &str, millis: u64) -> LeaseRef {
         let mode = ReceiveMode::Lease { millis };
         let receive = host::encode(&Command::Receive { queue: queue.into(), max: 4_096, mode });
         let leases = core::iter::from_fn(|| self.apply(&receive).last_lease());
@@ -94,7 +94,7 @@ impl Twins {
     }
 
     fn check_while_detached(&self) {
-        assert!(!self.late.machine.detached.is_empty());
+        assert!(!self.late.machine.state.detached.is_empty());
         self.check();
     }
 }

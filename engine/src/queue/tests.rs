@@ -62,12 +62,12 @@ impl Fed {
         }
     }
 
-    fn lease(&mut self, max: u32) -> Vec<Held> {
+    fn lease(&mut self, max: u32) -> Vec<LeaseRef> {
         let (token, deliveries) = self.receive(max, ReceiveMode::Lease { millis: 100 });
-        deliveries.iter().map(|d| Held { position: d.position, token }).collect()
+        deliveries.iter().map(|d| LeaseRef { position: d.position, token }).collect()
     }
 
-    fn acknowledge(&mut self, held: Vec<Held>) -> Vec<bool> {
+    fn acknowledge(&mut self, held: Vec<LeaseRef>) -> Vec<bool> {
         match self.apply(&Command::Acknowledge { queue: "q".into(), held }) {
             Reply::Settled(settled) => settled,
             other => panic!("{other:?}"),
@@ -206,17 +206,17 @@ fn a_busy_past_is_forgotten_in_steps_and_its_slots_are_used_again() {
     while !fed.machine.is_tidy() {
         fed.machine.tidy();
     }
-    let known = |fed: &Fed| fed.machine.dedup.len();
+    let known = |fed: &Fed| fed.machine.state.dedup.len();
     fed.wait(2 * WINDOW_MILLIS);
     assert_eq!(known(&fed), 2 * 4_096);
     fed.wait(1);
     fed.wait(1);
-    assert_eq!((known(&fed), fed.machine.messages.used()), (0, 0));
-    let capacity = fed.machine.messages.capacity();
+    assert_eq!((known(&fed), fed.machine.state.messages.used()), (0, 0));
+    let capacity = fed.machine.state.messages.capacity();
     for batch in 0..3 {
         fed.send(batch * 4_096..(batch + 1) * 4_096);
     }
-    assert_eq!(fed.machine.messages.capacity(), capacity);
+    assert_eq!(fed.machine.state.messages.capacity(), capacity);
 }
 
 #[test]
@@ -250,7 +250,7 @@ fn forgetting_keeps_up_with_any_rate_of_sending() {
         fed.context.offset = 0;
     }
     // The window spans four entries and the present one.
-    assert_eq!(fed.machine.dedup.len(), 5 * 3 * 4_096);
+    assert_eq!(fed.machine.state.dedup.len(), 5 * 3 * 4_096);
 }
 
 #[test]
@@ -269,17 +269,17 @@ fn leases_that_end_in_masses_come_back_in_steps_and_cannot_be_settled_meanwhile(
     for _ in 0..batches {
         let reply = fed.machine.apply(fed.context, &encoded(&lease));
         let Reply::Received { token, deliveries, .. } = reply else { panic!() };
-        held.extend(deliveries.iter().map(|d| Held { position: d.position, token }));
+        held.extend(deliveries.iter().map(|d| LeaseRef { position: d.position, token }));
     }
     let left = batch * batches - EXPIRIES_PER_ADVANCE_MAX.get() as u64;
     fed.wait(100);
-    assert_eq!(fed.machine.leases.len() as u64, left);
+    assert_eq!(fed.machine.state.leases.len() as u64, left);
     assert_eq!(fed.machine.next_deadline(), Some(fed.context.log_time));
     let acknowledge = Command::Acknowledge { queue: "q".into(), held: held.split_off(20_479) };
     let reply = fed.machine.apply(fed.context, &encoded(&acknowledge));
     assert_eq!(reply, Reply::Settled(vec![false]));
     fed.wait(1);
-    assert_eq!((fed.machine.leases.len(), fed.machine.next_deadline()), (0, None));
+    assert_eq!((fed.machine.state.leases.len(), fed.machine.next_deadline()), (0, None));
 }
 
 #[test]
@@ -349,8 +349,9 @@ fn a_milestone_at_the_end_of_a_queue_may_go_before_its_successor_comes() {
 
 #[test]
 fn each_reason_for_refusal_is_named_and_has_no_effect() {
-    let held =
-        |count: usize| vec![Held { position: Position::default(), token: LeaseToken(1) }; count];
+    let held = |count: usize| {
+        vec![LeaseRef { position: Position::default(), token: LeaseToken(1) }; count]
+    };
     let (count_max, span_max) = (4_096, limits::LEASE_MILLIS_MAX);
     let count = |count| Invalid::Count { count, max: count_max };
     let span = |millis| Invalid::Span { millis, max: span_max };
@@ -474,8 +475,10 @@ fn digests_tell_apart_states_that_differ_in_anything() {
 
 #[test]
 fn the_encoding_of_commands_is_pinned() {
-    let held =
-        vec![Held { position: Position { index: LogIndex(7), offset: 300 }, token: LeaseToken(9) }];
+    let held = vec![LeaseRef {
+        position: Position { index: LogIndex(7), offset: 300 },
+        token: LeaseToken(9),
+    }];
     let hex = |command: &Command| -> String {
         encoded(command).iter().map(|byte| format!("{byte:02x}")).collect()
     };
@@ -624,7 +627,7 @@ fn the_oldest_ids_are_forgotten_early_when_too_many_are_remembered() {
     let held = fed.lease(1);
     fed.receive(30, ReceiveMode::Take);
     fed.wait(1);
-    assert_eq!(fed.machine.messages.used(), 1 + 10);
+    assert_eq!(fed.machine.state.messages.used(), 1 + 10);
     let again = fed.send(0..31);
     let is_known: Vec<u64> =
         (0..).zip(&again).filter(|(_, s)| s.duplicate).map(|(n, _)| n).collect();
@@ -638,13 +641,13 @@ fn what_is_remembered_takes_a_part_of_what_waits() {
     for from in (0..40_000).step_by(1_000) {
         fed.send(from..from + 1_000);
     }
-    let waiting = fed.machine.messages.waiting_chunks();
+    let waiting = fed.machine.state.messages.queued_chunks();
     assert!(waiting >= 39);
     while fed.machine.message_count() > 0 {
         fed.receive(4_000, ReceiveMode::Take);
     }
-    assert_eq!(fed.machine.messages.used(), 40_000);
-    assert_eq!(fed.machine.messages.waiting_chunks(), 1, "only the latest chunk stays");
+    assert_eq!(fed.machine.state.messages.used(), 40_000);
+    assert_eq!(fed.machine.state.messages.queued_chunks(), 1, "only the latest chunk stays");
 }
 
 /// The prefetch must use the same id and queue as the later lookup.

@@ -1,11 +1,13 @@
 //! What clients and the queues say to each other, and its bytes. Never looks at state.
 //!
-//! The types of the first release are in `command` and `reply`, and cannot grow. All that came later is in `operation`
-//! and `outcome`.
+//! Every command is decoded into a `request`, and answered with a `response`. Next: `compat` for the first release's forms.
 
-pub(super) mod codec;
-pub(super) mod command;
-pub(super) mod operation;
-pub(super) mod operation_codec;
-pub(super) mod outcome;
-pub(super) mod reply;
+pub(crate) mod invalid;
+pub(crate) mod message;
+pub(crate) mod operation;
+pub(crate) mod operation_codec;
+pub(crate) mod outcome;
+pub(crate) mod request;
+pub(crate) mod response;
+pub(crate) mod settings;
+pub(crate) mod views;

@@ -1,22 +1,17 @@
 //! Operations: the commands that [`LEVEL_OPERATIONS`](crate::agreement::LEVEL_OPERATIONS) added, each on one queue.
 //!
 //! Unlike [`Command`](crate::queue::Command) and [`Reply`](crate::queue::Reply), these types can grow. Owns what a client asks for.
-//! Next: `outcome` for what it gets, `operation_codec` for the bytes, `perform` for what each operation does.
+//! Next: `outcome` for what it gets, `operation_codec` for the bytes, `verbs` for what each does.
 
-use super::command::{Held, Message, ReceiveMode, Retention};
-#[cfg(doc)]
-use super::outcome::{Description, Outcome, Redrive, Refusal};
+use super::message::{LeaseRef, Message, ReceiveMode};
+use super::settings::QueueSettings;
 use crate::ids::{LogIndex, Position};
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 
-/// The header in which clients repeat [`SendOptions::group`] for receivers. The queues never read it.
-pub const GROUP_HEADER: &str = "posthaste:group";
-
-/// An action on one queue. Goes through the log, and is answered with an [`Outcome`].
+/// An action on one queue. Goes through the log, and is answered with an [`Outcome`](crate::queue::Outcome).
 ///
 /// Below its level an operation has no effect and gets [`Invalid::Undecodable`](crate::queue::Invalid::Undecodable), from new
 /// and old builds alike.
@@ -45,13 +40,13 @@ pub struct CallId(pub [u8; 16]);
 #[non_exhaustive]
 pub struct CallOptions {
     /// If an operation with this id has changed the queue within the dedup window, the outcome is
-    /// [`Refusal::Repeated`]; that is checked first.
+    /// [`Refusal::Repeated`](crate::queue::Refusal::Repeated); that is checked first.
     ///
     /// Receives have ids of their own. For five minutes, while all messages of a receive are held under its token, its
     /// repetition gets them again: their leases start anew, and no delivery is counted.
     pub once: Option<CallId>,
     /// The last entry that the caller knew of. A purge spares the messages and keys that came to the queue later.
-    /// [`Refusal::Changed`] answers a deletion if the queue was created later, a creation, update or redrive if it may
+    /// [`Refusal::Changed`](crate::queue::Refusal::Changed) answers a deletion if the queue was created later, a creation, update or redrive if it may
     /// have been created or deleted later, and a redrive if another began later. Other actions ignore it.
     pub as_of: Option<LogIndex>,
     /// Whether the outcome may be followed by [`Detail`](crate::queue::Detail)s, which older clients cannot read.
@@ -91,7 +86,7 @@ pub enum Precondition {
     None,
     /// The queue exists.
     Exists,
-    /// The queue exists and has this [`Description::revision`]. So a caller can act on cached settings.
+    /// The queue exists and has this [`Description::revision`](crate::queue::Description::revision). So a caller can act on cached settings.
     Revision(u64),
 }
 
@@ -100,10 +95,10 @@ pub enum Precondition {
 #[non_exhaustive]
 pub enum Action {
     /// Appends 1 to 4,096 messages, all or none. Each must name the operation's queue, and may have 64 headers of 2 MiB
-    /// together. Gives [`Outcome::Sent`].
+    /// together. Gives [`Outcome::Sent`](crate::queue::Outcome::Sent).
     Send(Vec<(Message, SendOptions)>),
     /// Like [`Command::Receive`](crate::queue::Command::Receive), and notes the time of each message's first delivery. Gives
-    /// [`Outcome::Received`].
+    /// [`Outcome::Received`](crate::queue::Outcome::Received).
     Receive {
         /// At most this many, 1 to 4,096.
         max: u32,
@@ -111,32 +106,32 @@ pub enum Action {
         mode: ReceiveMode,
     },
     /// Settles 1 to 4,096 deliveries, in order. A lease that has expired or was released still counts, until its message
-    /// is delivered again or leaves the queue; in a grouped queue it does not. Gives [`Outcome::Settled`].
-    Settle(Vec<(Held, Settlement)>),
-    /// Removes all messages and ends all deduplication keys. Gives [`Outcome::Removed`].
+    /// is delivered again or leaves the queue; in a grouped queue it does not. Gives [`Outcome::Settled`](crate::queue::Outcome::Settled).
+    Settle(Vec<(LeaseRef, Settlement)>),
+    /// Removes all messages and ends all deduplication keys. Gives [`Outcome::Removed`](crate::queue::Outcome::Removed).
     Purge,
-    /// Creates the queue, and its dead-letter queue if that does not exist. Gives [`Outcome::Done`].
+    /// Creates the queue, and its dead-letter queue if that does not exist. Gives [`Outcome::Done`](crate::queue::Outcome::Done).
     Create(Box<QueueSettings>),
     /// Replaces the settings of an existing queue. A newly named dead-letter queue is created if it does not exist.
-    /// Gives [`Outcome::Done`].
+    /// Gives [`Outcome::Done`](crate::queue::Outcome::Done).
     Update(Box<QueueSettings>),
-    /// Deletes an existing queue with its messages, settings, counters, keys and waiting room. Message ids stay known
-    /// for the dedup window. A dead letter for the queue creates it anew, as a send does. Gives [`Outcome::Removed`].
+    /// Deletes an existing queue with its messages, settings, counters, keys and reorder buffer. Message ids stay known
+    /// for the dedup window. A dead letter for the queue creates it anew, as a send does. Gives [`Outcome::Removed`](crate::queue::Outcome::Removed).
     Delete,
-    /// Starts to move as many messages as are available now out of an existing queue; see [`Redrive`]. Gives
-    /// [`Outcome::Redrive`].
+    /// Starts to move as many messages as are available now out of an existing queue; see [`Redrive`](crate::queue::Redrive). Gives
+    /// [`Outcome::Redrive`](crate::queue::Outcome::Redrive).
     StartRedrive {
         /// Another existing queue. `None` moves each dead letter to the queue in which it failed.
         to: Option<String>,
         /// At most this many messages a second, 1 to 4,096.
         per_second: Option<u32>,
     },
-    /// Stops a running redrive. Gives [`Outcome::Redrive`].
+    /// Stops a running redrive. Gives [`Outcome::Redrive`](crate::queue::Outcome::Redrive).
     CancelRedrive {
-        /// Its [`Redrive::id`].
+        /// Its [`Redrive::id`](crate::queue::Redrive::id).
         id: u64,
     },
-    /// Counts as a use of an existing queue; see [`QueueSettings::unused_millis_max`]. Gives [`Outcome::Done`]. Since
+    /// Counts as a use of an existing queue; see [`QueueSettings::unused_millis_max`]. Gives [`Outcome::Done`](crate::queue::Outcome::Done). Since
     /// level 8.
     #[doc(hidden)]
     Touch,
@@ -147,7 +142,7 @@ pub enum Action {
 #[non_exhaustive]
 pub struct SendOptions {
     /// The message becomes available after this long, at most 14 days. Its place counts from the send and its age
-    /// from then. It skips the waiting room of a queue that is ordered by send time.
+    /// from then. It skips the reorder buffer of a queue that is ordered by send time.
     pub delay_millis: u64,
     /// The message's group, 1 to 512 bytes; only for a [grouped](QueueSettings::grouped) queue.
     pub group: Option<String>,
@@ -209,45 +204,16 @@ pub enum Settlement {
     },
 }
 
-/// All that can be set for a queue.
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
-#[non_exhaustive]
-pub struct QueueSettings {
-    /// The limits, which [`Command::Configure`](crate::queue::Command::Configure) sets too.
-    pub retention: Retention,
-    /// Whether messages are delivered by groups: in order within a group, in parallel across groups. Messages without
-    /// a group form one. Can change only while the queue is empty.
-    ///
-    /// A group is *ready* while its first message is available. Whenever a message becomes the available first of its
-    /// group, the group goes to the end of the ready ones. A receive takes the first ready group's messages up to one
-    /// that is leased or delayed, then those of the next group.
-    pub grouped: bool,
-    /// Whether receives get nothing. Sends, settlements, redrives and all limits but that of age go on.
-    pub paused: bool,
-    /// The queue is deleted this long (1 ms to 100 years) after its last stored send, receive, settlement or change of
-    /// settings. The time starts again, and lasts at least a second, if the queue then has messages, is paused, is named
-    /// as a dead-letter queue or by a running redrive, or has dead letters elsewhere. A watch is no use, so a client that
-    /// waits touches the queue in time. Below level 8 only messages keep it, and settlements and waiting are no use.
-    pub unused_millis_max: Option<u64>,
-    /// Kept for gateways, such as the one for SQS, and never interpreted. At most 64 KiB together with the tags.
-    pub attributes: BTreeMap<String, String>,
-    /// Kept for people, and never interpreted.
-    pub tags: BTreeMap<String, String>,
-    /// Sends are refused while the queue's messages, keys and settings count this many [bytes of state](crate::usage), at
-    /// least 1. Unlike the limits it drops nothing, and dead letters still arrive. Since level 8.
-    pub share_bytes: Option<u64>,
-}
-
-/// A read that is answered with an [`Outcome`]. Does not go through the log.
+/// A read that is answered with an [`Outcome`](crate::queue::Outcome). Does not go through the log.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub enum Inquiry {
-    /// Gives [`Outcome::Described`], or [`Refusal::NoQueue`]. For users with any right to the queue, and for observers.
+    /// Gives [`Outcome::Described`](crate::queue::Outcome::Described), or [`Refusal::NoQueue`](crate::queue::Refusal::NoQueue). For users with any right to the queue, and for observers.
     Describe {
         /// The queue's name.
         queue: String,
     },
-    /// Gives [`Outcome::Leases`]. For users who may receive from the queue or manage it.
+    /// Gives [`Outcome::Leases`](crate::queue::Outcome::Leases). For users who may receive from the queue or manage it.
     Leases {
         /// The queue's name.
         queue: String,

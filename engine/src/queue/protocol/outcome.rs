@@ -1,7 +1,7 @@
 //! The answers to operations and inquiries.
 
-use super::operation::QueueSettings;
-use super::reply::{Delivered, QueueInfo, Sent};
+use super::message::{Delivered, Sent};
+use super::settings::{QueueSettings, Retention};
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, MessageId};
 use crate::usage::Full;
@@ -27,7 +27,7 @@ pub enum Outcome {
         /// When the leases end, in log time.
         until: Hlc,
         /// The messages.
-        handouts: Vec<Handout>,
+        handouts: Vec<DeliveryInfo>,
     },
     /// One for each delivery, in order.
     Settled(Vec<Settled>),
@@ -127,7 +127,7 @@ pub enum Refusal {
     /// The redrive to cancel is not running.
     #[error("no such redrive is running")]
     NoRedrive,
-    /// The name is that of a waiting room.
+    /// The name is that of a reorder buffer.
     #[error("the name is reserved; choose one that does not begin with a NUL character")]
     Reserved,
     /// An earlier attempt of the same call has taken effect.
@@ -150,7 +150,7 @@ pub struct Accepted {
 
 /// A message handed to a receiver, with its times.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
-pub struct Handout {
+pub struct DeliveryInfo {
     /// Its position, length and number of deliveries.
     pub delivered: Delivered,
     /// The stamp of its receipt.
@@ -168,6 +168,29 @@ pub enum Settled {
     Expired,
     /// The message has left the queue since, or its lease ended before operations existed.
     Gone,
+}
+
+/// The counters and limits of a queue.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+pub struct QueueInfo {
+    /// The queue's name, 1 to 255 bytes.
+    pub name: String,
+    /// Messages that are neither leased nor delayed.
+    pub available: u64,
+    /// Messages under a lease.
+    pub leased: u64,
+    /// Messages delayed by their send or a nack, or in the queue's reorder buffer.
+    pub delayed: u64,
+    /// All messages ever enqueued, including dead letters.
+    pub sent_total: u64,
+    /// Bytes of the available messages.
+    pub bytes: u64,
+    /// All messages ever dropped because of the queue's limits.
+    pub dropped_total: u64,
+    /// All messages ever moved from this queue to a dead-letter queue.
+    pub dead_lettered_total: u64,
+    /// The queue's current limits.
+    pub retention: Retention,
 }
 
 /// A queue's counters and settings.

@@ -1,0 +1,197 @@
+//! [`Reply`] cannot get a variant, so [`Reply::Moved`] carries every [`Outcome`], beside its own job of saying where
+//! relocated bodies are.
+//!
+//! ```text
+//!  its inner reply   | 255 | the outcome in bincode | its details, if any |
+//! ```
+//!
+//! No encoded [`Reply`] begins with 255.
+
+use super::v1::Reply;
+use crate::encoding;
+use crate::ids::{LeaseToken, Position};
+use crate::queue::protocol::message::{Browsed, Delivered, LeaseRef};
+use crate::queue::protocol::outcome::{DeliveryInfo, Detail, Outcome};
+use crate::queue::protocol::response::{Batch, Notes, Refused, Response};
+use crate::state_machine::{BodyRef, read_value};
+use alloc::vec;
+use alloc::vec::Vec;
+
+const OUTCOME: u8 = 255;
+
+/// The reply to an operation that has taken effect.
+pub(crate) fn reply(response: Response, is_detailed: bool) -> Reply {
+    let outcome = match response {
+        Response::SentOne(accepted) => Outcome::Sent(vec![accepted]),
+        Response::Sent(all) => Outcome::Sent(all),
+        Response::Received(batch) => return received(batch, is_detailed),
+        Response::Settled(all) => Outcome::Settled(all),
+        Response::Removed(count) => Outcome::Removed(count),
+        Response::Redrive(redrive) => Outcome::Redrive(*redrive),
+        Response::Done => Outcome::Done,
+        Response::Found(_) => unreachable!("no operation removes messages by id"),
+    };
+    outcome.wrapped()
+}
+
+/// The reply to any request that was refused.
+#[cold]
+pub(crate) fn refusal(refused: Refused) -> Reply {
+    match refused {
+        Refused::ByQueue(refusal) => Outcome::Refused(refusal).wrapped(),
+        Refused::Full(full) => Outcome::Full(full).wrapped(),
+    }
+}
+
+fn received(batch: Batch, is_detailed: bool) -> Reply {
+    let Batch { token, until, deliveries, relocated, notes } = batch;
+    let Notes { times, sources, is_repeated } = *notes.unwrap_or_default();
+    let mut details = Vec::new();
+    if is_detailed {
+        details.extend(is_repeated.then_some(Detail::Repeated));
+        details.extend(
+            sources
+                .into_iter()
+                .map(|(name, handouts)| Detail::Source { queue: (*name).into(), handouts }),
+        );
+    }
+    let info =
+        |(delivered, (stamp, first_delivered))| DeliveryInfo { delivered, stamp, first_delivered };
+    let handouts = deliveries.into_iter().zip(times).map(info).collect();
+    Outcome::Received { token, until, handouts }.wrapped_with(&details).with_relocated(&relocated)
+}
+
+impl Outcome {
+    /// The outcome that a reply carries, if any.
+    #[must_use]
+    pub fn of(reply: &Reply) -> Option<Self> {
+        Self::with_details_of(reply).map(|(outcome, _)| outcome)
+    }
+
+    /// Like [`of`](Self::of), with the details that follow the outcome.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_details_of(reply: &Reply) -> Option<(Self, Vec<Detail>)> {
+        let Reply::Moved { reply, .. } = reply else { return None };
+        let mut rest = reply.strip_prefix(&[OUTCOME])?;
+        let (outcome, mut details) = (read_value(&mut rest, "an outcome").ok()?, Vec::new());
+        while !rest.is_empty() {
+            details.push(read_value(&mut rest, "a detail").ok()?);
+        }
+        Some((outcome, details))
+    }
+
+    /// The reply that carries this outcome, as a client gets it.
+    #[must_use]
+    pub fn to_reply(&self) -> Reply {
+        self.to_reply_with(&[])
+    }
+
+    /// Like [`to_reply`](Self::to_reply), with details.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn to_reply_with(&self, details: &[Detail]) -> Reply {
+        let mut reply = self.wrapped_with(details);
+        reply.strip_relocated();
+        reply
+    }
+
+    /// The reply that carries this outcome and says where its bodies were sent.
+    pub(in crate::queue) fn wrapped(&self) -> Reply {
+        self.wrapped_with(&[])
+    }
+
+    pub(in crate::queue) fn wrapped_with(&self, details: &[Detail]) -> Reply {
+        let mut bodies = Vec::new();
+        if let Self::Received { handouts, .. } = self {
+            let delivered = handouts.iter().map(|handout| handout.delivered);
+            bodies.extend(delivered.map(|it| BodyRef { position: it.position, len: it.len }));
+        }
+        let mut reply = vec![OUTCOME];
+        encoding::encode_into(self, &mut reply);
+        details.iter().for_each(|detail| encoding::encode_into(detail, &mut reply));
+        Reply::Moved { bodies, reply }
+    }
+}
+
+impl Reply {
+    /// Appends the bodies that go with this reply, in order.
+    #[inline]
+    pub(in crate::queue) fn bodies(&self, bodies: &mut Vec<BodyRef>) {
+        let delivered = |it: &Delivered| BodyRef { position: it.position, len: it.len };
+        let browsed =
+            |message: &Browsed| BodyRef { position: message.receipt.position, len: message.len };
+        match self {
+            Self::Received { deliveries, .. } => bodies.extend(deliveries.iter().map(delivered)),
+            Self::Got(message) => bodies.extend(message.iter().map(|message| browsed(message))),
+            Self::Browsed(messages) => bodies.extend(messages.iter().map(browsed)),
+            Self::Moved { bodies: moved, .. } => bodies.extend(moved),
+            Self::SentOne(_)
+            | Self::SentMany(_)
+            | Self::Settled(_)
+            | Self::Deleted(_)
+            | Self::Purged(_)
+            | Self::Queues(_)
+            | Self::Available(_)
+            | Self::Invalid(_)
+            | Self::Configured => {}
+        }
+    }
+
+    /// Attaches the positions of relocated bodies, each given with its index among this reply's bodies.
+    #[inline]
+    pub(in crate::queue) fn with_relocated(self, moved: &[(usize, Position)]) -> Self {
+        if moved.is_empty() { self } else { self.wrapped(moved) }
+    }
+
+    fn wrapped(self, moved: &[(usize, Position)]) -> Self {
+        let mut bodies = Vec::new();
+        self.bodies(&mut bodies);
+        moved.iter().for_each(|(at, position)| bodies[*at].position = *position);
+        match self {
+            Self::Moved { reply, .. } => Self::Moved { bodies, reply },
+            inner => Self::Moved { bodies, reply: encoding::encode(&inner) },
+        }
+    }
+
+    /// Unwraps [`Reply::Moved`] into the reply for the client.
+    pub(in crate::queue) fn strip_relocated(&mut self) {
+        let Self::Moved { bodies, reply } = self else { return };
+        if reply.first() == Some(&OUTCOME) {
+            // A client needs only to count the bodies.
+            bodies.iter_mut().for_each(|body| body.position = Position::default());
+        } else if let Ok(inner) = encoding::decode("an answer", reply) {
+            *self = inner;
+        }
+    }
+
+    /// The number of bodies that go with this reply.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn body_count(&self) -> usize {
+        match self {
+            Self::Received { deliveries, .. } => deliveries.len(),
+            Self::Got(message) => usize::from(message.is_some()),
+            Self::Browsed(messages) => messages.len(),
+            Self::Moved { bodies, .. } => bodies.len(),
+            _ => 0,
+        }
+    }
+
+    /// The last delivery, if this answers a receive that leased messages. Decodes no other outcome.
+    #[must_use]
+    pub fn last_lease(&self) -> Option<LeaseRef> {
+        /// How [`Outcome::Received`] begins.
+        const RECEIVED: [u8; 2] = [OUTCOME, 3];
+        let held = if let Self::Received { token, deliveries, .. } = self {
+            LeaseRef { position: deliveries.last()?.position, token: *token }
+        } else if matches!(self, Self::Moved { reply, .. } if reply.starts_with(&RECEIVED))
+            && let Outcome::Received { token, handouts, .. } = Outcome::of(self)?
+        {
+            LeaseRef { position: handouts.last()?.delivered.position, token }
+        } else {
+            return None;
+        };
+        (held.token != LeaseToken::ZERO).then_some(held)
+    }
+}

@@ -1,0 +1,22 @@
+//! A [`Message`] cannot get a field, so receivers learn its group from a header. The queues never read it, and any
+//! sender can set it.
+
+use crate::queue::protocol::message::Message;
+
+/// The header in which clients repeat [`SendOptions::group`](crate::queue::SendOptions::group) for receivers. The queues never read it.
+pub const GROUP_HEADER: &str = "posthaste:group";
+
+impl Message {
+    /// The group that the sender has named, if any.
+    #[must_use]
+    pub fn group(&self) -> Option<&str> {
+        self.headers.iter().find(|(name, _)| name == GROUP_HEADER).map(|(_, group)| &**group)
+    }
+
+    /// Names the group for receivers. The order of delivery follows [`SendOptions::group`](crate::queue::SendOptions::group).
+    #[doc(hidden)]
+    pub fn set_group(&mut self, group: &str) {
+        self.headers.retain(|(name, _)| name != GROUP_HEADER);
+        self.headers.push((GROUP_HEADER.into(), group.into()));
+    }
+}

@@ -1,0 +1,22 @@
+//! The forms that released programs and logs have, and their translation to and from the model in `protocol`.
+//!
+//! Those forms cannot grow, so some newer values travel inside them. Each such encoding is known in one module here.
+
+pub(crate) mod carrier;
+pub(crate) mod group_header;
+pub(crate) mod noop;
+pub(crate) mod reorder;
+pub(crate) mod v1;
+pub(crate) mod v1_codec;
+
+use super::protocol::operation_codec::{self, TAG_OPERATION};
+use super::protocol::request::Request;
+
+/// Decodes a command of any release, whether or not its values are within their bounds.
+#[inline]
+pub(crate) fn decode(command: &[u8], body_bytes_max: u32) -> Option<Request<'_>> {
+    match command.first() {
+        Some(&TAG_OPERATION) => operation_codec::decode(command),
+        Some(_) | None => v1_codec::decode(command, body_bytes_max),
+    }
+}

@@ -1,0 +1,74 @@
+//! The order of sending has no command of its own. It is set by configuring the queue's *reorder buffer*, a queue with a
+//! reserved name:
+//!
+//! | of the buffer | means |
+//! |---|---|
+//! | the name `"\0sent at\0"` + name | whose buffer it is |
+//! | `max_age_millis` | the window; none for log order |
+//! | one delivery, then dead letters to the queue | messages move on when their delay ends |
+//!
+//! A list shows the buffers only from a cursor at or after their names. Next: `verbs::reorder` for what a buffer does.
+
+use super::v1::Command;
+use crate::limits;
+use crate::queue::protocol::outcome::QueueInfo;
+use crate::queue::protocol::settings::Retention;
+use alloc::string::String;
+
+const PREFIX: &str = "\0sent at\0";
+const LIST_CURSOR: &str = "\0sent at";
+
+/// The longest window, in log time.
+pub const ORDER_WINDOW_MILLIS_MAX: u64 = 60_000;
+/// A queue with a longer name cannot be ordered by send time.
+pub const ORDERED_NAME_BYTES_MAX: usize = limits::NAME_BYTES_MAX - PREFIX.len();
+
+/// The command that sets or removes a queue's ordering window. Messages already waiting still leave in order. Takes
+/// effect once the members agree on [`LEVEL_TIME`](crate::agreement::LEVEL_TIME).
+#[must_use]
+pub fn order_by_sent_at(queue: &str, window_millis: Option<u64>) -> Command {
+    let retention = Retention {
+        max_age_millis: window_millis,
+        max_deliveries: Some(1),
+        dead_letter: Some(queue.into()),
+        ..Retention::default()
+    };
+    Command::Configure { queue: buffer_name(queue), retention }
+}
+
+/// The `after` value that makes a list of queues start with the reorder buffers.
+#[must_use]
+pub fn before_reorder_buffers() -> String {
+    LIST_CURSOR.into()
+}
+
+/// If `buffer` is a reorder buffer with a window: the name of its queue, and the window in milliseconds.
+#[must_use]
+pub fn ordered_queue(buffer: &QueueInfo) -> Option<(&str, u64)> {
+    Some((queue_of_buffer(&buffer.name)?, window_millis(&buffer.retention)?))
+}
+
+pub(crate) fn buffer_name(queue: &str) -> String {
+    [PREFIX, queue].concat()
+}
+
+/// If this is the name of a reorder buffer, the name of its queue.
+pub(crate) fn queue_of_buffer(name: &str) -> Option<&str> {
+    name.strip_prefix(PREFIX)
+}
+
+/// The name under which a queue or buffer is shown, and has its rights.
+pub(crate) fn public_name(name: &str) -> &str {
+    queue_of_buffer(name).unwrap_or(name)
+}
+
+/// The window of a buffer with these limits.
+#[inline]
+pub(crate) fn window_millis(buffer: &Retention) -> Option<u64> {
+    buffer.max_age_millis
+}
+
+/// Whether a list from this cursor includes the buffers.
+pub(crate) fn lists_buffers(after: Option<&str>) -> bool {
+    after.is_some_and(|after| after >= LIST_CURSOR)
+}

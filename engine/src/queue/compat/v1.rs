@@ -1,0 +1,155 @@
+//! The commands, queries and replies of the first release. Programs match on them, so they get no new field or variant.
+
+use crate::hlc::Hlc;
+use crate::ids::{LeaseToken, MessageId, Position};
+use crate::queue::protocol::invalid::Invalid;
+use crate::queue::protocol::message::{Browsed, Delivered, LeaseRef, Message, ReceiveMode, Sent};
+use crate::queue::protocol::outcome::QueueInfo;
+use crate::queue::protocol::settings::Retention;
+use crate::state_machine::BodyRef;
+use alloc::boxed::Box;
+use alloc::string::String;
+use alloc::vec::Vec;
+use bincode::{Decode, Encode};
+
+/// Something that changes the queues. Goes through the log.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Command {
+    /// Append each message to its queue, all or nothing. A queue exists once something was sent to it.
+    Send {
+        /// 1 to 4,096 messages, to any queues.
+        messages: Vec<Message>,
+    },
+    /// Take the oldest available messages of a queue.
+    Receive {
+        /// The queue to receive from. An unknown queue counts as empty.
+        queue: String,
+        /// At most this many, 1 to 4,096.
+        max: u32,
+        /// Whether the messages are taken or leased.
+        mode: ReceiveMode,
+    },
+    /// Remove leased messages. The reply says for each whether its lease was still held.
+    Acknowledge {
+        /// The queue that delivered the messages.
+        queue: String,
+        /// The leases to end, 1 to 4,096.
+        held: Vec<LeaseRef>,
+    },
+    /// Make leased messages available again after a delay, unless this was their last delivery; see [`Retention`].
+    Nack {
+        /// The queue that delivered the messages.
+        queue: String,
+        /// The leases to give up, 1 to 4,096.
+        held: Vec<LeaseRef>,
+        /// In log time, at most 12 h; 0 is at once.
+        delay_millis: u64,
+    },
+    /// Renew leases, so that they end `lease_millis` after the current log time.
+    Extend {
+        /// The queue that delivered the messages.
+        queue: String,
+        /// The leases to renew, 1 to 4,096.
+        held: Vec<LeaseRef>,
+        /// From now, 1 ms to 12 h.
+        lease_millis: u64,
+    },
+    /// Remove messages by id, whether waiting or leased. Dead letters from different queues may share an id; each
+    /// listed id removes the first match.
+    Delete {
+        /// The queue to delete from.
+        queue: String,
+        /// The ids of the messages, 1 to 4,096.
+        ids: Vec<MessageId>,
+    },
+    /// Remove all messages of a queue, leased ones too.
+    Purge {
+        /// The queue to empty.
+        queue: String,
+    },
+    /// Replace a queue's limits, starting with this entry. Creates the queue if it does not exist.
+    Configure {
+        /// The queue's name.
+        queue: String,
+        /// The new limits.
+        retention: Retention,
+    },
+}
+
+/// A read-only request. Does not go through the log.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+pub enum Query {
+    /// One message by id, if it is waiting or leased; the first, if there are dead letters with the same id.
+    Get {
+        /// The queue to search.
+        queue: String,
+        /// The id that the sender gave the message.
+        id: MessageId,
+    },
+    /// Messages of a queue in order, waiting and leased, without taking them.
+    Browse {
+        /// The queue's name.
+        queue: String,
+        /// Start after this place; `None` starts at the front.
+        after: Option<Position>,
+        /// At most this many, 1 to 4,096.
+        max: u32,
+    },
+    /// Queues in the order of their names.
+    List {
+        /// Only names greater than this.
+        after: Option<String>,
+        /// At most this many, 1 to 4,096.
+        max: u32,
+    },
+    /// For a watch: is a message available in this queue?
+    Available {
+        /// The queue to watch.
+        queue: String,
+    },
+}
+
+/// The answer to a command or a query.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+pub enum Reply {
+    /// To a send of one message; without an allocation, as it is the most frequent of all.
+    SentOne(Sent),
+    /// To a send of several: one each, in order.
+    SentMany(Vec<Sent>),
+    /// To a receive: the bodies follow in the same order.
+    Received {
+        /// Fences the leases of these deliveries; 0 for [`ReceiveMode::Take`](crate::queue::ReceiveMode::Take).
+        token: LeaseToken,
+        /// When the leases end, in log time.
+        until: Hlc,
+        /// Oldest first.
+        deliveries: Vec<Delivered>,
+    },
+    /// To acknowledge, nack and extend: for each whether the lease was still held, and so whether
+    /// anything was done.
+    Settled(Vec<bool>),
+    /// To delete: for each id whether a message was removed.
+    Deleted(Vec<bool>),
+    /// To purge: how many were removed.
+    Purged(u64),
+    /// To get; the body follows if there is one. In a box, because the most frequent answers are smaller.
+    Got(Option<Box<Browsed>>),
+    /// To browse; the bodies follow in the same order.
+    Browsed(Vec<Browsed>),
+    /// To list.
+    Queues(Vec<QueueInfo>),
+    /// To a watch that was asked as a query: whether a message is available.
+    Available(bool),
+    /// The command or query is invalid and had no effect.
+    Invalid(Invalid),
+    /// To configure: the queue has these limits now.
+    Configured,
+    /// Wraps a reply that refers to relocated bodies, and gives the positions of all its bodies. A client gets the
+    /// inner reply. Also carries an [`Outcome`](crate::queue::Outcome), and then reaches the client as it is.
+    Moved {
+        /// In the order in which the answer names their messages.
+        bodies: Vec<BodyRef>,
+        /// The inner reply. Encoded so that the type is not recursive, which bounds the depth of untrusted input.
+        reply: Vec<u8>,
+    },
+}

@@ -1,0 +1,282 @@
+//! The bytes of the first release's commands and queries, and its replies to them. Decoding is total.
+//!
+//! ```text
+//!  0     1     2
+//!  +-----+-----+------------------------------------------------+
+//!  | tag | ver | send: each message as (len u32, bincode)       |
+//!  | u8  | u8  | others: the fields in bincode, the list last   |
+//!  +-----+-----+------------------------------------------------+
+//! ```
+//!
+//! A query is a version byte and the [`Query`] in bincode.
+
+use super::v1::{Command, Query, Reply};
+use crate::agreement::{LEVEL_CALLS, LEVEL_MIN};
+use crate::encoding::{self, reader::Reader};
+use crate::ids::MessageId;
+use crate::limits;
+use crate::queue::protocol::invalid::{Invalid, check_count, check_queue_name};
+use crate::queue::protocol::message::{Message, ReceiveMode};
+use crate::queue::protocol::operation::{Operation, Settlement};
+use crate::queue::protocol::outcome::Settled;
+use crate::queue::protocol::request::{Outgoing, Request, Settlements, Verb};
+use crate::queue::protocol::response::{Batch, Response};
+use crate::queue::protocol::settings::Retention;
+use crate::queue::protocol::views::{Items, MESSAGE_LENGTH_BYTES, PackedMessages};
+use alloc::boxed::Box;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+/// Stands in every command. A new command takes a new tag, not a new version.
+const COMMAND_VERSION: u8 = 1;
+const QUERY_VERSION: u8 = 1;
+
+const TAG_SEND: u8 = 1;
+const TAG_RECEIVE: u8 = 2;
+const TAG_ACKNOWLEDGE: u8 = 3;
+const TAG_NACK: u8 = 4;
+const TAG_EXTEND: u8 = 5;
+const TAG_DELETE: u8 = 6;
+const TAG_PURGE: u8 = 7;
+const TAG_CONFIGURE: u8 = 8;
+/// A send whose ids are known only while their messages are queued. Since level 8.
+const TAG_TRANSIENT: u8 = 10;
+
+/// Decodes a command, whether or not its values are within their bounds.
+#[inline]
+pub(super) fn decode(bytes: &[u8], body_bytes_max: u32) -> Option<Request<'_>> {
+    let (&[tag, COMMAND_VERSION], rest) = bytes.split_first_chunk()? else { return None };
+    let mut reader = Reader(rest);
+    if let TAG_SEND | TAG_TRANSIENT = tag {
+        let messages = Outgoing::Plain(PackedMessages::read(bytes, body_bytes_max, &mut reader)?);
+        let is_transient = tag == TAG_TRANSIENT;
+        let level = if is_transient { LEVEL_CALLS } else { LEVEL_MIN };
+        return Some(Request {
+            level,
+            queue: "",
+            terms: None,
+            verb: Verb::Send { messages, is_transient },
+        });
+    }
+    let (queue, verb) = (reader.string()?, read_verb(tag, &mut reader)?);
+    reader.is_empty().then_some(Request { level: LEVEL_MIN, queue, terms: None, verb })
+}
+
+fn read_verb<'a>(tag: u8, reader: &mut Reader<'a>) -> Option<Verb<'a>> {
+    let settlement = match tag {
+        TAG_ACKNOWLEDGE => Settlement::Acknowledge,
+        TAG_NACK => Settlement::Release { delay_millis: reader.number()? },
+        TAG_EXTEND => Settlement::Extend { lease_millis: reader.number()? },
+        TAG_RECEIVE => {
+            let max = reader.number_u32()?;
+            let mode = match reader.number()? {
+                0 => ReceiveMode::Take,
+                1 => ReceiveMode::Lease { millis: reader.number()? },
+                _ => return None,
+            };
+            return Some(Verb::Receive { max, mode, notes_first_delivery: false });
+        }
+        TAG_DELETE => return Items::read(reader).map(Verb::Remove),
+        TAG_PURGE => return Some(Verb::Purge),
+        TAG_CONFIGURE => return read_retention(reader).map(Box::new).map(Verb::Configure),
+        _ => return None,
+    };
+    Some(Verb::Settle {
+        leases: Settlements::Alike(Items::read(reader)?, settlement),
+        counts_late: false,
+    })
+}
+
+fn read_retention(reader: &mut Reader<'_>) -> Option<Retention> {
+    let max_age_millis = read_option(reader, Reader::number)?;
+    let max_bytes = read_option(reader, Reader::number)?;
+    let max_messages = read_option(reader, Reader::number)?;
+    let max_deliveries = read_option(reader, Reader::number_u32)?;
+    let dead_letter = read_option(reader, Reader::string)?.map(Into::into);
+    Some(Retention { max_age_millis, max_bytes, max_messages, max_deliveries, dead_letter })
+}
+
+fn read_option<'a, T>(
+    reader: &mut Reader<'a>,
+    read: impl FnOnce(&mut Reader<'a>) -> Option<T>,
+) -> Option<Option<T>> {
+    match reader.array()? {
+        [0] => Some(None),
+        [1] => read(reader).map(Some),
+        [_] => None,
+    }
+}
+
+/// The reply to a command that has taken effect.
+#[inline(always)]
+pub(crate) fn reply(response: Response) -> Reply {
+    match response {
+        Response::SentOne(accepted) => Reply::SentOne(accepted.sent),
+        Response::Sent(all) => Reply::SentMany(all.iter().map(|it| it.sent).collect()),
+        Response::Received(Batch { token, until, deliveries, relocated, .. }) => {
+            Reply::Received { token, until, deliveries }.with_relocated(&relocated)
+        }
+        Response::Settled(all) => {
+            Reply::Settled(all.into_iter().map(|it| it == Settled::Done).collect())
+        }
+        Response::Found(all) => Reply::Deleted(all),
+        Response::Removed(count) => Reply::Purged(count),
+        Response::Done => Reply::Configured,
+        Response::Redrive(_) => unreachable!("the first release has no redrive"),
+    }
+}
+
+impl Command {
+    /// Whether the bytes encode a send, as a command or an [`Operation`]. Nothing else adds messages.
+    #[must_use]
+    pub fn is_send(bytes: &[u8]) -> bool {
+        matches!(bytes.first(), Some(&(TAG_SEND | TAG_TRANSIENT))) || Operation::is_send(bytes)
+    }
+
+    /// Decodes a command that acts on a whole queue (purge or configure); `None` for any other.
+    #[must_use]
+    pub fn of_queue(bytes: &[u8]) -> Option<Self> {
+        let is_of_queue = matches!(bytes.first(), Some(&(TAG_PURGE | TAG_CONFIGURE)));
+        is_of_queue.then(|| Self::decode(bytes).ok())?
+    }
+
+    /// If the bytes encode a send: the id and queue name of its first message.
+    #[inline]
+    pub(in crate::queue) fn first_sent(bytes: &[u8]) -> Option<(MessageId, &[u8])> {
+        let ([TAG_SEND | TAG_TRANSIENT, _], message) = bytes.split_first_chunk()? else {
+            return None;
+        };
+        let (_, message) = message.split_first_chunk::<MESSAGE_LENGTH_BYTES>()?;
+        let mut reader = Reader(message);
+        let id = MessageId(reader.array()?);
+        reader.bytes()?;
+        Some((id, reader.bytes()?))
+    }
+
+    /// Appends the encoding of this command: what goes into a block.
+    pub fn encode_into(&self, out: &mut Vec<u8>) {
+        let tag = match self {
+            Self::Send { .. } => TAG_SEND,
+            Self::Receive { .. } => TAG_RECEIVE,
+            Self::Acknowledge { .. } => TAG_ACKNOWLEDGE,
+            Self::Nack { .. } => TAG_NACK,
+            Self::Extend { .. } => TAG_EXTEND,
+            Self::Delete { .. } => TAG_DELETE,
+            Self::Purge { .. } => TAG_PURGE,
+            Self::Configure { .. } => TAG_CONFIGURE,
+        };
+        out.extend_from_slice(&[tag, COMMAND_VERSION]);
+        match self {
+            Self::Send { messages } => messages.iter().for_each(|message| append(message, out)),
+            Self::Receive { queue, max, mode } => encoding::encode_into(&(queue, max, mode), out),
+            Self::Acknowledge { queue, held } => encoding::encode_into(&(queue, held), out),
+            Self::Nack { queue, held, delay_millis } => {
+                encoding::encode_into(&(queue, delay_millis, held), out);
+            }
+            Self::Extend { queue, held, lease_millis } => {
+                encoding::encode_into(&(queue, lease_millis, held), out);
+            }
+            Self::Delete { queue, ids } => encoding::encode_into(&(queue, ids), out),
+            Self::Purge { queue } => encoding::encode_into(queue, out),
+            Self::Configure { queue, retention } => encoding::encode_into(&(queue, retention), out),
+        }
+    }
+
+    /// Appends a send whose ids nobody can repeat, so that each is forgotten when its message leaves the queues. Needs
+    /// [`LEVEL_CALLS`](crate::agreement::LEVEL_CALLS), and decodes as an ordinary send.
+    #[doc(hidden)]
+    pub fn encode_transient(messages: &[Message], out: &mut Vec<u8>) {
+        out.extend_from_slice(&[TAG_TRANSIENT, COMMAND_VERSION]);
+        messages.iter().for_each(|message| append(message, out));
+    }
+
+    /// Decodes a command, whether or not its counts and spans are within their bounds.
+    ///
+    /// # Errors
+    /// [`Invalid::Undecodable`].
+    pub fn decode(bytes: &[u8]) -> Result<Self, Invalid> {
+        let Request { queue, verb, .. } =
+            decode(bytes, limits::BODY_BYTES_MAX).ok_or(Invalid::Undecodable)?;
+        let queue = queue.into();
+        Ok(match verb {
+            Verb::Send { messages, .. } => {
+                let owned = messages.iter().map(|(sent, _)| Message::decode(&bytes[sent.span()]));
+                Self::Send {
+                    messages: owned.collect::<Result<_, _>>().map_err(|_| Invalid::Undecodable)?,
+                }
+            }
+            Verb::Receive { max, mode, .. } => Self::Receive { queue, max, mode },
+            Verb::Settle { leases: Settlements::Alike(leases, settlement), .. } => {
+                let held = leases.iter().collect();
+                match settlement {
+                    Settlement::Release { delay_millis } => {
+                        Self::Nack { queue, held, delay_millis }
+                    }
+                    Settlement::Extend { lease_millis } => {
+                        Self::Extend { queue, held, lease_millis }
+                    }
+                    _ => Self::Acknowledge { queue, held },
+                }
+            }
+            Verb::Remove(ids) => Self::Delete { queue, ids: ids.iter().collect() },
+            Verb::Purge => Self::Purge { queue },
+            Verb::Configure(retention) => Self::Configure { queue, retention: *retention },
+            _ => unreachable!("the first release has no other verb"),
+        })
+    }
+}
+
+/// An upper bound on the encoded size of a message.
+fn bytes_max(message: &Message) -> usize {
+    /// The id, the timestamp and the four length prefixes.
+    const FIXED: usize = 16 + 5 * VARINT_BYTES_MAX;
+    const VARINT_BYTES_MAX: usize = 9;
+    let header = |(name, value): &(String, String)| name.len() + value.len() + 2 * VARINT_BYTES_MAX;
+    let headers: usize = message.headers.iter().map(header).sum();
+    FIXED + message.from.len() + message.to.len() + headers + message.body.len()
+}
+
+/// Appends a message with its length before it.
+fn append(message: &Message, out: &mut Vec<u8>) {
+    let at = out.len();
+    // Field by field the buffer would grow several times, and end up to twice as large as it needs to be.
+    out.reserve(MESSAGE_LENGTH_BYTES + bytes_max(message));
+    out.extend_from_slice(&[0; MESSAGE_LENGTH_BYTES]);
+    encoding::encode_into(message, out);
+    let len = u32::try_from(out.len() - at - MESSAGE_LENGTH_BYTES).expect("a Vec under 4 GiB");
+    out[at..at + MESSAGE_LENGTH_BYTES].copy_from_slice(&len.to_le_bytes());
+}
+
+impl Query {
+    /// The encoding of this query: what goes into a request.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        let mut out = alloc::vec![QUERY_VERSION];
+        encoding::encode_into(self, &mut out);
+        out
+    }
+
+    /// Decodes a query and checks its bounds.
+    ///
+    /// # Errors
+    /// The bytes do not decode, or a name or count is out of bounds.
+    pub fn decode(bytes: &[u8]) -> Result<Self, Invalid> {
+        let Some((&QUERY_VERSION, rest)) = bytes.split_first() else {
+            return Err(Invalid::Undecodable);
+        };
+        let query = encoding::decode("a query", rest).map_err(|_| Invalid::Undecodable)?;
+        match &query {
+            Self::Get { queue, .. } | Self::Available { queue } => {
+                check_queue_name(queue.as_bytes())?
+            }
+            Self::Browse { queue, max, .. } => {
+                check_queue_name(queue.as_bytes())?;
+                check_count(u64::from(*max), limits::MESSAGES_PER_RECEIVE_MAX)?;
+            }
+            Self::List { max, .. } => {
+                check_count(u64::from(*max), limits::MESSAGES_PER_RECEIVE_MAX)?;
+            }
+        }
+        Ok(query)
+    }
+}

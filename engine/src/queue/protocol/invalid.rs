@@ -1,0 +1,100 @@
+//! Why a request is refused whatever the state, and the checks of single values.
+
+use crate::ids::MessageId;
+use crate::limits;
+use bincode::{Decode, Encode};
+
+/// Why a command or a query is refused.
+#[derive(Clone, PartialEq, Eq, Debug, Encode, Decode, thiserror::Error)]
+pub enum Invalid {
+    /// The bytes do not decode, or belong to a version that this build does not know.
+    #[error("command cannot be decoded by this node; if the client is newer, upgrade the nodes")]
+    Undecodable,
+    /// A queue name that is empty or too long.
+    #[error("queue name of {bytes} bytes; it must have 1 to 255 bytes of UTF-8")]
+    QueueName {
+        /// The length of the name.
+        bytes: u64,
+    },
+    /// A sender's name that is too long.
+    #[error("sender name of {bytes} bytes; it must have at most 255")]
+    SenderName {
+        /// The length of the name.
+        bytes: u64,
+    },
+    /// A body that is too long.
+    #[error(
+        "body of message {id} has {bytes} bytes, the limit is {max}; split it or raise body_bytes_max"
+    )]
+    Body {
+        /// The id of the offending message.
+        id: MessageId,
+        /// The length of the body.
+        bytes: u64,
+        /// The longest body allowed, in bytes.
+        max: u64,
+    },
+    /// Too many headers, or one that is too long.
+    #[error("message {id} has too many headers (at most 32) or one over 1024 bytes")]
+    Headers {
+        /// The id of the offending message.
+        id: MessageId,
+    },
+    /// A count outside its range.
+    #[error("{count} items in one command; it takes 1 to {max}")]
+    Count {
+        /// The requested count.
+        count: u64,
+        /// The greatest count allowed.
+        max: u64,
+    },
+    /// A duration outside its range.
+    #[error("a span of {millis} ms; it must be at most {max} ms, and at least 1 ms for a lease")]
+    Span {
+        /// The requested duration.
+        millis: u64,
+        /// The longest duration allowed, in milliseconds.
+        max: u64,
+    },
+    /// A retention limit of 0, which would keep nothing.
+    #[error("a limit of 0 would keep nothing; leave a limit out to have none, or purge the queue")]
+    Retention,
+    /// A queue that is its own dead-letter queue.
+    #[error("a queue cannot be its own dead-letter queue; name another")]
+    OwnDeadLetters,
+    /// A dead-letter queue without a delivery limit.
+    #[error("no message becomes a dead letter without a limit of deliveries; set one of these too")]
+    DeadLettersUnlimited,
+}
+
+pub(crate) fn check_queue_name(name: &[u8]) -> Result<(), Invalid> {
+    match name.len() {
+        1..=limits::NAME_BYTES_MAX => Ok(()),
+        bytes => Err(Invalid::QueueName { bytes: bytes as u64 }),
+    }
+}
+
+pub(crate) fn check_count(count: u64, max: usize) -> Result<(), Invalid> {
+    let max = max as u64;
+    if (1..=max).contains(&count) { Ok(()) } else { Err(Invalid::Count { count, max }) }
+}
+
+pub(crate) fn check_span(millis: u64) -> Result<(), Invalid> {
+    let max = limits::LEASE_MILLIS_MAX;
+    if millis <= max { Ok(()) } else { Err(Invalid::Span { millis, max }) }
+}
+
+pub(crate) fn check_lease(millis: u64) -> Result<(), Invalid> {
+    if millis == 0 {
+        return Err(Invalid::Span { millis, max: limits::LEASE_MILLIS_MAX });
+    }
+    check_span(millis)
+}
+
+pub(crate) fn check_at_most(count: usize, max: usize) -> Result<(), Invalid> {
+    check_count(count.max(1) as u64, max)
+}
+
+pub(crate) fn check_millis(millis: u64, min: u64, max: u64) -> Result<(), Invalid> {
+    if (min..=max).contains(&millis) { Ok(()) } else { Err(Invalid::Span { millis, max }) }
+}

@@ -1,0 +1,194 @@
+//! The one model of a command, whichever release has encoded it, and the bounds of its values.
+//!
+//! A request borrows the bytes of the log: a message's offset in them is a part of its position. What differs between the
+//! encodings is a field here. Next: `operation_codec` and `compat::v1` decode requests, `verbs` applies them.
+
+use super::invalid::{
+    Invalid, check_at_most, check_count, check_lease, check_millis, check_queue_name, check_span,
+};
+use super::message::{LeaseRef, ReceiveMode};
+use super::operation::{CallOptions, Precondition, SendOptions, Settlement};
+use super::settings::{QueueSettings, Retention, check_retention};
+use super::views::{Items, MessageView, PackedMessages, SentView};
+use crate::ids::MessageId;
+use crate::limits;
+use alloc::boxed::Box;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+/// A decoded command.
+#[derive(Debug)]
+pub(crate) struct Request<'a> {
+    /// The first level that has all that it uses.
+    pub(crate) level: u16,
+    /// Empty for a send whose messages each name their queue.
+    pub(crate) queue: &'a str,
+    /// `None` for a command of the first release.
+    pub(crate) terms: Option<Terms>,
+    pub(crate) verb: Verb<'a>,
+}
+
+/// What qualifies a request.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct Terms {
+    pub(crate) precondition: Precondition,
+    pub(crate) options: CallOptions,
+}
+
+#[derive(Debug)]
+pub(crate) enum Verb<'a> {
+    /// With `is_transient`, each id is forgotten when its message leaves the queues.
+    Send {
+        messages: Outgoing<'a>,
+        is_transient: bool,
+    },
+    Receive {
+        max: u32,
+        mode: ReceiveMode,
+        notes_first_delivery: bool,
+    },
+    /// With `counts_late`, a lease that has ended counts until its message is delivered again.
+    Settle {
+        leases: Settlements<'a>,
+        counts_late: bool,
+    },
+    Remove(Items<'a, MessageId>),
+    Purge,
+    /// Sets the limits alone, and creates the queue if needed.
+    Configure(Box<Retention>),
+    Create(Box<QueueSettings>),
+    Update(Box<QueueSettings>),
+    Delete,
+    StartRedrive {
+        to: Option<String>,
+        per_second: Option<u32>,
+    },
+    CancelRedrive {
+        id: u64,
+    },
+    Touch,
+}
+
+/// The messages of a send.
+#[derive(Debug)]
+pub(crate) enum Outgoing<'a> {
+    /// To any queues.
+    Plain(PackedMessages<'a>),
+    /// To the request's queue.
+    WithOptions(Vec<Sending<'a>>),
+}
+
+/// A message with its options.
+#[derive(Debug)]
+pub(crate) struct Sending<'a> {
+    pub(crate) sent: SentView<'a>,
+    pub(crate) message: MessageView<'a>,
+    pub(crate) options: SendOptions,
+}
+
+/// The leases of a request, each with what is to become of it.
+#[derive(Debug)]
+pub(crate) enum Settlements<'a> {
+    Alike(Items<'a, LeaseRef>, Settlement),
+    Each(Vec<(LeaseRef, Settlement)>),
+}
+
+impl<'a> Outgoing<'a> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (SentView<'a>, Option<&SendOptions>)> {
+        let (plain, with_options) = match self {
+            Self::Plain(all) => (Some(all.iter()), &[][..]),
+            Self::WithOptions(all) => (None, &all[..]),
+        };
+        let plain = plain.into_iter().flatten().map(|sent| (sent, None));
+        plain.chain(with_options.iter().map(|it| (it.sent, Some(&it.options))))
+    }
+
+    #[inline]
+    pub(crate) fn has_option(&self, is_set: impl Fn(&SendOptions) -> bool) -> bool {
+        matches!(self, Self::WithOptions(all) if all.iter().any(|it| is_set(&it.options)))
+    }
+}
+
+impl Request<'_> {
+    /// Whether every name, count, span and size is within its bounds. All but `body_bytes_max` are the same on every node.
+    #[inline]
+    pub(crate) fn check(&self, body_bytes_max: u32) -> Result<(), Invalid> {
+        match &self.verb {
+            Verb::Send { messages: Outgoing::Plain(all), .. } => {
+                check_count(all.count as u64, limits::MESSAGES_PER_SEND_MAX)?;
+                all.fault.clone().map_or(Ok(()), Err)
+            }
+            verb => verb.check(self.queue, body_bytes_max),
+        }
+    }
+}
+
+impl Verb<'_> {
+    fn check(&self, queue: &str, body_bytes_max: u32) -> Result<(), Invalid> {
+        check_queue_name(queue.as_bytes())?;
+        let check_messages =
+            |count: usize| check_count(count as u64, limits::MESSAGES_PER_RECEIVE_MAX);
+        match self {
+            Self::Send { messages: Outgoing::WithOptions(all), .. } => {
+                check_count(all.len() as u64, limits::MESSAGES_PER_SEND_MAX)?;
+                all.iter().try_for_each(|sending| sending.check(queue, body_bytes_max))
+            }
+            Self::Receive { max, mode, .. } => {
+                check_messages(*max as usize)?;
+                match mode {
+                    ReceiveMode::Take => Ok(()),
+                    ReceiveMode::Lease { millis } => check_lease(*millis),
+                }
+            }
+            Self::Settle { leases: Settlements::Alike(all, settlement), .. } => {
+                check_messages(all.count)?;
+                check_settlement(*settlement)
+            }
+            Self::Settle { leases: Settlements::Each(all), .. } => {
+                check_messages(all.len())?;
+                all.iter().try_for_each(|(_, settlement)| check_settlement(*settlement))
+            }
+            Self::Remove(ids) => check_messages(ids.count),
+            Self::Configure(retention) => check_retention(queue, retention),
+            Self::Create(settings) | Self::Update(settings) => settings.check(queue),
+            Self::StartRedrive { to, per_second } => {
+                to.iter().try_for_each(|to| check_queue_name(to.as_bytes()))?;
+                per_second.iter().try_for_each(|count| check_messages(*count as usize))
+            }
+            Self::Send { messages: Outgoing::Plain(_), .. }
+            | Self::Purge
+            | Self::Delete
+            | Self::CancelRedrive { .. }
+            | Self::Touch => Ok(()),
+        }
+    }
+}
+
+fn check_settlement(settlement: Settlement) -> Result<(), Invalid> {
+    match settlement {
+        Settlement::Acknowledge | Settlement::Return | Settlement::Remove => Ok(()),
+        Settlement::Hide { millis } | Settlement::Release { delay_millis: millis } => {
+            check_span(millis)
+        }
+        Settlement::Extend { lease_millis } => check_lease(lease_millis),
+    }
+}
+
+impl Sending<'_> {
+    fn check(&self, queue: &str, body_bytes_max: u32) -> Result<(), Invalid> {
+        let Self { sent, message, options } = self;
+        if message.to != queue.as_bytes() {
+            return Err(Invalid::Undecodable);
+        }
+        message.check_with(true, body_bytes_max)?;
+        check_at_most(message.headers.count, limits::OPERATION_HEADERS_MAX)?;
+        check_at_most(sent.len as usize - message.body.len(), limits::OPERATION_HEADERS_BYTES_MAX)?;
+        check_millis(options.delay_millis, 0, limits::DELAY_MILLIS_MAX)?;
+        let check_text = |text: &String| check_count(text.len() as u64, limits::KEY_BYTES_MAX);
+        options.group.iter().try_for_each(check_text)?;
+        options.key.iter().try_for_each(|(key, window_millis)| {
+            check_text(key)?;
+            check_millis(*window_millis, 1, limits::DELAY_MILLIS_MAX)
+        })
+    }
+}

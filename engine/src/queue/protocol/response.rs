@@ -1,0 +1,77 @@
+//! The one model of an answer to a command. Next: `compat` encodes it in the form of its request.
+
+use super::message::{Browsed, Delivered};
+use super::outcome::{Accepted, Redrive, Refusal, Settled};
+use crate::hlc::Hlc;
+use crate::ids::{LeaseToken, Position};
+use crate::usage::Full;
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+/// The positions of relocated bodies, each with its index among the messages of an answer.
+pub(crate) type Relocated = Vec<(usize, Position)>;
+
+/// What a request has done.
+#[derive(Debug)]
+pub(crate) enum Response {
+    /// The most frequent answer, without an allocation.
+    SentOne(Accepted),
+    Sent(Vec<Accepted>),
+    Received(Batch),
+    Settled(Vec<Settled>),
+    /// For each id, whether a message was removed.
+    Found(Vec<bool>),
+    Removed(u64),
+    Redrive(Box<Redrive>),
+    Done,
+}
+
+/// Why a request has had no effect.
+#[derive(Debug)]
+pub(crate) enum Refused {
+    ByQueue(Refusal),
+    Full(Box<Full>),
+}
+
+impl From<Refusal> for Refused {
+    fn from(refusal: Refusal) -> Self {
+        Self::ByQueue(refusal)
+    }
+}
+
+impl From<Box<Full>> for Refused {
+    fn from(full: Box<Full>) -> Self {
+        Self::Full(full)
+    }
+}
+
+/// What a receive has delivered.
+#[derive(Default, Debug)]
+pub(crate) struct Batch {
+    pub(crate) token: LeaseToken,
+    pub(crate) until: Hlc,
+    pub(crate) deliveries: Vec<Delivered>,
+    pub(crate) relocated: Relocated,
+    /// Only for a receive that notes first deliveries.
+    pub(crate) notes: Option<Box<Notes>>,
+}
+
+/// What else is known of a batch's messages. Noted before their delivery, since a taken message is gone after it.
+#[derive(Default, Debug)]
+pub(crate) struct Notes {
+    /// The stamp and the first delivery of each.
+    pub(crate) times: Vec<(Hlc, Hlc)>,
+    /// The indexes of the dead letters, by the queue in which they failed.
+    pub(crate) sources: BTreeMap<Arc<str>, Vec<u32>>,
+    /// Whether an earlier attempt of the same call got them.
+    pub(crate) is_repeated: bool,
+}
+
+/// The messages that a read has found.
+#[derive(Default, Debug)]
+pub(crate) struct Page {
+    pub(crate) messages: Vec<Browsed>,
+    pub(crate) relocated: Relocated,
+}

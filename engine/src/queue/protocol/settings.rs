@@ -1,0 +1,115 @@
+//! The settings of a queue: their fields, bounds and bytes.
+
+use super::invalid::{Invalid, check_at_most, check_millis, check_queue_name};
+use crate::limits;
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use bincode::de::Decoder;
+use bincode::enc::Encoder;
+use bincode::error::{DecodeError, EncodeError};
+use bincode::{Decode, Encode};
+
+/// The limits of a queue. Age, byte and message limits apply to available messages: the excess is dropped, oldest
+/// first. A leased or delayed message is neither counted nor dropped until it returns to its old place. The ids of
+/// dropped messages are remembered.
+///
+/// A message that returns after its last allowed delivery (by a nack with any delay, or because its lease expired)
+/// moves to the end of the dead-letter queue. It keeps its id and receipt; for that queue's limits, its deliveries and
+/// age count from the move. Without a dead-letter queue it is dropped.
+///
+/// The fields are final; the [module](crate::queue) says how to add a setting.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Encode, Decode)]
+pub struct Retention {
+    /// Dropped this long after a receive could first have had the message, in log time; 1 ms to 100 years. Below level
+    /// 8, after it came to the queue.
+    pub max_age_millis: Option<u64>,
+    /// Dropped while the encoded messages together have more bytes than this, at least 1.
+    pub max_bytes: Option<u64>,
+    /// Dropped while there are more messages than this, at least 1.
+    pub max_messages: Option<u64>,
+    /// The maximum number of deliveries of a message, at least 1.
+    pub max_deliveries: Option<u32>,
+    /// The queue that gets a message after its last delivery; created if it does not exist.
+    pub dead_letter: Option<String>,
+}
+
+pub(crate) fn check_retention(queue: &str, retention: &Retention) -> Result<(), Invalid> {
+    let Retention { max_age_millis, max_bytes, max_messages, .. } = *retention;
+    let Retention { max_deliveries, dead_letter, .. } = retention;
+    if [max_age_millis, max_bytes, max_messages, max_deliveries.map(u64::from)].contains(&Some(0)) {
+        return Err(Invalid::Retention);
+    }
+    if let Some(dead_letter) = dead_letter {
+        check_queue_name(dead_letter.as_bytes())?;
+        if dead_letter == queue {
+            return Err(Invalid::OwnDeadLetters);
+        }
+        if max_deliveries.is_none() {
+            return Err(Invalid::DeadLettersUnlimited);
+        }
+    }
+    let (millis, max) = (max_age_millis.unwrap_or(0), limits::RETENTION_MILLIS_MAX);
+    if millis <= max { Ok(()) } else { Err(Invalid::Span { millis, max }) }
+}
+
+/// All that can be set for a queue.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+#[non_exhaustive]
+pub struct QueueSettings {
+    /// The limits, which [`Command::Configure`](crate::queue::Command::Configure) sets too.
+    pub retention: Retention,
+    /// Whether messages are delivered by groups: in order within a group, in parallel across groups. Messages without
+    /// a group form one. Can change only while the queue is empty.
+    ///
+    /// A group is *ready* while its first message is available. Whenever a message becomes the available first of its
+    /// group, the group goes to the end of the ready ones. A receive takes the first ready group's messages up to one
+    /// that is leased or delayed, then those of the next group.
+    pub grouped: bool,
+    /// Whether receives get nothing. Sends, settlements, redrives and all limits but that of age go on.
+    pub paused: bool,
+    /// The queue is deleted this long (1 ms to 100 years) after its last stored send, receive, settlement or change of
+    /// settings. The time starts again, and lasts at least a second, if the queue then has messages, is paused, is named
+    /// as a dead-letter queue or by a running redrive, or has dead letters elsewhere. A watch does not count as activity, so
+    /// a client that waits touches the queue in time. Below level 8 only messages keep it, and neither settlements nor
+    /// waiting count.
+    pub unused_millis_max: Option<u64>,
+    /// Kept for gateways, such as the one for SQS, and never interpreted. At most 64 KiB together with the tags.
+    pub attributes: BTreeMap<String, String>,
+    /// Kept for people, and never interpreted.
+    pub tags: BTreeMap<String, String>,
+    /// Sends are refused while the queue's messages, keys and settings count this many [bytes of state](crate::usage), at
+    /// least 1. Unlike the limits it drops nothing, and dead letters still arrive. Since level 8.
+    pub share_bytes: Option<u64>,
+}
+
+impl QueueSettings {
+    pub(in crate::queue) fn check(&self, queue: &str) -> Result<(), Invalid> {
+        check_retention(queue, &self.retention)?;
+        if self.share_bytes == Some(0) {
+            return Err(Invalid::Retention);
+        }
+        check_millis(self.unused_millis_max.unwrap_or(1), 1, limits::RETENTION_MILLIS_MAX)?;
+        let pairs = self.attributes.iter().chain(&self.tags);
+        let bytes = pairs.map(|(name, value)| name.len() + value.len()).sum();
+        check_at_most(bytes, limits::QUEUE_LABELS_BYTES_MAX)
+    }
+}
+
+// Without the share, which travels among an operation's options and a description's details.
+impl Encode for QueueSettings {
+    fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
+        let Self { retention, grouped, paused, unused_millis_max, attributes, tags, .. } = self;
+        (retention, grouped, paused, unused_millis_max, attributes, tags).encode(encoder)
+    }
+}
+
+impl<Context> Decode<Context> for QueueSettings {
+    fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
+        let (retention, grouped, paused, unused_millis_max, attributes, tags) =
+            Decode::decode(decoder)?;
+        let share_bytes = None;
+        Ok(Self { retention, grouped, paused, unused_millis_max, attributes, tags, share_bytes })
+    }
+}
+
+bincode::impl_borrow_decode!(QueueSettings);

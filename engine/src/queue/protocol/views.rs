@@ -1,0 +1,252 @@
+//! Borrowed views, through which the queues read messages and lists in place in the log, without an allocation.
+
+use super::invalid::{Invalid, check_queue_name};
+use super::message::LeaseRef;
+use crate::encoding::reader::Reader;
+use crate::hlc::Hlc;
+use crate::ids::{LeaseToken, LogIndex, MessageId, Position};
+use crate::limits;
+use core::marker::PhantomData;
+use core::ops::Range;
+
+/// Bytes before each of the [`PackedMessages`].
+pub(crate) const MESSAGE_LENGTH_BYTES: usize = 4;
+
+/// A borrowed view of an encoded [`Message`](crate::queue::Message).
+///
+/// Accepts what [`Message::decode`](crate::queue::Message::decode) accepts. The reverse holds for every message within the bounds
+/// of [`limits`]: a receiver can decode whatever a send put into the log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct MessageView<'a> {
+    /// See [`Message::id`](crate::queue::Message::id).
+    pub id: MessageId,
+    /// See [`Message::from`](crate::queue::Message::from); UTF-8.
+    pub from: &'a [u8],
+    /// See [`Message::to`](crate::queue::Message::to); UTF-8.
+    pub to: &'a [u8],
+    /// See [`Message::sent_at`](crate::queue::Message::sent_at).
+    pub sent_at: Hlc,
+    /// See [`Message::headers`](crate::queue::Message::headers).
+    pub headers: HeadersView,
+    /// See [`Message::body`](crate::queue::Message::body).
+    pub body: &'a [u8],
+}
+
+impl<'a> MessageView<'a> {
+    /// Reads a message that takes all of `bytes`.
+    ///
+    /// # Errors
+    /// [`Invalid::Undecodable`].
+    #[inline]
+    pub fn parse(bytes: &'a [u8]) -> Result<Self, Invalid> {
+        let mut reader = Reader(bytes);
+        let message = Self::read(&mut reader).filter(|_| reader.is_empty());
+        message.ok_or(Invalid::Undecodable)
+    }
+
+    #[inline]
+    pub(super) fn read(reader: &mut Reader<'a>) -> Option<Self> {
+        Some(Self {
+            id: MessageId::read(reader)?,
+            from: reader.text()?,
+            to: reader.text()?,
+            sent_at: reader.stamp()?,
+            headers: HeadersView::read(reader)?,
+            body: reader.bytes()?,
+        })
+    }
+
+    #[inline]
+    fn check(&self, body_bytes_max: u32) -> Result<(), Invalid> {
+        let HeadersView { count, longest_bytes } = self.headers;
+        let headers_fit = count <= limits::HEADERS_MAX && longest_bytes <= limits::HEADER_BYTES_MAX;
+        self.check_with(headers_fit, body_bytes_max)
+    }
+
+    #[inline]
+    pub(super) fn check_with(&self, headers_fit: bool, body_bytes_max: u32) -> Result<(), Invalid> {
+        check_queue_name(self.to)?;
+        if self.from.len() > limits::NAME_BYTES_MAX {
+            return Err(Invalid::SenderName { bytes: self.from.len() as u64 });
+        }
+        if !headers_fit {
+            return Err(Invalid::Headers { id: self.id });
+        }
+        let (bytes, max) = (self.body.len() as u64, u64::from(body_bytes_max));
+        if bytes > max {
+            return Err(Invalid::Body { id: self.id, bytes, max });
+        }
+        Ok(())
+    }
+}
+
+/// A summary of a message's headers, enough to check their limits without allocating.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct HeadersView {
+    /// The number of headers.
+    pub count: usize,
+    /// Bytes of the longest, key and value together.
+    pub longest_bytes: usize,
+}
+
+impl HeadersView {
+    #[inline]
+    fn read(reader: &mut Reader<'_>) -> Option<Self> {
+        let claimed = reader.number()?;
+        let mut headers = Self { count: usize::try_from(claimed).ok()?, longest_bytes: 0 };
+        // Each header takes at least two bytes, so the input length bounds this loop, whatever the count.
+        for _ in 0..claimed {
+            let (key, value) = (reader.text()?, reader.text()?);
+            headers.longest_bytes = headers.longest_bytes.max(key.len() + value.len());
+        }
+        Some(headers)
+    }
+}
+
+/// The fields of a sent message that the machine needs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SentView<'a> {
+    /// Borrowed: a byte array is copied piecewise at every move, which costs more than parsing the rest.
+    id: &'a [u8; 16],
+    /// The queue's name; UTF-8.
+    pub(crate) to: &'a [u8],
+    pub(crate) sent_at: Hlc,
+    /// Bytes from the start of the command to the start of the encoded message.
+    pub(crate) offset: u32,
+    /// Bytes of the encoded message.
+    pub(crate) len: u32,
+}
+
+impl<'a> SentView<'a> {
+    /// The view of `message`, which is encoded in `span` of the command.
+    pub(crate) fn new(
+        command: &'a [u8],
+        span: Range<usize>,
+        message: &MessageView<'a>,
+    ) -> Option<Self> {
+        let (offset, len) = (span.start.try_into().ok()?, span.len().try_into().ok()?);
+        let id = command[span].first_chunk()?;
+        Some(Self { id, to: message.to, sent_at: message.sent_at, offset, len })
+    }
+
+    #[inline]
+    pub(crate) fn id(&self) -> MessageId {
+        MessageId(*self.id)
+    }
+
+    /// The encoded message within its command.
+    pub(crate) fn span(&self) -> Range<usize> {
+        self.offset as usize..(self.offset + self.len) as usize
+    }
+
+    pub(crate) fn queue_name(&self) -> &'a str {
+        core::str::from_utf8(self.to).expect("parsing checked UTF-8")
+    }
+
+    /// Reads the next message. Records a violated bound in `fault`, unless `fault` is already set.
+    #[inline]
+    fn read(
+        command_len: usize,
+        body_bytes_max: u32,
+        reader: &mut Reader<'a>,
+        fault: &mut Option<Invalid>,
+    ) -> Option<Self> {
+        let len = u32::from_le_bytes(reader.array()?);
+        let offset = u32::try_from(command_len - reader.0.len()).ok()?;
+        let encoded = reader.slice(u64::from(len))?;
+        let id = encoded.first_chunk()?;
+        let mut encoded = Reader(encoded);
+        let message = MessageView::read(&mut encoded).filter(|_| encoded.is_empty())?;
+        if fault.is_none() {
+            *fault = message.check(body_bytes_max).err();
+        }
+        Some(Self { id, to: message.to, sent_at: message.sent_at, offset, len })
+    }
+}
+
+/// Messages that each follow their length, known to be readable.
+#[derive(Debug)]
+pub(crate) struct PackedMessages<'a> {
+    pub(crate) count: usize,
+    command: &'a [u8],
+    /// The error for the first message that exceeds a bound.
+    pub(crate) fault: Option<Invalid>,
+    /// Kept, so that the usual send of one message is read once.
+    first: Option<SentView<'a>>,
+}
+
+impl<'a> PackedMessages<'a> {
+    #[inline]
+    pub(crate) fn read(
+        command: &'a [u8],
+        body_bytes_max: u32,
+        reader: &mut Reader<'a>,
+    ) -> Option<Self> {
+        let mut messages = Self { count: 0, command, fault: None, first: None };
+        while !reader.is_empty() {
+            let fault = &mut messages.fault;
+            let sent = SentView::read(command.len(), body_bytes_max, reader, fault)?;
+            messages.first.get_or_insert(sent);
+            messages.count += 1;
+        }
+        Some(messages)
+    }
+
+    #[inline]
+    pub(crate) fn first(&self) -> Option<SentView<'a>> {
+        self.first
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = SentView<'a>> + use<'a> {
+        let len = self.command.len();
+        let first = self.first.map_or(len, |first| first.offset as usize - MESSAGE_LENGTH_BYTES);
+        let mut reader = Reader(&self.command[first..]);
+        core::iter::from_fn(move || SentView::read(len, u32::MAX, &mut reader, &mut None))
+    }
+}
+
+/// An element of the list at the end of a command.
+pub(crate) trait Item: Sized {
+    fn read(reader: &mut Reader<'_>) -> Option<Self>;
+}
+
+impl Item for MessageId {
+    fn read(reader: &mut Reader<'_>) -> Option<Self> {
+        reader.array().map(Self)
+    }
+}
+
+impl Item for LeaseRef {
+    #[inline]
+    fn read(reader: &mut Reader<'_>) -> Option<Self> {
+        let index = LogIndex(reader.number()?);
+        let offset = reader.number_u32()?;
+        let token = LeaseToken(reader.number()?);
+        Some(Self { position: Position { index, offset }, token })
+    }
+}
+
+/// The list at the end of a command, known to be readable.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Items<'a, T> {
+    pub(crate) count: usize,
+    items: Reader<'a>,
+    of: PhantomData<T>,
+}
+
+impl<'a, T: Item> Items<'a, T> {
+    pub(crate) fn read(reader: &mut Reader<'a>) -> Option<Self> {
+        let claimed = reader.number()?;
+        let items = *reader;
+        // Each item takes at least a byte, so the input length bounds this loop, whatever the count.
+        for _ in 0..claimed {
+            T::read(reader)?;
+        }
+        Some(Self { count: usize::try_from(claimed).ok()?, items, of: PhantomData })
+    }
+
+    pub(crate) fn iter(self) -> impl ExactSizeIterator<Item = T> {
+        let mut items = self.items;
+        (0..self.count).map(move |_| T::read(&mut items).expect("the list was parsed"))
+    }
+}

@@ -1,0 +1,137 @@
+//! A checksum of the replicated state, by which members compare it. Slow: it walks everything.
+
+use crate::encoding;
+use crate::ids::Position;
+use crate::queue::protocol::message::Receipt;
+use crate::queue::protocol::settings::Retention;
+use crate::queue::state::State;
+use crate::queue::state::queue::watch_key;
+use crate::queue::store::expiring::Record;
+use crate::queue::store::key::{Key, PerQueue};
+use crate::queue::store::message::{Extras, MessageState, Slot};
+use crate::queue::store::slab::At;
+use alloc::vec::Vec;
+use bincode::Encode;
+use xxhash_rust::xxh3::Xxh3;
+
+const HASHED_AT_ONCE_BYTES: usize = 1_024;
+
+impl State {
+    /// XXH3 over the state in an order that depends on nothing but the log.
+    pub(crate) fn digest(&self) -> u64 {
+        let mut hashed =
+            Hashed { hasher: Xxh3::new(), bytes: Vec::with_capacity(HASHED_AT_ONCE_BYTES) };
+        hashed.take([self.token_last.0, self.dedup.sends_since_forgetting]);
+        if let Some(PerQueue { secret, since }) = self.queues.scope().0 {
+            hashed.take([secret, since.0]);
+        }
+        if self.features.operations {
+            hashed.take(self.counters_of_operations());
+            for record in self.send_keys.records.records() {
+                hashed.take([]);
+                record.write(self.features, &mut hashed.bytes);
+            }
+        }
+        if self.features.calls {
+            hashed.take_encoded(&self.calls.deletions);
+            hashed.take(self.calls.counts());
+            self.calls.done.records().for_each(|record| hashed.take_encoded(record));
+            self.calls.receives.records().for_each(|record| hashed.take_encoded(record));
+        }
+        let ids = self.needed_queues();
+        hashed.take([ids.len() as u64]);
+        for queue in ids {
+            let queue = &self.queues[queue];
+            let totals = [queue.sent_total, queue.dropped_total, queue.dead_lettered_total];
+            hashed.take([queue.key, queue.len()]);
+            hashed.take(totals);
+            let Retention { max_age_millis, max_bytes, max_messages, .. } = *queue.retention();
+            let Retention { max_deliveries, dead_letter, .. } = queue.retention();
+            let max = [max_age_millis, max_bytes, max_messages, max_deliveries.map(u64::from)];
+            hashed.take(max.map(Option::unwrap_or_default));
+            hashed.take([dead_letter.as_ref().map_or(0, |name| watch_key(name))]);
+            if self.features.operations {
+                hashed.take_encoded(&queue.meta);
+            }
+            if self.features.calls {
+                hashed.take_encoded(&queue.history);
+            }
+            for slot in queue.after(&self.messages, None) {
+                self.digest_message(slot, &mut hashed);
+            }
+        }
+        for slot in self.dedup.remembered() {
+            // Queued messages were hashed with their queue, including their remembered flag.
+            if self.queued(slot).is_none() {
+                let Key { low, high } = self.messages.key(slot);
+                let Receipt { position, term, stamp } = self.messages.receipt(slot);
+                let Position { index, offset } = position;
+                hashed.take([low, high, index.0, offset.into(), term.0, stamp.0]);
+            }
+        }
+        hashed.finish()
+    }
+
+    /// Hashes a queued message. The flags determine which optional fields follow.
+    fn digest_message(&self, slot: Slot, hashed: &mut Hashed) {
+        let Key { low, high } = self.messages.key(slot);
+        let Receipt { position, term, stamp } = self.messages.receipt(slot);
+        let message = self.messages.queued_at(At::Now, slot).expect("the message is queued");
+        let offset_and_len = u64::from(position.offset) << 32 | u64::from(message.len);
+        let flags =
+            [message.is_dead_letter(), message.is_moved(), message.is_remembered()].map(u64::from);
+        let flags = flags.into_iter().fold(message.state() as u64, |flags, flag| flags << 1 | flag);
+        let flags = u64::from(message.attempts()) << 32 | flags;
+        hashed.take([low, high, position.index.0, offset_and_len, term.0, stamp.0, flags]);
+        if message.is_dead_letter() {
+            let Position { index, offset } = self.messages.place(slot);
+            let arrival = self.messages.arrival(slot).0;
+            let deliveries = self.messages.deliveries(slot).into();
+            hashed.take([index.0, offset.into(), arrival, deliveries]);
+            if let Some(sent_to) = self.messages.letter_sent_to(slot) {
+                hashed.take([self.queues[sent_to].key]);
+            }
+            if let Some(source) = self.messages.letter_source(slot) {
+                hashed.take([self.queues[source].key]);
+            }
+        }
+        if let Some(Position { index, offset }) = self.messages.moved_to(slot) {
+            hashed.take([index.0, offset.into()]);
+        }
+        let extras = self.messages.extras(slot);
+        if extras != Extras::default() {
+            hashed.take([]);
+            extras.write(self.features, &mut hashed.bytes);
+        }
+        if matches!(message.state(), MessageState::Leased | MessageState::Delayed) {
+            let hold = self.leases.find(position).expect("the message has a hold");
+            hashed.take([hold.token.0, hold.until.0]);
+        }
+    }
+}
+
+/// Buffers numbers for the hasher, which is several times slower when fed one at a time.
+struct Hashed {
+    hasher: Xxh3,
+    bytes: Vec<u8>,
+}
+
+impl Hashed {
+    fn take<const N: usize>(&mut self, numbers: [u64; N]) {
+        if self.bytes.len() + N * 8 > HASHED_AT_ONCE_BYTES {
+            self.hasher.update(&self.bytes);
+            self.bytes.clear();
+        }
+        self.bytes.extend_from_slice(numbers.map(u64::to_le_bytes).as_flattened());
+    }
+
+    fn take_encoded(&mut self, value: &impl Encode) {
+        self.take([]);
+        encoding::encode_into(value, &mut self.bytes);
+    }
+
+    fn finish(mut self) -> u64 {
+        self.hasher.update(&self.bytes);
+        self.hasher.digest()
+    }
+}

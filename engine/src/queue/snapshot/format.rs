@@ -1,0 +1,83 @@
+//! The format of a snapshot.
+//!
+//! It holds all state that later replies depend on, but nothing derived: slots, tables, cursors and
+//! browse indexes are rebuilt. A removed message has only its id and receipt. Next: `write` and `read`.
+//!
+//! ```text
+//!  +-----+------------+----------------+--------+-----------------+----------+---------+
+//!  | ver | last token | sends since    | queues | count x         | messages | count x |
+//!  | u8  |            | the last entry |        | queue           |          | message |
+//!  +-----+------------+----------------+--------+-----------------+----------+---------+
+//!
+//!  between version and last token, in version 5
+//!  +--------+-------+
+//!  | secret | since |
+//!  +--------+-------+
+//!
+//!  queue
+//!  +------+------+---------+---------------+-----+-------+-----+------------+-------------------+
+//!  | name | gone | dropped | dead-lettered | age | bytes | max | deliveries | dead-letter queue |
+//!  +------+------+---------+---------------+-----+-------+-----+------------+-------------------+
+//!
+//!  message
+//!  +-----+----------+-------+------+-------+------+-------+-----+--------+-------+-------+
+//!  |flags|    key   | index | term | stamp |offset| queue | len |attempts| until | token |
+//!  | u8  | 16 bytes |  if another entry    |      |       |     |x4+2m+d |  if held      |
+//!  +-----+----------+-------+------+-------+------+-------+-----+--------+-------+-------+
+//!
+//!  behind the attempts, of a dead letter, of which d is 1, and of a moved body, of which m is 1
+//!  +-------------+--------------+-------+-------------------+---------+   +------------+-------------+
+//!  | place index | place offset | stamp | deliveries before | sent to |   | body index | body offset |
+//!  +-------------+--------------+-------+-------------------+---------+   +------------+-------------+
+//! ```
+//!
+//! Version 5 is written from level 2 on, where ids are per queue. It begins with the secret and the entry that define
+//! the keys (see `store::key`), and records the original queue of each dead letter sent after that entry. In version 4 a key
+//! is an id.
+//!
+//! Version 6 is written from level 7 on. After `since` it has the last serial number, turn and scope of keys, and the
+//! number of keys. Each queue ends with its `QueueMeta`; tombstones count as queues. The attempts are x8+4e+2m+d, and a
+//! message with e has its `Extras` before its hold. The `KeyRecord`s follow the messages, in the order of their ends.
+//!
+//! Version 7 is written from level 8 on. After the number of keys it has the `Deletions`, and the numbers of calls and
+//! of receives, whose records follow the keys. Each queue ends with its `History`, and each dead letter with the queue
+//! in which it failed, counted from 1. `Extras` are longer, and each key ends with its scope.
+//!
+//! Numbers without a size are bincode's varints. A queue has the count of messages that have left it, how many of those
+//! were dropped and dead-lettered, and its limits (0 or an empty name for none). Queues are ordered and numbered by
+//! name. Messages are in log order. Below level 8 those with remembered ids therefore come last.
+//!
+//! Index, term and stamp are deltas from the previous entry; an offset is a delta from the previous message of the same
+//! entry. A hold's end, a dead letter's stamp and place index, and a moved body's index are deltas from the message's
+//! own stamp and index. The flags show which fields are omitted, as unchanged or absent.
+
+use crate::queue::features::Features;
+
+/// The format while ids are global.
+pub(crate) const VERSION: u8 = 4;
+/// The format once ids are per queue.
+pub(crate) const VERSION_PER_QUEUE: u8 = 5;
+/// The format with the state of operations.
+pub(crate) const VERSION_OPERATIONS: u8 = 6;
+/// The format with the state of calls.
+pub(crate) const VERSION_CALLS: u8 = 7;
+
+/// The lowest two bits of the flags are the state, as `MessageState::bits` has it.
+pub(crate) const STATE_MASK: u8 = 0b11;
+/// The id is within the dedup window.
+pub(crate) const REMEMBERED: u8 = 1 << 2;
+/// The entry differs from the previous message's; the offset is then absolute.
+pub(crate) const ENTRY: u8 = 1 << 3;
+/// The queue differs from the previous message's.
+pub(crate) const QUEUE: u8 = 1 << 4;
+/// The length differs from the previous message's.
+pub(crate) const LEN: u8 = 1 << 5;
+/// The attempts field is present: the message was delivered before, is a dead letter, or has a moved body or extras.
+pub(crate) const ATTEMPTS: u8 = 1 << 6;
+/// Deadline or token differ from those of the previous held message.
+pub(crate) const HOLD: u8 = 1 << 7;
+
+/// The bits below the count in the attempts field.
+pub(crate) fn attempts_shift(features: Features) -> u32 {
+    2 + u32::from(features.operations)
+}

@@ -1,0 +1,137 @@
+//! The invariants that span the parts of the state. Slow on purpose: tests and simulations check them after each step.
+
+use crate::ids::Position;
+use crate::queue::state::State;
+use crate::queue::state::groups::Groups;
+use crate::queue::state::queue::Queue;
+use crate::queue::store::message::{MessageState, QueuedMessage, Slot};
+use crate::queue::store::slab::At;
+use alloc::vec;
+use alloc::vec::Vec;
+
+impl State {
+    /// Panics with the name of an invariant that does not hold.
+    pub(crate) fn check_invariants(&self) {
+        let (mut in_queues, mut held) = (0, self.check_detached());
+        let mut unremembered = self.detached.unremembered;
+        for (id, queue) in self.queues.iter() {
+            unremembered += queue.check_invariants(&self.messages, id);
+            in_queues += queue.len();
+            held += queue.leased + queue.delayed;
+            self.check_holds(queue);
+            queue.check_ages(&self.messages);
+            let is_placed = self.features.operations || queue.ends_with_the_fresh(&self.messages);
+            assert!(is_placed, "fresh_messages_are_the_end");
+            let derived = queue.meta.is_grouped().then(|| self.derive_groups(queue));
+            assert!(queue.groups.as_deref() == derived.as_ref(), "groups_have_their_messages");
+        }
+        assert!(in_queues == self.message_count, "counts_agree");
+        // Each leased or delayed message has its own hold, so equal counts rule out stray holds.
+        assert!(held == self.leases.len() as u64, "held_is_leased_or_delayed");
+        self.check_remembered(unremembered);
+        self.check_drops();
+        self.accounts.check_invariants(&self.queues, &self.send_keys);
+        self.queues.check_invariants(self.check_keys());
+        self.messages.check_lapsed();
+    }
+
+    fn derive_groups(&self, queue: &Queue) -> Groups {
+        let mut groups = Groups::default();
+        for slot in queue.after(&self.messages, None) {
+            groups.derive_next(&self.messages, slot).expect("ready_groups_have_turns");
+        }
+        groups
+    }
+
+    /// Checks that each leased or delayed message has a matching hold.
+    fn check_holds(&self, queue: &Queue) {
+        if queue.leased + queue.delayed == 0 {
+            return;
+        }
+        for slot in queue.after(&self.messages, None) {
+            let message = &self.messages[slot];
+            if !matches!(message.state(), MessageState::Leased | MessageState::Delayed) {
+                continue;
+            }
+            let hold = self.leases.find(self.messages.position(slot));
+            let hold = hold.expect("held_is_leased_or_delayed");
+            assert!(hold.slot == slot, "hold_names_its_message");
+            assert!(hold.token <= self.token_last, "tokens_rise");
+            let is_lease = hold.token.0 != 0;
+            assert!(
+                is_lease == (message.state() == MessageState::Leased),
+                "only_a_lease_has_a_token"
+            );
+        }
+    }
+
+    /// Checks that the id table has exactly the queued and the remembered messages. `unremembered` counts the queued
+    /// messages that are not remembered.
+    fn check_remembered(&self, unremembered: u64) {
+        let (mut remembered, mut gone) = (0, 0);
+        let mut before = Position::default();
+        for slot in self.dedup.remembered() {
+            let message = self.messages.queued_at(At::Now, slot);
+            assert!(
+                message.is_none_or(QueuedMessage::is_remembered),
+                "remembered_is_in_the_window"
+            );
+            let position = self.messages.position(slot);
+            assert!(before < position, "ids_forgotten_in_log_order");
+            before = position;
+            remembered += 1;
+            gone += u64::from(self.queued(slot).is_none());
+        }
+        let slots = self.messages.used();
+        assert!(slots == self.dedup.len(), "each_slot_is_found_by_its_id");
+        assert!(self.gone() == gone, "slot_is_in_a_queue_or_remembered");
+        assert!(slots == remembered + unremembered, "slot_is_in_a_queue_or_remembered");
+    }
+
+    /// Checks the detached messages. Returns how many of them have a hold.
+    fn check_detached(&self) -> u64 {
+        self.detached.check_invariants(&self.messages);
+        let (mut counts, mut held) = (vec![0; self.queues.id_count()], 0);
+        for slot in self.detached.iter(&self.messages) {
+            assert!(self.is_detached(slot), "detached_messages_are_recognised");
+            counts[self.messages[slot].queue.index()] += 1;
+            held += u64::from(self.messages[slot].state() != MessageState::Available);
+        }
+        for ((_, queue), count) in self.queues.iter().zip(counts) {
+            assert!(queue.purged.count == count, "counts_agree");
+            let is_queued = queue.first().is_none_or(|first| !self.is_detached(first));
+            assert!(is_queued, "detached_messages_are_recognised");
+        }
+        held
+    }
+
+    /// Checks the count of plain keys and the index of dead letters. Returns how many of those were sent to each queue or
+    /// failed in it.
+    fn check_keys(&self) -> Vec<u64> {
+        let mut references = vec![0; self.queues.id_count()];
+        let (mut plain, mut indexed) = (0, 0);
+        let is_plain =
+            |slot: Slot| self.queues.scope().is_plain(self.messages.position(slot).index);
+        let queued = self.queues.iter().flat_map(|(_, queue)| queue.after(&self.messages, None));
+        for slot in queued.chain(self.detached.iter(&self.messages)) {
+            plain += u64::from(is_plain(slot) && !self.messages[slot].is_remembered());
+            assert!(self.sent_to(slot).is_some() != is_plain(slot), "ids_are_plain_or_of_a_queue");
+            let Some(letter) = self.messages.dead_letter_at(At::Now, slot) else { continue };
+            letter
+                .source()
+                .into_iter()
+                .chain(letter.sent_to())
+                .for_each(|id| references[id.index()] += 1);
+            if letter.sent_to().is_some() {
+                indexed += 1;
+                let is_found = self.dead_letters.contains(&self.messages, &self.queues, slot);
+                assert!(is_found, "letters_are_found_by_their_ids");
+            }
+        }
+        plain += self.dedup.remembered().filter(|slot| is_plain(*slot)).count() as u64;
+        let counted = if self.queues.scope().is_per_queue() { plain } else { 0 };
+        assert!(counted == self.dedup.plain, "plain_ids_are_counted");
+        assert!(indexed == self.dead_letters.len(), "letters_are_found_by_their_ids");
+        references
+    }
+}

@@ -1,0 +1,124 @@
+//! The state as a whole: snapshots, the digest and the invariants. Next: `format`.
+
+mod digest;
+mod format;
+mod invariants;
+mod read;
+mod restore;
+mod write;
+
+use super::state::State;
+use super::store::key::IdScope;
+use super::store::slab::At;
+use crate::limits::bounds::{RESTORE_STEPS_PER_TURN, SNAPSHOT_BYTES_PER_TURN, THAWED_PER_PIECE};
+use crate::state_machine::{RestoreError, RestoreProgress};
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use restore::Restoring;
+use write::{QueueHeaders, SnapshotWriter};
+
+/// Bytes of a snapshot that take as long to write as one unit of work.
+const BYTES_PER_UNIT: usize = 32;
+
+/// Appends a whole snapshot.
+pub(crate) fn write(state: &State, out: &mut Vec<u8>) {
+    let mut writer = SnapshotWriter::new(state, At::Now, QueueHeaders::at_once(state));
+    while !writer.write(state, usize::MAX, out) {}
+}
+
+/// The snapshot that is being written or restored in pieces.
+#[derive(Default, Debug)]
+pub(crate) struct Snapshots {
+    /// What is copied ahead for the next snapshot.
+    headers: QueueHeaders,
+    writer: Option<Box<SnapshotWriter>>,
+    /// The machine's state is empty meanwhile.
+    restoring: Option<Box<Restoring>>,
+}
+
+impl Snapshots {
+    pub(crate) fn prepare(&mut self, state: &mut State, bytes_max: usize) -> bool {
+        self.headers.copy_some(state, bytes_max)
+    }
+
+    pub(crate) fn begin(&mut self, state: &mut State) {
+        thaw(state, usize::MAX);
+        state.free_detached(usize::MAX);
+        state.queues.free_tombstones(&state.messages.work);
+        let mut headers = core::mem::take(&mut self.headers);
+        if !headers.is_complete(state) {
+            state.messages.work.charge(state.queues.id_count() as u64);
+            headers = QueueHeaders::at_once(state);
+        }
+        self.writer = Some(Box::new(SnapshotWriter::new(state, At::Freeze, headers)));
+        state.messages.freeze();
+        state.send_keys.records.freeze();
+        state.calls.done.freeze();
+        state.calls.receives.freeze();
+        state.dedup.remembered.freeze();
+        state.leases.freeze(state.token_last);
+    }
+
+    /// Returns whether the snapshot is complete, and its copies are freed.
+    pub(crate) fn write_piece(
+        &mut self,
+        state: &mut State,
+        bytes_max: usize,
+        out: &mut Vec<u8>,
+    ) -> bool {
+        if let Some(mut writer) = self.writer.take() {
+            let start = out.len();
+            // A budget of at least 1 guarantees progress.
+            let is_whole = writer.write(state, bytes_max.max(1), out);
+            let units = |bytes: usize| (bytes / BYTES_PER_UNIT) as u64;
+            let done = if is_whole { bytes_max.min(out.len() - start) } else { bytes_max };
+            state.messages.work.charge_rationed(units(done), units(SNAPSHOT_BYTES_PER_TURN.get()));
+            if !is_whole {
+                self.writer = Some(writer);
+                return false;
+            }
+            writer.discard(&mut state.garbage);
+        }
+        !THAWED_PER_PIECE.note_if(!thaw(state, THAWED_PER_PIECE.get()))
+    }
+
+    /// Empties the state, and abandons any snapshot or restore that is under way.
+    pub(crate) fn begin_restore(&mut self, state: &mut State) {
+        let mut old = core::mem::replace(state, state.emptied(IdScope::default()));
+        let Self { writer, restoring, .. } = core::mem::take(self);
+        writer.into_iter().for_each(|writer| writer.discard(&mut old.garbage));
+        self.restoring = Some(Box::new(Restoring::new(old, restoring.map(|it| *it))));
+    }
+
+    pub(crate) fn restore_piece(
+        &mut self,
+        state: &mut State,
+        bytes: &mut &[u8],
+        is_end: bool,
+        steps_max: usize,
+    ) -> Result<RestoreProgress, RestoreError> {
+        if self.restoring.is_none() {
+            self.begin_restore(state);
+        }
+        let restoring = self.restoring.as_mut().expect("a restore is open");
+        let (progress, steps) = restoring.read_piece(bytes, is_end, steps_max.max(1))?;
+        if let Some(done) = self.restoring.take_if(|_| progress == RestoreProgress::Done) {
+            *state = done.finish();
+        }
+        state
+            .messages
+            .work
+            .charge_rationed(steps.min(steps_max) as u64, RESTORE_STEPS_PER_TURN.get() as u64);
+        Ok(progress)
+    }
+}
+
+/// Frees up to `chunks_max` of the copies that a snapshot has read. Returns whether all are freed.
+fn thaw(state: &mut State, mut chunks_max: usize) -> bool {
+    state.dedup.remembered.thaw();
+    state.leases.thaw(&mut state.garbage);
+    state.send_keys.records.thaw(&mut state.garbage);
+    state.calls.done.thaw(&mut state.garbage);
+    state.calls.receives.thaw(&mut state.garbage);
+    state.messages.thaw(&mut chunks_max)
+}

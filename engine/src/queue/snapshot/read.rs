@@ -1,0 +1,451 @@
+//! Reads the parts of a snapshot into a state. Total: any bytes give an error, or a state that satisfies the invariants.
+//! Next: `format`, and `restore` for the caller.
+
+use super::format::{
+    ATTEMPTS, ENTRY, HOLD, LEN, QUEUE, REMEMBERED, STATE_MASK, VERSION, VERSION_CALLS,
+    VERSION_OPERATIONS, VERSION_PER_QUEUE, attempts_shift,
+};
+use crate::hlc::Hlc;
+use crate::ids::{LeaseToken, LogIndex, Position, Term};
+use crate::limits;
+use crate::queue::compat::reorder::queue_of_buffer;
+use crate::queue::protocol::message::Receipt;
+use crate::queue::protocol::settings::Retention;
+use crate::queue::state::State;
+use crate::queue::state::meta::{History, QueueMeta};
+use crate::queue::store::entries::ENTRY_BYTES_MAX;
+use crate::queue::store::expiring::{Expiring, Record};
+use crate::queue::store::holds::Hold;
+use crate::queue::store::key::{IdScope, Key, PerQueue};
+use crate::queue::store::message::{
+    ATTEMPTS_MAX, DeadLetter, Extras, MessageState, NO_SLOT, QueueId, QueuedMessage, Slot,
+};
+use crate::state_machine::{CommandContext, RestoreError, SnapshotReader};
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use bincode::BorrowDecode;
+
+/// No counter reaches this in a cluster's lifetime. A greater value means a damaged snapshot, so restored counters
+/// cannot overflow.
+const COUNTER_MAX: u64 = 1 << 62;
+/// No clock reaches this either; it leaves room for greater stamps after a restore.
+const STAMP_MAX: u64 = 1 << 62;
+
+pub(super) const NOT_PLACED: &str = "a message's state fits neither its attempts nor its place";
+
+/// No message takes more in a snapshot.
+pub(super) const MESSAGE_BYTES_MAX: usize = 512;
+
+/// What the head of a snapshot says of the rest.
+#[derive(Default, Debug)]
+pub(super) struct Counts {
+    pub(super) queues: u64,
+    pub(super) keys: u64,
+    pub(super) calls: u64,
+    pub(super) receives: u64,
+    pub(super) sends_since_forgetting: u64,
+}
+
+/// A queue without its messages.
+pub(super) struct RestoredQueue<'a> {
+    name: &'a str,
+    /// Messages that have left it.
+    gone: u64,
+    dropped: u64,
+    dead_lettered: u64,
+    retention: Retention,
+    meta: Option<QueueMeta>,
+    history: Option<History>,
+}
+
+/// The state carried from one message to the next: the base for deltas and omitted fields.
+#[derive(Default, Debug)]
+pub(super) struct Last {
+    receipt: Receipt,
+    queue: QueueId,
+    len: u32,
+    hold: (Hlc, LeaseToken),
+    is_remembered: bool,
+    /// Dead letters that are not in their queues yet, by queue and place.
+    pub(super) letters: BTreeMap<(QueueId, Position), Slot>,
+    /// For each queue, the first and the last of its other messages, which are chained by `next`.
+    pub(super) chains: Vec<(Slot, Slot)>,
+    /// The end offset of the previous queued message in its entry.
+    end: u32,
+    /// The numbers of entries that bodies were moved to.
+    pub(super) moved_to: BTreeMap<LogIndex, u32>,
+}
+
+impl State {
+    /// Begins anew with the head of a snapshot.
+    pub(super) fn read_head(
+        &mut self,
+        reader: &mut SnapshotReader<'_>,
+    ) -> Result<Counts, RestoreError> {
+        *self = self.emptied(IdScope::default());
+        let [version] = reader.array("its version")?;
+        if !(VERSION..=VERSION_CALLS).contains(&version) {
+            return Err(RestoreError::Version { version });
+        }
+        if version >= VERSION_PER_QUEUE {
+            let secret = reader.number(u64::MAX, "the secret of ids")?;
+            let since = LogIndex(reader.number(COUNTER_MAX, "since when ids are of a queue")?);
+            *self = self.emptied(IdScope(Some(PerQueue { secret, since })));
+        }
+        let mut counts = Counts::default();
+        if version >= VERSION_OPERATIONS {
+            self.features.operations = true;
+            self.queues.serial_last = reader.number(COUNTER_MAX, "the last serial number")?;
+            self.turn_last = reader.number(COUNTER_MAX, "the last turn")?;
+            self.send_keys.scope_last = reader.number(COUNTER_MAX, "the last scope of keys")?;
+            let keys_max = (limits::KEYS_MAX + limits::MESSAGES_PER_SEND_MAX) as u64;
+            counts.keys = reader.number(keys_max, "the number of keys")?;
+        }
+        if version >= VERSION_CALLS {
+            self.features.calls = true;
+            self.calls.deletions = reader.value("the last deletions")?;
+            counts.calls = reader.number(limits::CALLS_MAX as u64, "the number of calls")?;
+            counts.receives = reader.number(limits::CALLS_MAX as u64, "the number of receives")?;
+        }
+        self.token_last = LeaseToken(reader.number(COUNTER_MAX, "the last token")?);
+        counts.sends_since_forgetting = reader.number(COUNTER_MAX, "the latest sends")?;
+        counts.queues = reader.number(u64::from(u32::MAX), "the number of queues")?;
+        Ok(counts)
+    }
+
+    pub(super) fn read_queue<'a>(
+        &self,
+        reader: &mut SnapshotReader<'a>,
+    ) -> Result<RestoredQueue<'a>, RestoreError> {
+        let name = reader.text("a queue's name")?;
+        let is_fit = (1..=limits::NAME_BYTES_MAX).contains(&name.len());
+        reader.check(is_fit, "a queue's name is empty or too long")?;
+        let is_next = self
+            .queues
+            .id_count()
+            .checked_sub(1)
+            .is_none_or(|last| *self.queues[QueueId(last as u32)].name < *name);
+        reader.check(is_next, "queues are not in the order of their names")?;
+        let gone = reader.number(COUNTER_MAX, "a queue's total")?;
+        let dropped = reader.number(gone, "what a queue dropped")?;
+        let dead_lettered = reader.number(gone - dropped, "a queue's dead letters")?;
+        let retention = read_retention(reader)?;
+        let (mut meta, mut history) = (None, None);
+        if self.features.operations {
+            let read: &QueueMeta = meta.insert(reader.value("a queue's settings")?);
+            reader.check(read.is_possible(name), "a queue's settings contradict each other")?;
+            reader.check(
+                read.settings.is_none() || queue_of_buffer(name).is_none(),
+                "a reorder buffer has settings",
+            )?;
+        }
+        if self.features.calls {
+            let read: &History = history.insert(reader.value("a queue's history")?);
+            let is_counted = read.skipped.iter().all(|it| it.count <= COUNTER_MAX);
+            reader.check(is_counted, "a redrive has skipped too many messages")?;
+            let is_deleted = meta.as_ref().is_some_and(|meta| meta.is_deleted);
+            reader.check(
+                !is_deleted || *read == History::default(),
+                "a deleted queue has a history",
+            )?;
+        }
+        Ok(RestoredQueue { name, gone, dropped, dead_lettered, retention, meta, history })
+    }
+
+    /// Adds a queue, and returns its limits: they may name a later one.
+    pub(super) fn add_restored_queue(&mut self, head: RestoredQueue<'_>) -> Retention {
+        let id = self.find_or_create(head.name);
+        if let Some(read) = head.meta {
+            self.queues.change_meta(id, |meta| *meta = read);
+        }
+        let mut history = head.history.unwrap_or_default();
+        self.queues.set_share(id, history.share_bytes.take());
+        let queue = &mut self.queues[id];
+        history.share_bytes = queue.share_bytes();
+        // Queued messages are added to this total as they are restored.
+        queue.sent_total = head.gone;
+        (queue.dropped_total, queue.dead_lettered_total) = (head.dropped, head.dead_lettered);
+        queue.history = history;
+        head.retention
+    }
+
+    pub(super) fn restore_limits(
+        &mut self,
+        reader: &SnapshotReader<'_>,
+        queue: QueueId,
+        retention: Retention,
+    ) -> Result<(), RestoreError> {
+        let dead_letter = retention.dead_letter.as_deref().map(|name| self.queues.find_any(name));
+        reader.check(dead_letter != Some(None), "a dead-letter queue is not there")?;
+        self.set_limits(queue, retention, dead_letter.flatten());
+        Ok(())
+    }
+
+    /// Derives what depends on all messages of a queue.
+    pub(super) fn finish_queue(
+        &mut self,
+        reader: &SnapshotReader<'_>,
+        queue: QueueId,
+    ) -> Result<(), RestoreError> {
+        reader.check(self.queues[queue].is_valid_tombstone(), "a deleted queue is still there")?;
+        self.schedule_drop(queue);
+        let is_own = self.send_keys.restore_scope(self.queues[queue].meta.key_scope, queue);
+        reader.check(is_own, "a queue has the keys of another")?;
+        let is_counted = self.queues[queue].history.returned <= self.queues[queue].available;
+        reader.check(is_counted, "more messages have returned to a queue than it has")?;
+        self.queues.forget_changes();
+        self.accounts.recount(&mut self.queues, &self.send_keys, queue);
+        Ok(())
+    }
+
+    /// Reads one key, after all queues.
+    pub(super) fn read_key(&mut self, reader: &mut SnapshotReader<'_>) -> Result<(), RestoreError> {
+        if let Some(queue) = self.send_keys.restore_key(&self.queues, self.features, reader)? {
+            self.accounts.recount(&mut self.queues, &self.send_keys, queue);
+        }
+        Ok(())
+    }
+
+    /// Reads a message. It is linked into its queue later, once all dead letters are known.
+    pub(super) fn read_message(
+        &mut self,
+        reader: &mut SnapshotReader<'_>,
+        last: &mut Last,
+    ) -> Result<(), RestoreError> {
+        let [flags] = reader.array("a message's flags")?;
+        let key = Key::from_bytes(reader.array("a message's id")?);
+        let state = MessageState::from_bits(u32::from(flags & STATE_MASK));
+        let is_remembered = flags & REMEMBERED != 0;
+        last.read_receipt(reader, flags & ENTRY != 0)?;
+        // Since level 8 some are never remembered.
+        reader.check(
+            self.features.calls || is_remembered >= last.is_remembered,
+            "ids are not forgotten in log order",
+        )?;
+        last.is_remembered = is_remembered;
+        if state == MessageState::Gone {
+            reader.check(is_remembered, "a message is gone and forgotten")?;
+            let known = STATE_MASK | REMEMBERED | ENTRY;
+            reader.check(flags & !known == 0, "a message that is gone has more than a receipt")?;
+            let slot = self.restore_slot(key, 0, last);
+            self.messages.on_gone(slot);
+            return Ok(());
+        }
+        if flags & QUEUE != 0 {
+            last.queue = QueueId(reader.number(u64::from(u32::MAX), "a message's queue")? as u32);
+        }
+        reader.check(last.queue.index() < self.queues.id_count(), "a message is in no queue")?;
+        if flags & LEN != 0 {
+            last.len = reader.number(u64::from(u32::MAX), "a message's length")? as u32;
+        }
+        let shift = attempts_shift(self.features);
+        let attempts = match flags & ATTEMPTS {
+            0 => 0,
+            _ => reader
+                .number(((u64::from(ATTEMPTS_MAX) + 1) << shift) - 1, "a message's attempts")?
+                as u32,
+        };
+        let letter = match attempts & 1 {
+            0 => None,
+            _ => Some(self.read_letter(reader, last)?),
+        };
+        last.take_span(reader)?;
+        let slot = self.restore_slot(key, last.len, last);
+        if let Some(letter) = letter {
+            self.messages.become_dead_letter(slot, last.queue, letter);
+            self.dead_letters.insert(&self.messages, &mut self.queues, slot);
+            let taken = last.letters.insert((last.queue, letter.place()), slot);
+            reader.check(taken.is_none(), NOT_PLACED)?;
+        }
+        if attempts & 0b10 != 0 {
+            self.restore_body(reader, slot, last)?;
+        }
+        self.messages[slot].set_state(state);
+        self.messages[slot].set_attempts(attempts >> shift);
+        reader.check(state != MessageState::Leased || attempts >> shift > 0, NOT_PLACED)?;
+        if self.features.operations && attempts & 0b100 != 0 {
+            self.read_extras(reader, slot)?;
+        }
+        if letter.is_none() {
+            let (first, latest) = &mut last.chains[last.queue.index()];
+            match core::mem::replace(latest, slot) {
+                NO_SLOT => *first = slot,
+                before => self.messages[before].next = slot,
+            }
+        }
+        self.message_count += 1;
+        self.read_hold(reader, slot, flags, last)
+    }
+
+    fn read_extras(
+        &mut self,
+        reader: &mut SnapshotReader<'_>,
+        slot: Slot,
+    ) -> Result<(), RestoreError> {
+        let read = Extras::read(self.features, reader)?;
+        let message = &self.messages[slot];
+        let turn_max = self.queues[message.queue].groups.as_ref().map_or(0, |_| self.turn_last);
+        reader.check(read.turn <= turn_max, "a message has a turn that was never given")?;
+        let is_back = message.state() != MessageState::Leased && !message.is_fresh();
+        let token_max = if is_back { self.token_last } else { LeaseToken::ZERO };
+        reader
+            .check(read.lapsed <= token_max, "a message is back from a lease that it never had")?;
+        let token_max = if message.attempts() > 1 { self.token_last } else { LeaseToken::ZERO };
+        reader.check(read.previous <= token_max, "a message has more leases than deliveries")?;
+        reader
+            .check(read.age_restart.0 <= STAMP_MAX, "a message's age begins at no possible time")?;
+        self.messages.set_lapsed(slot, read.lapsed);
+        self.messages.change_extras(slot, |extras| *extras = read);
+        Ok(())
+    }
+
+    fn read_hold(
+        &mut self,
+        reader: &mut SnapshotReader<'_>,
+        slot: Slot,
+        flags: u8,
+        last: &mut Last,
+    ) -> Result<(), RestoreError> {
+        if flags & HOLD != 0 {
+            let until = Hlc(reader.number(u64::MAX, "the end of a hold")?);
+            let until = Hlc(until.0.wrapping_add(last.receipt.stamp.0));
+            last.hold = (until, LeaseToken(reader.number(self.token_last.0, "a lease's token")?));
+        }
+        let (until, token) = last.hold;
+        match self.messages[slot].state() {
+            MessageState::Leased => {
+                reader.check(token != LeaseToken::ZERO, "a lease has no token")?
+            }
+            MessageState::Delayed => {
+                reader.check(token == LeaseToken::ZERO, "a delay has a token")?
+            }
+            MessageState::Available | MessageState::Gone => {
+                return reader.check(flags & HOLD == 0, "an available message is held");
+            }
+        }
+        self.leases.insert(Hold { position: last.receipt.position, until, token, slot });
+        Ok(())
+    }
+
+    /// Allocates a message's slot. Its key enters the dedup table later.
+    fn restore_slot(&mut self, key: Key, len: u32, last: &Last) -> Slot {
+        let Receipt { position: Position { index, offset }, term, stamp: log_time } = last.receipt;
+        let context = CommandContext { term, index, log_time, offset };
+        let slot = self.messages.insert(context, offset, len, key);
+        let scope = self.queues.scope();
+        self.dedup.plain += u64::from(scope.is_per_queue() && scope.is_plain(index));
+        self.messages.begin_queued(slot, QueuedMessage::sent(last.queue, len, NO_SLOT));
+        if last.is_remembered {
+            self.dedup.remember(slot);
+        } else {
+            self.messages[slot].set_remembered(false);
+        }
+        slot
+    }
+
+    /// Restores the position of a relocated body.
+    fn restore_body(
+        &mut self,
+        reader: &mut SnapshotReader<'_>,
+        slot: Slot,
+        last: &mut Last,
+    ) -> Result<(), RestoreError> {
+        let index = last.receipt.position.index;
+        let step = reader.number(COUNTER_MAX - index.0, "a moved body's index")?;
+        reader.check(step > 0, "a body was moved to where it was")?;
+        let offset = reader.number(u64::from(u32::MAX), "a moved body's offset")? as u32;
+        let position = Position { index: LogIndex(index.0 + step), offset };
+        let mut entry = last.moved_to.get(&position.index).copied();
+        let is_possible = self.messages.restore_body(slot, position, &mut entry);
+        reader.check(is_possible, "more bodies were moved to an entry than it can hold")?;
+        last.moved_to.extend(entry.map(|entry| (position.index, entry)));
+        Ok(())
+    }
+
+    /// Reads the extra fields of a dead letter whose receipt was just read.
+    fn read_letter(
+        &self,
+        reader: &mut SnapshotReader<'_>,
+        last: &Last,
+    ) -> Result<DeadLetter, RestoreError> {
+        let Receipt { position, stamp, .. } = last.receipt;
+        let what = "a dead letter's place";
+        let index = position.index.0 + reader.number(COUNTER_MAX - position.index.0, what)?;
+        let offset = reader.number(u64::from(u32::MAX), what)? as u32;
+        let place = Position { index: LogIndex(index), offset };
+        reader.check(place > position, "a dead letter is placed before it was sent")?;
+        let stamp = Hlc(stamp.0 + reader.number(STAMP_MAX - stamp.0, "a dead letter's stamp")?);
+        let deliveries = reader.number(u64::from(u32::MAX), "a dead letter's deliveries")? as u32;
+        let mut sent_to = None;
+        if !self.queues.scope().is_plain(position.index) {
+            let queue_last = self.queues.id_count() as u64 - 1;
+            sent_to =
+                Some(QueueId(reader.number(queue_last, "where a dead letter was sent to")? as u32));
+        }
+        let mut source = None;
+        if self.features.calls {
+            let ordinal =
+                reader.number(self.queues.id_count() as u64, "where a dead letter failed")?;
+            source = (ordinal as u32).checked_sub(1).map(QueueId);
+        }
+        Ok(DeadLetter::new(place, deliveries, stamp, sent_to).failed_in(source))
+    }
+}
+
+/// Changes nothing if it fails.
+pub(super) fn read_record<'a, R: Record + BorrowDecode<'a, ()>>(
+    reader: &mut SnapshotReader<'a>,
+    table: &mut Expiring<R>,
+) -> Result<(), RestoreError> {
+    let is_new = table.insert(reader.value("a key")?);
+    reader.check(is_new, "a key is there twice")
+}
+
+fn read_retention(reader: &mut SnapshotReader<'_>) -> Result<Retention, RestoreError> {
+    let mut limit = |max| {
+        let limit = reader.number(max, "a queue's limits")?;
+        Ok((limit > 0).then_some(limit))
+    };
+    let max_age_millis = limit(limits::RETENTION_MILLIS_MAX)?;
+    let (max_bytes, max_messages) = (limit(u64::MAX)?, limit(u64::MAX)?);
+    let max_deliveries = limit(u64::from(u32::MAX))?.map(|max| max as u32);
+    let dead_letter = reader.text("a dead-letter queue's name")?;
+    let dead_letter = (!dead_letter.is_empty()).then(|| dead_letter.into());
+    Ok(Retention { max_age_millis, max_bytes, max_messages, max_deliveries, dead_letter })
+}
+
+impl Last {
+    /// Reads the next message's receipt.
+    fn read_receipt(
+        &mut self,
+        reader: &mut SnapshotReader<'_>,
+        is_new_entry: bool,
+    ) -> Result<(), RestoreError> {
+        let Receipt { position: Position { index, offset }, term, stamp } = &mut self.receipt;
+        if is_new_entry {
+            let step = reader.number(COUNTER_MAX - index.0, "an entry's index")?;
+            reader.check(step > 0, "entries are not in log order")?;
+            *index = LogIndex(index.0 + step);
+            *term = Term(term.0 + reader.number(COUNTER_MAX - term.0, "an entry's term")?);
+            *stamp = Hlc(stamp.0 + reader.number(STAMP_MAX - stamp.0, "an entry's stamp")?);
+            *offset = reader.number(u64::from(u32::MAX), "a message's offset")? as u32;
+            self.end = 0;
+            return Ok(());
+        }
+        reader.check(*index != LogIndex::ZERO, "the first message has no entry")?;
+        let step = reader.number(u64::from(u32::MAX - *offset), "a message's offset")? as u32;
+        reader.check(step > 0, "messages of an entry are not in their order")?;
+        *offset += step;
+        Ok(())
+    }
+
+    /// Validates the byte range of a queued message and records its end.
+    fn take_span(&mut self, reader: &SnapshotReader<'_>) -> Result<(), RestoreError> {
+        let offset = self.receipt.position.offset;
+        reader.check(self.len > 0, "a message is empty")?;
+        reader.check(offset >= self.end, "messages of an entry overlap")?;
+        let end = offset.checked_add(self.len).filter(|end| *end < ENTRY_BYTES_MAX);
+        self.end = end.ok_or_else(|| reader.damaged("a message ends beyond its entry"))?;
+        Ok(())
+    }
+}

@@ -1,0 +1,268 @@
+//! A restore of the queues that is done in steps: frees the old state, then builds the new one beside an empty machine.
+//!
+//! Owns the order of the stages. No step takes time in proportion to the state. Next: `read` for what a step reads.
+
+use super::read::{Counts, Last, MESSAGE_BYTES_MAX, NOT_PLACED, read_record};
+use crate::hlc::Hlc;
+use crate::ids::Position;
+use crate::limits::PREFETCH_MAX;
+use crate::queue::protocol::settings::Retention;
+use crate::queue::state::State;
+use crate::queue::state::catalog::QueueList;
+use crate::queue::store::garbage::Garbage;
+use crate::queue::store::key::IdScope;
+use crate::queue::store::message::{MessageState, NO_SLOT, QueueId, Slot};
+use crate::state_machine::{BodyChanges, RestoreError, RestoreProgress, SnapshotReader};
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+
+/// The steps that freeing or restoring a queue counts for, beside its messages and its settings.
+const STEPS_PER_QUEUE: usize = 4;
+
+/// A restore that is under way.
+#[derive(Debug)]
+pub(super) struct Restoring {
+    /// What is left of the old state.
+    garbage: Garbage,
+    old_queues: Vec<QueueList>,
+    new: State,
+    stage: Stage,
+    /// Bytes that have been read.
+    position: usize,
+    counts: Counts,
+    /// The limits of the queues, until all are there that these may name.
+    limits: VecDeque<Retention>,
+    last: Last,
+}
+
+/// What the next step does.
+#[derive(Clone, Copy, Debug)]
+enum Stage {
+    Free,
+    Head,
+    Queues,
+    /// Sets the limits of this queue.
+    Limits(QueueId),
+    MessageCount,
+    /// Reads one of so many messages.
+    Messages(u64),
+    /// Indexes the ids from this slot on.
+    Ids(Slot),
+    Link(Linking),
+    Records,
+    Done,
+}
+
+/// How far a queue's messages are merged with its dead letters.
+#[derive(Clone, Copy, Default, Debug)]
+struct Linking {
+    queue: QueueId,
+    /// The place and arrival of the last message.
+    last: Option<(Position, Hlc)>,
+    has_fresh: bool,
+}
+
+impl Restoring {
+    /// Begins to replace the state `old`, and what an `abandoned` restore has built.
+    pub(super) fn new(old: State, abandoned: Option<Self>) -> Self {
+        let (mut garbage, mut old_queues) = (Garbage::default(), Vec::new());
+        if let Some(abandoned) = abandoned {
+            (garbage, old_queues) = (abandoned.garbage, abandoned.old_queues);
+            garbage.add(abandoned.last.letters);
+            garbage.add(abandoned.last.moved_to);
+            garbage.add(abandoned.limits);
+            old_queues.push(abandoned.new.discard(&mut garbage));
+        }
+        let new = old.emptied(IdScope::default());
+        old_queues.push(old.discard(&mut garbage));
+        let (counts, limits, last) = Default::default();
+        Self { garbage, old_queues, new, stage: Stage::Free, position: 0, counts, limits, last }
+    }
+
+    /// Takes about `steps_max` steps, and returns how many.
+    pub(super) fn read_piece(
+        &mut self,
+        bytes: &mut &[u8],
+        is_end: bool,
+        steps_max: usize,
+    ) -> Result<(RestoreProgress, usize), RestoreError> {
+        let mut reader = SnapshotReader::resumed(bytes, self.position);
+        let (mut steps, mut progress) = (0, RestoreProgress::Paused);
+        while steps < steps_max && progress == RestoreProgress::Paused {
+            match self.step(&mut reader, is_end, steps_max - steps)? {
+                Some(taken) => steps += taken,
+                None => progress = RestoreProgress::NeedsBytes,
+            }
+            if let Stage::Done = self.stage {
+                progress = RestoreProgress::Done;
+            }
+        }
+        (self.position, *bytes) = (reader.position(), reader.rest());
+        // Discard the changes: after a restore the caller asks for all live entries.
+        self.new.messages.take_changes(&mut BodyChanges::default());
+        self.new.messages.work.take();
+        Ok((progress, steps))
+    }
+
+    pub(super) fn finish(self) -> State {
+        self.new
+    }
+
+    /// Takes a step, or up to `steps_max` of a cheap kind, and returns their count. `None` if that needs more bytes.
+    fn step(
+        &mut self,
+        reader: &mut SnapshotReader<'_>,
+        is_end: bool,
+        steps_max: usize,
+    ) -> Result<Option<usize>, RestoreError> {
+        let start = reader.position();
+        let Self { new, counts, last, .. } = self;
+        let next = match self.stage {
+            Stage::Free => return Ok(Some(self.free(steps_max))),
+            Stage::Head => reader.attempt(is_end, |it| new.read_head(it))?.map(|read| {
+                *counts = read;
+                Stage::Queues
+            }),
+            Stage::Queues if counts.queues == 0 => Some(Stage::Limits(QueueId(0))),
+            Stage::Queues => {
+                let Some(head) = reader.attempt(is_end, |it| new.read_queue(it))? else {
+                    return Ok(None);
+                };
+                self.limits.push_back(new.add_restored_queue(head));
+                last.chains.push((NO_SLOT, NO_SLOT));
+                counts.queues -= 1;
+                return Ok(Some(STEPS_PER_QUEUE + reader.steps_since(start)));
+            }
+            Stage::Limits(queue) => Some(match self.limits.pop_front() {
+                Some(retention) => {
+                    new.restore_limits(reader, queue, retention)?;
+                    Stage::Limits(QueueId(queue.0 + 1))
+                }
+                None => Stage::MessageCount,
+            }),
+            Stage::MessageCount => {
+                let max = u64::from(u32::MAX) - 1;
+                reader
+                    .attempt(is_end, |it| it.number(max, "the number of messages"))?
+                    .map(Stage::Messages)
+            }
+            Stage::Messages(0) => {
+                new.dedup.sends_since_forgetting = counts.sends_since_forgetting;
+                self.garbage.add(core::mem::take(&mut last.moved_to));
+                Some(Stage::Ids(0))
+            }
+            // A message changes the state as it is read, so it has to be there in full.
+            Stage::Messages(_) if !is_end && reader.rest().len() < MESSAGE_BYTES_MAX => None,
+            Stage::Messages(left) => {
+                new.read_message(reader, last)?;
+                Some(Stage::Messages(left - 1))
+            }
+            Stage::Ids(_) if !self.garbage.is_empty() => {
+                return Ok(Some(self.garbage.drop_some(steps_max)));
+            }
+            Stage::Ids(first) => {
+                let count =
+                    (new.messages.used() as u32 - first).min(PREFETCH_MAX.min(steps_max) as u32);
+                let is_new = new.dedup.index(&new.messages, first..first + count);
+                reader.check(is_new, "two messages have one id")?;
+                self.stage = if count > 0 {
+                    Stage::Ids(first + count)
+                } else {
+                    Stage::Link(Linking::default())
+                };
+                return Ok(Some(count as usize));
+            }
+            Stage::Link(at) if at.queue.index() == new.queues.id_count() => Some(Stage::Records),
+            Stage::Link(at) => Some(Stage::Link(new.link_next(reader, last, at)?)),
+            Stage::Records => self.read_next_record(reader, is_end)?,
+            Stage::Done => Some(Stage::Done),
+        };
+        Ok(next.map(|next| {
+            self.stage = next;
+            reader.steps_since(start)
+        }))
+    }
+
+    /// Frees the old state before anything of the new is built, so that memory never holds both.
+    fn free(&mut self, steps_max: usize) -> usize {
+        if !self.garbage.is_empty() {
+            return self.garbage.drop_some(steps_max);
+        }
+        match self.old_queues.last_mut().map(Vec::pop) {
+            Some(Some(queue)) => queue.discard(&mut self.garbage),
+            Some(None) => drop(self.old_queues.pop()),
+            None => self.stage = Stage::Head,
+        }
+        STEPS_PER_QUEUE
+    }
+
+    fn read_next_record(
+        &mut self,
+        reader: &mut SnapshotReader<'_>,
+        is_end: bool,
+    ) -> Result<Option<Stage>, RestoreError> {
+        let Self { new, counts, .. } = self;
+        let (left, read) = if counts.keys > 0 {
+            (&mut counts.keys, reader.attempt(is_end, |it| new.read_key(it))?)
+        } else if counts.calls > 0 {
+            (&mut counts.calls, reader.attempt(is_end, |it| read_record(it, &mut new.calls.done))?)
+        } else if counts.receives > 0 {
+            let read = reader.attempt(is_end, |it| read_record(it, &mut new.calls.receives))?;
+            (&mut counts.receives, read)
+        } else {
+            return Ok(Some(Stage::Done));
+        };
+        *left -= u64::from(read.is_some());
+        Ok(read.map(|()| Stage::Records))
+    }
+}
+
+impl State {
+    /// Appends a queue's next message or dead letter, or finishes the queue.
+    fn link_next(
+        &mut self,
+        reader: &SnapshotReader<'_>,
+        last: &mut Last,
+        mut at: Linking,
+    ) -> Result<Linking, RestoreError> {
+        let Self { messages, queues, .. } = self;
+        let (queue, (other, _)) = (&mut queues[at.queue], &mut last.chains[at.queue.index()]);
+        let letter = last.letters.first_entry().filter(|letter| {
+            let (id, place) = *letter.key();
+            id == at.queue && (*other == NO_SLOT || place <= messages.place(*other))
+        });
+        let slot = match letter {
+            Some(letter) => {
+                queue.has_dead_letters = true;
+                letter.remove()
+            }
+            None if *other == NO_SLOT => {
+                self.finish_queue(reader, at.queue)?;
+                return Ok(Linking { queue: QueueId(at.queue.0 + 1), ..Linking::default() });
+            }
+            None => {
+                let next = core::mem::replace(&mut messages[*other].next, NO_SLOT);
+                core::mem::replace(other, next)
+            }
+        };
+        let (place, arrival) = (messages.place(slot), messages.arrival(slot));
+        let in_order = at.last.is_none_or(|(before, at)| before < place && at <= arrival);
+        at.last = Some((place, arrival));
+        // Without delays and groups, the messages that were never delivered are available and last.
+        let message = &messages[slot];
+        at.has_fresh |= message.is_fresh();
+        let is_placed = self.features.operations
+            || !at.has_fresh
+            || message.is_fresh() && message.state() == MessageState::Available;
+        reader.check(in_order && is_placed && queue.push_restored(messages, slot), NOT_PLACED)?;
+        if let Some(groups) = &mut queue.groups {
+            let is_ready = groups.derive_next(messages, slot);
+            if is_ready
+                .ok_or_else(|| reader.damaged("other groups than the ready ones have turns"))?
+            {
+                queue.aging.insert(messages.age_key(slot), slot);
+            }
+        }
+        Ok(at)
+    }
+}

@@ -1,0 +1,546 @@
+//! Writes a snapshot, at once or in pieces while the state changes. Next: `format`.
+
+use super::format::{
+    ATTEMPTS, ENTRY, HOLD, LEN, QUEUE, REMEMBERED, VERSION, VERSION_CALLS, VERSION_OPERATIONS,
+    VERSION_PER_QUEUE, attempts_shift,
+};
+use crate::encoding;
+use crate::hlc::Hlc;
+use crate::ids::{LeaseToken, LogIndex, Position};
+use crate::limits::bounds::SNAPSHOT_BYTES_PER_TURN;
+use crate::queue::features::Features;
+use crate::queue::protocol::message::Receipt;
+use crate::queue::protocol::settings::Retention;
+use crate::queue::state::State;
+use crate::queue::state::calls::Deletions;
+use crate::queue::state::meta::{History, QueueMeta};
+use crate::queue::state::queue::Queue;
+use crate::queue::store::expiring::{End, Expiring, Record};
+use crate::queue::store::garbage::Garbage;
+use crate::queue::store::id_expiry::Cursor;
+use crate::queue::store::key::PerQueue;
+use crate::queue::store::message::{Extras, MessageState, NO_SLOT, QueueId, QueuedMessage, Slot};
+use crate::queue::store::messages::Row;
+use crate::queue::store::slab::At;
+use alloc::collections::BinaryHeap;
+use alloc::sync::Arc;
+use alloc::vec;
+use alloc::vec::Vec;
+use core::cmp::Reverse;
+use core::ops::Range;
+
+/// Greater numbers take more than a byte.
+const VARINT_BYTE_MAX: u8 = 250;
+
+/// The state carried from one message to the next: the base for deltas and omitted fields.
+#[derive(Default)]
+struct Last {
+    receipt: Receipt,
+    queue: u32,
+    len: u32,
+    hold: (Hlc, LeaseToken),
+}
+
+/// Writes one of bincode's varints; the two short forms without a call.
+#[inline(always)]
+fn put(number: u64, out: &mut Vec<u8>) {
+    match u16::try_from(number).map(u16::to_le_bytes) {
+        Ok([byte @ ..=VARINT_BYTE_MAX, 0]) => out.push(byte),
+        Ok([low, high]) => out.extend_from_slice(&[VARINT_BYTE_MAX + 1, low, high]),
+        Err(_) => encoding::encode_into(&number, out),
+    }
+}
+
+/// Writes a value and sets its flag, unless it equals `last`.
+#[inline(always)]
+fn put_new(flag: u8, value: u32, last: &mut u32, flags: &mut u8, out: &mut Vec<u8>) {
+    if value != *last {
+        *flags |= flag;
+        put(u64::from(value), out);
+        *last = value;
+    }
+}
+
+/// A queue's header fields as of the start of the snapshot.
+#[derive(Debug)]
+struct QueueHeader {
+    name: Arc<str>,
+    meta: QueueMeta,
+    /// `None` before its level.
+    history: Option<History>,
+    first: Slot,
+    has_dead_letters: bool,
+    /// Its messages whose ids are not remembered, and which are still to be written.
+    unremembered: u64,
+    gone: u64,
+    dropped: u64,
+    dead_lettered: u64,
+    retention: Retention,
+}
+
+/// The headers of all queues by their ids, and the ids in the order of their names.
+#[derive(Default, Debug)]
+pub(crate) struct QueueHeaders {
+    /// The entry after which they are copied in slices.
+    of_entry: Option<LogIndex>,
+    headers: Vec<QueueHeader>,
+    by_name: Vec<QueueId>,
+}
+
+impl QueueHeaders {
+    pub(crate) fn at_once(state: &State) -> Self {
+        let headers =
+            state.queues.iter().map(|(_, queue)| QueueHeader::of(queue, state.features)).collect();
+        Self { of_entry: None, headers, by_name: state.needed_queues() }
+    }
+
+    /// Copies the next headers for a snapshot of this entry; nothing is detached. Returns whether all are copied.
+    pub(crate) fn copy_some(&mut self, state: &mut State, bytes_max: usize) -> bool {
+        if self.of_entry != Some(state.index) {
+            let (headers, by_name) = (Vec::with_capacity(state.queues.id_count()), Vec::new());
+            let fresh = Self { of_entry: Some(state.index), headers, by_name };
+            state.garbage.add(core::mem::replace(self, fresh).headers);
+        }
+        let (count, before) = (bytes_max.div_ceil(BYTES_PER_HEAD), self.headers.len());
+        let next = state.queues.iter_from(before).take(count);
+        self.headers.extend(next.map(|(_, queue)| QueueHeader::of(queue, state.features)));
+        let last = self.by_name.last().map(|id| &*state.queues[*id].name);
+        self.by_name.extend(state.queues.named_after(last).take(count));
+        let ration = SNAPSHOT_BYTES_PER_TURN.get().div_ceil(BYTES_PER_HEAD);
+        state.messages.work.charge_rationed((self.headers.len() - before) as u64, ration as u64);
+        // There are no more names than ids.
+        self.is_complete(state)
+    }
+
+    pub(crate) fn is_complete(&self, state: &State) -> bool {
+        self.of_entry == Some(state.index) && self.headers.len() == state.queues.id_count()
+    }
+}
+
+impl QueueHeader {
+    fn of(queue: &Queue, features: Features) -> Self {
+        Self {
+            name: queue.name.clone(),
+            meta: queue.meta.clone(),
+            history: features.calls.then(|| queue.history.clone()),
+            first: queue.first().unwrap_or(NO_SLOT),
+            has_dead_letters: queue.has_dead_letters,
+            unremembered: queue.unremembered,
+            gone: queue.sent_total - queue.len(),
+            dropped: queue.dropped_total,
+            dead_lettered: queue.dead_lettered_total,
+            retention: queue.retention().clone(),
+        }
+    }
+
+    fn write(&self, features: Features, out: &mut Vec<u8>) {
+        encoding::encode_into(&&*self.name, out);
+        [self.gone, self.dropped, self.dead_lettered].into_iter().for_each(|count| put(count, out));
+        let Retention { max_age_millis, max_bytes, max_messages, max_deliveries, dead_letter } =
+            &self.retention;
+        for max in [*max_age_millis, *max_bytes, *max_messages, max_deliveries.map(u64::from)] {
+            put(max.unwrap_or(0), out);
+        }
+        encoding::encode_into(&dead_letter.as_deref().unwrap_or(""), out);
+        if features.operations {
+            encoding::encode_into(&self.meta, out);
+        }
+        self.history.iter().for_each(|history| encoding::encode_into(history, out));
+    }
+}
+
+/// Which part is next.
+enum Stage {
+    /// The counters.
+    Head,
+    /// The queues from this ordinal on.
+    Names(usize),
+    /// Collects the first message of each queue, starting at this id.
+    Firsts(usize),
+    /// Collects all messages of a queue with dead letters, starting at this slot.
+    DeadLetters(usize, Slot),
+    /// Merges the messages whose ids are remembered with the other queued ones, in log order.
+    Messages,
+    /// The keys that end after this one.
+    Keys(Option<End>),
+    /// Likewise the calls.
+    Calls(Option<End>),
+    /// Likewise the receives.
+    Receives(Option<End>),
+    /// Everything is written; the frozen copies can be freed.
+    Done,
+}
+
+/// A snapshot that is being written.
+///
+/// It reads the messages as of its start, and queue headers that were copied just before.
+pub(crate) struct SnapshotWriter {
+    at: At,
+    stage: Stage,
+    per_queue: Option<PerQueue>,
+    features: Features,
+    token_last: LeaseToken,
+    sends_since_forgetting: u64,
+    used: u64,
+    /// See `MessageState::counters_of_operations`; `None` before their level.
+    counters: Option<[u64; 4]>,
+    /// `None` before the level of calls.
+    deletions: Option<Deletions>,
+    /// The keys, calls and receives that are still to be written.
+    records_left: [u64; 3],
+    headers: Vec<QueueHeader>,
+    /// The ids of the queues in the order of their names.
+    by_name: Vec<QueueId>,
+    /// Each queue's rank by name: creation order is not part of the state.
+    ordinals: Vec<u32>,
+    /// The next message of each queue that has some whose ids are not remembered. A queue with dead letters is not in log
+    /// order, so it contributes all such messages at once.
+    heads: BinaryHeap<Reverse<(Position, Slot)>>,
+    remembered: (Cursor, u64),
+    last: Last,
+}
+
+impl core::fmt::Debug for SnapshotWriter {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.debug_struct("SnapshotWriter")
+            .field("headers", &self.headers.len())
+            .finish_non_exhaustive()
+    }
+}
+
+/// Greater than the position of any message.
+const AFTER_ALL: Position = Position { index: LogIndex(u64::MAX), offset: u32::MAX };
+
+/// Bytes of a snapshot that take as long to write as copying a queue's header.
+const BYTES_PER_HEAD: usize = 128;
+
+/// The cost charged per step, so that steps that write nothing also use up the byte budget.
+const BYTES_PER_STEP: usize = 4;
+
+impl SnapshotWriter {
+    pub(crate) fn new(state: &State, at: At, heads: QueueHeaders) -> Self {
+        let ([.., keys], [calls, receives]) =
+            (state.counters_of_operations(), state.calls.counts());
+        Self {
+            at,
+            stage: Stage::Head,
+            per_queue: state.queues.scope().0,
+            features: state.features,
+            token_last: state.token_last,
+            sends_since_forgetting: state.dedup.sends_since_forgetting,
+            used: state.message_count + state.gone(),
+            headers: heads.headers,
+            by_name: heads.by_name,
+            counters: state.features.operations.then(|| state.counters_of_operations()),
+            deletions: state.features.calls.then(|| state.calls.deletions.clone()),
+            records_left: [keys, calls, receives],
+            ordinals: vec![0; state.queues.id_count()],
+            heads: BinaryHeap::new(),
+            remembered: (state.dedup.remembered.front(), state.dedup.remembered.len()),
+            last: Last::default(),
+        }
+    }
+
+    pub(crate) fn discard(self, garbage: &mut Garbage) {
+        garbage.add(self.headers);
+    }
+
+    /// Writes about `bytes_max` bytes, or does equivalent work. Returns whether the snapshot is complete.
+    pub(crate) fn write(&mut self, state: &State, bytes_max: usize, out: &mut Vec<u8>) -> bool {
+        let (start, mut steps) = (out.len(), 0);
+        let len_max = start.saturating_add(bytes_max);
+        while out.len() - start + steps * BYTES_PER_STEP < bytes_max {
+            steps += 1;
+            self.stage = match core::mem::replace(&mut self.stage, Stage::Done) {
+                Stage::Head => self.write_head(out),
+                Stage::Names(ordinal) => self.write_queue(ordinal, out),
+                Stage::Firsts(queue) => self.look_at_first(state, queue),
+                Stage::DeadLetters(queue, NO_SLOT) => Stage::Firsts(queue + 1),
+                Stage::DeadLetters(queue, slot) => {
+                    let message = state.messages.queued_at(self.at, slot).expect("it is queued");
+                    if !message.is_remembered() {
+                        self.push_head(state, slot);
+                    }
+                    Stage::DeadLetters(queue, message.next)
+                }
+                Stage::Messages => self.write_run(state, len_max, out),
+                Stage::Keys(last) => self
+                    .write_record(0, &state.send_keys.records, last, out)
+                    .map_or(Stage::Calls(None), |end| Stage::Keys(Some(end))),
+                Stage::Calls(last) => self
+                    .write_record(1, &state.calls.done, last, out)
+                    .map_or(Stage::Receives(None), |end| Stage::Calls(Some(end))),
+                Stage::Receives(last) => self
+                    .write_record(2, &state.calls.receives, last, out)
+                    .map_or(Stage::Done, |end| Stage::Receives(Some(end))),
+                Stage::Done => return true,
+            };
+        }
+        matches!(self.stage, Stage::Done)
+    }
+
+    fn write_head(&self, out: &mut Vec<u8>) -> Stage {
+        match self.per_queue {
+            None => out.push(VERSION),
+            Some(PerQueue { secret, since }) => {
+                let version = self.counters.map_or(VERSION_PER_QUEUE, |_| VERSION_OPERATIONS);
+                out.push(self.deletions.as_ref().map_or(version, |_| VERSION_CALLS));
+                put(secret, out);
+                put(since.0, out);
+                self.counters.into_iter().flatten().for_each(|counter| put(counter, out));
+                if let Some(deletions) = &self.deletions {
+                    let [_, calls, receives] = self.records_left;
+                    encoding::encode_into(&(deletions, calls, receives), out);
+                }
+            }
+        }
+        put(self.token_last.0, out);
+        put(self.sends_since_forgetting, out);
+        put(self.by_name.len() as u64, out);
+        Stage::Names(0)
+    }
+
+    fn write_queue(&mut self, ordinal: usize, out: &mut Vec<u8>) -> Stage {
+        let Some(&id) = self.by_name.get(ordinal) else {
+            put(self.used, out);
+            return Stage::Firsts(0);
+        };
+        self.ordinals[id.index()] = ordinal as u32;
+        self.headers[id.index()].write(self.features, out);
+        Stage::Names(ordinal + 1)
+    }
+
+    /// Goes to the record after `last` in the table that `records_left[counter]` counts. `None` at the table's end.
+    fn write_record<R: Record>(
+        &mut self,
+        counter: usize,
+        table: &Expiring<R>,
+        last: Option<End>,
+        out: &mut Vec<u8>,
+    ) -> Option<End> {
+        // Counting ends the walk, which newer records could prolong for ever.
+        let left = Some(&mut self.records_left[counter]).filter(|left| **left > 0)?;
+        let next = table.after(last, self.at == At::Freeze);
+        let (record, belongs) = next.expect("as many as were counted");
+        if belongs {
+            *left -= 1;
+            record.write(self.features, out);
+        }
+        Some(record.end())
+    }
+
+    fn look_at_first(&mut self, state: &State, queue: usize) -> Stage {
+        match self.headers.get(queue) {
+            None => return Stage::Messages,
+            Some(head) if head.unremembered == 0 => {}
+            Some(head) if head.has_dead_letters => return Stage::DeadLetters(queue, head.first),
+            Some(head) => self.push_head(state, head.first),
+        }
+        Stage::Firsts(queue + 1)
+    }
+
+    fn push_head(&mut self, state: &State, slot: Slot) {
+        self.heads.push(Reverse((state.messages.position_at(self.at, slot), slot)));
+    }
+
+    fn first_head(&self) -> Position {
+        self.heads.peek().map_or(AFTER_ALL, |Reverse((position, _))| *position)
+    }
+
+    /// Handles the next message in log order, and those that follow it in the slots too, until `out` is `len_max` bytes
+    /// long.
+    fn write_run(&mut self, state: &State, len_max: usize, out: &mut Vec<u8>) -> Stage {
+        let (cursor, left) = &mut self.remembered;
+        let slots = (*left > 0).then(|| {
+            let Range { start, end } =
+                state.dedup.remembered.consecutive(cursor).expect("as many as were counted");
+            // The last run may have grown since the snapshot began.
+            start..start + u32::try_from(*left).unwrap_or(u32::MAX).min(end - start)
+        });
+        let position = |it: &Range<Slot>| state.messages.position_at(self.at, it.start);
+        let remembered = slots.as_ref().map_or(AFTER_ALL, position);
+        if let Some(slots) = slots.filter(|_| remembered < self.first_head()) {
+            self.write_remembered(state, slots, len_max, out);
+        } else if let Some(Reverse((_, slot))) = self.heads.pop() {
+            self.write_unremembered(state, slot, remembered, len_max, out);
+        } else {
+            return Stage::Keys(None);
+        }
+        Stage::Messages
+    }
+
+    fn write_remembered(
+        &mut self,
+        state: &State,
+        slots: Range<Slot>,
+        len_max: usize,
+        out: &mut Vec<u8>,
+    ) {
+        let (end, mut written) = (self.first_head(), 0);
+        for row in state.messages.rows(self.at, slots).take_while(|it| it.receipt.position < end) {
+            self.write_message(state, &row, out);
+            written += 1;
+            if out.len() >= len_max {
+                break;
+            }
+        }
+        self.remembered.0.skip(written);
+        self.remembered.1 -= u64::from(written);
+    }
+
+    /// Walks a queue from its head `first`, at most up to the next message that is `remembered`.
+    fn write_unremembered(
+        &mut self,
+        state: &State,
+        first: Slot,
+        remembered: Position,
+        len_max: usize,
+        out: &mut Vec<u8>,
+    ) {
+        let (end, mut next) = (self.first_head().min(remembered), first);
+        for row in state.messages.rows(self.at, first..NO_SLOT) {
+            if next != first && row.receipt.position >= end {
+                break;
+            }
+            let message = row.message.expect("the message is queued");
+            if !message.is_remembered() {
+                self.write_message(state, &row, out);
+            }
+            let queue = &mut self.headers[message.queue.index()];
+            queue.unremembered -= u64::from(!message.is_remembered());
+            if queue.unremembered == 0 || queue.has_dead_letters {
+                return;
+            }
+            next = message.next;
+            if next != row.slot + 1 || out.len() >= len_max {
+                break;
+            }
+        }
+        self.push_head(state, next);
+    }
+
+    #[inline(always)]
+    fn write_message(&mut self, state: &State, row: &Row<'_>, out: &mut Vec<u8>) {
+        let Row { slot, key, receipt, message, extras } = *row;
+        // An open snapshot began without detached messages.
+        let message = message.filter(|_| self.at == At::Freeze || !state.is_detached(slot));
+        let message_state = message.map_or(MessageState::Gone, QueuedMessage::state);
+        let last = &mut self.last;
+        let flags_at = out.len();
+        let mut flags = message_state.bits() as u8;
+        flags |= if message.is_none_or(QueuedMessage::is_remembered) { REMEMBERED } else { 0 };
+        out.push(flags);
+        out.extend_from_slice(&key.to_bytes());
+
+        let Receipt { position: Position { index, offset }, term, stamp } = last.receipt;
+        if receipt.position.index == index {
+            put(u64::from(receipt.position.offset - offset), out);
+        } else {
+            flags |= ENTRY;
+            put(receipt.position.index.0 - index.0, out);
+            put(receipt.term.0 - term.0, out);
+            put(receipt.stamp.0 - stamp.0, out);
+            put(u64::from(receipt.position.offset), out);
+        }
+        last.receipt = receipt;
+
+        if let Some(message) = message {
+            let ordinal = self.ordinals[message.queue.index()];
+            put_new(QUEUE, ordinal, &mut last.queue, &mut flags, out);
+            put_new(LEN, message.len, &mut last.len, &mut flags, out);
+            let what = u32::from(message.is_dead_letter()) | u32::from(message.is_moved()) << 1;
+            let what = what | u32::from(extras.is_some()) << 2;
+            let attempts = message.attempts() << attempts_shift(self.features);
+            put_new(ATTEMPTS, attempts | what, &mut 0, &mut flags, out);
+            if what != 0 {
+                self.write_optional(state, slot, extras, out);
+            }
+            if message_state != MessageState::Available {
+                flags |= self.write_hold(state, out);
+            }
+        }
+        out[flags_at] = flags;
+    }
+
+    /// Writes what follows the attempts of the last message: its part as a dead letter, its moved body, its extras.
+    fn write_optional(
+        &self,
+        state: &State,
+        slot: Slot,
+        extras: Option<&Extras>,
+        out: &mut Vec<u8>,
+    ) {
+        let receipt = self.last.receipt;
+        if let Some(letter) = state.messages.dead_letter_at(self.at, slot) {
+            put(letter.place().index.0 - receipt.position.index.0, out);
+            put(u64::from(letter.place().offset), out);
+            put(letter.stamp.0 - receipt.stamp.0, out);
+            put(u64::from(letter.deliveries), out);
+            let sent_to = letter.sent_to().map(|queue| self.ordinals[queue.index()]);
+            sent_to.into_iter().for_each(|ordinal| put(u64::from(ordinal), out));
+            if self.features.calls {
+                put(letter.source().map_or(0, |it| u64::from(self.ordinals[it.index()]) + 1), out);
+            }
+        }
+        if let Some(Position { index, offset }) = state.messages.moved_to_at(self.at, slot) {
+            put(index.0 - receipt.position.index.0, out);
+            put(u64::from(offset), out);
+        }
+        extras.into_iter().for_each(|extras| extras.write(self.features, out));
+    }
+
+    /// Writes the hold of the last message, unless it equals the previous hold. Returns the flag that says so.
+    fn write_hold(&mut self, state: &State, out: &mut Vec<u8>) -> u8 {
+        let Receipt { position, stamp, .. } = self.last.receipt;
+        let hold = match self.at {
+            At::Now => state.leases.find(position),
+            At::Freeze => state.leases.frozen(position),
+        };
+        let Some(hold) = hold.filter(|hold| (hold.until, hold.token) != self.last.hold) else {
+            return 0;
+        };
+        self.last.hold = (hold.until, hold.token);
+        put(hold.until.0.wrapping_sub(stamp.0), out);
+        put(hold.token.0, out);
+        HOLD
+    }
+}
+
+impl State {
+    /// The last serial number, turn and scope of keys, and the number of keys.
+    pub(super) fn counters_of_operations(&self) -> [u64; 4] {
+        let keys = self.send_keys.records.records().len() as u64;
+        [self.queues.serial_last, self.turn_last, self.send_keys.scope_last, keys]
+    }
+
+    /// The queues in the order of their names, without the tombstones that only detached messages need. Slow.
+    pub(super) fn needed_queues(&self) -> Vec<QueueId> {
+        let mut references: Vec<u64> =
+            self.queues.iter().map(|(_, queue)| queue.references).collect();
+        let detached = self.detached.iter(&self.messages);
+        for letter in detached.filter_map(|slot| self.messages.dead_letter_at(At::Now, slot)) {
+            letter
+                .source()
+                .into_iter()
+                .chain(letter.sent_to())
+                .for_each(|id| references[id.index()] -= 1);
+        }
+        let is_needed =
+            |id: &QueueId| references[id.index()] > 0 || !self.queues[*id].meta.is_deleted;
+        self.queues.named_after(None).filter(is_needed).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_are_written_as_bincode_writes_them() {
+        for number in (0..70_000).chain([u32::MAX.into(), u64::MAX]) {
+            let mut written = Vec::new();
+            put(number, &mut written);
+            assert_eq!(written, encoding::encode(&number), "{number}");
+        }
+    }
+}

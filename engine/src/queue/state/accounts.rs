@@ -1,0 +1,221 @@
+//! The bytes of state of each queue and of all, and which queue is the largest.
+//!
+//! Owns only what is derived. Whoever changes a queue's counters, settings or keys marks it in the catalog, and the marked
+//! queues are counted again at the end of the step. Counts what clients can see, not what is still to be freed, so the
+//! figures are the same on every member. Next: `crate::usage` for the weights, `verbs::admit` for the bounds.
+
+use super::catalog::Catalog;
+use super::queue::Queue;
+use super::quotas::keys_per_queue_max;
+use super::send_keys::SendKeys;
+use crate::queue::compat::reorder;
+use crate::queue::protocol::settings::QueueSettings;
+use crate::queue::store::garbage::Garbage;
+use crate::queue::store::message::QueueId;
+use crate::usage::{Pool, PoolUse, QueueUse, weight};
+use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+/// The nearly full queues that a report lists.
+const NEARLY_FULL_LISTED_MAX: usize = 16;
+
+/// A queue as it was last counted.
+#[derive(Clone, Default, Debug)]
+struct Account {
+    name: Option<Arc<str>>,
+    /// Without the keys, which the total counts until they are freed.
+    bytes: u64,
+    keys: u64,
+    /// The settings whose labels weigh `labels`; they can be thousands.
+    settings: Option<Arc<QueueSettings>>,
+    labels: u64,
+    is_nearly_full: bool,
+}
+
+impl Account {
+    fn all_bytes(&self) -> u64 {
+        self.bytes + self.keys * weight::KEY
+    }
+}
+
+/// The accounts of all queues.
+#[derive(Default, Debug)]
+pub(crate) struct Accounts {
+    by_id: Vec<Account>,
+    /// The sum of [`Account::bytes`].
+    bytes: u64,
+    /// The queues by [`size_class`] and name.
+    by_size: BTreeMap<(u64, Arc<str>), QueueId>,
+    /// The queues that are near a bound of their own.
+    nearly_full: BTreeMap<Arc<str>, QueueId>,
+    /// The bytes of the engine's sessions when this entry began.
+    pub(crate) sessions_bytes: u64,
+}
+
+/// Keeps the highest four bits, so that a queue seldom changes its place among the others.
+fn size_class(bytes: u64) -> u64 {
+    let dropped = (u64::BITS - bytes.leading_zeros()).saturating_sub(4);
+    bytes >> dropped << dropped
+}
+
+pub(crate) fn labels_bytes(settings: &QueueSettings) -> u64 {
+    let labels = settings.attributes.iter().chain(&settings.tags);
+    labels.map(|(name, value)| weight::LABEL + (name.len() + value.len()) as u64).sum()
+}
+
+/// The bytes of a queue without its labels and keys.
+#[inline]
+fn bare_bytes(queue: &Queue) -> u64 {
+    if queue.meta.is_deleted {
+        return 0;
+    }
+    let each = weight::MESSAGE + if queue.groups.is_some() { weight::GROUPED } else { 0 };
+    let held = queue.leased + queue.delayed + queue.history.returned;
+    weight::QUEUE + queue.name.len() as u64 + queue.len() * each + held * weight::HOLD
+}
+
+impl Accounts {
+    /// The bytes of all queues, without their keys.
+    #[inline]
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// The bytes of a queue and its reorder buffer.
+    pub(crate) fn bytes_of(&self, queues: &Catalog, id: QueueId) -> u64 {
+        queues
+            .with_buffer(id)
+            .filter_map(|id| self.by_id.get(id.index()))
+            .map(Account::all_bytes)
+            .sum()
+    }
+
+    pub(crate) fn use_of(&self, queues: &Catalog, id: QueueId) -> QueueUse {
+        QueueUse::new(reorder::public_name(&queues[id].name), self.bytes_of(queues, id))
+    }
+
+    pub(crate) fn largest(&self, queues: &Catalog) -> Option<QueueUse> {
+        self.by_size.last_key_value().map(|(_, id)| self.use_of(queues, *id))
+    }
+
+    /// A queue's share, if it has one, and its keys.
+    pub(crate) fn pools_of(
+        &self,
+        queues: &Catalog,
+        keys: &SendKeys,
+        id: QueueId,
+    ) -> [Option<PoolUse>; 2] {
+        let scope = queues[id].meta.key_scope;
+        let share = |max| PoolUse::new(Pool::Share, self.bytes_of(queues, id), max);
+        let keys = || PoolUse::new(Pool::QueueKeys, keys.count(scope), keys_per_queue_max());
+        [queues[id].share_bytes().map(share), (scope != 0).then(keys)]
+    }
+
+    pub(crate) fn nearly_full(
+        &self,
+        queues: &Catalog,
+        keys: &SendKeys,
+    ) -> Vec<(QueueUse, PoolUse)> {
+        let near = self.nearly_full.values().flat_map(|id| {
+            let pools = self.pools_of(queues, keys, *id).into_iter().flatten();
+            pools.filter(PoolUse::is_nearly_full).map(|pool| (self.use_of(queues, *id), pool))
+        });
+        near.take(NEARLY_FULL_LISTED_MAX).collect()
+    }
+
+    /// Counts the changed queues again. Called after each step.
+    #[inline]
+    pub(crate) fn update(&mut self, queues: &mut Catalog, keys: &SendKeys) {
+        while let Some(id) = queues.pop_changed() {
+            self.recount(queues, keys, id);
+        }
+    }
+
+    pub(crate) fn recount(&mut self, queues: &mut Catalog, keys: &SendKeys, id: QueueId) {
+        if id.index() >= queues.id_count() {
+            return;
+        }
+        let queue = &mut queues[id];
+        // Returned messages are delivered first, so receives count them off. This covers the other ways to leave.
+        queue.history.returned = queue.history.returned.min(queue.available);
+        if id.index() >= self.by_id.len() {
+            self.by_id.resize_with(id.index() + 1, Account::default);
+        }
+        let account = &mut self.by_id[id.index()];
+        let class_before = size_class(account.all_bytes());
+        let settings = &queue.meta.settings;
+        if account.settings.as_ref().map(Arc::as_ptr) != settings.as_ref().map(Arc::as_ptr) {
+            account.labels = settings.as_deref().map_or(0, labels_bytes);
+            account.settings.clone_from(settings);
+        }
+        self.bytes -= account.bytes;
+        account.bytes = bare_bytes(queue) + account.labels;
+        self.bytes += account.bytes;
+        account.keys = keys.count(queue.meta.key_scope);
+        let class = size_class(account.all_bytes());
+        let has_own_bound = queue.share_bytes().is_some() || account.keys > 0;
+        if class != class_before || account.is_nearly_full || has_own_bound {
+            self.rank(queues, keys, id, class_before, class);
+        }
+    }
+
+    /// Moves a queue that was just counted to its place among the others.
+    #[inline(never)]
+    fn rank(
+        &mut self,
+        queues: &Catalog,
+        keys: &SendKeys,
+        id: QueueId,
+        class_before: u64,
+        class: u64,
+    ) {
+        let is_nearly_full =
+            self.pools_of(queues, keys, id).iter().flatten().any(PoolUse::is_nearly_full);
+        let account = &mut self.by_id[id.index()];
+        if (class, is_nearly_full) == (class_before, account.is_nearly_full) {
+            return;
+        }
+        if let Some(name) = account.name.take() {
+            self.nearly_full.remove(&name);
+            self.by_size.remove(&(class_before, name));
+        }
+        account.is_nearly_full = is_nearly_full;
+        if class > 0 {
+            let name = &queues[id].name;
+            self.by_size.insert((class, name.clone()), id);
+            self.nearly_full.extend(is_nearly_full.then(|| (name.clone(), id)));
+            account.name = Some(name.clone());
+        }
+        if self.by_size.is_empty() {
+            self.by_id = Vec::new();
+        }
+    }
+
+    pub(crate) fn discard(self, garbage: &mut Garbage) {
+        garbage.add(self.by_id);
+        garbage.add(self.by_size);
+        garbage.add(self.nearly_full);
+    }
+
+    /// Checks that no change of a queue has gone unmarked.
+    pub(crate) fn check_invariants(&self, queues: &Catalog, keys: &SendKeys) {
+        let (mut sum, mut ranked) = (0, 0);
+        for id in queues.named_after(None) {
+            let queue = &queues[id];
+            let bytes = bare_bytes(queue) + queue.meta.settings.as_deref().map_or(0, labels_bytes);
+            let account = self.by_id.get(id.index()).cloned().unwrap_or_default();
+            assert!(
+                (account.bytes, account.keys) == (bytes, keys.count(queue.meta.key_scope)),
+                "state_is_counted"
+            );
+            let place = (size_class(account.all_bytes()), queue.name.clone());
+            let is_ranked = self.by_size.get(&place) == Some(&id);
+            assert!(is_ranked != queue.meta.is_deleted, "the_largest_queue_is_known");
+            sum += bytes;
+            ranked += usize::from(is_ranked);
+        }
+        assert!(sum == self.bytes, "state_is_counted");
+        assert!(ranked == self.by_size.len(), "the_largest_queue_is_known");
+    }
+}

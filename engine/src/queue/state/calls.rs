@@ -1,0 +1,111 @@
+//! What makes a repeated or late call harmless: the remembered calls and receives, and the last deletions of queues.
+//!
+//! Calls are kept under the name of their queue, so they outlive its purge and deletion. Deleted names are unbounded, so
+//! only the last deletion is kept for each of a fixed number of buckets. Next: `verbs::repeats` for the rules.
+
+use super::queue::watch_key;
+use crate::encoding;
+use crate::ids::{LeaseToken, LogIndex, Position};
+use crate::queue::features::Features;
+use crate::queue::store::expiring::{End, Expiring, Record, ScopedKey};
+use alloc::vec::Vec;
+use bincode::{Decode, Encode};
+
+/// So many that a creation is seldom refused for the deletion of another queue.
+const BUCKETS: usize = 256;
+
+/// The calls of all queues.
+#[derive(Debug)]
+pub(crate) struct Calls {
+    pub(crate) done: Expiring<CallRecord>,
+    pub(crate) receives: Expiring<ReceiveRecord>,
+    pub(crate) deletions: Deletions,
+}
+
+impl Calls {
+    pub(crate) fn new() -> Self {
+        Self {
+            done: Expiring::new(),
+            receives: Expiring::new(),
+            deletions: Deletions::at(LogIndex::ZERO),
+        }
+    }
+
+    /// The numbers of remembered calls and receives.
+    pub(crate) fn counts(&self) -> [u64; 2] {
+        [self.done.records().len() as u64, self.receives.records().len() as u64]
+    }
+}
+
+/// A call that has taken effect. Part of the snapshot format.
+#[derive(Clone, Debug, Encode, Decode)]
+pub(crate) struct CallRecord {
+    pub(crate) key: ScopedKey,
+    pub(crate) end: End,
+    pub(crate) result: u64,
+}
+
+/// A receive that has leased messages. Part of the snapshot format.
+#[derive(Clone, Debug, Encode, Decode)]
+pub(crate) struct ReceiveRecord {
+    pub(crate) key: ScopedKey,
+    pub(crate) end: End,
+    pub(crate) token: LeaseToken,
+    pub(crate) positions: Vec<Position>,
+}
+
+impl Record for CallRecord {
+    fn key(&self) -> ScopedKey {
+        self.key
+    }
+
+    fn end(&self) -> End {
+        self.end
+    }
+
+    fn write(&self, _: Features, out: &mut Vec<u8>) {
+        encoding::encode_into(self, out);
+    }
+}
+
+impl Record for ReceiveRecord {
+    fn key(&self) -> ScopedKey {
+        self.key
+    }
+
+    fn end(&self) -> End {
+        self.end
+    }
+
+    fn write(&self, _: Features, out: &mut Vec<u8>) {
+        encoding::encode_into(self, out);
+    }
+
+    fn weight(&self) -> u64 {
+        self.positions.len() as u64
+    }
+}
+
+/// For each bucket of names, the entry of the last deletion. Part of the snapshot format.
+#[derive(Clone, Debug, Encode, Decode)]
+pub(crate) struct Deletions([LogIndex; BUCKETS]);
+
+impl Deletions {
+    /// As if a queue of every name had been deleted by the entry at `index`.
+    pub(crate) fn at(index: LogIndex) -> Self {
+        Self([index; BUCKETS])
+    }
+
+    pub(crate) fn note(&mut self, queue: &str, index: LogIndex) {
+        self.0[bucket(queue)] = index;
+    }
+
+    /// The last entry that may have deleted a queue of this name.
+    pub(crate) fn last(&self, queue: &str) -> LogIndex {
+        self.0[bucket(queue)]
+    }
+}
+
+fn bucket(queue: &str) -> usize {
+    (watch_key(queue) % BUCKETS as u64) as usize
+}

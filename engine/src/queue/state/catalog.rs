@@ -1,0 +1,462 @@
+//! All queues, by id and by name, with their timers.
+//!
+//! A deleted queue stays as an empty *tombstone* while another queue sends its dead letters there, or a dead letter that
+//! was sent to it or failed in it waits elsewhere: both hold its id. Clients never see a tombstone.
+//! Next: `queue` for a queue's messages, `verbs::manage` for its creation and deletion.
+
+use super::meta::QueueMeta;
+use super::queue::{Queue, watch_key};
+use crate::hlc::Hlc;
+use crate::limits::{self, bounds::FREED_PER_STEP_MAX};
+use crate::queue::compat::reorder;
+use crate::queue::protocol::settings::Retention;
+use crate::queue::store::garbage::Garbage;
+use crate::queue::store::key::{IdScope, PerQueue};
+use crate::queue::store::message::QueueId;
+use crate::queue::store::table::Table;
+use crate::timekeeping::Timeline;
+use crate::work::Meter;
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::ops::{Bound, Index, IndexMut};
+
+/// When a queue is due, a serial number that orders equal times on every node alike, and the queue.
+pub(crate) type Timer = (Hlc, u64, QueueId);
+
+/// Queues by id. They are boxed, so that growing the list does not copy hundreds of megabytes.
+pub(crate) type QueueList = Vec<Box<Queue>>;
+
+/// Beside the queues themselves only `scope` and `serial_last` are replicated state; the rest is derived.
+#[derive(Default, Debug)]
+pub(crate) struct Catalog {
+    list: QueueList,
+    scope: IdScope,
+    /// Ids by the hash of the name.
+    by_key: Table<QueueId>,
+    /// Including tombstones and reorder buffers.
+    by_name: BTreeMap<Arc<str>, QueueId>,
+    /// The queues and the reorder buffers that exist, apart, so that a list need not pass the others.
+    listed: BTreeMap<Arc<str>, QueueId>,
+    buffers: BTreeMap<Arc<str>, QueueId>,
+    /// Caches the queue of the latest send; lookups try it first. Never a tombstone.
+    last: QueueId,
+    free: BTreeSet<QueueId>,
+    /// Tombstones that may have lost their last reference in this step.
+    unreferenced: Vec<QueueId>,
+    /// Queues whose bytes of state have to be counted again; see `accounts`.
+    changed: Vec<QueueId>,
+    /// Queues whose watchers are due to be woken.
+    woken: Vec<QueueId>,
+    /// The named destinations of running redrives, each with the queue that the messages come from.
+    destinations: BTreeSet<(String, QueueId)>,
+    /// The number of queues that have a share.
+    shares: u64,
+    /// The last revision or id of a redrive.
+    pub(crate) serial_last: u64,
+    endings: BTreeSet<Timer>,
+    redrives: BTreeSet<Timer>,
+}
+
+impl Index<QueueId> for Catalog {
+    type Output = Queue;
+    #[inline]
+    fn index(&self, id: QueueId) -> &Queue {
+        &self.list[id.index()]
+    }
+}
+
+impl IndexMut<QueueId> for Catalog {
+    #[inline]
+    fn index_mut(&mut self, id: QueueId) -> &mut Queue {
+        &mut self.list[id.index()]
+    }
+}
+
+/// The timers of a queue, for its ending and for its redrive.
+fn timers(meta: &QueueMeta, id: QueueId) -> [Option<Timer>; 2] {
+    let redrive = meta.redrive_at.zip(meta.redrives.first());
+    [meta.ends_at.map(|at| (at, meta.revision, id)), redrive.map(|(at, it)| (at, it.id, id))]
+}
+
+fn later(after: Option<&str>) -> (Bound<&str>, Bound<&str>) {
+    (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded)
+}
+
+/// Finding queues.
+impl Catalog {
+    pub(crate) fn new(scope: IdScope) -> Self {
+        Self { scope, ..Self::default() }
+    }
+
+    #[inline]
+    pub(crate) fn scope(&self) -> IdScope {
+        self.scope
+    }
+
+    /// The number of ids, including those of tombstones and free ones.
+    pub(crate) fn id_count(&self) -> usize {
+        self.list.len()
+    }
+
+    /// The number of queues that clients see.
+    pub(crate) fn listed_count(&self) -> u64 {
+        self.listed.len() as u64
+    }
+
+    /// The queues by id, from the id `first` on.
+    pub(crate) fn iter_from(&self, first: usize) -> impl Iterator<Item = (QueueId, &Queue)> {
+        (first as u32..).map(QueueId).zip(self.list[first..].iter().map(|queue| &**queue))
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (QueueId, &Queue)> {
+        self.iter_from(0)
+    }
+
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Queue> {
+        self.list.iter_mut().map(|queue| &mut **queue)
+    }
+
+    #[inline]
+    pub(crate) fn get(&self, id: QueueId) -> Option<&Queue> {
+        self.list.get(id.index()).map(|queue| &**queue)
+    }
+
+    /// The queue of the latest send, if it has this name.
+    #[inline]
+    pub(crate) fn find_last(&self, name: &[u8]) -> Option<QueueId> {
+        self.get(self.last).is_some_and(|queue| queue.name.as_bytes() == name).then_some(self.last)
+    }
+
+    pub(crate) fn set_last(&mut self, id: QueueId) {
+        self.last = id;
+    }
+
+    /// The queue or tombstone of this name.
+    #[inline]
+    pub(crate) fn find_any(&self, name: &str) -> Option<QueueId> {
+        // Receives and acknowledgements usually name the queue of the latest send.
+        let by_key = || self.by_key.find(watch_key(name), |id| *self[*id].name == *name).copied();
+        self.find_last(name.as_bytes()).or_else(by_key)
+    }
+
+    /// The queue of this name, if it exists.
+    pub(crate) fn find(&self, name: &str) -> Option<QueueId> {
+        self.find_any(name).filter(|id| !self[*id].meta.is_deleted)
+    }
+
+    /// The reorder buffer that is named after a queue, whether or not they are linked.
+    pub(crate) fn find_buffer(&self, id: QueueId) -> Option<QueueId> {
+        self.find(&reorder::buffer_name(&self[id].name))
+    }
+
+    /// A queue and its linked reorder buffer.
+    pub(crate) fn with_buffer(&self, id: QueueId) -> impl Iterator<Item = QueueId> + use<> {
+        [id].into_iter().chain(self[id].buffer)
+    }
+
+    /// The reorder buffers that exist, in the order of their names.
+    pub(crate) fn buffers(&self) -> impl Iterator<Item = QueueId> {
+        self.buffers.values().copied()
+    }
+
+    /// The queues and tombstones whose names are greater than `after`, in the order of their names.
+    pub(crate) fn named_after(&self, after: Option<&str>) -> impl Iterator<Item = QueueId> {
+        self.by_name.range::<str, _>(later(after)).map(|(_, id)| *id)
+    }
+
+    /// Likewise the queues that exist.
+    pub(crate) fn listed_after(
+        &self,
+        after: Option<&str>,
+        with_buffers: bool,
+    ) -> impl Iterator<Item = QueueId> {
+        let mut queues = self.listed.range::<str, _>(later(after)).peekable();
+        let mut buffers =
+            self.buffers.range::<str, _>(later(after)).take_while(move |_| with_buffers).peekable();
+        core::iter::from_fn(move || {
+            let buffer = buffers.next_if(|buffer| queues.peek().is_none_or(|queue| buffer < queue));
+            buffer.or_else(|| queues.next()).map(|(_, id)| *id)
+        })
+    }
+
+    /// Whether a running redrive names this queue as its destination.
+    pub(crate) fn is_destination(&self, id: QueueId) -> bool {
+        let name = &*self[id].name;
+        let mut from_here = self.destinations.range((String::from(name), QueueId(0))..);
+        from_here.next().is_some_and(|(to, _)| to == name)
+    }
+
+    #[inline]
+    pub(crate) fn has_shares(&self) -> bool {
+        self.shares > 0
+    }
+}
+
+/// Changing queues.
+impl Catalog {
+    /// Makes ids count per queue.
+    pub(crate) fn scope_ids(&mut self, per_queue: PerQueue) {
+        self.scope = IdScope(Some(per_queue));
+        self.list.iter_mut().for_each(|queue| queue.mask = self.scope.mask(&queue.name));
+    }
+
+    pub(crate) fn next_serial(&mut self) -> u64 {
+        self.serial_last += 1;
+        self.serial_last
+    }
+
+    /// Adds a tombstone with a name that nothing has.
+    pub(crate) fn add(&mut self, name: &str) -> QueueId {
+        let queue = Queue::tombstone(name.into(), self.scope.mask(name));
+        let end = QueueId(u32::try_from(self.list.len()).expect("fewer than 2^32 queues"));
+        let id = self.free.pop_first().unwrap_or(end);
+        self.by_key.insert(queue.key, id, |other| self.list[other.index()].key);
+        self.by_name.insert(queue.name.clone(), id);
+        match self.list.get_mut(id.index()) {
+            Some(free) => **free = queue,
+            None => self.list.push(queue.into()),
+        }
+        id
+    }
+
+    /// Changes a queue's metadata, and all that is derived from it.
+    pub(crate) fn change_meta(&mut self, id: QueueId, change: impl FnOnce(&mut QueueMeta)) {
+        self.mark_changed(id);
+        let queue = &mut *self.list[id.index()];
+        let listed = if queue.is_reorder_buffer() { &mut self.buffers } else { &mut self.listed };
+        let Queue { name, meta, groups, .. } = queue;
+        let destination = |meta: &QueueMeta| Some((meta.running_redrive()?.to.clone()?, id));
+        let (before, was_deleted) = (timers(meta, id), meta.is_deleted);
+        if let Some(destination) = destination(meta) {
+            self.destinations.remove(&destination);
+        }
+        change(meta);
+        self.destinations.extend(destination(meta));
+        if meta.is_deleted != was_deleted {
+            match meta.is_deleted {
+                true => listed.remove(name),
+                false => listed.insert(name.clone(), id),
+            };
+        }
+        let sets = [&mut self.endings, &mut self.redrives];
+        for ((set, before), after) in sets.into_iter().zip(before).zip(timers(meta, id)) {
+            if let Some(before) = before {
+                set.remove(&before);
+            }
+            set.extend(after);
+        }
+        if meta.is_deleted {
+            self.last = QueueId::NONE;
+        }
+        if meta.is_grouped() != groups.is_some() {
+            *groups = meta.is_grouped().then(Box::default);
+        }
+    }
+
+    pub(crate) fn set_share(&mut self, id: QueueId, share_bytes: Option<u64>) {
+        let before = core::mem::replace(&mut self[id].history.share_bytes, share_bytes);
+        self.shares = self.shares + u64::from(share_bytes.is_some()) - u64::from(before.is_some());
+    }
+
+    /// Sets a queue's limits; `dead_letter` is the queue that `retention` names.
+    pub(crate) fn set_retention(
+        &mut self,
+        id: QueueId,
+        retention: Retention,
+        dead_letter: Option<QueueId>,
+    ) {
+        dead_letter.into_iter().for_each(|queue| self.retain(queue));
+        self[id].dead_letter.into_iter().for_each(|before| self.release(before));
+        self[id].set_retention(retention, dead_letter);
+    }
+
+    /// Turns an empty queue without limits into a tombstone.
+    pub(crate) fn delete(&mut self, id: QueueId) {
+        self.set_share(id, None);
+        self.change_meta(id, |meta| *meta = QueueMeta::deleted());
+        let queue = &mut *self.list[id.index()];
+        if queue.woken > 0 {
+            self.woken.retain(|woken| *woken != id);
+        }
+        let (references, purged) = (queue.references, queue.purged);
+        *queue = Queue::tombstone(queue.name.clone(), queue.mask);
+        (queue.references, queue.purged) = (references, purged);
+        self.unreferenced.push(id);
+    }
+
+    /// Notes that a queue's counters, settings or keys have changed.
+    #[inline]
+    pub(crate) fn mark_changed(&mut self, id: QueueId) {
+        if self.changed.last() != Some(&id) {
+            self.changed.push(id);
+        }
+    }
+
+    #[inline]
+    pub(crate) fn pop_changed(&mut self) -> Option<QueueId> {
+        self.changed.pop()
+    }
+
+    /// For a restore, which counts each queue when it is complete.
+    pub(crate) fn forget_changes(&mut self) {
+        self.changed = Vec::new();
+    }
+
+    /// Notes that one more message is available.
+    #[inline]
+    pub(crate) fn wake(&mut self, id: QueueId) {
+        if self[id].woken == 0 {
+            self.woken.push(id);
+        }
+        self[id].woken += 1;
+    }
+
+    /// Appends at most one watch key for each message that is available now, and for each request that can wait.
+    pub(crate) fn take_woken(&mut self, keys: &mut Vec<u64>) {
+        for id in self.woken.drain(..) {
+            let queue = &mut self.list[id.index()];
+            let woken = core::mem::take(&mut queue.woken).min(queue.ready_count());
+            let count = woken.min(limits::WAITING_REQUESTS_MAX as u64) as usize;
+            keys.extend(core::iter::repeat_n(queue.key, count));
+        }
+    }
+}
+
+/// Timers.
+impl Catalog {
+    /// When the next unused queue ends, or the next redrive goes on.
+    #[inline]
+    pub(crate) fn next_deadline(&self, timeline: &Timeline) -> Option<Hlc> {
+        let ending = self.endings.first().filter(|timer| !timeline.holds_back(timer.0));
+        ending.into_iter().chain(self.redrives.first()).map(|timer| timer.0).min()
+    }
+
+    /// The queues that have been unused for their time, each with its due time, the earliest first.
+    pub(crate) fn endings_due(&self, now: Hlc) -> impl Iterator<Item = (Hlc, QueueId)> {
+        self.endings.iter().take_while(move |timer| timer.0 <= now).map(|timer| (timer.0, timer.2))
+    }
+
+    /// The queue whose redrive has been due longest.
+    pub(crate) fn redrive_due(&self, now: Hlc) -> Option<QueueId> {
+        self.redrives.first().filter(|timer| timer.0 <= now).map(|timer| timer.2)
+    }
+
+    /// Notes that a queue is in use.
+    #[inline]
+    pub(crate) fn touch(&mut self, id: QueueId, now: Hlc) {
+        if self[id].meta.ends_at.is_some() {
+            self.restart_unused_timer(id, now);
+        }
+    }
+
+    #[cold]
+    pub(crate) fn restart_unused_timer(&mut self, id: QueueId, now: Hlc) {
+        let ends_at = self[id].meta.unused_millis_max().map(|millis| now.after_millis(millis));
+        if ends_at != self[id].meta.ends_at {
+            self.change_meta(id, |meta| meta.ends_at = ends_at);
+        }
+    }
+}
+
+/// References to queues, and the end of tombstones.
+impl Catalog {
+    pub(crate) fn retain(&mut self, id: QueueId) {
+        self[id].references += 1;
+    }
+
+    pub(crate) fn release(&mut self, id: QueueId) {
+        self[id].references -= 1;
+        self.note_if_unreferenced(id);
+    }
+
+    /// Notes a tombstone that has lost its last reference.
+    pub(crate) fn note_if_unreferenced(&mut self, id: QueueId) {
+        if self[id].meta.is_deleted && !self[id].is_referenced() {
+            self.unreferenced.push(id);
+        }
+    }
+
+    /// Frees the tombstones that nothing refers to. Called after each step: within one, a dead letter that moves on gives
+    /// its reference up and takes it again.
+    #[inline]
+    pub(crate) fn free_tombstones(&mut self, work: &Meter) {
+        if !self.unreferenced.is_empty() {
+            self.shrink(work);
+        }
+    }
+
+    /// Whether the list ends with a free id.
+    #[inline]
+    pub(crate) fn can_shrink(&self) -> bool {
+        self.free.last().is_some_and(|last| last.index() + 1 == self.list.len())
+    }
+
+    /// Frees unreferenced tombstones, and a slice of the free ids at the end of the list.
+    #[cold]
+    pub(crate) fn shrink(&mut self, work: &Meter) {
+        for id in self.unreferenced.drain(..) {
+            let queue = &mut *self.list[id.index()];
+            if !queue.is_referenced() && queue.meta.is_deleted && self.free.insert(id) {
+                self.by_name.remove(&queue.name);
+                let found = self.by_key.find_entry(queue.key, |other| *other == id);
+                found.expect("every queue is in the table").remove();
+                *queue = Queue::tombstone(Arc::default(), self.scope.mask(""));
+            }
+        }
+        // The last queue to go may leave a million free ids before it.
+        let mut popped = 0;
+        while popped < FREED_PER_STEP_MAX.get() && self.can_shrink() {
+            self.free.pop_last();
+            self.list.pop();
+            popped += 1;
+        }
+        work.charge_rationed(popped as u64, FREED_PER_STEP_MAX.get() as u64);
+        if self.list.len() < self.list.capacity() / 4 {
+            self.list.shrink_to_fit();
+        }
+    }
+
+    /// Hands all that is large over to `garbage`, except the queues, which it returns.
+    pub(crate) fn discard(self, garbage: &mut Garbage) -> QueueList {
+        self.by_key.discard(garbage);
+        garbage.add(self.by_name);
+        garbage.add(self.listed);
+        garbage.add(self.buffers);
+        garbage.add(self.destinations);
+        garbage.add(self.free);
+        garbage.add(self.endings);
+        garbage.add(self.redrives);
+        self.list
+    }
+
+    /// Checks the names, masks, timers and references of all queues. `references` counts the dead letters that name each.
+    pub(crate) fn check_invariants(&self, mut references: Vec<u64>) {
+        assert!(self.list.len() == self.by_name.len() + self.free.len(), "each_queue_has_one_name");
+        let has_masks = self.list.iter().all(|queue| queue.mask == self.scope.mask(&queue.name));
+        assert!(has_masks, "ids_count_in_each_queue");
+        let targets = self.list.iter().filter_map(|queue| queue.dead_letter);
+        targets.for_each(|id| references[id.index()] += 1);
+        let (mut listed, mut timed) = (0, 0);
+        for (name, &id) in &self.by_name {
+            let queue = &self[id];
+            assert!(self.find_any(name) == Some(id), "each_queue_has_one_name");
+            assert!(queue.references == references[id.index()], "references_are_counted");
+            assert!(queue.is_valid_tombstone(), "tombstones_are_empty_and_needed");
+            listed += u64::from(!queue.meta.is_deleted && !queue.is_reorder_buffer());
+            for (set, timer) in
+                [&self.endings, &self.redrives].into_iter().zip(timers(&queue.meta, id))
+            {
+                assert!(timer.is_none_or(|timer| set.contains(&timer)), "timers_are_set");
+                timed += usize::from(timer.is_some());
+            }
+        }
+        assert!(self.free.iter().all(|id| references[id.index()] == 0), "references_are_counted");
+        assert!(timed == self.endings.len() + self.redrives.len(), "timers_are_set");
+        assert!(listed == self.listed_count(), "counts_agree");
+        let existing = self.named_after(None).filter(|id| !self[*id].meta.is_deleted);
+        assert!(existing.eq(self.listed_after(None, true)), "each_queue_has_one_name");
+    }
+}

@@ -1,0 +1,105 @@
+//! A cursor that moves along a queue's list over the messages of one kind, such as the available ones.
+//!
+//! Owns where each run of such messages begins, so that it jumps over a million others instead of walking. In a queue
+//! without delays and groups there is one run, and the map stays empty. Next: `queue`, which has two cursors.
+
+use crate::ids::Position;
+use crate::queue::store::garbage::Garbage;
+use crate::queue::store::message::{NO_SLOT, Slot};
+use crate::queue::store::messages::Messages;
+use alloc::collections::BTreeMap;
+use core::marker::PhantomData;
+use core::ops::Bound;
+
+/// The messages at which a cursor stops.
+pub(crate) trait Kind {
+    fn has(messages: &Messages, slot: Slot) -> bool;
+}
+
+#[derive(Debug)]
+pub(crate) struct Cursor<K> {
+    at: Slot,
+    /// Messages of the kind after the cursor, by their places: at least each whose predecessor is of another kind.
+    starts: BTreeMap<Position, Slot>,
+    kind: PhantomData<K>,
+}
+
+impl<K> Default for Cursor<K> {
+    fn default() -> Self {
+        Self { at: NO_SLOT, starts: BTreeMap::new(), kind: PhantomData }
+    }
+}
+
+impl<K: Kind> Cursor<K> {
+    #[inline]
+    pub(crate) fn at(&self) -> Option<Slot> {
+        (self.at != NO_SLOT).then_some(self.at)
+    }
+
+    /// Whether the cursor has yet to come to this place.
+    pub(crate) fn is_before(&self, messages: &Messages, place: Position) -> bool {
+        self.at().is_some_and(|at| messages.place(at) < place)
+    }
+
+    /// The first run that begins after `place`.
+    pub(crate) fn start_after(&self, messages: &Messages, place: Position) -> Option<Slot> {
+        let mut later = self.starts.range((Bound::Excluded(place), Bound::Unbounded));
+        let at = self.at().filter(|at| messages.place(*at) > place);
+        at.or_else(|| later.next().map(|(_, slot)| *slot))
+    }
+
+    /// A message after the cursor is now of the kind; without a cursor, the last message.
+    #[inline]
+    pub(crate) fn on_enter(&mut self, messages: &Messages, slot: Slot) {
+        if self.at == NO_SLOT {
+            self.at = slot;
+        } else if !K::has(messages, messages[slot].previous) {
+            self.add_start(messages, slot);
+        }
+    }
+
+    #[inline(never)]
+    fn add_start(&mut self, messages: &Messages, slot: Slot) {
+        self.starts.insert(messages.place(slot), slot);
+    }
+
+    /// A message is about to be of another kind, or to leave the list.
+    #[inline]
+    pub(crate) fn on_leave(&mut self, messages: &Messages, slot: Slot) {
+        let next = Some(messages[slot].next).filter(|it| *it != NO_SLOT && K::has(messages, *it));
+        if slot == self.at && self.starts.is_empty() {
+            self.at = next.unwrap_or(NO_SLOT);
+        } else {
+            self.leave_among_runs(messages, slot, next);
+        }
+    }
+
+    #[inline(never)]
+    fn leave_among_runs(&mut self, messages: &Messages, slot: Slot, next: Option<Slot>) {
+        if slot == self.at {
+            let first = self.starts.first_entry();
+            let start = first.filter(|first| next.is_none_or(|next| next == *first.get()));
+            self.at = start.map(|start| start.remove()).or(next).unwrap_or(NO_SLOT);
+        } else if self.is_before(messages, messages.place(slot)) {
+            self.starts.remove(&messages.place(slot));
+            next.into_iter().for_each(|next| self.add_start(messages, next));
+        }
+    }
+
+    pub(crate) fn discard(self, garbage: &mut Garbage) {
+        garbage.add(self.starts);
+    }
+
+    /// Checks the cursor against `list`, all messages of its queue.
+    pub(crate) fn check(&self, messages: &Messages, list: impl Iterator<Item = Slot>) {
+        let mut starts = self.starts.values().peekable();
+        let mut from_here = list.skip_while(|slot| *slot != self.at);
+        let is_placed = from_here.next().is_some_and(|at| K::has(messages, at));
+        assert!(is_placed || self.at == NO_SLOT, "cursor_at_an_available_message");
+        for slot in from_here.filter(|slot| K::has(messages, *slot)) {
+            let is_start = starts.next_if_eq(&&slot).is_some();
+            assert!(is_start || K::has(messages, messages[slot].previous), "runs_are_known");
+        }
+        assert!(starts.next().is_none(), "runs_are_known");
+    }
+}

@@ -1,0 +1,74 @@
+//! Finds dead letters by id in their current queue, and counts the references that they hold.
+//!
+//! A dead letter keeps its dedup key, so that a retried send is still a duplicate. Several in one queue may share an id.
+//! Those with plain keys are not in this index. Next: `verbs::settle` for how a message becomes one.
+
+use super::catalog::Catalog;
+use crate::queue::store::garbage::Garbage;
+use crate::queue::store::key::Key;
+use crate::queue::store::message::{QueueId, Slot};
+use crate::queue::store::messages::Messages;
+use crate::queue::store::table::Table;
+
+#[derive(Default, Debug)]
+pub(crate) struct DeadLetterIndex(Table<Slot>);
+
+/// The key that a dead letter would have if it had been sent to `queue`.
+fn key_in(messages: &Messages, queues: &Catalog, slot: Slot, queue: QueueId) -> Key {
+    let sent_to = messages.letter_sent_to(slot).expect("plain keys are not indexed");
+    queues[queue].mask.key(queues[sent_to].mask.id(messages.key(slot)))
+}
+
+impl DeadLetterIndex {
+    /// Adds a dead letter that has just entered its queue.
+    pub(crate) fn insert(&mut self, messages: &Messages, queues: &mut Catalog, slot: Slot) {
+        messages.letter_source(slot).into_iter().for_each(|source| queues.retain(source));
+        let Some(sent_to) = messages.letter_sent_to(slot) else { return };
+        queues.retain(sent_to);
+        let hash_of = |slot: &Slot| key_in(messages, queues, *slot, messages[*slot].queue).hash();
+        self.0.insert(hash_of(&slot), slot, hash_of);
+    }
+
+    /// Removes a dead letter as it leaves `queue`.
+    pub(crate) fn remove(
+        &mut self,
+        messages: &Messages,
+        queues: &mut Catalog,
+        slot: Slot,
+        queue: QueueId,
+    ) {
+        messages.letter_source(slot).into_iter().for_each(|source| queues.release(source));
+        let Some(sent_to) = messages.letter_sent_to(slot) else { return };
+        let found =
+            self.0.find_entry(key_in(messages, queues, slot, queue).hash(), |other| *other == slot);
+        found.expect("each dead letter is in the table").remove();
+        queues.release(sent_to);
+    }
+
+    /// The dead letters whose id has this key in `queue`, in any order.
+    pub(crate) fn find<'a>(
+        &'a self,
+        messages: &'a Messages,
+        queues: &'a Catalog,
+        queue: QueueId,
+        key: Key,
+    ) -> impl Iterator<Item = Slot> {
+        self.0
+            .find_all(key.hash())
+            .copied()
+            .filter(move |slot| key_in(messages, queues, *slot, queue) == key)
+    }
+
+    pub(crate) fn contains(&self, messages: &Messages, queues: &Catalog, slot: Slot) -> bool {
+        let key = key_in(messages, queues, slot, messages[slot].queue);
+        self.0.find(key.hash(), |other| *other == slot).is_some()
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    pub(crate) fn discard(self, garbage: &mut Garbage) {
+        self.0.discard(garbage);
+    }
+}

@@ -1,0 +1,183 @@
+//! Deduplication by id: a message that is sent twice arrives once.
+//!
+//! Owns the table from keys to messages, and the expiry of ids. An id is known while its message is in a queue, and for
+//! at least the dedup window after its send unless it is transient. Below level 8, if too many ids of removed messages
+//! are remembered, the oldest are forgotten early. Never iterates the table; its hash is the same on every node.
+//! Next: `store::key` for how keys are derived, `verbs::send` for the caller.
+
+use crate::agreement::ReplicatedSettings;
+use crate::hlc::Hlc;
+use crate::limits::PREFETCH_MAX;
+use crate::limits::bounds::FORGET_PER_ADVANCE_MIN;
+use crate::queue::features::Features;
+use crate::queue::store::expiring::LINGER_MILLIS;
+use crate::queue::store::garbage::Garbage;
+use crate::queue::store::id_expiry::IdExpiry;
+use crate::queue::store::key::{IdScope, Key};
+use crate::queue::store::message::{MessageState, Slot};
+use crate::queue::store::messages::Messages;
+use crate::queue::store::table::LazyTable;
+use core::ops::Range;
+use hashbrown::hash_table::Entry;
+
+/// The known ids.
+#[derive(Debug)]
+pub(crate) struct Dedup {
+    table: LazyTable,
+    /// The messages whose ids are within the window, in the order of sending.
+    pub(crate) remembered: IdExpiry,
+    window_millis: u64,
+    /// The maximum number of remembered ids of removed messages; one entry may exceed it temporarily.
+    gone_max: u64,
+    /// Replicated state like the rest: it bounds what the next step forgets.
+    pub(crate) sends_since_forgetting: u64,
+    /// The number of messages with plain keys; 0 while ids are global.
+    pub(crate) plain: u64,
+    /// No id expires until this time, so most steps need not look at the oldest.
+    none_is_over_until: Hlc,
+}
+
+fn hasher(messages: &Messages) -> impl Fn(&Slot) -> Option<u64> + Copy {
+    |slot| Some(messages.find_key(*slot)?.hash())
+}
+
+impl Dedup {
+    pub(crate) fn new(window_millis: u64, gone_max: u64) -> Self {
+        Self {
+            table: LazyTable::new(),
+            remembered: IdExpiry::default(),
+            window_millis,
+            gone_max,
+            sends_since_forgetting: 0,
+            plain: 0,
+            none_is_over_until: Hlc::ZERO,
+        }
+    }
+
+    /// Applies new limits. Ids that are already forgotten stay forgotten.
+    pub(crate) fn limit(&mut self, settings: &ReplicatedSettings, features: Features) {
+        self.window_millis = settings.dedup_window_millis;
+        // With calls, `verbs::admit` refuses sends instead.
+        self.gone_max = if features.calls { u64::MAX } else { settings.remembered_ids_max };
+        self.none_is_over_until = Hlc::ZERO;
+    }
+
+    pub(crate) fn window_millis(&self) -> u64 {
+        self.window_millis
+    }
+
+    /// An empty table with the same limits.
+    pub(crate) fn emptied(&self) -> Self {
+        Self::new(self.window_millis, self.gone_max)
+    }
+
+    /// The message with this key, in a queue or only remembered.
+    pub(crate) fn find(&self, messages: &Messages, key: Key) -> Option<Slot> {
+        self.table.candidates(key.hash()).copied().find(|it| messages.find_key(*it) == Some(key))
+    }
+
+    /// Loads what the lookups of up to [`PREFETCH_MAX`] hashes will read into the CPU cache: their buckets, and the keys
+    /// of other messages that have the same tag there. About one lookup in ten meets such a key.
+    pub(crate) fn prefetch(&self, messages: &Messages, hashes: &[u64]) {
+        self.table.prefetch(hashes);
+        let (mut alike, mut count) = ([&0; PREFETCH_MAX], 0);
+        for slot in hashes.iter().filter_map(|hash| self.table.candidates(*hash).next()) {
+            alike[count] = slot;
+            count += 1;
+        }
+        for slot in &alike[..count] {
+            core::hint::black_box(messages.find_key(**slot).map(|key| key.low));
+        }
+    }
+
+    /// The table entry for a key. A caller that inserts must either [`remember`](Self::remember) the key or
+    /// [`remove`](Self::remove) it later.
+    #[inline]
+    pub(crate) fn entry(&mut self, messages: &Messages, key: Key) -> Entry<'_, Slot> {
+        let is_it = |slot: &Slot| messages.find_key(*slot) == Some(key);
+        self.table.entry(key.hash(), is_it, hasher(messages))
+    }
+
+    /// Indexes up to [`PREFETCH_MAX`] restored messages. Returns whether all their keys are new.
+    pub(crate) fn index(&mut self, messages: &Messages, numbers: Range<Slot>) -> bool {
+        let key = |slot| messages.key(slot);
+        let mut hashes = [0; PREFETCH_MAX];
+        hashes.iter_mut().zip(numbers.clone()).for_each(|(hash, slot)| *hash = key(slot).hash());
+        self.table.prefetch(&hashes[..numbers.len()]);
+        numbers.into_iter().all(|slot| {
+            let Entry::Vacant(vacant) = self.entry(messages, key(slot)) else { return false };
+            vacant.insert(slot);
+            true
+        })
+    }
+
+    pub(crate) fn discard(self, garbage: &mut Garbage) {
+        self.table.discard(garbage);
+    }
+
+    /// Remembers the id of a message that was just sent.
+    #[inline]
+    pub(crate) fn remember(&mut self, slot: Slot) {
+        self.sends_since_forgetting += 1;
+        self.remembered.push(slot);
+    }
+
+    /// Frees a message that is neither in a queue nor remembered.
+    #[inline]
+    pub(crate) fn remove(&mut self, messages: &mut Messages, slot: Slot, scope: IdScope) {
+        if self.plain > 0 && scope.is_plain(messages.position(slot).index) {
+            self.plain -= 1;
+        }
+        let hash = messages.key(slot).hash();
+        messages.remove(slot);
+        self.table.remove(hash, slot, hasher(messages));
+    }
+
+    /// When an entry is needed to forget ids; never while the next command's entry can forget them all.
+    #[inline]
+    pub(crate) fn deadline(&self, messages: &Messages) -> Option<Hlc> {
+        let is_large = self.remembered.len() > FORGET_PER_ADVANCE_MIN.get();
+        let oldest = is_large.then(|| self.remembered.first())??;
+        Some(messages.stamp(oldest).after_millis(self.window_millis + LINGER_MILLIS))
+    }
+
+    /// The maximum number of ids to forget in this step. `gone` counts remembered ids of removed messages.
+    #[inline]
+    pub(crate) fn forget_budget(&mut self, now: Hlc, gone: u64) -> u64 {
+        let sends = core::mem::take(&mut self.sends_since_forgetting);
+        let is_any_due = now > self.none_is_over_until || gone > self.gone_max;
+        if is_any_due { FORGET_PER_ADVANCE_MIN.get() + 2 * sends } else { 0 }
+    }
+
+    /// Forgets the oldest id if its window is over or `gone` exceeds the limit. Returns its message, which may still be
+    /// in a queue.
+    pub(crate) fn forget_next(
+        &mut self,
+        messages: &mut Messages,
+        now: Hlc,
+        gone: u64,
+    ) -> Option<Slot> {
+        let slot = self.remembered.first()?;
+        let over_after = messages.stamp(slot).after_millis(self.window_millis);
+        if now <= over_after && gone <= self.gone_max {
+            self.none_is_over_until = over_after;
+            return None;
+        }
+        self.remembered.pop();
+        if messages.state(slot) != MessageState::Gone {
+            messages[slot].set_remembered(false);
+        }
+        Some(slot)
+    }
+
+    /// The remembered ids' messages in the order of sending.
+    pub(crate) fn remembered(&self) -> impl Iterator<Item = Slot> {
+        let mut cursor = self.remembered.front();
+        core::iter::from_fn(move || self.remembered.next(&mut cursor))
+    }
+
+    /// Ids in the table.
+    pub(crate) fn len(&self) -> u64 {
+        self.table.len() as u64
+    }
+}

@@ -1,0 +1,61 @@
+//! When each queue has to drop a message for its limits.
+//!
+//! One ordered set holds the limited queues, each under a lower bound of its due time. Receives do not update the set:
+//! a stale bound is corrected when it is reached. Next: `verbs::retention` for the rule.
+
+use crate::hlc::Hlc;
+use crate::ids::Position;
+use crate::limits::bounds::DROPS_PER_ENTRY_MAX;
+use crate::queue::store::garbage::Garbage;
+use crate::queue::store::message::QueueId;
+use alloc::collections::BTreeSet;
+
+/// When the oldest available message of a queue is to be dropped, and its place.
+pub(crate) type Due = (Hlc, Position);
+
+/// The schedule of drops, with at most one item per queue.
+#[derive(Debug)]
+pub(crate) struct DropSchedule {
+    due: BTreeSet<(Due, QueueId)>,
+    /// Messages that this entry may still drop.
+    pub(crate) budget: u32,
+}
+
+impl DropSchedule {
+    pub(crate) fn new() -> Self {
+        Self { due: BTreeSet::new(), budget: DROPS_PER_ENTRY_MAX.get() }
+    }
+
+    pub(crate) fn discard(self, garbage: &mut Garbage) {
+        garbage.add(self.due);
+    }
+
+    /// The earliest time at which a drop may be due.
+    #[inline]
+    pub(crate) fn next_deadline(&self) -> Option<Hlc> {
+        self.due.first().map(|((at, _), _)| *at)
+    }
+
+    /// Resets the budget at the start of an entry.
+    pub(crate) fn renew_budget(&mut self) {
+        DROPS_PER_ENTRY_MAX.note_if(self.budget == 0);
+        self.budget = DROPS_PER_ENTRY_MAX.get();
+    }
+
+    /// Moves a queue from `known`, which it keeps, to `due`.
+    pub(crate) fn reschedule(&mut self, queue: QueueId, known: &mut Option<Due>, due: Option<Due>) {
+        if let Some(before) = core::mem::replace(known, due) {
+            self.due.remove(&(before, queue));
+        }
+        self.due.extend(due.map(|due| (due, queue)));
+    }
+
+    /// The earliest first.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (Due, QueueId)> {
+        self.due.iter().copied()
+    }
+
+    pub(crate) fn contains(&self, due: Due, queue: QueueId) -> bool {
+        self.due.contains(&(due, queue))
+    }
+}

@@ -1,0 +1,131 @@
+//! Grouped queues: in order within a group, in parallel across groups.
+//!
+//! Owns the members of each group and the order of ready groups; [`QueueSettings::grouped`](crate::queue::QueueSettings)
+//! has the rule. A receive costs what it delivers, however much waits. Both maps are derived: a message's group, and the
+//! turn of a group's first message, are among its extras.
+//!
+//! A group is a keyed hash of its name. If two names collide, their messages are delivered in one order, which keeps
+//! the order of each. A message in a grouped queue costs about 90 more bytes.
+
+use crate::ids::Position;
+use crate::queue::store::garbage::Garbage;
+use crate::queue::store::message::{MessageState, Slot};
+use crate::queue::store::messages::Messages;
+use alloc::collections::BTreeMap;
+use core::ops::Bound;
+
+/// A message's group and place.
+pub(crate) type Member = (u64, Position);
+
+/// The groups of one queue.
+#[derive(PartialEq, Default, Debug)]
+pub(crate) struct Groups {
+    members: BTreeMap<Member, Slot>,
+    /// The first message of each ready group, by its turn.
+    ready: BTreeMap<u64, Slot>,
+}
+
+fn member(messages: &Messages, slot: Slot) -> Member {
+    (messages.extras(slot).group, messages.place(slot))
+}
+
+impl Groups {
+    pub(crate) fn ready_count(&self) -> u64 {
+        self.ready.len() as u64
+    }
+
+    /// Adds a queue's next message, and returns whether it is the first of a ready group; `None` if its turn disagrees.
+    pub(crate) fn derive_next(&mut self, messages: &Messages, slot: Slot) -> Option<bool> {
+        let extras = messages.extras(slot);
+        let is_available = messages[slot].state() == MessageState::Available;
+        let is_ready = is_available && self.first(extras.group).is_none();
+        if is_ready != (extras.turn != 0)
+            || is_ready && self.ready.insert(extras.turn, slot).is_some()
+        {
+            return None;
+        }
+        self.members.insert((extras.group, messages.place(slot)), slot);
+        Some(is_ready)
+    }
+
+    /// Adds a message as it is. Returns whether it has a turn.
+    pub(crate) fn add_with_turn(&mut self, messages: &Messages, slot: Slot) -> bool {
+        let extras = messages.extras(slot);
+        self.members.insert((extras.group, messages.place(slot)), slot);
+        if extras.turn != 0 {
+            self.ready.insert(extras.turn, slot);
+        }
+        extras.turn != 0
+    }
+
+    pub(crate) fn discard(self, garbage: &mut Garbage) {
+        garbage.add(self.members);
+        garbage.add(self.ready);
+    }
+
+    /// The next message of the same group.
+    fn after(&self, member: Member) -> Option<Slot> {
+        let mut later = self.members.range((Bound::Excluded(member), Bound::Unbounded));
+        later.next().filter(|((group, _), _)| *group == member.0).map(|(_, slot)| *slot)
+    }
+
+    fn first(&self, group: u64) -> Option<Slot> {
+        self.after((group, Position::default()))
+    }
+
+    /// The message after this one in its group.
+    pub(crate) fn successor(&self, messages: &Messages, slot: Slot) -> Option<Slot> {
+        self.after(member(messages, slot))
+    }
+
+    /// The place of the message before this one in its group.
+    pub(crate) fn place_before(&self, messages: &Messages, slot: Slot) -> Option<Position> {
+        let member = member(messages, slot);
+        let (&(group, place), _) = self.members.range(..member).next_back()?;
+        (group == member.0).then_some(place)
+    }
+
+    /// The next message that a receive gets; `last` tracks the group that it is taking.
+    #[inline(never)]
+    pub(crate) fn next_to_deliver(
+        &self,
+        messages: &Messages,
+        last: &mut Option<Member>,
+    ) -> Option<Slot> {
+        let next = last.and_then(|last| self.after(last));
+        let next = next.filter(|next| messages[*next].state() == MessageState::Available);
+        let next = next.or_else(|| self.ready.values().next().copied())?;
+        *last = Some(member(messages, next));
+        Some(next)
+    }
+
+    /// Adds, keeps or removes a member, and takes its turn away. Returns whether it had one.
+    pub(crate) fn update(&mut self, messages: &mut Messages, slot: Slot, stays: bool) -> bool {
+        match stays {
+            true => self.members.insert(member(messages, slot), slot),
+            false => self.members.remove(&member(messages, slot)),
+        };
+        let had_turn = self.ready.remove(&messages.extras(slot).turn).is_some();
+        if had_turn {
+            messages.change_extras(slot, |extras| extras.turn = 0);
+        }
+        had_turn
+    }
+
+    /// Gives the next turn to the first message of a group, if that is available and has none, and returns it.
+    pub(crate) fn grant_turn(
+        &mut self,
+        messages: &mut Messages,
+        group: u64,
+        turn_last: &mut u64,
+    ) -> Option<Slot> {
+        let first = self.first(group)?;
+        if messages[first].state() != MessageState::Available || messages.extras(first).turn != 0 {
+            return None;
+        }
+        *turn_last += 1;
+        messages.change_extras(first, |extras| extras.turn = *turn_last);
+        self.ready.insert(*turn_last, first);
+        Some(first)
+    }
+}

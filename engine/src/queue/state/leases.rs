@@ -1,0 +1,142 @@
+//! Who holds which message until when: leases, and the delays that a nack asks for.
+//!
+//! Owns the deadlines, in log time, and the tokens that fence them. A message is held here exactly
+//! while its slot says leased or delayed.
+//! Next: `holds` for finding them, `deadlines` for their order, `verbs::timers` for what happens when one passes.
+//!
+//! Memory: 40 bytes in the table and 24 in the order, and their slack, for each message held.
+
+use crate::hlc::Hlc;
+use crate::ids::{LeaseToken, Position};
+use crate::queue::protocol::message::LeaseRef;
+use crate::queue::store::deadlines::Deadlines;
+use crate::queue::store::garbage::Garbage;
+use crate::queue::store::holds::{Hold, Holds};
+
+/// All leases and delays.
+#[derive(Debug)]
+pub(crate) struct Leases {
+    holds: Holds,
+    deadlines: Deadlines,
+    frozen: Option<Frozen>,
+}
+
+/// Holds that have ended since the open snapshot began.
+#[derive(Debug)]
+struct Frozen {
+    ended: Holds,
+    /// A lease with a greater token is newer than the snapshot.
+    token_last: LeaseToken,
+}
+
+impl Frozen {
+    /// Keeps the first hold to end for each message: only that hold can predate the snapshot.
+    fn keep(&mut self, hold: Hold) {
+        if hold.token <= self.token_last && self.ended.find(hold.position).is_none() {
+            self.ended.insert(hold);
+        }
+    }
+}
+
+impl Leases {
+    pub(crate) fn new() -> Self {
+        Self { holds: Holds::default(), deadlines: Deadlines::new(), frozen: None }
+    }
+
+    /// Holds a message that is not held.
+    pub(crate) fn insert(&mut self, hold: Hold) {
+        self.holds.insert(hold);
+        self.deadlines.insert((hold.until, hold.position));
+    }
+
+    /// The hold on a message.
+    pub(crate) fn find(&self, position: Position) -> Option<&Hold> {
+        self.holds.find(position)
+    }
+
+    /// Loads the holds on these messages into the CPU cache, many at a time.
+    pub(crate) fn prefetch(&self, positions: impl Iterator<Item = Position>) {
+        self.holds.prefetch(positions);
+    }
+
+    /// Removes the hold on a message, whatever its token.
+    pub(crate) fn remove(&mut self, position: Position) -> Option<Hold> {
+        self.remove_if(position, |_| true)
+    }
+
+    /// Ends the lease that `lease` names, if it is current, unexpired and satisfies `of_queue`. An earlier receiver's
+    /// token is too low and has no effect.
+    pub(crate) fn settle(
+        &mut self,
+        lease: LeaseRef,
+        now: Hlc,
+        of_queue: impl FnOnce(&Hold) -> bool,
+    ) -> Option<Hold> {
+        if lease.token == LeaseToken::ZERO {
+            return None;
+        }
+        let is_current = |hold: &Hold| hold.token == lease.token && hold.until > now;
+        self.remove_if(lease.position, |hold| is_current(hold) && of_queue(hold))
+    }
+
+    fn remove_if(
+        &mut self,
+        position: Position,
+        is_wanted: impl FnOnce(&Hold) -> bool,
+    ) -> Option<Hold> {
+        let hold = self.holds.remove_if(position, is_wanted)?;
+        let was_there = self.deadlines.remove((hold.until, hold.position));
+        assert!(was_there, "each hold has its deadline");
+        if let Some(frozen) = &mut self.frozen {
+            frozen.keep(hold);
+        }
+        Some(hold)
+    }
+
+    /// Preserves the current holds for [`frozen`](Self::frozen).
+    pub(crate) fn freeze(&mut self, token_last: LeaseToken) {
+        self.frozen = Some(Frozen { ended: Holds::default(), token_last });
+    }
+
+    /// The hold on a message that was held when the holds were frozen.
+    pub(crate) fn frozen(&self, position: Position) -> Option<&Hold> {
+        let ended = self.frozen.as_ref().and_then(|frozen| frozen.ended.find(position));
+        ended.or_else(|| self.find(position))
+    }
+
+    pub(crate) fn thaw(&mut self, garbage: &mut Garbage) {
+        self.frozen.take().into_iter().for_each(|frozen| frozen.ended.discard(garbage));
+    }
+
+    /// Removes and returns the earliest expired hold.
+    pub(crate) fn take_due(&mut self, now: Hlc) -> Option<Hold> {
+        let (until, position) = self.deadlines.first()?;
+        if until > now {
+            return None;
+        }
+        Some(self.remove(position).expect("each deadline has its hold"))
+    }
+
+    /// The expired holds, the earliest first.
+    pub(crate) fn due(&self, now: Hlc) -> impl Iterator<Item = &Hold> {
+        let due = self.deadlines.iter().take_while(move |(until, _)| *until <= now);
+        due.map(|(_, position)| self.find(position).expect("each deadline has its hold"))
+    }
+
+    /// When the first hold ends.
+    pub(crate) fn next_deadline(&self) -> Option<Hlc> {
+        self.deadlines.first().map(|(until, _)| until)
+    }
+
+    pub(crate) fn discard(self, garbage: &mut Garbage) {
+        self.holds.discard(garbage);
+        self.deadlines.discard(garbage);
+        self.frozen.into_iter().for_each(|frozen| frozen.ended.discard(garbage));
+    }
+
+    /// Messages held.
+    pub(crate) fn len(&self) -> usize {
+        assert!(self.holds.len() == self.deadlines.len(), "each hold has its deadline");
+        self.holds.len()
+    }
+}

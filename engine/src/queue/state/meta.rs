@@ -1,0 +1,83 @@
+//! What a queue is apart from its messages and limits. Next: `catalog`, which alone changes its timers and settings.
+
+use crate::hlc::Hlc;
+use crate::ids::{LogIndex, Position};
+use crate::queue::protocol::outcome::{Redrive, RedriveState, Skipped};
+use crate::queue::protocol::settings::{QueueSettings, Retention};
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use bincode::{Decode, Encode};
+
+/// A queue's stamps, settings and timers. Part of the snapshot format, and cheap to copy when a snapshot begins.
+#[derive(Clone, PartialEq, Default, Debug, Encode, Decode)]
+pub(crate) struct QueueMeta {
+    /// Whether the queue is a tombstone; see `catalog`.
+    pub(crate) is_deleted: bool,
+    pub(crate) created: Hlc,
+    pub(crate) modified: Hlc,
+    pub(crate) revision: u64,
+    /// Without the limits, which are in `Queue`.
+    pub(crate) settings: Option<Arc<QueueSettings>>,
+    /// See `send_keys`; 0 before the first key.
+    pub(crate) key_scope: u64,
+    /// When the queue is deleted if it stays unused.
+    pub(crate) ends_at: Option<Hlc>,
+    /// The newest first.
+    pub(crate) redrives: Vec<Redrive>,
+    /// When the running redrive goes on.
+    pub(crate) redrive_at: Option<Hlc>,
+}
+
+/// What a queue notes of its past since level 8. Part of the snapshot format.
+#[derive(Clone, PartialEq, Default, Debug, Encode, Decode)]
+pub(crate) struct History {
+    /// The entry that created the queue, or that raised the level.
+    pub(crate) created: LogIndex,
+    /// The entry that started its last redrive.
+    pub(crate) redriven: LogIndex,
+    /// The keys of messages up to this entry have ended.
+    pub(crate) keys_purged: LogIndex,
+    /// When and where in the log its last pause ended.
+    pub(crate) resumed: (Hlc, Position),
+    /// What its remembered redrives left behind, the newest first.
+    pub(crate) skipped: Vec<Skipped>,
+    /// The place of the last message that the last redrive left behind.
+    pub(crate) skipped_last: Option<Position>,
+    /// See [`QueueSettings::share_bytes`].
+    pub(crate) share_bytes: Option<u64>,
+    /// About how many available messages have come back from a lease or delay; see `accounts`.
+    pub(crate) returned: u64,
+}
+
+impl QueueMeta {
+    pub(crate) fn deleted() -> Self {
+        Self { is_deleted: true, ..Self::default() }
+    }
+
+    pub(crate) fn is_grouped(&self) -> bool {
+        self.settings.as_ref().is_some_and(|settings| settings.grouped)
+    }
+
+    pub(crate) fn is_paused(&self) -> bool {
+        self.settings.as_ref().is_some_and(|settings| settings.paused)
+    }
+
+    pub(crate) fn unused_millis_max(&self) -> Option<u64> {
+        self.settings.as_ref()?.unused_millis_max
+    }
+
+    pub(crate) fn running_redrive(&self) -> Option<&Redrive> {
+        self.redrives.first().filter(|redrive| redrive.state == RedriveState::Running)
+    }
+
+    /// Whether the fields fit together, as those read from a snapshot may not.
+    pub(crate) fn is_possible(&self, queue: &str) -> bool {
+        let is_valid = |it: &Arc<QueueSettings>| {
+            it.retention == Retention::default() && it.check(queue).is_ok()
+        };
+        self.settings.iter().all(is_valid)
+            && self.ends_at.is_some() == self.unused_millis_max().is_some()
+            && self.redrive_at.is_some() == self.running_redrive().is_some()
+            && (!self.is_deleted || *self == Self::deleted())
+    }
+}

@@ -1,0 +1,153 @@
+//! The replicated state, as parts that each keep their own invariants. No part changes another's fields.
+//!
+//! A message is in exactly one state of one queue. Next: `verbs` for the changes that span parts.
+
+pub(crate) mod accounts;
+pub(crate) mod calls;
+pub(crate) mod catalog;
+mod cursor;
+pub(crate) mod dead_letters;
+pub(crate) mod dedup;
+pub(crate) mod detached;
+pub(crate) mod drops;
+pub(crate) mod groups;
+pub(crate) mod leases;
+pub(crate) mod meta;
+pub(crate) mod queue;
+pub(crate) mod quotas;
+pub(crate) mod send_keys;
+
+use super::features::Features;
+use super::store::garbage::Garbage;
+use super::store::key::IdScope;
+use super::store::message::{QueueId, QueuedMessage, Slot};
+use super::store::messages::Messages;
+use super::store::slab::At;
+use crate::hlc::Hlc;
+use crate::ids::{LeaseToken, LogIndex, Position};
+use crate::timekeeping::Timeline;
+
+/// All that the queues know.
+#[derive(Debug)]
+pub(crate) struct State {
+    pub(crate) queues: catalog::Catalog,
+    pub(crate) messages: Messages,
+    pub(crate) dedup: dedup::Dedup,
+    pub(crate) dead_letters: dead_letters::DeadLetterIndex,
+    pub(crate) leases: leases::Leases,
+    pub(crate) send_keys: send_keys::SendKeys,
+    pub(crate) calls: calls::Calls,
+    pub(crate) drops: drops::DropSchedule,
+    pub(crate) accounts: accounts::Accounts,
+    pub(crate) quotas: quotas::Quotas,
+    pub(crate) detached: detached::Detached,
+    pub(crate) garbage: Garbage,
+    pub(crate) features: Features,
+    /// Replicated by the engine, so no part of a snapshot or digest.
+    pub(crate) timeline: Timeline,
+    /// The index of the entry that is being applied.
+    pub(crate) index: LogIndex,
+    /// The stamp of that entry.
+    pub(crate) now: Hlc,
+    /// The place of the next dead letter. Set before any step that can produce one.
+    pub(crate) place_next: Position,
+    pub(crate) pausing: Pausing,
+    /// The messages that a paused purge has removed.
+    pub(crate) purged_so_far: u64,
+    /// The last turn that a group got; see `groups`.
+    pub(crate) turn_last: u64,
+    pub(crate) token_last: LeaseToken,
+    pub(crate) message_count: u64,
+}
+
+/// Whether the command that is being applied may be left unfinished, and whether it is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Pausing {
+    Forbidden,
+    Allowed,
+    /// Its reply means nothing, and it is applied again.
+    Paused,
+}
+
+impl State {
+    pub(crate) fn new(dedup: dedup::Dedup, scope: IdScope) -> Self {
+        Self {
+            queues: catalog::Catalog::new(scope),
+            messages: Messages::new(),
+            dedup,
+            dead_letters: dead_letters::DeadLetterIndex::default(),
+            leases: leases::Leases::new(),
+            send_keys: send_keys::SendKeys::new(),
+            calls: calls::Calls::new(),
+            drops: drops::DropSchedule::new(),
+            accounts: accounts::Accounts::default(),
+            quotas: quotas::Quotas::NONE,
+            detached: detached::Detached::default(),
+            garbage: Garbage::default(),
+            features: Features::default(),
+            timeline: Timeline::default(),
+            index: LogIndex::ZERO,
+            now: Hlc::ZERO,
+            place_next: Position::default(),
+            pausing: Pausing::Forbidden,
+            purged_so_far: 0,
+            turn_last: 0,
+            token_last: LeaseToken::ZERO,
+            message_count: 0,
+        }
+    }
+
+    /// An empty state with the same limits on ids.
+    pub(crate) fn emptied(&self, scope: IdScope) -> Self {
+        Self::new(self.dedup.emptied(), scope)
+    }
+
+    /// Hands all that is large over to `garbage`, except the queues, which it returns.
+    pub(crate) fn discard(self, garbage: &mut Garbage) -> catalog::QueueList {
+        self.messages.discard(garbage);
+        self.dedup.discard(garbage);
+        self.dead_letters.discard(garbage);
+        self.leases.discard(garbage);
+        self.send_keys.discard(garbage);
+        self.calls.done.discard(garbage);
+        self.calls.receives.discard(garbage);
+        self.accounts.discard(garbage);
+        self.drops.discard(garbage);
+        garbage.append(self.garbage);
+        self.queues.discard(garbage)
+    }
+
+    /// The number of removed messages whose ids are still remembered.
+    #[inline]
+    pub(crate) fn gone(&self) -> u64 {
+        self.messages.used() - self.message_count - self.detached.unremembered
+    }
+
+    /// Whether a message whose state is not `Gone` was purged all the same.
+    #[inline]
+    pub(crate) fn is_detached(&self, slot: Slot) -> bool {
+        !self.detached.is_empty()
+            && self.queues[self.messages[slot].queue].has_purged(&self.messages, slot)
+    }
+
+    /// The record of a message that is in a queue.
+    #[inline]
+    pub(crate) fn queued(&self, slot: Slot) -> Option<&QueuedMessage> {
+        self.messages.queued_at(At::Now, slot).filter(|_| !self.is_detached(slot))
+    }
+
+    /// Whether a message whose state is not `Gone` is in this queue.
+    #[inline]
+    pub(crate) fn is_in(&self, slot: Slot, queue: Option<QueueId>) -> bool {
+        Some(self.messages[slot].queue) == queue && !self.is_detached(slot)
+    }
+
+    /// The queue that a message was originally sent to; `None` if its key is plain.
+    pub(crate) fn sent_to(&self, slot: Slot) -> Option<QueueId> {
+        let message = &self.messages[slot];
+        if message.is_dead_letter() {
+            return self.messages.letter_sent_to(slot);
+        }
+        (!self.queues.scope().is_plain(self.messages.position(slot).index)).then_some(message.queue)
+    }
+}

@@ -1,0 +1,608 @@
+//! One queue: its messages in arrival order.
+//!
+//! Owns the order. All messages of a queue, whatever their states, form one list linked through their slots. A cursor
+//! moves along the list as messages are delivered, and skips those that are not available. A message that becomes
+//! available before the cursor keeps its place, and is noted as *returned*. Never looks at time.
+//! Next: `leases` for when messages return, `verbs::settle` for messages from another queue.
+
+use super::cursor::{Cursor, Kind};
+use super::drops::Due;
+use super::groups::{Groups, Member};
+use super::meta::{History, QueueMeta};
+use crate::hlc::Hlc;
+use crate::ids::Position;
+use crate::queue::compat::reorder;
+use crate::queue::protocol::settings::Retention;
+use crate::queue::store::garbage::Garbage;
+use crate::queue::store::key::Mask;
+use crate::queue::store::message::{MessageState, NO_SLOT, QueueId, QueuedMessage, Slot};
+use crate::queue::store::messages::Messages;
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
+use core::ops::Bound;
+use xxhash_rust::xxh3::xxh3_64;
+
+/// One in this many messages is in the browse index.
+const BROWSE_INDEX_STRIDE: u64 = 256;
+
+#[derive(Debug)]
+struct Available;
+
+impl Kind for Available {
+    #[inline]
+    fn has(messages: &Messages, slot: Slot) -> bool {
+        messages[slot].state() == MessageState::Available
+    }
+}
+
+/// Available, and as old as its arrival says.
+#[derive(Debug)]
+struct AgedSinceArrival;
+
+impl Kind for AgedSinceArrival {
+    #[inline]
+    fn has(messages: &Messages, slot: Slot) -> bool {
+        Available::has(messages, slot) && !messages.is_age_restarted(slot)
+    }
+}
+
+/// Whether clients use a queue by its name.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) enum QueueKind {
+    #[default]
+    Ordinary,
+    ReorderBuffer,
+}
+
+/// A queue's messages that were purged and are not freed yet; see `detached`.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct Purged {
+    pub(crate) count: u64,
+    pub(crate) place_last: Position,
+}
+
+/// When a message's age began, apart from pauses, and its place.
+type AgeKey = (Hlc, Position);
+
+/// A queue.
+#[derive(Default, Debug)]
+pub(crate) struct Queue {
+    pub(crate) name: Arc<str>,
+    /// The key on which watchers of this queue wait.
+    pub(crate) key: u64,
+    pub(crate) kind: QueueKind,
+    /// Turns the ids of its messages into dedup keys.
+    pub(crate) mask: Mask,
+    first: Slot,
+    last: Slot,
+    /// The cursor: the oldest available message that is not among the returned.
+    fresh: Cursor<Available>,
+    /// Available messages before the cursor, by their places.
+    returned: BTreeMap<Position, Slot>,
+    /// A second cursor, which also passes the messages whose age has begun anew. Those from here on that are not among
+    /// the `aging` are in the order of their ages. Not used in a grouped queue.
+    eldest: Cursor<AgedSinceArrival>,
+    /// Available messages that were hidden before, and may be out of that order. In a grouped queue, the first of
+    /// each ready group instead.
+    pub(crate) aging: BTreeMap<AgeKey, Slot>,
+    /// A sparse index into the list, so that a browse need not walk from the front. When an indexed message is removed,
+    /// its successor replaces it.
+    browse_index: BTreeMap<Position, Slot>,
+    /// An indexed message was removed from the end of the list: the next one appended replaces it.
+    is_index_due: bool,
+    pub(crate) available: u64,
+    /// Bytes of the available messages.
+    pub(crate) bytes: u64,
+    pub(crate) leased: u64,
+    pub(crate) delayed: u64,
+    /// Messages whose ids are not remembered.
+    pub(crate) unremembered: u64,
+    pub(crate) purged: Purged,
+    pub(crate) sent_total: u64,
+    pub(crate) dropped_total: u64,
+    pub(crate) dead_lettered_total: u64,
+    retention: Retention,
+    /// Whether the queue has an age, byte or message limit.
+    drops_excess: bool,
+    /// Its dead-letter queue.
+    pub(crate) dead_letter: Option<QueueId>,
+    /// Its reorder buffer; see `verbs::reorder`.
+    pub(crate) buffer: Option<QueueId>,
+    /// Whether it may contain dead letters, whose queue order differs from log order.
+    pub(crate) has_dead_letters: bool,
+    /// A lower bound on when the next message must be dropped; see `drops`.
+    pub(crate) due: Option<Due>,
+    /// Messages that became available since watchers were last woken.
+    pub(crate) woken: u64,
+    /// Its groups, if it is grouped.
+    pub(crate) groups: Option<Box<Groups>>,
+    /// The queues and dead letters that hold its number; see `catalog`.
+    pub(crate) references: u64,
+    pub(crate) meta: QueueMeta,
+    pub(crate) history: History,
+}
+
+/// The key of a queue's watchers.
+pub(crate) fn watch_key(name: &str) -> u64 {
+    xxh3_64(name.as_bytes())
+}
+
+impl Queue {
+    /// A queue that does not exist, or not yet.
+    pub(crate) fn tombstone(name: Arc<str>, mask: Mask) -> Self {
+        let (key, meta, [first, last]) = (watch_key(&name), QueueMeta::deleted(), [NO_SLOT; 2]);
+        let kind = reorder::queue_of_buffer(&name)
+            .map_or(QueueKind::Ordinary, |_| QueueKind::ReorderBuffer);
+        Self { name, key, kind, mask, first, last, meta, ..Self::default() }
+    }
+
+    /// False for a tombstone that is not needed, or has anything of a queue.
+    pub(crate) fn is_valid_tombstone(&self) -> bool {
+        !self.meta.is_deleted
+            || self.is_referenced()
+                && self.sent_total == 0
+                && self.retention == Retention::default()
+    }
+
+    /// Whether a queue, a dead letter or a detached message holds its number.
+    pub(crate) fn is_referenced(&self) -> bool {
+        self.references > 0 || self.purged.count > 0
+    }
+
+    /// How many receives of one message each would get one now.
+    #[inline]
+    pub(crate) fn ready_count(&self) -> u64 {
+        let count = self.groups.as_ref().map_or(self.available, |groups| groups.ready_count());
+        if self.meta.is_paused() { 0 } else { count }
+    }
+
+    /// The counter of messages in `state`, which must not be `Gone`.
+    fn count_mut(&mut self, state: MessageState) -> &mut u64 {
+        match state {
+            MessageState::Available => &mut self.available,
+            MessageState::Leased => &mut self.leased,
+            MessageState::Delayed => &mut self.delayed,
+            MessageState::Gone => unreachable!("a message that is gone is in no queue"),
+        }
+    }
+
+    /// Messages in the queue.
+    pub(crate) fn len(&self) -> u64 {
+        self.available + self.leased + self.delayed
+    }
+
+    /// The oldest message.
+    pub(crate) fn first(&self) -> Option<Slot> {
+        (self.first != NO_SLOT).then_some(self.first)
+    }
+
+    /// The newest message.
+    pub(crate) fn last(&self) -> Option<Slot> {
+        (self.last != NO_SLOT).then_some(self.last)
+    }
+
+    pub(crate) fn retention(&self) -> &Retention {
+        &self.retention
+    }
+
+    /// Whether the queue has an age, byte or message limit.
+    pub(crate) fn drops_excess(&self) -> bool {
+        self.drops_excess
+    }
+
+    /// Sets the limits; `dead_letter` is the queue that `retention` names.
+    pub(crate) fn set_retention(&mut self, retention: Retention, dead_letter: Option<QueueId>) {
+        let Retention { max_age_millis, max_bytes, max_messages, .. } = retention;
+        self.drops_excess = max_age_millis.or(max_bytes).or(max_messages).is_some();
+        self.retention = retention;
+        self.dead_letter = dead_letter;
+    }
+
+    /// Appends a message that was just sent to this queue, whose id is `queue`.
+    #[inline]
+    pub(crate) fn push(&mut self, messages: &mut Messages, slot: Slot, queue: QueueId, len: u32) {
+        messages.begin_queued(slot, QueuedMessage::sent(queue, len, self.last));
+        self.count_fresh(messages, slot, len);
+        self.note_eldest(messages, slot);
+        self.append(messages, slot);
+    }
+
+    /// Appends a dead letter that was just assigned to this queue.
+    pub(crate) fn push_dead_letter(&mut self, messages: &mut Messages, slot: Slot) {
+        self.has_dead_letters = true;
+        let message = &mut messages[slot];
+        (message.previous, message.next) = (self.last, NO_SLOT);
+        self.unremembered += u64::from(!message.is_remembered());
+        let len = message.len;
+        self.count_fresh(messages, slot, len);
+        self.note_eldest(messages, slot);
+        self.append(messages, slot);
+    }
+
+    /// Hands over what may be large of a queue that is not used any more.
+    pub(crate) fn discard(self, garbage: &mut Garbage) {
+        self.fresh.discard(garbage);
+        self.eldest.discard(garbage);
+        garbage.add(self.returned);
+        garbage.add(self.aging);
+        garbage.add(self.browse_index);
+        self.groups.into_iter().for_each(|groups| groups.discard(garbage));
+    }
+
+    #[inline]
+    fn note_eldest(&mut self, messages: &Messages, slot: Slot) {
+        if self.groups.is_none() {
+            self.eldest.on_enter(messages, slot);
+        }
+    }
+
+    fn note_aging(&mut self, messages: &Messages, slot: Slot) {
+        if self.groups.is_none() {
+            self.aging.insert(messages.age_key(slot), slot);
+        }
+    }
+
+    #[inline]
+    fn count_fresh(&mut self, messages: &Messages, slot: Slot, len: u32) {
+        self.fresh.on_enter(messages, slot);
+        self.available += 1;
+        self.bytes += u64::from(len);
+    }
+
+    /// Appends a message of a snapshot, whatever its state. To be called for all messages of the
+    /// queue in their order, beginning with a `sent_total` that does not count them, so that the
+    /// browse index is as it would be had the messages before them been sent and gone.
+    ///
+    /// Returns false if the message's state does not fit its deliveries.
+    pub(crate) fn push_restored(&mut self, messages: &mut Messages, slot: Slot) -> bool {
+        messages[slot].previous = self.last;
+        let message = &messages[slot];
+        let state = message.state();
+        if state == MessageState::Gone || state == MessageState::Leased && message.is_fresh() {
+            return false;
+        }
+        if message.is_fresh() && state == MessageState::Available {
+            self.count_fresh(messages, slot, message.len);
+            match messages.is_age_restarted(slot) {
+                true => self.note_aging(messages, slot),
+                false => self.note_eldest(messages, slot),
+            }
+        } else {
+            if state == MessageState::Available {
+                self.put_back(messages, slot);
+                self.bytes += u64::from(message.len);
+            }
+            *self.count_mut(state) += 1;
+        }
+        self.unremembered += u64::from(!message.is_remembered());
+        self.append(messages, slot);
+        true
+    }
+
+    /// Links a message at the end of the list. Its `previous` must already be set.
+    #[inline]
+    fn append(&mut self, messages: &mut Messages, slot: Slot) {
+        match self.last {
+            NO_SLOT => self.first = slot,
+            last => messages[last].next = slot,
+        }
+        self.last = slot;
+        let is_due = core::mem::take(&mut self.is_index_due);
+        if is_due || self.sent_total.is_multiple_of(BROWSE_INDEX_STRIDE) {
+            self.add_to_index(messages, slot);
+        }
+        self.sent_total += 1;
+    }
+
+    /// Empties the queue, and appends its former last messages `kept` again. The others keep their links.
+    pub(crate) fn keep_only(
+        &mut self,
+        messages: &mut Messages,
+        kept: &[Slot],
+        garbage: &mut Garbage,
+    ) {
+        use core::mem::take;
+        garbage.add(take(&mut self.aging));
+        garbage.add(take(&mut self.returned));
+        garbage.add(take(&mut self.browse_index));
+        take(&mut self.fresh).discard(garbage);
+        take(&mut self.eldest).discard(garbage);
+        if let Some(groups) = &mut self.groups {
+            take(&mut **groups).discard(garbage);
+        }
+        self.has_dead_letters &= !kept.is_empty();
+        (self.first, self.last, self.is_index_due) = (NO_SLOT, NO_SLOT, false);
+        (self.available, self.leased, self.delayed, self.bytes, self.unremembered) =
+            (0, 0, 0, 0, 0);
+        self.sent_total -= kept.len() as u64;
+        for &slot in kept {
+            messages.work.charge(1);
+            messages[slot].next = NO_SLOT;
+            messages[slot].set_indexed(false);
+            assert!(self.push_restored(messages, slot), "the message was in the queue");
+            if let Some(groups) = &mut self.groups
+                && groups.add_with_turn(messages, slot)
+            {
+                self.aging.insert(messages.age_key(slot), slot);
+            }
+        }
+    }
+
+    /// The next message that a receive gets. `last` begins as `None`, and tracks the group that the receive is taking.
+    #[inline]
+    pub(crate) fn next_to_deliver(
+        &self,
+        messages: &Messages,
+        last: &mut Option<Member>,
+    ) -> Option<Slot> {
+        match &self.groups {
+            None => self.first_available(),
+            Some(groups) => groups.next_to_deliver(messages, last),
+        }
+    }
+
+    /// Notes that a message of this grouped queue has entered, changed its state or, unless it `stays`, is about to
+    /// leave. Returns whether its group has become ready.
+    #[inline(never)]
+    pub(crate) fn regroup(
+        &mut self,
+        messages: &mut Messages,
+        slot: Slot,
+        stays: bool,
+        turn_last: &mut u64,
+    ) -> bool {
+        let groups = self.groups.as_mut().expect("the queue is grouped");
+        if groups.update(messages, slot, stays) {
+            self.aging.remove(&messages.age_key(slot));
+        }
+        let first = groups.grant_turn(messages, messages.extras(slot).group, turn_last);
+        self.aging.extend(first.map(|first| (messages.age_key(first), first)));
+        first.is_some()
+    }
+
+    /// Whether a message with this queue's id was purged. Places only grow within a queue.
+    #[inline]
+    pub(crate) fn has_purged(&self, messages: &Messages, slot: Slot) -> bool {
+        self.purged.count > 0 && messages.place(slot) <= self.purged.place_last
+    }
+
+    #[inline]
+    pub(crate) fn share_bytes(&self) -> Option<u64> {
+        self.history.share_bytes
+    }
+
+    pub(crate) fn is_reorder_buffer(&self) -> bool {
+        self.kind == QueueKind::ReorderBuffer
+    }
+
+    /// Whether the available messages exceed a limit of count or size.
+    pub(crate) fn is_over_limit(&self) -> bool {
+        let is_over = |max: Option<u64>, has: u64| max.is_some_and(|max| has > max);
+        is_over(self.retention.max_messages, self.available)
+            || is_over(self.retention.max_bytes, self.bytes)
+    }
+
+    /// Changes the state of a message that is hidden from receives, and the counters with it.
+    #[inline]
+    pub(crate) fn set_state(&mut self, message: &mut QueuedMessage, state: MessageState) {
+        *self.count_mut(message.state()) -= 1;
+        *self.count_mut(state) += 1;
+        if message.state() == MessageState::Available {
+            self.bytes -= u64::from(message.len);
+        }
+        if state == MessageState::Available {
+            self.bytes += u64::from(message.len);
+        }
+        message.set_state(state);
+    }
+
+    /// The oldest available message.
+    #[inline]
+    pub(crate) fn first_available(&self) -> Option<Slot> {
+        let returned = self.returned.first_key_value().map(|(_, slot)| *slot);
+        returned.or(self.fresh.at())
+    }
+
+    /// The available messages after a place, in order.
+    pub(crate) fn available_after<'a>(
+        &'a self,
+        messages: &'a Messages,
+        after: Option<Position>,
+    ) -> impl Iterator<Item = Slot> {
+        let from = move |slot: Slot| {
+            messages.work.charge(1);
+            if slot == NO_SLOT || Available::has(messages, slot) {
+                return (slot != NO_SLOT).then_some(slot);
+            }
+            let place = messages.place(slot);
+            let returned = self.returned.range((Bound::Excluded(place), Bound::Unbounded)).next();
+            returned.map(|(_, it)| *it).or_else(|| self.fresh.start_after(messages, place))
+        };
+        let first = self.after(messages, after).next().and_then(from);
+        core::iter::successors(first, move |slot| from(messages[*slot].next))
+    }
+
+    /// Hides an available message from receives; it keeps its place.
+    #[inline]
+    pub(crate) fn hide(&mut self, messages: &Messages, slot: Slot) {
+        assert!(messages[slot].state() == MessageState::Available);
+        if Some(slot) == self.fresh.at() || self.returned.remove(&messages.place(slot)).is_none() {
+            self.fresh.on_leave(messages, slot);
+        }
+        if self.groups.is_none() {
+            if !self.aging.is_empty() {
+                self.aging.remove(&messages.age_key(slot));
+            }
+            self.eldest.on_leave(messages, slot);
+        }
+    }
+
+    /// Of the messages that may be dropped for their age, the one whose age began first.
+    pub(crate) fn longest_waiting(&self, messages: &Messages) -> Option<(AgeKey, Slot)> {
+        let in_order = self.eldest.at().map(|slot| (messages.age_key(slot), slot));
+        let aging = self.aging.first_key_value().map(|(age_key, slot)| (*age_key, *slot));
+        in_order.into_iter().chain(aging).min()
+    }
+
+    /// Checks that [`longest_waiting`](Self::longest_waiting) can rely on what it reads.
+    pub(crate) fn check_ages(&self, messages: &Messages) {
+        let may_be_dropped = |slot: &Slot| match self.groups {
+            Some(_) => messages.extras(*slot).turn != 0,
+            None => messages[*slot].state() == MessageState::Available,
+        };
+        let all = self.after(messages, None).filter(may_be_dropped);
+        let oldest = all.map(|slot| (messages.age_key(slot), slot)).min();
+        assert!(oldest == self.longest_waiting(messages), "the_oldest_is_known");
+        let is_current =
+            |(age_key, slot)| may_be_dropped(slot) && messages.age_key(*slot) == age_key;
+        assert!(
+            self.aging.iter().map(|(age_key, it)| (*age_key, it)).all(is_current),
+            "the_oldest_is_known"
+        );
+    }
+
+    /// Shows a hidden message to receives again.
+    pub(crate) fn put_back(&mut self, messages: &Messages, slot: Slot) {
+        let place = messages.place(slot);
+        if self.fresh.is_before(messages, place) {
+            self.fresh.on_enter(messages, slot);
+        } else {
+            self.returned.insert(place, slot);
+        }
+        if self.eldest.is_before(messages, place) && !messages.is_age_restarted(slot) {
+            self.eldest.on_enter(messages, slot);
+        }
+        self.note_aging(messages, slot);
+    }
+
+    /// Unlinks a message that has left this queue; `message` is its last record here.
+    // For the reason given at `MessageState::remove_hidden`.
+    #[inline(always)]
+    pub(crate) fn unlink(&mut self, messages: &mut Messages, slot: Slot, message: &QueuedMessage) {
+        match message.state() {
+            MessageState::Available => {
+                self.available -= 1;
+                self.bytes -= u64::from(message.len);
+            }
+            state => *self.count_mut(state) -= 1,
+        }
+        self.unremembered -= u64::from(!message.is_remembered());
+        if message.is_indexed() {
+            self.pass_index_on(messages, slot, message);
+        }
+        match message.previous {
+            NO_SLOT => self.first = message.next,
+            previous => messages[previous].next = message.next,
+        }
+        match message.next {
+            NO_SLOT => self.last = message.previous,
+            next => messages[next].previous = message.previous,
+        }
+    }
+
+    fn add_to_index(&mut self, messages: &mut Messages, slot: Slot) {
+        messages[slot].set_indexed(true);
+        self.browse_index.insert(messages.place(slot), slot);
+    }
+
+    /// Indexes the successor of a removed message, unless that one was first or directly followed another indexed one.
+    /// So the gaps in the index never grow.
+    #[cold]
+    fn pass_index_on(&mut self, messages: &mut Messages, slot: Slot, message: &QueuedMessage) {
+        self.browse_index.remove(&messages.place_of(slot, message));
+        let is_needed = message.previous != NO_SLOT && !messages[message.previous].is_indexed();
+        if !is_needed {
+            return;
+        }
+        match message.next {
+            NO_SLOT => self.is_index_due = true,
+            next => self.add_to_index(messages, next),
+        }
+    }
+
+    /// The messages after a place, in order.
+    pub(crate) fn after<'a>(
+        &self,
+        messages: &'a Messages,
+        after: Option<Position>,
+    ) -> impl Iterator<Item = Slot> + use<'a> {
+        let indexed = after.and_then(|after| self.browse_index.range(..=after).next_back());
+        let start = indexed.map_or(self.first, |(_, slot)| *slot);
+        // The walk from the indexed message.
+        messages.work.allow(if after.is_some() { BROWSE_INDEX_STRIDE } else { 0 });
+        let walk = core::iter::successors((start != NO_SLOT).then_some(start), |slot| {
+            messages.work.charge(1);
+            let next = messages[*slot].next;
+            (next != NO_SLOT).then_some(next)
+        });
+        walk.skip_while(move |slot| Some(messages.place(*slot)) <= after)
+    }
+
+    /// Whether the messages that were never delivered are available and last, as they are without delays and groups.
+    pub(crate) fn ends_with_the_fresh(&self, messages: &Messages) -> bool {
+        let all = self.after(messages, None).map(|slot| &messages[slot]);
+        let mut end = all.skip_while(|message| !message.is_fresh());
+        end.all(|message| message.is_fresh() && message.state() == MessageState::Available)
+    }
+
+    /// Checks this queue's part of the invariants and returns how many of its messages are past their window.
+    ///
+    /// # Panics
+    /// With the name of the invariant that does not hold.
+    pub(crate) fn check_invariants(&self, messages: &Messages, queue: QueueId) -> u64 {
+        let (mut counts, mut bytes, mut unremembered) = ([0; 3], 0, 0);
+        let (mut before, mut fresh, mut since_indexed) = (NO_SLOT, NO_SLOT, 0);
+        let mut arrived = None;
+        // Both maps are in queue order, so each message is either a map's next item or absent from it.
+        let returned = self.returned.iter().map(|(place, slot)| (*place, *slot));
+        let (mut returned, mut browse_index) =
+            (returned.peekable(), self.browse_index.keys().copied().peekable());
+        for slot in self.after(messages, None) {
+            let message = &messages[slot];
+            assert!(message.queue == queue, "message_in_its_own_queue");
+            assert!(message.previous == before, "list_links_agree");
+            let (place, arrival) = (messages.place(slot), messages.arrival(slot));
+            let in_order = arrived.is_none_or(|(before, at)| before < place && at <= arrival);
+            assert!(in_order, "queue_in_order_of_arrival");
+            assert!(
+                !message.is_dead_letter() || self.has_dead_letters,
+                "dead_letters_are_expected"
+            );
+            match message.state() {
+                MessageState::Available => {
+                    counts[0] += 1;
+                    bytes += u64::from(message.len);
+                }
+                MessageState::Leased => counts[1] += 1,
+                MessageState::Delayed => counts[2] += 1,
+                MessageState::Gone => panic!("gone_message_in_no_queue"),
+            }
+            if Some(slot) == self.fresh.at() && message.state() == MessageState::Available {
+                fresh = slot;
+            }
+            assert!(
+                !message.is_fresh() || message.state() != MessageState::Leased,
+                "a_lease_is_a_delivery"
+            );
+            let is_returned = fresh == NO_SLOT && message.state() == MessageState::Available;
+            let in_returned = returned.next_if_eq(&(place, slot)).is_some();
+            assert!(is_returned == in_returned, "returned_is_available_before_the_cursor");
+            let in_index = browse_index.next_if_eq(&place).is_some();
+            assert!(message.is_indexed() == in_index, "milestones_are_in_the_list");
+            since_indexed = if in_index { 0 } else { since_indexed + 1 };
+            assert!(since_indexed < BROWSE_INDEX_STRIDE, "milestones_are_close");
+            unremembered += u64::from(!message.is_remembered());
+            (before, arrived) = (slot, Some((place, arrival)));
+        }
+        assert!(before == self.last, "list_links_agree");
+        self.fresh.check(messages, self.after(messages, None));
+        self.eldest.check(messages, self.after(messages, None));
+        assert!(unremembered == self.unremembered, "counts_agree");
+        assert!(returned.next().is_none(), "returned_is_available_before_the_cursor");
+        assert!(counts == [self.available, self.leased, self.delayed], "counts_agree");
+        assert!(bytes == self.bytes, "counts_agree");
+        assert!(browse_index.next().is_none(), "milestones_are_in_the_list");
+        unremembered
+    }
+}

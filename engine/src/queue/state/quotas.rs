@@ -1,0 +1,36 @@
+//! The bounds of the pools, as they follow from the members' agreement. Next: `verbs::admit` for what is refused.
+
+use crate::agreement::Agreement;
+use crate::limits::bounds::{CALLS_MAX, KEYS_MAX, REMEMBERED_IDS_MAX};
+use crate::usage::weight;
+
+/// However small the state's bound, this many calls are remembered.
+const CALLS_MIN: u64 = 1_024;
+
+#[derive(Debug)]
+pub(crate) struct Quotas {
+    pub(crate) state_bytes: u64,
+    pub(crate) ids: u64,
+    pub(crate) calls: u64,
+}
+
+impl Quotas {
+    pub(crate) const NONE: Self = Self { state_bytes: u64::MAX, ids: u64::MAX, calls: u64::MAX };
+
+    pub(crate) fn of(agreement: &Agreement) -> Self {
+        let state_bytes = agreement.state.bytes_max;
+        // Calls are not refused for the state, since they free it. So their own bound has to fit the memory.
+        let calls = (state_bytes / 4 / weight::CALL).max(CALLS_MIN).min(CALLS_MAX.get());
+        let ids = agreement.settings.remembered_ids_max.min(REMEMBERED_IDS_MAX.get());
+        Self { state_bytes, ids, calls }
+    }
+}
+
+/// All but the last eighth of a pool, which is kept for others.
+pub(crate) fn most_of(max: u64) -> u64 {
+    max - max / 8
+}
+
+pub(crate) fn keys_per_queue_max() -> u64 {
+    most_of(KEYS_MAX.get())
+}

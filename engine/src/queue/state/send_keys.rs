@@ -1,0 +1,264 @@
+//! Deduplication keys that senders choose, each with a window of its own.
+//!
+//! Owns the keys, apart from their messages: a key ends on time whether its message waits or is long gone. A key is kept
+//! as a 128-bit hash under the *scope* of its queue. A purge or deletion drops the scope, which ends all its keys at
+//! once, and later entries free their records. Keys from before level 8 do not know their scope, and stay until their
+//! windows end. A key costs about 330 bytes.
+//! Next: `store::expiring` for the table, `verbs::admit` for the bounds, `dedup` for message ids.
+
+use super::catalog::Catalog;
+use crate::encoding;
+use crate::hlc::Hlc;
+use crate::ids::{LogIndex, MessageId, Position};
+use crate::limits::{self, bounds::FORGOTTEN_PER_ENTRY_MAX};
+use crate::queue::features::Features;
+use crate::queue::protocol::message::Receipt;
+use crate::queue::store::expiring::{End, Expiring, Record, ScopedKey};
+use crate::queue::store::garbage::Garbage;
+use crate::queue::store::message::QueueId;
+use crate::state_machine::{RestoreError, SnapshotReader};
+use crate::work::Meter;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+
+/// A key and the message that it stands for. Part of the snapshot format.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct KeyRecord {
+    key: ScopedKey,
+    id: MessageId,
+    receipt: Receipt,
+    until: Hlc,
+    /// 0 for a key from before level 8.
+    scope: u64,
+}
+
+impl Record for KeyRecord {
+    fn key(&self) -> ScopedKey {
+        self.key
+    }
+
+    fn end(&self) -> End {
+        (self.until, self.receipt.position)
+    }
+
+    fn write(&self, features: Features, out: &mut Vec<u8>) {
+        encoding::encode_into(&(self.key, self.id, self.receipt, self.until), out);
+        if features.calls {
+            encoding::encode_into(&self.scope, out);
+        }
+    }
+}
+
+/// The keys of one scope.
+#[derive(Default, Debug)]
+struct Scope {
+    /// `None` after the queue's purge or deletion.
+    queue: Option<QueueId>,
+    /// The end of each key, by the position of its message.
+    keys: BTreeMap<Position, Hlc>,
+}
+
+/// The keys of all queues.
+#[derive(Debug)]
+pub(crate) struct SendKeys {
+    pub(crate) records: Expiring<KeyRecord>,
+    pub(crate) scope_last: u64,
+    /// Derived, like `purged`.
+    scopes: BTreeMap<u64, Scope>,
+    /// The scopes that may have keys which a purge or deletion has ended.
+    purged: BTreeSet<u64>,
+}
+
+/// The entry up to which the keys of a scope have ended.
+fn purged_up_to(queues: &Catalog, queue: Option<QueueId>) -> LogIndex {
+    queue.map_or(LogIndex(u64::MAX), |queue| queues[queue].history.keys_purged)
+}
+
+fn unindex(scopes: &mut BTreeMap<u64, Scope>, queues: &mut Catalog, record: &KeyRecord) {
+    let Some(scope) = scopes.get_mut(&record.scope) else { return };
+    scope.keys.remove(&record.receipt.position);
+    match scope.queue {
+        Some(queue) => queues.mark_changed(queue),
+        None if scope.keys.is_empty() => drop(scopes.remove(&record.scope)),
+        None => {}
+    }
+}
+
+impl SendKeys {
+    pub(crate) fn new() -> Self {
+        Self {
+            records: Expiring::new(),
+            scope_last: 0,
+            scopes: BTreeMap::new(),
+            purged: BTreeSet::new(),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn count(&self, scope: u64) -> u64 {
+        match scope {
+            0 => 0,
+            _ => self.scopes.get(&scope).map_or(0, |scope| scope.keys.len() as u64),
+        }
+    }
+
+    /// Hashes a key under its queue's scope, which begins with the queue's first key.
+    pub(crate) fn hash(&mut self, queues: &mut Catalog, queue: QueueId, key: &str) -> ScopedKey {
+        if queues[queue].meta.key_scope == 0 {
+            self.scope_last += 1;
+            queues[queue].meta.key_scope = self.scope_last;
+            self.scopes.entry(self.scope_last).or_default().queue = Some(queue);
+        }
+        queues.scope().hash_scoped(&queues[queue].meta.key_scope.to_le_bytes(), key)
+    }
+
+    /// The message that a key of this queue stands for, within its window.
+    pub(crate) fn find(
+        &self,
+        queues: &Catalog,
+        queue: QueueId,
+        key: ScopedKey,
+        now: Hlc,
+    ) -> Option<(MessageId, Receipt)> {
+        let KeyRecord { id, receipt, .. } = *self.records.find(key, now)?;
+        (receipt.position.index > queues[queue].history.keys_purged).then_some((id, receipt))
+    }
+
+    /// Whether a send with this key would store nothing.
+    pub(crate) fn contains(&self, queues: &Catalog, queue: QueueId, key: &str, now: Hlc) -> bool {
+        let scope = queues[queue].meta.key_scope;
+        let key = || queues.scope().hash_scoped(&scope.to_le_bytes(), key);
+        scope != 0 && self.find(queues, queue, key(), now).is_some()
+    }
+
+    /// Begins the window of a key that is new or has ended, with a message that was just stored.
+    pub(crate) fn remember(
+        &mut self,
+        queues: &mut Catalog,
+        queue: QueueId,
+        (key, window_millis): (ScopedKey, u64),
+        (id, receipt): (MessageId, Receipt),
+        features: Features,
+    ) {
+        let until = receipt.stamp.after_millis(window_millis);
+        let scope = if features.calls { queues[queue].meta.key_scope } else { 0 };
+        let record = KeyRecord { key, id, receipt, until, scope };
+        if let Some(displaced) = self.records.displace(key, receipt.stamp) {
+            unindex(&mut self.scopes, queues, &displaced);
+        }
+        // Later levels refuse the send instead.
+        if !features.calls && self.records.weight() >= limits::KEYS_MAX as u64 {
+            self.records.take_first();
+        }
+        self.records.insert(record);
+        self.index(&record);
+        queues.mark_changed(queue);
+    }
+
+    /// Returns the queue whose key it is.
+    fn index(&mut self, record: &KeyRecord) -> Option<QueueId> {
+        let scope = (record.scope != 0).then(|| self.scopes.entry(record.scope).or_default())?;
+        scope.keys.insert(record.receipt.position, record.until);
+        scope.queue
+    }
+
+    /// Ends all keys of a queue.
+    pub(crate) fn end_all(&mut self, queues: &mut Catalog, queue: QueueId) {
+        let scope = core::mem::take(&mut queues[queue].meta.key_scope);
+        self.note_purged(scope);
+        match self.scopes.get_mut(&scope) {
+            Some(scope) if !scope.keys.is_empty() => scope.queue = None,
+            Some(_) | None => drop(self.scopes.remove(&scope)),
+        }
+        queues.mark_changed(queue);
+    }
+
+    /// Ends the keys that a queue had got by the entry at `index`.
+    pub(crate) fn end_up_to(&mut self, queues: &mut Catalog, queue: QueueId, index: LogIndex) {
+        let history = &mut queues[queue].history;
+        history.keys_purged = history.keys_purged.max(index);
+        self.note_purged(queues[queue].meta.key_scope);
+    }
+
+    fn note_purged(&mut self, scope: u64) {
+        if self.count(scope) > 0 {
+            self.purged.insert(scope);
+        }
+    }
+
+    /// Frees some keys whose windows have ended, and as many that a purge or deletion has ended.
+    #[inline]
+    pub(crate) fn forget_ended(&mut self, queues: &mut Catalog, now: Hlc, work: &Meter) {
+        self.records.forget_ended(now, work, |record| unindex(&mut self.scopes, queues, &record));
+        if !self.purged.is_empty() {
+            self.forget_purged(queues, work);
+        }
+    }
+
+    fn forget_purged(&mut self, queues: &mut Catalog, work: &Meter) {
+        let mut forgotten = 0;
+        while let Some(&scope) = self.purged.first() {
+            let Some(end) = self.first_purged(queues, scope) else {
+                self.purged.remove(&scope);
+                continue;
+            };
+            if FORGOTTEN_PER_ENTRY_MAX.is_reached_by(forgotten) {
+                break;
+            }
+            unindex(&mut self.scopes, queues, &self.records.remove(end));
+            work.charge_rationed(1, 1);
+            forgotten += 1;
+        }
+    }
+
+    /// The oldest key of a scope, if a purge or deletion has ended it.
+    fn first_purged(&self, queues: &Catalog, scope: u64) -> Option<End> {
+        let scope = self.scopes.get(&scope)?;
+        let (position, until) = scope.keys.first_key_value()?;
+        (position.index <= purged_up_to(queues, scope.queue)).then_some((*until, *position))
+    }
+
+    /// When keys are to be freed although no command comes. A few wait for the next entry.
+    #[inline]
+    pub(crate) fn deadline(&self) -> Option<Hlc> {
+        let ended = self.records.deadline()?;
+        Some(if self.purged.is_empty() { ended } else { Hlc::ZERO })
+    }
+
+    /// Notes the scope of a restored queue. Returns false if it cannot be that queue's.
+    pub(crate) fn restore_scope(&mut self, scope: u64, queue: QueueId) -> bool {
+        let is_own = scope <= self.scope_last && !self.scopes.contains_key(&scope);
+        if is_own && scope != 0 {
+            self.scopes.entry(scope).or_default().queue = Some(queue);
+        }
+        is_own
+    }
+
+    /// Reads one key of a snapshot, after all queues. Returns the queue whose key it is.
+    pub(crate) fn restore_key(
+        &mut self,
+        queues: &Catalog,
+        features: Features,
+        reader: &mut SnapshotReader<'_>,
+    ) -> Result<Option<QueueId>, RestoreError> {
+        let (key, id, receipt, until) = reader.value("a key")?;
+        let scope =
+            if features.calls { reader.number(self.scope_last, "a key's scope")? } else { 0 };
+        let record = KeyRecord { key, id, receipt, until, scope };
+        let keys = self.scopes.get(&scope).map(|scope| &scope.keys);
+        let is_alone = keys.is_none_or(|keys| !keys.contains_key(&record.receipt.position));
+        reader.check(is_alone && self.records.insert(record), "a key is there twice")?;
+        let queue = self.index(&record);
+        if record.receipt.position.index <= purged_up_to(queues, queue) {
+            self.note_purged(scope);
+        }
+        Ok(queue)
+    }
+
+    pub(crate) fn discard(self, garbage: &mut Garbage) {
+        let items = |scope: Scope| scope.keys.into_values().map(drop).chain([()]);
+        self.records.discard(garbage);
+        garbage.add(self.scopes.into_values().flat_map(items));
+        garbage.add(self.purged);
+    }
+}

@@ -1,0 +1,153 @@
+//! The index and stamp of the log entries that contain messages, shared among those messages.
+//!
+//! Owns the metadata of an entry, and its compression into runs. Independent senders may send one message per entry,
+//! and metadata for each such entry would cost as much as the message's own. But these entries are alike: their
+//! messages have the same offset, and they are close in index and time. So a run stores its first entry, and each
+//! message its distance from that entry.
+//!
+//! ```text
+//!  what a message keeps      31       24 23             8 7       0
+//!  in the place of its      +-----------+----------------+---------+
+//!  offset, if its entry     |   index   |  milliseconds  | counter |
+//!  is one of a run          +-----------+----------------+---------+
+//! ```
+//!
+//! Next: `messages`, which has both columns.
+
+use crate::hlc::Hlc;
+use crate::ids::{LogIndex, Position};
+use crate::state_machine::CommandContext;
+
+/// Marks a run.
+const RUN: u32 = 1 << 31;
+
+/// An exclusive upper bound on the size of an entry.
+pub(crate) const ENTRY_BYTES_MAX: u32 = RUN;
+
+/// An entry that contains messages or relocated bodies, or a run of single-message entries.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct Entry {
+    /// For a run, the index of its first entry.
+    pub(crate) index: LogIndex,
+    /// For a run, the millisecond of its first entry.
+    stamp: Hlc,
+    /// Messages that refer to it.
+    pub(crate) known: u32,
+    /// Bytes of the entry's live bodies, i.e. of messages still in a queue; no encoded message is empty. For a run,
+    /// [`RUN`] and the offset that its messages share.
+    live_bytes: u32,
+}
+
+const _: () = assert!(size_of::<Entry>() == 24);
+
+impl Entry {
+    pub(crate) fn new(index: LogIndex, stamp: Hlc) -> Self {
+        Self { index, stamp, known: 0, live_bytes: 0 }
+    }
+
+    /// A run that begins with `context`'s entry, whose message is at `offset`.
+    pub(crate) fn run(context: CommandContext, offset: u32) -> Self {
+        let stamp = Hlc::from_millis(context.log_time.millis());
+        Self { index: context.index, stamp, known: 0, live_bytes: RUN | offset }
+    }
+
+    pub(crate) fn is_run(&self) -> bool {
+        self.live_bytes & RUN != 0
+    }
+
+    /// The packed distance of `context`'s entry, whose message is at `offset`; `None` if it cannot join this run.
+    #[inline]
+    pub(crate) fn step_to(&self, context: CommandContext, offset: u32) -> Option<u32> {
+        let ahead = u8::try_from(context.index.0.checked_sub(self.index.0)?).ok()?;
+        let millis = context.log_time.millis().checked_sub(self.stamp.millis())?;
+        let (millis, counter) = (u16::try_from(millis).ok()?, context.log_time.counter());
+        let counter = u8::try_from(counter).ok()?;
+        let step = u32::from(ahead) << 24 | u32::from(millis) << 8 | u32::from(counter);
+        (offset < RUN && self.live_bytes == RUN | offset).then_some(step)
+    }
+
+    /// The position of a message, from its stored `offset`.
+    #[inline]
+    pub(crate) fn position(&self, offset: u32) -> Position {
+        match self.is_run() {
+            true => Position {
+                index: LogIndex(self.index.0 + u64::from(offset >> 24)),
+                offset: self.live_bytes & !RUN,
+            },
+            false => Position { index: self.index, offset },
+        }
+    }
+
+    /// The stamp of a message, from its stored `offset`.
+    #[inline]
+    pub(crate) fn stamp(&self, offset: u32) -> Hlc {
+        match self.is_run() {
+            true => {
+                let (millis, counter) = (offset >> 8 & 0xffff, offset & 0xff);
+                Hlc(self.stamp.after_millis(u64::from(millis)).0 + u64::from(counter))
+            }
+            false => self.stamp,
+        }
+    }
+
+    /// Bytes of the live bodies. Panics for a run.
+    pub(crate) fn live_bytes(&self) -> u32 {
+        assert!(!self.is_run());
+        self.live_bytes
+    }
+
+    /// Adds a reference and a live body of `len` bytes. Returns false if that exceeds the size of any entry.
+    #[inline]
+    pub(crate) fn add(&mut self, len: u32) -> bool {
+        let live_bytes = self.live_bytes().checked_add(len);
+        let Some(live_bytes) = live_bytes.filter(|bytes| *bytes < ENTRY_BYTES_MAX) else {
+            return false;
+        };
+        (self.known, self.live_bytes) = (self.known + 1, live_bytes);
+        true
+    }
+
+    /// Subtracts a body of `len` bytes. Returns whether it was the last live body of its entry.
+    #[inline]
+    pub(crate) fn release_body(&mut self, len: u32) -> bool {
+        if !self.is_run() {
+            self.live_bytes -= len;
+        }
+        self.is_run() || self.live_bytes == 0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ids::Term;
+
+    fn context(index: u64, log_time: Hlc) -> CommandContext {
+        CommandContext { term: Term(1), index: LogIndex(index), log_time, offset: 0 }
+    }
+
+    #[test]
+    fn a_message_of_a_run_knows_where_it_is_and_when_it_came() {
+        let first = Hlc(Hlc::from_millis(1_000).0 + 9);
+        let run = Entry::run(context(70, first), 34);
+        let latest = Hlc(Hlc::from_millis(1_000 + 0xffff).0 + 0xff);
+        for (index, stamp) in [(70, first), (71, first.next()), (72, latest), (70 + 0xff, latest)] {
+            let step = run.step_to(context(index, stamp), 34).expect("it is near enough");
+            assert_eq!(run.position(step), Position { index: LogIndex(index), offset: 34 });
+            assert_eq!(run.stamp(step), stamp);
+        }
+    }
+
+    #[test]
+    fn an_entry_that_is_too_far_away_or_unlike_is_not_one_of_a_run() {
+        let first = Hlc::from_millis(1_000);
+        let run = Entry::run(context(70, first), 34);
+        assert_eq!(run.step_to(context(70 + 0x100, first), 34), None);
+        assert_eq!(run.step_to(context(71, Hlc::from_millis(1_000 + 0x1_0000)), 34), None);
+        assert_eq!(run.step_to(context(71, Hlc(first.0 + 0x100)), 34), None);
+        assert_eq!(run.step_to(context(71, first), 35), None);
+        assert_eq!(run.step_to(context(71, first), RUN | 34), None);
+        assert_eq!(run.step_to(context(69, first), 34), None);
+        assert_eq!(Entry::new(LogIndex(70), first).step_to(context(71, first), 0), None);
+    }
+}

@@ -1,0 +1,167 @@
+//! A table of records that each end at a time of their own, and that a snapshot can read while it changes.
+//!
+//! Owns lookup and expiry; `admit` keeps the bounds. A record costs about 250 bytes. Next: `send_keys` and `calls`, which use it.
+
+use super::garbage::{Garbage, Inert};
+use super::table::Table;
+use crate::hlc::Hlc;
+use crate::ids::Position;
+use crate::limits::bounds::FORGOTTEN_PER_ENTRY_MAX;
+use crate::queue::features::Features;
+use crate::work::Meter;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::ops::Bound;
+
+/// Ended records wait this long for a command, before an entry is appended for them alone.
+pub(crate) const LINGER_MILLIS: u64 = 1_000;
+
+/// A keyed 128-bit hash of what a client chose, and of its scope.
+pub(crate) type ScopedKey = [u64; 2];
+/// When a record ends, and the position in the log that made it. Later records have greater positions.
+pub(crate) type End = (Hlc, Position);
+
+pub(crate) trait Record: Clone {
+    fn key(&self) -> ScopedKey;
+    fn end(&self) -> End;
+    /// Appends the fields that the level has, for snapshots and digests.
+    fn write(&self, features: Features, out: &mut Vec<u8>);
+    /// What it counts against the table's bound.
+    fn weight(&self) -> u64 {
+        1
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Expiring<R> {
+    records: BTreeMap<End, R>,
+    /// Allocated for the first record.
+    ends: Option<Table<(ScopedKey, End)>>,
+    weight: u64,
+    /// The greatest position of any record.
+    newest: Position,
+    /// While a snapshot is open: `newest` at its start, and the records up to there that have ended since.
+    frozen: Option<(Position, BTreeMap<End, R>)>,
+}
+
+impl<R: Record> Expiring<R> {
+    pub(crate) fn new() -> Self {
+        let newest = Position::default();
+        Self { records: BTreeMap::new(), ends: None, weight: 0, newest, frozen: None }
+    }
+
+    /// The weight of all records, ended or not.
+    #[inline]
+    pub(crate) fn weight(&self) -> u64 {
+        self.weight
+    }
+
+    fn end_of(&self, key: ScopedKey) -> Option<End> {
+        self.ends.as_ref()?.find(key[0], |(other, _)| *other == key).map(|(_, end)| *end)
+    }
+
+    /// The record with this key, unless it has ended.
+    pub(crate) fn find(&self, key: ScopedKey, now: Hlc) -> Option<&R> {
+        self.records.get(&self.end_of(key).filter(|(until, _)| *until > now)?)
+    }
+
+    /// Before a record with this key is added: removes the one that has the key, or else one that has ended. So freeing
+    /// keeps up with adding.
+    pub(crate) fn displace(&mut self, key: ScopedKey, now: Hlc) -> Option<R> {
+        let end = self.end_of(key).or(self.first_end().filter(|(until, _)| *until <= now))?;
+        Some(self.remove(end))
+    }
+
+    /// Removes the record that would end first.
+    pub(crate) fn take_first(&mut self) -> Option<R> {
+        Some(self.remove(self.first_end()?))
+    }
+
+    fn first_end(&self) -> Option<End> {
+        self.records.first_key_value().map(|(end, _)| *end)
+    }
+
+    /// Adds a record, unless its key or its end is taken. Returns whether it did.
+    pub(crate) fn insert(&mut self, record: R) -> bool {
+        let (key, end) = (record.key(), record.end());
+        if self.end_of(key).is_some() || self.records.contains_key(&end) {
+            return false;
+        }
+        self.ends.get_or_insert_with(Table::new).insert(key[0], (key, end), |(key, _)| key[0]);
+        self.weight += record.weight();
+        self.records.insert(end, record);
+        self.newest = self.newest.max(end.1);
+        true
+    }
+
+    pub(crate) fn remove(&mut self, end: End) -> R {
+        let record = self.records.remove(&end).expect("each end has its record");
+        let ends = self.ends.as_mut().expect("there is a record");
+        let key = record.key();
+        let found = ends.remove(key[0], |(other, _)| *other == key, |(key, _)| key[0]);
+        found.expect("each record is in the table");
+        self.weight -= record.weight();
+        if let Some((newest, ended)) = &mut self.frozen
+            && end.1 <= *newest
+        {
+            ended.insert(end, record.clone());
+        }
+        record
+    }
+
+    /// Frees some records whose windows have ended, and passes each to `then`.
+    #[inline]
+    pub(crate) fn forget_ended(&mut self, now: Hlc, work: &Meter, mut then: impl FnMut(R)) {
+        let mut forgotten = 0;
+        while let Some(end) = self.first_end().filter(|(until, _)| *until <= now)
+            && !FORGOTTEN_PER_ENTRY_MAX.is_reached_by(forgotten)
+        {
+            then(self.remove(end));
+            work.charge_rationed(1, 1);
+            forgotten += 1;
+        }
+    }
+
+    /// When an entry is needed to free records; never while the next command's entry can free them all.
+    #[inline]
+    pub(crate) fn deadline(&self) -> Option<Hlc> {
+        let is_large = self.records.len() > FORGOTTEN_PER_ENTRY_MAX.get();
+        Some(is_large.then(|| self.first_end())??.0.after_millis(LINGER_MILLIS))
+    }
+
+    pub(crate) fn discard(self, garbage: &mut Garbage)
+    where
+        R: Inert,
+    {
+        garbage.add(self.records);
+        self.ends.into_iter().for_each(|ends| ends.discard(garbage));
+        self.frozen.into_iter().for_each(|(_, ended)| garbage.add(ended));
+    }
+
+    /// The records in the order of their ends.
+    pub(crate) fn records(&self) -> impl ExactSizeIterator<Item = &R> {
+        self.records.values()
+    }
+
+    /// The first record that ends after `last`, and whether it belongs into the snapshot: the open one, or one of now.
+    pub(crate) fn after(&self, last: Option<End>, of_open: bool) -> Option<(&R, bool)> {
+        let later = (last.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        let frozen = self.frozen.as_ref().filter(|_| of_open);
+        let ended = frozen.and_then(|(_, ended)| ended.range(later).next());
+        let both = self.records.range(later).next().into_iter().chain(ended);
+        let (end, record) = both.min_by_key(|(end, _)| **end)?;
+        Some((record, frozen.is_none_or(|(newest, _)| end.1 <= *newest)))
+    }
+
+    /// Preserves the current records for [`after`](Self::after).
+    pub(crate) fn freeze(&mut self) {
+        self.frozen = Some((self.newest, BTreeMap::new()));
+    }
+
+    pub(crate) fn thaw(&mut self, garbage: &mut Garbage)
+    where
+        R: Inert,
+    {
+        self.frozen.take().into_iter().for_each(|(_, ended)| garbage.add(ended));
+    }
+}

@@ -1,0 +1,81 @@
+//! Reads and changes the [`Extras`] of messages, and keeps the index of lapsed leases in step.
+
+use super::message::{Extras, MessageState, Slot};
+use super::messages::Messages;
+use crate::hlc::Hlc;
+use crate::ids::{LeaseToken, Position};
+
+impl Messages {
+    /// Keeps the token of the lapsed lease, if any, as that of the lease before a new one.
+    #[inline]
+    pub(crate) fn begin_lease(&mut self, slot: Slot) {
+        if self.extras.find(slot).is_some() {
+            self.change_extras(slot, |it| (it.previous, it.is_seen) = (it.lapsed, false));
+        }
+    }
+
+    /// Forgets the leases and the age of a message that moves to another queue.
+    pub(crate) fn forget_queue(&mut self, slot: Slot) {
+        self.set_lapsed(slot, LeaseToken::ZERO);
+        self.change_extras(slot, |extras| {
+            (extras.previous, extras.is_seen, extras.age_restart) = Default::default();
+        });
+    }
+
+    pub(crate) fn extras(&self, slot: Slot) -> Extras {
+        self.extras.find(slot).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn change_extras(&mut self, slot: Slot, change: impl FnOnce(&mut Extras)) {
+        let mut extras = self.extras(slot);
+        change(&mut extras);
+        if extras != self.extras(slot) {
+            self.extras.put(slot, extras);
+        }
+    }
+
+    /// Sets the token under which a message may be settled late; zero for none.
+    #[inline]
+    pub(crate) fn set_lapsed(&mut self, slot: Slot, token: LeaseToken) {
+        if token != self.extras.find(slot).map_or(LeaseToken::ZERO, |extras| extras.lapsed) {
+            self.change_lapsed(slot, token);
+        }
+    }
+
+    fn change_lapsed(&mut self, slot: Slot, token: LeaseToken) {
+        self.change_extras(slot, |extras| extras.lapsed = token);
+        match token {
+            LeaseToken::ZERO => self.lapsed.remove(&self.position(slot)),
+            _ => self.lapsed.insert(self.position(slot), slot),
+        };
+    }
+
+    /// The message at this position, if its last lease has ended and may be settled late.
+    pub(crate) fn find_lapsed(&self, position: Position) -> Option<Slot> {
+        self.lapsed.get(&position).copied()
+    }
+
+    #[inline(never)]
+    pub(crate) fn clear_extras(&mut self, slot: Slot) {
+        self.set_lapsed(slot, LeaseToken::ZERO);
+        self.change_extras(slot, |extras| *extras = Extras::default());
+    }
+
+    pub(crate) fn check_lapsed(&self) {
+        for (position, slot) in &self.lapsed {
+            let is_back =
+                matches!(self.state(*slot), MessageState::Available | MessageState::Delayed);
+            assert!(is_back && self.position(*slot) == *position, "lapsed_is_back_in_its_queue");
+        }
+    }
+
+    /// When a message's age began, apart from pauses, and its place. Orders messages from the oldest.
+    pub(crate) fn age_key(&self, slot: Slot) -> (Hlc, Position) {
+        (self.arrival(slot).max(self.extras(slot).age_restart), self.place(slot))
+    }
+
+    /// Whether the age has begun anew, so that later messages of the queue may be older.
+    pub(crate) fn is_age_restarted(&self, slot: Slot) -> bool {
+        self.extras(slot).age_restart != Hlc::ZERO
+    }
+}

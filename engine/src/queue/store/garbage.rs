@@ -1,0 +1,75 @@
+//! Containers that are no longer needed, and are dropped a slice at a time: dropping millions of items stalls the node.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use core::panic::{RefUnwindSafe, UnwindSafe};
+
+/// Bytes of a block whose freeing counts as one item: its pages may go back to the system.
+const BYTES_PER_ITEM: usize = 1_024;
+
+/// Plain data.
+pub(crate) trait Inert: Send + Sync + UnwindSafe + RefUnwindSafe + 'static {}
+
+impl<T: Send + Sync + UnwindSafe + RefUnwindSafe + 'static> Inert for T {}
+
+/// What is left of a container. The marker traits are those that `Queues` has.
+pub(crate) trait Rest: Send + Sync + UnwindSafe + RefUnwindSafe + 'static {
+    /// Drops up to `max` items, and returns how many.
+    fn drop_some(&mut self, max: usize) -> usize;
+}
+
+impl<I: Iterator + Send + Sync + UnwindSafe + RefUnwindSafe + 'static> Rest for I {
+    fn drop_some(&mut self, max: usize) -> usize {
+        self.by_ref().take(max).map(drop).count()
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Garbage(Vec<Box<dyn Rest>>);
+
+impl core::fmt::Debug for Garbage {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.debug_tuple("Garbage").field(&self.0.len()).finish()
+    }
+}
+
+impl Garbage {
+    pub(crate) fn add(&mut self, container: impl IntoIterator<IntoIter: Rest>) {
+        let items = container.into_iter();
+        if items.size_hint().1 != Some(0) {
+            self.0.push(Box::new(items));
+        }
+    }
+
+    /// Adds a container of large blocks, each of which counts by its size.
+    pub(crate) fn add_blocks<T: 'static>(
+        &mut self,
+        blocks: impl IntoIterator<Item = T, IntoIter: Inert>,
+        bytes_of: fn(&T) -> usize,
+    ) {
+        let items = move |block: T| core::iter::repeat_n((), bytes_of(&block) / BYTES_PER_ITEM);
+        self.add(blocks.into_iter().flat_map(items));
+    }
+
+    pub(crate) fn append(&mut self, mut other: Self) {
+        self.0.append(&mut other.0);
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Drops up to `max` items, and returns how many.
+    pub(crate) fn drop_some(&mut self, max: usize) -> usize {
+        let mut left = max;
+        while left > 0
+            && let Some(rest) = self.0.last_mut()
+        {
+            left -= rest.drop_some(left);
+            if left > 0 {
+                self.0.pop();
+            }
+        }
+        max - left
+    }
+}

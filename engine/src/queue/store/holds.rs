@@ -1,0 +1,135 @@
+//! Leases and delays by the position of their message.
+//!
+//! A queue delivers in log order, and most receivers settle in that order. So the latest holds are in a sorted deque,
+//! which is read sequentially, where a hash table costs a cache miss for each. The others are in a table. No reply
+//! depends on where a hold is. Next: `leases`, which uses it.
+
+use super::garbage::Garbage;
+use super::slab::NONE;
+use super::table::{Table, beside, fold};
+use crate::hlc::Hlc;
+use crate::ids::{LeaseToken, Position};
+use crate::limits::PREFETCH_MAX;
+use crate::limits::bounds::RECENT_HOLDS_MAX;
+use alloc::collections::VecDeque;
+
+/// A lease or delay, which hides a message from receives.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Hold {
+    pub(crate) position: Position,
+    /// When the message becomes available.
+    pub(crate) until: Hlc,
+    /// The lease's token; zero for a delay, which cannot be settled.
+    pub(crate) token: LeaseToken,
+    pub(crate) slot: u32,
+}
+
+impl Hold {
+    fn is_removed(&self) -> bool {
+        self.slot == NONE
+    }
+}
+
+/// At most one hold for each position.
+#[derive(Default, Debug)]
+pub(crate) struct Holds {
+    /// Sorted by position. A removed hold stays until it is the first or the last.
+    recent: VecDeque<Hold>,
+    table: Table<Hold>,
+    table_len: usize,
+}
+
+/// Messages of nearby entries are leased and settled together, so they share a shard.
+fn hash(Position { index, offset }: Position) -> u64 {
+    beside(fold(index.0 / 16, 0), fold(index.0, u64::from(offset)))
+}
+
+impl Holds {
+    /// Adds the hold on a message that has none.
+    #[inline]
+    pub(crate) fn insert(&mut self, hold: Hold) {
+        if self.recent.back().is_some_and(|last| last.position >= hold.position) {
+            return self.insert_into_table(hold);
+        }
+        if RECENT_HOLDS_MAX.is_reached_by(self.recent.len()) {
+            self.insert_into_table(self.recent[0]);
+            self.remove_recent(0);
+        }
+        self.recent.push_back(hold);
+    }
+
+    fn insert_into_table(&mut self, hold: Hold) {
+        self.table.insert(hash(hold.position), hold, |other| hash(other.position));
+        self.table_len += 1;
+    }
+
+    #[inline]
+    fn find_recent(&self, position: Position) -> Option<usize> {
+        let (first, last) = (self.recent.front()?.position, self.recent.back()?.position);
+        if position <= first || position > last {
+            return (position == first).then_some(0);
+        }
+        let at = self.recent.binary_search_by_key(&position, |hold| hold.position).ok()?;
+        (!self.recent[at].is_removed()).then_some(at)
+    }
+
+    #[inline]
+    fn remove_recent(&mut self, at: usize) {
+        self.recent[at].slot = NONE;
+        while self.recent.front().is_some_and(Hold::is_removed) {
+            self.recent.pop_front();
+        }
+        while self.recent.back().is_some_and(Hold::is_removed) {
+            self.recent.pop_back();
+        }
+    }
+
+    pub(crate) fn find(&self, position: Position) -> Option<&Hold> {
+        let recent = self.find_recent(position).map(|at| &self.recent[at]);
+        recent.or_else(|| self.table.find(hash(position), |hold| hold.position == position))
+    }
+
+    /// Removes the hold on a message, if there is one and it satisfies `is_wanted`.
+    #[inline]
+    pub(crate) fn remove_if(
+        &mut self,
+        position: Position,
+        is_wanted: impl FnOnce(&Hold) -> bool,
+    ) -> Option<Hold> {
+        if let Some(at) = self.find_recent(position) {
+            let hold = Some(self.recent[at]).filter(is_wanted)?;
+            self.remove_recent(at);
+            return Some(hold);
+        }
+        let found = self.table.find_entry(hash(position), |hold| hold.position == position);
+        let (hold, _) = found.filter(|found| is_wanted(found.get()))?.remove();
+        self.table.trim(hash(position), |other| hash(other.position));
+        self.table_len -= 1;
+        Some(hold)
+    }
+
+    /// Loads the holds on these messages into the CPU cache, many at a time.
+    pub(crate) fn prefetch(&self, positions: impl Iterator<Item = Position>) {
+        if self.table_len == 0 {
+            return;
+        }
+        let mut holds = positions.filter_map(|it| self.table.find_all(hash(it)).next()).peekable();
+        while let Some(first) = holds.peek() {
+            let mut some = [*first; PREFETCH_MAX];
+            some.iter_mut().zip(&mut holds).for_each(|(place, hold)| *place = hold);
+            // A hold may lie across two cache lines.
+            let ends = some.iter().map(|it| it.position.index.0 ^ u64::from(it.slot));
+            core::hint::black_box(ends.fold(0, |all, it| all ^ it));
+        }
+    }
+
+    pub(crate) fn discard(self, garbage: &mut Garbage) {
+        self.table.discard(garbage);
+    }
+
+    /// Counts the holds. Slow.
+    pub(crate) fn len(&self) -> usize {
+        assert!(self.table.len() == self.table_len, "counts_agree");
+        self.table_len + self.recent.iter().filter(|hold| !hold.is_removed()).count()
+    }
+}

@@ -1,0 +1,147 @@
+//! The order in which ids are forgotten.
+//!
+//! Owns a run-length encoded FIFO of slot numbers. Consecutive messages usually have consecutive numbers, so a thousand
+//! of them take eight bytes. While frozen, it keeps popped numbers for the snapshot that is reading them.
+//! Next: `dedup`, which fills it.
+
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+use core::ops::Range;
+
+/// Runs per part. Memory is allocated and freed by parts, so runs are never moved.
+const PART_RUNS: usize = 1_024;
+
+#[derive(Clone, Copy, Default, Debug)]
+struct Run {
+    first: u32,
+    len: u32,
+}
+
+/// A run, counted from the first ever pushed, and an offset into it.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct Cursor {
+    run: u64,
+    offset: u32,
+}
+
+impl Cursor {
+    /// Moves past numbers that were found at this cursor.
+    pub(crate) fn skip(&mut self, count: u32) {
+        self.offset += count;
+    }
+}
+
+/// Slot numbers in arrival order.
+#[derive(Default, Debug)]
+pub(crate) struct IdExpiry {
+    /// Runs that have ended; all parts but the last are full.
+    parts: VecDeque<Vec<Run>>,
+    /// The absolute index of the first of `parts`.
+    part_first: u64,
+    /// The number of runs that have ended, including those already freed.
+    ended: u64,
+    /// The newest run, which may still grow.
+    last: Run,
+    front: Cursor,
+    len: u64,
+    is_frozen: bool,
+}
+
+impl IdExpiry {
+    pub(crate) fn len(&self) -> u64 {
+        self.len
+    }
+
+    /// The cursor of the next [`pop`](Self::pop).
+    pub(crate) fn front(&self) -> Cursor {
+        self.front
+    }
+
+    #[inline]
+    pub(crate) fn push(&mut self, number: u32) {
+        self.len += 1;
+        if self.last.first + self.last.len != number {
+            self.end_run(number);
+        }
+        self.last.len += 1;
+    }
+
+    fn end_run(&mut self, next: u32) {
+        let ended = core::mem::replace(&mut self.last, Run { first: next, len: 0 });
+        if ended.len == 0 {
+            return;
+        }
+        if self.parts.back().is_none_or(|part| part.len() == PART_RUNS) {
+            self.parts.push_back(Vec::with_capacity(PART_RUNS));
+        }
+        self.parts.back_mut().expect("a part with room exists").push(ended);
+        self.ended += 1;
+    }
+
+    /// The number at the front.
+    pub(crate) fn first(&self) -> Option<u32> {
+        self.number_at(&mut { self.front })
+    }
+
+    pub(crate) fn pop(&mut self) -> Option<u32> {
+        let mut cursor = self.front;
+        let number = self.next(&mut cursor)?;
+        self.front = cursor;
+        self.len -= 1;
+        self.drop_parts();
+        Some(number)
+    }
+
+    /// Keeps what is popped until [`thaw`](Self::thaw).
+    pub(crate) fn freeze(&mut self) {
+        self.is_frozen = true;
+    }
+
+    pub(crate) fn thaw(&mut self) {
+        self.is_frozen = false;
+        self.drop_parts();
+    }
+
+    /// Returns the number at the cursor and advances the cursor.
+    pub(crate) fn next(&self, cursor: &mut Cursor) -> Option<u32> {
+        let number = self.number_at(cursor)?;
+        cursor.skip(1);
+        Some(number)
+    }
+
+    /// The consecutive numbers that begin at the cursor. The caller [skips](Cursor::skip) those that it has used.
+    pub(crate) fn consecutive(&self, cursor: &mut Cursor) -> Option<Range<u32>> {
+        let number = self.number_at(cursor)?;
+        let Run { first, len } = self.run_at(cursor.run);
+        Some(number..first + len)
+    }
+
+    fn drop_parts(&mut self) {
+        while !self.is_frozen && self.part_first < self.front.run / PART_RUNS as u64 {
+            self.parts.pop_front();
+            self.part_first += 1;
+        }
+    }
+
+    fn run_at(&self, run: u64) -> Run {
+        if run == self.ended {
+            return self.last;
+        }
+        let part = (run / PART_RUNS as u64 - self.part_first) as usize;
+        self.parts[part][run as usize % PART_RUNS]
+    }
+
+    /// The number at the cursor. A cursor at the end of a finished run first moves to the next run.
+    fn number_at(&self, cursor: &mut Cursor) -> Option<u32> {
+        loop {
+            let run = self.run_at(cursor.run);
+            if cursor.offset < run.len {
+                return Some(run.first + cursor.offset);
+            }
+            if cursor.run == self.ended {
+                return None;
+            }
+            *cursor = Cursor { run: cursor.run + 1, offset: 0 };
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! Dedup keys: a message's id, either global or scoped to the queue that it was sent to.
+//!
+//! At level 1 ids are global. After the entry in which the members agree on level 2, ids are per queue: the same id in
+//! two queues is two messages. Messages sent earlier keep a *plain* key, the bare id.
+//!
+//! Scoping costs no memory per message. Each queue has a [`Mask`], and a message's [`Key`] is its id XOR the mask of
+//! the queue that it was sent to. Masks derive from a secret of the members, so clients cannot choose ids whose keys
+//! collide across queues. Next: `state::dedup` finds keys, `verbs::lookup` has the rule for duplicates.
+
+use super::expiring::ScopedKey;
+use super::table::fold;
+use crate::ids::{LogIndex, MessageId};
+use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128_with_seed};
+
+/// The unique key of a message.
+// Two integers, because a byte array is copied piecewise at every move.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) struct Key {
+    pub(crate) low: u64,
+    pub(crate) high: u64,
+}
+
+impl Key {
+    #[inline]
+    fn new(bits: u128) -> Self {
+        Self { low: bits as u64, high: (bits >> 64) as u64 }
+    }
+
+    fn bits(self) -> u128 {
+        u128::from(self.high) << 64 | u128::from(self.low)
+    }
+
+    #[inline]
+    pub(crate) fn hash(self) -> u64 {
+        fold(self.low, self.high)
+    }
+
+    pub(crate) fn from_bytes(bytes: [u8; 16]) -> Self {
+        Self::new(u128::from_le_bytes(bytes))
+    }
+
+    pub(crate) fn to_bytes(self) -> [u8; 16] {
+        self.bits().to_le_bytes()
+    }
+}
+
+/// XORed into a queue's ids to distinguish them from the ids of other queues.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) struct Mask(u128);
+
+impl Mask {
+    /// The identity mask: the key equals the id.
+    pub(crate) const NONE: Self = Self(0);
+
+    #[inline]
+    pub(crate) fn key(self, id: MessageId) -> Key {
+        Key::new(u128::from_le_bytes(id.0) ^ self.0)
+    }
+
+    /// The inverse of [`key`](Self::key).
+    pub(crate) fn id(self, key: Key) -> MessageId {
+        MessageId((key.bits() ^ self.0).to_le_bytes())
+    }
+}
+
+/// The parameters of per-queue ids.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct PerQueue {
+    /// Known to the members alone.
+    pub(crate) secret: u64,
+    /// The entry in which the members agreed on per-queue ids.
+    pub(crate) since: LogIndex,
+}
+
+/// Whether ids are global, which is `None`, or per queue.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct IdScope(pub(crate) Option<PerQueue>);
+
+impl IdScope {
+    #[inline]
+    pub(crate) fn is_per_queue(self) -> bool {
+        self.0.is_some()
+    }
+
+    pub(crate) fn mask(self, name: &str) -> Mask {
+        self.0.map_or(Mask::NONE, |it| Mask(xxh3_128_with_seed(name.as_bytes(), it.secret)))
+    }
+
+    /// Whether the messages of this entry have plain keys.
+    pub(crate) fn is_plain(self, index: LogIndex) -> bool {
+        self.0.is_none_or(|per_queue| index <= per_queue.since)
+    }
+
+    fn secret(self) -> u64 {
+        self.0.map_or(0, |per_queue| per_queue.secret)
+    }
+
+    pub(crate) fn hash_group(self, name: &str) -> u64 {
+        xxh3_64_with_seed(name.as_bytes(), self.secret())
+    }
+
+    /// Hashes a text under a scope of fixed length. The scope is not the seed: XXH3 does not promise that neighbouring
+    /// seeds are independent.
+    pub(crate) fn hash_scoped(self, scope: &[u8], text: &str) -> ScopedKey {
+        let hash = xxh3_128_with_seed(&[scope, text.as_bytes()].concat(), self.secret());
+        [hash as u64, (hash >> 64) as u64]
+    }
+}

@@ -1,0 +1,250 @@
+//! The records of one queued message. Next: `messages`, which has a column of each.
+
+use super::slab::NONE;
+use crate::encoding;
+use crate::hlc::Hlc;
+use crate::ids::{LeaseToken, LogIndex, Position};
+use crate::queue::features::Features;
+use crate::state_machine::{RestoreError, SnapshotReader};
+use alloc::vec::Vec;
+
+/// The number of a message in the columns of `messages`. Differs between members.
+pub(crate) type Slot = u32;
+/// No message.
+pub(crate) const NO_SLOT: Slot = NONE;
+
+/// The number of a queue in the catalog. Differs between members, and is reused.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
+pub(crate) struct QueueId(pub(crate) u32);
+
+impl QueueId {
+    pub(crate) const NONE: Self = Self(u32::MAX);
+
+    #[inline]
+    pub(crate) fn index(self) -> usize {
+        self.0 as usize
+    }
+}
+
+/// Whether a message can be received.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum MessageState {
+    /// No longer in a queue; only its id is remembered.
+    Gone,
+    /// The next receive may get it.
+    Available,
+    /// A receiver has it.
+    Leased,
+    /// Postponed by its send or a nack, or in a reorder buffer.
+    Delayed,
+}
+
+impl MessageState {
+    /// The two-bit encoding; part of the snapshot format.
+    pub(crate) fn bits(self) -> u32 {
+        match self {
+            Self::Gone => 0,
+            Self::Available => 1,
+            Self::Leased => 2,
+            Self::Delayed => 3,
+        }
+    }
+
+    /// From the lowest two bits.
+    pub(crate) fn from_bits(bits: u32) -> Self {
+        match bits & STATE_MASK {
+            0 => Self::Gone,
+            1 => Self::Available,
+            2 => Self::Leased,
+            _ => Self::Delayed,
+        }
+    }
+}
+
+/// A message in a queue.
+#[derive(Clone, Default, Debug)]
+pub(crate) struct QueuedMessage {
+    /// Bytes of the encoded message.
+    pub(crate) len: u32,
+    pub(crate) queue: QueueId,
+    /// Neighbours in the queue, whatever their states.
+    pub(crate) previous: Slot,
+    /// See `previous`.
+    pub(crate) next: Slot,
+    /// Deliveries times 64, then the flags: moved, dead letter, indexed, remembered, and two bits of state.
+    /// Zero is the state of a message that is gone.
+    packed: u32,
+}
+
+/// The extra metadata of a dead letter: how it reached its current queue.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct DeadLetter {
+    /// Its place in the queue; see `dead_letters`.
+    place_index: LogIndex,
+    place_offset: u32,
+    /// Deliveries by its previous queues.
+    pub(crate) deliveries: u32,
+    /// The queue that it was sent to, or [`QueueId::NONE`] if its key is plain.
+    sent_to: QueueId,
+    /// The queue in which it last failed, or [`QueueId::NONE`]; noted since level 8.
+    source: QueueId,
+    /// Log time of the move.
+    pub(crate) stamp: Hlc,
+}
+
+impl DeadLetter {
+    pub(crate) fn new(
+        place: Position,
+        deliveries: u32,
+        stamp: Hlc,
+        sent_to: Option<QueueId>,
+    ) -> Self {
+        let Position { index: place_index, offset: place_offset } = place;
+        let sent_to = sent_to.unwrap_or(QueueId::NONE);
+        Self { place_index, place_offset, deliveries, sent_to, source: QueueId::NONE, stamp }
+    }
+
+    pub(crate) fn failed_in(self, source: Option<QueueId>) -> Self {
+        Self { source: source.unwrap_or(QueueId::NONE), ..self }
+    }
+
+    pub(crate) fn source(&self) -> Option<QueueId> {
+        (self.source != QueueId::NONE).then_some(self.source)
+    }
+
+    pub(crate) fn sent_to(&self) -> Option<QueueId> {
+        (self.sent_to != QueueId::NONE).then_some(self.sent_to)
+    }
+
+    pub(crate) fn place(&self) -> Position {
+        Position { index: self.place_index, offset: self.place_offset }
+    }
+}
+
+const _: () = assert!(size_of::<QueuedMessage>() == 20 && size_of::<DeadLetter>() == 32);
+
+const ATTEMPTS_SHIFT: u32 = 6;
+/// The count of attempts saturates here.
+pub(crate) const ATTEMPTS_MAX: u32 = u32::MAX >> ATTEMPTS_SHIFT;
+const MOVED: u32 = 0b10_0000;
+const DEAD_LETTER: u32 = 0b1_0000;
+const INDEXED: u32 = 0b1000;
+const REMEMBERED: u32 = 0b100;
+const STATE_MASK: u32 = 0b11;
+
+impl QueuedMessage {
+    /// The record of a message that was just sent: available, remembered and fresh.
+    pub(crate) fn sent(queue: QueueId, len: u32, previous: Slot) -> Self {
+        let packed = REMEMBERED | MessageState::Available.bits();
+        Self { len, queue, previous, next: NO_SLOT, packed }
+    }
+
+    pub(crate) fn state(&self) -> MessageState {
+        MessageState::from_bits(self.packed)
+    }
+
+    pub(crate) fn set_state(&mut self, state: MessageState) {
+        self.packed = self.packed & !STATE_MASK | state.bits();
+    }
+
+    /// Whether the id is within the dedup window.
+    pub(crate) fn is_remembered(&self) -> bool {
+        self.packed & REMEMBERED != 0
+    }
+
+    pub(crate) fn set_remembered(&mut self, remembered: bool) {
+        self.packed = self.packed & !REMEMBERED | if remembered { REMEMBERED } else { 0 };
+    }
+
+    /// Whether the message is in its queue's browse index.
+    pub(crate) fn is_indexed(&self) -> bool {
+        self.packed & INDEXED != 0
+    }
+
+    pub(crate) fn set_indexed(&mut self, is_indexed: bool) {
+        self.packed = self.packed & !INDEXED | if is_indexed { INDEXED } else { 0 };
+    }
+
+    /// Whether the message came as a dead letter.
+    pub(crate) fn is_dead_letter(&self) -> bool {
+        self.packed & DEAD_LETTER != 0
+    }
+
+    /// Whether the body was relocated to another entry.
+    #[inline]
+    pub(crate) fn is_moved(&self) -> bool {
+        self.packed & MOVED != 0
+    }
+
+    pub(crate) fn set_moved(&mut self) {
+        self.packed |= MOVED;
+    }
+
+    /// Makes it an available dead letter of `queue`, which has never delivered it.
+    pub(crate) fn become_dead_letter(&mut self, queue: QueueId) {
+        self.queue = queue;
+        self.packed =
+            self.packed & (REMEMBERED | MOVED) | DEAD_LETTER | MessageState::Available.bits();
+    }
+
+    /// Deliveries by the current queue; saturates at 2^26 - 1.
+    pub(crate) fn attempts(&self) -> u32 {
+        self.packed >> ATTEMPTS_SHIFT
+    }
+
+    pub(crate) fn count_attempt(&mut self) {
+        if self.attempts() < ATTEMPTS_MAX {
+            self.packed += 1 << ATTEMPTS_SHIFT;
+        }
+    }
+
+    /// Sets the count when restoring a snapshot, or undoing a delivery.
+    pub(crate) fn set_attempts(&mut self, attempts: u32) {
+        assert!(attempts <= ATTEMPTS_MAX);
+        self.packed = self.packed & !(u32::MAX << ATTEMPTS_SHIFT) | attempts << ATTEMPTS_SHIFT;
+    }
+
+    /// Whether this queue has never delivered the message.
+    pub(crate) fn is_fresh(&self) -> bool {
+        self.attempts() == 0
+    }
+}
+
+/// What only some messages have; zero means none. Takes 56 bytes for each message of a chunk once one of them has any.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub(crate) struct Extras {
+    pub(crate) group: u64,
+    /// For the first message of a ready group: its place among the ready groups.
+    pub(crate) turn: u64,
+    pub(crate) first_delivered: Hlc,
+    /// The token of its last lease, once that has ended. Changed only by `Messages::set_lapsed`.
+    pub(crate) lapsed: LeaseToken,
+    /// The token of the lease before the last, which counts again if the last is returned. Since level 8, like the rest.
+    pub(crate) previous: LeaseToken,
+    /// Whether somebody may have seen the last delivery although its receiver has not, so that it cannot be returned.
+    pub(crate) is_seen: bool,
+    /// When its age began anew; see `verbs::age`.
+    pub(crate) age_restart: Hlc,
+}
+
+impl Extras {
+    /// Appends the fields that the level has, for snapshots and digests.
+    pub(crate) fn write(&self, features: Features, out: &mut Vec<u8>) {
+        let Self { group, turn, first_delivered, lapsed, previous, is_seen, age_restart } = self;
+        encoding::encode_into(&(group, turn, first_delivered, lapsed), out);
+        if features.calls {
+            encoding::encode_into(&(previous, is_seen, age_restart), out);
+        }
+    }
+
+    pub(crate) fn read(
+        features: Features,
+        reader: &mut SnapshotReader<'_>,
+    ) -> Result<Self, RestoreError> {
+        let what = "a message's extras";
+        let (group, turn, first_delivered, lapsed) = reader.value(what)?;
+        let (previous, is_seen, age_restart) =
+            if features.calls { reader.value(what)? } else { Default::default() };
+        Ok(Self { group, turn, first_delivered, lapsed, previous, is_seen, age_restart })
+    }
+}

@@ -1,0 +1,624 @@
+//! The metadata of each message, in a few columns; never its bytes.
+//!
+//! Owns the slot numbers of messages and their metadata. A number is in use while its message is queued or its id is
+//! remembered, and is then reused. An entry's index and stamp are stored once for all its messages, a term once for all
+//! its entries. Also tracks which entries have live bodies, and the positions of bodies relocated out of sparse
+//! entries.
+//! Next: `entries` for entry metadata, `state::queue` links messages into queues, `state::dedup` finds them by id, `slab` has the
+//! columns.
+//!
+//! ```text
+//!          known: key, place  queued   table of ids    entry, shared by a batch's messages,
+//!              24 bytes      20 bytes    6 to 12           or by a run of lone ones: 24 bytes
+//!  queued  |<---------------- 50 to 56 ---------------->|
+//!  gone    |<------------->|     +      |<------------->|  30 to 36
+//! ```
+//!
+//! A relocated body costs 8 more bytes, allocated for its whole chunk of 1,024 messages.
+
+use super::entries::Entry;
+use super::garbage::Garbage;
+use super::key::Key;
+use super::message::{DeadLetter, Extras, MessageState, QueueId, QueuedMessage, Slot};
+use super::slab::{At, CHUNK_LEN, Column, Numbers, chunk_of};
+use crate::hlc::Hlc;
+use crate::ids::{LogIndex, Position, Term, term_in_runs};
+use crate::queue::protocol::message::Receipt;
+use crate::state_machine::{BodyChanges, CommandContext};
+use crate::work::Meter;
+use alloc::collections::BTreeMap;
+use alloc::vec;
+use alloc::vec::Vec;
+use core::ops::{Index, IndexMut, Range};
+
+/// A message's key and log position, kept for as long as its id is known.
+#[derive(Clone, Default, Debug)]
+struct Known {
+    /// Its id, under the mask of its queue; see `key`.
+    key: Key,
+    /// The number of its entry or run.
+    entry: u32,
+    /// Its offset; in a run, the result of [`Entry::step_to`].
+    offset: u32,
+}
+
+/// The position of a relocated body.
+#[derive(Clone, Default, Debug)]
+struct Moved {
+    /// Number of its entry.
+    entry: u32,
+    offset: u32,
+}
+
+const _: () = assert!(size_of::<Known>() == 24 && size_of::<Moved>() == 8);
+
+/// What the latest message refers to.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Latest {
+    /// The entry with this number.
+    Entry(u32),
+    /// A run: the message in this slot is so far the only one in its entry.
+    Alone(Slot),
+}
+
+/// All messages that are in a queue or remembered.
+#[derive(Default, Debug)]
+pub(crate) struct Messages {
+    numbers: Numbers,
+    known: Column<Known>,
+    /// Only the latest chunk and chunks with queued messages are allocated.
+    queued: Column<QueuedMessage>,
+    /// A chunk is allocated for its first dead letter, and freed with the chunk of `known`.
+    dead_letters: Column<DeadLetter>,
+    /// The number of queued messages in each chunk.
+    queued_counts: Vec<u16>,
+    /// The chunk of the latest message. Kept even when empty: otherwise a mostly empty queue would allocate and free
+    /// memory for each message.
+    chunk_latest: usize,
+    entry_numbers: Numbers,
+    entries: Column<Entry>,
+    /// The positions of relocated bodies.
+    moved: Column<Moved>,
+    pub(crate) extras: Column<Extras>,
+    /// The messages that may be settled late.
+    pub(crate) lapsed: BTreeMap<Position, Slot>,
+    /// The entry that brought the latest message or body, while it is in use.
+    latest: Option<(LogIndex, Latest)>,
+    /// The run that the next lone message may join.
+    run_latest: Option<u32>,
+    /// The first entry of each term that brought messages; 16 bytes for each such term, until no message
+    /// and no id is left.
+    terms: Vec<(LogIndex, Term)>,
+    is_frozen: bool,
+    /// Changes to the set of live entries that have not been collected yet.
+    changes: BodyChanges,
+    /// Counts the work of the whole machine. It is here because every loop over messages has them at hand.
+    pub(crate) work: Meter,
+}
+
+impl Messages {
+    pub(crate) fn new() -> Self {
+        Self { queued_counts: vec![0], ..Self::default() }
+    }
+
+    /// Allocates a slot for the message of `len` bytes at `offset` in `context`'s entry. The caller must enqueue it
+    /// next.
+    #[inline]
+    pub(crate) fn insert(
+        &mut self,
+        context: CommandContext,
+        offset: u32,
+        len: u32,
+        key: Key,
+    ) -> Slot {
+        self.work.charge(1);
+        let slot = self.numbers.take();
+        let is_first = self.latest.is_none_or(|(latest, _)| latest != context.index);
+        let joined = if is_first { self.join_run(context, offset) } else { None };
+        let (entry, offset) = joined.unwrap_or_else(|| {
+            let entry = self.entry_of(context);
+            assert!(self.refer_to(entry, len), "an entry is far shorter than 2 GiB");
+            (entry, offset)
+        });
+        if joined.is_some() {
+            self.latest = Some((context.index, Latest::Alone(slot)));
+        }
+        self.known.put(slot, Known { key, entry, offset });
+        slot
+    }
+
+    /// Marks a newly inserted message as queued.
+    #[inline]
+    pub(crate) fn begin_queued(&mut self, slot: Slot, message: QueuedMessage) {
+        self.queued.put(slot, message);
+        self.count_queued(chunk_of(slot));
+    }
+
+    #[inline]
+    fn count_queued(&mut self, chunk: usize) {
+        if chunk != self.chunk_latest {
+            self.change_chunk(chunk);
+        }
+        self.queued_counts[chunk] += 1;
+    }
+
+    fn change_chunk(&mut self, chunk: usize) {
+        if chunk >= self.queued_counts.len() {
+            self.queued_counts.resize(chunk + 1, 0);
+        }
+        let before = core::mem::replace(&mut self.chunk_latest, chunk);
+        if self.queued_counts[before] == 0 {
+            self.release_queued(before);
+        }
+    }
+
+    fn release_queued(&mut self, chunk: usize) {
+        self.queued.release(chunk);
+        self.moved.release(chunk);
+        self.extras.release(chunk);
+    }
+
+    /// Reassigns a message to `queue` as a dead letter. The caller links it there.
+    pub(crate) fn become_dead_letter(&mut self, slot: Slot, queue: QueueId, letter: DeadLetter) {
+        self.work.charge(1);
+        self.dead_letters.put(slot, letter);
+        self[slot].become_dead_letter(queue);
+    }
+
+    /// The dead-letter metadata of a message, now or when the messages were frozen.
+    pub(crate) fn dead_letter_at(&self, at: At, slot: Slot) -> Option<DeadLetter> {
+        self.queued_at(at, slot).filter(|message| message.is_dead_letter())?;
+        self.dead_letters.at(at, slot).copied()
+    }
+
+    /// The dedup key of a message.
+    #[inline]
+    pub(crate) fn key(&self, slot: Slot) -> Key {
+        self.known[slot].key
+    }
+
+    /// Like [`key`](Self::key), for a number that may be free.
+    #[inline]
+    pub(crate) fn find_key(&self, slot: Slot) -> Option<Key> {
+        self.numbers.is_used(slot).then(|| self.key(slot))
+    }
+
+    /// The queue that a dead letter was sent to; `None` if its key is plain.
+    pub(crate) fn letter_sent_to(&self, slot: Slot) -> Option<QueueId> {
+        self.dead_letters[slot].sent_to()
+    }
+
+    /// The queue in which a dead letter last failed, if that was noted.
+    pub(crate) fn letter_source(&self, slot: Slot) -> Option<QueueId> {
+        self.dead_letters[slot].source()
+    }
+
+    pub(crate) fn state(&self, slot: Slot) -> MessageState {
+        self.queued.find(slot).map_or(MessageState::Gone, QueuedMessage::state)
+    }
+
+    /// Adds the first message of `context`'s entry to the latest run or a new one, if it fits the packed form.
+    fn join_run(&mut self, context: CommandContext, offset: u32) -> Option<(u32, u32)> {
+        self.note_term(context);
+        let latest = self.run_latest.map(|run| (run, self.entries[run].step_to(context, offset)));
+        let (run, step) = match latest {
+            Some((run, Some(step))) => (run, step),
+            Some((_, None)) | None => {
+                let run = Entry::run(context, offset);
+                let step = run.step_to(context, offset)?;
+                let run = self.put_entry(run);
+                self.run_latest = Some(run);
+                (run, step)
+            }
+        };
+        self.entries[run].known += 1;
+        self.begin(context.index, true);
+        Some((run, step))
+    }
+
+    /// Takes a message's entry out of its run, because the entry gets a second message or body.
+    fn leave_run(&mut self, slot: Slot) -> u32 {
+        let Known { entry: run, offset: step, .. } = self.known[slot];
+        let (position, stamp) = (self.entries[run].position(step), self.entries[run].stamp(step));
+        let here = self.queued_at(At::Now, slot).filter(|message| !message.is_moved());
+        let len = here.map_or(0, |message| message.len);
+        let mut entry = Entry::new(position.index, stamp);
+        assert!(entry.add(len), "one body fits an empty entry");
+        let entry = self.put_entry(entry);
+        let known = &mut self.known[slot];
+        (known.entry, known.offset) = (entry, position.offset);
+        self.release_entry(run);
+        entry
+    }
+
+    /// The entry of `context`, made when its second message comes, or a body is moved to it.
+    #[inline]
+    fn entry_of(&mut self, context: CommandContext) -> u32 {
+        let entry = match self.latest {
+            Some((index, Latest::Entry(entry))) if index == context.index => return entry,
+            Some((index, Latest::Alone(slot))) if index == context.index => self.leave_run(slot),
+            Some(_) | None => {
+                self.note_term(context);
+                self.put_entry(Entry::new(context.index, context.log_time))
+            }
+        };
+        self.latest = Some((context.index, Latest::Entry(entry)));
+        entry
+    }
+
+    fn note_term(&mut self, CommandContext { term, index, .. }: CommandContext) {
+        if self.entry_numbers.used() == 0 && !self.is_frozen {
+            self.terms.clear();
+        }
+        if self.terms.last().is_none_or(|(_, last)| *last != term) {
+            self.terms.push((index, term));
+        }
+    }
+
+    fn put_entry(&mut self, entry: Entry) -> u32 {
+        let slot = self.entry_numbers.take();
+        self.entries.put(slot, entry);
+        slot
+    }
+
+    /// Adds a reference and a live body of `len` bytes. Returns false if that exceeds the size of any entry.
+    #[inline]
+    fn refer_to(&mut self, entry_number: u32, len: u32) -> bool {
+        let entry = &mut self.entries[entry_number];
+        let is_first = entry.live_bytes() == 0;
+        let is_possible = entry.add(len);
+        if is_first && is_possible {
+            let (index, is_new) = (entry.index, entry.known == 1);
+            self.begin(index, is_new);
+        }
+        is_possible
+    }
+
+    /// Records that an entry has become live. An existing entry may just have been recorded as ended, if its messages
+    /// were taken between two of its sends. The two changes must then cancel, because the lists are not ordered
+    /// relative to each other. The search is cheap: it passes only entries that ended since.
+    fn begin(&mut self, index: LogIndex, is_new: bool) {
+        let ended = &mut self.changes.ended;
+        let at = if is_new { None } else { ended.iter().rposition(|ended| *ended == index) };
+        match at {
+            Some(at) => drop(ended.swap_remove(at)),
+            None => self.changes.begun.push(index),
+        }
+    }
+
+    /// Marks a message as gone. Returns its position, and a copy of its record for unlinking, because the record's
+    /// chunk may be freed here.
+    // For the reason given at `MessageState::remove_hidden`.
+    #[inline(always)]
+    pub(crate) fn on_gone(&mut self, slot: Slot) -> (QueuedMessage, Position) {
+        self.work.charge(1);
+        if self.extras.find(slot).is_some() {
+            self.clear_extras(slot);
+        }
+        let message = &mut self.queued[slot];
+        let before = message.clone();
+        message.set_state(MessageState::Gone);
+        let Known { entry, offset, .. } = self.known[slot];
+        let position = if before.is_moved() {
+            self.leave_moved(slot, before.len);
+            self.entries[entry].position(offset)
+        } else {
+            self.release_body(entry, offset, before.len)
+        };
+        let chunk = chunk_of(slot);
+        self.queued_counts[chunk] -= 1;
+        if self.queued_counts[chunk] == 0 && chunk != self.chunk_latest {
+            self.release_queued(chunk);
+        }
+        (before, position)
+    }
+
+    /// Subtracts a body of `len` bytes from its entry's live bytes, and returns the body's position.
+    #[inline]
+    fn release_body(&mut self, entry_number: u32, offset: u32, len: u32) -> Position {
+        let entry = &mut self.entries[entry_number];
+        let position = entry.position(offset);
+        if entry.release_body(len) {
+            self.changes.ended.push(position.index);
+        }
+        position
+    }
+
+    /// Releases a relocated body and its reference to the entry that holds it.
+    fn leave_moved(&mut self, slot: Slot, len: u32) {
+        let Moved { entry, offset } = self.moved[slot];
+        self.release_body(entry, offset, len);
+        self.release_entry(entry);
+    }
+
+    /// Records that the body of a queued message has moved to `context`'s entry.
+    pub(crate) fn relocate(&mut self, slot: Slot, context: CommandContext) {
+        let entry = self.entry_of(context);
+        let is_possible = self.relocate_to(slot, entry, context.offset);
+        assert!(is_possible, "an entry is far shorter than 2 GiB");
+    }
+
+    /// Restores the position of a relocated body. `entry` caches the number of the target entry. Returns false if the
+    /// bodies exceed the size of any entry.
+    pub(crate) fn restore_body(
+        &mut self,
+        slot: Slot,
+        position: Position,
+        entry: &mut Option<u32>,
+    ) -> bool {
+        // Stamp and term of this entry are never read. The term is not noted: entries arrive in any order here.
+        let entry =
+            *entry.get_or_insert_with(|| self.put_entry(Entry::new(position.index, Hlc::ZERO)));
+        self.relocate_to(slot, entry, position.offset)
+    }
+
+    fn relocate_to(&mut self, slot: Slot, entry_number: u32, offset: u32) -> bool {
+        let QueuedMessage { len, .. } = self.queued[slot];
+        if !self.refer_to(entry_number, len) {
+            return false;
+        }
+        if self.queued[slot].is_moved() {
+            self.leave_moved(slot, len);
+        } else {
+            let Known { entry, offset, .. } = self.known[slot];
+            self.release_body(entry, offset, len);
+        }
+        self.moved.put(slot, Moved { entry: entry_number, offset });
+        self[slot].set_moved();
+        true
+    }
+
+    /// See [`StateMachine::take_body_changes`](crate::state_machine::StateMachine::take_body_changes).
+    pub(crate) fn take_changes(&mut self, changes: &mut BodyChanges) {
+        changes.begun.append(&mut self.changes.begun);
+        changes.ended.append(&mut self.changes.ended);
+    }
+
+    /// The entries of messages that are in a queue, in any order.
+    pub(crate) fn live_entries(&self) -> impl Iterator<Item = LogIndex> {
+        (0..).map_while(|at| self.weigh(at)).flatten().map(|(index, _)| index)
+    }
+
+    /// The live entries of chunk `at`, each with the bytes of its live bodies. `None` past the last chunk.
+    pub(crate) fn weigh(&self, at: usize) -> Option<impl Iterator<Item = (LogIndex, u32)>> {
+        let (entries, queued) = (self.entries.chunk(at), self.queued.chunk(at));
+        if entries.is_none() && queued.is_none() {
+            return None;
+        }
+        let shared = entries.into_iter().flatten().filter(|entry| !entry.is_run());
+        let shared = shared.map(|entry| (entry.index, entry.live_bytes()));
+        let known = self.known.chunk(at).into_iter().flatten();
+        let here =
+            |message: &QueuedMessage| message.state() != MessageState::Gone && !message.is_moved();
+        let here =
+            queued.into_iter().flatten().zip(known).filter(move |(message, _)| here(message));
+        let alone = here.filter_map(|(message, known)| {
+            let entry = &self.entries[known.entry];
+            entry.is_run().then(|| (entry.position(known.offset).index, message.len))
+        });
+        Some(shared.filter(|(_, live_bytes)| *live_bytes > 0).chain(alone))
+    }
+
+    /// Frees the number of a message that is gone.
+    pub(crate) fn remove(&mut self, slot: Slot) {
+        self.release_entry(self.known[slot].entry);
+        self.latest.take_if(|(_, latest)| *latest == Latest::Alone(slot));
+        let chunk = chunk_of(slot);
+        if self.numbers.free(slot) && chunk != self.chunk_latest {
+            self.known.release(chunk);
+            self.dead_letters.release(chunk);
+        }
+    }
+
+    /// Drops a reference to an entry, and frees the entry if it was the last.
+    fn release_entry(&mut self, entry_number: u32) {
+        let entry = &mut self.entries[entry_number];
+        entry.known -= 1;
+        if entry.known == 0 {
+            assert!(entry.is_run() || entry.live_bytes() == 0, "a live entry is referenced");
+            self.latest.take_if(|(_, latest)| *latest == Latest::Entry(entry_number));
+            self.run_latest.take_if(|run| *run == entry_number);
+            if self.entry_numbers.free(entry_number) {
+                self.entries.release(chunk_of(entry_number));
+            }
+        }
+    }
+
+    pub(crate) fn receipt(&self, slot: Slot) -> Receipt {
+        let known = &self.known[slot];
+        self.receipt_of(known, &self.entries[known.entry])
+    }
+
+    #[inline(always)]
+    fn receipt_of(&self, known: &Known, entry: &Entry) -> Receipt {
+        let position = entry.position(known.offset);
+        Receipt { position, term: self.term_of(position.index), stamp: entry.stamp(known.offset) }
+    }
+
+    #[inline]
+    fn term_of(&self, index: LogIndex) -> Term {
+        // Usually the latest term.
+        if let Some((first, term)) = self.terms.last()
+            && *first <= index
+        {
+            return *term;
+        }
+        term_in_runs(&self.terms, index)
+    }
+
+    /// The log position at which a message was sent.
+    pub(crate) fn position(&self, slot: Slot) -> Position {
+        let Known { entry, offset, .. } = self.known[slot];
+        self.entries[entry].position(offset)
+    }
+
+    /// The position of a queued message's body, if it was relocated.
+    #[inline]
+    pub(crate) fn moved_to(&self, slot: Slot) -> Option<Position> {
+        self.queued[slot].is_moved().then(|| {
+            let Moved { entry, offset } = self.moved[slot];
+            self.entries[entry].position(offset)
+        })
+    }
+
+    /// The log time of a message's send.
+    pub(crate) fn stamp(&self, slot: Slot) -> Hlc {
+        let Known { entry, offset, .. } = self.known[slot];
+        self.entries[entry].stamp(offset)
+    }
+
+    /// Where a message stands in its queue: later ones have greater places. It is where the message is in
+    /// the log, unless it is a dead letter.
+    pub(crate) fn place(&self, slot: Slot) -> Position {
+        self.place_of(slot, &self[slot])
+    }
+
+    /// Like [`place`](Self::place), for a message that may be gone; `message` is its last record.
+    pub(crate) fn place_of(&self, slot: Slot, message: &QueuedMessage) -> Position {
+        match message.is_dead_letter() {
+            true => self.dead_letters[slot].place(),
+            false => self.position(slot),
+        }
+    }
+
+    /// When a message entered its current queue; never decreases along the queue.
+    pub(crate) fn arrival(&self, slot: Slot) -> Hlc {
+        match self[slot].is_dead_letter() {
+            true => self.dead_letters[slot].stamp,
+            false => self.stamp(slot),
+        }
+    }
+
+    /// Deliveries of a message by all its queues.
+    pub(crate) fn deliveries(&self, slot: Slot) -> u32 {
+        self.deliveries_before(slot).saturating_add(self[slot].attempts())
+    }
+
+    /// Deliveries of a message by its previous queues.
+    pub(crate) fn deliveries_before(&self, slot: Slot) -> u32 {
+        if self[slot].is_dead_letter() { self.dead_letters[slot].deliveries } else { 0 }
+    }
+
+    pub(crate) fn discard(self, garbage: &mut Garbage) {
+        self.known.discard(garbage);
+        self.queued.discard(garbage);
+        self.dead_letters.discard(garbage);
+        self.entries.discard(garbage);
+        self.moved.discard(garbage);
+        self.extras.discard(garbage);
+        garbage.add(self.lapsed);
+    }
+
+    /// The number of slots, used or free.
+    #[cfg(test)]
+    pub(crate) fn capacity(&self) -> u32 {
+        self.numbers.capacity()
+    }
+
+    /// The number of allocated chunks of `queued`.
+    #[cfg(test)]
+    pub(crate) fn queued_chunks(&self) -> usize {
+        (0..).map_while(|at| self.queued.chunk(at)).map(Iterator::count).sum::<usize>() / CHUNK_LEN
+    }
+
+    /// The number of messages that are queued or remembered.
+    pub(crate) fn used(&self) -> u64 {
+        u64::from(self.numbers.used())
+    }
+}
+
+/// What the columns hold about a message, without what only dead letters and moved bodies have.
+pub(crate) struct Row<'a> {
+    pub(crate) slot: Slot,
+    pub(crate) key: Key,
+    pub(crate) receipt: Receipt,
+    /// `None` if the message is gone.
+    pub(crate) message: Option<&'a QueuedMessage>,
+    pub(crate) extras: Option<&'a Extras>,
+}
+
+/// The messages as a snapshot reads them: now, or as they were when it began.
+impl Messages {
+    /// Preserves the current state for reads with [`At::Freeze`].
+    pub(crate) fn freeze(&mut self) {
+        self.is_frozen = true;
+        self.known.freeze();
+        self.queued.freeze();
+        self.dead_letters.freeze();
+        self.entries.freeze();
+        self.moved.freeze();
+        self.extras.freeze();
+    }
+
+    /// Frees up to `budget` chunks of the frozen state. Returns whether all are freed.
+    pub(crate) fn thaw(&mut self, budget: &mut usize) -> bool {
+        self.is_frozen = false;
+        let (known, queued) = (self.known.thaw(budget), self.queued.thaw(budget));
+        let (entries, dead_letters) = (self.entries.thaw(budget), self.dead_letters.thaw(budget));
+        let (moved, extras) = (self.moved.thaw(budget), self.extras.thaw(budget));
+        known && queued && entries && dead_letters && moved && extras
+    }
+
+    /// A message that is in a queue.
+    pub(crate) fn queued_at(&self, at: At, slot: Slot) -> Option<&QueuedMessage> {
+        self.queued.at(at, slot).filter(|message| message.state() != MessageState::Gone)
+    }
+
+    /// The log position at which a message was sent.
+    pub(crate) fn position_at(&self, at: At, slot: Slot) -> Position {
+        let known = self.known.at(at, slot).expect("the number was in use");
+        self.entry_at(at, known.entry).position(known.offset)
+    }
+
+    /// The position of a queued message's body, if it was relocated.
+    pub(crate) fn moved_to_at(&self, at: At, slot: Slot) -> Option<Position> {
+        self.queued.at(at, slot).filter(|message| message.is_moved())?;
+        let moved = self.moved.at(at, slot).expect("a moved body has a position");
+        Some(self.entry_at(at, moved.entry).position(moved.offset))
+    }
+
+    /// The messages with these numbers, as far as they share the first one's chunk. Chunks are looked up once, and
+    /// entries once for all their neighbouring messages.
+    #[inline]
+    pub(crate) fn rows(&self, at: At, numbers: Range<Slot>) -> impl Iterator<Item = Row<'_>> {
+        let (chunk, first) = (chunk_of(numbers.start), numbers.start as usize % CHUNK_LEN);
+        let known = self.known.chunk_at(at, chunk).expect("the number was in use");
+        let (queued, extras) = (self.queued.chunk_at(at, chunk), self.extras.chunk_at(at, chunk));
+        let mut entry_number = known[first].entry;
+        let mut entry = self.entry_at(at, entry_number);
+        numbers.zip(first..CHUNK_LEN).map(move |(slot, place)| {
+            let known = &known[place];
+            if known.entry != entry_number {
+                (entry_number, entry) = (known.entry, self.entry_at(at, known.entry));
+            }
+            Row {
+                slot,
+                key: known.key,
+                receipt: self.receipt_of(known, entry),
+                message: queued
+                    .map(|queued| &queued[place])
+                    .filter(|message| message.state() != MessageState::Gone),
+                extras: extras.map(|extras| &extras[place]).filter(|it| **it != Extras::default()),
+            }
+        })
+    }
+
+    fn entry_at(&self, at: At, entry: u32) -> &Entry {
+        self.entries.at(at, entry).expect("the entry was in use")
+    }
+}
+
+impl Index<Slot> for Messages {
+    type Output = QueuedMessage;
+    #[inline]
+    fn index(&self, slot: Slot) -> &QueuedMessage {
+        &self.queued[slot]
+    }
+}
+
+impl IndexMut<Slot> for Messages {
+    #[inline]
+    fn index_mut(&mut self, slot: Slot) -> &mut QueuedMessage {
+        &mut self.queued[slot]
+    }
+}

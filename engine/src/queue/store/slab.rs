@@ -1,0 +1,299 @@
+//! Values indexed by number, in copy-on-write chunks.
+//!
+//! Owns the chunks and the allocation of numbers. Memory is allocated a chunk at a time, so values never move and
+//! growth never stalls; unused chunks are freed. While a snapshot is open, a chunk is copied before its first change:
+//! the snapshot reads the state as of its start, and each step pays for the chunks that it touches.
+//! Next: `messages`, which stores its metadata here; `snapshot`, which reads the copies.
+
+use super::garbage::{Garbage, Inert};
+use alloc::boxed::Box;
+use alloc::vec;
+use alloc::vec::Vec;
+use core::ops::{Index, IndexMut};
+
+/// No number.
+pub(crate) const NONE: u32 = u32::MAX;
+
+/// Small enough to be copied in a few microseconds.
+pub(crate) const CHUNK_LEN: usize = 1_024;
+
+type Chunk<T> = Box<[T; CHUNK_LEN]>;
+
+/// The chunk that a number is in.
+pub(crate) fn chunk_of(number: u32) -> usize {
+    number as usize / CHUNK_LEN
+}
+
+/// Which version of the state to read.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum At {
+    /// The current state.
+    Now,
+    /// The state when the columns were frozen.
+    Freeze,
+}
+
+/// A chunk as it was when the snapshot began.
+#[derive(Debug)]
+enum Kept<T> {
+    Unchanged,
+    Absent,
+    Copy(Chunk<T>),
+}
+
+/// Values indexed by number. Fields that are accessed separately get their own column, for locality.
+#[derive(Default, Debug)]
+pub(crate) struct Column<T> {
+    chunks: Vec<Option<Chunk<T>>>,
+    is_frozen: bool,
+    /// One item for each chunk that existed when the column was frozen.
+    kept: Vec<Kept<T>>,
+}
+
+impl<T: Clone + Default> Column<T> {
+    /// Sets the value of a number, allocating its chunk if needed.
+    #[inline]
+    pub(crate) fn put(&mut self, number: u32, value: T) {
+        let chunk = chunk_of(number);
+        if self.is_frozen {
+            self.keep(chunk);
+        }
+        if self.chunks.get(chunk).is_none_or(Option::is_none) {
+            self.add_chunk(chunk);
+        }
+        // The only use of `value`, so the compiler builds it in place and not on the stack.
+        let chunk = self.chunks[chunk].as_mut().expect("the chunk is allocated");
+        chunk[number as usize % CHUNK_LEN] = value;
+    }
+
+    #[cold]
+    fn add_chunk(&mut self, chunk: usize) {
+        if chunk >= self.chunks.len() {
+            self.chunks.resize_with(chunk + 1, || None);
+        }
+        let values = vec![T::default(); CHUNK_LEN].into_boxed_slice();
+        self.chunks[chunk] = Some(values.try_into().ok().expect("the length is CHUNK_LEN"));
+    }
+
+    /// The value of a number whose chunk may be gone.
+    #[inline]
+    pub(crate) fn find(&self, number: u32) -> Option<&T> {
+        let chunk = self.chunks.get(chunk_of(number))?.as_ref()?;
+        Some(&chunk[number as usize % CHUNK_LEN])
+    }
+
+    /// Frees a chunk that is no longer used.
+    pub(crate) fn release(&mut self, chunk: usize) {
+        let values = self.chunks.get_mut(chunk).and_then(Option::take);
+        if self.is_frozen
+            && let (Some(kept @ Kept::Unchanged), Some(values)) = (self.kept.get_mut(chunk), values)
+        {
+            *kept = Kept::Copy(values);
+        }
+    }
+
+    /// All values of a chunk, used or not. Empty for a freed chunk; `None` past the last.
+    pub(crate) fn chunk(&self, chunk: usize) -> Option<impl Iterator<Item = &T>> {
+        Some(self.chunks.get(chunk)?.iter().flat_map(|chunk| chunk.iter()))
+    }
+
+    /// Preserves the current values for reads with [`At::Freeze`].
+    pub(crate) fn freeze(&mut self) {
+        let kept = |chunk: &Option<Chunk<T>>| match chunk {
+            Some(_) => Kept::Unchanged,
+            None => Kept::Absent,
+        };
+        self.kept.clear();
+        self.kept.extend(self.chunks.iter().map(kept));
+        self.is_frozen = true;
+    }
+
+    /// The value of a number, now or when the column was frozen, if its chunk was there.
+    #[inline]
+    pub(crate) fn at(&self, at: At, number: u32) -> Option<&T> {
+        Some(&self.chunk_at(at, chunk_of(number))?[number as usize % CHUNK_LEN])
+    }
+
+    /// A chunk, now or when the column was frozen, if it was there.
+    #[inline]
+    pub(crate) fn chunk_at(&self, at: At, chunk: usize) -> Option<&[T; CHUNK_LEN]> {
+        if at == At::Freeze {
+            assert!(self.is_frozen);
+            match self.kept.get(chunk)? {
+                Kept::Unchanged => {}
+                Kept::Absent => return None,
+                Kept::Copy(values) => return Some(values),
+            }
+        }
+        self.chunks.get(chunk)?.as_deref()
+    }
+
+    /// Unfreezes the column and frees up to `budget` copies, as freeing gigabytes at once is slow. Returns whether all
+    /// are freed.
+    pub(crate) fn thaw(&mut self, budget: &mut usize) -> bool {
+        self.is_frozen = false;
+        while *budget > 0
+            && let Some(kept) = self.kept.pop()
+        {
+            *budget -= usize::from(matches!(kept, Kept::Copy(_)));
+        }
+        if self.kept.is_empty() {
+            self.kept = Vec::new();
+        }
+        self.kept.is_empty()
+    }
+
+    pub(crate) fn discard(self, garbage: &mut Garbage)
+    where
+        T: Inert,
+    {
+        garbage.add_blocks(self.chunks, |it| it.as_deref().map_or(0, size_of_val));
+        garbage.add_blocks(self.kept, |kept| match kept {
+            Kept::Copy(chunk) => size_of_val(&**chunk),
+            Kept::Unchanged | Kept::Absent => 0,
+        });
+    }
+
+    #[cold]
+    fn keep(&mut self, chunk: usize) {
+        if let Some(kept @ Kept::Unchanged) = self.kept.get_mut(chunk) {
+            *kept = Kept::Copy(self.chunks[chunk].clone().expect("an unchanged chunk exists"));
+        }
+    }
+}
+
+impl<T> Index<u32> for Column<T> {
+    type Output = T;
+    #[inline]
+    fn index(&self, number: u32) -> &T {
+        let chunk = self.chunks[chunk_of(number)].as_ref().expect("its number is in use");
+        &chunk[number as usize % CHUNK_LEN]
+    }
+}
+
+impl<T: Clone + Default> IndexMut<u32> for Column<T> {
+    #[inline]
+    fn index_mut(&mut self, number: u32) -> &mut T {
+        let chunk = chunk_of(number);
+        if self.is_frozen {
+            self.keep(chunk);
+        }
+        let chunk = self.chunks[chunk].as_mut().expect("its number is in use");
+        &mut chunk[number as usize % CHUNK_LEN]
+    }
+}
+
+const WORDS: usize = CHUNK_LEN / 64;
+
+/// Which numbers of a chunk are in use.
+#[derive(Clone, Debug)]
+struct Used {
+    bits: [u64; WORDS],
+    count: u32,
+    /// No word before this one has a free number.
+    word_first: u32,
+    /// Whether the chunk is in [`Numbers::partial`].
+    is_listed: bool,
+}
+
+/// An allocator of reusable numbers. Consecutive allocations are mostly adjacent, and partly used chunks are filled
+/// before empty ones, so that those stay empty.
+#[derive(Default, Debug)]
+pub(crate) struct Numbers {
+    chunks: Vec<Used>,
+    /// Chunks that had free numbers when they were put here; the last is looked at first.
+    partial: Vec<u32>,
+    /// Chunks of which no number is in use.
+    empty: Vec<u32>,
+    /// The half-open range of numbers reserved for the next allocations.
+    run: (u32, u32),
+    /// Numbers in use, including the reserved range.
+    used: u32,
+}
+
+impl Numbers {
+    /// Allocates a number.
+    #[inline]
+    pub(crate) fn take(&mut self) -> u32 {
+        if self.run.0 == self.run.1 {
+            self.run = self.set_aside();
+            self.used += self.run.1 - self.run.0;
+        }
+        let number = self.run.0;
+        self.run.0 += 1;
+        number
+    }
+
+    /// Reserves up to 64 consecutive free numbers.
+    fn set_aside(&mut self) -> (u32, u32) {
+        while let Some(&chunk) = self.partial.last() {
+            let used = &mut self.chunks[chunk as usize];
+            if (1..CHUNK_LEN as u32).contains(&used.count) {
+                return Self::set_aside_of(used, chunk);
+            }
+            used.is_listed = false;
+            if used.count == 0 {
+                self.empty.push(chunk);
+            }
+            self.partial.pop();
+        }
+        let chunk = self.empty.pop().unwrap_or_else(|| {
+            let used = Used { bits: [0; WORDS], count: 0, word_first: 0, is_listed: false };
+            self.chunks.push(used);
+            u32::try_from(self.chunks.len() - 1).expect("fewer chunks than numbers")
+        });
+        assert!((chunk as usize) < NONE as usize / CHUNK_LEN, "fewer than 2^32 messages");
+        self.partial.push(chunk);
+        let used = &mut self.chunks[chunk as usize];
+        used.is_listed = true;
+        Self::set_aside_of(used, chunk)
+    }
+
+    fn set_aside_of(used: &mut Used, chunk: u32) -> (u32, u32) {
+        while used.bits[used.word_first as usize] == u64::MAX {
+            used.word_first += 1;
+        }
+        let bits = &mut used.bits[used.word_first as usize];
+        let bit = bits.trailing_ones();
+        let len = (*bits >> bit).trailing_zeros().min(64 - bit);
+        *bits |= (u64::MAX >> (64 - len)) << bit;
+        used.count += len;
+        let first = chunk * CHUNK_LEN as u32 + used.word_first * 64 + bit;
+        (first, first + len)
+    }
+
+    /// Frees a number. Returns whether its chunk is now unused.
+    pub(crate) fn free(&mut self, number: u32) -> bool {
+        let chunk = chunk_of(number);
+        let used = &mut self.chunks[chunk];
+        let (word, bit) = (number / 64 % WORDS as u32, number % 64);
+        assert!(used.bits[word as usize] & 1 << bit != 0, "a number is given back once");
+        used.bits[word as usize] &= !(1 << bit);
+        used.count -= 1;
+        used.word_first = used.word_first.min(word);
+        if !used.is_listed {
+            used.is_listed = true;
+            self.partial.push(chunk as u32);
+        }
+        self.used -= 1;
+        used.count == 0
+    }
+
+    /// Whether a number that was once allocated is in use.
+    #[inline]
+    pub(crate) fn is_used(&self, number: u32) -> bool {
+        let word = self.chunks[chunk_of(number)].bits[number as usize / 64 % WORDS];
+        word >> (number % 64) & 1 == 1 && !(self.run.0..self.run.1).contains(&number)
+    }
+
+    /// Numbers in use.
+    pub(crate) fn used(&self) -> u32 {
+        self.used - (self.run.1 - self.run.0)
+    }
+
+    /// The count of numbers, used or free.
+    #[cfg(test)]
+    pub(crate) fn capacity(&self) -> u32 {
+        (self.chunks.len() * CHUNK_LEN) as u32
+    }
+}

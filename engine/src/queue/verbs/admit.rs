@@ -1,0 +1,147 @@
+//! What is refused while a pool is at its bound. Since level 8.
+//!
+//! The decision is part of applying, so it is the same on every member, and a repeated send is still recognised. A command
+//! is refused if it adds to a pool that is full already, so one command may go beyond a bound. Nothing that delivers,
+//! settles or removes is refused for the state. Next: `state::accounts` for the figures, `state::quotas` for the bounds.
+
+use crate::limits::bounds::{CALLS_MAX, KEYS_MAX, REMEMBERED_IDS_MAX, STATE_BYTES_MAX};
+use crate::queue::protocol::request::{Outgoing, Verb};
+use crate::queue::protocol::settings::QueueSettings;
+use crate::queue::state::State;
+use crate::queue::state::accounts::labels_bytes;
+use crate::queue::state::quotas::most_of;
+use crate::queue::store::message::QueueId;
+use crate::usage::{Full, Pool, PoolUse, Usage, weight};
+use alloc::boxed::Box;
+use alloc::string::String;
+
+/// Boxed, because every send passes one.
+type Admitted = Result<(), Box<Full>>;
+
+impl State {
+    #[inline]
+    fn state_pool(&self, sessions_bytes: u64) -> PoolUse {
+        let calls = self.calls.done.weight() + self.calls.receives.weight();
+        let records = self.gone() * weight::ID
+            + self.send_keys.records.weight() * weight::KEY
+            + calls * weight::CALL;
+        PoolUse::new(
+            Pool::State,
+            self.accounts.bytes() + records + sessions_bytes,
+            self.quotas.state_bytes,
+        )
+    }
+
+    #[inline]
+    fn id_pool(&self) -> PoolUse {
+        PoolUse::new(Pool::Ids, self.gone(), self.quotas.ids)
+    }
+
+    fn key_pool(&self) -> PoolUse {
+        PoolUse::new(Pool::Keys, self.send_keys.records.weight(), KEYS_MAX.get())
+    }
+
+    fn receive_pool(&self) -> PoolUse {
+        PoolUse::new(Pool::Receives, self.calls.receives.weight(), self.quotas.calls)
+    }
+
+    pub(crate) fn report_usage(&self, sessions_bytes: u64, usage: &mut Usage) {
+        let calls = PoolUse::new(Pool::Calls, self.calls.done.weight(), most_of(self.quotas.calls));
+        usage.pools.extend([self.state_pool(sessions_bytes), self.id_pool(), self.key_pool()]);
+        usage.pools.extend(
+            self.features.calls.then(|| [calls, self.receive_pool()]).into_iter().flatten(),
+        );
+        usage.largest = self.accounts.largest(&self.queues);
+        usage.crowded = self.accounts.nearly_full(&self.queues, &self.send_keys);
+    }
+
+    /// Admits a send unless one of its messages is new and meets a full pool.
+    #[inline]
+    pub(super) fn admit_send(&self, messages: &Outgoing<'_>, is_transient: bool) -> Admitted {
+        let is_full =
+            self.state_pool(self.accounts.sessions_bytes).is_full() || self.id_pool().is_full();
+        let has_keys = messages.has_option(|options| options.key.is_some());
+        match self.features.calls && (is_full || has_keys || self.queues.has_shares()) {
+            true => self.admit_each(messages, is_transient),
+            false => Ok(()),
+        }
+    }
+
+    #[inline(never)]
+    fn admit_each(&self, messages: &Outgoing<'_>, is_transient: bool) -> Admitted {
+        for (sent, options) in messages.iter() {
+            self.messages.work.charge_rationed(1, 1);
+            let queue = self.queues.find(sent.queue_name());
+            let key = options.and_then(|options| options.key.as_ref()).map(|(key, _)| key);
+            let [share, own_keys] = queue
+                .map_or([None; 2], |it| self.accounts.pools_of(&self.queues, &self.send_keys, it));
+            let pools = [
+                share,
+                Some(self.state_pool(self.accounts.sessions_bytes)),
+                (!is_transient).then(|| self.id_pool()),
+                key.and(own_keys),
+                key.map(|_| self.key_pool()),
+            ];
+            let Some(full) = pools.into_iter().flatten().find(PoolUse::is_full) else { continue };
+            let is_known = |(queue, key): (_, &String)| {
+                self.send_keys.contains(&self.queues, queue, key, self.now)
+            };
+            if !queue.zip(key).is_some_and(is_known) && !self.is_duplicate(&sent) {
+                return Err(self.refusal(full, queue));
+            }
+        }
+        Ok(())
+    }
+
+    /// Admits settings unless the state is full and they add a queue or labels. Limits and shares can always be set.
+    pub(super) fn admit_settings(&self, name: &str, settings: &QueueSettings) -> Admitted {
+        let is_missing = |name: &String| self.queues.find(name).is_none();
+        let grows = self.queues.find(name).is_none_or(|queue| {
+            let (queue, dead_letter) = (&self.queues[queue], &settings.retention.dead_letter);
+            labels_bytes(settings) > queue.meta.settings.as_deref().map_or(0, labels_bytes)
+                || *dead_letter != queue.retention().dead_letter
+                    && dead_letter.iter().any(is_missing)
+        });
+        if grows { self.admit_growth() } else { Ok(()) }
+    }
+
+    /// Admits something new unless the state is full.
+    pub(super) fn admit_growth(&self) -> Admitted {
+        self.admit_to(self.state_pool(self.accounts.sessions_bytes))
+    }
+
+    /// Admits a call that has to be remembered. The last places are kept for those that free the state.
+    pub(super) fn admit_call(&self, verb: &Verb<'_>) -> Admitted {
+        let max = match verb {
+            Verb::Purge | Verb::Delete => self.quotas.calls,
+            _ => most_of(self.quotas.calls),
+        };
+        self.admit_to(PoolUse::new(Pool::Calls, self.calls.done.weight(), max))
+    }
+
+    /// Admits a receive that has to be remembered.
+    pub(super) fn admit_receive(&self) -> Admitted {
+        self.admit_to(self.receive_pool())
+    }
+
+    fn admit_to(&self, pool: PoolUse) -> Admitted {
+        if self.features.calls && pool.is_full() { Err(self.refusal(pool, None)) } else { Ok(()) }
+    }
+
+    #[cold]
+    fn refusal(&self, usage: PoolUse, queue: Option<QueueId>) -> Box<Full> {
+        STATE_BYTES_MAX.note_if(usage.pool == Pool::State);
+        REMEMBERED_IDS_MAX.note_if(usage.pool == Pool::Ids);
+        KEYS_MAX.note_if(matches!(usage.pool, Pool::Keys | Pool::QueueKeys));
+        CALLS_MAX.note_if(matches!(usage.pool, Pool::Calls | Pool::Receives));
+        let queue = match usage.pool {
+            Pool::Share | Pool::QueueKeys => {
+                queue.map(|queue| self.accounts.use_of(&self.queues, queue))
+            }
+            Pool::State | Pool::Keys => self.accounts.largest(&self.queues),
+            Pool::Ids | Pool::Calls | Pool::Receives => None,
+            Pool::Sessions | Pool::Watches | Pool::Requests => unreachable!("the engine's pools"),
+        };
+        Box::new(Full::new(usage, queue))
+    }
+}

@@ -1,0 +1,53 @@
+//! From when a message's age counts. Since level 8, no message is dropped for its age before anybody could have had it.
+//!
+//! The age begins when the message comes to its queue, and begins anew:
+//!
+//! - when a delay ends, that of its send or of a nack;
+//! - when it comes back too old from its first receiver, so that one receiver cannot use up all its time;
+//! - when a pause of its queue ends; nothing ages during one;
+//! - when an earlier message of its group stops being held. Only the first of a ready group is dropped for its age, so
+//!   each message hands its beginning on to the next when it leaves.
+//!
+//! Later leases do not count, so a message that fails for ever still expires.
+//! Next: `state::queue` finds the message that has waited longest, `retention` drops it.
+
+use crate::hlc::Hlc;
+use crate::queue::state::State;
+use crate::queue::store::message::{MessageState, Slot};
+
+impl State {
+    /// Lets the age of a message that no receive can get now begin no earlier than `at`.
+    pub(super) fn restart_age(&mut self, slot: Slot, at: Hlc) {
+        if self.features.calls {
+            self.messages
+                .change_extras(slot, |extras| extras.age_restart = extras.age_restart.max(at));
+        }
+    }
+
+    /// Notes that a message is about to become available after a lease or delay.
+    pub(super) fn age_after_hold(&mut self, slot: Slot) {
+        let message = &self.messages[slot];
+        let max_age = self.queues[message.queue].retention().max_age_millis;
+        let is_too_old = |max| self.messages.age_key(slot).0.after_millis(max) <= self.now;
+        if message.state() == MessageState::Delayed
+            || message.attempts() <= 1 && max_age.is_some_and(is_too_old)
+        {
+            self.restart_age(slot, self.now);
+        }
+        self.hand_on_age(slot);
+    }
+
+    /// Notes that a message is about to leave its queue, or to stop being held: the next of its group is no older.
+    pub(super) fn hand_on_age(&mut self, slot: Slot) {
+        if let Some(next) = self.next_in_group(slot) {
+            let is_held = self.messages[slot].state() != MessageState::Available;
+            let at = if is_held { self.now } else { self.messages.extras(slot).age_restart };
+            self.restart_age(next, at);
+        }
+    }
+
+    /// The message after this one in its group, if its queue is grouped.
+    pub(super) fn next_in_group(&self, slot: Slot) -> Option<Slot> {
+        self.queues[self.messages[slot].queue].groups.as_ref()?.successor(&self.messages, slot)
+    }
+}

@@ -1,0 +1,87 @@
+//! Finds messages by their ids.
+//!
+//! A send duplicates a message with a plain key if that message is in the target queue, and also if it is gone or a dead
+//! letter, because its original queue is then unknown. If several messages of a queue share an id, a lookup returns the
+//! one with the lowest place. Next: `store::key` for plain keys.
+
+use crate::ids::{MessageId, Position};
+use crate::queue::protocol::views::{MessageView, SentView};
+use crate::queue::state::State;
+use crate::queue::store::key::Mask;
+use crate::queue::store::message::{QueueId, Slot};
+use crate::queue::store::slab::At;
+
+impl State {
+    /// The message with a plain key that a send duplicates, unless the queue knows the id under its own key.
+    #[inline]
+    pub(super) fn find_plain_duplicate(&self, sent: &SentView<'_>) -> Option<Slot> {
+        if self.dedup.plain == 0 { None } else { self.search_plain_duplicate(sent) }
+    }
+
+    #[cold]
+    fn search_plain_duplicate(&self, sent: &SentView<'_>) -> Option<Slot> {
+        if self.has_scoped_id(sent) {
+            return None;
+        }
+        let queue = self.queues.find(sent.queue_name());
+        let is_duplicate = |slot: &Slot| {
+            self.queued(*slot).is_none_or(|it| it.is_dead_letter() || Some(it.queue) == queue)
+        };
+        self.find_plain(sent.id()).filter(|slot| !self.is_forgotten(*slot)).filter(is_duplicate)
+    }
+
+    fn has_scoped_id(&self, sent: &SentView<'_>) -> bool {
+        let key = self.queues.scope().mask(sent.queue_name()).key(sent.id());
+        self.dedup.find(&self.messages, key).is_some_and(|slot| !self.is_forgotten(slot))
+    }
+
+    /// Whether a send would store nothing, because of its id. Ids must be per queue.
+    pub(super) fn is_duplicate(&self, sent: &SentView<'_>) -> bool {
+        self.has_scoped_id(sent) || self.find_plain_duplicate(sent).is_some()
+    }
+
+    /// Whether a slot only waits to be freed: its message is detached and its id is not remembered.
+    pub(super) fn is_forgotten(&self, slot: Slot) -> bool {
+        let message = self.messages.queued_at(At::Now, slot);
+        message.is_some_and(|message| !message.is_remembered() && self.is_detached(slot))
+    }
+
+    /// The message with this id that was sent to a queue, wherever it is now.
+    fn find_sent_to(&self, queue: QueueId, id: MessageId) -> Option<Slot> {
+        self.dedup.find(&self.messages, self.queues[queue].mask.key(id))
+    }
+
+    /// The message with this id as its plain key.
+    fn find_plain(&self, id: MessageId) -> Option<Slot> {
+        (self.dedup.plain > 0).then(|| self.dedup.find(&self.messages, Mask::NONE.key(id)))?
+    }
+
+    /// The first message with this id in a queue or its reorder buffer, whatever its state.
+    pub(super) fn find_by_id(&self, queue: QueueId, id: MessageId) -> Option<Slot> {
+        let buffer = self.queues[queue].buffer;
+        let is_here = |slot: &Slot| {
+            self.queued(*slot).is_some_and(|it| it.queue == queue || Some(it.queue) == buffer)
+        };
+        let own = self.find_sent_to(queue, id).filter(is_here);
+        if self.dedup.plain == 0 && !self.queues[queue].has_dead_letters {
+            return own;
+        }
+        let key = self.queues[queue].mask.key(id);
+        let letters = self.dead_letters.find(&self.messages, &self.queues, queue, key);
+        let letters = letters.filter(|slot| !self.is_detached(*slot));
+        let others = self.find_plain(id).filter(is_here).into_iter().chain(letters);
+        own.into_iter().chain(others).min_by_key(|slot| self.messages.place(*slot))
+    }
+
+    /// The queued message that `body` encodes, if its body is currently stored at `position`.
+    pub(crate) fn find_body(&self, position: Position, body: &[u8]) -> Option<Slot> {
+        let MessageView { id, to, .. } = MessageView::parse(body).ok()?;
+        let queue = self.queues.find_any(core::str::from_utf8(to).ok()?);
+        let stored_at =
+            |slot| self.messages.moved_to(slot).unwrap_or_else(|| self.messages.position(slot));
+        let own = queue.and_then(|queue| self.find_sent_to(queue, id));
+        own.into_iter()
+            .chain(self.find_plain(id))
+            .find(|slot| self.queued(*slot).is_some() && stored_at(*slot) == position)
+    }
+}

@@ -1,0 +1,173 @@
+//! Queues are created, changed and deleted. Next: `state::catalog` for tombstones, `redrive` for their other timer.
+
+use crate::agreement::{Agreement, LEVEL_SETTINGS};
+use crate::hlc::Hlc;
+use crate::ids::LogIndex;
+use crate::limits::bounds::ENDINGS_PER_ENTRY_MAX;
+use crate::queue::protocol::outcome::Refusal;
+use crate::queue::protocol::response::{Refused, Response};
+use crate::queue::protocol::settings::{QueueSettings, Retention};
+use crate::queue::state::State;
+use crate::queue::state::calls::Deletions;
+use crate::queue::state::meta::QueueMeta;
+use crate::queue::state::quotas::Quotas;
+use crate::queue::store::key::PerQueue;
+use crate::queue::store::message::QueueId;
+use alloc::sync::Arc;
+
+/// An unused queue with messages costs an entry at most this often.
+const RECHECK_MILLIS_MIN: u64 = 1_000;
+
+impl State {
+    /// Takes over what the members have agreed on in the entry at `index`.
+    pub(crate) fn agree(&mut self, index: LogIndex, agreement: &Agreement) {
+        let before = self.features;
+        self.features = before.raised_to(agreement.level);
+        self.dedup.limit(&agreement.settings, self.features);
+        self.quotas = Quotas::of(agreement);
+        if agreement.level >= LEVEL_SETTINGS && !self.queues.scope().is_per_queue() {
+            self.queues.scope_ids(PerQueue { secret: agreement.id_secret, since: index });
+            self.dedup.plain = self.messages.used();
+        }
+        if self.features.calls && !before.calls {
+            // Nothing is known of the entries before, so everything may have happened in this one.
+            self.calls.deletions = Deletions::at(index);
+            let queues = self.queues.iter_mut().filter(|queue| !queue.meta.is_deleted);
+            queues.for_each(|queue| queue.history.created = index);
+        }
+        self.relink_buffers(before.reordering);
+    }
+
+    pub(crate) fn find_or_create(&mut self, name: &str) -> QueueId {
+        let queue = self.queues.find_any(name).unwrap_or_else(|| self.queues.add(name));
+        self.revive(queue);
+        queue
+    }
+
+    /// Turns a tombstone into a new queue; leaves a queue as it is.
+    pub(super) fn revive(&mut self, queue: QueueId) {
+        if self.queues[queue].meta.is_deleted {
+            let created = if self.features.operations { self.now } else { Hlc::ZERO };
+            self.queues.change_meta(queue, |meta| {
+                *meta = QueueMeta { created, modified: created, ..QueueMeta::default() }
+            });
+            if self.features.calls {
+                self.queues[queue].history.created = self.index;
+            }
+        }
+    }
+
+    /// Sets a queue's limits, creating the queue if needed.
+    pub(super) fn configure(
+        &mut self,
+        name: &str,
+        retention: &Retention,
+    ) -> Result<Response, Refused> {
+        let is_missing = |name: &str| self.queues.find(name).is_none();
+        if is_missing(name) || retention.dead_letter.as_deref().is_some_and(is_missing) {
+            self.admit_growth()?;
+        }
+        let queue = self.find_or_create(name);
+        let dead_letter = retention.dead_letter.as_deref().map(|name| self.find_or_create(name));
+        self.set_limits(queue, retention.clone(), dead_letter);
+        self.revise(queue);
+        self.link_buffer(queue);
+        Ok(Response::Done)
+    }
+
+    /// Replaces a queue's settings. Its share stays unless they have one or `clears_share`: older clients know of none.
+    pub(super) fn update(
+        &mut self,
+        id: QueueId,
+        settings: &QueueSettings,
+        clears_share: bool,
+    ) -> Result<Response, Refusal> {
+        let (queue, mut settings) = (&self.queues[id], settings.clone());
+        if settings.grouped != queue.meta.is_grouped() && !self.is_empty(id) {
+            return Err(Refusal::NotEmpty);
+        }
+        let (was_paused, available) = (queue.meta.is_paused(), queue.available);
+        let retention = core::mem::take(&mut settings.retention);
+        // A deleted dead-letter queue does not come back because some other setting changes.
+        let dead_letter = match retention.dead_letter == queue.retention().dead_letter {
+            true => queue.dead_letter,
+            false => retention.dead_letter.as_deref().map(|name| self.find_or_create(name)),
+        };
+        if self.features.calls && was_paused && !settings.paused {
+            self.queues[id].history.resumed = (self.now, self.place_next);
+        }
+        if clears_share || settings.share_bytes.is_some() {
+            self.queues.set_share(id, settings.share_bytes.take());
+        }
+        self.set_limits(id, retention, dead_letter);
+        self.queues.change_meta(id, |meta| meta.settings = Some(Arc::new(settings)));
+        self.revise(id);
+        self.schedule_drop(id);
+        if was_paused && available > 0 {
+            self.queues.wake(id);
+            self.queues[id].woken = available;
+        }
+        Ok(Response::Done)
+    }
+
+    /// Notes that a queue's settings have changed.
+    fn revise(&mut self, queue: QueueId) {
+        if self.features.operations {
+            let (revision, now) = (self.queues.next_serial(), self.now);
+            self.queues.change_meta(queue, |meta| (meta.revision, meta.modified) = (revision, now));
+            self.queues.restart_unused_timer(queue, now);
+        }
+    }
+
+    /// Turns a queue and its reorder buffer into tombstones. Returns the number of messages that they had.
+    pub(super) fn delete_queue(&mut self, queue: QueueId) -> u64 {
+        let buffer = self.queues.find_buffer(queue);
+        let count = self.detach(queue, &[]) + buffer.map_or(0, |buffer| self.delete_queue(buffer));
+        self.set_limits(queue, Retention::default(), None);
+        self.send_keys.end_all(&mut self.queues, queue);
+        if self.features.calls {
+            self.calls.deletions.note(&self.queues[queue].name, self.index);
+        }
+        self.queues.delete(queue);
+        count
+    }
+
+    /// Deletes the queues that have been unused for their time, and are empty and not needed.
+    pub(super) fn end_unused(&mut self) {
+        for count in 0.. {
+            let first = self.queues.endings_due(self.now).next();
+            let Some((_, queue)) = first.filter(|(due, _)| !self.timeline.holds_back(*due)) else {
+                return;
+            };
+            if ENDINGS_PER_ENTRY_MAX.is_reached_by(count) {
+                return;
+            }
+            self.messages.work.charge_rationed(1, u64::from(count < ENDINGS_PER_ENTRY_MAX.get()));
+            let millis = self.queues[queue].meta.unused_millis_max().unwrap_or(0);
+            let earliest = self.timeline.ages_from().after_millis(millis);
+            if self.timeline.ages_from() != Hlc::ZERO && earliest > self.now {
+                self.queues.change_meta(queue, |meta| meta.ends_at = Some(earliest));
+            } else if self.is_empty(queue) && !(self.features.calls && self.is_needed(queue)) {
+                self.delete_queue(queue);
+            } else {
+                let ends_at = self.now.after_millis(millis.max(RECHECK_MILLIS_MIN));
+                self.queues.change_meta(queue, |meta| meta.ends_at = Some(ends_at));
+            }
+        }
+    }
+
+    /// Whether a queue is paused, or messages may come to it from another: as dead letters, or by a redrive. Without
+    /// it they would have nowhere to go, or would bring it back without its settings.
+    fn is_needed(&self, id: QueueId) -> bool {
+        let buffer = self.queues.find_buffer(id);
+        let by_its_buffer =
+            u64::from(buffer.is_some_and(|it| self.queues[it].dead_letter == Some(id)));
+        let queue = &self.queues[id];
+        queue.meta.is_paused() || queue.references > by_its_buffer || self.queues.is_destination(id)
+    }
+
+    /// Whether neither a queue nor its reorder buffer has a message.
+    fn is_empty(&self, queue: QueueId) -> bool {
+        self.queues.with_buffer(queue).all(|queue| self.queues[queue].len() == 0)
+    }
+}

@@ -1,0 +1,148 @@
+//! What each request and each passing of time does to the state.
+//!
+//! Reads no time but the stamps of log entries, and no limit that may differ between nodes. The rules that span several
+//! parts of the state are all here. Next: `transition` for the moves of a message, which all verbs are made of.
+
+mod admit;
+mod age;
+mod lookup;
+mod manage;
+mod purge;
+pub(crate) mod read;
+mod receive;
+mod redrive;
+mod reorder;
+mod repeats;
+mod retention;
+pub(crate) mod rights;
+mod send;
+mod settle;
+mod timers;
+mod transition;
+
+use super::compat::reorder::queue_of_buffer;
+use super::protocol::operation::{CallOptions, Precondition};
+use super::protocol::outcome::Refusal;
+use super::protocol::request::{Request, Verb};
+use super::protocol::response::{Refused, Response};
+use super::state::{Pausing, State};
+use crate::ids::Position;
+use crate::state_machine::CommandContext;
+
+impl State {
+    /// Applies a request whose values are within their bounds.
+    #[inline(always)]
+    pub(crate) fn execute(
+        &mut self,
+        context: CommandContext,
+        request: &Request<'_>,
+    ) -> Result<Response, Refused> {
+        let Verb::Send { messages, is_transient } = &request.verb else {
+            return self
+                .execute_other(Position { index: context.index, offset: context.offset }, request);
+        };
+        self.check_precondition(request)?;
+        self.send(context, request.queue, messages, *is_transient)
+    }
+
+    /// Applies the request at `position`, which is not a send, at most once for its call.
+    fn execute_other(
+        &mut self,
+        position: Position,
+        request: &Request<'_>,
+    ) -> Result<Response, Refused> {
+        let (name, mut options) = (request.queue, request.terms.unwrap_or_default().options);
+        let call = options.once.map(|call| self.queues.scope().hash_scoped(&call.0, name));
+        if let Verb::Receive { max, mode, notes_first_delivery } = request.verb {
+            self.check_precondition(request)?;
+            let call = call.map(|call| (call, position));
+            return self
+                .receive(name, max, mode, notes_first_delivery, call)
+                .map(Response::Received);
+        }
+        call.map_or(Ok(()), |call| self.refuse_repeated(call))?;
+        // No caller can know of this entry or a later one, and everything so far is within such a bound.
+        options.as_of = options.as_of.filter(|as_of| *as_of < position.index);
+        options.as_of.map_or(Ok(()), |as_of| self.refuse_outdated(request, as_of))?;
+        self.check_precondition(request)?;
+        call.map_or(Ok(()), |_| self.admit_call(&request.verb))?;
+        self.place_next = position;
+        let response = self.dispatch(request, options)?;
+        if let Some(call) = call.filter(|_| self.pausing != Pausing::Paused) {
+            self.remember_call(call, position, &response);
+        }
+        Ok(response)
+    }
+
+    fn dispatch(
+        &mut self,
+        request: &Request<'_>,
+        options: CallOptions,
+    ) -> Result<Response, Refused> {
+        let (name, queue) = (request.queue, self.queues.find(request.queue));
+        let existing = queue.ok_or(Refusal::NoQueue);
+        Ok(match &request.verb {
+            Verb::Send { .. } | Verb::Receive { .. } => unreachable!("the callers apply these"),
+            Verb::Settle { leases, counts_late } => {
+                Response::Settled(self.settle(queue, leases, *counts_late))
+            }
+            Verb::Remove(ids) => Response::Found(self.remove_by_id(queue, ids.iter())),
+            Verb::Purge => {
+                Response::Removed(queue.map_or(0, |queue| self.purge(queue, options.as_of)))
+            }
+            Verb::Configure(retention) => self.configure(name, retention)?,
+            Verb::Create(_) if queue.is_some() => return Err(Refusal::Exists.into()),
+            Verb::Create(settings) => {
+                self.admit_settings(name, settings)?;
+                let queue = self.find_or_create(name);
+                self.update(queue, settings, false)?
+            }
+            Verb::Update(settings) => {
+                let queue = existing?;
+                self.admit_settings(name, settings)?;
+                self.update(queue, settings, options.clears_share)?
+            }
+            Verb::Delete => Response::Removed(self.delete_queue(existing?)),
+            Verb::StartRedrive { to, per_second } => {
+                Response::Redrive(self.start_redrive(existing?, to.clone(), *per_second)?.into())
+            }
+            Verb::CancelRedrive { id } => {
+                Response::Redrive(self.cancel_redrive(existing?, *id)?.into())
+            }
+            Verb::Touch => {
+                self.queues.touch(existing?, self.now);
+                Response::Done
+            }
+        })
+    }
+
+    #[inline]
+    fn check_precondition(&self, request: &Request<'_>) -> Result<(), Refusal> {
+        let Some(terms) = &request.terms else { return Ok(()) };
+        if queue_of_buffer(request.queue).is_some() {
+            return Err(Refusal::Reserved);
+        }
+        let revision =
+            self.queues.find(request.queue).map(|queue| self.queues[queue].meta.revision);
+        match (terms.precondition, revision) {
+            (Precondition::Exists | Precondition::Revision(_), None) => Err(Refusal::NoQueue),
+            (Precondition::Revision(wanted), Some(has)) if wanted != has => Err(Refusal::Changed),
+            (Precondition::None | Precondition::Exists | Precondition::Revision(_), _) => Ok(()),
+        }
+    }
+
+    /// Does what follows every request.
+    #[inline]
+    pub(crate) fn finish_request(&mut self) {
+        if self.pausing != Pausing::Paused {
+            self.drop_excess();
+        }
+        self.finish_step();
+    }
+
+    #[inline]
+    fn finish_step(&mut self) {
+        self.accounts.update(&mut self.queues, &self.send_keys);
+        self.queues.free_tombstones(&self.messages.work);
+    }
+}

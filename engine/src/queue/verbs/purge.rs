@@ -1,0 +1,181 @@
+//! Purges: a queue's messages are detached in one step, and freed over later ones. Next: `state::detached`.
+
+use super::settle::place_before;
+use crate::hlc::Hlc;
+use crate::ids::{LogIndex, Position};
+use crate::limits::bounds::{
+    ENDINGS_PER_ENTRY_MAX, EXPIRIES_PER_ADVANCE_MAX, FREED_PER_STEP_MAX, KEPT_PER_PURGE_MAX,
+};
+use crate::queue::protocol::views::SentView;
+use crate::queue::state::queue::Purged;
+use crate::queue::state::{Pausing, State};
+use crate::queue::store::key::Mask;
+use crate::queue::store::message::{MessageState, QueueId, Slot};
+use alloc::vec::Vec;
+
+/// A message is in at most this many indexes of its queue, and dropping an item of one is as much cheaper.
+const GARBAGE_PER_MESSAGE: usize = 4;
+
+impl State {
+    /// Removes the messages of a queue and ends its keys: all, or those that it had got by the earlier entry at `as_of`.
+    /// Returns the number of messages, unless the purge is [`Pausing::Paused`].
+    pub(super) fn purge(&mut self, queue: QueueId, as_of: Option<LogIndex>) -> u64 {
+        let Some(as_of) = as_of else {
+            self.send_keys.end_all(&mut self.queues, queue);
+            return self.queues.with_buffer(queue).map(|queue| self.detach(queue, &[])).sum();
+        };
+        self.send_keys.end_up_to(&mut self.queues, queue, as_of);
+        let end = place_before(as_of.next());
+        for queue in self.queues.with_buffer(queue) {
+            self.purged_so_far += self.purge_before(queue, end);
+        }
+        if self.pausing == Pausing::Paused { 0 } else { core::mem::take(&mut self.purged_so_far) }
+    }
+
+    /// The messages that come first in their groups afterwards get new turns, in the order of their predecessors, and
+    /// their age begins anew.
+    fn purge_before(&mut self, queue: QueueId, end: Position) -> u64 {
+        let is_early = |slot: &Slot| self.messages.place(*slot) < end;
+        if !self.queues[queue].first().is_some_and(|first| is_early(&first)) {
+            return 0;
+        }
+        let backwards = core::iter::successors(self.queues[queue].last(), |it| {
+            Some(self.messages[*it].previous)
+        });
+        let later = backwards.take_while(|slot| !is_early(slot));
+        let mut kept: Vec<Slot> = later.take(KEPT_PER_PURGE_MAX.get() + 1).collect();
+        self.messages.work.charge_rationed(kept.len() as u64, KEPT_PER_PURGE_MAX.get() as u64 + 1);
+        if KEPT_PER_PURGE_MAX.is_exceeded_by(kept.len()) {
+            return self.remove_before(queue, end);
+        }
+        kept.reverse();
+        let groups = self.queues[queue].groups.as_ref();
+        let before = |slot: &Slot| Some((groups?.place_before(&self.messages, *slot)?, *slot));
+        let mut firsts: Vec<_> = kept.iter().filter_map(before).filter(|it| it.0 < end).collect();
+        firsts.sort_unstable();
+        let count = self.detach(queue, &kept);
+        for (_, first) in firsts {
+            self.restart_age(first, self.now);
+            self.update_group(queue, first);
+        }
+        count
+    }
+
+    /// Removes the messages one by one, and pauses after a slice if it may.
+    fn remove_before(&mut self, queue: QueueId, end: Position) -> u64 {
+        let mut count = 0;
+        while let Some(first) = self.queues[queue].first()
+            && self.messages.place(first) < end
+        {
+            if self.pausing != Pausing::Forbidden && FREED_PER_STEP_MAX.is_reached_by(count) {
+                self.pausing = Pausing::Paused;
+                break;
+            }
+            if let Some(next) = self.next_in_group(first) {
+                self.restart_age(next, self.now);
+            }
+            self.remove(first);
+            count += 1;
+        }
+        self.messages.work.allow(count.min(FREED_PER_STEP_MAX.get()) as u64);
+        count as u64
+    }
+
+    /// Detaches the messages of a queue except for its last ones, `kept`. Returns how many.
+    pub(super) fn detach(&mut self, id: QueueId, kept: &[Slot]) -> u64 {
+        let Self { messages, queues, detached, garbage, .. } = self;
+        let queue = &mut queues[id];
+        let (Some(first), Some(last)) = (queue.first(), queue.last()) else { return 0 };
+        let last = kept.first().map_or(last, |kept| messages[*kept].previous);
+        let (count, unremembered) = (queue.len() - kept.len() as u64, queue.unremembered);
+        detached.has_dead_letters |= queue.has_dead_letters;
+        queue.keep_only(messages, kept, garbage);
+        queue.purged =
+            Purged { count: queue.purged.count + count, place_last: messages.place(last) };
+        detached.unremembered += unremembered - queue.unremembered;
+        detached.append(messages, first, last);
+        self.message_count -= count;
+        self.queues.mark_changed(id);
+        self.free_detached(FREED_PER_STEP_MAX.cap(usize::try_from(count).unwrap_or(usize::MAX)));
+        count
+    }
+
+    /// Whether nothing waits to be freed.
+    #[inline]
+    pub(crate) fn is_tidy(&self) -> bool {
+        self.detached.is_empty() && self.garbage.is_empty() && !self.queues.can_shrink()
+    }
+
+    /// Frees up to `max` detached messages, and the garbage of as many.
+    pub(crate) fn free_detached(&mut self, max: usize) {
+        let mut freed = 0;
+        while let Some(first) = self.detached.first().filter(|_| freed < max) {
+            self.free_message(first);
+            freed += 1;
+        }
+        let dropped = self.garbage.drop_some(max.saturating_mul(GARBAGE_PER_MESSAGE));
+        let dropped = dropped.div_ceil(GARBAGE_PER_MESSAGE);
+        self.messages.work.charge(dropped as u64);
+        self.messages.work.allow(freed.max(dropped).min(FREED_PER_STEP_MAX.get()) as u64);
+    }
+
+    /// Frees a detached message.
+    fn free_message(&mut self, slot: Slot) {
+        if self.messages[slot].state() != MessageState::Available {
+            self.end_hold(slot);
+        }
+        let (message, _) = self.messages.on_gone(slot);
+        self.detached.unlink(&mut self.messages, &message);
+        self.release_slot(slot, &message);
+        self.queues[message.queue].purged.count -= 1;
+        self.queues.note_if_unreferenced(message.queue);
+    }
+
+    /// Frees the forgotten messages that have the id of a send. Frees one more, so that sends never add to the memory of
+    /// detached messages.
+    #[cold]
+    pub(super) fn free_for_send(&mut self, sent: &SentView<'_>) {
+        for mask in [self.queues.scope().mask(sent.queue_name()), Mask::NONE] {
+            let known = self.dedup.find(&self.messages, mask.key(sent.id()));
+            if let Some(slot) = known.filter(|slot| self.is_forgotten(*slot)) {
+                self.free_message(slot);
+            }
+        }
+        self.free_detached(1);
+    }
+
+    /// Frees a slice of the detached messages that the entry at `log_time` would take for queued ones: those whose holds
+    /// would use up its expiries, and dead letters that would keep an unused queue. Returns whether none is left.
+    pub(super) fn free_before_advance(&mut self, log_time: Hlc) -> bool {
+        if self.detached.is_empty() {
+            return true;
+        }
+        let (ration, expiries) = (FREED_PER_STEP_MAX.get(), EXPIRIES_PER_ADVANCE_MAX.get());
+        let (mut queued, mut found) = (0, Vec::new());
+        for hold in self.leases.due(log_time) {
+            match self.is_detached(hold.slot) {
+                true => found.push(hold.slot),
+                false => queued += 1,
+            }
+            if queued == expiries || found.len() == ration {
+                break;
+            }
+        }
+        self.messages
+            .work
+            .charge_rationed((queued + found.len()) as u64, (expiries + ration) as u64);
+        found.iter().for_each(|slot| self.free_message(*slot));
+        let may_keep_queue = self.detached.has_dead_letters && self.is_ending_referenced(log_time);
+        if may_keep_queue {
+            self.free_detached(ration);
+        }
+        self.queues.free_tombstones(&self.messages.work);
+        found.len() < ration && !may_keep_queue
+    }
+
+    /// Whether the entry at `log_time` looks at an unused queue whose id somebody holds.
+    fn is_ending_referenced(&self, log_time: Hlc) -> bool {
+        let mut due = self.queues.endings_due(log_time).take(ENDINGS_PER_ENTRY_MAX.get());
+        due.any(|(_, queue)| self.queues[queue].references > 0)
+    }
+}

@@ -1,0 +1,164 @@
+//! Reads, which change nothing. Next: `lookup` for how a message is found by its id.
+
+use crate::hlc::Hlc;
+use crate::ids::{MessageId, Position};
+use crate::limits::{self, bounds};
+use crate::queue::protocol::message::Browsed;
+use crate::queue::protocol::outcome::{Description, Detail, Lease, QueueInfo};
+use crate::queue::protocol::response::Page;
+use crate::queue::protocol::settings::{QueueSettings, Retention};
+use crate::queue::state::State;
+use crate::queue::store::message::{MessageState, QueueId, Slot};
+use alloc::vec::Vec;
+
+/// A queue at a glance, without an allocation; see [`Queues::summaries`](crate::queue::Queues::summaries).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+#[allow(missing_docs, reason = "the same as in `QueueInfo` and `QueueSettings`, field by field")]
+pub struct Summary<'a> {
+    pub name: &'a str,
+    pub available: u64,
+    pub leased: u64,
+    pub delayed: u64,
+    pub sent_total: u64,
+    pub bytes: u64,
+    pub dropped_total: u64,
+    pub dead_lettered_total: u64,
+    pub retention: &'a Retention,
+    pub grouped: bool,
+    pub paused: bool,
+    /// When the oldest available message came to the queue.
+    pub oldest: Option<Hlc>,
+}
+
+impl Summary<'_> {
+    fn info(&self) -> QueueInfo {
+        QueueInfo {
+            name: self.name.into(),
+            available: self.available,
+            leased: self.leased,
+            delayed: self.delayed,
+            sent_total: self.sent_total,
+            bytes: self.bytes,
+            dropped_total: self.dropped_total,
+            dead_lettered_total: self.dead_lettered_total,
+            retention: self.retention.clone(),
+        }
+    }
+}
+
+impl State {
+    /// The queues whose names are greater than `after`, in the order of their names.
+    pub(crate) fn summaries(
+        &self,
+        after: Option<&str>,
+        with_buffers: bool,
+    ) -> impl Iterator<Item = Summary<'_>> {
+        self.queues.listed_after(after, with_buffers).map(|queue| {
+            self.messages.work.charge(1);
+            self.summary(queue)
+        })
+    }
+
+    fn summary(&self, queue: QueueId) -> Summary<'_> {
+        let queue = &self.queues[queue];
+        let buffered = queue.buffer.map_or(0, |buffer| self.queues[buffer].delayed);
+        Summary {
+            name: &queue.name,
+            available: queue.available,
+            leased: queue.leased,
+            delayed: queue.delayed + buffered,
+            sent_total: queue.sent_total,
+            bytes: queue.bytes,
+            dropped_total: queue.dropped_total,
+            dead_lettered_total: queue.dead_lettered_total,
+            retention: queue.retention(),
+            grouped: queue.meta.is_grouped(),
+            paused: queue.meta.is_paused(),
+            oldest: queue.first_available().map(|slot| self.messages.arrival(slot)),
+        }
+    }
+
+    pub(crate) fn list(&self, after: Option<&str>, with_buffers: bool, max: u32) -> Vec<QueueInfo> {
+        let infos: Vec<_> =
+            self.summaries(after, with_buffers).take(max as usize).map(|it| it.info()).collect();
+        self.messages.work.allow(infos.len() as u64);
+        infos
+    }
+
+    /// A queue that clients can see, and what is known of it since level 8.
+    pub(crate) fn describe(&self, name: &str) -> Option<(Description, Vec<Detail>)> {
+        let id = self.queues.find(name).filter(|id| !self.queues[*id].is_reorder_buffer())?;
+        let queue = &self.queues[id];
+        let settings = queue.meta.settings.as_deref().cloned().unwrap_or_default();
+        let description = Description {
+            settings: QueueSettings { retention: queue.retention().clone(), ..settings },
+            revision: queue.meta.revision,
+            created: queue.meta.created,
+            modified: queue.meta.modified,
+            is_ready: queue.ready_count() > 0,
+            redrives: queue.meta.redrives.clone(),
+            ..Description::new(self.summary(id).info())
+        };
+        let usage = Detail::Usage {
+            bytes: self.accounts.bytes_of(&self.queues, id),
+            share_bytes: queue.share_bytes(),
+        };
+        let skipped = queue.history.skipped.iter().cloned().map(Detail::Skipped);
+        Some((description, skipped.chain([usage]).collect()))
+    }
+
+    /// For each position, the lease on that message of the queue.
+    pub(crate) fn find_leases(&self, name: &str, positions: &[Position]) -> Vec<Option<Lease>> {
+        let queue = self.queues.find(name);
+        let lease = |position: &Position| {
+            let hold = self.leases.find(*position).filter(|hold| self.is_in(hold.slot, queue))?;
+            let is_leased = self.messages[hold.slot].state() == MessageState::Leased;
+            is_leased.then_some(Lease { token: hold.token, until: hold.until })
+        };
+        positions.iter().take(limits::MESSAGES_PER_RECEIVE_MAX).map(lease).collect()
+    }
+
+    /// The queue of this name, if a receive would get a message from it now.
+    pub(crate) fn find_ready(&self, name: &str) -> Option<QueueId> {
+        self.queues.find(name).filter(|queue| self.queues[*queue].ready_count() > 0)
+    }
+
+    /// A page with the first message of this id, if there is one.
+    pub(crate) fn get(&self, name: &str, id: MessageId) -> Page {
+        let mut page = Page::default();
+        if let Some(slot) = self.queues.find(name).and_then(|queue| self.find_by_id(queue, id)) {
+            self.add_to_page(slot, &mut page);
+        }
+        page
+    }
+
+    pub(crate) fn browse(&self, name: &str, after: Option<Position>, max: u32) -> Page {
+        let (mut page, mut bytes) = (Page::default(), 0);
+        let Some(queue) = self.queues.find(name) else { return page };
+        for slot in self.queues[queue].after(&self.messages, after).take(max as usize) {
+            self.messages.work.allow(1);
+            bytes += self.messages[slot].len as usize;
+            if bounds::DELIVERY_BYTES_TARGET.is_exceeded_by(bytes) && !page.messages.is_empty() {
+                break;
+            }
+            self.add_to_page(slot, &mut page);
+        }
+        page
+    }
+
+    fn add_to_page(&self, slot: Slot, page: &mut Page) {
+        let (message, receipt) = (&self.messages[slot], self.messages.receipt(slot));
+        // The stay in a reorder buffer does not count as a delivery.
+        let is_buffered = self.queues[message.queue].is_reorder_buffer();
+        page.relocated
+            .extend(self.messages.moved_to(slot).map(|place| (page.messages.len(), place)));
+        page.messages.push(Browsed {
+            receipt,
+            len: message.len,
+            attempts: if is_buffered { 0 } else { self.messages.deliveries(slot) },
+            unavailable_until: self.leases.find(receipt.position).map(|hold| hold.until),
+            place: self.messages.place(slot),
+        });
+    }
+}

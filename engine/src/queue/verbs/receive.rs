@@ -1,0 +1,156 @@
+//! Receives: the next messages of a queue are taken or leased. Next: `repeats` for a receive that is sent again.
+
+use crate::hlc::Hlc;
+use crate::ids::{LeaseToken, Position};
+use crate::limits::bounds::DELIVERY_BYTES_TARGET;
+use crate::queue::protocol::message::{Delivered, ReceiveMode};
+use crate::queue::protocol::response::{Batch, Notes, Refused};
+use crate::queue::state::State;
+use crate::queue::store::expiring::ScopedKey;
+use crate::queue::store::holds::Hold;
+use crate::queue::store::message::{QueueId, Slot};
+use crate::queue::store::slab::At;
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+
+impl State {
+    /// `call` is the key of the call, if it has an id, and the position of this request.
+    pub(super) fn receive(
+        &mut self,
+        name: &str,
+        max: u32,
+        mode: ReceiveMode,
+        notes_first_delivery: bool,
+        call: Option<(ScopedKey, Position)>,
+    ) -> Result<Batch, Refused> {
+        let queue = self.queues.find(name);
+        let mut batch =
+            Batch { notes: notes_first_delivery.then(Box::default), ..Batch::default() };
+        if let (ReceiveMode::Lease { millis }, Some((call, _))) = (mode, call) {
+            if let Some(queue) = queue
+                && let Some(holds) = self.holds_of_receive(call, queue)
+            {
+                self.queues.touch(queue, self.now);
+                self.deliver_again(&holds, self.now.after_millis(millis), &mut batch);
+                return Ok(batch);
+            }
+            self.admit_receive()?;
+        }
+        if let Some(queue) = queue {
+            self.fill_batch(queue, max, mode, &mut batch);
+        }
+        if let Some((call, position)) = call {
+            self.remember_receive(call, position, &batch);
+        }
+        Ok(batch)
+    }
+
+    #[inline]
+    fn fill_batch(&mut self, queue: QueueId, max: u32, mode: ReceiveMode, batch: &mut Batch) {
+        self.queues.touch(queue, self.now);
+        let count = self.queues[queue].ready_count().min(u64::from(max));
+        if count == 0 {
+            return;
+        }
+        if let ReceiveMode::Lease { millis } = mode {
+            self.token_last = self.token_last.next();
+            (batch.token, batch.until) = (self.token_last, self.now.after_millis(millis));
+        }
+        let Batch { token, until, deliveries, relocated, notes } = batch;
+        *deliveries = Vec::with_capacity(count as usize);
+        let (mut bytes, mut last) = (0, None);
+        while let Some(slot) = self.queues[queue].next_to_deliver(&self.messages, &mut last) {
+            let message = &self.messages[slot];
+            bytes += message.len as usize;
+            let is_full = DELIVERY_BYTES_TARGET.is_exceeded_by(bytes) && !deliveries.is_empty();
+            if is_full || deliveries.len() == max as usize {
+                break;
+            }
+            if message.is_moved() {
+                relocated
+                    .extend(self.messages.moved_to(slot).map(|place| (deliveries.len(), place)));
+            }
+            self.messages.work.allow(1);
+            if let Some(notes) = notes {
+                self.note_delivery(slot, notes);
+            }
+            deliveries.push(self.deliver(queue, slot, *token, *until));
+        }
+        let returned = &mut self.queues[queue].history.returned;
+        *returned = returned.saturating_sub(deliveries.len() as u64);
+    }
+
+    /// Leases an available message, or takes it if `token` is zero.
+    #[inline(always)]
+    fn deliver(&mut self, queue: QueueId, slot: Slot, token: LeaseToken, until: Hlc) -> Delivered {
+        self.queues[queue].hide(&self.messages, slot);
+        let before = if self.queues[queue].has_dead_letters {
+            self.messages.deliveries_before(slot)
+        } else {
+            0
+        };
+        if token == LeaseToken::ZERO {
+            let (mut message, position) = self.remove_hidden(slot);
+            message.count_attempt();
+            return Delivered {
+                position,
+                len: message.len,
+                attempt: before.saturating_add(message.attempts()),
+            };
+        }
+        let position = self.messages.position(slot);
+        let message = &mut self.messages[slot];
+        message.count_attempt();
+        let delivered = Delivered {
+            position,
+            len: message.len,
+            attempt: before.saturating_add(message.attempts()),
+        };
+        if self.features.calls {
+            self.messages.begin_lease(slot);
+        }
+        self.messages.set_lapsed(slot, LeaseToken::ZERO);
+        self.hold(Hold { position, until, token, slot });
+        delivered
+    }
+
+    /// Hands out leased messages again, to be held until `until`.
+    fn deliver_again(&mut self, holds: &[Hold], until: Hlc, batch: &mut Batch) {
+        self.messages.work.charge_rationed(holds.len() as u64, holds.len() as u64);
+        for (at, &Hold { position, token, slot, .. }) in holds.iter().enumerate() {
+            if let Some(notes) = &mut batch.notes {
+                notes.is_repeated = true;
+                self.note_delivery(slot, notes);
+            }
+            self.end_hold(slot);
+            self.leases.insert(Hold { position, until, token, slot });
+            self.messages.change_extras(slot, |extras| extras.is_seen = true);
+            let (len, attempt) = (self.messages[slot].len, self.messages.deliveries(slot));
+            (batch.token, batch.until) = (token, until);
+            batch.deliveries.push(Delivered { position, len, attempt });
+            batch.relocated.extend(self.messages.moved_to(slot).map(|place| (at, place)));
+        }
+    }
+
+    #[inline(never)]
+    fn note_delivery(&mut self, slot: Slot, notes: &mut Notes) {
+        if let Some(source) = self.failed_in(slot) {
+            notes
+                .sources
+                .entry(self.queues[source].name.clone())
+                .or_default()
+                .push(notes.times.len() as u32);
+        }
+        if self.messages.extras(slot).first_delivered == Hlc::ZERO {
+            self.messages.change_extras(slot, |extras| extras.first_delivered = self.now);
+        }
+        notes.times.push((self.messages.stamp(slot), self.messages.extras(slot).first_delivered));
+    }
+
+    /// The other queue in which a message last failed. For a dead letter from before level 8, the one it was sent to.
+    fn failed_in(&self, slot: Slot) -> Option<QueueId> {
+        let letter = self.messages.dead_letter_at(At::Now, slot)?;
+        let source = letter.source().or(letter.sent_to().filter(|_| letter.deliveries > 0));
+        source.filter(|source| *source != self.messages[slot].queue)
+    }
+}

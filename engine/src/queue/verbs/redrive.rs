@@ -1,0 +1,133 @@
+//! Redrives: dead letters move back to their queues, or on to another.
+//!
+//! Owns the pace. Each entry continues at most one redrive, the one that has been due longest, before the entry's
+//! commands run. Next: `settle` for the move and its places.
+
+use crate::hlc::Hlc;
+use crate::limits::bounds::{MOVES_PER_ENTRY_MAX, REDRIVES_MAX};
+use crate::queue::protocol::outcome::{Redrive, RedriveState, Refusal, Skipped};
+use crate::queue::state::State;
+use crate::queue::state::queue::Queue;
+use crate::queue::store::message::{DeadLetter, QueueId, Slot};
+use crate::queue::store::slab::At;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+impl State {
+    pub(super) fn start_redrive(
+        &mut self,
+        queue: QueueId,
+        to: Option<String>,
+        per_second: Option<u32>,
+    ) -> Result<Redrive, Refusal> {
+        if self.queues[queue].meta.redrive_at.is_some() {
+            return Err(Refusal::RedriveRunning);
+        }
+        if to.as_ref().is_some_and(|to| self.destination(queue, self.queues.find_any(to)).is_none())
+        {
+            return Err(Refusal::NoDestination);
+        }
+        let (id, started) = (self.queues.next_serial(), self.now);
+        let (total, state) = (self.queues[queue].available, RedriveState::Running);
+        let redrive = Redrive { id, to, per_second, started, total, moved: 0, state };
+        self.queues.change_meta(queue, |meta| {
+            meta.redrives.truncate(REDRIVES_MAX.cap(meta.redrives.len() + 1) - 1);
+            meta.redrives.insert(0, redrive.clone());
+            meta.redrive_at = Some(started);
+        });
+        if self.features.calls {
+            let Queue { meta, history, .. } = &mut self.queues[queue];
+            (history.redriven, history.skipped_last) = (self.index, None);
+            history.skipped.retain(|it| meta.redrives.iter().any(|kept| kept.id == it.redrive));
+        }
+        Ok(redrive)
+    }
+
+    pub(super) fn cancel_redrive(&mut self, queue: QueueId, id: u64) -> Result<Redrive, Refusal> {
+        let running = self.queues[queue].meta.running_redrive();
+        let running = running.filter(|running| running.id == id).ok_or(Refusal::NoRedrive)?;
+        let redrive = Redrive { state: RedriveState::Cancelled, ..running.clone() };
+        self.note_redrive(queue, redrive.clone(), None);
+        Ok(redrive)
+    }
+
+    /// Continues the redrive that has been due longest, if any.
+    pub(super) fn continue_redrive(&mut self) {
+        let Some(queue) = self.queues.redrive_due(self.now) else { return };
+        let mut redrive = self.queues[queue].meta.redrives[0].clone();
+        let mut budget = redrive.per_second.unwrap_or(u32::MAX).min(MOVES_PER_ENTRY_MAX.get());
+        let named = redrive.to.as_deref().map(|to| self.queues.find_any(to));
+        let skipped = self.queues[queue].history.skipped.first();
+        let mut skipped = skipped.filter(|it| it.redrive == redrive.id).map_or(0, |it| it.count);
+        let mut upcoming = self.next_to_redrive(queue, budget as usize + 1).into_iter();
+        redrive.state = loop {
+            let is_due = redrive.moved.saturating_add(skipped) < redrive.total;
+            let Some(slot) = upcoming.next().filter(|_| is_due) else {
+                break if skipped == 0 { RedriveState::Completed } else { RedriveState::Failed };
+            };
+            if budget == 0 {
+                MOVES_PER_ENTRY_MAX.note_if(redrive.per_second.is_none());
+                break RedriveState::Running;
+            }
+            budget -= 1;
+            let sent_to = self.sent_to(slot);
+            let failed_in = self.messages.dead_letter_at(At::Now, slot).and_then(|it| it.source());
+            let source = failed_in.or(sent_to);
+            if let Some(to) = self.destination(queue, named.unwrap_or(source)) {
+                self.move_undelivered(slot, to, sent_to);
+                redrive.moved += 1;
+            } else if self.features.calls && named.is_none() {
+                self.skip(queue, redrive.id, slot, source);
+                skipped += 1;
+            } else {
+                break RedriveState::Failed;
+            }
+        };
+        let next_at = self.now.after_millis(redrive.per_second.map_or(0, |_| 1_000));
+        let next_at = (redrive.state == RedriveState::Running).then_some(next_at);
+        self.note_redrive(queue, redrive, next_at);
+    }
+
+    /// `to`, if messages of `from` can move there.
+    fn destination(&self, from: QueueId, to: Option<QueueId>) -> Option<QueueId> {
+        let queue = &self.queues[to?];
+        to.filter(|to| *to != from && !queue.meta.is_deleted && !queue.is_reorder_buffer())
+    }
+
+    /// Moves an available message, which then counts as never delivered.
+    fn move_undelivered(&mut self, slot: Slot, to: QueueId, sent_to: Option<QueueId>) {
+        self.hide(slot);
+        self.messages.change_extras(slot, |extras| extras.first_delivered = Hlc::ZERO);
+        let source = self.messages.dead_letter_at(At::Now, slot).and_then(|letter| letter.source());
+        let letter = DeadLetter::new(self.place_next, 0, self.now, sent_to).failed_in(source);
+        self.move_hidden(slot, to, letter);
+    }
+
+    /// Notes that a redrive leaves a message where it is, because the queue `source` is gone or there is none.
+    fn skip(&mut self, queue: QueueId, redrive: u64, slot: Slot, source: Option<QueueId>) {
+        let source = source.map(|source| &self.queues[source]);
+        let gone = source.filter(|it| it.meta.is_deleted).map(|it| it.name.clone());
+        let history = &mut self.queues[queue].history;
+        if history.skipped.first().is_none_or(|it| it.redrive != redrive) {
+            history.skipped.insert(0, Skipped::new(redrive));
+        }
+        let skipped = &mut history.skipped[0];
+        skipped.count += 1;
+        skipped.source = skipped.source.take().or_else(|| gone.as_deref().map(Into::into));
+        history.skipped_last = Some(self.messages.place(slot));
+    }
+
+    /// The first `count` available messages after the last that was skipped.
+    fn next_to_redrive(&self, queue: QueueId, count: usize) -> Vec<Slot> {
+        let queue = &self.queues[queue];
+        let later = queue.available_after(&self.messages, queue.history.skipped_last);
+        let found: Vec<_> = later.take(count).collect();
+        self.messages.work.allow(found.len() as u64 + 1);
+        found
+    }
+
+    fn note_redrive(&mut self, queue: QueueId, redrive: Redrive, next_at: Option<Hlc>) {
+        self.queues
+            .change_meta(queue, |meta| (meta.redrives[0], meta.redrive_at) = (redrive, next_at));
+    }
+}

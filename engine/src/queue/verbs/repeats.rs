@@ -1,0 +1,91 @@
+//! Calls that take effect once however often they are repeated, and calls that apply up to a point in the log, so that a
+//! copy that arrives late harms nothing newer. Next: `state::calls` for what is remembered.
+
+use crate::ids::{LeaseToken, LogIndex, Position};
+use crate::limits;
+use crate::queue::protocol::outcome::{Refusal, Settled};
+use crate::queue::protocol::request::{Request, Verb};
+use crate::queue::protocol::response::{Batch, Response};
+use crate::queue::state::State;
+use crate::queue::state::calls::{CallRecord, ReceiveRecord};
+use crate::queue::store::expiring::ScopedKey;
+use crate::queue::store::holds::Hold;
+use crate::queue::store::message::QueueId;
+use alloc::vec::Vec;
+
+impl State {
+    pub(super) fn refuse_repeated(&self, key: ScopedKey) -> Result<(), Refusal> {
+        let done = self.calls.done.find(key, self.retry_time());
+        done.map_or(Ok(()), |done| Err(Refusal::Repeated { result: done.result }))
+    }
+
+    /// Refuses a request that could meet another queue, or follow another redrive, than its caller knew of.
+    pub(super) fn refuse_outdated(
+        &self,
+        request: &Request<'_>,
+        as_of: LogIndex,
+    ) -> Result<(), Refusal> {
+        let history = self.queues.find(request.queue).map(|queue| &self.queues[queue].history);
+        let deleted = self.calls.deletions.last(request.queue);
+        let changed = match request.verb {
+            Verb::Delete => history.map_or(LogIndex::ZERO, |it| it.created),
+            Verb::Create(_) | Verb::Update(_) => history.map_or(deleted, |it| it.created),
+            Verb::StartRedrive { .. } => history.map_or(deleted, |it| it.created.max(it.redriven)),
+            Verb::Send { .. }
+            | Verb::Receive { .. }
+            | Verb::Settle { .. }
+            | Verb::Remove(_)
+            | Verb::Purge
+            | Verb::Configure(_)
+            | Verb::Touch
+            | Verb::CancelRedrive { .. } => LogIndex::ZERO,
+        };
+        if changed > as_of { Err(Refusal::Changed) } else { Ok(()) }
+    }
+
+    /// Remembers the call at `position` in the log, if it has taken effect.
+    pub(super) fn remember_call(
+        &mut self,
+        key: ScopedKey,
+        position: Position,
+        response: &Response,
+    ) {
+        let result = match response {
+            Response::Removed(count) => *count,
+            Response::Redrive(redrive) => redrive.id,
+            Response::Settled(all) if !all.contains(&Settled::Done) => return,
+            Response::Settled(_) | Response::Done => 0,
+            Response::SentOne(_)
+            | Response::Sent(_)
+            | Response::Received(_)
+            | Response::Found(_) => {
+                unreachable!("no such call is remembered")
+            }
+        };
+        let end = (self.now.after_millis(self.dedup.window_millis()), position);
+        self.calls.done.displace(key, self.retry_time());
+        self.calls.done.insert(CallRecord { key, end, result });
+    }
+
+    /// Remembers the receive at `position` in the log, if it has leased messages.
+    pub(super) fn remember_receive(&mut self, key: ScopedKey, position: Position, batch: &Batch) {
+        if batch.token != LeaseToken::ZERO {
+            let end = (self.now.after_millis(limits::RECEIVE_REPEAT_MILLIS), position);
+            let positions = batch.deliveries.iter().map(|it| it.position).collect();
+            let record = ReceiveRecord { key, end, token: batch.token, positions };
+            self.calls.receives.displace(key, self.now);
+            self.calls.receives.insert(record);
+        }
+    }
+
+    /// The holds of a remembered receive, if it still has all its messages and the queue delivers.
+    pub(super) fn holds_of_receive(&self, key: ScopedKey, queue: QueueId) -> Option<Vec<Hold>> {
+        let record = self.calls.receives.find(key, self.now)?;
+        let is_paused = self.queues[queue].meta.is_paused();
+        let is_held = |hold: &Hold| {
+            let is_here = self.is_in(hold.slot, Some(queue));
+            hold.token == record.token && hold.until > self.now && is_here && !is_paused
+        };
+        record.positions.iter().map(|it| self.leases.find(*it).copied().filter(is_held)).collect()
+    }
+}

@@ -1,0 +1,146 @@
+//! Retention: queues drop messages that are too old, and their oldest messages when they are too full.
+//!
+//! Owns when messages are dropped. Limits apply to available messages: a leased or delayed message is neither counted
+//! nor dropped until it returns. The oldest available message is due at once while its queue is over a size limit, and
+//! otherwise when it reaches the age limit. Messages are dropped in order of due time, then of place, across all
+//! queues. So the log alone determines the drops, even when more are due than one entry may drop.
+//! Next: `age` for when a message's age begins, `state::drops` for the schedule.
+
+use crate::hlc::Hlc;
+use crate::limits::bounds::{CORRECTED_PER_STEP_MAX, DROPS_PER_ENTRY_MAX};
+use crate::queue::protocol::settings::Retention;
+use crate::queue::state::State;
+use crate::queue::state::drops::Due;
+use crate::queue::store::message::{QueueId, Slot};
+use alloc::vec::Vec;
+
+impl State {
+    /// Sets a queue's limits; `dead_letter` is the queue that `retention` names.
+    pub(crate) fn set_limits(
+        &mut self,
+        queue: QueueId,
+        retention: Retention,
+        dead_letter: Option<QueueId>,
+    ) {
+        self.queues.set_retention(queue, retention, dead_letter);
+        self.register(queue, self.due(queue));
+    }
+
+    fn register(&mut self, queue: QueueId, due: Option<Due>) {
+        self.drops.reschedule(queue, &mut self.queues[queue].due, due);
+    }
+
+    /// When the oldest available message of a queue is due.
+    fn due(&self, queue: QueueId) -> Option<Due> {
+        let queue = &self.queues[queue];
+        let first = queue.first_available()?;
+        if queue.is_over_limit() {
+            return Some((Hlc::ZERO, self.messages.place(first)));
+        }
+        let max_age_millis = queue.retention().max_age_millis?;
+        let (since, place) = match self.features.calls {
+            false => (self.messages.arrival(first), self.messages.place(first)),
+            true if queue.meta.is_paused() => return None,
+            true => queue.longest_waiting(&self.messages)?.0.max(queue.history.resumed),
+        };
+        // The place of the queue's first message orders equal times, and never falls.
+        let kept = (self.timeline.ages_from(), self.messages.place(queue.first()?));
+        let (since, place) = if since < kept.0 { kept } else { (since, place) };
+        Some((since.after_millis(max_age_millis), place))
+    }
+
+    /// The message that a queue loses when it is due. A grouped queue that is too full loses them in order, since it
+    /// may have no ready group.
+    fn next_to_drop(&self, queue: QueueId) -> Option<Slot> {
+        let queue = &self.queues[queue];
+        match !self.features.calls || queue.groups.is_some() && queue.is_over_limit() {
+            true => queue.first_available(),
+            false => queue.longest_waiting(&self.messages).map(|(_, slot)| slot),
+        }
+    }
+
+    /// Reschedules a queue after a message became available, which can make a drop due earlier.
+    #[inline]
+    pub(crate) fn schedule_drop(&mut self, queue: QueueId) {
+        if self.queues[queue].drops_excess() {
+            self.schedule_drop_of(queue);
+        }
+    }
+
+    fn schedule_drop_of(&mut self, queue: QueueId) {
+        let due = self.due(queue);
+        let known = self.queues[queue].due;
+        if due.is_some_and(|due| known.is_none_or(|known| due < known)) {
+            self.register(queue, due);
+        }
+    }
+
+    /// Corrects a slice of the stale bounds that the drops of an entry at `now` would meet. Returns whether none is left.
+    #[inline]
+    pub(super) fn correct_stale(&mut self, now: Hlc) -> bool {
+        self.drops.next_deadline().is_none_or(|at| at > now) || self.correct_due(now)
+    }
+
+    fn correct_due(&mut self, now: Hlc) -> bool {
+        let (mut exact, mut stale) = (0, Vec::new());
+        let is_due = |at| at <= now && !self.timeline.holds_back(at);
+        for (known, queue) in self.drops.iter().take_while(|(known, _)| is_due(known.0)) {
+            match self.due(queue) == Some(known) {
+                true => exact += 1,
+                false => stale.push(queue),
+            }
+            if exact == DROPS_PER_ENTRY_MAX.get() || stale.len() == CORRECTED_PER_STEP_MAX.get() {
+                break;
+            }
+        }
+        let ration = u64::from(DROPS_PER_ENTRY_MAX.get()) + CORRECTED_PER_STEP_MAX.get() as u64;
+        self.messages.work.charge_rationed(u64::from(exact) + stale.len() as u64, ration);
+        stale.iter().for_each(|queue| self.register(*queue, self.due(*queue)));
+        !CORRECTED_PER_STEP_MAX.is_reached_by(stale.len())
+    }
+
+    /// Drops due messages, within this entry's budget.
+    #[inline]
+    pub(super) fn drop_excess(&mut self) {
+        if self.drops.next_deadline().is_some_and(|at| at <= self.now) {
+            self.drop_due(self.now);
+        }
+    }
+
+    #[inline(never)]
+    fn drop_due(&mut self, now: Hlc) {
+        // For the bounds that this very step has made stale.
+        self.messages.work.allow(1);
+        while self.drops.budget > 0
+            && let Some((known, queue)) = { self.drops.iter().next() }
+            && known.0 <= now
+            && !self.timeline.holds_back(known.0)
+        {
+            self.messages.work.charge(1);
+            let due = self.due(queue);
+            assert!(due.is_none_or(|due| due >= known), "nothing is due unnoticed");
+            if due == Some(known) {
+                self.drops.budget -= 1;
+                self.queues[queue].dropped_total += 1;
+                let slot = self.next_to_drop(queue).expect("the message that is due");
+                self.remove(slot);
+                self.messages.work.allow(1);
+            }
+            self.register(queue, self.due(queue));
+        }
+    }
+
+    /// Checks that every queue is scheduled no later than its next drop.
+    pub(crate) fn check_drops(&self) {
+        for (id, queue) in self.queues.iter() {
+            let is_noticed = match (self.due(id), queue.due) {
+                (Some(due), Some(known)) => known <= due,
+                (Some(_), None) => false,
+                (None, Some(_) | None) => true,
+            };
+            assert!(is_noticed, "nothing_is_due_unnoticed");
+            let is_known = queue.due.is_none_or(|due| self.drops.contains(due, id));
+            assert!(is_known, "nothing_is_due_unnoticed");
+        }
+    }
+}

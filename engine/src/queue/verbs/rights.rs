@@ -1,0 +1,265 @@
+//! The rights that a user needs for each command and query.
+//!
+//! Only leaders check them, before a command enters the log. Messages are parsed with [`MessageView`], so the check
+//! sees the same sender as receivers do. Next: `crate::access` for users.
+
+use crate::access::{Denied, Right, User};
+use crate::limits;
+use crate::queue::compat::reorder::public_name;
+use crate::queue::compat::v1::Query;
+use crate::queue::compat::{self, noop};
+use crate::queue::protocol::operation::Inquiry;
+use crate::queue::protocol::request::Verb;
+use crate::queue::protocol::views::MessageView;
+use alloc::format;
+
+/// Checks that a user may issue a command. An undecodable command passes here; validation rejects it.
+pub(crate) fn check_command(user: &User, command: &[u8]) -> Result<(), Denied> {
+    let Some(request) = compat::decode(command, limits::BODY_BYTES_MAX) else { return Ok(()) };
+    let destination = match &request.verb {
+        // Validation refuses a message that names another queue than its request.
+        Verb::Send { messages, .. } => {
+            let each = messages
+                .iter()
+                .map_while(|(sent, _)| MessageView::parse(&command[sent.span()]).ok());
+            return check_send(user, each);
+        }
+        Verb::Receive { .. } | Verb::Settle { .. } | Verb::Touch => {
+            return user.check(Right::Receive, public_name(request.queue));
+        }
+        _ if noop::is_noop(&request) => return Ok(()),
+        Verb::Remove(_) | Verb::Purge | Verb::Delete | Verb::CancelRedrive { .. } => None,
+        Verb::Configure(retention) => retention.dead_letter.as_deref(),
+        Verb::Create(settings) | Verb::Update(settings) => {
+            settings.retention.dead_letter.as_deref()
+        }
+        Verb::StartRedrive { to, .. } => to.as_deref(),
+    };
+    // Whoever lets messages move to another queue has to manage that one too.
+    [request.queue]
+        .into_iter()
+        .chain(destination)
+        .try_for_each(|name| user.check(Right::Manage, public_name(name)))
+}
+
+fn check_send<'a>(
+    user: &User,
+    messages: impl Iterator<Item = MessageView<'a>>,
+) -> Result<(), Denied> {
+    let mut checked = None;
+    for message in messages {
+        let addresses = (message.from, message.to);
+        // Sends come in runs to one queue.
+        if checked != Some(addresses) {
+            let [from, to] = [message.from, message.to].map(str::from_utf8);
+            let (Ok(from), Ok(to)) = (from, to) else { return Ok(()) };
+            // Every user may delete from this queue, so it must not hold messages.
+            if noop::is_reserved(to) {
+                return Err(user.denied(&format!("send to `{to}`, nor may anybody else")));
+            }
+            user.check(Right::Send, public_name(to))?;
+            user.check_sender(from)?;
+            checked = Some(addresses);
+        }
+    }
+    Ok(())
+}
+
+fn check_inquiry(user: &User, inquiry: &Inquiry) -> Result<(), Denied> {
+    let (queue, needed, enough) = match inquiry {
+        Inquiry::Describe { .. } | Inquiry::DescribeInDetail { .. }
+            if user.check_observe().is_ok() =>
+        {
+            return Ok(());
+        }
+        Inquiry::Describe { queue } | Inquiry::DescribeInDetail { queue } => {
+            (queue, Right::Browse, &[Right::Send, Right::Receive, Right::Manage][..])
+        }
+        Inquiry::Leases { queue, .. } => (queue, Right::Receive, &[Right::Manage][..]),
+    };
+    let has_other = enough.iter().any(|right| user.check(*right, queue).is_ok());
+    if has_other { Ok(()) } else { user.check(needed, queue) }
+}
+
+/// Whether a user may ask a query.
+pub(crate) fn check_query(user: &User, query: &[u8]) -> Result<(), Denied> {
+    if let Some(inquiry) = Inquiry::decode(query) {
+        return check_inquiry(user, &inquiry);
+    }
+    match Query::decode(query) {
+        Ok(Query::Get { queue, .. } | Query::Browse { queue, .. }) => {
+            user.check(Right::Browse, public_name(&queue))
+        }
+        Ok(Query::Available { queue }) => user.check(Right::Receive, public_name(&queue)),
+        Ok(Query::List { .. }) => user.check_observe(),
+        Err(_) => Ok(()),
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "a test may fail")]
+mod tests {
+    use super::*;
+    use crate::access::Rights;
+    use crate::ids::{MessageId, UserId};
+    use crate::queue::tests::{self, encoded};
+    use crate::queue::{
+        Action, CallId, CallOptions, Command, Message, Operation, QueueSettings, Queues,
+        ReceiveMode, Retention, order_by_sent_at,
+    };
+    use crate::state_machine::StateMachine;
+    use alloc::string::String;
+    use alloc::vec;
+    use alloc::vec::Vec;
+    use proptest::prelude::*;
+
+    fn message(from: &str, to: &str) -> Message {
+        Message { from: from.into(), to: to.into(), ..tests::message(1) }
+    }
+
+    fn send(messages: Vec<Message>) -> Command {
+        Command::Send { messages }
+    }
+
+    const RIGHTS: [Right; 4] = [Right::Send, Right::Receive, Right::Browse, Right::Manage];
+
+    /// A user with only `right`, on the queues `a*`.
+    fn user_with(right: Right) -> User {
+        let mut rights = Rights::default();
+        match right {
+            Right::Send => rights.send = vec!["a*".into()],
+            Right::Receive => rights.receive = vec!["a*".into()],
+            Right::Browse => rights.browse = vec!["a*".into()],
+            Right::Manage => rights.manage = vec!["a*".into()],
+        }
+        User { id: UserId(1), name: "shop".into(), tokens: Vec::new(), rights }
+    }
+
+    fn may(right: Right, command: &Command) -> bool {
+        check_command(&user_with(right), &encoded(command)).is_ok()
+    }
+
+    #[test]
+    fn each_command_needs_its_own_right_to_its_queue() {
+        let queue = |name: &str| String::from(name);
+        let receive =
+            |name| Command::Receive { queue: queue(name), max: 1, mode: ReceiveMode::Take };
+        let settle = |name| Command::Acknowledge { queue: queue(name), held: Vec::new() };
+        let delete = |name| Command::Delete { queue: queue(name), ids: Vec::new() };
+        let purge = |name| Command::Purge { queue: queue(name) };
+        let to = |name| send(vec![message("shop", name)]);
+        let commands: [(Right, [Command; 2]); 5] = [
+            (Right::Send, ["a1", "b1"].map(to)),
+            (Right::Receive, ["a1", "b1"].map(receive)),
+            (Right::Receive, ["a1", "b1"].map(settle)),
+            (Right::Manage, ["a1", "b1"].map(delete)),
+            (Right::Manage, ["a1", "b1"].map(purge)),
+        ];
+        for (needed, [own, others]) in commands {
+            for right in RIGHTS {
+                assert_eq!(may(right, &own), right == needed, "{right:?}: {own:?}");
+                assert!(!may(right, &others), "{right:?}: {others:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn each_operation_and_inquiry_needs_a_right_to_every_queue_that_it_names() {
+        let send = |from, to| Action::Send(vec![(message(from, to), Default::default())]);
+        let redrive = |to: &str| Action::StartRedrive { to: Some(to.into()), per_second: None };
+        let mut to_other = QueueSettings::default();
+        to_other.retention.dead_letter = Some("b".into());
+        for (right, queue) in RIGHTS.into_iter().flat_map(|right| [(right, "a"), (right, "b")]) {
+            let actions = [
+                (Some(Right::Send), send("shop", queue)),
+                (Some(Right::Receive), Action::Receive { max: 1, mode: ReceiveMode::Take }),
+                (Some(Right::Receive), Action::Settle(Vec::new())),
+                (Some(Right::Receive), Action::Touch),
+                (Some(Right::Manage), Action::Purge),
+                (Some(Right::Manage), Action::Delete),
+                (Some(Right::Manage), Action::Create(Default::default())),
+                (Some(Right::Manage), redrive("a2")),
+                (Some(Right::Manage), Action::CancelRedrive { id: 1 }),
+                (None, send("alice", queue)),
+                (None, redrive("b")),
+                (None, Action::Update(to_other.clone().into())),
+            ];
+            let (user, is_own) = (user_with(right), queue == "a");
+            for (needed, action) in actions {
+                let once = Some(CallId([1; 16])).filter(|_| !matches!(action, Action::Send(_)));
+                for options in [CallOptions::default(), CallOptions { once, ..Default::default() }]
+                {
+                    let mut bytes = Vec::new();
+                    Operation::new(queue, action.clone()).with(options).encode_into(&mut bytes);
+                    let may = check_command(&user, &bytes).is_ok();
+                    assert_eq!(may, is_own && needed == Some(right), "{right:?}: {bytes:?}");
+                }
+            }
+            let may = |inquiry: Inquiry| check_query(&user, &inquiry.encode()).is_ok();
+            assert_eq!(may(Inquiry::Describe { queue: queue.into() }), is_own);
+            assert_eq!(may(Inquiry::DescribeInDetail { queue: queue.into() }), is_own);
+            let leases = Inquiry::Leases { queue: queue.into(), positions: Vec::new() };
+            assert_eq!(may(leases), is_own && matches!(right, Right::Receive | Right::Manage));
+        }
+    }
+
+    #[test]
+    fn no_send_reaches_another_queue_than_the_one_that_was_checked() {
+        let (send, mut bytes) =
+            (Action::Send(vec![(message("shop", "a"), Default::default())]), Vec::new());
+        Operation::new("b", send).encode_into(&mut bytes);
+        assert!(Queues::new(&limits::Limits::default()).validate(&bytes).is_err());
+    }
+
+    #[test]
+    fn every_message_of_a_send_is_looked_at() {
+        let sent = |second| send(vec![message("shop", "a1"), second, message("shop/2", "a2")]);
+        assert!(may(Right::Send, &sent(message("shop", "a1"))));
+        assert!(!may(Right::Send, &sent(message("shop", "b"))));
+        assert!(!may(Right::Send, &sent(message("alice", "a1"))));
+    }
+
+    #[test]
+    fn nobody_can_be_given_the_messages_of_a_queue_by_naming_it_where_dead_letters_go() {
+        let configure = |dead_letter: &str| Command::Configure {
+            queue: "a1".into(),
+            retention: Retention {
+                max_deliveries: Some(1),
+                dead_letter: Some(dead_letter.into()),
+                ..Retention::default()
+            },
+        };
+        assert!(may(Right::Manage, &configure("a2")) && !may(Right::Manage, &configure("b")));
+        // A reorder buffer counts as the queue behind it.
+        assert!(may(Right::Manage, &order_by_sent_at("a1", Some(100))));
+        assert!(!may(Right::Manage, &order_by_sent_at("b", Some(100))));
+    }
+
+    proptest! {
+        #[test]
+        fn whoever_may_do_nothing_is_refused_whatever_can_be_read(
+            tag in 1_u8..9,
+            bytes: Vec<u8>,
+        ) {
+            let (rights, tokens) = (Rights::default(), Vec::new());
+            let user = User { id: UserId(1), name: "a".into(), tokens, rights };
+            let command = [&[tag, 1], &bytes[..]].concat();
+            let is_read = Command::decode(&command);
+            let is_harmless = is_read.as_ref().is_ok_and(Command::is_noop)
+                || matches!(&is_read, Ok(Command::Send { messages }) if messages.is_empty());
+            let is_refused = check_command(&user, &command).is_err();
+            prop_assert_eq!(is_refused, is_read.is_ok() && !is_harmless);
+            let _ = check_query(&user, &command);
+        }
+    }
+
+    #[test]
+    fn everybody_may_send_a_noop_and_nobody_a_message_to_its_queue() {
+        let placeholder = Command::noop(MessageId([1; 16]));
+        assert!(may(Right::Send, &placeholder));
+        let rights = Rights { administer: true, ..Rights::default() };
+        let user = User { id: UserId(1), name: "a".into(), tokens: Vec::new(), rights };
+        let bytes = encoded(&send(vec![message("a", "-")]));
+        assert!(check_command(&user, &bytes).is_err());
+    }
+}

@@ -1,0 +1,210 @@
+//! Sends: a message is stored unless its id or its key is known. Next: `lookup` for the rule on ids.
+
+use crate::ids::{MessageId, Position};
+use crate::limits::PREFETCH_MAX;
+use crate::queue::protocol::message::{Receipt, Sent};
+use crate::queue::protocol::operation::SendOptions;
+use crate::queue::protocol::outcome::{Accepted, Refusal};
+use crate::queue::protocol::request::{Outgoing, Sending};
+use crate::queue::protocol::response::{Refused, Response};
+use crate::queue::protocol::views::{PackedMessages, SentView};
+use crate::queue::state::State;
+use crate::queue::store::key::Mask;
+use crate::queue::store::message::{QueueId, Slot};
+use crate::state_machine::CommandContext;
+use alloc::vec::Vec;
+use hashbrown::hash_table::Entry;
+
+impl State {
+    /// Stores all messages or none. `name` is the queue of messages with options.
+    #[inline(always)]
+    pub(super) fn send(
+        &mut self,
+        context: CommandContext,
+        name: &str,
+        messages: &Outgoing<'_>,
+        is_transient: bool,
+    ) -> Result<Response, Refused> {
+        let is_grouped =
+            || self.queues.find(name).is_some_and(|queue| self.queues[queue].groups.is_some());
+        if messages.has_option(|options| options.group.is_some()) && !is_grouped() {
+            return Err(Refusal::NotGrouped.into());
+        }
+        self.admit_send(messages, is_transient)?;
+        Ok(match messages {
+            // The usual send is read once.
+            Outgoing::Plain(all) if all.count == 1 => {
+                let sent = all.first().expect("there is one");
+                Response::SentOne(Accepted {
+                    id: sent.id(),
+                    sent: self.store(context, sent, None, is_transient),
+                })
+            }
+            Outgoing::Plain(all) => Response::Sent(self.store_plain(context, all, is_transient)),
+            Outgoing::WithOptions(all) => {
+                Response::Sent(self.store_with_options(context, name, all))
+            }
+        })
+    }
+
+    fn store_plain(
+        &mut self,
+        context: CommandContext,
+        all: &PackedMessages<'_>,
+        is_transient: bool,
+    ) -> Vec<Accepted> {
+        let mut accepted = Vec::with_capacity(all.count);
+        let mut upcoming = all.iter().map(|sent| (sent.id(), sent.to));
+        for sent in all.iter() {
+            if accepted.len() % PREFETCH_MAX == 0 {
+                self.prefetch_sends(&mut upcoming);
+            }
+            accepted.push(Accepted {
+                id: sent.id(),
+                sent: self.store(context, sent, None, is_transient),
+            });
+        }
+        accepted
+    }
+
+    fn store_with_options(
+        &mut self,
+        context: CommandContext,
+        name: &str,
+        all: &[Sending<'_>],
+    ) -> Vec<Accepted> {
+        let queue = self.queue_of_send(name.as_bytes());
+        let mut accepted = Vec::with_capacity(all.len());
+        for some in all.chunks(PREFETCH_MAX) {
+            self.prefetch_sends(some.iter().map(|sending| (sending.sent.id(), sending.sent.to)));
+            accepted
+                .extend(some.iter().map(|it| self.store_unless_key_is_known(context, queue, it)));
+        }
+        accepted
+    }
+
+    fn store_unless_key_is_known(
+        &mut self,
+        context: CommandContext,
+        queue: QueueId,
+        Sending { sent, options, .. }: &Sending<'_>,
+    ) -> Accepted {
+        let key = options.key.as_ref();
+        let key =
+            key.map(|(key, millis)| (self.send_keys.hash(&mut self.queues, queue, key), *millis));
+        let known =
+            key.and_then(|(key, _)| self.send_keys.find(&self.queues, queue, key, self.now));
+        if let Some((id, receipt)) = known {
+            return Accepted { id, sent: Sent { receipt, duplicate: true } };
+        }
+        let (id, sent) = (sent.id(), self.store(context, *sent, Some(options), false));
+        if let Some(key) = key.filter(|_| !sent.duplicate) {
+            self.send_keys.remember(
+                &mut self.queues,
+                queue,
+                key,
+                (id, sent.receipt),
+                self.features,
+            );
+        }
+        Accepted { id, sent }
+    }
+
+    /// Stores a message unless its id is known.
+    fn store(
+        &mut self,
+        context: CommandContext,
+        sent: SentView<'_>,
+        options: Option<&SendOptions>,
+        is_transient: bool,
+    ) -> Sent {
+        self.messages.work.allow(1);
+        if !self.is_tidy() {
+            self.free_for_send(&sent);
+        }
+        if let Some(known) = self.find_plain_duplicate(&sent) {
+            return Sent { receipt: self.messages.receipt(known), duplicate: true };
+        }
+        // While ids are global, a duplicate send must not create its queue.
+        let queue = self.queues.scope().is_per_queue().then(|| self.queue_of_send(sent.to));
+        let key = queue.map_or(Mask::NONE, |queue| self.queues[queue].mask).key(sent.id());
+        let vacant = match self.dedup.entry(&self.messages, key) {
+            Entry::Vacant(vacant) => vacant,
+            Entry::Occupied(known) => {
+                return Sent { receipt: self.messages.receipt(*known.get()), duplicate: true };
+            }
+        };
+        let fits = "a payload is far shorter than 4 GiB";
+        let offset = context.offset.checked_add(sent.offset).expect(fits);
+        let slot = self.messages.insert(context, offset, sent.len, key);
+        vacant.insert(slot);
+        let queue = queue.unwrap_or_else(|| self.queue_of_send(sent.to));
+        self.message_count += 1;
+        self.enqueue(queue, slot, &sent, options);
+        if is_transient {
+            let message = &mut self.messages[slot];
+            message.set_remembered(false);
+            self.queues[message.queue].unremembered += 1;
+        } else {
+            self.dedup.remember(slot);
+        }
+        let CommandContext { term, index, log_time: stamp, offset: _ } = context;
+        Sent {
+            receipt: Receipt { position: Position { index, offset }, term, stamp },
+            duplicate: false,
+        }
+    }
+
+    /// Puts a message that was just stored into its queue, or that queue's reorder buffer.
+    #[inline(always)]
+    fn enqueue(
+        &mut self,
+        queue: QueueId,
+        slot: Slot,
+        sent: &SentView<'_>,
+        options: Option<&SendOptions>,
+    ) {
+        self.queues.touch(queue, self.now);
+        self.queues.mark_changed(queue);
+        if let Some(name) = options.and_then(|options| options.group.as_deref()) {
+            let group = self.queues.scope().hash_group(name);
+            self.messages.change_extras(slot, |extras| extras.group = group);
+        }
+        if let Some(options) = options.filter(|options| options.delay_millis > 0) {
+            self.append_delayed(queue, slot, sent.len, self.now.after_millis(options.delay_millis));
+        } else if let Some(buffer) = self.open_buffer(queue) {
+            self.append_to_buffer(buffer, slot, sent);
+        } else {
+            self.append(queue, slot, sent.len);
+        }
+    }
+
+    /// Finds or creates the queue of a send; `name` is UTF-8.
+    #[inline]
+    fn queue_of_send(&mut self, name: &[u8]) -> QueueId {
+        // Sends come in runs to one queue.
+        self.queues.find_last(name).unwrap_or_else(|| {
+            let queue =
+                self.find_or_create(core::str::from_utf8(name).expect("parsing checked UTF-8"));
+            self.queues.set_last(queue);
+            queue
+        })
+    }
+
+    /// Prefetches the dedup buckets of up to [`PREFETCH_MAX`] upcoming sends, each an id and a queue's name. Every bucket
+    /// is a random access into a table of many megabytes.
+    pub(crate) fn prefetch_sends<'a>(&self, sends: impl Iterator<Item = (MessageId, &'a [u8])>) {
+        let (mut hashes, mut count) = ([0; PREFETCH_MAX], 0);
+        let (mut name, mut mask) = (&[][..], Mask::NONE);
+        for (id, to) in sends.take(PREFETCH_MAX) {
+            if to != name {
+                let queue =
+                    core::str::from_utf8(to).ok().and_then(|name| self.queues.find_any(name));
+                (name, mask) = (to, queue.map_or(Mask::NONE, |queue| self.queues[queue].mask));
+            }
+            hashes[count] = mask.key(id).hash();
+            count += 1;
+        }
+        self.dedup.prefetch(&self.messages, &hashes[..count]);
+    }
+}

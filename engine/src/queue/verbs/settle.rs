@@ -1,0 +1,249 @@
+//! The end of a delivery: which leases count for a [`Settlement`], and what becomes of the message.
+//!
+//! After its last allowed delivery a message moves to the end of the dead-letter queue, or is dropped if there is none.
+//! It keeps its id, receipt, body, dedup key and the position that names its leases. Only its place is new, and the new
+//! queue counts deliveries from zero. It moves at most once per delivery, so a cycle of dead-letter queues is harmless.
+//!
+//! A *place* is a unique [`Position`]. For a sent message it is the position in the log. A nacked dead letter gets a
+//! position within the nack command, which has more bytes than messages. A dead letter whose lease expired gets a
+//! position past the end of the previous entry, because leases expire before an entry's commands run. So later arrivals
+//! always have greater places.
+
+use crate::hlc::Hlc;
+use crate::ids::{LeaseToken, LogIndex, MessageId, Position};
+use crate::limits;
+use crate::queue::protocol::message::LeaseRef;
+use crate::queue::protocol::operation::Settlement;
+use crate::queue::protocol::outcome::Settled;
+use crate::queue::protocol::request::Settlements;
+use crate::queue::state::State;
+use crate::queue::store::holds::Hold;
+use crate::queue::store::message::{DeadLetter, QueueId, Slot};
+use alloc::vec::Vec;
+
+/// An offset past the end of any entry's payload.
+const BEHIND_ALL_BYTES: u32 = 1 << 31;
+
+const _: () = assert!(limits::RECORD_PAYLOAD_BYTES_MAX < BEHIND_ALL_BYTES as usize);
+
+/// The first place for messages whose lease has ended when the entry at `index` begins.
+pub(super) fn place_before(index: LogIndex) -> Position {
+    Position { index: LogIndex(index.0.saturating_sub(1)), offset: BEHIND_ALL_BYTES }
+}
+
+impl State {
+    pub(super) fn settle(
+        &mut self,
+        queue: Option<QueueId>,
+        leases: &Settlements<'_>,
+        counts_late: bool,
+    ) -> Vec<Settled> {
+        match leases {
+            Settlements::Alike(all, settlement) => self.settle_each(
+                queue,
+                || all.iter().map(|lease| (lease, *settlement)),
+                counts_late,
+            ),
+            Settlements::Each(all) => self.settle_each(queue, || all.iter().copied(), counts_late),
+        }
+    }
+
+    fn settle_each<I: ExactSizeIterator<Item = (LeaseRef, Settlement)>>(
+        &mut self,
+        queue: Option<QueueId>,
+        all: impl Fn() -> I,
+        counts_late: bool,
+    ) -> Vec<Settled> {
+        let count = all().len() as u64;
+        self.messages.work.charge_rationed(count, count);
+        if count > 1 {
+            self.leases.prefetch(all().map(|(lease, _)| lease.position));
+        }
+        let each = all().map(|(lease, settlement)| {
+            let hold = match counts_late {
+                true => self.end_lease_late(queue, lease, settlement),
+                false => self.end_lease(queue, lease).ok_or(Settled::Expired),
+            };
+            hold.map_or_else(|settled| settled, |hold| self.apply_settlement(hold, settlement))
+        });
+        each.collect()
+    }
+
+    /// Settles a leased message whose hold was just ended.
+    #[inline(always)]
+    fn apply_settlement(&mut self, hold: Hold, settlement: Settlement) -> Settled {
+        if self.features.calls {
+            // Its receiver may be about to ask for the next.
+            self.queues.touch(self.messages[hold.slot].queue, self.now);
+        }
+        match settlement {
+            Settlement::Acknowledge | Settlement::Remove => drop(self.remove_hidden(hold.slot)),
+            Settlement::Release { delay_millis } => self.release(hold, delay_millis),
+            Settlement::Hide { millis: 0 } => self.release(hold, 0),
+            Settlement::Extend { lease_millis } | Settlement::Hide { millis: lease_millis } => {
+                self.leases.insert(Hold { until: self.now.after_millis(lease_millis), ..hold });
+            }
+            Settlement::Return => self.undo_delivery(hold.slot),
+        }
+        Settled::Done
+    }
+
+    /// Ends a lease if it is current, unexpired and in `queue`.
+    #[inline]
+    fn end_lease(&mut self, queue: Option<QueueId>, lease: LeaseRef) -> Option<Hold> {
+        if !self.detached.is_empty() && self.is_detached(self.leases.find(lease.position)?.slot) {
+            return None;
+        }
+        self.leases.settle(lease, self.now, |hold| Some(self.messages[hold.slot].queue) == queue)
+    }
+
+    /// Like [`end_lease`](Self::end_lease), for any lease that still counts for this settlement.
+    fn end_lease_late(
+        &mut self,
+        queue: Option<QueueId>,
+        mut lease: LeaseRef,
+        settlement: Settlement,
+    ) -> Result<Hold, Settled> {
+        let is_grouped = queue.is_some_and(|queue| self.queues[queue].groups.is_some());
+        match settlement {
+            Settlement::Remove | Settlement::Hide { .. } if !is_grouped => {
+                lease.token = self.last_lease(queue, lease.position)?.1
+            }
+            Settlement::Return
+                if self.messages.extras(self.last_lease(queue, lease.position)?.0).is_seen =>
+            {
+                return Err(Settled::Expired);
+            }
+            _ => {}
+        }
+        if let Some(hold) = self.end_lease(queue, lease) {
+            return Ok(hold);
+        }
+        let LeaseRef { position, token } = lease;
+        let (slot, last) = self.last_lease(queue, position)?;
+        if token != last || token == LeaseToken::ZERO || is_grouped {
+            return Err(Settled::Expired);
+        }
+        self.resume_lease(slot);
+        Ok(Hold { position, until: self.now, token, slot })
+    }
+
+    /// A message of `queue` that is held or back from a lease, and the token of its last lease there, or else zero.
+    fn last_lease(
+        &self,
+        queue: Option<QueueId>,
+        position: Position,
+    ) -> Result<(Slot, LeaseToken), Settled> {
+        let hold = self.leases.find(position);
+        let slot = hold.map(|hold| hold.slot).or_else(|| self.messages.find_lapsed(position));
+        let slot = slot.filter(|slot| self.is_in(*slot, queue)).ok_or(Settled::Gone)?;
+        // A lease may be over and still have its hold, if more expired at once than one entry handles.
+        let held = hold.map_or(LeaseToken::ZERO, |hold| hold.token);
+        Ok((slot, held.max(self.messages.extras(slot).lapsed)))
+    }
+
+    /// Makes a leased message without a hold what it was before its delivery.
+    fn undo_delivery(&mut self, slot: Slot) {
+        let attempts = self.messages[slot].attempts();
+        self.messages[slot].set_attempts(attempts - 1);
+        let is_undelivered = self.messages.deliveries(slot) == 0;
+        let previous = self.messages.extras(slot).previous;
+        self.messages.set_lapsed(slot, previous);
+        self.messages.change_extras(slot, |extras| {
+            // Whether the lease before was repeated is not known any more.
+            (extras.previous, extras.is_seen) = (LeaseToken::ZERO, previous != LeaseToken::ZERO);
+            if is_undelivered {
+                extras.first_delivered = Hlc::ZERO;
+            }
+        });
+        self.make_available(slot);
+    }
+
+    fn release(&mut self, hold: Hold, delay_millis: u64) {
+        self.note_lapsed(hold);
+        // A delay postpones the next delivery, so it does not apply after the last.
+        if delay_millis == 0 || self.has_no_delivery_left(hold.slot) {
+            return self.end_delivery(hold.slot);
+        }
+        self.hold(Hold {
+            until: self.now.after_millis(delay_millis),
+            token: LeaseToken::ZERO,
+            ..hold
+        });
+    }
+
+    /// Ends a lease or delay whose time is over. A lease that a leap of time has ended does not drop its message.
+    pub(super) fn expire(&mut self, hold: Hold) {
+        self.note_lapsed(hold);
+        let is_leapt = self.timeline.leap().is_some_and(|leap| hold.until <= leap.to);
+        let queue = &self.queues[self.messages[hold.slot].queue];
+        if is_leapt && hold.token != LeaseToken::ZERO && queue.dead_letter.is_none() {
+            self.make_available(hold.slot);
+        } else {
+            self.end_delivery(hold.slot);
+        }
+    }
+
+    /// Notes that a hold has ended without an acknowledgement: if it was a lease, it may still be settled.
+    fn note_lapsed(&mut self, hold: Hold) {
+        if self.features.operations && hold.token != LeaseToken::ZERO {
+            self.messages.set_lapsed(hold.slot, hold.token);
+        }
+    }
+
+    /// Ends a delivery: the message becomes available again, or a dead letter.
+    fn end_delivery(&mut self, slot: Slot) {
+        if self.has_no_delivery_left(slot) {
+            self.dead_letter(slot);
+        } else {
+            self.make_available(slot);
+        }
+    }
+
+    fn has_no_delivery_left(&self, slot: Slot) -> bool {
+        let message = &self.messages[slot];
+        let max = self.queues[message.queue].retention().max_deliveries;
+        max.is_some_and(|max| message.attempts() >= max)
+    }
+
+    fn dead_letter(&mut self, slot: Slot) {
+        let from = self.messages[slot].queue;
+        let queue = &mut self.queues[from];
+        let Some(to) = queue.dead_letter else {
+            queue.dropped_total += 1;
+            self.remove_hidden(slot);
+            return;
+        };
+        queue.dead_lettered_total += 1;
+        let letter = if queue.is_reorder_buffer() {
+            // It was never delivered, and now enters the queue that it was sent to.
+            DeadLetter::new(self.place_next, 0, self.now, Some(to))
+        } else {
+            DeadLetter::new(
+                self.place_next,
+                self.messages.deliveries(slot),
+                self.now,
+                self.sent_to(slot),
+            )
+            .failed_in(self.features.calls.then_some(from))
+        };
+        self.revive(to);
+        self.move_hidden(slot, to, letter);
+    }
+
+    /// Removes messages whatever their state. Returns for each id whether one was there.
+    pub(super) fn remove_by_id(
+        &mut self,
+        queue: Option<QueueId>,
+        ids: impl Iterator<Item = MessageId>,
+    ) -> Vec<bool> {
+        let remove = |id| {
+            self.messages.work.charge_rationed(1, 1);
+            queue
+                .and_then(|queue| self.find_by_id(queue, id))
+                .map(|slot| self.remove(slot))
+                .is_some()
+        };
+        ids.map(remove).collect()
+    }
+}

@@ -1,0 +1,127 @@
+//! What happens as log time passes, before an entry's commands run.
+//!
+//! After a large leap of log time, the queues spare what they can:
+//!
+//! | | |
+//! |---|---|
+//! | drops for age, the end of unused queues | wait for the end of the hold; see `retention` and `manage` |
+//! | a lease that the leap has ended | does not drop its message; a dead letter can be redriven, and is made as usual |
+//! | ids of messages and calls | are remembered for one more window |
+//!
+//! Senders' keys end with the leap: one that outlived its window would swallow a message.
+//! Next: `timekeeping::Timeline` for what is known of the leap.
+
+use super::settle::place_before;
+use crate::hlc::Hlc;
+use crate::ids::LogIndex;
+use crate::limits::bounds::{
+    EXPIRIES_PER_ADVANCE_MAX, FORGET_PER_ADVANCE_MIN, FREED_PER_STEP_MAX, QUEUES_SEARCHED_PER_TURN,
+};
+use crate::queue::state::State;
+use crate::queue::state::queue::Queue;
+use crate::queue::store::message::MessageState;
+
+impl State {
+    /// Does a slice of the work that would make the entry at `log_time` take long. Returns whether none is left.
+    pub(crate) fn prepare_advance(&mut self, log_time: Hlc) -> bool {
+        self.free_before_advance(log_time) && self.correct_stale(log_time)
+    }
+
+    /// Begins the entry at `index`.
+    pub(crate) fn advance(&mut self, index: LogIndex, log_time: Hlc) {
+        (self.index, self.now) = (index, log_time);
+        self.place_next = place_before(index);
+        if !self.is_tidy() {
+            while !self.free_before_advance(log_time) {}
+            // For callers that never tidy.
+            self.free_detached(FREED_PER_STEP_MAX.get().div_ceil(16));
+        }
+        let mut expiries = 0;
+        while !EXPIRIES_PER_ADVANCE_MAX.is_reached_by(expiries) {
+            let Some(hold) = self.leases.take_due(log_time) else { break };
+            self.expire(hold);
+            expiries += 1;
+        }
+        self.messages.work.allow(expiries.min(EXPIRIES_PER_ADVANCE_MAX.get()) as u64);
+        if self.queues.next_deadline(&self.timeline).is_some_and(|at| at <= log_time) {
+            self.continue_redrive();
+            self.end_unused();
+        }
+        self.drops.renew_budget();
+        self.drop_excess();
+        self.send_keys.forget_ended(&mut self.queues, log_time, &self.messages.work);
+        self.finish_step();
+        self.calls.done.forget_ended(self.retry_time(), &self.messages.work, drop);
+        self.calls.receives.forget_ended(log_time, &self.messages.work, drop);
+        let budget = self.dedup.forget_budget(self.retry_time(), self.gone());
+        if budget > 0 {
+            self.forget_ids(self.retry_time(), budget);
+        }
+    }
+
+    /// Forgets up to `budget` expired or excess ids.
+    fn forget_ids(&mut self, log_time: Hlc, budget: u64) {
+        for _ in 0..budget {
+            let gone = self.gone();
+            let Some(slot) = self.dedup.forget_next(&mut self.messages, log_time, gone) else {
+                return;
+            };
+            self.messages.work.charge_rationed(1, 1);
+            if self.messages.state(slot) == MessageState::Gone {
+                self.dedup.remove(&mut self.messages, slot, self.queues.scope());
+            } else if self.is_detached(slot) {
+                self.detached.unremembered += 1;
+            } else {
+                self.queues[self.messages[slot].queue].unremembered += 1;
+            }
+        }
+        FORGET_PER_ADVANCE_MIN.note_if(true);
+    }
+
+    /// The next expiry of a hold or a queue, drop, or move. In the past if more was due than one entry handles: the
+    /// next entry continues. Ids, keys and calls get entries of their own only if there are many.
+    pub(crate) fn next_deadline(&self) -> Option<Hlc> {
+        let (hold, excess) = (self.leases.next_deadline(), self.drops.next_deadline());
+        let excess = excess.filter(|at| !self.timeline.holds_back(*at));
+        let [ids, done] = [self.dedup.deadline(&self.messages), self.calls.done.deadline()]
+            .map(|at| Some(self.timeline.retry_deadline(at?, self.dedup.window_millis())));
+        let forgetting = [ids, self.send_keys.deadline(), done, self.calls.receives.deadline()];
+        let forgetting = forgetting.into_iter().flatten().min().filter(|_| self.features.calls);
+        [hold, excess, self.queues.next_deadline(&self.timeline), forgetting]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    /// The time by which ids of messages and calls are forgotten.
+    #[inline]
+    pub(super) fn retry_time(&self) -> Hlc {
+        self.timeline.retry_time(self.now, self.dedup.window_millis())
+    }
+
+    /// See [`StateMachine::is_holding_back`](crate::state_machine::StateMachine::is_holding_back).
+    pub(crate) fn is_holding_back(&self, part: usize) -> Option<bool> {
+        let (leap, count) = (self.timeline.hold()?, QUEUES_SEARCHED_PER_TURN.get());
+        let start = part.checked_mul(count).filter(|start| *start < self.queues.id_count())?;
+        let count = QUEUES_SEARCHED_PER_TURN.cap(self.queues.id_count() - start);
+        Some(
+            self.queues
+                .iter_from(start)
+                .take(count)
+                .any(|(_, queue)| self.has_aged_before(queue, leap.to)),
+        )
+    }
+
+    /// The queues that a hold would protect now. Looks at all, so it is not for a running node.
+    pub(crate) fn expiring_count(&self) -> usize {
+        self.queues.iter().filter(|(_, queue)| self.has_aged_before(queue, Hlc(u64::MAX))).count()
+    }
+
+    /// Whether a message's age, or the time for which its queue is unused, began before `stamp` and has a limit.
+    fn has_aged_before(&self, queue: &Queue, stamp: Hlc) -> bool {
+        let first = queue.first().filter(|_| queue.retention().max_age_millis.is_some());
+        let unused = queue.meta.ends_at.zip(queue.meta.unused_millis_max());
+        first.is_some_and(|first| self.messages.arrival(first) < stamp)
+            || unused.is_some_and(|(ends_at, millis)| ends_at < stamp.after_millis(millis))
+    }
+}

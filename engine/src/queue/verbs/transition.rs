@@ -1,0 +1,177 @@
+//! The moves of a message between states and queues.
+//!
+//! Only these functions change a message's state. Each keeps the counters, the groups, the wake-ups of watchers and the
+//! schedule of drops in step. A message is first [hidden](State::hide), and then given its next state or removed.
+
+use crate::hlc::Hlc;
+use crate::ids::{LeaseToken, Position};
+use crate::queue::state::State;
+use crate::queue::store::holds::Hold;
+use crate::queue::store::message::{DeadLetter, MessageState, QueueId, QueuedMessage, Slot};
+
+impl State {
+    /// Appends a message that was just sent.
+    #[inline(always)]
+    pub(super) fn append(&mut self, queue: QueueId, slot: Slot, len: u32) {
+        self.queues[queue].push(&mut self.messages, slot, queue, len);
+        self.update_group(queue, slot);
+        self.announce(queue);
+    }
+
+    /// Appends a message that was just sent, and is not available before `until`.
+    pub(super) fn append_delayed(&mut self, queue: QueueId, slot: Slot, len: u32, until: Hlc) {
+        self.queues[queue].push(&mut self.messages, slot, queue, len);
+        self.hide(slot);
+        self.hold(Hold {
+            position: self.messages.position(slot),
+            until,
+            token: LeaseToken::ZERO,
+            slot,
+        });
+    }
+
+    /// Hides an available message from receives, or ends the hold of any other. The caller changes its state next.
+    #[inline]
+    pub(super) fn hide(&mut self, slot: Slot) {
+        match self.messages[slot].state() {
+            MessageState::Available => {
+                self.queues[self.messages[slot].queue].hide(&self.messages, slot)
+            }
+            MessageState::Leased | MessageState::Delayed => self.end_hold(slot),
+            MessageState::Gone => unreachable!("the message is in a queue"),
+        }
+    }
+
+    /// Ends the lease or delay of a message.
+    pub(super) fn end_hold(&mut self, slot: Slot) {
+        let hold = self.leases.remove(self.messages.position(slot));
+        assert!(hold.is_some(), "a leased or delayed message is held");
+    }
+
+    /// Leases a hidden message, or delays it if the hold has no token.
+    #[inline(always)]
+    pub(super) fn hold(&mut self, hold: Hold) {
+        let is_delay = hold.token == LeaseToken::ZERO;
+        self.set_state(
+            hold.slot,
+            if is_delay { MessageState::Delayed } else { MessageState::Leased },
+        );
+        self.leases.insert(hold);
+    }
+
+    /// Makes a message whose lease has ended count as leased again, without a hold.
+    pub(super) fn resume_lease(&mut self, slot: Slot) {
+        self.hide(slot);
+        if self.messages[slot].state() == MessageState::Delayed {
+            self.restart_age(slot, self.now);
+        }
+        self.messages.set_lapsed(slot, LeaseToken::ZERO);
+        self.set_state(slot, MessageState::Leased);
+    }
+
+    /// Returns a message whose hold has ended to its old place.
+    pub(super) fn make_available(&mut self, slot: Slot) {
+        let queue = self.messages[slot].queue;
+        if self.features.calls {
+            self.age_after_hold(slot);
+            self.queues[queue].history.returned += 1;
+        }
+        self.set_state(slot, MessageState::Available);
+        self.queues[queue].put_back(&self.messages, slot);
+        self.announce(queue);
+    }
+
+    /// Moves a hidden message to the end of the queue `to`. The `letter` has the next place.
+    pub(super) fn move_hidden(&mut self, slot: Slot, to: QueueId, letter: DeadLetter) {
+        self.leave_group(slot);
+        self.messages.forget_queue(slot);
+        let message = self.messages[slot].clone();
+        self.queues[message.queue].unlink(&mut self.messages, slot, &message);
+        self.queues.mark_changed(message.queue);
+        self.queues.mark_changed(to);
+        self.place_next.offset += 1;
+        if message.is_dead_letter() {
+            self.dead_letters.remove(&self.messages, &mut self.queues, slot, message.queue);
+        }
+        self.messages.become_dead_letter(slot, to, letter);
+        self.dead_letters.insert(&self.messages, &mut self.queues, slot);
+        self.queues[to].push_dead_letter(&mut self.messages, slot);
+        self.update_group(to, slot);
+        self.announce(to);
+    }
+
+    /// Removes a message that is in a queue, whatever its state.
+    pub(super) fn remove(&mut self, slot: Slot) {
+        self.hide(slot);
+        self.remove_hidden(slot);
+    }
+
+    /// Removes a hidden message. Returns its last record and its position.
+    // Inlined, like `on_gone` and `unlink`: three calls per message make taking 256 messages a sixth slower.
+    #[inline(always)]
+    pub(super) fn remove_hidden(&mut self, slot: Slot) -> (QueuedMessage, Position) {
+        self.leave_group(slot);
+        let (message, position) = self.messages.on_gone(slot);
+        self.queues[message.queue].unlink(&mut self.messages, slot, &message);
+        self.queues.mark_changed(message.queue);
+        self.message_count -= 1;
+        self.release_slot(slot, &message);
+        (message, position)
+    }
+
+    /// Finishes the removal of a message, given its last record.
+    #[inline]
+    pub(super) fn release_slot(&mut self, slot: Slot, message: &QueuedMessage) {
+        if message.is_dead_letter() {
+            self.dead_letters.remove(&self.messages, &mut self.queues, slot, message.queue);
+        }
+        if !message.is_remembered() {
+            self.dedup.remove(&mut self.messages, slot, self.queues.scope());
+        }
+    }
+
+    #[inline]
+    fn set_state(&mut self, slot: Slot, state: MessageState) {
+        self.messages.work.charge(1);
+        let message = &mut self.messages[slot];
+        let queue = message.queue;
+        self.queues[queue].set_state(message, state);
+        self.queues.mark_changed(queue);
+        self.update_group(queue, slot);
+    }
+
+    /// Notes that one more message of a queue is available.
+    #[inline]
+    fn announce(&mut self, queue: QueueId) {
+        self.queues.wake(queue);
+        self.schedule_drop(queue);
+    }
+
+    /// Notes that a message has entered `queue`, or changed its state there.
+    #[inline]
+    pub(super) fn update_group(&mut self, queue: QueueId, slot: Slot) {
+        if self.queues[queue].groups.is_some() {
+            self.regroup(queue, slot, true);
+        }
+    }
+
+    /// Notes that a message is about to leave its queue.
+    #[inline]
+    fn leave_group(&mut self, slot: Slot) {
+        let queue = self.messages[slot].queue;
+        if self.queues[queue].groups.is_some() {
+            self.hand_on_age(slot);
+            self.regroup(queue, slot, false);
+        }
+    }
+
+    #[inline(never)]
+    fn regroup(&mut self, queue: QueueId, slot: Slot, stays: bool) {
+        if self.queues[queue].regroup(&mut self.messages, slot, stays, &mut self.turn_last) {
+            self.queues.wake(queue);
+            if self.features.calls {
+                self.schedule_drop(queue);
+            }
+        }
+    }
+}
