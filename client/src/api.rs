@@ -25,7 +25,7 @@ use bytes::Bytes;
 use engine::block::{BLOCK_HEADER_BYTES, LENGTH_BYTES};
 use engine::ids::{MessageId, NodeId};
 use engine::limits;
-use engine::queue::{Command, Held, Message, Query, ReceiveMode, Reply, Retention, Sent};
+use engine::queue::{Command, LeaseRef, Message, Query, ReceiveMode, Reply, Retention, Sent};
 use engine::raft::ChangeRequest;
 use engine::wire::client::NodeStatus;
 use std::future::Future;
@@ -372,7 +372,7 @@ impl Client {
         &self,
         queue: &str,
         handles: &[Handle],
-        command: impl FnOnce(String, Vec<Held>) -> Command,
+        command: impl FnOnce(String, Vec<LeaseRef>) -> Command,
     ) -> Result<Vec<bool>, CallError> {
         check_queue(queue).map_err(invalid)?;
         check_count(handles.len(), limits::MESSAGES_PER_RECEIVE_MAX).map_err(invalid)?;
@@ -630,7 +630,7 @@ fn read_received(answered: Answered) -> Result<Vec<Delivery>, CallError> {
     };
     let delivery = |(delivered, body): (engine::queue::Delivered, Bytes)| {
         Ok(Delivery {
-            handle: Handle(Held { position: delivered.position, token }),
+            handle: Handle(LeaseRef { position: delivered.position, token }),
             message: decode(&body)?,
             attempt: delivered.attempt,
             leased_until: until,

@@ -1,13 +1,33 @@
 //! What is newer than the error types that released programs match on.
 //!
-//! [`Rejected`] cannot get a variant, so a refusal for a full pool travels as the text of [`Rejected::Malformed`], as a
-//! denial does: its words for people, then its encoding.
+//! [`Rejected`] cannot get a variant. So a denial travels as the text of [`Rejected::Malformed`], and so does a refusal for
+//! a full pool: its words for people, then its encoding. A cluster whose level is too low calls a request undecodable.
 
-use crate::error::Rejected;
+use crate::error::{CallError, Rejected};
+use engine::access::Denied;
+use engine::queue::Invalid;
 use engine::usage::Full;
 use engine::wire;
 
 const FULL: &str = " [posthaste:full:";
+
+pub(crate) fn is_too_old(error: &CallError) -> bool {
+    matches!(error, CallError::Rejected(Rejected::Invalid(Invalid::Undecodable)))
+}
+
+pub(crate) fn rejected_as_denied(denied: &Denied) -> Rejected {
+    Rejected::Malformed { reason: denied.to_text() }
+}
+
+/// The text of a failed attempt to connect that was denied for this reason.
+pub(crate) fn denial_text(reason: &str) -> String {
+    Denied::new(reason.to_owned()).to_text()
+}
+
+/// The denial in the reason of a rejection, or in the text of an attempt to connect.
+pub(crate) fn denial_in(text: &str) -> Option<Denied> {
+    Denied::of_text(text)
+}
 
 pub(crate) fn rejected_as_full(full: &Full) -> Rejected {
     Rejected::Malformed { reason: format!("{full}{FULL}{}]", hex::encode(wire::encode(full))) }
@@ -22,7 +42,6 @@ pub(crate) fn full_in(reason: &str) -> Option<Full> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::CallError;
     use engine::usage::{Pool, PoolUse, QueueUse};
 
     #[test]

@@ -11,7 +11,7 @@ use engine::ids::ClusterId;
 use engine::limits::bounds::network as bounds;
 use engine::wire::access::read_denial;
 use engine::wire::client::{Caller, ClientFrame, Greeting, Hello, Welcome, write_client_frame};
-use engine::wire::operator::{Question, write_question};
+use engine::wire::operator::{AdminRequest, write_question};
 use engine::wire::{self, Frame, TailCheck, encode};
 use rustls::AlertDescription;
 use std::future::Future;
@@ -47,7 +47,7 @@ pub(crate) struct Connection<S = Watched> {
 
 /// Why a connection failed.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Trouble {
+pub(crate) struct DialError {
     pub(crate) words: String,
     /// An immediate retry will not help: the name is unknown, the connection or access was refused, or the peer is not
     /// a node.
@@ -56,7 +56,7 @@ pub(crate) struct Trouble {
     pub(crate) is_denial: bool,
 }
 
-impl Trouble {
+impl DialError {
     pub(crate) fn nobody_there(words: String) -> Self {
         Self { words, is_nobody_there: true, is_denial: false }
     }
@@ -92,7 +92,7 @@ impl Trouble {
     }
 }
 
-impl From<String> for Trouble {
+impl From<String> for DialError {
     fn from(words: String) -> Self {
         Self { words, is_nobody_there: false, is_denial: false }
     }
@@ -115,10 +115,10 @@ pub(crate) async fn dial(
     address: String,
     handshake: Handshake,
     patience: Duration,
-) -> Result<(Connection, Welcome), Trouble> {
+) -> Result<(Connection, Welcome), DialError> {
     let begun_at = Instant::now();
     let stream = timeout(patience, TcpStream::connect(address.as_str())).await;
-    let stream = stream.map_err(|_| Trouble::silence(patience))?.map_err(|error| Trouble {
+    let stream = stream.map_err(|_| DialError::silence(patience))?.map_err(|error| DialError {
         words: format!("cannot connect: {error}"),
         is_nobody_there: error.kind() == io::ErrorKind::ConnectionRefused,
         is_denial: false,
@@ -135,7 +135,7 @@ pub(crate) async fn dial(
         let wire = pass.secure(&address, stream).await?;
         greet(wire, cluster, encode(&pass.credentials()).into()).await
     });
-    let (mut connection, welcome) = greeted.await.map_err(|_| Trouble::silence(patience))??;
+    let (mut connection, welcome) = greeted.await.map_err(|_| DialError::silence(patience))??;
     // A lost segment or a busy node lengthens only one of the two.
     connection.round_trip = connection.round_trip.min(connected_in);
     Ok((connection, welcome))
@@ -146,8 +146,8 @@ async fn greet(
     mut stream: Wire,
     cluster: Option<ClusterId>,
     credentials: Bytes,
-) -> Result<(Connection, Welcome), Trouble> {
-    let broken = Trouble::of_greeting;
+) -> Result<(Connection, Welcome), DialError> {
+    let broken = DialError::of_greeting;
     let asked_at = Instant::now();
     let mut outbound = BytesMut::new();
     let hello = Hello::new(Caller::Client { cluster });
@@ -159,10 +159,10 @@ async fn greet(
     let frame = loop {
         if inbound.starts_with(b"HTTP/") {
             let words = "this is HTTP, not a node; is it the metrics port?".to_owned();
-            return Err(Trouble::nobody_there(words));
+            return Err(DialError::nobody_there(words));
         }
         let taken = wire::take_frame(&mut inbound).map_err(|error| {
-            Trouble::nobody_there(format!("whoever answers there is not a node: {error}"))
+            DialError::nobody_there(format!("whoever answers there is not a node: {error}"))
         })?;
         if let Some(frame) = taken {
             break frame;
@@ -172,7 +172,7 @@ async fn greet(
         }
     };
     if let Some(denial) = read_denial(&frame) {
-        return Err(Trouble::denial(denial.to_string()));
+        return Err(DialError::denial(denial.to_string()));
     }
     match wire::decode("a greeting", &frame.head).map_err(|error| error.to_string())? {
         Greeting::Welcome(welcome) => {
@@ -203,7 +203,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     }
 
     /// Queues an operator's question.
-    pub(crate) fn write_question(&mut self, request: u64, question: &Question) {
+    pub(crate) fn write_question(&mut self, request: u64, question: &AdminRequest) {
         write_question(&mut self.outbound, request, question);
     }
 

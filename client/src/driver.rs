@@ -24,7 +24,7 @@ use engine::api::{AskError, Rejection, Response};
 use engine::ids::{LogIndex, NodeId};
 use engine::time::{Micros, Now};
 use engine::wire::client::{ClusterView, NodeView, ServerFrame, join_response, read_server_frame};
-use engine::wire::operator::{self, Question, Told};
+use engine::wire::operator::{self, AdminRequest, AdminResponse};
 use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
@@ -200,11 +200,11 @@ impl Driver {
             PeerEvent::Frame { node, frame, .. } if operator::is_told(&frame) => {
                 // An unreadable answer is ignored; its request stays pending.
                 if let Ok((request, told)) = operator::read_told(&frame) {
-                    let time = if let Told::Now(time) = &told { *time } else { None };
+                    let time = if let AdminResponse::Now(time) = &told { *time } else { None };
                     if self.clock.on_told(self.now(), request, time.map(|time| time.claim)) {
                         return;
                     }
-                    if let Told::Refused(AskError::Rejected(rejection)) = &told {
+                    if let AdminResponse::Refused(AskError::Rejected(rejection)) = &told {
                         self.on_rejection(now, node, rejection);
                     }
                     self.asks.on_told(now, request, told);
@@ -439,7 +439,7 @@ impl Driver {
                 Outgoing::Frame(frame, tail) => peers.write(link, &frame, &[tail]),
                 // A node that is too old for this keeps the watch until it ends.
                 Outgoing::Unwatch(request) => {
-                    peers.write_question(link, request, &Question::Unwatch { request });
+                    peers.write_question(link, request, &AdminRequest::Unwatch { request });
                 }
                 Outgoing::Question(node, request, question) => {
                     if !peers.write_question(link, request, &question) {

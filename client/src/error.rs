@@ -3,7 +3,7 @@
 //! There are two cases, because callers react in two ways: after [`Rejected`] nothing happened and nothing will; after
 //! [`Unknown`] the caller must check the outcome or retry idempotently.
 
-use crate::compat::{full_in, rejected_as_full};
+use crate::compat::{denial_in, denial_text, full_in, rejected_as_denied, rejected_as_full};
 use engine::access::Denied;
 use engine::api::{Shortage, TransferError};
 use engine::ids::LogIndex;
@@ -33,7 +33,7 @@ impl CallError {
     pub fn denied(&self) -> Option<String> {
         match self {
             Self::Rejected(Rejected::Malformed { reason }) => {
-                Denied::of_text(reason).map(|denied| denied.reason)
+                denial_in(reason).map(|denied| denied.reason)
             }
             Self::Rejected(_) | Self::Unknown(_) => None,
         }
@@ -57,7 +57,7 @@ impl CallError {
 }
 
 fn words_of_malformed(reason: &str) -> String {
-    match (Denied::of_text(reason), full_in(reason)) {
+    match (denial_in(reason), full_in(reason)) {
         (Some(denied), _) => denied.reason,
         (None, Some(full)) => full.to_string(),
         (None, None) => format!("the leader could not read the request: {reason}"),
@@ -134,7 +134,7 @@ impl Rejected {
             Self::NoSpace(_) => {
                 "receive or delete messages, or give the nodes disk space, then call again"
             }
-            Self::Malformed { reason } if Denied::of_text(reason).is_some() => {
+            Self::Malformed { reason } if denial_in(reason).is_some() => {
                 "`posthaste whoami` shows what this user may do"
             }
             Self::Malformed { reason } => match full_in(reason) {
@@ -209,7 +209,7 @@ impl ConnectError {
     /// The reason for the denial, if the pass is missing or does not hold. Trying again will not help.
     #[must_use]
     pub fn denied(&self) -> Option<String> {
-        self.attempts.iter().find_map(|(_, trouble)| Some(Denied::of_text(trouble)?.reason))
+        self.attempts.iter().find_map(|(_, trouble)| Some(denial_in(trouble)?.reason))
     }
 }
 
@@ -234,13 +234,13 @@ pub(crate) fn no_entropy(error: getrandom::Error) -> ConnectError {
 }
 
 pub(crate) fn denied(why: &str) -> Rejected {
-    Rejected::Malformed { reason: Denied::new(why.to_owned()).to_text() }
+    rejected_as_denied(&Denied::new(why.to_owned()))
 }
 
 /// Words the attempts that ended in `denial` as denials are worded everywhere, for [`ConnectError::denied`].
 pub(crate) fn mark_denial(attempts: &mut [(String, String)], denial: &str) {
     for (_, trouble) in attempts.iter_mut().filter(|(_, trouble)| trouble == denial) {
-        *trouble = Denied::new(denial.to_owned()).to_text();
+        *trouble = denial_text(denial);
     }
 }
 

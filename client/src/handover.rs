@@ -11,7 +11,7 @@ use engine::queue::{Command, Message, Operation, Query, Reply};
 use engine::raft::ChangeRequest;
 use engine::time::Micros;
 use engine::wire::client::NodeStatus;
-use engine::wire::operator::{Question, Told};
+use engine::wire::operator::{AdminRequest, AdminResponse};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -128,7 +128,12 @@ pub(crate) enum Ask {
     /// A membership change, answered by the leader once it is committed.
     Change { change: ChangeRequest, unanswered: u32, caller: Caller<Changed> },
     /// An operator request that needs a level above the first. Goes to `node`, or to the leader if `None`.
-    Operate { question: Question, node: Option<NodeId>, unanswered: u32, caller: Caller<Operated> },
+    Operate {
+        question: AdminRequest,
+        node: Option<NodeId>,
+        unanswered: u32,
+        caller: Caller<Operated>,
+    },
     /// Done when the leader answers, or when leadership is seen to have moved away from `asked`.
     Transfer { to: Option<NodeId>, asked: Option<NodeId>, unanswered: u32, caller: Caller<NodeId> },
 }
@@ -192,7 +197,7 @@ impl Ask {
     pub(crate) fn end_denied(self, now: Instant, why: &str) {
         match self {
             Self::Change { caller, unanswered: 1.., .. } => caller.end_cut_off(now, why),
-            Self::Operate { caller, unanswered: 1.., question: Question::Ask(_), .. } => {
+            Self::Operate { caller, unanswered: 1.., question: AdminRequest::Ask(_), .. } => {
                 caller.end_cut_off(now, why)
             }
             Self::Transfer { caller, unanswered: 1.., .. } => caller.end_cut_off(now, why),
@@ -223,7 +228,7 @@ impl Ask {
 /// The outcome of an operator request.
 #[derive(Debug)]
 pub(crate) enum Operated {
-    Told(Told),
+    Told(AdminResponse),
     Done(Changed),
     Refused(AskError),
     /// This node's build does not support the request.

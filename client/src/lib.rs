@@ -72,13 +72,13 @@ pub use engine::api::{AskError, Shortage, TransferError};
 pub use engine::backup::Header;
 pub use engine::hlc::Hlc;
 pub use engine::ids::{ClusterId, LeaseToken, LogIndex, MessageId, NodeId, Position, Term};
-#[doc(hidden)]
-pub use engine::queue::CallId;
 pub use engine::queue::{
-    Accepted, Description, GROUP_HEADER, Held, Invalid, Lease, Message, Precondition, QueueInfo,
-    QueueSettings, Receipt, ReceiveMode, Redrive, RedriveState, Refusal, Retention, SendOptions,
-    Sent, Settled, Settlement, Skipped,
+    Accepted, Description, GROUP_HEADER, Invalid, Lease, LeaseRef, Message, Precondition,
+    QueueInfo, QueueSettings, Receipt, ReceiveMode, Redrive, RedriveState, Refusal, Retention,
+    SendOptions, Sent, Settled, Settlement, Skipped,
 };
+#[doc(hidden)]
+pub use engine::queue::{CallId, Held};
 pub use engine::raft::{
     ChangeError, ChangeRequest, Claim, FlowStatus, Member, Membership, TimeoutStatus,
 };

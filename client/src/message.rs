@@ -8,7 +8,7 @@ use engine::access::VerifiedSenders;
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, MessageId, Position};
 use engine::limits;
-use engine::queue::{Held, Invalid, Message, Receipt, ReceiveMode};
+use engine::queue::{Invalid, LeaseRef, Message, Receipt, ReceiveMode};
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
@@ -191,7 +191,7 @@ impl Stored {
 
 /// The name of a delivery, with the token that fences its lease. Prints as `INDEX.OFFSET.TOKEN`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Handle(pub Held);
+pub struct Handle(pub LeaseRef);
 
 impl fmt::Display for Handle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -222,7 +222,7 @@ impl FromStr for Handle {
             index: LogIndex(index.parse().map_err(|_| error())?),
             offset: offset.parse().map_err(|_| error())?,
         };
-        Ok(Self(Held { position, token: LeaseToken(token.parse().map_err(|_| error())?) }))
+        Ok(Self(LeaseRef { position, token: LeaseToken(token.parse().map_err(|_| error())?) }))
     }
 }
 
@@ -233,7 +233,7 @@ mod tests {
     #[test]
     fn a_handle_reads_back_what_it_prints() {
         let position = Position { index: LogIndex(42), offset: 160 };
-        let handle = Handle(Held { position, token: LeaseToken(7) });
+        let handle = Handle(LeaseRef { position, token: LeaseToken(7) });
         assert_eq!(handle.to_string(), "42.160.7");
         assert_eq!("42.160.7".parse(), Ok(handle));
     }

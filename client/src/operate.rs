@@ -16,7 +16,7 @@ use engine::raft::TimeoutStatus;
 use engine::time::Micros;
 use engine::timekeeping::{TimeRequest, TimeStatus, TimelineStatus};
 use engine::usage::Usage;
-use engine::wire::operator::{Holder, Question, Told};
+use engine::wire::operator::{AdminRequest, AdminResponse, Holder};
 use std::fmt::Debug;
 use std::time::Duration;
 use thiserror::Error;
@@ -51,8 +51,8 @@ impl Client {
     /// # Errors
     /// See [`CallError`]. Also, the leader's release may be too old.
     pub async fn agreement(&self) -> Result<AgreementStatus, OperateError> {
-        match self.told(Question::Agreement, None).await? {
-            Told::Agreement(status) => Ok(*status),
+        match self.told(AdminRequest::Agreement, None).await? {
+            AdminResponse::Agreement(status) => Ok(*status),
             other => Err(OperateError::unexpected(&other)),
         }
     }
@@ -62,8 +62,8 @@ impl Client {
     /// # Errors
     /// See [`CallError`]. Also, the leader's release may be too old.
     pub async fn usage(&self) -> Result<Usage, OperateError> {
-        match self.told(Question::Usage, None).await? {
-            Told::Usage(usage) => Ok(*usage),
+        match self.told(AdminRequest::Usage, None).await? {
+            AdminResponse::Usage(usage) => Ok(*usage),
             other => Err(OperateError::unexpected(&other)),
         }
     }
@@ -73,7 +73,7 @@ impl Client {
     /// # Errors
     /// As [`change_settings`](Self::change_settings).
     pub async fn set_state_bytes_max(&self, bytes: Option<u64>) -> Result<Changed, OperateError> {
-        self.done(Question::Ask(Ask::StateBytesMax(bytes))).await
+        self.done(AdminRequest::Ask(Ask::StateBytesMax(bytes))).await
     }
 
     /// The cluster time, its error bound, each member's claim, and the accuracy of message stamps.
@@ -81,8 +81,8 @@ impl Client {
     /// # Errors
     /// See [`CallError`]. Also, the leader's release may be too old.
     pub async fn time(&self) -> Result<TimeStatus, OperateError> {
-        match self.told(Question::Time, None).await? {
-            Told::Time(status) => Ok(*status),
+        match self.told(AdminRequest::Time, None).await? {
+            AdminResponse::Time(status) => Ok(*status),
             other => Err(OperateError::unexpected(&other)),
         }
     }
@@ -93,8 +93,8 @@ impl Client {
     /// # Errors
     /// See [`CallError`]. Also, the node's release may be too old.
     pub async fn timeline(&self, node: Option<NodeId>) -> Result<TimelineStatus, OperateError> {
-        match self.told(Question::Timeline, node).await? {
-            Told::Timeline(status) => Ok(*status),
+        match self.told(AdminRequest::Timeline, node).await? {
+            AdminResponse::Timeline(status) => Ok(*status),
             other => Err(OperateError::unexpected(&other)),
         }
     }
@@ -105,7 +105,7 @@ impl Client {
     /// See [`CallError`]; also [`OperateError::Refused`] while not all members run a build that can do this, or for a
     /// step while the nodes do not agree on the time.
     pub async fn change_time(&self, request: TimeRequest) -> Result<Changed, OperateError> {
-        self.done(Question::Ask(Ask::Time(request))).await
+        self.done(AdminRequest::Ask(Ask::Time(request))).await
     }
 
     /// The stamps of received messages, in the same order: when each was stored, in cluster time. `None` for a message
@@ -115,8 +115,8 @@ impl Client {
     /// See [`CallError`]. Also, the leader's release may be too old.
     pub async fn stamps(&self, deliveries: &[Delivery]) -> Result<Vec<Option<Hlc>>, OperateError> {
         let positions = deliveries.iter().map(|delivery| delivery.handle.0.position).collect();
-        match self.told(Question::Stamps(positions), None).await? {
-            Told::Stamps(stamps) if stamps.len() == deliveries.len() => Ok(stamps),
+        match self.told(AdminRequest::Stamps(positions), None).await? {
+            AdminResponse::Stamps(stamps) if stamps.len() == deliveries.len() => Ok(stamps),
             other => Err(OperateError::unexpected(&other)),
         }
     }
@@ -130,8 +130,8 @@ impl Client {
         &self,
         tokens: &[LeaseToken],
     ) -> Result<Vec<Option<Holder>>, OperateError> {
-        match self.told(Question::Holders(tokens.to_vec()), None).await? {
-            Told::Holders(holders) if holders.len() == tokens.len() => Ok(holders),
+        match self.told(AdminRequest::Holders(tokens.to_vec()), None).await? {
+            AdminResponse::Holders(holders) if holders.len() == tokens.len() => Ok(holders),
             other => Err(OperateError::unexpected(&other)),
         }
     }
@@ -141,8 +141,8 @@ impl Client {
     /// # Errors
     /// See [`CallError`]. Also, the node's release may be too old.
     pub async fn http_url(&self, node: NodeId) -> Result<Option<String>, OperateError> {
-        match self.told(Question::Http, Some(node)).await? {
-            Told::Http(url) => Ok(url),
+        match self.told(AdminRequest::Http, Some(node)).await? {
+            AdminResponse::Http(url) => Ok(url),
             other => Err(OperateError::unexpected(&other)),
         }
     }
@@ -152,8 +152,8 @@ impl Client {
     /// # Errors
     /// See [`CallError`]. Also, the node's release may be too old.
     pub async fn timeout_status(&self, node: NodeId) -> Result<TimeoutStatus, OperateError> {
-        match self.told(Question::Timeout, Some(node)).await? {
-            Told::Timeout(status) => Ok(status),
+        match self.told(AdminRequest::Timeout, Some(node)).await? {
+            AdminResponse::Timeout(status) => Ok(status),
             other => Err(OperateError::unexpected(&other)),
         }
     }
@@ -172,8 +172,8 @@ impl Client {
         };
         let passed = Micros::from_millis(stamp.millis() + 1);
         while start.elapsed() < timeout {
-            let now = match self.told(Question::Now, None).await? {
-                Told::Now(now) => now,
+            let now = match self.told(AdminRequest::Now, None).await? {
+                AdminResponse::Now(now) => now,
                 other => return Err(OperateError::unexpected(&other)),
             };
             let left = now.map(|time| passed.since(time.claim.earliest));
@@ -193,7 +193,7 @@ impl Client {
     /// See [`CallError`]; also [`OperateError::Refused`] while not all members run a build that can do this, or if a value
     /// is outside its range.
     pub async fn change_settings(&self, change: SettingsChange) -> Result<Changed, OperateError> {
-        self.done(Question::Ask(Ask::Settings(change))).await
+        self.done(AdminRequest::Ask(Ask::Settings(change))).await
     }
 
     /// Sets a member's address. A node started with a new address announces it itself; use this if it cannot, or to set
@@ -207,15 +207,15 @@ impl Client {
         address: impl Into<String>,
     ) -> Result<Changed, OperateError> {
         let address = address.into();
-        self.done(Question::Ask(Ask::Move { node, address })).await
+        self.done(AdminRequest::Ask(Ask::Move { node, address })).await
     }
 
     /// Sends a read-only request to `node`, or to the leader if `None`.
     pub(crate) async fn told(
         &self,
-        question: Question,
+        question: AdminRequest,
         node: Option<NodeId>,
-    ) -> Result<Told, OperateError> {
+    ) -> Result<AdminResponse, OperateError> {
         match self.operate(question, node).await? {
             Operated::Told(told) => Ok(told),
             other => Err(OperateError::unexpected(&other)),
@@ -223,7 +223,7 @@ impl Client {
     }
 
     /// Asks the leader for a change and returns the result.
-    pub(crate) async fn done(&self, question: Question) -> Result<Changed, OperateError> {
+    pub(crate) async fn done(&self, question: AdminRequest) -> Result<Changed, OperateError> {
         match self.operate(question, None).await? {
             Operated::Done(changed) => Ok(changed),
             other => Err(OperateError::unexpected(&other)),
@@ -232,7 +232,7 @@ impl Client {
 
     async fn operate(
         &self,
-        question: Question,
+        question: AdminRequest,
         node: Option<NodeId>,
     ) -> Result<Operated, OperateError> {
         match self.ask(|caller| Call::Operate { question, node, unanswered: 0, caller }).await? {

@@ -9,7 +9,7 @@ use crate::operate::OperateError;
 use engine::agreement::LEVEL_TIME;
 use engine::api::AskError;
 use engine::queue::{
-    Command, Invalid, ORDER_WINDOW_MILLIS_MAX, ORDERED_NAME_BYTES_MAX, before_waiting_rooms,
+    Command, Invalid, ORDER_WINDOW_MILLIS_MAX, ORDERED_NAME_BYTES_MAX, before_reorder_buffers,
     order_by_sent_at, ordered_queue,
 };
 use std::collections::BTreeMap;
@@ -66,8 +66,9 @@ impl Client {
     /// # Errors
     /// See [`CallError`].
     pub async fn ordered_queues(&self) -> Result<BTreeMap<String, Duration>, CallError> {
-        // The names of waiting rooms sort before those of all other queues.
-        let queues = self.reader(ReadFrom::Leader).list_after(Some(before_waiting_rooms())).await?;
+        // The names of reorder buffers sort before those of all other queues.
+        let queues =
+            self.reader(ReadFrom::Leader).list_after(Some(before_reorder_buffers())).await?;
         let ordered = queues.value.iter().filter_map(ordered_queue);
         let window =
             |(queue, millis): (&str, u64)| (queue.to_owned(), Duration::from_millis(millis));

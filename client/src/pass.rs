@@ -2,7 +2,7 @@
 //!
 //! Owns the file format and the TLS configuration derived from it. Next: `tls` for how the connection is encrypted.
 
-use crate::connection::Trouble;
+use crate::connection::DialError;
 use crate::tls::{self, Wire};
 use engine::wire::access::Credentials;
 use rustls::client::WantsClientCert;
@@ -222,17 +222,17 @@ impl Pass {
     }
 
     /// Encrypts a connection to a node of this pass's cluster.
-    pub(crate) async fn secure(&self, address: &str, stream: TcpStream) -> Result<Wire, Trouble> {
-        self.encrypt(stream).await.map_err(|error| match tls::Trouble::of(&error) {
-            tls::Trouble::NoTls => Trouble::nobody_there(format!(
+    pub(crate) async fn secure(&self, address: &str, stream: TcpStream) -> Result<Wire, DialError> {
+        self.encrypt(stream).await.map_err(|error| match tls::TlsError::of(&error) {
+            tls::TlsError::NoTls => DialError::nobody_there(format!(
                 "{address} speaks no TLS, and a pass is shown only to nodes that do; check the address, or leave the \
                  pass out if that cluster is open"
             )),
-            tls::Trouble::OtherAuthority => Trouble::denial(format!(
+            tls::TlsError::OtherAuthority => DialError::denial(format!(
                 "{address} belongs to another cluster than this pass, or its secret was replaced; check the address, or \
                  take a new pass"
             )),
-            tls::Trouble::Other => format!("cannot encrypt the connection: {error}").into(),
+            tls::TlsError::Other => format!("cannot encrypt the connection: {error}").into(),
         })
     }
 }

@@ -4,7 +4,7 @@
 //! connections with exponential back-off. The addresses of a name are tried in turn, each with a timeout. Detects dead
 //! connections with pings; any byte that arrives counts as an answer. Never inspects calls. Next: `driver`, which owns this.
 
-use crate::connection::{Connection, Handshake, ROUND_TRIPS_ALLOWED, Trouble, dial};
+use crate::connection::{Connection, DialError, Handshake, ROUND_TRIPS_ALLOWED, dial};
 use crate::entropy::Entropy;
 use crate::options::Options;
 use crate::pass::Pass;
@@ -12,7 +12,7 @@ use crate::resolver::Resolver;
 use engine::ids::{ClusterId, NodeId};
 use engine::wire::Frame;
 use engine::wire::client::{ClientFrame, ClusterView, NodeView, Welcome};
-use engine::wire::operator::Question;
+use engine::wire::operator::AdminRequest;
 use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
@@ -57,7 +57,7 @@ pub(crate) enum PeerEvent {
     Frame { link: LinkId, node: NodeId, frame: Frame },
 }
 
-type Dialling = Pin<Box<dyn Future<Output = Result<(Connection, Welcome), Trouble>> + Send>>;
+type Dialling = Pin<Box<dyn Future<Output = Result<(Connection, Welcome), DialError>> + Send>>;
 
 enum State {
     /// Waiting to be dialled.
@@ -81,7 +81,7 @@ struct Attempt {
     /// The addresses still to try.
     rest: std::vec::IntoIter<String>,
     /// The errors at the addresses already tried.
-    troubles: Vec<(String, Trouble)>,
+    troubles: Vec<(String, DialError)>,
 }
 
 struct Link {
@@ -106,7 +106,7 @@ struct Peer {
     node: Option<NodeId>,
     state: State,
     backoff: Duration,
-    trouble: Option<Trouble>,
+    trouble: Option<DialError>,
     /// When the latest dial began.
     dialled_at: Instant,
     /// When the dial began that has led to `trouble`.
@@ -217,7 +217,7 @@ impl Peers {
         &mut self,
         link: LinkId,
         request: u64,
-        question: &Question,
+        question: &AdminRequest,
     ) -> bool {
         let found = self.list.iter_mut().find(|peer| peer.link() == Some(link));
         let Some(Peer { state: State::Up(link), .. }) = found else { return true };
@@ -515,7 +515,7 @@ impl Peer {
             }
             Poll::Ready(Err(error)) => {
                 let words = format!("cannot look up the name: {error}");
-                self.fail(Trouble::nobody_there(words), now, entropy);
+                self.fail(DialError::nobody_there(words), now, entropy);
             }
         }
     }
@@ -560,7 +560,7 @@ impl Peer {
         }
     }
 
-    fn fail(&mut self, trouble: Trouble, now: Instant, entropy: &Entropy) {
+    fn fail(&mut self, trouble: DialError, now: Instant, entropy: &Entropy) {
         tracing::debug!(address = self.address, trouble = trouble.words, "connection failed");
         (self.trouble, self.troubled_since) = (Some(trouble), self.dialled_at);
         self.state = State::Down { retry_at: now + entropy.jittered(self.backoff) };
@@ -585,17 +585,17 @@ impl Attempt {
     /// Dials the first address of `rest`. If none is left, returns the combined errors.
     fn first(
         mut rest: std::vec::IntoIter<String>,
-        troubles: Vec<(String, Trouble)>,
+        troubles: Vec<(String, DialError)>,
         patience: Duration,
         handshake: &Handshake,
-    ) -> Result<Self, Trouble> {
+    ) -> Result<Self, DialError> {
         let Some(address) = rest.next() else { return Err(sum_up(troubles)) };
         let dialling = Box::pin(dial(address.clone(), handshake.clone(), patience));
         Ok(Self { address, dialling, patience, rest, troubles })
     }
 }
 
-fn sum_up(mut troubles: Vec<(String, Trouble)>) -> Trouble {
+fn sum_up(mut troubles: Vec<(String, DialError)>) -> DialError {
     if troubles.len() == 1 {
         return troubles.remove(0).1;
     }
@@ -606,7 +606,7 @@ fn sum_up(mut troubles: Vec<(String, Trouble)>) -> Trouble {
     let is_nobody_there = troubles.iter().all(|(_, trouble)| trouble.is_nobody_there);
     let words: Vec<String> =
         troubles.iter().map(|(address, trouble)| format!("{address}: {}", trouble.words)).collect();
-    Trouble { words: words.join(", "), is_nobody_there, is_denial: false }
+    DialError { words: words.join(", "), is_nobody_there, is_denial: false }
 }
 
 #[cfg(all(test, not(feature = "sim")))]

@@ -3,6 +3,7 @@
 //! Every call is one [`Operation`] or [`Inquiry`], and needs a cluster whose nodes all know them. Next: `api`.
 
 use crate::api::{Answer, Client, millis};
+use crate::compat;
 use crate::error::{CallError, Rejected, closed, invalid, unexpected};
 use crate::freshness::ReadFrom;
 use crate::handover::{Ask, Payload, ReplySize};
@@ -12,9 +13,9 @@ use engine::hlc::Hlc;
 use engine::ids::{LogIndex, Position};
 use engine::limits;
 use engine::queue::{
-    Accepted, Action, CallId, CallOptions, Description, Detail, GROUP_HEADER, Handout, Held,
-    Inquiry, Invalid, Lease, Message, Operation, Outcome, Precondition, QueueSettings, ReceiveMode,
-    Redrive, Refusal, Reply, SendOptions, Settled, Settlement,
+    Accepted, Action, CallId, CallOptions, DeliveryInfo, Description, Detail, Inquiry, Lease,
+    LeaseRef, Message, Operation, Outcome, Precondition, QueueSettings, ReceiveMode, Redrive,
+    Refusal, Reply, SendOptions, Settled, Settlement,
 };
 use engine::usage::Full;
 use std::time::Duration;
@@ -60,18 +61,14 @@ pub enum QueueError {
     },
     /// The members have not agreed on the level that this call needs. Nothing has changed.
     #[error(
-        "the cluster can do this once all its members have run a release that can, at the same time; upgrade or \
-         start the members that `posthaste doctor` names"
+        "this needs a higher cluster level; upgrade all nodes, and start the members that `posthaste doctor` names"
     )]
     TooOld,
 }
 
 impl From<CallError> for QueueError {
     fn from(error: CallError) -> Self {
-        match error {
-            CallError::Rejected(Rejected::Invalid(Invalid::Undecodable)) => Self::TooOld,
-            error => Self::Call(error),
-        }
+        if compat::is_too_old(&error) { Self::TooOld } else { Self::Call(error) }
     }
 }
 
@@ -155,11 +152,11 @@ impl Queue {
         self
     }
 
-    /// The same queue for a [`set`](Self::set) that removes its share; see [`CallOptions::clears_share`].
+    /// The same queue for a [`set`](Self::set) that resets tagged settings; see [`CallOptions::resets`].
     #[doc(hidden)]
     #[must_use]
-    pub fn clearing_share(mut self, clears_share: bool) -> Self {
-        self.options.clears_share = clears_share;
+    pub fn resetting(mut self, tags: u32) -> Self {
+        self.options.resets = tags;
         self
     }
 
@@ -197,10 +194,8 @@ impl Queue {
         for detail in details {
             match detail {
                 Detail::Skipped(skipped) => description.redrive_skipped.push(skipped),
-                Detail::Usage { bytes, share_bytes } => {
-                    description.state_bytes = Some(bytes);
-                    description.settings.share_bytes = share_bytes;
-                }
+                Detail::Usage { bytes } => description.state_bytes = Some(bytes),
+                Detail::Setting(setting) => description.settings.set(setting),
                 _ => {}
             }
         }
@@ -217,8 +212,8 @@ impl Queue {
         }
     }
 
-    /// Replaces all settings; refused if the queue does not exist. A share stays if `settings` has none: only
-    /// [`update`](Self::update) removes it.
+    /// Replaces all settings; refused if the queue does not exist. A setting that came with level 8 or later, such as
+    /// the share, stays if `settings` has its default: only [`update`](Self::update) resets it.
     pub async fn set(&self, settings: QueueSettings) -> Result<(), QueueError> {
         check_labels(&settings)?;
         self.perform(Action::Update(Box::new(settings))).await.map(drop)
@@ -235,10 +230,10 @@ impl Queue {
             if matches!(self.precondition, Precondition::Revision(own) if own != revision) {
                 return Err(self.refused(Refusal::Changed));
             }
-            let had_share = settings.share_bytes.is_some();
+            let set_before = settings.set_tags();
             change(&mut settings);
             let unchanged = self.clone().provided(Precondition::Revision(revision));
-            let unchanged = unchanged.clearing_share(had_share && settings.share_bytes.is_none());
+            let unchanged = unchanged.resetting(set_before & !settings.set_tags());
             match unchanged.set(settings.clone()).await {
                 Err(QueueError::Refused { refusal: Refusal::Changed, .. })
                     // Reading again does not move the point in the log.
@@ -268,7 +263,7 @@ impl Queue {
     }
 
     /// Sends messages to this queue, whatever their `to` says, all or none. Each may have 64 headers of 2 MiB together.
-    /// A group is added to them as [`GROUP_HEADER`].
+    /// A group is added to them as a header; see [`Message::group`].
     pub async fn send_many(
         &self,
         messages: Vec<(NewMessage, SendOptions)>,
@@ -359,9 +354,9 @@ impl Queue {
             return Err(unexpected(&outcome).into());
         };
         let is_repeated = details.contains(&Detail::Repeated);
-        let received = |(Handout { delivered, stamp, first_delivered }, body): (_, Bytes)| {
+        let received = |(DeliveryInfo { delivered, stamp, first_delivered }, body): (_, Bytes)| {
             let delivery = Delivery {
-                handle: Handle(Held { position: delivered.position, token }),
+                handle: Handle(LeaseRef { position: delivered.position, token }),
                 message: decode(&body)?,
                 attempt: delivered.attempt,
                 leased_until: until,
@@ -426,18 +421,17 @@ impl Queue {
 
     /// Validates a message and addresses it to this queue.
     fn message(&self, mut new: NewMessage, options: &SendOptions) -> Result<Message, QueueError> {
-        let mut headers = std::mem::take(&mut new.headers);
+        let headers = std::mem::take(&mut new.headers);
         if let Some(group) = &options.group {
             check("bytes of a group's name", group.len(), limits::KEY_BYTES_MAX)?;
-            headers.retain(|(name, _)| name != GROUP_HEADER);
-            headers.push((GROUP_HEADER.to_owned(), group.clone()));
         }
         if let Some((key, _)) = &options.key {
             check("bytes of a deduplication key", key.len(), limits::KEY_BYTES_MAX)?;
         }
-        check("headers of a message", headers.len().max(1), limits::OPERATION_HEADERS_MAX)?;
         new.to.clone_from(&self.name);
-        let message = Message { headers, ..self.client.message(new)? };
+        let mut message = Message { headers, ..self.client.message(new)? };
+        options.group.iter().for_each(|group| message.set_group(group));
+        check("headers of a message", message.headers.len().max(1), limits::OPERATION_HEADERS_MAX)?;
         let bytes = encoded_bytes_max(&message) - message.body.len();
         check("bytes of a message's headers", bytes, limits::OPERATION_HEADERS_BYTES_MAX)?;
         Ok(message)

@@ -222,7 +222,7 @@ impl<T> Window<T> {
                 slot.end(Ended::Forgotten, &mut ended);
                 continue;
             };
-            let wanted = body_count(&reply);
+            let wanted = reply.body_count();
             let own: Vec<Bytes> = bodies.by_ref().take(wanted).collect();
             let how =
                 if own.len() == wanted { Ended::Applied(reply, own) } else { Ended::BodiesMissing };
@@ -464,25 +464,6 @@ impl<T> Slot<T> {
             Some(refusal) if has_no_effect => ended(caller, *refusal),
             Some(_) | None => ended(caller, how),
         }
-    }
-}
-
-/// How many bodies follow a reply.
-fn body_count(reply: &Reply) -> usize {
-    match reply {
-        Reply::Received { deliveries, .. } => deliveries.len(),
-        Reply::Got(found) => usize::from(found.is_some()),
-        Reply::Browsed(messages) => messages.len(),
-        Reply::Moved { bodies, .. } => bodies.len(),
-        Reply::SentOne(_)
-        | Reply::SentMany(_)
-        | Reply::Settled(_)
-        | Reply::Deleted(_)
-        | Reply::Purged(_)
-        | Reply::Queues(_)
-        | Reply::Available(_)
-        | Reply::Configured
-        | Reply::Invalid(_) => 0,
     }
 }
 

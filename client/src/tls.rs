@@ -119,7 +119,7 @@ impl Wire {
     /// Performs the client's TLS handshake; the server must have a certificate for `name`.
     ///
     /// # Errors
-    /// See [`Trouble`].
+    /// See [`TlsError`].
     pub async fn connect(
         config: Arc<ClientConfig>,
         name: ServerName<'static>,
@@ -140,9 +140,13 @@ impl Wire {
     }
 }
 
+// Its name in earlier releases.
+#[doc(hidden)]
+pub use TlsError as Trouble;
+
 /// Why a TLS handshake failed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Trouble {
+pub enum TlsError {
     /// The peer does not speak TLS.
     NoTls,
     /// The peer's certificate is from another authority.
@@ -151,7 +155,7 @@ pub enum Trouble {
     Other,
 }
 
-impl Trouble {
+impl TlsError {
     /// Classifies an error of [`Wire::connect`].
     #[must_use]
     pub fn of(error: &io::Error) -> Self {

@@ -6,7 +6,7 @@
 use crate::error::CallError;
 use crate::handover::{Ask, Caller, Operated};
 use engine::agreement::LEVEL_CALLS;
-use engine::wire::operator::{Question, Told};
+use engine::wire::operator::{AdminRequest, AdminResponse};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -45,7 +45,7 @@ impl Transient {
         if let Some(answer) = &mut asking.answer {
             match answer.try_recv() {
                 Err(oneshot::error::TryRecvError::Empty) => return false,
-                Ok(Ok(Operated::Told(Told::Agreement(status)))) => {
+                Ok(Ok(Operated::Told(AdminResponse::Agreement(status)))) => {
                     self.is_taken.store(status.agreement.level >= LEVEL_CALLS, Relaxed);
                 }
                 Ok(_) | Err(oneshot::error::TryRecvError::Closed) => {}
@@ -53,8 +53,12 @@ impl Transient {
             asking.answer = None;
         } else if asking.minted >= IDS_PER_QUESTION {
             let (caller, answer) = Caller::new(timeout, None);
-            let ask =
-                Ask::Operate { question: Question::Agreement, node: None, unanswered: 0, caller };
+            let ask = Ask::Operate {
+                question: AdminRequest::Agreement,
+                node: None,
+                unanswered: 0,
+                caller,
+            };
             *asking = Asking { minted: 0, answer: asks.try_send(ask).is_ok().then_some(answer) };
         }
         self.is_taken.load(Relaxed)

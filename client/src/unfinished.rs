@@ -30,22 +30,22 @@ pub(crate) struct Asked<T> {
 
 /// Requests whose receives were dropped.
 #[derive(Debug)]
-pub(crate) struct Shelf<T>(Mutex<Vec<Asked<T>>>);
+pub(crate) struct Parked<T>(Mutex<Vec<Asked<T>>>);
 
 /// All unfinished requests of a client and its clones.
 #[derive(Default, Debug)]
 pub(crate) struct Unfinished {
-    pub(crate) receives: Shelf<Answered>,
-    pub(crate) watches: Shelf<bool>,
+    pub(crate) receives: Parked<Answered>,
+    pub(crate) watches: Parked<bool>,
 }
 
-impl<T> Default for Shelf<T> {
+impl<T> Default for Parked<T> {
     fn default() -> Self {
         Self(Mutex::default())
     }
 }
 
-impl<T> Shelf<T> {
+impl<T> Parked<T> {
     /// Removes and returns the oldest unexpired request that matches.
     pub(crate) fn take(&self, now: Instant, fits: impl Fn(&Asked<T>) -> bool) -> Option<Asked<T>> {
         let mut left = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -68,7 +68,7 @@ impl<T> Shelf<T> {
 }
 
 struct Waiting<'a, T> {
-    shelf: &'a Shelf<T>,
+    shelf: &'a Parked<T>,
     asked: Option<Asked<T>>,
 }
 

@@ -11,7 +11,7 @@ use engine::access::{ADMINISTRATOR, AccessChange, Rights, TokenHash, User, Verif
 use engine::api::{Ask, AskError};
 use engine::ids::NodeId;
 use engine::wire::access::{ACCESS_KEY_PREFIX, SecurityStatus};
-use engine::wire::operator::{Question, Told};
+use engine::wire::operator::{AdminRequest, AdminResponse};
 use ring::digest::{SHA256, digest};
 use zeroize::Zeroizing;
 
@@ -21,8 +21,8 @@ impl Client {
     /// # Errors
     /// See [`CallError`](crate::CallError). Also, the leader's release may be too old.
     pub async fn whoami(&self) -> Result<Option<User>, OperateError> {
-        match self.told(Question::Me, None).await? {
-            Told::Me(user) => Ok(user.map(|user| *user)),
+        match self.told(AdminRequest::Me, None).await? {
+            AdminResponse::Me(user) => Ok(user.map(|user| *user)),
             other => Err(OperateError::unexpected(&other)),
         }
     }
@@ -32,8 +32,8 @@ impl Client {
     /// # Errors
     /// See [`CallError`](crate::CallError); also [`OperateError::Refused`] for non-administrators and in open clusters.
     pub async fn users(&self) -> Result<Vec<User>, OperateError> {
-        match self.told(Question::Users, None).await? {
-            Told::Users(users) => Ok(users),
+        match self.told(AdminRequest::Users, None).await? {
+            AdminResponse::Users(users) => Ok(users),
             other => Err(OperateError::unexpected(&other)),
         }
     }
@@ -90,8 +90,8 @@ impl Client {
     /// # Errors
     /// See [`CallError`](crate::CallError). Also, the node's release may be too old.
     pub async fn security(&self, node: NodeId) -> Result<SecurityStatus, OperateError> {
-        match self.told(Question::Security, Some(node)).await? {
-            Told::Security(status) => Ok(status),
+        match self.told(AdminRequest::Security, Some(node)).await? {
+            AdminResponse::Security(status) => Ok(status),
             other => Err(OperateError::unexpected(&other)),
         }
     }
@@ -114,8 +114,8 @@ impl Client {
         if self.pass().is_none() {
             return Ok(VerifiedSenders::default());
         }
-        match self.told(Question::Senders, None).await? {
-            Told::Senders(senders) => Ok(senders),
+        match self.told(AdminRequest::Senders, None).await? {
+            AdminResponse::Senders(senders) => Ok(senders),
             other => Err(OperateError::unexpected(&other)),
         }
     }
@@ -125,11 +125,11 @@ impl Client {
     /// # Errors
     /// See [`CallError`](crate::CallError); also [`OperateError::Refused`] if the cluster is open.
     pub async fn authority(&self) -> Result<(String, Vec<String>), OperateError> {
-        match self.told(Question::Authority, None).await? {
-            Told::Authority(Some(told)) => {
+        match self.told(AdminRequest::Authority, None).await? {
+            AdminResponse::Authority(Some(told)) => {
                 Ok((certificates_in(&told).next().unwrap_or(&told).to_owned(), self.addresses()))
             }
-            Told::Authority(None) => {
+            AdminResponse::Authority(None) => {
                 let why = "this cluster is open, and needs no pass".to_owned();
                 Err(OperateError::Refused(AskError::Denied(why)))
             }
@@ -143,7 +143,8 @@ impl Client {
     pub async fn https_authorities(&self) -> (Vec<String>, Vec<NodeId>) {
         let (mut trusted, mut silent) = (Vec::new(), Vec::new());
         for node in self.nodes().nodes {
-            let Ok(Told::Authority(told)) = self.told(Question::Authority, Some(node.node)).await
+            let Ok(AdminResponse::Authority(told)) =
+                self.told(AdminRequest::Authority, Some(node.node)).await
             else {
                 silent.push(node.node);
                 continue;
@@ -167,8 +168,8 @@ impl Client {
     pub async fn aws_keys(&self) -> Result<(String, Zeroizing<String>), OperateError> {
         let secret = match self.pass() {
             Some(pass) if pass.user == ADMINISTRATOR => pass.token(),
-            Some(_) | None => match self.told(Question::SecretKey, None).await? {
-                Told::SecretKey(key) => Zeroizing::new(hex::encode(key.0)),
+            Some(_) | None => match self.told(AdminRequest::SecretKey, None).await? {
+                AdminResponse::SecretKey(key) => Zeroizing::new(hex::encode(key.0)),
                 other => return Err(OperateError::unexpected(&other)),
             },
         };
@@ -182,7 +183,7 @@ impl Client {
     }
 
     async fn change_access(&self, change: AccessChange) -> Result<Changed, OperateError> {
-        self.done(Question::Ask(Ask::Access(change))).await
+        self.done(AdminRequest::Ask(Ask::Access(change))).await
     }
 
     fn mint_token(&self) -> Result<(Zeroizing<[u8; 32]>, TokenHash), OperateError> {

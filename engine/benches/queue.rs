@@ -9,7 +9,7 @@ use divan::counter::{BytesCount, ItemsCount};
 use engine::hlc::Hlc;
 use engine::host::Feeder;
 use engine::limits::Limits;
-use engine::queue::{Command, Held, Message, Queues, ReceiveMode, Reply};
+use engine::queue::{Command, LeaseRef, Message, Queues, ReceiveMode, Reply};
 use engine::state_machine::StateMachine;
 use queues::receive;
 
@@ -133,7 +133,7 @@ fn apply_lease_and_acknowledge(bencher: Bencher<'_, '_>, max: u32) {
                 && !deliveries.is_empty()
             {
                 let held =
-                    deliveries.iter().map(|d| Held { position: d.position, token }).collect();
+                    deliveries.iter().map(|d| LeaseRef { position: d.position, token }).collect();
                 bytes.clear();
                 Command::Acknowledge { queue: "orders".into(), held }.encode_into(&mut bytes);
                 load.apply(&bytes);

@@ -4,9 +4,10 @@
 //! when it is applied: members of different builds must reach the same state.
 //!
 //! Owns users and their rights. Next: `change` for how they change, `engine::access` for when rights are checked,
-//! `queue::rights` for what a command needs, and `node::security` for authentication.
+//! `queue::verbs::rights` for what a command needs, and `node::security` for authentication.
 
 mod change;
+mod compat;
 
 use crate::ids::{LogIndex, Position, UserId};
 use alloc::collections::BTreeMap;
@@ -24,9 +25,6 @@ pub const PATTERNS_MAX: usize = 64;
 pub const USER_NAME_BYTES_MAX: usize = 63;
 /// The user name of holders of the cluster's secret. It is not stored in the log and cannot be removed.
 pub const ADMINISTRATOR: &str = "admin";
-
-/// The prefix of a [`Denied`] that is carried as the text of another error.
-const DENIED: &str = "denied";
 
 /// The identity of a caller, for checking rights.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -225,28 +223,6 @@ impl Denied {
     pub fn new(reason: String) -> Self {
         Self { command: None, reason }
     }
-
-    /// Encodes the denial as text, to be carried in another error.
-    #[must_use]
-    pub fn to_text(&self) -> String {
-        let reason = &self.reason;
-        match self.command {
-            Some(command) => format!("{DENIED} {command}: {reason}"),
-            None => format!("{DENIED}: {reason}"),
-        }
-    }
-
-    /// Parses the output of [`to_text`](Self::to_text); `None` for any other text.
-    #[must_use]
-    pub fn of_text(text: &str) -> Option<Self> {
-        let (command, reason) = text.strip_prefix(DENIED)?.split_once(": ")?;
-        let command = match command.strip_prefix(' ') {
-            Some(command) => Some(command.parse().ok()?),
-            None if command.is_empty() => None,
-            None => return None,
-        };
-        Some(Self { command, reason: reason.into() })
-    }
 }
 
 /// The range of entries whose senders are verified. It begins where the cluster stopped admitting callers without
@@ -341,17 +317,6 @@ mod tests {
         let verified: Vec<u64> = (0..12).filter(|index| senders.contain(at(*index))).collect();
         assert_eq!(verified, [5, 6, 7, 8, 9]);
         assert!(!VerifiedSenders { since: None, ..senders }.contain(at(7)));
-    }
-
-    #[test]
-    fn a_denial_survives_as_the_text_of_another_error() {
-        for command in [None, Some(0), Some(17)] {
-            let denied = Denied { command, reason: "`shop` may not: never".into() };
-            assert_eq!(Denied::of_text(&denied.to_text()), Some(denied));
-        }
-        for other in ["", "denied", "denied x: y", "deniedly: y", "block cut short"] {
-            assert_eq!(Denied::of_text(other), None, "{other}");
-        }
     }
 
     #[test]

@@ -13,7 +13,7 @@
 //! | 3 | members exchange time claims, and the log records the error bounds of its stamps |
 //! | 4 | the log has users with rights, and sessions belong to them |
 //! | 5 | the state records from which entry senders are verified |
-//! | 6 | a queue keeps its waiting room after it has returned to log order |
+//! | 6 | a queue keeps its reorder buffer after it has returned to log order |
 //! | 7 | operations on queues: delays, groups, keys, late settlement, settings, deletion, redrive |
 //! | 8 | calls that are safe to repeat or to arrive late; returned deliveries; the sources of dead letters; watches can be taken back; a bound on the state, shares, and transient ids; holds after a leap of time; page checksums in long records |
 //!
@@ -24,6 +24,7 @@ use crate::encoding::{self, WireError};
 use crate::ids::{LogIndex, NodeId};
 use crate::limits::{self, Limits};
 use crate::record::EntryKind;
+use crate::record::compat::Control;
 use alloc::vec::Vec;
 use bincode::de::Decoder;
 use bincode::enc::Encoder;
@@ -44,7 +45,7 @@ pub const LEVEL_TIME: u16 = 3;
 pub const LEVEL_ACCESS: u16 = 4;
 /// The first level with [`VerifiedSenders`](crate::access::VerifiedSenders).
 pub const LEVEL_SENDERS: u16 = 5;
-/// From this level on, purge, delete, get and list reach the messages in a queue's waiting room even after the queue
+/// From this level on, purge, delete, get and list reach the messages in a queue's reorder buffer even after the queue
 /// has returned to log order; see [`order_by_sent_at`](crate::queue::order_by_sent_at).
 pub const LEVEL_LASTING_ROOMS: u16 = 6;
 /// The first level with [`Operation`](crate::queue::Operation).
@@ -206,10 +207,6 @@ impl<Context> Decode<Context> for Agreement {
 
 bincode::impl_borrow_decode!(Agreement);
 
-/// First byte of the payload of an entry of [`EntryKind::Space`] that holds an [`Agreement`]. Builds of level 1 report
-/// the unknown version and stop: they must not skip the entry.
-const PAYLOAD_VERSION: u8 = 2;
-
 impl Agreement {
     /// For tests of state machines: an agreement like that of a new cluster, with this build's highest level and the
     /// settings in `limits`.
@@ -222,7 +219,7 @@ impl Agreement {
 
     /// Appends the payload of the entry that holds this agreement.
     pub(crate) fn write(&self, payload: &mut Vec<u8>) {
-        payload.push(PAYLOAD_VERSION);
+        payload.push(Control::Agreement.tag());
         encoding::encode_into(self, payload);
     }
 
@@ -231,7 +228,7 @@ impl Agreement {
     /// # Errors
     /// The payload is damaged, or of a newer build.
     pub fn read(kind: EntryKind, payload: &[u8]) -> Result<Option<Self>, WireError> {
-        kind.read(PAYLOAD_VERSION, "an agreement", payload)
+        Control::Agreement.read(kind, "an agreement", payload)
     }
 
     /// The initial agreement: level 1, with this node's own settings.

@@ -3,7 +3,9 @@
 //! Every token that comes in with a request resolves exactly once with a [`Response`].
 //! Next: `engine` for how requests are served, `wire::client` for how they travel.
 
-use crate::access::{AccessChange, AccessError, Denied};
+mod compat;
+
+use crate::access::{AccessChange, AccessError};
 use crate::agreement::{OutOfRange, SettingsChange};
 use crate::hlc::Hlc;
 use crate::ids::{GroupId, LogIndex, NodeId, Sequence, SessionId};
@@ -362,15 +364,13 @@ pub enum Rejection {
     ShuttingDown,
 }
 
-impl From<Denied> for Rejection {
-    fn from(denied: Denied) -> Self {
-        Self::Malformed { reason: denied.to_text() }
-    }
-}
+// Its name in earlier releases.
+#[doc(hidden)]
+pub use DiskSpace as Room;
 
 /// Disk space as a node knows it: its own, and whether the cluster is short.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug, Encode, Decode)]
-pub struct Room {
+pub struct DiskSpace {
     /// Bytes that this node may still write; `None` if it does not know.
     pub free_bytes: Option<u64>,
     /// The node is short of space below this many free bytes; 0 for no reserve.
@@ -381,9 +381,13 @@ pub struct Room {
     pub shortage: Option<Shortage>,
 }
 
+// Its name in earlier releases.
+#[doc(hidden)]
+pub use DamageStats as Wear;
+
 /// Damage that a node has found and repaired since the process started.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug, Encode, Decode)]
-pub struct Wear {
+pub struct DamageStats {
     /// Bytes of a torn write that recovery cut off.
     pub torn_bytes: u64,
     /// Damaged places found during recovery; at most a thousand.

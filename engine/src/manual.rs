@@ -78,7 +78,7 @@
 //! machine for the reply's [bodies](crate::state_machine::StateMachine::bodies), reads them from its cache or from the
 //! disk, and sends them along.
 //!
-//! The receiver does its work and sends [`Command::Acknowledge`] with what it [`Held`]. The message
+//! The receiver does its work and sends [`Command::Acknowledge`] with what it [`LeaseRef`]. The message
 //! is removed, and its id is remembered for the rest of the dedup window. If the lease had expired first, the message
 //! would have become available again, and the late acknowledgement with the older token would be answered as having no
 //! effect.
@@ -100,7 +100,7 @@
 //! [`Command::Acknowledge`]: crate::queue::Command::Acknowledge
 //! [`Command::Receive`]: crate::queue::Command::Receive
 //! [`Command::Send`]: crate::queue::Command::Send
-//! [`Held`]: crate::queue::Held
+//! [`LeaseRef`]: crate::queue::Held
 //! [`Input::Disk`]: crate::replica::Input::Disk
 //! [`Input::Turn`]: crate::replica::Input::Turn
 //! [`Job`]: crate::storage::disk::Job

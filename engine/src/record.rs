@@ -19,14 +19,13 @@
 //! has one, with a checksum for each page of the payload (`pages`); a leader writes it for long payloads from
 //! [`LEVEL_PAGES`](crate::agreement::LEVEL_PAGES) on.
 
+pub(crate) mod compat;
 pub(crate) mod pages;
 
-use crate::encoding::{self, WireError};
 use crate::hlc::Hlc;
 use crate::ids::{ClusterId, GroupId, LogIndex, Term};
 use crate::limits;
 use alloc::vec::Vec;
-use bincode::BorrowDecode;
 use bytes::Bytes;
 use core::fmt;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -85,22 +84,6 @@ impl EntryKind {
             5 => Some(Self::Space),
             6 => Some(Self::Relocation),
             _ => None,
-        }
-    }
-
-    /// Decodes the payload of a [`Space`](Self::Space) entry whose first byte, the tag of its contents, is `version`.
-    /// `None` for any other kind or tag.
-    pub(crate) fn read<'a, T: BorrowDecode<'a, ()>>(
-        self,
-        version: u8,
-        what: &'static str,
-        payload: &'a [u8],
-    ) -> Result<Option<T>, WireError> {
-        match payload.split_first() {
-            Some((first, rest)) if *first == version && self == Self::Space => {
-                encoding::decode(what, rest).map(Some)
-            }
-            _ => Ok(None),
         }
     }
 }

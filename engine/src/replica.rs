@@ -21,7 +21,7 @@ mod space;
 
 use crate::access::{Access, Denied, User, VerifiedSenders, Who};
 use crate::agreement::{Agreement, AgreementStatus};
-use crate::api::{Ask, AskError, Rejection, Request, Response, Token, Wear};
+use crate::api::{Ask, AskError, DamageStats, Rejection, Request, Response, Token};
 use crate::engine::{self, Config, Engine, Status, request_bytes};
 use crate::ids::{LogIndex, NodeId, Term};
 use crate::limits::SEAL_AFTER;
@@ -40,7 +40,7 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use reads::Read;
-use space::Room;
+use space::SpaceMonitor;
 
 pub use crate::engine::Event;
 
@@ -167,7 +167,7 @@ pub struct Replica<S: StateMachine> {
     /// What was damaged when the store was opened, and how often damage was found since.
     damaged_at_start: Vec<Damaged>,
     damaged_since: u64,
-    room: Room,
+    room: SpaceMonitor,
     data_bytes_max: u64,
     /// When to seal the last flush, unless another flush comes first.
     seal_at: Option<Micros>,
@@ -232,7 +232,7 @@ impl<S: StateMachine> Replica<S> {
             torn_bytes: recovered.torn_bytes,
             damaged_at_start: recovered.damaged,
             damaged_since: 0,
-            room: Room::default(),
+            room: SpaceMonitor::default(),
             data_bytes_max,
             scratch: Vec::new(),
             is_turn_over: true,
@@ -658,8 +658,8 @@ impl<S: StateMachine> Replica<S> {
 
     /// Counters of damage and repairs since this replica was opened.
     #[must_use]
-    pub fn wear(&self) -> Wear {
-        Wear {
+    pub fn wear(&self) -> DamageStats {
+        DamageStats {
             torn_bytes: self.torn_bytes,
             damaged_at_start: self.damaged_at_start.len() as u64,
             damaged_since: self.damaged_since,

@@ -1,7 +1,7 @@
 //! How much of each bounded pool is in use, and the refusal at a bound.
 //!
 //! Owns the values and the weights. The *bytes of state* are counts times fixed weights, never a measurement, so they are
-//! equal on every member and a refusal can be decided in the log. Next: `queue::accounts` for the counts, `queue::admit`
+//! equal on every member and a refusal can be decided in the log. Next: `queue::state::accounts` for the counts, `queue::verbs::admit`
 //! for what is refused, `engine::agreement` for the bound.
 
 use crate::ids::NodeId;

@@ -12,7 +12,7 @@ use engine::engine::RoleName;
 use engine::hlc::Hlc;
 use engine::host::{self, Packet, Session};
 use engine::ids::{LeaseToken, LogIndex, MessageId, NodeId, Position, Sequence, SessionId, Term};
-use engine::queue::{Command, Held, Message, Query, Queues, ReceiveMode};
+use engine::queue::{Command, LeaseRef, Message, Query, Queues, ReceiveMode};
 use engine::replica::{Event, Input};
 use engine::state_machine::StateMachine;
 use engine::storage::disk::Lane;
@@ -352,9 +352,9 @@ fn member(which: u8) -> NodeId {
     NodeId(u64::from(which) % MEMBERS + 1)
 }
 
-fn held(index: u8, offset: u8, token: u8) -> Vec<Held> {
+fn held(index: u8, offset: u8, token: u8) -> Vec<LeaseRef> {
     let position = Position { index: LogIndex(index.into()), offset: offset.into() };
-    vec![Held { position, token: LeaseToken(token.into()) }]
+    vec![LeaseRef { position, token: LeaseToken(token.into()) }]
 }
 
 fn write_command(spec: &CommandSpec, out: &mut Vec<u8>) {

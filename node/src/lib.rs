@@ -49,7 +49,11 @@ pub mod settings;
 
 #[doc(inline)]
 pub use server::{
-    ClockPort, DataDirectory, DiskPort, MachinePorts, NodeConfig, NodeError, Observer, Ports, Room,
-    RunOptions, SetupError, Shutdown, Wall, WindowPort, claims, clock, disk, run, run_machine,
-    run_machine_with, run_with, security,
+    ClockPort, Credit, DataDirectory, DiskPort, MachinePorts, NodeConfig, NodeError, Observer,
+    Ports, RunOptions, SetupError, Shutdown, Wall, WindowPort, claims, clock, disk, run,
+    run_machine, run_machine_with, run_with, security,
 };
+
+// Its name in earlier releases.
+#[doc(hidden)]
+pub use Credit as Room;

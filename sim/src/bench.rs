@@ -10,7 +10,7 @@ use crate::disk::SimDisk;
 use engine::api::{Request, Response, Token};
 use engine::host::{self, Host, Session};
 use engine::limits::{LEASE_MILLIS_MAX, Limits, SLACK_BYTES, SNAPSHOT_LOG_BYTES};
-use engine::queue::{Command, Held, Queues, ReceiveMode, Reply};
+use engine::queue::{Command, LeaseRef, Queues, ReceiveMode, Reply};
 use engine::replica::Input;
 use engine::storage::disk::{Disk, FileName, Job, Lane};
 use engine::time::{Micros, Now};
@@ -157,7 +157,7 @@ impl Node {
         for delivered in deliveries {
             self.received += 1;
             let is_kept = self.received.is_multiple_of(load.keep_one_in);
-            let held = Held { position: delivered.position, token };
+            let held = LeaseRef { position: delivered.position, token };
             if is_kept { kept.push(held) } else { done.push(held) }
         }
         self.waiting -= done.len() as u64;

@@ -29,13 +29,13 @@ mod bounds;
 pub mod check;
 pub mod cli;
 pub mod clocks;
+mod compat;
 pub mod corpus;
 pub mod coverage;
 pub mod damage;
 pub mod damage_budget;
 pub mod determinism;
 pub mod disk;
-pub mod envelope;
 mod fixed_hash;
 pub mod history;
 pub mod lockstep;
@@ -64,6 +64,8 @@ pub mod trace;
 pub mod watchdog;
 mod wire;
 pub mod workload;
+
+pub use compat::envelope;
 
 #[doc(hidden)]
 pub use {damage_budget as atlas, line_parser as words};

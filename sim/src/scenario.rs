@@ -21,7 +21,9 @@ mod point;
 mod streams;
 pub mod tape;
 
-pub use fault::{Blow, Decision, Fault, Moment, TimedFault, follow_time_server};
+#[doc(hidden)]
+pub use fault::LeaderFault as Blow;
+pub use fault::{Decision, Fault, LeaderFault, Moment, TimedFault, follow_time_server};
 pub use mix::Mix;
 pub use network::{Network, PoorLink, Shape};
 #[cfg(any(test, feature = "sim"))]

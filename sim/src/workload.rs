@@ -17,7 +17,7 @@ use crate::scenario::tape::task::Task;
 use crate::streams::Stream;
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, MessageId, Position};
-use engine::queue::{Command, Held, Message, Query, Reply, order_by_sent_at};
+use engine::queue::{Command, LeaseRef, Message, Query, Reply, order_by_sent_at};
 use std::collections::{HashMap, VecDeque};
 
 /// What a client wants next.
@@ -59,7 +59,7 @@ pub struct Generator {
     blocks: u64,
     minted: u64,
     sent: VecDeque<(u64, Id)>,
-    held: VecDeque<(String, Held)>,
+    held: VecDeque<(String, LeaseRef)>,
     known: HashMap<String, tasks::Known, FixedHash>,
     /// The newest entry in the receipts of its operations.
     index_last: LogIndex,
@@ -281,7 +281,7 @@ impl Generator {
     }
 
     /// Up to `max` held leases, all from the queue of the oldest.
-    fn holds(&self, max: u32) -> Option<(String, Vec<Held>)> {
+    fn holds(&self, max: u32) -> Option<(String, Vec<LeaseRef>)> {
         let (queue, _) = self.held.front()?;
         let same = self.held.iter().filter(|(other, _)| other == queue);
         Some((queue.clone(), same.take(max as usize).map(|(_, held)| *held).collect()))
@@ -307,7 +307,7 @@ impl Generator {
 
     fn hold(&mut self, queue: &str, position: Position, token: LeaseToken) {
         if token != LeaseToken::ZERO {
-            self.held.push_back((queue.to_owned(), Held { position, token }));
+            self.held.push_back((queue.to_owned(), LeaseRef { position, token }));
         }
         if self.held.len() > HELD_MAX {
             self.held.pop_front();
@@ -315,7 +315,7 @@ impl Generator {
     }
 
     /// Forgets leases, but not always, so that some are settled a second time.
-    fn let_go(&mut self, held: &[Held]) {
+    fn let_go(&mut self, held: &[LeaseRef]) {
         let leases = [self.client, held.first().map_or(0, |held| held.token.0)];
         if !Stream::decision(self.seed, "kept in mind", leases).one_in(8) {
             self.held.retain(|(_, known)| !held.contains(known));

@@ -6,7 +6,7 @@ use engine::host::{self, Feeder};
 use engine::ids::Position;
 use engine::limits::Limits;
 use engine::queue::{
-    Browsed, Command, Delivered, Held, Message, Query, QueueInfo, Queues, ReceiveMode, Reply,
+    Browsed, Command, Delivered, LeaseRef, Message, Query, QueueInfo, Queues, ReceiveMode, Reply,
     Retention, Sent,
 };
 use engine::state_machine::{RestoreProgress, StateMachine};
@@ -111,11 +111,11 @@ impl CheckedQueues {
     }
 
     /// Leases up to `max` messages for `millis`.
-    pub fn lease(&mut self, queue: &str, max: u32, millis: u64) -> (Vec<Held>, Vec<Delivered>) {
+    pub fn lease(&mut self, queue: &str, max: u32, millis: u64) -> (Vec<LeaseRef>, Vec<Delivered>) {
         let mode = ReceiveMode::Lease { millis };
         match self.apply(&Command::Receive { queue: queue.into(), max, mode }) {
             Reply::Received { token, deliveries, .. } => {
-                let held = |delivered: &Delivered| Held { position: delivered.position, token };
+                let held = |delivered: &Delivered| LeaseRef { position: delivered.position, token };
                 (deliveries.iter().map(held).collect(), deliveries)
             }
             other => panic!("{other:?}"),
@@ -123,7 +123,7 @@ impl CheckedQueues {
     }
 
     /// Gives leased messages back; all leases must still hold.
-    pub fn nack(&mut self, queue: &str, held: Vec<Held>, delay_millis: u64) {
+    pub fn nack(&mut self, queue: &str, held: Vec<LeaseRef>, delay_millis: u64) {
         let count = held.len();
         let reply = self.apply(&Command::Nack { queue: queue.into(), held, delay_millis });
         assert_eq!(reply, Reply::Settled(vec![true; count]));

@@ -6,7 +6,7 @@ use sim::coverage::Coverage;
 use sim::damage::Decay;
 use sim::lockstep::{record, run_scenario, run_traced};
 use sim::outcome::Outcome;
-use sim::scenario::{Blow, Fault, Network, Point, Points, PoorLink, Scenario, Shape};
+use sim::scenario::{Fault, LeaderFault, Network, Point, Points, PoorLink, Scenario, Shape};
 use sim::trace::{NodeState, Party, Step, Trace, What};
 use sim::workload::Ask;
 use std::collections::BTreeSet;
@@ -72,7 +72,7 @@ fn a_time_server_that_lies_loses_and_doubles_nothing() {
 #[test]
 fn a_leader_that_is_cut_off_first_and_crashes_then_loses_nothing_acknowledged() {
     for seed in 0..5 {
-        let blow = Fault::StrikeLeader { blow: Blow::IsolateAndCrash, for_ms: 800 };
+        let blow = Fault::StrikeLeader { blow: LeaderFault::IsolateAndCrash, for_ms: 800 };
         let outcome = run(&calm(seed, vec![(1_000, blow.clone()), (2_500, blow)]));
         assert_eq!(outcome.counts.lives, 5, "two leaders have come back");
         assert!(outcome.counts.leaders >= 3, "two were deposed");

@@ -7,7 +7,7 @@ use engine::api::{Rejection, Response, Shortage, Token};
 use engine::host::{self, Host, STANDING, Session};
 use engine::ids::{LogIndex, NodeId, SessionId};
 use engine::limits::{self, Limits};
-use engine::queue::{Command, Held, Queues, ReceiveMode, Reply};
+use engine::queue::{Command, LeaseRef, Queues, ReceiveMode, Reply};
 use engine::raft::{Body, Standing};
 use engine::record::EntryKind;
 use engine::replica::Input;
@@ -336,7 +336,7 @@ fn on_full_disks_everything_but_sends_works_and_then_sends_too() {
     let mode = ReceiveMode::Lease { millis: 60_000 };
     let received = applied(cluster.command(&Command::Receive { queue: queue(), max: 2, mode })).0;
     let Reply::Received { token, deliveries, .. } = received else { panic!("{received:?}") };
-    let held = deliveries.iter().map(|it| Held { position: it.position, token }).collect();
+    let held = deliveries.iter().map(|it| LeaseRef { position: it.position, token }).collect();
     let settled = applied(cluster.command(&Command::Acknowledge { queue: queue(), held })).0;
     assert_eq!(settled, Reply::Settled(vec![true; 2]));
     cluster.delete([3, 4]);

@@ -137,6 +137,24 @@ fn no_folder_is_in_a_circle_with_its_neighbours() {
 }
 
 #[test]
+fn the_queues_have_no_circle_and_import_only_lower_layers() {
+    let graph = imports("engine");
+    let mut found = circles(&graph);
+    found.retain(|circle| circle.iter().any(|module| is_within(module, "queue")));
+    assert!(found.is_empty(), "{found:?}");
+    let layers =
+        ["features", "protocol", "compat", "store", "state", "verbs", "snapshot", "machine"];
+    let height = |module: &String| {
+        layers.iter().position(|it| *module == format!("queue::{it}")).expect("a layer")
+    };
+    let among_layers = among_children(&graph, "queue");
+    assert!(among_layers["queue::verbs"].contains("queue::state"), "no imports were read");
+    for (layer, used) in &among_layers {
+        assert!(used.iter().all(|used| height(used) <= height(layer)), "{layer} imports {used:?}");
+    }
+}
+
+#[test]
 fn no_circle_in_raft_or_the_store_has_more_than_two_files() {
     let mut found = circles(&imports("engine"));
     let is_core = |module: &String| is_within(module, "raft") || is_within(module, "storage");

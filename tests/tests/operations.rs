@@ -9,7 +9,7 @@ use engine::agreement::{LEVEL_MAX, LEVEL_OPERATIONS};
 use engine::hlc::Hlc;
 use engine::limits::Limits;
 use engine::queue::{
-    Accepted, Action, Description, Handout, Held, Inquiry, Invalid, Operation, Outcome,
+    Accepted, Action, DeliveryInfo, Description, Inquiry, Invalid, LeaseRef, Operation, Outcome,
     Precondition, QueueSettings, Queues, ReceiveMode, RedriveState, Refusal, Reply, SendOptions,
     Settled, Settlement,
 };
@@ -103,25 +103,25 @@ impl Subject {
     }
 
     /// The numbers of the messages, their leases, and the handouts.
-    fn receive(&mut self, max: u32) -> (Vec<usize>, Vec<Held>, Vec<Handout>) {
+    fn receive(&mut self, max: u32) -> (Vec<usize>, Vec<LeaseRef>, Vec<DeliveryInfo>) {
         let outcome =
             self.act("q", Action::Receive { max, mode: ReceiveMode::Lease { millis: LEASE } });
         let Outcome::Received { token, handouts, .. } = outcome else { panic!("{outcome:?}") };
         let held: Vec<_> =
-            handouts.iter().map(|it| Held { position: it.delivered.position, token }).collect();
-        let number = |held: &Held| {
+            handouts.iter().map(|it| LeaseRef { position: it.delivered.position, token }).collect();
+        let number = |held: &LeaseRef| {
             self.sent.iter().position(|it| it.sent.receipt.position == held.position).expect("sent")
         };
         (held.iter().map(number).collect(), held, handouts)
     }
 
-    fn settle(&mut self, held: Held, how: Settlement) -> Settled {
+    fn settle(&mut self, held: LeaseRef, how: Settlement) -> Settled {
         let outcome = self.act("q", Action::Settle(vec![(held, how)]));
         let Outcome::Settled(settled) = outcome else { panic!("{outcome:?}") };
         settled[0]
     }
 
-    fn acknowledge(&mut self, held: Held) -> Settled {
+    fn acknowledge(&mut self, held: LeaseRef) -> Settled {
         self.settle(held, Settlement::Acknowledge)
     }
 
@@ -335,7 +335,7 @@ fn one_of_each(level: u16) -> Subject {
 }
 
 fn every_action() -> Vec<Vec<u8>> {
-    let held = Held { position: Default::default(), token: engine::ids::LeaseToken(1) };
+    let held = LeaseRef { position: Default::default(), token: engine::ids::LeaseToken(1) };
     let how = [
         Settlement::Acknowledge,
         Settlement::Release { delay_millis: 2 },

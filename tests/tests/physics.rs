@@ -4,7 +4,7 @@
 use sim::cli::World;
 use sim::coverage::Coverage;
 use sim::lockstep::{record, run_scenario};
-use sim::scenario::{Blow, Fault, Mix, PHYSICS_SEEDS, Scenario, TimedFault};
+use sim::scenario::{Fault, LeaderFault, Mix, PHYSICS_SEEDS, Scenario, TimedFault};
 use tests::scenarios::{NOTHING, calm, run_lockstep};
 
 /// Three nodes with default settings and a few calls, under these conditions.
@@ -68,7 +68,7 @@ fn equal_seeds_give_equal_runs_in_every_world_and_from_a_tape() {
 #[test]
 fn far_nodes_fail_over_unless_somebody_has_set_too_short_a_timeout() {
     let mut scenario = under([peers(160, 0)]);
-    let fault = Fault::StrikeLeader { blow: Blow::Kill, for_ms: 1_000 };
+    let fault = Fault::StrikeLeader { blow: LeaderFault::Kill, for_ms: 1_000 };
     scenario.faults.push(TimedFault { at_ms: 2_500, fault });
     assert!(broken(&scenario).iter().all(String::is_empty));
     (scenario.engine.election_timeout_ms, scenario.engine.heartbeat_interval_ms) = (50, 10);

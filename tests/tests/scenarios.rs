@@ -17,7 +17,7 @@
 use sim::damage::Decay;
 use sim::history::Outcome as Ended;
 use sim::lockstep::Run;
-use sim::scenario::{Blow, Fault, Moment, Scenario, Workload};
+use sim::scenario::{Fault, LeaderFault, Moment, Scenario, Workload};
 use std::ops::Range;
 use tests::scenarios::{calm, run_lockstep as run};
 
@@ -52,7 +52,8 @@ fn assert_calm(run: &Run, seed: u64) {
 #[test]
 fn a_deposed_leader_that_hears_late_answers_confirms_no_read() {
     for seed in 0..10 {
-        let strike = |at_ms| (at_ms, Fault::StrikeLeader { blow: Blow::Delude, for_ms: 2_000 });
+        let strike =
+            |at_ms| (at_ms, Fault::StrikeLeader { blow: LeaderFault::Delude, for_ms: 2_000 });
         let mut scenario = scenario(seed, 3, vec![strike(600), strike(3_000)]);
         scenario.network.duplicate_ppm = 200_000;
         scenario.workload.mix.list = 40;
@@ -113,7 +114,7 @@ fn a_member_that_is_away_while_the_log_is_purged_comes_back_by_a_snapshot() {
             [
                 (at_ms, Fault::Crash { node }),
                 (at_ms + 600, Fault::Restart { node }),
-                (at_ms + 700, Fault::StrikeLeader { blow: Blow::Isolate, for_ms: 150 }),
+                (at_ms + 700, Fault::StrikeLeader { blow: LeaderFault::Isolate, for_ms: 150 }),
             ]
         });
         let mut scenario = scenario(seed, 3, faults.collect());

@@ -4,7 +4,7 @@
 
 use engine::ids::{LeaseToken, LogIndex, Position, Term};
 use engine::limits::Limits;
-use engine::queue::{Command, Held, Query, Queues, ReceiveMode, Reply, Retention};
+use engine::queue::{Command, LeaseRef, Query, Queues, ReceiveMode, Reply, Retention};
 use engine::state_machine::{BodyRef, RestoreError, StateMachine, Watched};
 use tests::commands::take;
 use tests::queues::{CheckedQueues, message};
@@ -447,7 +447,7 @@ fn remembered_replies_come_back_as_they_were() {
         Command::Receive { queue: "q".into(), max: 9, mode: ReceiveMode::Lease { millis: 5 } },
         Command::Extend {
             queue: "q".into(),
-            held: vec![Held { position, token: LeaseToken(1) }],
+            held: vec![LeaseRef { position, token: LeaseToken(1) }],
             lease_millis: 9,
         },
         Command::Delete { queue: "q".into(), ids: vec![message("q", 50).id] },

@@ -5,12 +5,12 @@
 //! Next: `session` for the window, which decides what is sent again.
 
 use super::{Driver, Session};
+use crate::compat::{denial_in, rejected_as_denied};
 use crate::error::{Rejected, Unknown};
 use crate::handover::{Caller, CommandCall, Payload};
 use crate::peers::LinkId;
 use crate::session::{Ended, Fate, Progress, Window};
 use bytes::Bytes;
-use engine::access::Denied;
 use engine::api::{Rejection, Response};
 use engine::block::{BlockBuilder, LENGTH_BYTES};
 use engine::ids::SessionId;
@@ -19,7 +19,7 @@ use engine::limits::bounds::gateway::ANSWER_BYTES_TARGET;
 use engine::limits::bounds::network::{BLOCK_BYTES_TARGET, BLOCK_ITEMS_MAX, BLOCKS_IN_FLIGHT_MAX};
 use engine::queue::{Action, Command, Invalid, Reply};
 use engine::wire::client::{Call, ClientFrame};
-use engine::wire::operator::Question;
+use engine::wire::operator::AdminRequest;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -122,7 +122,7 @@ impl Driver {
         let now = self.now();
         if self.clock.is_due(now) {
             self.requests += 1;
-            self.peers.write_question(link, self.requests, &Question::Now);
+            self.peers.write_question(link, self.requests, &AdminRequest::Now);
             self.clock.on_asked(now, self.requests);
         }
     }
@@ -167,7 +167,7 @@ impl Driver {
             Response::Invalid { command, reply } => {
                 window.on_invalid(request, command as usize, reply)
             }
-            Response::Rejected(Rejection::Malformed { reason }) => match Denied::of_text(&reason) {
+            Response::Rejected(Rejection::Malformed { reason }) => match denial_in(&reason) {
                 Some(denied) if denied.command.is_some() => window.on_denied(request, denied),
                 Some(_) | None => return self.on_malformed(request, &reason),
             },
@@ -207,10 +207,8 @@ impl Driver {
         self.session = Session::Closed { opening: None };
         match response {
             Response::SessionOpened(session) if session != SessionId::ZERO => {
-                // A no-op: deletes an unused id from a queue that need not exist.
-                let ids = vec![self.entropy.message_id()];
                 let mut placeholder = Vec::new();
-                Command::Delete { queue: "-".to_owned(), ids }.encode_into(&mut placeholder);
+                Command::noop(self.entropy.message_id()).encode_into(&mut placeholder);
                 self.session = Session::Open(Window::new(session, placeholder));
                 Ok(())
             }
@@ -270,7 +268,7 @@ fn answer_command(caller: Caller, ended: Ended) {
         Ended::Applied(reply, bodies) => Ok((reply, bodies)),
         Ended::Refused(_) => Err(Rejected::Invalid(Invalid::Undecodable).into()),
         Ended::NoSpace(shortage) => Err(Rejected::NoSpace(shortage).into()),
-        Ended::Denied(denied) => Err(Rejected::Malformed { reason: denied.to_text() }.into()),
+        Ended::Denied(denied) => Err(rejected_as_denied(&denied).into()),
         Ended::Withdrawn => return caller.end_unreached("the call was withdrawn"),
         Ended::Forgotten => Err(Unknown::ReplyForgotten.into()),
         Ended::BodiesMissing => {

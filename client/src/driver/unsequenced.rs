@@ -14,7 +14,7 @@ use engine::ids::NodeId;
 use engine::queue::{Invalid, Reply};
 use engine::raft::ChangeError;
 use engine::wire::client::{Call, ClientFrame, NodeStatus};
-use engine::wire::operator::{Question, Told};
+use engine::wire::operator::{AdminRequest, AdminResponse};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -40,7 +40,7 @@ pub(super) struct Asks {
 pub(super) enum Outgoing {
     Frame(ClientFrame, Bytes),
     /// An operator request, with its destination and request number.
-    Question(NodeId, u64, Question),
+    Question(NodeId, u64, AdminRequest),
     /// Takes back the watch with this request number.
     Unwatch(u64),
 }
@@ -91,18 +91,18 @@ impl Asks {
     }
 
     /// A node answers an operator's question.
-    pub(super) fn on_told(&mut self, now: Instant, request: u64, told: Told) {
+    pub(super) fn on_told(&mut self, now: Instant, request: u64, told: AdminResponse) {
         let Some((_, ask)) = self.sent.remove(&request) else { return };
         match (ask, told) {
-            (mut ask, Told::Refused(AskError::Rejected(why))) if is_transient(&why) => {
+            (mut ask, AdminResponse::Refused(AskError::Rejected(why))) if is_transient(&why) => {
                 ask.on_refused();
                 self.held.push((now + LEADER_PAUSE, ask));
             }
-            (mut ask, Told::Refused(AskError::Pending)) => {
+            (mut ask, AdminResponse::Refused(AskError::Pending)) => {
                 ask.on_refused();
                 self.held.push((now + CHANGE_PAUSE, ask));
             }
-            (Ask::Operate { caller, .. }, Told::Refused(error)) => {
+            (Ask::Operate { caller, .. }, AdminResponse::Refused(error)) => {
                 caller.end(Ok(Operated::Refused(error)));
             }
             (Ask::Operate { caller, .. }, told) => caller.end(Ok(Operated::Told(told))),

@@ -10,12 +10,10 @@ use crate::encoding::{self, WireError};
 use crate::ids::{LogIndex, UserId};
 use crate::limits;
 use crate::record::EntryKind;
+use crate::record::compat::Control;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
-
-/// First byte of the payload of an entry of [`EntryKind::Space`] that changes users.
-const PAYLOAD_VERSION: u8 = 4;
 
 /// An administrator's change to users. Each is idempotent.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
@@ -123,7 +121,7 @@ pub enum Decided {
 
 impl Decided {
     pub(crate) fn write(&self, payload: &mut Vec<u8>) {
-        payload.push(PAYLOAD_VERSION);
+        payload.push(Control::Users.tag());
         encoding::encode_into(self, payload);
     }
 
@@ -132,7 +130,7 @@ impl Decided {
     /// # Errors
     /// The payload is damaged, or of a newer build.
     pub fn read(kind: EntryKind, payload: &[u8]) -> Result<Option<Self>, WireError> {
-        kind.read(PAYLOAD_VERSION, "a change of users", payload)
+        Control::Users.read(kind, "a change of users", payload)
     }
 }
 
@@ -298,6 +296,6 @@ mod tests {
         let read = |kind| Decided::read(kind, &payload).unwrap();
         assert_eq!(read(EntryKind::Space), Some(Decided::Removed(UserId(3))));
         assert_eq!(read(EntryKind::Commands), None);
-        assert!(Decided::read(EntryKind::Space, &[PAYLOAD_VERSION]).is_err());
+        assert!(Decided::read(EntryKind::Space, &[Control::Users.tag()]).is_err());
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! The format is bincode's (little-endian, varint), which `encoding` writes; reading it by hand is what
 //! makes a send cheap enough, several times faster than the general decoder. Total: whatever the
-//! bytes, a method gives a value or `None`. Next: `queue::codec` and `state_machine`.
+//! bytes, a method gives a value or `None`. Next: `queue::protocol` and `state_machine`.
 
 use crate::hlc::Hlc;
 
@@ -75,7 +75,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The bytes of a string.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn text(&mut self) -> Option<&'a [u8]> {
         let bytes = self.bytes()?;
         // Names are short and mostly ASCII, which is faster to check than UTF-8.

@@ -12,7 +12,7 @@ use crate::agreement::{
 use crate::api::{AskError, Response, Token};
 use crate::ids::{LogIndex, NodeId};
 use crate::limits::Limits;
-use crate::record::EntryKind;
+use crate::record::compat::CONTROL;
 use crate::state_machine::StateMachine;
 use crate::time::{Micros, Now};
 use alloc::collections::BTreeMap;
@@ -143,7 +143,7 @@ impl<S: StateMachine> Engine<S> {
         token: Option<Token>,
         write: impl FnOnce(&mut Vec<u8>),
     ) {
-        self.agreeing.appended = Some(self.append_with(now, EntryKind::Space, write));
+        self.agreeing.appended = Some(self.append_with(now, CONTROL, write));
         self.agreeing.waiting = token.or(self.agreeing.waiting);
     }
 

@@ -12,10 +12,12 @@ use crate::agreement::Agreement;
 use crate::api::{CommandError, Response};
 use crate::block::{self, Block, BlockKind};
 use crate::ids::Sequence;
+use crate::record::compat::{CONTROL, Control};
 use crate::record::{EntryKind, Record};
 use crate::session::Verdict;
 use crate::state_machine::{CommandContext, StateMachine};
 use crate::timekeeping::StampBound;
+use crate::timekeeping::TimeChange;
 use crate::work::{BYTES_PER_UNIT, Work};
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -200,7 +202,7 @@ impl<S: StateMachine> Engine<S> {
             _ if !progress.is_advanced => Ok(false),
             EntryKind::Noop | EntryKind::Tick | EntryKind::Membership => Ok(true),
             EntryKind::Commands => self.apply_blocks(&record, &mut progress),
-            EntryKind::Space => self.apply_space(&record, effects).map(|()| true),
+            CONTROL => self.apply_control(&record, effects).map(|()| true),
             EntryKind::Relocation => self.apply_relocation(&record).map(|()| true),
         };
         match is_done {
@@ -222,26 +224,37 @@ impl<S: StateMachine> Engine<S> {
         effects.push(Effect::Event(Event::Applied { index, term, hlc }));
     }
 
-    /// Applies an entry of kind `Space`: a stamp bound, a change to the users or to log time, an agreement or a shortage.
+    /// Applies a control entry.
     #[cold]
-    fn apply_space(
+    fn apply_control(
         &mut self,
         record: &Record,
         effects: &mut Effects<S>,
     ) -> Result<(), Unappliable> {
         let (kind, index, payload) = (record.kind(), record.index(), record.payload());
-        if let Some(bound) = StampBound::read(kind, index, payload)? {
-            self.stamping.bounds.push(bound);
-        } else if let Some(decided) = Decided::read(kind, payload)? {
-            self.apply_access(index, decided);
-            self.answer_agreed(index, effects);
-        } else if let Some(agreed) = Agreement::read(kind, payload)? {
-            self.check_spoken(agreed.level)?;
-            self.take_agreement(index, agreed);
-            self.answer_agreed(index, effects);
-        } else if !self.answer_time_change(record, effects) {
-            effects.push(Effect::Event(self.apply_shortage(payload)?));
+        match Control::of(payload) {
+            Some(Control::StampBound) => {
+                StampBound::read(kind, index, payload)?
+                    .into_iter()
+                    .for_each(|it| self.stamping.bounds.push(it));
+                return Ok(());
+            }
+            Some(Control::Users) => Decided::read(kind, payload)?
+                .into_iter()
+                .for_each(|it| self.apply_access(index, it)),
+            Some(Control::Agreement) => {
+                let agreed = Agreement::read(kind, payload)?.expect("the tag is its own");
+                self.check_spoken(agreed.level)?;
+                self.take_agreement(index, agreed);
+            }
+            // `apply_to_timeline` has put it into effect, if it decodes.
+            Some(Control::TimeChange) => drop(TimeChange::read(kind, payload)?),
+            Some(Control::Shortage) | None => {
+                effects.push(Effect::Event(self.apply_shortage(payload)?));
+                return Ok(());
+            }
         }
+        self.answer_agreed(index, effects);
         Ok(())
     }
 

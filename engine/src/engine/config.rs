@@ -1,6 +1,6 @@
 //! An engine's configuration and status.
 
-use crate::api::Room;
+use crate::api::DiskSpace;
 use crate::ids::{ClusterId, GroupId, LogIndex, NodeId, Term};
 use crate::limits::Limits;
 use crate::raft::{FollowerStatus, Membership, RoleName};
@@ -80,5 +80,5 @@ pub struct Status {
     /// Requests waiting for an answer.
     pub waiting_requests: usize,
     /// Disk space, here and in the cluster.
-    pub room: Room,
+    pub room: DiskSpace,
 }

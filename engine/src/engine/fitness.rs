@@ -6,7 +6,7 @@
 //! Next: `raft::transfer` for the consequences.
 
 use crate::ids::LogIndex;
-use crate::raft::Handicap;
+use crate::raft::HealthFlags;
 use crate::time::{Micros, Now};
 use crate::timekeeping::Claim;
 
@@ -50,7 +50,7 @@ impl Fitness {
         stall: Micros,
         is_incomplete: bool,
         cluster: Option<Claim>,
-    ) -> Handicap {
+    ) -> HealthFlags {
         self.look_at = now.monotonic + LOOK_EVERY;
         self.is_incomplete = is_incomplete;
         match cluster {
@@ -60,11 +60,11 @@ impl Fitness {
         if applied_index != self.applied.0 || applied_index >= commit_index {
             self.applied = (applied_index, now.monotonic);
         }
-        Handicap {
+        HealthFlags {
             is_apply_stalled: now.monotonic.since(self.applied.1) >= stall,
             is_clock_bad: self.bad_windows >= 2,
             is_incomplete,
-            ..Handicap::default()
+            ..HealthFlags::default()
         }
     }
 
@@ -119,7 +119,7 @@ mod tests {
         Now { monotonic, wall, wall_error: Micros::ZERO }
     }
 
-    fn watch(fitness: &mut Fitness, now: Now) -> Handicap {
+    fn watch(fitness: &mut Fitness, now: Now) -> HealthFlags {
         fitness.watch(now, LogIndex(1), LogIndex(1), STALL, false, None)
     }
 

@@ -5,11 +5,12 @@
 //! that they begin. Owns that step, the [`Timeline`] as of the last applied entry, and the end of a hold.
 //! Next: `stamping` for how log time goes on, `timekeeping::trust` for how far it may leap.
 
-use super::{Effects, Engine};
+use super::Engine;
 use crate::agreement::LEVEL_TIMELINE;
 use crate::api::{AskError, Token};
 use crate::hlc::Hlc;
 use crate::limits::bounds::LEAP_MILLIS_MAX;
+use crate::record::compat::CONTROL;
 use crate::record::{EntryKind, Record};
 use crate::state_machine::StateMachine;
 use crate::time::{Micros, Now};
@@ -252,7 +253,7 @@ impl<S: StateMachine> Engine<S> {
                 self.take_timeline(timeline);
             }
             // One that does not decode stops the engine when its turn comes.
-            EntryKind::Space => {
+            CONTROL => {
                 if let Ok(Some(change)) = TimeChange::read(record.kind(), record.payload()) {
                     self.leaps.is_restored = false;
                     timeline.apply(change, from, to);
@@ -261,15 +262,6 @@ impl<S: StateMachine> Engine<S> {
             }
             EntryKind::Noop | EntryKind::Tick | EntryKind::Relocation => {}
         }
-    }
-
-    /// Answers the request that waits for this entry, and returns true, if the entry is about log time.
-    pub(super) fn answer_time_change(&mut self, record: &Record, effects: &mut Effects<S>) -> bool {
-        let is_change = matches!(TimeChange::read(record.kind(), record.payload()), Ok(Some(_)));
-        if is_change {
-            self.answer_agreed(record.index(), effects);
-        }
-        is_change
     }
 
     /// Puts a timeline into effect, from an entry or a snapshot.

@@ -1,7 +1,7 @@
 //! The members' memory, the bound on the state that follows from it, and the report of all pools.
 //!
 //! Owns what each member has told of its memory. The bound itself is part of the agreement, so it changes at one entry
-//! on all members. Next: `crate::usage` for the values, `queue::admit` for what happens at the bound.
+//! on all members. Next: `crate::usage` for the values, `queue::verbs::admit` for what happens at the bound.
 
 use super::Engine;
 use crate::agreement::{Agreement, LEVEL_CALLS, OutOfRange, StateBound};

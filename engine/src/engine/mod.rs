@@ -59,7 +59,7 @@ use crate::agreement::LEVEL_PAGES;
 use crate::hlc::{Clock, Hlc};
 use crate::ids::{GroupId, LogIndex, NodeId, Term};
 use crate::limits::Limits;
-use crate::raft::{Body, Handicap, LogPosition, Message, Output, Raft, Recovered, Settings};
+use crate::raft::{Body, HealthFlags, LogPosition, Message, Output, Raft, Recovered, Settings};
 use crate::record::{ChecksumSeed, EntryKind, RecordBuilder};
 use crate::session::Sessions;
 use crate::state_machine::{RestoreError, StateMachine};
@@ -393,7 +393,7 @@ impl<S: StateMachine> Engine<S> {
         let handicap =
             self.fitness.watch(now, applied, commit, self.patience(), is_incomplete, cluster);
         let is_disk_full = self.is_disk_refusing();
-        self.raft.set_handicap(Handicap { is_disk_full, ..handicap });
+        self.raft.set_handicap(HealthFlags { is_disk_full, ..handicap });
     }
 
     /// Handles Raft's outputs, reports a role change, and applies committed entries.

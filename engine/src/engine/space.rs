@@ -13,17 +13,15 @@
 
 use super::apply::Unappliable;
 use super::{Engine, Event};
-use crate::api::{Rejection, Room, Shortage};
+use crate::api::{DiskSpace, Rejection, Shortage};
 use crate::block::Block;
 use crate::encoding;
 use crate::ids::{LogIndex, Sequence};
-use crate::record::EntryKind;
+use crate::record::compat::CONTROL;
+use crate::record::compat::Control;
 use crate::state_machine::StateMachine;
 use crate::time::{Micros, Now};
 use alloc::format;
-
-/// First byte of the payload of an entry of [`EntryKind::Space`]; the rest is an `Option<Shortage>`.
-const PAYLOAD_VERSION: u8 = 1;
 
 /// The free space on this node's disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -129,14 +127,16 @@ impl<S: StateMachine> Engine<S> {
             return;
         }
         let shortage = is_short.then(|| self.raft.shortage(now.monotonic));
-        let write = |out: &mut _| encoding::encode_into(&(PAYLOAD_VERSION, shortage), out);
-        self.space.appended = Some(self.append_with(now, EntryKind::Space, write));
+        let write = |out: &mut _| encoding::encode_into(&(Control::Shortage.tag(), shortage), out);
+        self.space.appended = Some(self.append_with(now, CONTROL, write));
     }
 
     /// An entry with the start or the end of a shortage is committed.
     pub(super) fn apply_shortage(&mut self, payload: &[u8]) -> Result<Event, Unappliable> {
         self.space.shortage = match payload {
-            [PAYLOAD_VERSION, rest @ ..] => encoding::decode("a shortage", rest)?,
+            [tag, rest @ ..] if *tag == Control::Shortage.tag() => {
+                encoding::decode("a shortage", rest)?
+            }
             [other, ..] => return Err(format!("version {other} of an entry about space").into()),
             [] => return Err("an entry about space without a version".into()),
         };
@@ -165,8 +165,8 @@ impl<S: StateMachine> Engine<S> {
     }
 
     /// Disk space, for status reports.
-    pub(super) fn room(&self) -> Room {
-        Room {
+    pub(super) fn room(&self) -> DiskSpace {
+        DiskSpace {
             free_bytes: self.space.own.map(|space| space.free_bytes),
             reserve_bytes: self.reserve_bytes(),
             is_short: self.space.is_short,

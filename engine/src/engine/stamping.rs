@@ -7,7 +7,7 @@ use super::Engine;
 use crate::agreement::LEVEL_TIME;
 use crate::hlc::{Guide, Hlc};
 use crate::ids::NodeId;
-use crate::record::EntryKind;
+use crate::record::compat::CONTROL;
 use crate::state_machine::StateMachine;
 use crate::time::{Micros, Now};
 use crate::timekeeping::{
@@ -174,7 +174,7 @@ impl<S: StateMachine> Engine<S> {
         let utc = self.log_time(now) - self.offset();
         let needed = StampBound::needed(utc, self.time.cluster_time(now));
         if let Some(bound) = self.stamping.bound_to_log(needed, now.monotonic) {
-            self.append_with(now, EntryKind::Space, |payload| bound.write(payload));
+            self.append_with(now, CONTROL, |payload| bound.write(payload));
             (self.stamping.said, self.stamping.narrower) = (Some(bound), None);
         }
     }

@@ -87,7 +87,7 @@ impl Queues {
         let State { queues, accounts, .. } = &self.state;
         queues
             .find(queue)
-            .map(|queue| (accounts.bytes_of(queues, queue), queues[queue].share_bytes()))
+            .map(|queue| (accounts.bytes_of(queues, queue), queues[queue].meta.share_bytes()))
     }
 
     /// The receipt stamp of the message at `position`, if it is leased or delayed.

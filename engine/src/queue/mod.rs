@@ -49,6 +49,8 @@ pub use protocol::outcome::{
     Accepted, DeliveryInfo, Description, Detail, Lease, Outcome, QueueInfo, Redrive, RedriveState,
     Refusal, Settled, Skipped,
 };
+#[doc(hidden)]
+pub use protocol::settings::Setting;
 pub use protocol::settings::{QueueSettings, Retention};
 pub use protocol::views::{HeadersView, MessageView};
 pub use verbs::read::Summary;

@@ -133,7 +133,7 @@ pub struct Raft {
     /// The entry since which the members agree on settings; 0 if they do not yet.
     agreed_at: LogIndex,
     /// What keeps this member from leading, besides its disk.
-    handicap: Handicap,
+    handicap: HealthFlags,
     /// Whether this member may lead, as of the last turn.
     is_fit: bool,
     /// Whether its disk is short of space.
@@ -143,9 +143,13 @@ pub struct Raft {
     role: Role,
 }
 
+// Its name in earlier releases.
+#[doc(hidden)]
+pub use HealthFlags as Handicap;
+
 /// Reasons why a member should not lead, as detected outside Raft.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
-pub struct Handicap {
+pub struct HealthFlags {
     /// Committed entries wait to be applied, and nothing has been applied for long.
     pub is_apply_stalled: bool,
     /// The monotonic clock drifts from cluster time or, without that, from the wall clock.
@@ -195,7 +199,7 @@ impl Raft {
             promises: Promises::recovered(recovered.vouched),
             removed_at: None,
             agreed_at: LogIndex::ZERO,
-            handicap: Handicap::default(),
+            handicap: HealthFlags::default(),
             is_fit: true,
             is_short: false,
             role: Role::Follower(Follower::default()),
@@ -360,7 +364,7 @@ impl Raft {
     /// Runs once per turn of the driver's loop: checks deadlines, sends pending messages, and issues one persist for
     /// all changes.
     pub fn on_turn(&mut self, now: Micros, out: &mut Vec<Output>) {
-        self.is_fit = !self.is_disk_stalled(now) && self.handicap == Handicap::default();
+        self.is_fit = !self.is_disk_stalled(now) && self.handicap == HealthFlags::default();
         match &self.role {
             Role::Leader(_) => self.lead(now, out),
             Role::Follower(role) if role.election_at > now => self.forward_reads(now, out),

@@ -4,7 +4,7 @@
 
 use super::progress::FollowerStatus;
 use super::role::Role;
-use super::{Handicap, Raft, RoleName, SnapshotMeta};
+use super::{HealthFlags, Raft, RoleName, SnapshotMeta};
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, LogPosition, NodeId, Term};
 use crate::record::Record;
@@ -121,7 +121,7 @@ impl Raft {
     }
 
     /// Sets the reasons outside Raft why this member should not lead. Call on every change.
-    pub fn set_handicap(&mut self, handicap: Handicap) {
+    pub fn set_handicap(&mut self, handicap: HealthFlags) {
         self.handicap = handicap;
     }
 

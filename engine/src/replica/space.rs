@@ -18,7 +18,7 @@ use bytes::Bytes;
 
 /// The known free space, and the write that waits for more.
 #[derive(Debug, Default)]
-pub(super) struct Room {
+pub(super) struct SpaceMonitor {
     /// When to poll next.
     ask_at: Micros,
     asked: Option<JobId>,
@@ -36,7 +36,7 @@ struct Refused {
     is_under_way: bool,
 }
 
-impl Room {
+impl SpaceMonitor {
     /// Whether the write lane is held up.
     pub(super) fn is_refused(&self) -> bool {
         self.refused.is_some()

@@ -8,6 +8,7 @@ use super::ClusterTime;
 use crate::encoding::{self, WireError};
 use crate::ids::LogIndex;
 use crate::record::EntryKind;
+use crate::record::compat::Control;
 use crate::time::Micros;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -17,8 +18,6 @@ use bincode::{Decode, Encode};
 const REMEMBERED: usize = 64;
 /// Bounds are powers of two in milliseconds, up to this exponent. A wider bound counts as unknown.
 const EXPONENT_MAX: u8 = 10;
-/// First byte of the payload of an entry of [`EntryKind::Space`] that holds a [`StampBound`].
-const PAYLOAD_VERSION: u8 = 3;
 /// Stamps are whole milliseconds.
 const RESOLUTION: Micros = Micros::from_millis(1);
 
@@ -66,7 +65,7 @@ impl StampBound {
 
     /// Appends the payload of the entry that sets this bound.
     pub(crate) fn write(&self, payload: &mut Vec<u8>) {
-        payload.push(PAYLOAD_VERSION);
+        payload.push(Control::StampBound.tag());
         encoding::encode_into(&(self.within_millis, self.is_known), payload);
     }
 
@@ -79,7 +78,7 @@ impl StampBound {
         index: LogIndex,
         payload: &[u8],
     ) -> Result<Option<Self>, WireError> {
-        let said = kind.read(PAYLOAD_VERSION, "a bound of stamps", payload)?;
+        let said = Control::StampBound.read(kind, "a bound of stamps", payload)?;
         Ok(said.map(|(within_millis, is_known)| Self { from: index, within_millis, is_known }))
     }
 }
@@ -171,6 +170,8 @@ mod tests {
         let read = |kind| StampBound::read(kind, LogIndex(7), &payload).unwrap();
         assert_eq!(read(EntryKind::Space), Some(bound(7, Some(16))));
         assert_eq!(read(EntryKind::Commands), None);
-        assert!(StampBound::read(EntryKind::Space, LogIndex(7), &[PAYLOAD_VERSION]).is_err());
+        assert!(
+            StampBound::read(EntryKind::Space, LogIndex(7), &[Control::StampBound.tag()]).is_err()
+        );
     }
 }

@@ -8,11 +8,10 @@ use crate::encoding::{self, WireError};
 use crate::hlc::Hlc;
 use crate::limits::bounds::LEAP_MILLIS_MAX;
 use crate::record::EntryKind;
+use crate::record::compat::Control;
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
 
-/// First byte of the payload of an entry of [`EntryKind::Space`] that holds a [`TimeChange`].
-const PAYLOAD_VERSION: u8 = 6;
 /// The number of offsets kept. Stamps from before the oldest are taken for UTC.
 const OFFSETS: usize = 4;
 
@@ -66,7 +65,7 @@ pub enum TimeChange {
 impl TimeChange {
     /// Appends the payload of its entry.
     pub(crate) fn write(self, payload: &mut Vec<u8>) {
-        payload.push(PAYLOAD_VERSION);
+        payload.push(Control::TimeChange.tag());
         encoding::encode_into(&self, payload);
     }
 
@@ -75,7 +74,7 @@ impl TimeChange {
     /// # Errors
     /// The payload is damaged, or of a newer build.
     pub fn read(kind: EntryKind, payload: &[u8]) -> Result<Option<Self>, WireError> {
-        kind.read(PAYLOAD_VERSION, "a change of log time", payload)
+        Control::TimeChange.read(kind, "a change of log time", payload)
     }
 }
 

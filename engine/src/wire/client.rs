@@ -18,9 +18,13 @@ use bincode::{Decode, Encode};
 use bytes::{Bytes, BytesMut};
 
 pub use super::handshake::{
-    Acquaintance, Caller, Greeting, Hello, PEER_ADDRESS_BYTES_MAX, Refusal, Welcome,
+    Caller, DirectoryIds, Greeting, Hello, PEER_ADDRESS_BYTES_MAX, Refusal, Welcome,
 };
 pub use super::status::{ClusterView, Health, NodeStatus, NodeView};
+
+// Its name in earlier releases.
+#[doc(hidden)]
+pub use DirectoryIds as Acquaintance;
 
 /// From client to node.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]

@@ -67,7 +67,7 @@ pub enum Caller {
 /// The claims by which two nodes recognise each other's data directories. Sent in the tail of a node's hello frame,
 /// which older builds ignore and leave empty. Clients do not send it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
-pub struct Acquaintance {
+pub struct DirectoryIds {
     /// The caller's claim, which is lost with its directory.
     pub caller: Claim,
     /// The callee's claim as the caller recorded it; `None` if the callee has never connected to the caller.

@@ -1,6 +1,6 @@
 //! Carries the replies of any state machine in the frames made for the queues.
 //!
-//! A frame's head can hold only queue replies. For other machines it holds [`Reply::Configured`] as a placeholder, and
+//! A frame's head can hold only queue replies. For other machines it holds a placeholder, and
 //! the real reply precedes its bodies in the tail:
 //!
 //! ```text
@@ -15,6 +15,7 @@
 
 use super::WireError;
 use super::client::{Answer, head_of, write_answer};
+use super::compat::MACHINE_REPLY;
 use crate::api::{Rejection, Response};
 use crate::limits::ANSWER_BODIES_BYTES_MAX;
 use crate::queue::Reply;
@@ -67,7 +68,7 @@ pub fn read_reply<M: StateMachine>(
     bodies: &mut impl ExactSizeIterator<Item = Bytes>,
 ) -> Result<(M::Reply, Vec<Bytes>), WireError> {
     let damaged = |reason: &str| WireError::Decode { what: "a reply", reason: reason.into() };
-    if *placeholder != Reply::Configured {
+    if *placeholder != MACHINE_REPLY {
         return Err(damaged("the nodes serve queues, and not this state machine"));
     }
     let packed = bodies.next().ok_or_else(|| damaged("it is missing"))?;
@@ -103,7 +104,7 @@ impl Tail {
         M::write_reply(reply, &mut packed);
         self.packed.push(packed.into());
         self.packed.extend(own);
-        Reply::Configured
+        MACHINE_REPLY
     }
 
     fn bytes(&self) -> u64 {
@@ -190,7 +191,7 @@ mod tests {
     fn a_refusal_arrives_with_its_reply_and_keeps_its_bytes() {
         let refusal = Response::Invalid { command: 4, reply: (0, b"why".to_vec()) };
         let (response, bodies) = travel(refusal);
-        assert_eq!(response, Response::Invalid { command: 4, reply: Reply::Configured });
+        assert_eq!(response, Response::Invalid { command: 4, reply: MACHINE_REPLY });
         assert_eq!(bodies, [&b"\0\0\0\0\0\x03why"[..]]);
     }
 
@@ -211,12 +212,12 @@ mod tests {
             read_reply::<Parts>(placeholder, &mut bodies.iter().cloned())
         };
         let whole = [packed.clone(), Bytes::from_static(b"a")];
-        read(&Reply::Configured, &whole).expect("as it was written");
+        read(&MACHINE_REPLY, &whole).expect("as it was written");
         read(&Reply::Purged(1), &whole).expect_err("of queues");
-        read(&Reply::Configured, &whole[..1]).expect_err("without its body");
+        read(&MACHINE_REPLY, &whole[..1]).expect_err("without its body");
         for len in 0..packed.len() {
             let cut = [packed.slice(..len), whole[1].clone()];
-            read(&Reply::Configured, &cut).expect_err("cut short");
+            read(&MACHINE_REPLY, &cut).expect_err("cut short");
         }
     }
 }

@@ -17,6 +17,7 @@
 
 pub mod access;
 pub mod client;
+mod compat;
 mod handshake;
 pub mod machine;
 pub mod operator;

@@ -1,7 +1,7 @@
 //! Operator requests, available from protocol 2.
 //!
 //! They share the connection with the calls of [`client`](super::client), and get either an ordinary response or a
-//! [`Told`]. Builds of level 1 close the connection on these frames, so both ends send them only after negotiating
+//! [`AdminResponse`]. Builds of level 1 close the connection on these frames, so both ends send them only after negotiating
 //! protocol 2 or later. Their tags continue those of [`ClientFrame`](super::client::ClientFrame) and
 //! [`ServerFrame`](super::client::ServerFrame), which cannot gain variants.
 
@@ -45,10 +45,14 @@ pub const PROTOCOL_TIMELINE: u16 = 8;
 const QUESTION: u8 = 2;
 const ANSWER: u8 = 4;
 
+// Its name in earlier releases.
+#[doc(hidden)]
+pub use AdminRequest as Question;
+
 /// An operator's request.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]
-pub enum Question {
+pub enum AdminRequest {
     /// The agreement, and the members that block the next level. For the leader, which alone knows who is reachable.
     Agreement,
     /// A change; for the leader. Success is reported in an ordinary response.
@@ -89,7 +93,7 @@ pub enum Question {
     Timeline,
 }
 
-impl Question {
+impl AdminRequest {
     /// The first protocol that supports this question.
     #[must_use]
     pub fn protocol(&self) -> u16 {
@@ -112,10 +116,14 @@ impl Question {
     }
 }
 
-/// The answer to a [`Question`].
+// Its name in earlier releases.
+#[doc(hidden)]
+pub use AdminResponse as Told;
+
+/// The answer to a [`AdminRequest`].
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]
-pub enum Told {
+pub enum AdminResponse {
     /// The agreement, and the members that block the next level.
     Agreement(Box<AgreementStatus>),
     /// The request was refused, possibly only for now.
@@ -160,7 +168,7 @@ pub struct Holder {
 }
 
 /// Appends a question with the client's number for it.
-pub fn write_question(out: &mut BytesMut, request: u64, question: &Question) {
+pub fn write_question(out: &mut BytesMut, request: u64, question: &AdminRequest) {
     write_frame(out, &(QUESTION, request, question), &[], TailCheck::Frame);
 }
 
@@ -174,13 +182,13 @@ pub fn is_question(frame: &Frame) -> bool {
 ///
 /// # Errors
 /// The head does not decode as a question.
-pub fn read_question(frame: &Frame) -> Result<(u64, Question), WireError> {
+pub fn read_question(frame: &Frame) -> Result<(u64, AdminRequest), WireError> {
     let (_, request, question): (u8, _, _) = decode("an operator's question", &frame.head)?;
     Ok((request, question))
 }
 
 /// Appends the answer to question number `request`.
-pub fn write_told(out: &mut BytesMut, request: u64, told: &Told) {
+pub fn write_told(out: &mut BytesMut, request: u64, told: &AdminResponse) {
     write_frame(out, &(ANSWER, request, told), &[], TailCheck::Frame);
 }
 
@@ -194,7 +202,7 @@ pub fn is_told(frame: &Frame) -> bool {
 ///
 /// # Errors
 /// The head does not decode as an answer.
-pub fn read_told(frame: &Frame) -> Result<(u64, Told), WireError> {
+pub fn read_told(frame: &Frame) -> Result<(u64, AdminResponse), WireError> {
     let (_, request, told): (u8, _, _) = decode("an answer to an operator", &frame.head)?;
     Ok((request, told))
 }
@@ -216,10 +224,10 @@ mod tests {
 
     #[test]
     fn no_frame_of_the_first_release_is_taken_for_one_of_these_nor_the_other_way_round() {
-        let question = framed(|out| write_question(out, 7, &Question::Agreement));
+        let question = framed(|out| write_question(out, 7, &AdminRequest::Agreement));
         assert!(is_question(&question) && read_client_frame(&question).is_err());
-        assert_eq!(read_question(&question).unwrap(), (7, Question::Agreement));
-        let told = Told::Refused(AskError::Pending);
+        assert_eq!(read_question(&question).unwrap(), (7, AdminRequest::Agreement));
+        let told = AdminResponse::Refused(AskError::Pending);
         let answer = framed(|out| write_told(out, 7, &told));
         assert!(is_told(&answer) && read_server_frame(&answer).is_err());
         assert_eq!(read_told(&answer).unwrap(), (7, told));

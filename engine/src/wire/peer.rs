@@ -57,10 +57,14 @@ enum PeerBody {
     Memory { bytes: u64 },
 }
 
+// Its name in earlier releases.
+#[doc(hidden)]
+pub use PeerMessage as Said;
+
 /// A message from one node to another.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
-pub enum Said {
+pub enum PeerMessage {
     /// A message of the Raft protocol.
     Raft(Message),
     /// A timekeeping message.
@@ -134,8 +138,8 @@ pub fn read_message(
     frame: &Frame,
 ) -> Result<Message, WireError> {
     match read_said(seed, group, frame)? {
-        Said::Raft(message) => Ok(message),
-        Said::Time(_) | Said::Memory(_) => {
+        PeerMessage::Raft(message) => Ok(message),
+        PeerMessage::Time(_) | PeerMessage::Memory(_) => {
             let reason = "it is about the time or memory".to_owned();
             Err(WireError::Decode { what: "a message of Raft", reason })
         }
@@ -146,7 +150,11 @@ pub fn read_message(
 ///
 /// # Errors
 /// The frame is malformed, has a damaged record, or belongs to another group.
-pub fn read_said(seed: ChecksumSeed, group: GroupId, frame: &Frame) -> Result<Said, WireError> {
+pub fn read_said(
+    seed: ChecksumSeed,
+    group: GroupId,
+    frame: &Frame,
+) -> Result<PeerMessage, WireError> {
     let head: PeerHead = decode("a peer message", &frame.head)?;
     let tail_error = |reason| WireError::Tail { bytes: frame.tail.len(), reason };
     if head.group != group {
@@ -189,13 +197,13 @@ pub fn read_said(seed: ChecksumSeed, group: GroupId, frame: &Frame) -> Result<Sa
         }
         PeerBody::OlderCopy { matched } => Body::OlderCopy { matched },
         PeerBody::Vouched { by } => Body::Vouched { by },
-        PeerBody::Time(message) => return Ok(Said::Time(message)),
-        PeerBody::Memory { bytes } => return Ok(Said::Memory(bytes)),
+        PeerBody::Time(message) => return Ok(PeerMessage::Time(message)),
+        PeerBody::Memory { bytes } => return Ok(PeerMessage::Memory(bytes)),
     };
     if !tail.is_empty() {
         return Err(tail_error(alloc::format!("{} bytes after the last record", tail.len())));
     }
-    Ok(Said::Raft(Message { term: head.term, body }))
+    Ok(PeerMessage::Raft(Message { term: head.term, body }))
 }
 
 /// Takes `count` verified records off the front of a tail.

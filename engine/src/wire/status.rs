@@ -1,6 +1,6 @@
 //! What a node reports of itself and of the others. Owns the types only. Next: `client` for their frames.
 
-use crate::api::{Room, Wear};
+use crate::api::{DamageStats, DiskSpace};
 use crate::ids::{ClusterId, LogIndex, NodeId, Term};
 use crate::raft::{FollowerStatus, Membership};
 use crate::time::Micros;
@@ -103,7 +103,7 @@ pub struct NodeStatus {
     /// The version of the node's build.
     pub version: String,
     /// Disk space, on this node and in the cluster.
-    pub room: Room,
+    pub room: DiskSpace,
     /// Damage found and repaired since the process started.
-    pub wear: Wear,
+    pub wear: DamageStats,
 }

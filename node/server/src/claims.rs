@@ -27,7 +27,7 @@ use engine::ids::NodeId;
 use engine::limits::Limits;
 use engine::raft::{Claim, LogPosition};
 use engine::storage::Identity;
-use engine::wire::client::Acquaintance;
+use engine::wire::client::DirectoryIds;
 use engine::wire::encode;
 use files::{ADDRESS, CLAIM, Home, KNOWN, SETTINGS, VOUCHED};
 use std::collections::BTreeMap;
@@ -90,7 +90,7 @@ pub struct Claims {
 /// Which side of a handshake has lost its earlier data directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[doc(hidden)]
-pub enum Forgetful {
+pub enum DirectoryMismatch {
     Caller,
     Callee,
 }
@@ -195,23 +195,27 @@ impl Claims {
     }
 
     /// The claims that this node sends when it dials `callee`.
-    pub(crate) fn introduce(&self, callee: NodeId) -> Option<Acquaintance> {
+    pub(crate) fn introduce(&self, callee: NodeId) -> Option<DirectoryIds> {
         let (caller, _) = self.own.as_ref()?;
         let known = self.known.lock().expect("nothing panics while it holds this lock");
-        Some(Acquaintance { caller: *caller, callee: known.get(&callee).copied() })
+        Some(DirectoryIds { caller: *caller, callee: known.get(&callee).copied() })
     }
 
     /// Checks a calling peer's claims. On first contact this blocks on the disk: the caller's messages may count only
     /// once no other directory can ever use its number.
     #[doc(hidden)]
-    pub fn meet(&self, caller: NodeId, said: Option<Acquaintance>) -> Result<(), Forgetful> {
+    pub fn meet(
+        &self,
+        caller: NodeId,
+        said: Option<DirectoryIds>,
+    ) -> Result<(), DirectoryMismatch> {
         let (Some((own, home)), Some(said)) = (&self.own, said) else { return Ok(()) };
         if said.callee.is_some_and(|expected| expected != *own) {
-            return Err(Forgetful::Callee);
+            return Err(DirectoryMismatch::Callee);
         }
         let mut known = self.known.lock().expect("nothing panics while it holds this lock");
         if let Some(before) = known.get(&caller) {
-            return if *before == said.caller { Ok(()) } else { Err(Forgetful::Caller) };
+            return if *before == said.caller { Ok(()) } else { Err(DirectoryMismatch::Caller) };
         }
         if known.len() >= KNOWN_MAX {
             known.pop_first();

@@ -17,7 +17,7 @@ use engine::limits::bounds::network as bounds;
 use engine::time::Micros;
 use engine::wire::access::{Denial, write_denial};
 use engine::wire::client::{Greeting, Refusal, ServerFrame, Welcome};
-use engine::wire::operator::{Told, write_told};
+use engine::wire::operator::{AdminResponse, write_told};
 use engine::wire::{self, PROTOCOL_RECEIVING, TailCheck};
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -375,12 +375,12 @@ impl Clients {
     /// Answers the call of `token` with an error.
     pub(crate) fn refuse(&mut self, token: Token, error: AskError) {
         if let Some((request, client)) = self.end_call(token) {
-            client.append(|out| write_told(out, request, &Told::Refused(error)));
+            client.append(|out| write_told(out, request, &AdminResponse::Refused(error)));
         }
     }
 
     /// Answers a question that needed no token.
-    pub(crate) fn tell(&self, connection: ConnectionId, request: u64, told: &Told) {
+    pub(crate) fn tell(&self, connection: ConnectionId, request: u64, told: &AdminResponse) {
         if let Some(client) = self.connections.get(&connection) {
             client.append(|out| write_told(out, request, told));
         }

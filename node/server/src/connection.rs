@@ -13,8 +13,8 @@ use bytes::{Bytes, BytesMut};
 use engine::ids::NodeId;
 use engine::limits::bounds::network as bounds;
 use engine::wire::client::{ClientFrame, read_client_frame};
-use engine::wire::operator::{self, Question};
-use engine::wire::peer::Said;
+use engine::wire::operator::{self, AdminRequest};
+use engine::wire::peer::PeerMessage;
 use engine::wire::{self, Frame, WireError};
 use std::io;
 use std::net::SocketAddr;
@@ -48,7 +48,7 @@ pub(crate) enum Inbound {
     /// A caller sent a valid hello; the driver sends the greeting.
     Opened { connection: ConnectionId, caller: Admitted, outbound: Arc<Outbound> },
     /// Frames of a client, with the room that its blocks take until they are answered.
-    Calls { connection: ConnectionId, calls: Vec<Asked>, room: TakenRoom, share: ProposalShare },
+    Calls { connection: ConnectionId, calls: Vec<Asked>, room: InboxPermit, share: ProposalShare },
     /// A long frame of a client is still arriving.
     Uploading { connection: ConnectionId },
     /// Blocks of a client wait for room, and its connection is not read.
@@ -56,7 +56,7 @@ pub(crate) enum Inbound {
     /// The client is gone.
     Closed { connection: ConnectionId },
     /// Messages of another node.
-    Messages { from: NodeId, messages: Vec<Said>, room: TakenRoom },
+    Messages { from: NodeId, messages: Vec<PeerMessage>, room: InboxPermit },
     /// A part of a long message has come from a peer, or has reached it.
     BytesMoving { node: NodeId },
     /// The handshake with a peer took this long.
@@ -79,7 +79,7 @@ pub(crate) enum Asked {
     /// An ordinary frame and its tail.
     Frame(ClientFrame, Bytes),
     /// An operator request.
-    Question { request: u64, question: Question },
+    Question { request: u64, question: AdminRequest },
 }
 
 impl Asked {
@@ -95,31 +95,31 @@ impl Asked {
 /// A budget for the bytes queued for the driver, shared by all connections of a kind. When it is used up, connections
 /// stop reading, so the queue is bounded however many there are.
 #[derive(Debug)]
-pub(crate) struct InboxRoom {
+pub(crate) struct InboxBudget {
     kilobytes: Arc<Semaphore>,
     kilobytes_max: u32,
 }
 
 /// A share of the budget, returned on drop.
 #[derive(Debug)]
-pub(crate) struct TakenRoom {
+pub(crate) struct InboxPermit {
     _permit: OwnedSemaphorePermit,
 }
 
-impl InboxRoom {
+impl InboxBudget {
     pub(crate) fn new(bytes_max: usize) -> Self {
         let kilobytes_max = u32::try_from(bytes_max / 1024).expect("less than 4 TiB");
         Self { kilobytes: Arc::new(Semaphore::new(kilobytes_max as usize)), kilobytes_max }
     }
 
     /// Waits for room for `frames`. A batch larger than the budget takes the whole budget.
-    pub(crate) async fn take(&self, frames: &[Frame]) -> TakenRoom {
+    pub(crate) async fn take(&self, frames: &[Frame]) -> InboxPermit {
         let bytes: usize = frames.iter().map(|frame| frame.head.len() + frame.tail.len()).sum();
         let wanted = u32::try_from(bytes.div_ceil(1024)).unwrap_or(u32::MAX);
         let wanted = wanted.min(self.kilobytes_max);
         bounds::INBOX_BYTES_MAX.note_if(self.kilobytes.available_permits() <= wanted as usize);
         let permit = self.kilobytes.clone().acquire_many_owned(wanted).await;
-        TakenRoom { _permit: permit.expect("the semaphore stays open") }
+        InboxPermit { _permit: permit.expect("the semaphore stays open") }
     }
 }
 
@@ -286,7 +286,7 @@ mod tests {
     fn what_waits_for_the_driver_is_bounded_by_its_bytes() {
         block_on(async {
             let frame = |bytes| Frame { head: Bytes::new(), tail: Bytes::from(vec![0; bytes]) };
-            let room = InboxRoom::new(10 * 1024);
+            let room = InboxBudget::new(10 * 1024);
             let first = room.take(&[frame(3_000), frame(3_000)]).await;
             let second = room.take(&[frame(4_000)]).await;
             let small = [frame(1)];

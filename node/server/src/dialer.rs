@@ -22,7 +22,7 @@ use client::tls::Wire;
 use engine::ids::{GroupId, NodeId};
 use engine::storage::Identity;
 use engine::wire::access::{Denial, read_denial};
-use engine::wire::client::{Acquaintance, Caller, Greeting, Hello, Refusal, Welcome};
+use engine::wire::client::{Caller, DirectoryIds, Greeting, Hello, Refusal, Welcome};
 use engine::wire::peer::RECEIVING;
 use engine::wire::{self, TailCheck};
 use rand::rngs::Xoshiro256PlusPlus;
@@ -333,7 +333,7 @@ pub(crate) fn hello_to(to: NodeId, identity: &Identity) -> Hello {
 pub(crate) async fn say_hello(
     stream: &mut Wire,
     hello: &Hello,
-    acquaintance: Option<Acquaintance>,
+    acquaintance: Option<DirectoryIds>,
 ) -> Result<Greeting, DialError> {
     let tail: Vec<Bytes> = acquaintance.iter().map(|said| wire::encode(said).into()).collect();
     let mut bytes = BytesMut::new();

@@ -46,9 +46,8 @@ use crate::time_servers::TimeServers;
 use admission::Admission;
 use agreement::LoggedAgreement;
 use clock::Clock;
-use engine::access::Denied;
 use engine::agreement::ReplicatedSettings;
-use engine::api::{Rejection, Response, Token};
+use engine::api::{Response, Token};
 use engine::engine::RoleName;
 use engine::hlc::Hlc;
 use engine::ids::{ClusterId, LogIndex, NodeId};
@@ -62,7 +61,7 @@ use engine::storage::Identity;
 use engine::storage::disk::JobDone;
 use engine::time::{Micros, Now};
 use engine::wire::client::{ClusterView, Greeting, ServerFrame, Welcome};
-use engine::wire::peer::Said;
+use engine::wire::peer::PeerMessage;
 use holders::Holders;
 use links::LoggedTimeout;
 use memory::MemoryWatch;
@@ -435,8 +434,8 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         {
             response = Response::Rejected(full);
         }
-        if let Response::Rejected(Rejection::Malformed { reason }) = &response
-            && let Some(denied) = Denied::of_text(reason)
+        if let Response::Rejected(rejection) = &response
+            && let Some(denied) = rejection.denied()
         {
             self.clients.note_denied(self.now.monotonic, token, &denied);
             if let Some(security) = &self.dialling.security {
@@ -503,11 +502,11 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                 self.peers.on_heard(self.now.monotonic, from);
                 for message in messages {
                     match message {
-                        Said::Raft(message) => self.step(Input::Peer { from, message }),
-                        Said::Time(message) => {
+                        PeerMessage::Raft(message) => self.step(Input::Peer { from, message }),
+                        PeerMessage::Time(message) => {
                             self.replica.on_time_message(self.now, from, &message);
                         }
-                        Said::Memory(bytes) => self.replica.note_memory(from, bytes),
+                        PeerMessage::Memory(bytes) => self.replica.note_memory(from, bytes),
                         _ => {}
                     }
                 }

@@ -19,6 +19,7 @@ pub mod address_book;
 pub mod claims;
 mod clients;
 pub mod clock;
+mod compat;
 mod config;
 mod connection;
 #[doc(hidden)]
@@ -69,8 +70,12 @@ pub use driver::{run, run_machine, run_machine_with, run_with, spawn};
 pub use error::NodeError;
 pub use options::RunOptions;
 pub use ports::{
-    ClockPort, DiskPort, MachinePorts, Observer, Ports, Room, Shutdown, Wall, WindowPort,
+    ClockPort, Credit, DiskPort, MachinePorts, Observer, Ports, Shutdown, Wall, WindowPort,
 };
+
+// Its name in earlier releases.
+#[doc(hidden)]
+pub use Credit as Room;
 
 /// The error of a command: a readable message that names the remedy.
 pub type Failure = Box<dyn std::error::Error + Send + Sync>;

@@ -5,11 +5,11 @@
 //! sent here.
 //! Next: `engine::wire::client` for the conversation, `dialer` for the other end of a peer's.
 
-use crate::claims::{Claims, Forgetful};
+use crate::claims::{Claims, DirectoryMismatch};
 use crate::config::NodeConfig;
 use crate::connection::{
     Admitted, Asked, ConnectionError, ConnectionId, FrameReader, HANDSHAKE_BYTES_MAX,
-    HANDSHAKE_TIMEOUT, Inbound, InboxRoom, SILENT,
+    HANDSHAKE_TIMEOUT, Inbound, InboxBudget, SILENT,
 };
 use crate::dialer::Dialling;
 use crate::error::NodeError;
@@ -18,7 +18,7 @@ use crate::levels::Levels;
 use crate::log;
 use crate::log_limit::LogLimit;
 use crate::outbound::Outbound;
-use crate::proposal_room::{ProposalRoom, ProposalShare};
+use crate::proposal_room::{ProposalBudget, ProposalShare};
 use crate::security::{Claimed, Shown};
 use crate::window::Window;
 use bytes::{BufMut, BytesMut};
@@ -30,7 +30,7 @@ use engine::storage::Identity;
 use engine::time::Micros;
 use engine::wire::access::{Credentials, Denial, write_denial};
 use engine::wire::client::{
-    Acquaintance, Caller, Greeting, Hello, PEER_ADDRESS_BYTES_MAX, Refusal,
+    Caller, DirectoryIds, Greeting, Hello, PEER_ADDRESS_BYTES_MAX, Refusal,
 };
 use engine::wire::peer::{HEARD, RECEIVING, read_said};
 use engine::wire::{self, PROTOCOL_RECEIVING, TailCheck};
@@ -92,10 +92,10 @@ struct Shared {
     checksum_seed: ChecksumSeed,
     outbound_bytes_max: usize,
     heartbeat_interval: Duration,
-    client_room: InboxRoom,
-    proposal_room: ProposalRoom,
+    client_room: InboxBudget,
+    proposal_room: ProposalBudget,
     /// A separate budget, so that a flood of clients cannot block peer traffic.
-    peer_room: InboxRoom,
+    peer_room: InboxBudget,
     started: Instant,
     log_limit: Mutex<LogLimit>,
 }
@@ -113,9 +113,9 @@ pub(crate) async fn accept_all(
         node: dialling.clone(),
         outbound_bytes_max: config.connection_outbound_bytes_max,
         heartbeat_interval: Duration::from_micros(config.heartbeat_interval.0),
-        client_room: InboxRoom::new(bounds::INBOX_BYTES_MAX.get()),
-        proposal_room: ProposalRoom::new(config.limits.uncommitted_bytes_max),
-        peer_room: InboxRoom::new(bounds::INBOX_BYTES_MAX.get()),
+        client_room: InboxBudget::new(bounds::INBOX_BYTES_MAX.get()),
+        proposal_room: ProposalBudget::new(config.limits.uncommitted_bytes_max),
+        peer_room: InboxBudget::new(bounds::INBOX_BYTES_MAX.get()),
         started: Instant::now(),
         log_limit: Mutex::default(),
     });
@@ -389,7 +389,7 @@ impl Throttle {
 struct Introduction {
     hello: Hello,
     /// Sent only by peers.
-    acquaintance: Option<Acquaintance>,
+    acquaintance: Option<DirectoryIds>,
     /// Sent only by clients.
     credentials: Option<Credentials>,
     /// Bytes already read past the hello.
@@ -420,7 +420,7 @@ fn admit(
     claims: &Claims,
     levels: &Levels,
     hello: &Hello,
-    acquaintance: Option<Acquaintance>,
+    acquaintance: Option<DirectoryIds>,
 ) -> Result<(u16, CallerKind), Refusal> {
     let right_cluster = |wanted| {
         let here = identity.cluster;
@@ -443,8 +443,8 @@ fn admit(
                 return Err(Refusal::NotAMember { caller: *from, cluster: *cluster });
             }
             claims.meet(*from, acquaintance).map_err(|who| match who {
-                Forgetful::Caller => Refusal::Forgetful { node: *from },
-                Forgetful::Callee => Refusal::Forgetful { node: identity.node },
+                DirectoryMismatch::Caller => Refusal::Forgetful { node: *from },
+                DirectoryMismatch::Callee => Refusal::Forgetful { node: identity.node },
             })?;
             Ok((protocol, CallerKind::Peer { from: *from, address: address.clone() }))
         }

@@ -102,11 +102,11 @@ pub trait Observer: Send + 'static {
 pub trait WindowPort: Send + Sync + fmt::Debug + 'static {
     /// Completes when the connection opened by `caller` is writable, with the number of bytes that it accepts: 1 to
     /// `wanted`. The node writes them at once.
-    fn room(&self, caller: SocketAddr, wanted: usize) -> Room;
+    fn room(&self, caller: SocketAddr, wanted: usize) -> Credit;
 }
 
 /// How many bytes may be written.
-pub type Room = Pin<Box<dyn Future<Output = usize> + Send>>;
+pub type Credit = Pin<Box<dyn Future<Output = usize> + Send>>;
 
 /// Completes when the node shall stop.
 pub type Shutdown = Pin<Box<dyn Future<Output = ()> + Send>>;

@@ -15,7 +15,7 @@ const SMALL_PARTS: usize = 256;
 
 /// The room for the unanswered blocks of all clients.
 #[derive(Debug)]
-pub(crate) struct ProposalRoom {
+pub(crate) struct ProposalBudget {
     small: Arc<Semaphore>,
     large: Arc<Semaphore>,
     /// The size of each.
@@ -26,7 +26,7 @@ pub(crate) struct ProposalRoom {
 #[derive(Debug, Default)]
 pub(crate) struct ProposalShare(Option<OwnedSemaphorePermit>);
 
-impl ProposalRoom {
+impl ProposalBudget {
     /// Each kind gets a quarter of the engine's bound: by default, what a follower may have in flight.
     pub(crate) fn new(uncommitted_bytes_max: usize) -> Self {
         let bytes_max = (uncommitted_bytes_max / 4).clamp(ROOM_BYTES_MIN, 1 << 28);
@@ -70,7 +70,7 @@ mod tests {
 
     #[test]
     fn large_blocks_wait_in_turn_and_small_ones_pass_them() {
-        let (room, cx) = (ProposalRoom::new(64 * MIB), &mut Context::from_waker(Waker::noop()));
+        let (room, cx) = (ProposalBudget::new(64 * MIB), &mut Context::from_waker(Waker::noop()));
         let mut all = [8 * MIB, 17 * MIB].map(|bytes| room.try_take(bytes).expect("two overlap"));
         let mut first = pin!(room.take(2 * MIB));
         assert!(first.as_mut().poll(cx).is_pending());

@@ -17,7 +17,7 @@ use engine::raft::Claim;
 use engine::storage::Identity;
 use engine::wire;
 use engine::wire::access::write_denial;
-use engine::wire::client::{Acquaintance, Caller, Greeting, Hello, Refusal, Welcome};
+use engine::wire::client::{Caller, DirectoryIds, Greeting, Hello, Refusal, Welcome};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -225,7 +225,7 @@ impl RollCall {
     }
 
     /// Records a caller's claim, and chooses the reply.
-    fn judge(&self, hello: &Hello, said: Option<Acquaintance>) -> Refusal {
+    fn judge(&self, hello: &Hello, said: Option<DirectoryIds>) -> Refusal {
         let Identity { cluster: here, node, .. } = self.identity;
         if hello.common_protocol().is_none() {
             return Refusal::Protocol { min: wire::PROTOCOL_MIN, max: wire::PROTOCOL_MAX };
@@ -270,7 +270,7 @@ async fn call(
             Some(security) => security.connect(to, stream).await?,
             None => Wire::Plain(stream),
         };
-        let said = Acquaintance { caller: claim, callee: None };
+        let said = DirectoryIds { caller: claim, callee: None };
         say_hello(&mut stream, &hello_to(to, &identity), Some(said)).await
     };
     let greeting = match timeout(HANDSHAKE_TIMEOUT, greeted).await {

@@ -22,7 +22,7 @@ use authority::{Authority, Holder};
 pub use certificate::HttpCertificate;
 pub(crate) use certificate::{Certificate, certified_name};
 use client::Pass;
-use client::tls::{Trouble, Wire, buffered};
+use client::tls::{TlsError, Wire, buffered};
 #[doc(hidden)]
 pub use counts::{Counted, Counts};
 use engine::access::{ADMINISTRATOR, TokenHash, User};
@@ -347,10 +347,10 @@ impl Security {
         let connected = Wire::connect(keys.calling.clone(), name, stream).await;
         connected.map_err(|error| {
             let here = keys.fingerprint.clone();
-            match Trouble::of(&error) {
-                Trouble::OtherAuthority => NotEncrypted::OtherSecret { here },
-                Trouble::NoTls => NotEncrypted::NoTls { here },
-                Trouble::Other => NotEncrypted::Io(error),
+            match TlsError::of(&error) {
+                TlsError::OtherAuthority => NotEncrypted::OtherSecret { here },
+                TlsError::NoTls => NotEncrypted::NoTls { here },
+                TlsError::Other => NotEncrypted::Io(error),
             }
         })
     }

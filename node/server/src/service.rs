@@ -9,7 +9,7 @@ use engine::api::Response;
 use engine::engine::Status;
 use engine::hlc::Hlc;
 use engine::ids::Position;
-use engine::queue::{Action, Command, Held, Operation, Queues, Reply};
+use engine::queue::{Action, Command, LeaseRef, Operation, Queues, Reply};
 use engine::replica::{Effect, Input, Replica};
 use engine::state_machine::StateMachine;
 use engine::time::Now;
@@ -45,7 +45,7 @@ pub(crate) trait Service: Send + 'static {
     }
 
     /// The last message that a reply hands out under a lease.
-    fn last_lease(_reply: &ReplyOf<Self>) -> Option<Held> {
+    fn last_lease(_reply: &ReplyOf<Self>) -> Option<LeaseRef> {
         None
     }
 
@@ -91,7 +91,7 @@ impl Service for QueueService {
         machine.stamp_of_held(position)
     }
 
-    fn last_lease(reply: &Reply) -> Option<Held> {
+    fn last_lease(reply: &Reply) -> Option<LeaseRef> {
         reply.last_lease()
     }
 

@@ -15,7 +15,7 @@ use engine::ids::{ClusterId, NodeId};
 use engine::raft::Claim;
 use engine::storage::Identity;
 use engine::storage::disk::FileName;
-use engine::wire::client::Acquaintance;
+use engine::wire::client::DirectoryIds;
 use server::directory::{GROUP, identity_if_any};
 use server::program::program;
 use server::roll_call::{Objection, RollCall};
@@ -379,7 +379,7 @@ fn initialise(
     data::format(disk, data, identity)?;
     let claims = Claims::open(data, identity)?;
     for (node, claim) in heard {
-        let said = Acquaintance { caller: claim, callee: None };
+        let said = DirectoryIds { caller: claim, callee: None };
         claims.meet(node, Some(said)).map_err(|_| {
             format!(
                 "{} remembers another node {node}; begin with an empty directory",

@@ -6,7 +6,7 @@
 use super::world::{Port, Shared};
 use madsim_tokio::sync::Notify;
 use madsim_tokio::time::sleep;
-use node::{Room, WindowPort};
+use node::{Credit, WindowPort};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -61,7 +61,7 @@ impl Drop for Reader {
 
 /// A node's side of all its connections.
 impl WindowPort for Port {
-    fn room(&self, caller: SocketAddr, wanted: usize) -> Room {
+    fn room(&self, caller: SocketAddr, wanted: usize) -> Credit {
         Box::pin(wait_for_room(self.clone(), caller, wanted))
     }
 }
@@ -71,7 +71,7 @@ impl WindowPort for Port {
 pub(super) struct Bandwidth;
 
 impl WindowPort for Bandwidth {
-    fn room(&self, _: SocketAddr, wanted: usize) -> Room {
+    fn room(&self, _: SocketAddr, wanted: usize) -> Credit {
         Box::pin(async move {
             if wanted > BYTES_PER_MILLISECOND {
                 sleep(Duration::from_millis(1)).await;

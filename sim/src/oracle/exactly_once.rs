@@ -6,7 +6,7 @@ use super::{Rule, Violation};
 use crate::fixed_hash::FixedHash;
 use crate::history::{Action, History, Operation};
 use engine::ids::{MessageId, Position};
-use engine::queue::{Command, Delivered, Held, Message, Receipt, ReceiveMode, Reply, Sent};
+use engine::queue::{Command, Delivered, LeaseRef, Message, Receipt, ReceiveMode, Reply, Sent};
 use std::collections::{BTreeSet, HashMap};
 
 /// Checks receipts and final deliveries.
@@ -147,7 +147,7 @@ fn check_takes<'h>(
 
 /// The messages that an operation is known to have removed from their queues.
 fn removed(operation: &Operation) -> impl Iterator<Item = Position> {
-    let (taken, held, settled): (&[Delivered], &[Held], &[bool]) =
+    let (taken, held, settled): (&[Delivered], &[LeaseRef], &[bool]) =
         match (&operation.action, operation.reply()) {
             (
                 Action::Command(Command::Receive { mode: ReceiveMode::Take, .. }),

@@ -7,7 +7,7 @@ use super::{Rule, Violation};
 use crate::fixed_hash::FixedHash;
 use crate::history::{Action, History, Operation};
 use engine::ids::{LeaseToken, Position};
-use engine::queue::{Command, Held, Reply};
+use engine::queue::{Command, LeaseRef, Reply};
 use std::collections::HashMap;
 
 /// Checks all leases and settlements.
@@ -59,8 +59,8 @@ pub fn check(history: &History) -> Result<(), Violation> {
 }
 
 /// The leases that an operation settled successfully.
-fn settled(operation: &Operation) -> impl Iterator<Item = &Held> {
-    let held: &[Held] = match &operation.action {
+fn settled(operation: &Operation) -> impl Iterator<Item = &LeaseRef> {
+    let held: &[LeaseRef] = match &operation.action {
         Action::Command(
             Command::Acknowledge { held, .. }
             | Command::Nack { held, .. }

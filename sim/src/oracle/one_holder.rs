@@ -6,7 +6,7 @@ use super::seen::{Delivery, Seen, Span, broken};
 use super::{Rule, Violation};
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, Position};
-use engine::queue::{Held, Settlement};
+use engine::queue::{LeaseRef, Settlement};
 use std::collections::BTreeMap;
 
 pub(super) fn check(seen: &Seen) -> Result<(), Violation> {
@@ -16,7 +16,7 @@ pub(super) fn check(seen: &Seen) -> Result<(), Violation> {
     }
     for (position, all) in &leases {
         for old in all {
-            let (Held { token, .. }, settlements) = (old.held, seen.settlements(old.held));
+            let (LeaseRef { token, .. }, settlements) = (old.held, seen.settlements(old.held));
             let end = earliest_end(old, settlements);
             for new in all.iter().filter(|new| new.held.token > token) {
                 let is_fenced = |(span, how): &&(Span, Settlement)| {

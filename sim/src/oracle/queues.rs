@@ -70,7 +70,7 @@ pub struct QueueModel {
     are_ids_per_queue: bool,
     /// The level that the members have agreed on.
     level: u16,
-    /// The waiting room of each ordered queue.
+    /// The reorder buffer of each ordered queue.
     rooms: BTreeMap<QueueNumber, QueueNumber>,
     ids: HashMap<Name, KnownId, FixedHash>,
     window: VecDeque<(Hlc, Name)>,
@@ -195,7 +195,7 @@ impl QueueModel {
         self.find_rooms();
     }
 
-    /// Rebuilds `rooms`: a queue with the prefix `ROOM` is the waiting room of its dead-letter queue.
+    /// Rebuilds `rooms`: a queue with the prefix `ROOM` is the reorder buffer of its dead-letter queue.
     fn find_rooms(&mut self) {
         let rooms = self.numbers.iter().filter_map(|(name, room)| {
             let Retention { max_age_millis, dead_letter, .. } =
@@ -303,7 +303,7 @@ impl QueueModel {
         let place = self.letters.insert(position, self.place_next).unwrap_or(position);
         let mut message = self.queues[queue].remove(place);
         if self.queues[queue].is_room {
-            // Leaving a waiting room does not count as a delivery.
+            // Leaving a reorder buffer does not count as a delivery.
             message.attempts = 0;
             message.source = None;
         }

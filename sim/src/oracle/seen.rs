@@ -11,8 +11,8 @@ use crate::history::{self, History, OperationId};
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, MessageId, Position};
 use engine::queue::{
-    Accepted, Action, Command, Delivered, Held, Message, Operation, Outcome, ReceiveMode, Reply,
-    SendOptions, Settled, Settlement,
+    Accepted, Action, Command, Delivered, LeaseRef, Message, Operation, Outcome, ReceiveMode,
+    Reply, SendOptions, Settled, Settlement,
 };
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -50,7 +50,7 @@ pub(super) struct Sending {
 pub(super) struct Delivery {
     pub(super) span: Span,
     pub(super) queue: String,
-    pub(super) held: Held,
+    pub(super) held: LeaseRef,
     pub(super) attempt: u32,
     /// The log time of this delivery if it is a lease; for a take, that of this or an earlier delivery if known.
     pub(super) at: Option<Hlc>,
@@ -140,7 +140,7 @@ impl Seen {
     }
 
     /// The settlements of a lease that took effect, or may have.
-    pub(super) fn settlements(&self, held: Held) -> &[(Span, Settlement)] {
+    pub(super) fn settlements(&self, held: LeaseRef) -> &[(Span, Settlement)] {
         self.settlements.get(&(held.position, held.token)).map_or(&[], Vec::as_slice)
     }
 
@@ -262,14 +262,14 @@ impl Seen {
                 }
                 ReceiveMode::Take => first_delivered.get(ordinal).copied(),
             };
-            let (queue, held) = (queue.to_owned(), Held { position, token });
+            let (queue, held) = (queue.to_owned(), LeaseRef { position, token });
             if !self.shared.contains(&position) {
                 self.deliveries.push(Delivery { span, queue, held, attempt, at, until });
             }
         }
     }
 
-    fn note_settlement(&mut self, span: Span, held: Held, how: Settlement) {
+    fn note_settlement(&mut self, span: Span, held: LeaseRef, how: Settlement) {
         self.settlements.entry((held.position, held.token)).or_default().push((span, how));
     }
 }

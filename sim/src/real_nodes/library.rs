@@ -10,7 +10,7 @@ use crate::workload::Intent;
 use client::{CallError, Client, Delivery, Handle, Read, ReadFrom, Reader, ReceiveOptions, Stored};
 use engine::hlc::Hlc;
 use engine::ids::LeaseToken;
-use engine::queue::{Browsed, Command, Delivered, Held, Message, Outcome, Query, Reply};
+use engine::queue::{Browsed, Command, Delivered, LeaseRef, Message, Outcome, Query, Reply};
 use std::time::Duration;
 
 /// An action and the options of its call.
@@ -47,7 +47,7 @@ impl Request {
 /// Whether the library sent this in place of an abandoned command, under that command's sequence. If the command is
 /// still in flight, either of the two may take effect.
 pub(crate) fn is_placeholder(command: &Command) -> bool {
-    matches!(command, Command::Delete { queue, .. } if queue == "-")
+    command.is_noop()
 }
 
 /// Runs a command. `inspect` sees each message that it returns.
@@ -62,7 +62,7 @@ pub(crate) async fn command(
         messages.iter().for_each(inspect);
         return Ok(reply);
     }
-    let handles = |held: Vec<Held>| held.into_iter().map(Handle).collect::<Vec<Handle>>();
+    let handles = |held: Vec<LeaseRef>| held.into_iter().map(Handle).collect::<Vec<Handle>>();
     let reply = match command {
         Command::Send { mut messages } if messages.len() == 1 => {
             client.send(messages.remove(0)).await.map(Reply::SentOne)

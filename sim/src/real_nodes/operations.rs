@@ -4,7 +4,7 @@
 
 use client::{CallError, Client, Delivery, Handle, Queue, QueueError, Received};
 use engine::queue::{
-    Action, Delivered, Detail, Handout, Invalid, Message, Operation, Outcome, Reply,
+    Action, Delivered, DeliveryInfo, Detail, Invalid, Message, Operation, Outcome, Reply,
 };
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,7 +18,7 @@ pub(super) async fn perform(
     let queue = client.queue(operation.queue).provided(operation.precondition);
     let queue = operation.options.once.into_iter().fold(queue, Queue::once);
     let queue = operation.options.as_of.into_iter().fold(queue, Queue::as_of);
-    let queue = queue.clearing_share(operation.options.clears_share);
+    let queue = queue.resetting(operation.options.resets);
     if !wait.is_zero() {
         // The receive follows in any case, so that each call is one command in the log.
         let _ = queue.wait(wait).await;
@@ -81,7 +81,7 @@ fn received(all: &[Received]) -> Outcome {
         // Encoding it again checks that the message came whole, with all its headers.
         let len = u32::try_from(message.encode().len()).expect("messages are short");
         let delivered = Delivered { position: held.position, len, attempt };
-        handouts.push(Handout { delivered, stamp, first_delivered });
+        handouts.push(DeliveryInfo { delivered, stamp, first_delivered });
         (token, until) = (held.token, leased_until);
     }
     Outcome::Received { token, until, handouts }

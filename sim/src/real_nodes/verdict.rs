@@ -17,7 +17,7 @@ pub(crate) const LIST: Query = Query::List { after: None, max: PAGE_MAX };
 /// A node's replies to [`LIST`] and to its [`browses`].
 pub(crate) type Contents = Vec<(Query, Reply)>;
 
-/// A browse of each queue in the reply to [`LIST`], and of the waiting rooms that may hold messages.
+/// A browse of each queue in the reply to [`LIST`], and of the reorder buffers that may hold messages.
 pub(crate) fn browses(listed: &Reply) -> Vec<Query> {
     let Reply::Queues(queues) = listed else { return Vec::new() };
     let names = queues.iter().map(|queue| queue.name.clone());

@@ -66,7 +66,7 @@ pub enum Fault {
     /// Strikes the current leader for a while, to provoke bugs around elections. Has no effect without a leader.
     StrikeLeader {
         /// The fault that strikes the leader.
-        blow: Blow,
+        blow: LeaderFault,
         /// For how long, milliseconds.
         for_ms: u64,
     },
@@ -332,7 +332,7 @@ pub enum Moment {
 /// What a leader is struck with.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Blow {
+pub enum LeaderFault {
     /// As [`Fault::Crash`].
     Crash,
     /// As [`Fault::Kill`].
@@ -352,7 +352,7 @@ pub enum Blow {
     Delude,
 }
 
-impl Blow {
+impl LeaderFault {
     /// The faults that strike `node`, and those that end it, each with its time from now,
     /// milliseconds.
     #[must_use]

@@ -9,7 +9,7 @@ mod draw;
 pub use draw::PHYSICS_SEEDS;
 pub(super) use draw::has_physics;
 
-use super::{Blow, DiskSettings, EngineSettings, Fault, Scenario, Shape, Streams};
+use super::{DiskSettings, EngineSettings, Fault, LeaderFault, Scenario, Shape, Streams};
 
 /// The longest latency of networks, disks and turns that is no fault, in microseconds.
 const SOUND_LATENCY_US_MAX: u64 = 1_000;
@@ -107,7 +107,7 @@ impl Scenario {
                     | Fault::Crash { .. }
                     | Fault::Stop { .. }
                     | Fault::Restart { .. }
-                    | Fault::StrikeLeader { blow: Blow::Kill | Blow::Crash, .. }
+                    | Fault::StrikeLeader { blow: LeaderFault::Kill | LeaderFault::Crash, .. }
             )
         };
         self.physics().is_on()

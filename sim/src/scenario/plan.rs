@@ -3,7 +3,7 @@
 //! Owns the classes of faults, of which each seed draws its own subset, and the patterns in which they come.
 //! Never draws settings: that is `draw`'s. Next: `fault` for what each fault is.
 
-use super::{Blow, Fault, Moment, Scenario, TimedFault};
+use super::{Fault, LeaderFault, Moment, Scenario, TimedFault};
 use crate::damage::Decay;
 use crate::streams::Stream;
 
@@ -139,7 +139,7 @@ impl FaultPlan {
         let mut at_ms = 5 * timeout_ms;
         while at_ms < self.end_ms {
             let for_ms = timeout_ms * self.stream.between(8, 20);
-            self.add(at_ms, Fault::StrikeLeader { blow: Blow::Delude, for_ms });
+            self.add(at_ms, Fault::StrikeLeader { blow: LeaderFault::Delude, for_ms });
             at_ms += for_ms + timeout_ms * self.stream.between(2, 6);
         }
         self.in_order()
@@ -293,14 +293,14 @@ impl FaultPlan {
 
     fn draw_strike(&mut self, at_ms: u64, for_ms: u64) {
         let blows = [
-            Blow::Crash,
-            Blow::Crash,
-            Blow::Kill,
-            Blow::Pause,
-            Blow::Isolate,
-            Blow::IsolateAndCrash,
-            Blow::Deafen,
-            Blow::Mute,
+            LeaderFault::Crash,
+            LeaderFault::Crash,
+            LeaderFault::Kill,
+            LeaderFault::Pause,
+            LeaderFault::Isolate,
+            LeaderFault::IsolateAndCrash,
+            LeaderFault::Deafen,
+            LeaderFault::Mute,
         ];
         let blow = self.stream.pick(&blows);
         self.add(at_ms, Fault::StrikeLeader { blow, for_ms });
@@ -420,7 +420,10 @@ mod tests {
         assert!(drawn(|fault| matches!(fault, Fault::DiskError { .. })));
         assert!(drawn(|fault| matches!(fault, Fault::DiskFull { .. })));
         assert!(drawn(|fault| matches!(fault, Fault::Ambush { .. })));
-        assert!(drawn(|fault| matches!(fault, Fault::StrikeLeader { blow: Blow::Delude, .. })));
+        assert!(drawn(|fault| matches!(
+            fault,
+            Fault::StrikeLeader { blow: LeaderFault::Delude, .. }
+        )));
         assert!(drawn(|fault| matches!(fault, Fault::Lag { .. })));
         assert!(drawn(|fault| matches!(fault, Fault::CrashAtWrite { .. })));
         assert!(drawn(|fault| matches!(fault, Fault::TurnSlow { .. })));
@@ -428,7 +431,7 @@ mod tests {
         assert!(drawn(|fault| matches!(fault, Fault::TimeServer { slew_ppm: 1.., .. })));
         assert!(drawn(|fault| matches!(
             fault,
-            Fault::StrikeLeader { blow: Blow::IsolateAndCrash, .. }
+            Fault::StrikeLeader { blow: LeaderFault::IsolateAndCrash, .. }
         )));
         assert!(drawn(|fault| matches!(fault, Fault::CutPair { .. })));
         assert!(drawn(|fault| matches!(fault, Fault::Bridge { .. })));

@@ -39,6 +39,7 @@
 //! Next: [`record`](crate::lockstep::record) makes a tape, [`shrink`](crate::shrink) shortens it.
 
 pub(crate) mod ask;
+mod compat;
 mod crash;
 mod damage;
 mod message;

@@ -1,8 +1,8 @@
 //! Simpler forms of an operation on a tape. Next: `steps`, which tries them.
 
-use crate::scenario::tape::task::{Guard, Parcel, Settings, Task, Verb};
+use crate::scenario::tape::task::{Guard, SendSpec, Settings, Task, Verb};
 
-const PLAINER_PARCELS: [fn(&mut Parcel); 4] = [
+const PLAINER_PARCELS: [fn(&mut SendSpec); 4] = [
     |it| (it.bytes, it.is_wide) = (0, false),
     |it| it.options.delay_millis = 0,
     |it| it.options.group = None,

@@ -6,12 +6,12 @@
 
 use super::{Ask, Generator, Intent, Letter, Limit, queue_name};
 use crate::envelope;
-use crate::scenario::tape::task::{Call, Guard, Parcel, Settings, Task, Verb};
+use crate::scenario::tape::task::{Call, Guard, SendSpec, Settings, Task, Verb};
 use crate::streams::Stream;
 use engine::ids::LogIndex;
 use engine::limits::bounds::STATE_BYTES_MAX;
 use engine::queue::{
-    Action, CallId, CallOptions, GROUP_HEADER, Held, Message, Operation, Outcome, Precondition,
+    Action, CallId, CallOptions, LeaseRef, Message, Operation, Outcome, Precondition,
     QueueSettings, ReceiveMode, Reply, SendOptions, Settlement,
 };
 use engine::usage::weight;
@@ -121,7 +121,7 @@ impl Generator {
         }
     }
 
-    fn parcel(&mut self, queue: u64) -> Parcel {
+    fn parcel(&mut self, queue: u64) -> SendSpec {
         let Letter { id, bytes, .. } = self.letter_to(queue);
         let mut options = SendOptions::default();
         if self.stream.one_in(5) {
@@ -134,7 +134,7 @@ impl Generator {
             let key = self.stream.pick(&["k", "l", "m"]);
             options = options.keyed(key, self.stream.pick(&[1, 50, 500, 5_000]));
         }
-        Parcel { id, bytes, is_wide: self.stream.one_in(40), options }
+        SendSpec { id, bytes, is_wide: self.stream.one_in(40), options }
     }
 
     fn settlement(&mut self) -> Settlement {
@@ -163,7 +163,7 @@ impl Generator {
     }
 
     /// The newest first.
-    fn leases_of(&self, queue: &str) -> Vec<Held> {
+    fn leases_of(&self, queue: &str) -> Vec<LeaseRef> {
         self.held.iter().rev().filter(|(other, _)| other == queue).map(|(_, held)| *held).collect()
     }
 
@@ -199,9 +199,10 @@ impl Generator {
         options.as_of =
             task.call.as_of.map(|back| LogIndex(self.index_last.0.saturating_sub(back)));
         options.is_detailed = task.call.is_detailed;
-        options.clears_share = matches!(&action, Action::Update(it) if it.share_bytes.is_none())
+        let resets_share = matches!(&action, Action::Update(it) if it.share_bytes.is_none())
             && self.shares().is_some()
             && self.operations.is_multiple_of(2);
+        options.resets = resets_share.into();
         let then = envelope::wrap(&Operation::new(&queue, action).with(options).provided(
             match task.guard {
                 Guard::None => Precondition::None,
@@ -217,15 +218,15 @@ impl Generator {
         })
     }
 
-    fn sending(&self, queue: u64, parcel: &Parcel) -> (Message, SendOptions) {
-        let Parcel { id, bytes, is_wide, options } = parcel.clone();
+    fn sending(&self, queue: u64, parcel: &SendSpec) -> (Message, SendOptions) {
+        let SendSpec { id, bytes, is_wide, options } = parcel.clone();
         let mut message = self.message(&Letter { queue, id, bytes });
         if is_wide {
             message.headers.resize(40, ("h".to_owned(), String::new()));
             message.headers[0].1 = "w".repeat(1_100);
         }
         // As the client library does.
-        message.headers.extend(options.group.clone().map(|group| (GROUP_HEADER.to_owned(), group)));
+        options.group.iter().for_each(|group| message.set_group(group));
         (message, options)
     }
 
@@ -262,7 +263,7 @@ impl Generator {
                 let ended = all.iter().filter(|(_, how)| {
                     !matches!(how, Settlement::Extend { .. } | Settlement::Hide { .. })
                 });
-                self.let_go(&ended.map(|(held, _)| *held).collect::<Vec<Held>>());
+                self.let_go(&ended.map(|(held, _)| *held).collect::<Vec<LeaseRef>>());
             }
             (_, Some(Outcome::Sent(all))) => {
                 let indexes = all.iter().map(|it| it.sent.receipt.position.index);

@@ -3,7 +3,7 @@
 use engine::host::STANDING;
 use engine::ids::{LogIndex, NodeId, Term};
 use engine::raft::{
-    AppendOutcome, Body, Change, ChangeRequest, Handicap, Leave, Membership, Message, RoleName,
+    AppendOutcome, Body, Change, ChangeRequest, HealthFlags, Leave, Membership, Message, RoleName,
     Settings, Standing, Step,
 };
 use engine::time::Micros;
@@ -319,7 +319,7 @@ fn a_lease_is_given_up_with_a_transfer_or_a_bad_clock() {
     solo.read(1);
     assert_eq!(solo.reads, []);
     let mut solo = leaseholder(0);
-    solo.raft.set_handicap(Handicap { is_clock_bad: true, ..Handicap::default() });
+    solo.raft.set_handicap(HealthFlags { is_clock_bad: true, ..HealthFlags::default() });
     solo.read(1);
     assert_eq!(solo.reads, []);
 }

@@ -5,8 +5,8 @@ use engine::agreement::{LEVEL_CALLS, LEVEL_OPERATIONS};
 use engine::ids::{LeaseToken, LogIndex};
 use engine::limits::{Limits, RECEIVE_REPEAT_MILLIS};
 use engine::queue::{
-    Action, CallId, CallOptions, Detail, Held, Inquiry, Invalid, Operation, Outcome, Precondition,
-    Queues, ReceiveMode, RedriveState, Refusal, Reply, Settled, Settlement,
+    Action, CallId, CallOptions, Detail, Inquiry, Invalid, LeaseRef, Operation, Outcome,
+    Precondition, Queues, ReceiveMode, RedriveState, Refusal, Reply, Settled, Settlement,
 };
 use engine::state_machine::StateMachine;
 use engine::wire;
@@ -39,13 +39,13 @@ impl Subject {
     }
 
     /// The leases, the attempts and the details of a receive.
-    fn receive_by(&mut self, operation: &Operation) -> (Vec<Held>, Vec<u32>, Vec<Detail>) {
+    fn receive_by(&mut self, operation: &Operation) -> (Vec<LeaseRef>, Vec<u32>, Vec<Detail>) {
         let (outcome, details) =
             Outcome::with_details_of(&self.reply(operation)).expect("an outcome");
         let Outcome::Received { token, handouts, .. } = outcome else { panic!("{outcome:?}") };
         let each = handouts.iter().map(|it| it.delivered);
         let (held, attempts) =
-            each.map(|it| (Held { position: it.position, token }, it.attempt)).unzip();
+            each.map(|it| (LeaseRef { position: it.position, token }, it.attempt)).unzip();
         (held, attempts, details)
     }
 
@@ -90,7 +90,7 @@ fn a_call_without_effect_is_not_remembered() {
     it.send(plain());
     let held = it.receive(1).1[0];
     let settle = |held| once(2, "q", Action::Settle(vec![(held, Settlement::Acknowledge)]));
-    let stale = Held { token: LeaseToken(1), ..held };
+    let stale = LeaseRef { token: LeaseToken(1), ..held };
     assert_eq!(it.perform(&settle(stale)), Outcome::Settled(vec![Settled::Expired]));
     assert_eq!(it.perform(&settle(held)), Outcome::Settled(vec![Settled::Done]));
     assert_eq!(it.perform(&settle(held)), repeated(0));
@@ -313,7 +313,7 @@ pub(super) fn one_of_each() -> Subject {
 }
 
 pub(super) fn every_action() -> Vec<Vec<u8>> {
-    let held = Held { position: Default::default(), token: LeaseToken(1) };
+    let held = LeaseRef { position: Default::default(), token: LeaseToken(1) };
     let how = [Settlement::Return, Settlement::Remove, Settlement::Hide { millis: 3 }];
     let settle = how.map(|how| Operation::new("q", Action::Settle(vec![(held, how)])));
     let others = [

@@ -131,7 +131,7 @@ fn a_share_refuses_sends_to_its_queue_alone_and_drops_nothing() {
     it.act("q", Action::Update(Box::default()));
     full(it.offer("q", 7, plain()));
     let mut options = CallOptions::default();
-    options.clears_share = true;
+    options.resets = 1;
     it.perform(&Operation::new("q", Action::Update(Box::default())).with(options));
     assert!(it.stores("q", 7, plain()));
     let none = Operation::new("q", Action::Update(settings(|it| it.share_bytes = Some(0))));

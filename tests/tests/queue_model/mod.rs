@@ -14,8 +14,8 @@ use engine::host::encode;
 use engine::ids::{LeaseToken, LogIndex, MessageId, Position, Term};
 use engine::limits::Limits;
 use engine::queue::{
-    Action, Browsed, Command, Held, Message, MessageView, Outcome, Query, QueueInfo, Queues,
-    Receipt, ReceiveMode, Reply, Retention, before_waiting_rooms,
+    Action, Browsed, Command, LeaseRef, Message, MessageView, Outcome, Query, QueueInfo, Queues,
+    Receipt, ReceiveMode, Reply, Retention, before_reorder_buffers,
 };
 use engine::state_machine::{BodyChanges, BodyRef, CommandContext, StateMachine, Watched};
 use proptest::prelude::*;
@@ -128,7 +128,7 @@ impl Model {
 
     /// When the first lease or delay ends, an available message becomes too old, or a queue's timer is due.
     fn next_deadline(&self) -> Option<Hlc> {
-        let all = self.list(Some(before_waiting_rooms())).into_iter();
+        let all = self.list(Some(before_reorder_buffers())).into_iter();
         let holds =
             all.flat_map(|info| self.browse(&info.name)).filter_map(|it| it.unavailable_until);
         holds.chain(self.queues.next_drop()).chain(self.queues.next_timer()).min()
@@ -174,7 +174,7 @@ enum Step {
         /// Ignored if a higher one was agreed before.
         level: u16,
     },
-    /// An operation, or a change of a waiting room, drawn from this seed.
+    /// An operation, or a change of a reorder buffer, drawn from this seed.
     Operate(u64),
     /// Relocates these messages' bodies to a new entry. If the flag is set, the source is the original position, so a
     /// body that has already moved stays where it is.
@@ -240,7 +240,7 @@ struct Run {
     context: CommandContext,
     /// The last entry has no commands.
     is_of_another_kind: bool,
-    received: Vec<Held>,
+    received: Vec<LeaseRef>,
     agreement: Option<Agreement>,
 }
 
@@ -292,7 +292,7 @@ impl Run {
                     }
                     Some(held)
                 };
-                let held: Vec<Held> = picks.iter().filter_map(pick).collect();
+                let held: Vec<LeaseRef> = picks.iter().filter_map(pick).collect();
                 let queue = name(queue);
                 match how {
                     _ if held.is_empty() => return None,
@@ -441,7 +441,7 @@ impl Run {
         let in_queues = |info: &QueueInfo| info.available + info.leased + info.delayed;
         assert_eq!(self.machine.message_count(), infos.iter().map(in_queues).sum::<u64>());
         check(Query::List { after: None, max: 10 });
-        check(Query::List { after: Some(before_waiting_rooms()), max: 10 });
+        check(Query::List { after: Some(before_reorder_buffers()), max: 10 });
         check(Query::List { after: Some("a".into()), max: 1 });
         // The deadline may be early: the expiry of a message that was taken from the front is not cancelled.
         match (self.machine.next_deadline(), self.model.next_deadline()) {

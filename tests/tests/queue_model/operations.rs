@@ -7,8 +7,8 @@ use engine::agreement::{LEVEL_CALLS, LEVEL_LASTING_ROOMS, LEVEL_OPERATIONS};
 use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, Position};
 use engine::queue::{
-    Action, CallId, CallOptions, Command, Held, Message, Operation, Outcome, Precondition, Query,
-    QueueSettings, Queues, ReceiveMode, Reply, SendOptions, Settlement, order_by_sent_at,
+    Action, CallId, CallOptions, Command, LeaseRef, Message, Operation, Outcome, Precondition,
+    Query, QueueSettings, Queues, ReceiveMode, Reply, SendOptions, Settlement, order_by_sent_at,
 };
 use engine::state_machine::{StateMachine, Watched};
 use proptest::collection::vec;
@@ -18,7 +18,7 @@ use sim::streams::Stream;
 use std::sync::LazyLock;
 
 /// The deliveries in the reply to a receive of either kind.
-pub(super) fn leases(reply: &Reply) -> Vec<Held> {
+pub(super) fn leases(reply: &Reply) -> Vec<LeaseRef> {
     let (token, deliveries) = match (reply.clone(), Outcome::of(reply)) {
         (Reply::Received { token, deliveries, .. }, _) => (token, deliveries),
         (_, Some(Outcome::Received { token, handouts, .. })) => {
@@ -26,7 +26,7 @@ pub(super) fn leases(reply: &Reply) -> Vec<Held> {
         }
         _ => return Vec::new(),
     };
-    deliveries.iter().map(|delivered| Held { position: delivered.position, token }).collect()
+    deliveries.iter().map(|delivered| LeaseRef { position: delivered.position, token }).collect()
 }
 
 /// Draws a request that mostly fits the state of its queue.
@@ -109,9 +109,9 @@ fn sending(
     (message, options)
 }
 
-fn settlement(stream: &mut Stream, run: &Run) -> (Held, Settlement) {
+fn settlement(stream: &mut Stream, run: &Run) -> (LeaseRef, Settlement) {
     let received = &run.received;
-    let never = Held { position: Position::default(), token: LeaseToken(1) };
+    let never = LeaseRef { position: Position::default(), token: LeaseToken(1) };
     let mut held = *received.iter().rev().nth(stream.skewed(0, 15) as usize).unwrap_or(&never);
     if stream.one_in(10) {
         held.token = LeaseToken(stream.pick(&[0, held.token.0 - 1, held.token.0 + 1]));

@@ -4,9 +4,9 @@ use super::replay::{Player, SEPARATOR, hex};
 use engine::agreement::{LEVEL_CALLS, LEVEL_MIN, LEVEL_OPERATIONS};
 use engine::ids::{LogIndex, MessageId, Position};
 use engine::queue::{
-    Action, CallId, CallOptions, Command, Held, Inquiry, Message, Operation, Outcome, Precondition,
-    Query, QueueSettings, ReceiveMode, Reply, Retention, SendOptions, Settlement,
-    before_waiting_rooms, order_by_sent_at,
+    Action, CallId, CallOptions, Command, Inquiry, LeaseRef, Message, Operation, Outcome,
+    Precondition, Query, QueueSettings, ReceiveMode, Reply, Retention, SendOptions, Settlement,
+    before_reorder_buffers, order_by_sent_at,
 };
 use sim::streams::Stream;
 
@@ -44,7 +44,7 @@ struct Recorder {
     stream: Stream,
     level: u16,
     ids: u64,
-    leases: Vec<(String, Vec<Held>)>,
+    leases: Vec<(String, Vec<LeaseRef>)>,
     bodies: Vec<(Position, Message)>,
     redrive: u64,
 }
@@ -91,7 +91,7 @@ impl Recorder {
     }
 
     /// Some leases of one of the last receives.
-    fn leases(&mut self) -> (String, Vec<Held>) {
+    fn leases(&mut self) -> (String, Vec<LeaseRef>) {
         let back = 1 + self.below(3) as usize;
         let found = self.leases.get(self.leases.len().saturating_sub(back)).cloned();
         let (queue, mut held) = found.unwrap_or_default();
@@ -164,7 +164,7 @@ impl Recorder {
         if token.0 != 0 {
             self.leases.push((
                 queue,
-                positions.into_iter().map(|position| Held { position, token }).collect(),
+                positions.into_iter().map(|position| LeaseRef { position, token }).collect(),
             ));
         }
     }
@@ -234,8 +234,8 @@ impl Recorder {
             let index = self.player.context.index.0;
             options.as_of =
                 self.sometimes(&[1, 5, 40]).map(|back| LogIndex(index.saturating_sub(back)));
-            (options.is_detailed, options.clears_share) =
-                (self.stream.one_in(2), self.stream.one_in(3));
+            (options.is_detailed, options.resets) =
+                (self.stream.one_in(2), self.stream.one_in(3).into());
         }
         let precondition = self.sometimes(&[
             Precondition::Exists,
@@ -282,7 +282,7 @@ impl Recorder {
             1 => {
                 Query::Browse { queue, after: held.first().map(|it| it.position), max: 4 }.encode()
             }
-            2 => Query::List { after: self.pick(&[None, Some(before_waiting_rooms())]), max: 9 }
+            2 => Query::List { after: self.pick(&[None, Some(before_reorder_buffers())]), max: 9 }
                 .encode(),
             3 => Query::Available { queue }.encode(),
             4 => Inquiry::Leases {

@@ -1,6 +1,6 @@
 //! A member that finds a damaged record fetches it from the other members.
 
-use engine::api::{Response, Token, Wear};
+use engine::api::{DamageStats, Response, Token};
 use engine::engine::Status;
 use engine::hlc::Hlc;
 use engine::ids::{LogIndex, NodeId};
@@ -68,7 +68,7 @@ fn a_repair_is_told_when_nothing_is_missing_any_more() {
         assert_eq!(cluster.status(node).missing, 0, "not before it is true");
         cluster.wait(Micros::from_secs(2));
         let (repaired, replica) = (cluster.reports(node).repaired, &cluster.member(node).replica);
-        let Wear { damaged_at_start, damaged_since, repaired: total, .. } = replica.wear();
+        let DamageStats { damaged_at_start, damaged_since, repaired: total, .. } = replica.wear();
         assert_eq!(repaired.as_slice(), [total], "once");
         assert!(total >= 1, "the damaged one, and after a start those behind it");
         assert_eq!([damaged_at_start, damaged_since], [is_restarted, !is_restarted].map(u64::from));

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use engine::api::{
-    BackupAnswer, BackupRequest, Bounded, CommandError, Rejection, Response, Room, Shortage,
-    TransferError, Wear,
+    BackupAnswer, BackupRequest, Bounded, CommandError, DamageStats, DiskSpace, Rejection,
+    Response, Shortage, TransferError,
 };
 use engine::hlc::Hlc;
 use engine::host::{CLUSTER, GROUP};
@@ -14,7 +14,7 @@ use engine::ids::{
 use engine::queue::{Browsed, Delivered, Invalid, QueueInfo, Receipt, Reply, Retention, Sent};
 use engine::raft::{
     AppendOutcome, Body, Change, ChangeError, ChangeRequest, Claim, FlowStatus, FollowerStatus,
-    Leave, LogPosition, Membership, Message as PeerMessage, SnapshotMeta, Standing, Step,
+    Leave, LogPosition, Membership, Message as RaftMessage, SnapshotMeta, Standing, Step,
 };
 use engine::record::{ChecksumSeed, EntryKind, Record};
 use engine::time::Micros;
@@ -326,9 +326,9 @@ fn shortage() -> impl Strategy<Value = Shortage> {
     (vec(node(), 0..5), any::<u32>()).prop_map(|(short, voters)| Shortage { short, voters })
 }
 
-fn room() -> impl Strategy<Value = Room> {
+fn room() -> impl Strategy<Value = DiskSpace> {
     let all = (option::of(any::<u64>()), any::<(u64, bool)>(), option::of(shortage()));
-    all.prop_map(|(free_bytes, (reserve_bytes, is_short), shortage)| Room {
+    all.prop_map(|(free_bytes, (reserve_bytes, is_short), shortage)| DiskSpace {
         free_bytes,
         reserve_bytes,
         is_short,
@@ -336,12 +336,9 @@ fn room() -> impl Strategy<Value = Room> {
     })
 }
 
-fn wear() -> impl Strategy<Value = Wear> {
-    any::<[u64; 4]>().prop_map(|[torn_bytes, damaged_at_start, damaged_since, repaired]| Wear {
-        torn_bytes,
-        damaged_at_start,
-        damaged_since,
-        repaired,
+fn wear() -> impl Strategy<Value = DamageStats> {
+    any::<[u64; 4]>().prop_map(|[torn_bytes, damaged_at_start, damaged_since, repaired]| {
+        DamageStats { torn_bytes, damaged_at_start, damaged_since, repaired }
     })
 }
 
@@ -464,7 +461,7 @@ fn indices() -> impl Strategy<Value = Vec<LogIndex>> {
     btree_set(index(), 0..5).prop_map(|indices| indices.into_iter().collect())
 }
 
-pub(super) fn peer_message() -> impl Strategy<Value = PeerMessage> {
+pub(super) fn peer_message() -> impl Strategy<Value = RaftMessage> {
     let append = (log_position(), index(), any::<u64>(), vec(record(), 0..4)).prop_map(
         |(previous, commit, round, records)| Body::Append { previous, commit, round, records },
     );
@@ -507,5 +504,5 @@ pub(super) fn peer_message() -> impl Strategy<Value = PeerMessage> {
         btree_map((1_u64..100).prop_map(NodeId), log_position(), 0..7)
             .prop_map(|by| Body::Vouched { by }),
     ];
-    (term(), body).prop_map(|(term, body)| PeerMessage { term, body })
+    (term(), body).prop_map(|(term, body)| RaftMessage { term, body })
 }

@@ -2,6 +2,7 @@
 //! sender can set it.
 
 use crate::queue::protocol::message::Message;
+use alloc::string::String;
 
 /// The header in which clients repeat [`SendOptions::group`](crate::queue::SendOptions::group) for receivers. The queues never read it.
 pub const GROUP_HEADER: &str = "posthaste:group";
@@ -17,6 +18,13 @@ impl Message {
     #[doc(hidden)]
     pub fn set_group(&mut self, group: &str) {
         self.headers.retain(|(name, _)| name != GROUP_HEADER);
-        self.headers.push((GROUP_HEADER.into(), group.into()));
+        self.headers.push(Self::group_header(group));
+    }
+
+    /// The header that names a group.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn group_header(group: &str) -> (String, String) {
+        (GROUP_HEADER.into(), group.into())
     }
 }

@@ -51,8 +51,9 @@ pub struct CallOptions {
     pub as_of: Option<LogIndex>,
     /// Whether the outcome may be followed by [`Detail`](crate::queue::Detail)s, which older clients cannot read.
     pub is_detailed: bool,
-    /// Whether an update without a [share](QueueSettings::share_bytes) removes the queue's. Older clients keep it.
-    pub clears_share: bool,
+    /// The tagged settings that an update sets to their defaults, as in [`QueueSettings::set_tags`]. It keeps the others
+    /// that it does not set.
+    pub resets: u32,
 }
 
 impl Operation {

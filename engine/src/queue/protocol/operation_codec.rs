@@ -11,6 +11,7 @@ use super::invalid::Invalid;
 use super::operation::{Action, CallId, CallOptions, Inquiry, Operation, Precondition, Settlement};
 use super::outcome::Description;
 use super::request::{Outgoing, Request, Sending, Settlements, Terms, Verb};
+use super::settings::Setting;
 use super::views::{MessageView, SentView};
 use crate::agreement::{LEVEL_CALLS, LEVEL_OPERATIONS};
 use crate::encoding::{self, reader::Reader};
@@ -43,31 +44,30 @@ enum Tagged {
     Once(CallId),
     AsOf(LogIndex),
     Detailed,
-    ClearsShare,
-    /// The share of the action's settings, whose encoding is older.
-    Share(u64),
+    Resets(u32),
+    /// Belongs to the action's settings.
+    Setting(Setting),
 }
 
 impl CallOptions {
-    fn tagged(self, share_bytes: Option<u64>) -> Vec<Tagged> {
-        let Self { once, as_of, is_detailed, clears_share } = self;
-        let share = [clears_share.then_some(Tagged::ClearsShare), share_bytes.map(Tagged::Share)];
-        let detailed = is_detailed.then_some(Tagged::Detailed);
-        let older = [once.map(Tagged::Once), as_of.map(Tagged::AsOf), detailed];
-        older.into_iter().chain(share).flatten().collect()
-    }
-}
-
-impl Action {
-    fn share_bytes(&self) -> Option<u64> {
-        let (Self::Create(settings) | Self::Update(settings)) = self else { return None };
-        settings.share_bytes
+    fn tagged(self, action: &Action) -> Vec<Tagged> {
+        let Self { once, as_of, is_detailed, resets } = self;
+        let settings = match action {
+            Action::Create(settings) | Action::Update(settings) => settings.tagged(),
+            _ => Vec::new(),
+        };
+        let (detailed, resets) = (
+            is_detailed.then_some(Tagged::Detailed),
+            (resets != 0).then_some(Tagged::Resets(resets)),
+        );
+        let options = [once.map(Tagged::Once), as_of.map(Tagged::AsOf), detailed, resets];
+        options.into_iter().flatten().chain(settings.into_iter().map(Tagged::Setting)).collect()
     }
 }
 
 impl EncodedTerms {
     /// `None` unless the options are written as this build would write them, for an action that has options: a
-    /// send, given as `None`, has none. Puts a share into the action's settings.
+    /// send, given as `None`, has none. Puts tagged settings into the action's settings.
     fn split(self, action: Option<&mut Action>) -> Option<(Precondition, CallOptions)> {
         let mut options = CallOptions::default();
         let (precondition, all) = match self {
@@ -82,22 +82,21 @@ impl EncodedTerms {
                 Tagged::Once(call) => options.once = Some(call),
                 Tagged::AsOf(index) => options.as_of = Some(index),
                 Tagged::Detailed => options.is_detailed = true,
-                Tagged::ClearsShare => options.clears_share = true,
-                Tagged::Share(bytes) => match action {
-                    Action::Create(it) | Action::Update(it) => it.share_bytes = Some(bytes),
+                Tagged::Resets(tags) => options.resets = tags & Setting::ALL,
+                Tagged::Setting(ref setting) => match action {
+                    Action::Create(it) | Action::Update(it) => it.set(setting.clone()),
                     _ => return None,
                 },
             }
         }
-        (!all.is_empty() && all == options.tagged(action.share_bytes()))
-            .then_some((precondition, options))
+        (!all.is_empty() && all == options.tagged(action)).then_some((precondition, options))
     }
 }
 
 impl Encode for Operation {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
         let Self { action, queue, precondition, options } = self;
-        let tagged = options.tagged(action.share_bytes());
+        let tagged = options.tagged(action);
         let terms = match *precondition {
             it if !tagged.is_empty() => EncodedTerms::WithOptions(it, tagged),
             Precondition::None => EncodedTerms::None,

@@ -1,7 +1,7 @@
 //! The answers to operations and inquiries.
 
 use super::message::{Delivered, Sent};
-use super::settings::{QueueSettings, Retention};
+use super::settings::{QueueSettings, Retention, Setting};
 use crate::hlc::Hlc;
 use crate::ids::{LeaseToken, MessageId};
 use crate::usage::Full;
@@ -64,9 +64,9 @@ pub enum Detail {
     Usage {
         /// Its [`Description::state_bytes`].
         bytes: u64,
-        /// Its [`QueueSettings::share_bytes`].
-        share_bytes: Option<u64>,
     },
+    /// One of a described queue's tagged settings.
+    Setting(Setting),
 }
 
 /// The messages that a [`Redrive`] has left in their queue, because they had nowhere to go.

@@ -1,9 +1,13 @@
 //! The settings of a queue: their fields, bounds and bytes.
+//!
+//! Those of level 7 are encoded by position. Each later one is a tagged [`Setting`], which requests, descriptions and
+//! snapshots carry beside them. An update keeps the tagged settings that it does not name, so no older client erases one.
 
 use super::invalid::{Invalid, check_at_most, check_millis, check_queue_name};
 use crate::limits;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
+use alloc::vec::Vec;
 use bincode::de::Decoder;
 use bincode::enc::Encoder;
 use bincode::error::{DecodeError, EncodeError};
@@ -82,6 +86,58 @@ pub struct QueueSettings {
     pub share_bytes: Option<u64>,
 }
 
+macro_rules! tagged_settings {
+    ($($tag:literal: $variant:ident($field:ident: $type:ty),)*) => {
+        /// A field of [`QueueSettings`] that came after level 7, with its value. A build refuses a tag that it does not know.
+        #[doc(hidden)]
+        #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
+        #[non_exhaustive]
+        pub enum Setting {
+            $($variant($type),)*
+        }
+
+        impl Setting {
+            /// A bit for each tag.
+            pub(crate) const ALL: u32 = 0 $(| 1 << $tag)*;
+        }
+
+        #[doc(hidden)]
+        impl QueueSettings {
+            /// The tagged settings that are not at their defaults.
+            #[must_use]
+            pub fn tagged(&self) -> Vec<Setting> {
+                let is_set = |tag: u32| self.set_tags() >> tag & 1 == 1;
+                [$(is_set($tag).then(|| Setting::$variant(self.$field.clone())),)*].into_iter().flatten().collect()
+            }
+
+            /// A bit for the tag of each of those.
+            #[must_use]
+            pub fn set_tags(&self) -> u32 {
+                0 $(| u32::from(self.$field != <$type>::default()) << $tag)*
+            }
+
+            pub fn set(&mut self, setting: Setting) {
+                match setting {
+                    $(Setting::$variant(value) => self.$field = value,)*
+                }
+            }
+
+            /// Takes over the tagged settings of `old` that are at their defaults here, unless their bit is in `resets`.
+            pub(crate) fn keep_unnamed(&mut self, old: &Self, resets: u32) {
+                let named = self.set_tags() | resets;
+                $(if named >> $tag & 1 == 0 {
+                    self.$field.clone_from(&old.$field);
+                })*
+            }
+        }
+    };
+}
+
+// A tag is the place in this list, so a new setting goes to its end.
+tagged_settings! {
+    0: ShareBytes(share_bytes: Option<u64>),
+}
+
 impl QueueSettings {
     pub(in crate::queue) fn check(&self, queue: &str) -> Result<(), Invalid> {
         check_retention(queue, &self.retention)?;
@@ -95,7 +151,7 @@ impl QueueSettings {
     }
 }
 
-// Without the share, which travels among an operation's options and a description's details.
+// Without the tagged settings.
 impl Encode for QueueSettings {
     fn encode<E: Encoder>(&self, encoder: &mut E) -> Result<(), EncodeError> {
         let Self { retention, grouped, paused, unused_millis_max, attributes, tags, .. } = self;
@@ -107,8 +163,15 @@ impl<Context> Decode<Context> for QueueSettings {
     fn decode<D: Decoder<Context = Context>>(decoder: &mut D) -> Result<Self, DecodeError> {
         let (retention, grouped, paused, unused_millis_max, attributes, tags) =
             Decode::decode(decoder)?;
-        let share_bytes = None;
-        Ok(Self { retention, grouped, paused, unused_millis_max, attributes, tags, share_bytes })
+        Ok(Self {
+            retention,
+            grouped,
+            paused,
+            unused_millis_max,
+            attributes,
+            tags,
+            ..Self::default()
+        })
     }
 }
 

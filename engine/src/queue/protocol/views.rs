@@ -143,6 +143,17 @@ impl<'a> SentView<'a> {
         core::str::from_utf8(self.to).expect("parsing checked UTF-8")
     }
 
+    /// Like [`read`](Self::read), for bytes that it has accepted: skips the checks, the headers and the body.
+    #[inline]
+    fn read_checked(command_len: usize, reader: &mut Reader<'a>) -> Option<Self> {
+        let len = u32::from_le_bytes(reader.array()?);
+        let offset = (command_len - reader.0.len()) as u32;
+        let (id, rest) = reader.slice(u64::from(len))?.split_first_chunk()?;
+        let mut fields = Reader(rest);
+        let (_from, to) = (fields.bytes()?, fields.bytes()?);
+        Some(Self { id, to, sent_at: fields.stamp()?, offset, len })
+    }
+
     /// Reads the next message. Records a violated bound in `fault`, unless `fault` is already set.
     #[inline]
     fn read(
@@ -201,7 +212,7 @@ impl<'a> PackedMessages<'a> {
         let len = self.command.len();
         let first = self.first.map_or(len, |first| first.offset as usize - MESSAGE_LENGTH_BYTES);
         let mut reader = Reader(&self.command[first..]);
-        core::iter::from_fn(move || SentView::read(len, u32::MAX, &mut reader, &mut None))
+        core::iter::from_fn(move || SentView::read_checked(len, &mut reader))
     }
 }
 

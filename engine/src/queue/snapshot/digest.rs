@@ -54,7 +54,7 @@ impl State {
                 hashed.take_encoded(&queue.meta);
             }
             if self.features.calls {
-                hashed.take_encoded(&queue.history);
+                hashed.take_encoded(&(&queue.history, queue.meta.tagged_settings()));
             }
             for slot in queue.after(&self.messages, None) {
                 self.digest_message(slot, &mut hashed);

@@ -40,7 +40,8 @@
 //! message with e has its `Extras` before its hold. The `KeyRecord`s follow the messages, in the order of their ends.
 //!
 //! Version 7 is written from level 8 on. After the number of keys it has the `Deletions`, and the numbers of calls and
-//! of receives, whose records follow the keys. Each queue ends with its `History`, and each dead letter with the queue
+//! of receives, whose records follow the keys. Each queue ends with its `History` and its tagged settings,
+//! and each dead letter with the queue
 //! in which it failed, counted from 1. `Extras` are longer, and each key ends with its scope.
 //!
 //! Numbers without a size are bincode's varints. A queue has the count of messages that have left it, how many of those

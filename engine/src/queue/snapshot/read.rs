@@ -10,7 +10,7 @@ use crate::ids::{LeaseToken, LogIndex, Position, Term};
 use crate::limits;
 use crate::queue::compat::reorder::queue_of_buffer;
 use crate::queue::protocol::message::Receipt;
-use crate::queue::protocol::settings::Retention;
+use crate::queue::protocol::settings::{Retention, Setting};
 use crate::queue::state::State;
 use crate::queue::state::meta::{History, QueueMeta};
 use crate::queue::store::entries::ENTRY_BYTES_MAX;
@@ -22,6 +22,7 @@ use crate::queue::store::message::{
 };
 use crate::state_machine::{CommandContext, RestoreError, SnapshotReader};
 use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bincode::BorrowDecode;
 
@@ -148,6 +149,11 @@ impl State {
                 !is_deleted || *read == History::default(),
                 "a deleted queue has a history",
             )?;
+            read_tagged_settings(
+                reader,
+                name,
+                meta.as_mut().expect("calls came after operations"),
+            )?;
         }
         Ok(RestoredQueue { name, gone, dropped, dead_lettered, retention, meta, history })
     }
@@ -158,14 +164,11 @@ impl State {
         if let Some(read) = head.meta {
             self.queues.change_meta(id, |meta| *meta = read);
         }
-        let mut history = head.history.unwrap_or_default();
-        self.queues.set_share(id, history.share_bytes.take());
         let queue = &mut self.queues[id];
-        history.share_bytes = queue.share_bytes();
         // Queued messages are added to this total as they are restored.
         queue.sent_total = head.gone;
         (queue.dropped_total, queue.dead_lettered_total) = (head.dropped, head.dead_lettered);
-        queue.history = history;
+        queue.history = head.history.unwrap_or_default();
         head.retention
     }
 
@@ -399,6 +402,19 @@ pub(super) fn read_record<'a, R: Record + BorrowDecode<'a, ()>>(
 ) -> Result<(), RestoreError> {
     let is_new = table.insert(reader.value("a key")?);
     reader.check(is_new, "a key is there twice")
+}
+
+fn read_tagged_settings(
+    reader: &mut SnapshotReader<'_>,
+    name: &str,
+    meta: &mut QueueMeta,
+) -> Result<(), RestoreError> {
+    let tagged: Vec<Setting> = reader.value("a queue's settings")?;
+    if let Some(settings) = meta.settings.as_mut().map(Arc::make_mut) {
+        tagged.iter().for_each(|setting| settings.set(setting.clone()));
+    }
+    let is_possible = meta.tagged_settings() == tagged && meta.is_possible(name);
+    reader.check(is_possible, "a queue's settings contradict each other")
 }
 
 fn read_retention(reader: &mut SnapshotReader<'_>) -> Result<Retention, RestoreError> {

@@ -145,7 +145,9 @@ impl QueueHeader {
         if features.operations {
             encoding::encode_into(&self.meta, out);
         }
-        self.history.iter().for_each(|history| encoding::encode_into(history, out));
+        if let Some(history) = &self.history {
+            encoding::encode_into(&(history, self.meta.tagged_settings()), out);
+        }
     }
 }
 

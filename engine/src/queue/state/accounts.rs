@@ -109,7 +109,7 @@ impl Accounts {
         let scope = queues[id].meta.key_scope;
         let share = |max| PoolUse::new(Pool::Share, self.bytes_of(queues, id), max);
         let keys = || PoolUse::new(Pool::QueueKeys, keys.count(scope), keys_per_queue_max());
-        [queues[id].share_bytes().map(share), (scope != 0).then(keys)]
+        [queues[id].meta.share_bytes().map(share), (scope != 0).then(keys)]
     }
 
     pub(crate) fn nearly_full(
@@ -154,7 +154,7 @@ impl Accounts {
         self.bytes += account.bytes;
         account.keys = keys.count(queue.meta.key_scope);
         let class = size_class(account.all_bytes());
-        let has_own_bound = queue.share_bytes().is_some() || account.keys > 0;
+        let has_own_bound = queue.meta.share_bytes().is_some() || account.keys > 0;
         if class != class_before || account.is_nearly_full || has_own_bound {
             self.rank(queues, keys, id, class_before, class);
         }

@@ -233,7 +233,9 @@ impl Catalog {
         if let Some(destination) = destination(meta) {
             self.destinations.remove(&destination);
         }
+        self.shares -= u64::from(meta.share_bytes().is_some());
         change(meta);
+        self.shares += u64::from(meta.share_bytes().is_some());
         self.destinations.extend(destination(meta));
         if meta.is_deleted != was_deleted {
             match meta.is_deleted {
@@ -256,11 +258,6 @@ impl Catalog {
         }
     }
 
-    pub(crate) fn set_share(&mut self, id: QueueId, share_bytes: Option<u64>) {
-        let before = core::mem::replace(&mut self[id].history.share_bytes, share_bytes);
-        self.shares = self.shares + u64::from(share_bytes.is_some()) - u64::from(before.is_some());
-    }
-
     /// Sets a queue's limits; `dead_letter` is the queue that `retention` names.
     pub(crate) fn set_retention(
         &mut self,
@@ -275,7 +272,6 @@ impl Catalog {
 
     /// Turns an empty queue without limits into a tombstone.
     pub(crate) fn delete(&mut self, id: QueueId) {
-        self.set_share(id, None);
         self.change_meta(id, |meta| *meta = QueueMeta::deleted());
         let queue = &mut *self.list[id.index()];
         if queue.woken > 0 {

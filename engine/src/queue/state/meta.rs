@@ -3,7 +3,7 @@
 use crate::hlc::Hlc;
 use crate::ids::{LogIndex, Position};
 use crate::queue::protocol::outcome::{Redrive, RedriveState, Skipped};
-use crate::queue::protocol::settings::{QueueSettings, Retention};
+use crate::queue::protocol::settings::{QueueSettings, Retention, Setting};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bincode::{Decode, Encode};
@@ -43,8 +43,6 @@ pub(crate) struct History {
     pub(crate) skipped: Vec<Skipped>,
     /// The place of the last message that the last redrive left behind.
     pub(crate) skipped_last: Option<Position>,
-    /// See [`QueueSettings::share_bytes`].
-    pub(crate) share_bytes: Option<u64>,
     /// About how many available messages have come back from a lease or delay; see `accounts`.
     pub(crate) returned: u64,
 }
@@ -52,6 +50,16 @@ pub(crate) struct History {
 impl QueueMeta {
     pub(crate) fn deleted() -> Self {
         Self { is_deleted: true, ..Self::default() }
+    }
+
+    #[inline]
+    pub(crate) fn share_bytes(&self) -> Option<u64> {
+        self.settings.as_ref()?.share_bytes
+    }
+
+    /// The settings that the encoding of this struct lacks.
+    pub(crate) fn tagged_settings(&self) -> Vec<Setting> {
+        self.settings.as_ref().map(|settings| settings.tagged()).unwrap_or_default()
     }
 
     pub(crate) fn is_grouped(&self) -> bool {

@@ -367,11 +367,6 @@ impl Queue {
         self.purged.count > 0 && messages.place(slot) <= self.purged.place_last
     }
 
-    #[inline]
-    pub(crate) fn share_bytes(&self) -> Option<u64> {
-        self.history.share_bytes
-    }
-
     pub(crate) fn is_reorder_buffer(&self) -> bool {
         self.kind == QueueKind::ReorderBuffer
     }

@@ -75,12 +75,12 @@ impl State {
         Ok(Response::Done)
     }
 
-    /// Replaces a queue's settings. Its share stays unless they have one or `clears_share`: older clients know of none.
+    /// Replaces a queue's settings. A tagged setting stays unless they set it or `resets` has its bit.
     pub(super) fn update(
         &mut self,
         id: QueueId,
         settings: &QueueSettings,
-        clears_share: bool,
+        resets: u32,
     ) -> Result<Response, Refusal> {
         let (queue, mut settings) = (&self.queues[id], settings.clone());
         if settings.grouped != queue.meta.is_grouped() && !self.is_empty(id) {
@@ -96,9 +96,7 @@ impl State {
         if self.features.calls && was_paused && !settings.paused {
             self.queues[id].history.resumed = (self.now, self.place_next);
         }
-        if clears_share || settings.share_bytes.is_some() {
-            self.queues.set_share(id, settings.share_bytes.take());
-        }
+        self.queues[id].meta.settings.iter().for_each(|old| settings.keep_unnamed(old, resets));
         self.set_limits(id, retention, dead_letter);
         self.queues.change_meta(id, |meta| meta.settings = Some(Arc::new(settings)));
         self.revise(id);

@@ -95,12 +95,12 @@ impl State {
             Verb::Create(settings) => {
                 self.admit_settings(name, settings)?;
                 let queue = self.find_or_create(name);
-                self.update(queue, settings, false)?
+                self.update(queue, settings, 0)?
             }
             Verb::Update(settings) => {
                 let queue = existing?;
                 self.admit_settings(name, settings)?;
-                self.update(queue, settings, options.clears_share)?
+                self.update(queue, settings, options.resets)?
             }
             Verb::Delete => Response::Removed(self.delete_queue(existing?)),
             Verb::StartRedrive { to, per_second } => {

@@ -100,12 +100,10 @@ impl State {
             redrives: queue.meta.redrives.clone(),
             ..Description::new(self.summary(id).info())
         };
-        let usage = Detail::Usage {
-            bytes: self.accounts.bytes_of(&self.queues, id),
-            share_bytes: queue.share_bytes(),
-        };
+        let usage = Detail::Usage { bytes: self.accounts.bytes_of(&self.queues, id) };
+        let tagged = queue.meta.tagged_settings().into_iter().map(Detail::Setting);
         let skipped = queue.history.skipped.iter().cloned().map(Detail::Skipped);
-        Some((description, skipped.chain([usage]).collect()))
+        Some((description, skipped.chain([usage]).chain(tagged).collect()))
     }
 
     /// For each position, the lease on that message of the queue.

@@ -4,7 +4,7 @@
 //! (<https://prometheus.io/docs/practices/naming/>): counters end in `_total`, and units are part of the name. Next:
 //! `engine::api` for what is counted.
 
-use engine::api::Wear;
+use engine::api::DamageStats;
 use engine::engine::{RoleName, Status};
 use engine::queue::{Query, QueueInfo, Queues, Reply};
 use engine::raft::TimeoutStatus;
@@ -33,7 +33,7 @@ const REFUSED_CONNECTIONS: (&str, &str) = ("posthaste_refused_connections_total"
 #[derive(Debug)]
 pub(super) struct Sample {
     status: Status,
-    wear: Wear,
+    wear: DamageStats,
     messages: u64,
     queue_count: u64,
     segments: u64,

@@ -8,7 +8,7 @@ use client::{Handle, Stored};
 use engine::access::Right;
 use engine::ids::{LogIndex, Position};
 use engine::limits::MESSAGES_PER_RECEIVE_MAX;
-use engine::queue::Held;
+use engine::queue::LeaseRef;
 use hyper::StatusCode;
 use serde_json::{Value, json};
 
@@ -85,7 +85,7 @@ async fn describe(
         if let Some(lease) = lease {
             value["state"] = "leased".into();
             value["until_millis"] = call.caller.utc_millis(lease.until).into();
-            value["handle"] = Handle(Held { position, token: lease.token }).to_string().into();
+            value["handle"] = Handle(LeaseRef { position, token: lease.token }).to_string().into();
             if let Some(holder) = holders.next().flatten() {
                 value["holder"] = json!({"user": holder.user, "address": holder.address});
             }

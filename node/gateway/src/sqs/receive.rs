@@ -11,9 +11,7 @@ use crate::poll;
 use crate::receive::{Receive, settle};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use client::{
-    Delivery, Description, GROUP_HEADER, Precondition, ReceiveMode, Received, Settlement,
-};
+use client::{Delivery, Description, Precondition, ReceiveMode, Received, Settlement};
 use std::borrow::Cow;
 use std::time::Duration;
 
@@ -141,7 +139,7 @@ impl Format<'_> {
         add("ApproximateReceiveCount", &|| Some(attempt.to_string()));
         add("AWSTraceHeader", &|| header(TRACE_HEADER));
         add("DeadLetterQueueSourceArn", &|| source.map(|source| self.call.arn(source)));
-        add("MessageGroupId", &|| header(GROUP_HEADER));
+        add("MessageGroupId", &|| message.group().map(Into::into));
         add("MessageDeduplicationId", &|| match source.is_some() && is_fifo {
             // Tools send a dead letter back under this id, and its source may still remember the first.
             true => Some(uuid::Uuid::from_bytes(message.id.0).to_string()),

@@ -10,7 +10,7 @@ use super::names::{check_id, sequence_number};
 use super::output::Output;
 use crate::exchange::header;
 use client::{
-    Accepted, Description, GROUP_HEADER, NewMessage, Precondition, QueueSettings, SendOptions,
+    Accepted, Description, Message, NewMessage, Precondition, QueueSettings, SendOptions,
 };
 use engine::ids::MessageId;
 use ring::digest::{SHA256, digest};
@@ -186,7 +186,7 @@ impl Rules {
             if let Some(id) = id {
                 return Err(Error::value("MessageDeduplicationId", id, WRONG_QUEUE_TYPE));
             }
-            message.headers.extend(group.map(|group| (GROUP_HEADER.to_owned(), group.to_owned())));
+            message.headers.extend(group.map(Message::group_header));
             return Ok(delayed(delay.unwrap_or(self.delay_seconds)));
         };
         if let Some(delay @ 1..) = delay {

@@ -12,7 +12,7 @@ use engine::ids::{ClusterId, GroupId, LogIndex, NodeId};
 use engine::raft::{Change, ChangeError, ChangeRequest, Step};
 use engine::storage::{Identity, Store};
 use engine::wire::client::{Caller, Hello};
-use engine::wire::operator::{Question, Told, is_told, read_told, write_question};
+use engine::wire::operator::{AdminRequest, AdminResponse, is_told, read_told, write_question};
 use engine::wire::{self, TailCheck};
 use node::DiskPort;
 use node::claims::read_or_make_claim;
@@ -372,7 +372,7 @@ fn forge(data: &Path, cluster: &str, node: NodeId, addresses: Vec<String>) {
 }
 
 /// Sends an operator request directly to one node.
-fn ask_node(address: &str, question: &Question) -> Told {
+fn ask_node(address: &str, question: &AdminRequest) -> AdminResponse {
     let mut stream = TcpStream::connect(address).unwrap();
     let mut bytes = BytesMut::new();
     let hello = Hello::new(Caller::Client { cluster: None });
@@ -398,11 +398,11 @@ fn ask_node(address: &str, question: &Question) -> Told {
 async fn only_the_leader_tells_who_keeps_the_cluster_from_a_level() {
     let (cluster, _client, leader) = Cluster::with_leader(&[]).await;
     for (node, address) in (1..).map(NodeId).zip(&cluster.addresses) {
-        match ask_node(address, &Question::Agreement) {
-            Told::Agreement(_) => assert_eq!(node, leader),
+        match ask_node(address, &AdminRequest::Agreement) {
+            AdminResponse::Agreement(_) => assert_eq!(node, leader),
             told => {
                 assert_ne!(node, leader, "{told:?}");
-                assert!(matches!(told, Told::Refused(AskError::Rejected(_))), "{told:?}");
+                assert!(matches!(told, AdminResponse::Refused(AskError::Rejected(_))), "{told:?}");
             }
         }
     }

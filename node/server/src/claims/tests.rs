@@ -25,8 +25,8 @@ fn known(claims: &Claims) -> usize {
     claims.known.lock().unwrap().len()
 }
 
-fn said(caller: u8, callee: Option<Claim>) -> Option<Acquaintance> {
-    Some(Acquaintance { caller: Claim([caller; 16]), callee })
+fn said(caller: u8, callee: Option<Claim>) -> Option<DirectoryIds> {
+    Some(DirectoryIds { caller: Claim([caller; 16]), callee })
 }
 
 /// A directory that has met another node.
@@ -136,9 +136,9 @@ fn the_first_directory_of_a_number_is_the_only_one_and_is_remembered_through_res
     for claims in [claims, open(home.path()).unwrap()] {
         assert_eq!(claims.introduce(CALLER).unwrap().callee, Some(Claim([7; 16])));
         assert_eq!(claims.meet(CALLER, said(7, own)), Ok(()));
-        assert_eq!(claims.meet(CALLER, said(8, own)), Err(Forgetful::Caller));
+        assert_eq!(claims.meet(CALLER, said(8, own)), Err(DirectoryMismatch::Caller));
         let other = Some(Claim([9; 16]));
-        assert_eq!(claims.meet(CALLER, said(7, other)), Err(Forgetful::Callee));
+        assert_eq!(claims.meet(CALLER, said(7, other)), Err(DirectoryMismatch::Callee));
         assert_eq!(claims.meet(CALLER, None), Ok(()), "a build that knows of no claims");
     }
 }
@@ -197,5 +197,5 @@ fn a_full_table_keeps_the_claim_that_it_has_just_learnt() {
     let others = (10..).take(KNOWN_MAX).map(|node| (NodeId(node), Claim([1; 16])));
     claims.known.lock().unwrap().extend(others);
     assert_eq!(claims.meet(CALLER, said(7, None)), Ok(()));
-    assert_eq!(claims.meet(CALLER, said(8, None)), Err(Forgetful::Caller));
+    assert_eq!(claims.meet(CALLER, said(8, None)), Err(DirectoryMismatch::Caller));
 }

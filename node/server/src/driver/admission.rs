@@ -16,7 +16,7 @@ use engine::api::{Ask, AskError, Request, Response, Token};
 use engine::ids::LogIndex;
 use engine::replica::Input;
 use engine::wire::access::{Credentials, Denial, SecretKey, SecurityStatus};
-use engine::wire::operator::{Question, Told};
+use engine::wire::operator::{AdminRequest, AdminResponse};
 use std::collections::BTreeMap;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -175,10 +175,10 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     }
 
     /// Only a token gets a key: if a key got its successor, it would outlive the secret that it came from.
-    pub(super) fn secret_key(&self, connection: ConnectionId) -> Told {
+    pub(super) fn secret_key(&self, connection: ConnectionId) -> AdminResponse {
         match self.dialling.security.as_ref().zip(self.clients.token_shown(connection)) {
-            Some((security, token)) => Told::SecretKey(SecretKey(*security.secret_key(&hash(&token)))),
-            None => Told::Refused(AskError::Denied(
+            Some((security, token)) => AdminResponse::SecretKey(SecretKey(*security.secret_key(&hash(&token)))),
+            None => AdminResponse::Refused(AskError::Denied(
                 "keys belong to a user's token, and this client has shown none: use a pass that `posthaste user add` \
                  or `posthaste user renew` has made"
                     .to_owned(),
@@ -190,10 +190,11 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     pub(super) fn check_question(
         &self,
         connection: ConnectionId,
-        question: &Question,
+        question: &AdminRequest,
     ) -> Result<(), AskError> {
         let who = self.clients.who(connection);
-        let is_about_users = matches!(question, Question::Users | Question::Ask(Ask::Access(_)));
+        let is_about_users =
+            matches!(question, AdminRequest::Users | AdminRequest::Ask(Ask::Access(_)));
         if is_about_users && who == Who::Anybody {
             // Changes by an unauthenticated client would remain after authentication becomes required.
             return Err(AskError::Denied(
@@ -203,10 +204,13 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             ));
         }
         let checked = match question {
-            Question::Users | Question::Ask(_) => self.replica.check(who, User::check_administer),
-            Question::Security | Question::Holders(_) | Question::Timeout | Question::Usage => {
-                self.replica.check(who, User::check_observe)
+            AdminRequest::Users | AdminRequest::Ask(_) => {
+                self.replica.check(who, User::check_administer)
             }
+            AdminRequest::Security
+            | AdminRequest::Holders(_)
+            | AdminRequest::Timeout
+            | AdminRequest::Usage => self.replica.check(who, User::check_observe),
             _ => Ok(()),
         };
         checked.map_err(|denied| AskError::Denied(denied.reason))

@@ -1,7 +1,7 @@
 //! Passes the cluster's agreement on to handshakes and the log, and answers operator requests.
 
 use super::Driver;
-use super::audit::Deed;
+use super::audit::AuditEvent;
 use crate::connection::ConnectionId;
 use crate::log;
 use crate::ports::{ClockPort, DiskPort};
@@ -14,7 +14,7 @@ use engine::api::{AskError, Rejection};
 use engine::limits::{self, Limits};
 use engine::replica::Input;
 use engine::time::Micros;
-use engine::wire::operator::{Question, Told};
+use engine::wire::operator::{AdminRequest, AdminResponse};
 
 /// The agreement as this node last logged it.
 #[derive(Debug)]
@@ -54,74 +54,80 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         &mut self,
         connection: ConnectionId,
         request: u64,
-        question: &Question,
+        question: &AdminRequest,
     ) {
         if let Err(error) = self.check_question(connection, question) {
-            return self.clients.tell(connection, request, &Told::Refused(error));
+            return self.clients.tell(connection, request, &AdminResponse::Refused(error));
         }
         let told = match question {
             // Only the leader knows which members are up.
-            Question::Agreement if !self.replica.raft().is_leader() => {
+            AdminRequest::Agreement if !self.replica.raft().is_leader() => {
                 let leader = self.replica.raft().leader();
-                Told::Refused(Rejection::NotLeader { leader }.into())
+                AdminResponse::Refused(Rejection::NotLeader { leader }.into())
             }
-            Question::Agreement => {
-                Told::Agreement(Box::new(self.replica.agreement_status(self.now)))
+            AdminRequest::Agreement => {
+                AdminResponse::Agreement(Box::new(self.replica.agreement_status(self.now)))
             }
-            Question::Now => Told::Now(self.replica.cluster_time(self.now)),
-            Question::Senders => Told::Senders(self.replica.verified_senders()),
-            Question::Time
-            | Question::Usage
-            | Question::Users
-            | Question::Me
-            | Question::Stamps(_)
-            | Question::Holders(_)
+            AdminRequest::Now => AdminResponse::Now(self.replica.cluster_time(self.now)),
+            AdminRequest::Senders => AdminResponse::Senders(self.replica.verified_senders()),
+            AdminRequest::Time
+            | AdminRequest::Usage
+            | AdminRequest::Users
+            | AdminRequest::Me
+            | AdminRequest::Stamps(_)
+            | AdminRequest::Holders(_)
                 if !self.replica.raft().is_leader() =>
             {
                 let leader = self.replica.raft().leader();
-                Told::Refused(Rejection::NotLeader { leader }.into())
+                AdminResponse::Refused(Rejection::NotLeader { leader }.into())
             }
-            Question::Stamps(positions) => {
+            AdminRequest::Stamps(positions) => {
                 let machine = self.replica.machine();
                 // Limit it to the size of one receive, so that no client can stall the loop.
                 let positions = positions.iter().take(limits::MESSAGES_PER_RECEIVE_MAX);
                 let stamps = positions.map(|position| S::stamp_of_held(machine, *position));
-                Told::Stamps(stamps.collect())
+                AdminResponse::Stamps(stamps.collect())
             }
-            Question::Holders(tokens) => {
+            AdminRequest::Holders(tokens) => {
                 let tokens = tokens.iter().take(limits::MESSAGES_PER_RECEIVE_MAX);
-                Told::Holders(tokens.map(|token| self.holder(*token)).collect())
+                AdminResponse::Holders(tokens.map(|token| self.holder(*token)).collect())
             }
             // It has no answer.
-            Question::Unwatch { request } => {
+            AdminRequest::Unwatch { request } => {
                 let forgotten = self.clients.forget(connection, *request);
                 return forgotten.into_iter().for_each(|token| self.step(Input::Forget { token }));
             }
-            Question::Timeout => Told::Timeout(self.replica.raft().timeout_status()),
-            Question::Usage => Told::Usage(Box::new(self.replica.usage())),
-            Question::Http => Told::Http(self.http_url.clone()),
-            Question::Users => {
-                Told::Users(self.replica.access().users().map(User::without_tokens).collect())
+            AdminRequest::Timeout => AdminResponse::Timeout(self.replica.raft().timeout_status()),
+            AdminRequest::Usage => AdminResponse::Usage(Box::new(self.replica.usage())),
+            AdminRequest::Http => AdminResponse::Http(self.http_url.clone()),
+            AdminRequest::Users => AdminResponse::Users(
+                self.replica.access().users().map(User::without_tokens).collect(),
+            ),
+            AdminRequest::Me => {
+                AdminResponse::Me(self.replica.user(self.clients.who(connection)).map(Box::new))
             }
-            Question::Me => Told::Me(self.replica.user(self.clients.who(connection)).map(Box::new)),
-            Question::Security => Told::Security(self.security_status()),
-            Question::SecretKey => self.secret_key(connection),
-            Question::Authority => {
-                Told::Authority(self.dialling.security.as_ref().map(Security::authority_and_roots))
+            AdminRequest::Security => AdminResponse::Security(self.security_status()),
+            AdminRequest::SecretKey => self.secret_key(connection),
+            AdminRequest::Authority => AdminResponse::Authority(
+                self.dialling.security.as_ref().map(Security::authority_and_roots),
+            ),
+            AdminRequest::Time => AdminResponse::Time(Box::new(self.replica.time_status(self.now))),
+            AdminRequest::Timeline => {
+                AdminResponse::Timeline(Box::new(self.replica.timeline_status(self.now)))
             }
-            Question::Time => Told::Time(Box::new(self.replica.time_status(self.now))),
-            Question::Timeline => Told::Timeline(Box::new(self.replica.timeline_status(self.now))),
-            Question::Ask(ask) => {
+            AdminRequest::Ask(ask) => {
                 let Some(token) = self.clients.on_call(connection, request) else { return };
                 let asked = match self.is_removed || self.stopping.is_some() {
                     true => Err(AskError::from(Rejection::ShuttingDown)),
                     false => self.replica.ask(self.now, token, ask),
                 };
                 // Audit only accepted requests: refused ones are retried many times a second.
-                let Err(error) = asked else { return self.audit(connection, &Deed::Ask(ask)) };
+                let Err(error) = asked else {
+                    return self.audit(connection, &AuditEvent::Ask(ask));
+                };
                 return self.clients.refuse(token, error);
             }
-            _ => Told::Refused(AskError::Unknown),
+            _ => AdminResponse::Refused(AskError::Unknown),
         };
         self.clients.tell(connection, request, &told);
     }

@@ -14,12 +14,12 @@ use engine::state_machine::StateMachine;
 use std::fmt;
 
 /// An action of a client.
-pub(super) enum Deed<'a> {
+pub(super) enum AuditEvent<'a> {
     Request(&'a Request),
     Ask(&'a Ask),
 }
 
-impl Deed<'_> {
+impl AuditEvent<'_> {
     /// Whether the action is audited. Message traffic is not.
     fn is_noted(&self) -> bool {
         match self {
@@ -33,7 +33,7 @@ impl Deed<'_> {
     }
 }
 
-impl fmt::Display for Deed<'_> {
+impl fmt::Display for AuditEvent<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Request(Request::Change(change)) => write!(f, "changes the members: {change:?}"),
@@ -59,11 +59,11 @@ impl fmt::Display for Deed<'_> {
 
 impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     /// Logs a client's action, if it is of an audited kind. An open cluster has no identities, and logs nothing.
-    pub(super) fn audit(&mut self, connection: ConnectionId, deed: &Deed<'_>) {
+    pub(super) fn audit(&mut self, connection: ConnectionId, deed: &AuditEvent<'_>) {
         if self.dialling.security.is_none() {
             return;
         }
-        if let Deed::Request(Request::Propose(block)) = deed
+        if let AuditEvent::Request(Request::Propose(block)) = deed
             && let Ok(block) = Block::parse(block)
         {
             for (_, command) in block.commands() {
@@ -75,10 +75,10 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             return;
         }
         let is_done = match deed {
-            Deed::Request(Request::Change(_) | Request::Transfer { .. }) => {
+            AuditEvent::Request(Request::Change(_) | Request::Transfer { .. }) => {
                 self.will_execute(connection, User::check_administer)
             }
-            Deed::Ask(_) | Deed::Request(_) => true,
+            AuditEvent::Ask(_) | AuditEvent::Request(_) => true,
         };
         if deed.is_noted() && is_done {
             self.note_deed(connection, deed);

@@ -1,6 +1,6 @@
 //! Client requests: passed to the engine, answered locally, or refused because the node is stopping or removed.
 
-use super::audit::Deed;
+use super::audit::AuditEvent;
 use super::{Driver, role_name};
 use crate::connection::ConnectionId;
 use crate::ports::{ClockPort, DiskPort};
@@ -47,7 +47,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             // The client picks another node from its view of the cluster.
             return self.respond(token, Response::Rejected(Rejection::ShuttingDown));
         }
-        self.audit(connection, &Deed::Request(&asked));
+        self.audit(connection, &AuditEvent::Request(&asked));
         let who = self.clients.who(connection);
         if who == Who::Anybody && self.dialling.security.is_none() {
             return self.step(Input::Client { token, request: asked });

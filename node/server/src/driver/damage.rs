@@ -4,7 +4,7 @@
 //! `posthaste status`.
 
 use crate::log;
-use engine::api::Wear;
+use engine::api::DamageStats;
 use engine::ids::LogIndex;
 use engine::storage::{Damage, Damaged};
 
@@ -12,7 +12,7 @@ use engine::storage::{Damage, Damaged};
 const PLACES_MAX: usize = 20;
 
 /// Logs the torn and damaged bytes that recovery found.
-pub(super) fn log_recovered(damaged: &[Damaged], wear: &Wear) {
+pub(super) fn log_recovered(damaged: &[Damaged], wear: &DamageStats) {
     let torn_bytes = wear.torn_bytes;
     if torn_bytes > 0 {
         log::info!(

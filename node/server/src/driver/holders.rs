@@ -10,7 +10,7 @@ use engine::access::Who;
 use engine::api::{Response, Token};
 use engine::ids::{LeaseToken, Position};
 use engine::limits::bounds::network as bounds;
-use engine::queue::Held;
+use engine::queue::LeaseRef;
 use engine::wire::operator::Holder;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -39,7 +39,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
 
 struct Receive {
     /// Its last message, which a stuck receiver is the least likely to have settled.
-    last: Held,
+    last: LeaseRef,
     who: Who,
     address: SocketAddr,
 }
@@ -91,7 +91,7 @@ mod tests {
         for token in (0..100_000).map(|token| token ^ 1) {
             let position = Position { index: LogIndex(token), offset: 0 };
             let (last, address) =
-                (Held { position, token: LeaseToken(token) }, ([127, 0, 0, 1], 1).into());
+                (LeaseRef { position, token: LeaseToken(token) }, ([127, 0, 0, 1], 1).into());
             holders.note(Receive { last, who: Who::Anybody, address }, |it| it.index.0 == 7);
         }
         let known = [7, 8, 99_998, 99_999].map(|token| holders.find(LeaseToken(token)).is_some());

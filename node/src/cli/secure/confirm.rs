@@ -6,7 +6,7 @@ use crate::cli::{Failure, runtime};
 use crate::disk::{Directory, DirectoryError};
 use crate::security::Secret;
 use client::Pass;
-use client::tls::Trouble;
+use client::tls::TlsError;
 use std::path::Path;
 use std::time::Duration;
 use tokio::net::TcpStream;
@@ -69,7 +69,7 @@ async fn accepts(address: &str, secret: &Secret) -> Result<bool, Failure> {
     let handshake = async { pass.encrypt(TcpStream::connect(address).await?).await };
     match timeout(HANDSHAKE_TIMEOUT, handshake).await? {
         Ok(_) => Ok(true),
-        Err(error) if Trouble::of(&error) == Trouble::OtherAuthority => Ok(false),
+        Err(error) if TlsError::of(&error) == TlsError::OtherAuthority => Ok(false),
         Err(error) => Err(error.into()),
     }
 }

@@ -5,7 +5,7 @@
 use super::{Own, QueueTest};
 use crate::lockstep::node::{Arrival, Node};
 use crate::lockstep::world::{Checked, Subject, World};
-use crate::scenario::{Blow, Fault, Moment, follow_time_server};
+use crate::scenario::{Fault, LeaderFault, Moment, follow_time_server};
 use engine::engine::RoleName;
 
 impl World<'_, QueueTest> {
@@ -78,7 +78,7 @@ impl World<'_, QueueTest> {
         Ok(())
     }
 
-    fn strike_leader(&mut self, blow: Blow, for_ms: u64) -> Checked {
+    fn strike_leader(&mut self, blow: LeaderFault, for_ms: u64) -> Checked {
         let leads = |machine: &&Node| machine.is_running() && machine.role.0 == RoleName::Leader;
         let leaders = self.nodes.iter().filter(leads);
         let Some(leader) = leaders.max_by_key(|machine| machine.role.1) else { return Ok(()) };

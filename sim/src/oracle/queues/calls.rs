@@ -6,7 +6,7 @@ use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, LogIndex, Position};
 use engine::limits::RECEIVE_REPEAT_MILLIS;
 use engine::queue::{
-    Action, CallId, Delivered, Detail, Handout, Outcome, ReceiveMode, Refusal, Settled,
+    Action, CallId, Delivered, DeliveryInfo, Detail, Outcome, ReceiveMode, Refusal, Settled,
 };
 use engine::usage::Full;
 use std::collections::BTreeMap;
@@ -83,7 +83,7 @@ impl QueueModel {
         if changed.max(self.calls.since) > as_of { Err(Refusal::Changed) } else { Ok(()) }
     }
 
-    /// Removes the messages and keys that a queue and its waiting room had got by the entry at `as_of`.
+    /// Removes the messages and keys that a queue and its reorder buffer had got by the entry at `as_of`.
     pub(super) fn purge_as_of(&mut self, queue: QueueNumber, as_of: LogIndex) -> u64 {
         self.queues[queue].keys.retain(|(.., receipt)| receipt.position.index > as_of);
         self.queues[queue].keys_purged = self.queues[queue].keys_purged.max(as_of);
@@ -157,7 +157,7 @@ impl QueueModel {
         queue: QueueNumber,
         call: &Name,
         mode: ReceiveMode,
-    ) -> Option<(LeaseToken, Hlc, Vec<Handout>)> {
+    ) -> Option<(LeaseToken, Hlc, Vec<DeliveryInfo>)> {
         let ReceiveMode::Lease { millis } = mode else { return None };
         let (end, token, positions) = self.calls.receives.get(call)?.clone();
         let is_held = |position: &Position| {
@@ -176,7 +176,7 @@ impl QueueModel {
             message.is_seen = true;
             let delivered = Delivered { position, len: message.len, attempt: message.attempts };
             let first_delivered = message.first_delivered.expect("an operation delivered it");
-            Handout { delivered, stamp: message.receipt.stamp, first_delivered }
+            DeliveryInfo { delivered, stamp: message.receipt.stamp, first_delivered }
         };
         Some((token, until, positions.into_iter().map(hand_out).collect()))
     }

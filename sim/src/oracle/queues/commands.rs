@@ -6,8 +6,8 @@ use engine::hlc::Hlc;
 use engine::ids::{LeaseToken, MessageId, Position};
 use engine::limits::bounds::DELIVERY_BYTES_TARGET;
 use engine::queue::{
-    Command, Delivered, Handout, Held, Message, Outcome, Receipt, ReceiveMode, Reply, SendOptions,
-    Sent,
+    Command, Delivered, DeliveryInfo, LeaseRef, Message, Outcome, Receipt, ReceiveMode, Reply,
+    SendOptions, Sent,
 };
 use engine::state_machine::CommandContext;
 
@@ -217,7 +217,7 @@ impl QueueModel {
         max: u32,
         mode: ReceiveMode,
         notes_time: bool,
-    ) -> (LeaseToken, Hlc, Vec<Handout>) {
+    ) -> (LeaseToken, Hlc, Vec<DeliveryInfo>) {
         let Some(queue) = self.numbers.get(name).copied() else { return Default::default() };
         self.queues[queue].touch(self.now);
         let (mut handouts, mut bytes) = (Vec::new(), 0);
@@ -229,7 +229,7 @@ impl QueueModel {
             }
             let delivered = Delivered { position, len, attempt: attempts + 1 };
             let first_delivered = message.first_delivered.unwrap_or(self.now);
-            handouts.push(Handout { delivered, stamp, first_delivered });
+            handouts.push(DeliveryInfo { delivered, stamp, first_delivered });
         }
         let returned = &mut self.queues[queue].returned;
         *returned = returned.saturating_sub(handouts.len() as u64);
@@ -239,7 +239,7 @@ impl QueueModel {
         };
         self.token_last = self.token_last.next();
         let (token, until) = (self.token_last, self.now.after_millis(millis));
-        for Handout { delivered, first_delivered, .. } in &handouts {
+        for DeliveryInfo { delivered, first_delivered, .. } in &handouts {
             let has_calls = self.has_calls();
             let message = self.message_mut(queue, delivered.position);
             (message.previous, message.is_seen) = (message.lapsed.filter(|_| has_calls), false);
@@ -252,7 +252,7 @@ impl QueueModel {
         (token, until, handouts)
     }
 
-    /// Empties a queue and its waiting room, and ends its keys. Returns the number of messages.
+    /// Empties a queue and its reorder buffer, and ends its keys. Returns the number of messages.
     pub(super) fn purge(&mut self, name: &str) -> u64 {
         let Some(queue) = self.numbers.get(name).copied() else { return 0 };
         self.queues[queue].keys.clear();
@@ -271,11 +271,11 @@ impl QueueModel {
         &mut self,
         now: Hlc,
         queue: &str,
-        held: &[Held],
-        mut then: impl FnMut(&mut Self, QueueNumber, &Held),
+        held: &[LeaseRef],
+        mut then: impl FnMut(&mut Self, QueueNumber, &LeaseRef),
     ) -> Reply {
         let queue = self.numbers.get(queue).copied();
-        let settle = |held: &Held| {
+        let settle = |held: &LeaseRef| {
             let Some(queue) = queue else { return false };
             let is_held = match self.message(queue, held.position).map(|message| message.holder) {
                 Some(Holder::Receiver { token, until }) => token == held.token && until > now,

@@ -86,7 +86,7 @@ impl QueueModel {
         }
     }
 
-    /// Deletes a queue and its waiting room. Returns the number of their messages.
+    /// Deletes a queue and its reorder buffer. Returns the number of their messages.
     pub(super) fn delete(&mut self, queue: QueueNumber) -> u64 {
         let (name, mut count) = (self.queues[queue].name.clone(), 0);
         for name in [format!("{ROOM}{name}"), name] {

@@ -5,7 +5,7 @@ use super::commands::{encoded_len, number, text};
 use super::queue::{Holder, QueueNumber, ROOM};
 use engine::ids::Position;
 use engine::queue::{
-    Accepted, Action, CallOptions, Detail, Held, Invalid, Message, Operation, Outcome,
+    Accepted, Action, CallOptions, Detail, Invalid, LeaseRef, Message, Operation, Outcome,
     Precondition, Receipt, Refusal, Reply, SendOptions, Sent, Settled, Settlement,
 };
 use engine::state_machine::CommandContext;
@@ -22,12 +22,12 @@ fn options_len(options: &SendOptions) -> u32 {
 }
 
 fn needs_calls(operation: &Operation) -> bool {
-    let is_new = |(_, how): &(Held, Settlement)| {
+    let is_new = |(_, how): &(LeaseRef, Settlement)| {
         matches!(how, Settlement::Return | Settlement::Remove | Settlement::Hide { .. })
     };
     operation.options != CallOptions::default()
         || operation.action == Action::Touch
-        || matches!(&operation.action, Action::Create(it) | Action::Update(it) if it.share_bytes.is_some())
+        || matches!(&operation.action, Action::Create(it) | Action::Update(it) if it.set_tags() != 0)
         || matches!(&operation.action, Action::Settle(all) if all.iter().any(is_new))
 }
 
@@ -121,7 +121,7 @@ impl QueueModel {
             Action::Update(settings) => {
                 self.admit_update(queue?, settings)?;
                 let kept =
-                    self.queues[queue?].settings.share_bytes.filter(|_| !options.clears_share);
+                    self.queues[queue?].settings.share_bytes.filter(|_| options.resets & 1 == 0);
                 let mut settings = settings.clone();
                 settings.share_bytes = settings.share_bytes.or(kept);
                 self.update(queue?, &settings)?
@@ -171,7 +171,7 @@ impl QueueModel {
         all.iter().map(send).collect()
     }
 
-    fn settle_one(&mut self, queue: QueueNumber, held: Held, how: Settlement) -> Settled {
+    fn settle_one(&mut self, queue: QueueNumber, held: LeaseRef, how: Settlement) -> Settled {
         let position = held.position;
         let Some(message) = self.message(queue, position) else { return Settled::Gone };
         let is_grouped = self.queues[queue].settings.grouped;

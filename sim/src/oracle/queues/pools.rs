@@ -135,7 +135,7 @@ impl QueueModel {
         bytes_without_keys(&self.queues[queue]) + self.keys_of(queue) * weight::KEY
     }
 
-    /// A queue with its waiting room.
+    /// A queue with its reorder buffer.
     pub(super) fn queue_use(&self, queue: QueueNumber) -> QueueUse {
         let room = self.rooms.get(&queue).map_or(0, |room| self.own_bytes(*room));
         let name = &self.queues[queue].name;

@@ -5,7 +5,7 @@ use engine::ids::{LeaseToken, LogIndex, MessageId, Position};
 use engine::queue::{QueueSettings, Receipt, Redrive, Skipped};
 use std::collections::BTreeMap;
 
-/// Name prefix of an ordered queue's waiting room. A listing shows waiting rooms only if it starts at or after
+/// Name prefix of an ordered queue's reorder buffer. A listing shows reorder buffers only if it starts at or after
 /// `BEFORE_ROOMS`.
 pub(crate) const ROOM: &str = "\0sent at\0";
 pub(super) const BEFORE_ROOMS: &str = "\0sent at";
@@ -106,7 +106,7 @@ pub(super) struct Queue {
     pub(super) skipped_last: Option<Position>,
     /// When the running redrive moves its next messages.
     pub(super) redrive_at: Option<Hlc>,
-    /// Whether this is another queue's waiting room.
+    /// Whether this is another queue's reorder buffer.
     pub(super) is_room: bool,
 }
 

@@ -69,8 +69,9 @@ impl QueueModel {
         (it.revision, it.created, it.modified) = (queue.revision, queue.created, queue.modified);
         it.is_ready = self.ready_count(name) > 0;
         let skipped = queue.skipped.iter().filter(|_| is_detailed).cloned();
-        let (bytes, share_bytes) = (self.queue_use(number).bytes, queue.settings.share_bytes);
-        let usage = is_detailed.then_some(Detail::Usage { bytes, share_bytes });
+        let tagged = queue.settings.tagged().into_iter().map(Detail::Setting);
+        let usage = [Detail::Usage { bytes: self.queue_use(number).bytes }];
+        let usage = usage.into_iter().chain(tagged).filter(|_| is_detailed);
         Outcome::Described(Box::new(it))
             .to_reply_with(&Vec::from_iter(skipped.map(Detail::Skipped).chain(usage)))
     }
@@ -112,7 +113,7 @@ fn browsed(queue: &Queue, place: Position, message: &Waiting) -> Browsed {
     Browsed {
         receipt: message.receipt,
         len: message.len,
-        // The stay in a waiting room is no delivery.
+        // The stay in a reorder buffer is no delivery.
         attempts: if queue.is_room { 0 } else { message.attempts },
         unavailable_until: message.holder.until(),
         place,

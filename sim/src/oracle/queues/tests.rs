@@ -7,7 +7,7 @@ use crate::fixtures::{id, message};
 use crate::streams::Stream;
 use engine::ids::Term;
 use engine::limits::Limits;
-use engine::queue::{Held, Message, Query, Queues, ReceiveMode, order_by_sent_at};
+use engine::queue::{LeaseRef, Message, Query, Queues, ReceiveMode, order_by_sent_at};
 use engine::state_machine::StateMachine;
 use engine::wire;
 
@@ -25,7 +25,7 @@ fn lengths_are_those_of_encodings() {
 }
 
 /// A random command over a few ids and queues; `dead` is the dead-letter queue.
-fn any_command(stream: &mut Stream, held: &mut Vec<Held>) -> Command {
+fn any_command(stream: &mut Stream, held: &mut Vec<LeaseRef>) -> Command {
     let queue = stream.pick(&["a", "b", "dead"]).to_owned();
     match stream.between(0, 11) {
         10 => {
@@ -121,7 +121,7 @@ fn ids_count_as_in_the_real_queues_before_and_after_an_agreement() {
             }
             let command = any_command(&mut stream, &mut held);
             if let Reply::Received { token, deliveries, .. } = both.apply(&command) {
-                held.extend(deliveries.iter().map(|it| Held { position: it.position, token }));
+                held.extend(deliveries.iter().map(|it| LeaseRef { position: it.position, token }));
             }
             both.compare();
         }

@@ -5,8 +5,8 @@
 
 use crate::bounds;
 use crate::scenario::{
-    Admin, Blow, DiskSettings, EngineSettings, Fault, Mix, Network, Scenario, Streams, TimedFault,
-    Turns, Workload,
+    Admin, DiskSettings, EngineSettings, Fault, LeaderFault, Mix, Network, Scenario, Streams,
+    TimedFault, Turns, Workload,
 };
 use crate::streams::Stream;
 use std::ops::Range;
@@ -107,7 +107,7 @@ impl Scenario {
         let mut at_ms = stream.between(2_000, 4_000);
         for _ in 0..stream.between(1, 2) {
             let (blow, for_ms) =
-                (stream.pick(&[Blow::Kill, Blow::Crash]), stream.pick(&[100, 7_000]));
+                (stream.pick(&[LeaderFault::Kill, LeaderFault::Crash]), stream.pick(&[100, 7_000]));
             self.faults.push(TimedFault { at_ms, fault: Fault::StrikeLeader { blow, for_ms } });
             at_ms += 8_000;
         }

@@ -11,7 +11,7 @@ use core::str::FromStr;
 use engine::ids::MessageId;
 use engine::queue::{Command, ReceiveMode, Retention};
 
-/// The number of the waiting room of `q0`; those of the other queues follow.
+/// The number of the reorder buffer of `q0`; those of the other queues follow.
 pub(crate) const FIRST_ROOM: u64 = 1 << 63;
 
 /// An operation of a client. Queues are numbered: `q0`, `q1`, ...
@@ -301,7 +301,7 @@ pub(super) fn millis(words: &mut Words<'_>, preposition: &str) -> Result<u64, St
 
 impl Ask {
     /// `order q0 within 200 ms`: the queue delivers in the order of `sent_at`, or with 0 ms in log order again. As in
-    /// the engine, the window is the age limit of the queue's waiting room.
+    /// the engine, the window is the age limit of the queue's reorder buffer.
     #[must_use]
     pub fn order(queue: u64, window_ms: u64) -> Self {
         Self::Limit { queue: FIRST_ROOM | queue, limit: Limit::Millis(window_ms) }

@@ -1,15 +1,11 @@
 //! Lines of a tape for operations and descriptions of a queue; [`tape`](super) lists them.
 //!
-//! Like an [`Ask`], a task is independent of the run. Programs match `Ask`, which therefore gets no new variant: a task
-//! travels in one as its text. Next: `workload::tasks` draws tasks and converts them to requests.
+//! A task is independent of the run. Next: `workload::tasks` draws tasks and converts them to requests.
 
-use super::ask::{Ask, Id, Letter, Limit, millis};
+use super::ask::{Id, Limit, millis};
 use crate::line_parser::Words;
 use core::fmt;
 use engine::queue::{SendOptions, Settlement};
-
-/// The queue of letters that each hold eight bytes of a task's text.
-const TEXT: u64 = u64::MAX;
 
 /// What a client does with one queue.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -41,7 +37,7 @@ pub(crate) enum Guard {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Verb {
-    Send(Vec<Parcel>),
+    Send(Vec<SendSpec>),
     Receive {
         max: u32,
         lease_ms: Option<u64>,
@@ -64,7 +60,7 @@ pub(crate) enum Verb {
 
 /// A message with options.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Parcel {
+pub(crate) struct SendSpec {
     pub(crate) id: Id,
     pub(crate) bytes: u64,
     /// Whether it has more and longer headers than a command allows.
@@ -81,27 +77,6 @@ pub(crate) struct Settings {
 }
 
 impl Task {
-    pub(crate) fn to_ask(&self) -> Ask {
-        let letter = |chunk: &[u8]| {
-            let mut text = [b' '; 8];
-            text[..chunk.len()].copy_from_slice(chunk);
-            Letter {
-                queue: TEXT,
-                id: Id { client: 0, ordinal: 0 },
-                bytes: u64::from_le_bytes(text),
-            }
-        };
-        Ask::Send(self.to_string().as_bytes().chunks(8).map(letter).collect())
-    }
-
-    /// The task that `ask` carries, if any.
-    pub(crate) fn of(ask: &Ask) -> Option<Self> {
-        let Ask::Send(letters) = ask else { return None };
-        letters.first().filter(|first| first.queue == TEXT)?;
-        let text = letters.iter().flat_map(|letter| letter.bytes.to_le_bytes()).collect();
-        Self::read(&mut Words::of(&String::from_utf8(text).ok()?)).ok()
-    }
-
     /// Parses what follows `on`.
     pub(super) fn read(words: &mut Words<'_>) -> Result<Self, String> {
         let queue = words.number("q")?;
@@ -113,7 +88,7 @@ impl Task {
             is_detailed: words.takes("detailed"),
         };
         let verb = match words.word("what is done")? {
-            "send" => Verb::Send(list(words, Parcel::read)?),
+            "send" => Verb::Send(list(words, SendSpec::read)?),
             "receive" => Verb::Receive {
                 max: words.number("")?,
                 lease_ms: maybe_millis(words, "for")?,
@@ -181,7 +156,7 @@ fn settlement_text(settlement: &Settlement) -> String {
     }
 }
 
-impl Parcel {
+impl SendSpec {
     fn read(words: &mut Words<'_>) -> Result<Self, String> {
         let (id, bytes) = (Id::read(words)?, words.maybe_number());
         if bytes.is_some() {
@@ -250,7 +225,9 @@ impl fmt::Display for Task {
         f.write_str(if is_detailed { "detailed " } else { "" })?;
         let joined = |all: Vec<String>| all.join(" and ");
         match &self.verb {
-            Verb::Send(all) => write!(f, "send {}", joined(all.iter().map(Parcel::text).collect())),
+            Verb::Send(all) => {
+                write!(f, "send {}", joined(all.iter().map(SendSpec::text).collect()))
+            }
             Verb::Receive { max, lease_ms, watch_ms } => {
                 write!(f, "receive {max}")?;
                 lease_ms.map_or(Ok(()), |ms| write!(f, " for {ms} ms"))?;

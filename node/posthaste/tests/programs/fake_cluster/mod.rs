@@ -9,7 +9,7 @@ mod operations;
 
 use bytes::{Bytes, BytesMut};
 use client::{Client, Options};
-use engine::api::{BackupAnswer, CommandError, Rejection, Response, Wear};
+use engine::api::{BackupAnswer, CommandError, DamageStats, Rejection, Response};
 use engine::block::{Block, BlockKind};
 use engine::hlc::Hlc;
 use engine::ids::{ClusterId, LogIndex, NodeId, Term};
@@ -331,7 +331,12 @@ impl World {
             version: String::new(),
             room: Default::default(),
             // Distinct values, so that tests notice swapped fields.
-            wear: Wear { torn_bytes: 104, damaged_at_start: 3, damaged_since: 2, repaired: 77 },
+            wear: DamageStats {
+                torn_bytes: 104,
+                damaged_at_start: 3,
+                damaged_since: 2,
+                repaired: 77,
+            },
         }
     }
 

@@ -1,0 +1,44 @@
+//! [`EntryKind`] cannot get a variant. So all *control entries*, which change the state of the whole cluster, have the kind
+//! of the first one, [`EntryKind::Space`], and the first byte of the payload tells them apart.
+
+use super::EntryKind;
+use crate::encoding::{self, WireError};
+use bincode::BorrowDecode;
+
+/// The kind of every control entry.
+pub(crate) const CONTROL: EntryKind = EntryKind::Space;
+
+/// What a control entry holds. A build stops at one that it does not know.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Control {
+    Shortage = 1,
+    Agreement = 2,
+    StampBound = 3,
+    Users = 4,
+    TimeChange = 6,
+}
+
+impl Control {
+    /// The first byte of the payload.
+    pub(crate) const fn tag(self) -> u8 {
+        self as u8
+    }
+
+    /// What the payload of a control entry holds.
+    pub(crate) fn of(payload: &[u8]) -> Option<Self> {
+        let all =
+            [Self::Shortage, Self::Agreement, Self::StampBound, Self::Users, Self::TimeChange];
+        all.into_iter().find(|control| payload.first() == Some(&control.tag()))
+    }
+
+    /// Decodes an entry that holds this; `None` for any other.
+    pub(crate) fn read<'a, T: BorrowDecode<'a, ()>>(
+        self,
+        kind: EntryKind,
+        what: &'static str,
+        payload: &'a [u8],
+    ) -> Result<Option<T>, WireError> {
+        let rest = payload.strip_prefix(&[self.tag()]).filter(|_| kind == CONTROL);
+        rest.map(|rest| encoding::decode(what, rest)).transpose()
+    }
+}

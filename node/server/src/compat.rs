@@ -1,0 +1,14 @@
+//! Filters and log collectors know this crate as `node`, so its log targets begin with that name.
+
+/// The length of the target for a module's path.
+pub(crate) const fn target_len(module: &str) -> usize {
+    module.len() - "server".len() + "node".len()
+}
+
+pub(crate) const fn target_of<const LEN: usize>(module: &str) -> [u8; LEN] {
+    let mut target = [0; LEN];
+    let (name, rest) = target.split_at_mut("node".len());
+    name.copy_from_slice(b"node");
+    rest.copy_from_slice(module.as_bytes().split_at("server".len()).1);
+    target
+}

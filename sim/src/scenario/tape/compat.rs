@@ -1,0 +1,31 @@
+//! Programs match [`Ask`], which therefore gets no new variant. A [`Task`] travels in a send, as its text.
+
+use super::ask::{Ask, Id, Letter};
+use super::task::Task;
+use crate::line_parser::Words;
+
+/// The queue of letters that each hold eight bytes of a task's text.
+const TEXT: u64 = u64::MAX;
+
+impl Task {
+    pub(crate) fn to_ask(&self) -> Ask {
+        let letter = |chunk: &[u8]| {
+            let mut text = [b' '; 8];
+            text[..chunk.len()].copy_from_slice(chunk);
+            Letter {
+                queue: TEXT,
+                id: Id { client: 0, ordinal: 0 },
+                bytes: u64::from_le_bytes(text),
+            }
+        };
+        Ask::Send(self.to_string().as_bytes().chunks(8).map(letter).collect())
+    }
+
+    /// The task that `ask` carries, if any.
+    pub(crate) fn of(ask: &Ask) -> Option<Self> {
+        let Ask::Send(letters) = ask else { return None };
+        letters.first().filter(|first| first.queue == TEXT)?;
+        let text = letters.iter().flat_map(|letter| letter.bytes.to_le_bytes()).collect();
+        Self::read(&mut Words::of(&String::from_utf8(text).ok()?)).ok()
+    }
+}
