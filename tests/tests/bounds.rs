@@ -28,7 +28,7 @@ const FIXED: &[(&str, &str)] = &[
     ),
     (
         "it tunes a cache, a report or a check, and no answer depends on it",
-        "AHEAD_BYTES_MAX CROWDED_LISTED_MAX CURSORS_MAX ENTRIES_CHECKED_MAX PREFETCH_MAX ROUNDS_MAX SLOTS_KEPT_MAX \
+        "AHEAD_BYTES_MAX NEARLY_FULL_LISTED_MAX CURSORS_MAX ENTRIES_CHECKED_MAX PREFETCH_MAX ROUNDS_MAX SLOTS_KEPT_MAX \
          UNITS_PER_ITEM_MAX",
     ),
     ("a factor of a bound that is lowered", "INTERVALS_MAX UNPAGED_PAGES_MAX"),
