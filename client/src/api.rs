@@ -7,25 +7,21 @@ use crate::connection::ROUND_TRIPS_ALLOWED;
 use crate::driver::{Driver, Ports, Published};
 use crate::entropy::Entropy;
 use crate::error::{
-    CallError, ConnectError, Rejected, closed, full_or_unexpected, invalid, no_entropy, unexpected,
+    CallError, ConnectError, Rejected, closed, full_or_unexpected, invalid, no_entropy,
 };
 use crate::handover::{Answered, Ask, Caller, CommandCall, Payload, ReplySize};
 use crate::members::{Changed, Members};
-use crate::message::{
-    Delivery, Handle, NewMessage, ReceiveOptions, check_count, check_queue, decode,
-    encoded_bytes_max,
-};
+use crate::message::{NewMessage, check_count, encoded_bytes_max};
 use crate::options::{Cluster, Options};
 use crate::pass::Pass;
 use crate::peers::DIAL_TIMEOUT;
 use crate::transient::Transient;
 use crate::unfinished::{Asked, Unfinished};
 use crate::withdrawal::Withdrawal;
-use bytes::Bytes;
 use engine::block::{BLOCK_HEADER_BYTES, LENGTH_BYTES};
 use engine::ids::{MessageId, NodeId};
 use engine::limits;
-use engine::queue::{Command, LeaseRef, Message, Query, ReceiveMode, Reply, Retention, Sent};
+use engine::queue::{Command, Message, Query, Reply, Sent};
 use engine::raft::ChangeRequest;
 use engine::wire::client::NodeStatus;
 use std::future::Future;
@@ -39,12 +35,6 @@ use tokio::time::Instant;
 
 /// Maximum bytes of a command in a block, excluding its names, messages and handles.
 const COMMAND_FIXED_BYTES: usize = 64;
-/// Maximum bytes of one handle or id in a command.
-const ITEM_BYTES_MAX: usize = 32;
-/// Maximum bytes of a queue's limits in a command.
-const RETENTION_BYTES_MAX: usize = 4 * 10 + 1 + 9;
-/// A waiting receive asks again after this long at the latest.
-const WATCH_MAX: Duration = Duration::from_secs(30);
 
 /// How much longer `connect` waits for the system's resolver.
 const RESOLVER_PATIENCE: Duration = Duration::from_secs(10);
@@ -60,7 +50,7 @@ pub struct Client {
     ports: Arc<Ports>,
     entropy: Arc<Entropy>,
     timeout: Duration,
-    unfinished: Arc<Unfinished>,
+    pub(crate) unfinished: Arc<Unfinished>,
     transient: Arc<Transient>,
     /// The client's credentials, in a secured cluster.
     pass: Option<Arc<Pass>>,
@@ -204,29 +194,6 @@ impl Client {
         self.entropy.message_id()
     }
 
-    /// Sends a message and waits until it is stored.
-    ///
-    /// # Errors
-    /// Like every call, it may be rejected or have an unknown outcome; see [`CallError`].
-    pub async fn send(&self, message: impl Into<NewMessage>) -> Result<Sent, CallError> {
-        self.enqueue(message).await?.await
-    }
-
-    /// Queues a message for sending, after all earlier ones. Returns at once unless a full window of commands is
-    /// already waiting. Await the [`Pending`] for the result.
-    ///
-    /// # Errors
-    /// The message is invalid, or could not be queued before the call's deadline.
-    pub async fn enqueue(
-        &self,
-        message: impl Into<NewMessage>,
-    ) -> Result<Pending<Sent>, CallError> {
-        let message = message.into();
-        let is_minted = message.id.is_none();
-        let answer = self.submit_send(vec![self.message(message)?], is_minted).await?;
-        Ok(Pending { answer, read: read_sent })
-    }
-
     /// Sends messages atomically, to any queues. Returns one result per message, in order.
     ///
     /// # Errors
@@ -242,71 +209,6 @@ impl Client {
             Reply::SentMany(sent) => Ok(sent),
             other => Err(full_or_unexpected(&other)),
         }
-    }
-
-    /// Receives messages of a queue, oldest first; none if there are none within `options.wait`.
-    ///
-    /// The future may be dropped at any time, as in a `select!`. Messages in flight then go to the next receive of this
-    /// client or a clone, if that has the same mode, no smaller `max`, and starts within half their lease. Otherwise
-    /// leased messages become available again when their lease ends, and taken messages are lost.
-    ///
-    /// # Errors
-    /// See [`CallError`]. After an unknown outcome messages may be leased, or taken, without having
-    /// arrived; leases end by themselves.
-    pub async fn receive(
-        &self,
-        queue: &str,
-        options: ReceiveOptions,
-    ) -> Result<Vec<Delivery>, CallError> {
-        check_queue(queue).map_err(invalid)?;
-        check_count(options.max, limits::MESSAGES_PER_RECEIVE_MAX).map_err(invalid)?;
-        let until = Instant::now() + options.wait;
-        loop {
-            let deliveries = self.receive_now(queue, options.max, options.mode).await?;
-            let now = Instant::now();
-            if !deliveries.is_empty() || now >= until {
-                return Ok(deliveries);
-            }
-            let is_ready = self.queue(queue).watch_in_use(until.min(now + WATCH_MAX)).await?;
-            if !is_ready && Instant::now() >= until {
-                return Ok(Vec::new());
-            }
-        }
-    }
-
-    async fn receive_now(
-        &self,
-        queue: &str,
-        max: usize,
-        mode: ReceiveMode,
-    ) -> Result<Vec<Delivery>, CallError> {
-        let (receives, now) = (&self.unfinished.receives, Instant::now());
-        let fits = |asked: &Asked<Answered>| {
-            let has_room = |(its_mode, its_max)| its_mode == mode && its_max <= max;
-            asked.queue == queue && asked.what.is_some_and(has_room)
-        };
-        if let Some(asked) = receives.take(now, fits) {
-            let has_ended = asked.deadline <= now;
-            match receives.answer(asked).await.and_then(read_received) {
-                Ok(deliveries) if !deliveries.is_empty() => return Ok(deliveries),
-                Err(error) if !has_ended => return Err(error),
-                // The dropped receive found nothing, or its error is stale.
-                Ok(_) | Err(_) => {}
-            }
-        }
-        let count = u32::try_from(max).expect("checked by the caller");
-        let command = Command::Receive { queue: queue.to_owned(), max: count, mode };
-        let answer = self.submit(command, queue.len()).await?;
-        let until = match mode {
-            ReceiveMode::Lease { millis } => {
-                // The leader refuses a longer lease anyway.
-                let half = millis.min(limits::LEASE_MILLIS_MAX) / 2;
-                Some(now + Duration::from_millis(half))
-            }
-            ReceiveMode::Take => None,
-        };
-        let (queue, what, deadline) = (queue.to_owned(), Some((mode, max)), now + self.timeout);
-        read_received(receives.answer(Asked { queue, what, until, deadline, answer }).await?)
     }
 
     pub(crate) async fn watch(&self, queue: &str, until: Instant) -> Result<bool, CallError> {
@@ -329,112 +231,10 @@ impl Client {
         watches.answer(Asked { queue, what: None, until: Some(until), deadline, answer }).await
     }
 
-    /// Acknowledges deliveries, which removes the messages. Returns for each whether its lease was still held; if not,
-    /// the message may be redelivered, or already has been.
-    ///
-    /// # Errors
-    /// See [`CallError`].
-    pub async fn ack(&self, queue: &str, handles: &[Handle]) -> Result<Vec<bool>, CallError> {
-        self.settle(queue, handles, |queue, held| Command::Acknowledge { queue, held }).await
-    }
-
-    /// Gives deliveries back, to become available after `delay` (at most 12 h). Returns for each whether its lease was
-    /// still held.
-    ///
-    /// # Errors
-    /// See [`CallError`].
-    pub async fn nack(
-        &self,
-        queue: &str,
-        handles: &[Handle],
-        delay: Duration,
-    ) -> Result<Vec<bool>, CallError> {
-        let delay_millis = millis(delay);
-        self.settle(queue, handles, |queue, held| Command::Nack { queue, held, delay_millis }).await
-    }
-
-    /// Sets leases to end `lease` from now (1 ms to 12 h). Returns for each whether it was still held.
-    ///
-    /// # Errors
-    /// See [`CallError`].
-    pub async fn extend(
-        &self,
-        queue: &str,
-        handles: &[Handle],
-        lease: Duration,
-    ) -> Result<Vec<bool>, CallError> {
-        let lease_millis = millis(lease);
-        self.settle(queue, handles, |queue, held| Command::Extend { queue, held, lease_millis })
-            .await
-    }
-
-    async fn settle(
-        &self,
-        queue: &str,
-        handles: &[Handle],
-        command: impl FnOnce(String, Vec<LeaseRef>) -> Command,
-    ) -> Result<Vec<bool>, CallError> {
-        check_queue(queue).map_err(invalid)?;
-        check_count(handles.len(), limits::MESSAGES_PER_RECEIVE_MAX).map_err(invalid)?;
-        let held = handles.iter().map(|handle| handle.0).collect();
-        let bytes = queue.len() + handles.len() * ITEM_BYTES_MAX;
-        match self.apply(command(queue.to_owned(), held), bytes).await? {
-            Reply::Settled(held) => Ok(held),
-            other => Err(unexpected(&other)),
-        }
-    }
-
-    /// Removes messages by id, waiting or leased. Returns for each whether it was found.
-    ///
-    /// # Errors
-    /// See [`CallError`].
-    pub async fn delete(&self, queue: &str, ids: &[MessageId]) -> Result<Vec<bool>, CallError> {
-        check_queue(queue).map_err(invalid)?;
-        check_count(ids.len(), limits::MESSAGES_PER_RECEIVE_MAX).map_err(invalid)?;
-        let bytes = queue.len() + ids.len() * ITEM_BYTES_MAX;
-        let command = Command::Delete { queue: queue.to_owned(), ids: ids.to_vec() };
-        match self.apply(command, bytes).await? {
-            Reply::Deleted(found) => Ok(found),
-            other => Err(unexpected(&other)),
-        }
-    }
-
-    /// Removes all messages of a queue, including leased ones, and returns their number.
-    ///
-    /// # Errors
-    /// See [`CallError`].
-    pub async fn purge(&self, queue: &str) -> Result<u64, CallError> {
-        check_queue(queue).map_err(invalid)?;
-        let command = Command::Purge { queue: queue.to_owned() };
-        match self.apply(command, queue.len()).await? {
-            Reply::Purged(count) => Ok(count),
-            other => Err(unexpected(&other)),
-        }
-    }
-
-    /// Replaces the limits of a queue. Excess messages are dropped, oldest first, and messages delivered too often move
-    /// to the dead-letter queue. Both queues are created if they do not exist.
-    ///
-    /// # Errors
-    /// See [`CallError`]. A limit of 0, an age beyond 100 years, a queue that would be its own dead-letter
-    /// queue, and a dead-letter queue without a limit of deliveries are rejected as invalid.
-    pub async fn configure(&self, queue: &str, retention: Retention) -> Result<(), CallError> {
-        check_queue(queue).map_err(invalid)?;
-        let dead_letter = retention.dead_letter.as_deref();
-        dead_letter.map_or(Ok(()), check_queue).map_err(invalid)?;
-        let name_bytes = queue.len() + dead_letter.map_or(0, str::len);
-        let command = Command::Configure { queue: queue.to_owned(), retention };
-        let bytes = name_bytes + RETENTION_BYTES_MAX;
-        match self.apply(command, bytes).await? {
-            Reply::Configured => Ok(()),
-            other => Err(full_or_unexpected(&other)),
-        }
-    }
-
     /// The members as their leader sees them, and any change in progress.
     ///
     /// # Errors
-    /// As [`get`](Self::get).
+    /// As [`list`](Self::list).
     pub async fn members(&self) -> Result<Members, CallError> {
         let status = self.ask(|caller| Ask::Status { node: None, caller }).await?;
         Ok(Members::of(&status))
@@ -498,19 +298,8 @@ impl Client {
         answer.await.map_err(closed)?
     }
 
-    /// Submits a command whose reply has no bodies, and waits for that reply.
-    async fn apply(&self, command: Command, bytes_max: usize) -> Result<Reply, CallError> {
-        Pending { answer: self.submit(command, bytes_max).await?, read: Ok }.await
-    }
-
-    /// Hands a command to the driver. `bytes_max` bounds the size of its names, messages and handles.
-    async fn submit(&self, command: Command, bytes_max: usize) -> Result<Answer, CallError> {
-        let reply = reply_size(&command);
-        self.submit_payload(Payload::Fresh(command), bytes_max, reply).await
-    }
-
     /// Hands a send to the driver; `are_minted` if the caller has chosen none of its ids.
-    async fn submit_send(
+    pub(crate) async fn submit_send(
         &self,
         messages: Vec<Message>,
         are_minted: bool,
@@ -566,18 +355,6 @@ async fn nobody_there(news: &watch::Receiver<Published>, patience: Duration) {
     wait_for(news, |news| news.is_nobody_there).await;
 }
 
-fn reply_size(command: &Command) -> ReplySize {
-    match command {
-        Command::Send { messages } => ReplySize::Items(messages.len()),
-        Command::Receive { max, .. } => ReplySize::Deliveries(*max as usize),
-        Command::Acknowledge { held, .. }
-        | Command::Nack { held, .. }
-        | Command::Extend { held, .. } => ReplySize::Items(held.len()),
-        Command::Delete { ids, .. } => ReplySize::Items(ids.len()),
-        Command::Purge { .. } | Command::Configure { .. } => ReplySize::Items(1),
-    }
-}
-
 pub(crate) type Answer = oneshot::Receiver<Result<Answered, CallError>>;
 
 async fn hand_over<T>(port: &mpsc::Sender<T>, call: T, timeout: Duration) -> Result<(), CallError> {
@@ -599,8 +376,8 @@ async fn hand_over<T>(port: &mpsc::Sender<T>, call: T, timeout: Duration) -> Res
 /// The future result of a queued command. Dropping it does not cancel the command.
 #[derive(Debug)]
 pub struct Pending<T> {
-    answer: Answer,
-    read: fn(Reply) -> Result<T, CallError>,
+    pub(crate) answer: Answer,
+    pub(crate) read: fn(Reply) -> Result<T, CallError>,
 }
 
 impl<T> Future for Pending<T> {
@@ -614,27 +391,4 @@ impl<T> Future for Pending<T> {
 
 pub(crate) fn millis(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
-}
-
-fn read_sent(reply: Reply) -> Result<Sent, CallError> {
-    match reply {
-        Reply::SentOne(sent) => Ok(sent),
-        other => Err(full_or_unexpected(&other)),
-    }
-}
-
-fn read_received(answered: Answered) -> Result<Vec<Delivery>, CallError> {
-    let (reply, bodies) = answered;
-    let Reply::Received { token, until, deliveries } = reply else {
-        return Err(unexpected(&reply));
-    };
-    let delivery = |(delivered, body): (engine::queue::Delivered, Bytes)| {
-        Ok(Delivery {
-            handle: Handle(LeaseRef { position: delivered.position, token }),
-            message: decode(&body)?,
-            attempt: delivered.attempt,
-            leased_until: until,
-        })
-    };
-    deliveries.into_iter().zip(bodies).map(delivery).collect()
 }

@@ -12,20 +12,22 @@
 //! use client::{Client, NewMessage, Options, ReceiveOptions};
 //!
 //! let client = Client::connect(&["127.0.0.1:7400".into()], Options::default()).await?;
-//! let sent = client.send(NewMessage::to("orders").body("one pair of boots")).await?;
+//! let orders = client.queue("orders");
+//! let sent = orders.push(NewMessage::default().body("one pair of boots")).await?;
 //! println!("stored at {}", sent.receipt.position);
 //!
-//! for delivery in client.receive("orders", ReceiveOptions::default()).await? {
+//! for delivery in orders.pull(ReceiveOptions::default()).await? {
 //!     println!("{}", String::from_utf8_lossy(&delivery.message.body));
-//!     client.ack("orders", &[delivery.handle]).await?;
+//!     orders.ack(&[delivery.handle]).await?;
 //! }
 //! # Ok(())
 //! # }
 //! ```
 //!
-//! For throughput use [`Client::enqueue`]: it returns as soon as the message is queued, and thousands may be in flight
-//! at once. [`Client::queue`] offers delays, groups, deduplication keys and the settings of a queue.
-//! Next: `api` for the calls, `session` for the window.
+//! For throughput use [`Queue::start_push`]: it returns as soon as the message is queued, and thousands may be in flight
+//! at once. [`Queue`] also has delays, groups, deduplication keys and settings.
+//! Next: `queue` and `api` for the calls, `session` for the window.
+#![warn(unnameable_types)]
 
 #[cfg(feature = "sim")]
 extern crate madsim_tokio as tokio;
@@ -49,7 +51,6 @@ mod members;
 mod message;
 mod operate;
 mod options;
-mod order;
 mod pass;
 mod peers;
 mod queue;
@@ -66,12 +67,20 @@ mod withdrawal;
 
 pub use api::{Client, Pending};
 pub use backup::{BackupError, BackupProgress};
-pub use engine::access::{Rights, User, VerifiedSenders};
-pub use engine::agreement::{AgreementStatus, SettingsChange};
-pub use engine::api::{AskError, Shortage, TransferError};
+pub use bytes::Bytes;
+pub use engine::access::{AccessError, Rights, TokenHash, User, VerifiedSenders};
+pub use engine::agreement::{
+    Agreement, AgreementStatus, MemberLevel, OutOfRange, ReplicatedSettings, SettingsChange,
+};
+pub use engine::api::{
+    AskError, Bounded, DamageStats, DiskSpace, Rejection, Shortage, TransferError,
+};
 pub use engine::backup::Header;
 pub use engine::hlc::Hlc;
-pub use engine::ids::{ClusterId, LeaseToken, LogIndex, MessageId, NodeId, Position, Term};
+pub use engine::ids::{
+    ClusterId, GroupId, LeaseToken, LogIndex, LogPosition, MessageId, NodeId, Position, Term,
+    UserId,
+};
 pub use engine::queue::{
     Accepted, Description, GROUP_HEADER, Invalid, Lease, LeaseRef, Message, Precondition,
     QueueInfo, QueueSettings, Receipt, ReceiveMode, Redrive, RedriveState, Refusal, Retention,
@@ -80,10 +89,14 @@ pub use engine::queue::{
 #[doc(hidden)]
 pub use engine::queue::{CallId, Held};
 pub use engine::raft::{
-    ChangeError, ChangeRequest, Claim, FlowStatus, Member, Membership, TimeoutStatus,
+    Change, ChangeError, ChangeRequest, Claim, FlowStatus, FollowerStatus, Leave, Member,
+    Membership, SnapshotMeta, Step, TimeoutStatus,
 };
 pub use engine::time::Micros;
-pub use engine::timekeeping::{TimeRequest, TimeStatus, TimelineStatus};
+pub use engine::timekeeping::{
+    Claim as TimeClaim, ClusterTime, MemberTime, Report as TimeReport, ServerFault, StampBound,
+    StampBounds, TimeRequest, TimeStatus, Timeline, TimelineStatus,
+};
 pub use engine::usage::{Full, Pool, PoolUse, QueueUse, Usage};
 pub use engine::wire::WireError;
 pub use engine::wire::access::SecurityStatus;
@@ -93,12 +106,12 @@ pub use error::{CallError, ConnectError, Rejected, Unknown};
 pub use freshness::{Read, ReadFrom};
 pub use machine::{MachineAnswer, MachineClient, MachineError};
 pub use members::{Changed, MemberRole, MemberStatus, Members};
-pub use message::{Delivery, Handle, HandleError, NewMessage, ReceiveOptions, Stored};
+pub use message::{Delivery, Handle, HandleError, NewMessage, Order, ReceiveOptions, Stored};
 pub use operate::OperateError;
 pub use options::{Cluster, Node, Options};
-pub use order::Order;
 pub use pass::{Pass, PassError};
 pub use queue::{Queue, QueueError, Received};
 pub use reader::Reader;
 #[doc(hidden)]
 pub use withdrawal::Withdrawal;
+pub use zeroize::Zeroizing;

@@ -144,6 +144,21 @@ impl Default for ReceiveOptions {
     }
 }
 
+/// In which order a queue delivers.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+#[non_exhaustive]
+pub enum Order {
+    /// The order in which messages entered the log.
+    #[default]
+    Log,
+    /// The order of sending, in cluster time. Each message is held back until `window` after it was sent, so that
+    /// earlier messages can arrive.
+    SentAt {
+        /// 1 ms to 1 minute. Choose a little more than the slowest sender's latency.
+        window: Duration,
+    },
+}
+
 /// A message that was received.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Delivery {

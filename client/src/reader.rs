@@ -38,32 +38,10 @@ impl Client {
         Reader { client: self.clone(), from }
     }
 
-    /// Looks a message up by id, if it is waiting or leased.
-    ///
-    /// # Errors
-    /// See [`CallError`]. A read has no effect, so a timeout is a rejection, never an unknown outcome.
-    pub async fn get(&self, queue: &str, id: MessageId) -> Result<Option<Stored>, CallError> {
-        Ok(self.reader(ReadFrom::Leader).get(queue, id).await?.value)
-    }
-
-    /// Returns up to `max` (1 to 4,096) messages of a queue in order, waiting and leased, without receiving them.
-    /// Starts after `after`, a [`Stored::place`].
-    ///
-    /// # Errors
-    /// As [`get`](Self::get).
-    pub async fn browse(
-        &self,
-        queue: &str,
-        after: Option<Position>,
-        max: usize,
-    ) -> Result<Vec<Stored>, CallError> {
-        Ok(self.reader(ReadFrom::Leader).browse(queue, after, max).await?.value)
-    }
-
     /// All queues in the order of their names.
     ///
     /// # Errors
-    /// As [`get`](Self::get).
+    /// See [`CallError`]. A read has no effect, so a timeout is a rejection, never an unknown outcome.
     pub async fn list(&self) -> Result<Vec<QueueInfo>, CallError> {
         Ok(self.reader(ReadFrom::Leader).list().await?.value)
     }

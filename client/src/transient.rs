@@ -1,6 +1,6 @@
 //! Whether the cluster takes *transient* ids: those that it forgets as soon as their message leaves its queue.
 //!
-//! An id that [`Client::send`](crate::Client::send) mints is never shown to its caller, and the library repeats a send
+//! An id that [`Queue::push`](crate::Queue::push) mints is never shown to its caller, and the library repeats a send
 //! only within its session. So no sender can repeat it. A cluster takes such sends from level 8 on, and a level never falls.
 
 use crate::error::CallError;

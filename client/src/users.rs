@@ -104,7 +104,7 @@ impl Client {
     ///
     /// ```no_run
     /// # async fn work(client: client::Client) -> Result<(), Box<dyn std::error::Error>> {
-    /// let deliveries = client.receive("orders", client::ReceiveOptions::default()).await?;
+    /// let deliveries = client.queue("orders").pull(client::ReceiveOptions::default()).await?;
     /// let senders = client.verified_senders().await?;
     /// let (verified, others): (Vec<_>, Vec<_>) =
     ///     deliveries.into_iter().partition(|delivery| delivery.is_verified(&senders));

@@ -338,7 +338,7 @@ pub enum Rejection {
         /// The limit, in the same unit.
         max: u64,
     },
-    /// The request is malformed. Also carries a [`Denied`] as text.
+    /// The request is malformed. Also carries a [denial](Self::denied).
     #[error("malformed request: {reason}")]
     Malformed {
         /// A description of the fault.

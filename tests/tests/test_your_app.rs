@@ -35,8 +35,12 @@ fn an_order_service_that_only_remembers_is_found_to_charge_twice() {
 
 async fn send_and_receive(cluster: Cluster) -> Result<(), String> {
     let client = cluster.connect().await;
-    client.send(NewMessage::to("q").body("a")).await.map_err(|error| error.to_string())?;
-    let found = client.receive("q", ReceiveOptions::default()).await;
+    client
+        .queue("q")
+        .push(NewMessage::default().body("a"))
+        .await
+        .map_err(|error| error.to_string())?;
+    let found = client.queue("q").pull(ReceiveOptions::default()).await;
     if found.is_ok_and(|found| found.len() == 1) { Ok(()) } else { Err("nothing came".to_owned()) }
 }
 
@@ -52,13 +56,18 @@ async fn receive_now_and_then(cluster: Cluster) -> Result<(), String> {
     let sending = madsim_tokio::spawn(async move {
         for number in 0..COUNT {
             madsim_tokio::time::sleep(Duration::from_millis(7)).await;
-            sender.send(NewMessage::to("q").body(number.to_string())).await.expect("all is calm");
+            sender
+                .queue("q")
+                .push(NewMessage::default().body(number.to_string()))
+                .await
+                .expect("all is calm");
         }
     });
     let mut found = Vec::new();
     while found.len() < COUNT {
         let options = ReceiveOptions { wait: Duration::from_secs(5), ..ReceiveOptions::default() };
-        let receiving = client.receive("q", options);
+        let queue = client.queue("q");
+        let receiving = queue.pull(options);
         let pause = Duration::from_micros(2_900 + 37 * (found.len() as u64 % 11));
         if let Ok(received) = madsim_tokio::time::timeout(pause, receiving).await {
             found.extend(received.map_err(|error| error.to_string())?);

@@ -5,9 +5,10 @@
 //! use posthaste::{Client, NewMessage, Options, ReceiveOptions};
 //!
 //! let client = Client::connect(&["127.0.0.1:7400".into()], Options::default()).await?;
-//! client.send(NewMessage::to("orders").body("one pair of boots")).await?;
-//! for delivery in client.receive("orders", ReceiveOptions::default()).await? {
-//!     client.ack("orders", &[delivery.handle]).await?;
+//! let orders = client.queue("orders");
+//! orders.push(NewMessage::default().body("one pair of boots")).await?;
+//! for delivery in orders.pull(ReceiveOptions::default()).await? {
+//!     orders.ack(&[delivery.handle]).await?;
 //! }
 //! # Ok(())
 //! # }
@@ -16,6 +17,7 @@
 //! The package also has the programs: `posthaste`, the command line, whose code is beside this file in `cli`, and
 //! `posthasted`, the server, whose code is in the crate `node`. Without its default features only
 //! the library is built.
+#![warn(unnameable_types)]
 
 pub use client::*;
 

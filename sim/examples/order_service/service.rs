@@ -67,7 +67,7 @@ pub(crate) async fn bill(cluster: Cluster, payments: Payments, care: Care) {
             wait: Duration::from_secs(1),
         };
         // After an error any leases expire, and the orders are redelivered.
-        let Ok(orders) = client.receive(ORDERS, options).await else { continue };
+        let Ok(orders) = client.queue(ORDERS).pull(options).await else { continue };
         for order in orders {
             let body: [u8; 8] = order.message.body[..].try_into().expect("the shop sends numbers");
             let (customer, id) = (u64::from_le_bytes(body), order.message.id);
@@ -82,7 +82,7 @@ pub(crate) async fn bill(cluster: Cluster, payments: Payments, care: Care) {
             }
             cluster.note("billing", &format!("has charged customer {customer}"));
             // If the acknowledgement is lost, the order is redelivered.
-            drop(client.ack(ORDERS, &[order.handle]).await);
+            drop(client.queue(ORDERS).ack(&[order.handle]).await);
         }
     }
 }
@@ -91,7 +91,7 @@ pub(crate) async fn bill(cluster: Cluster, payments: Payments, care: Care) {
 /// id stays the same, so that it is stored once.
 async fn shop(client: &Client, customer: u64) {
     let order = NewMessage::to(ORDERS).id(client.mint_id()).body(customer.to_le_bytes());
-    while client.send(order.clone()).await.is_err() {}
+    while client.queue(&order.to).push(order.clone()).await.is_err() {}
 }
 
 /// What must be true: every customer who has ordered is charged in the end, and nobody twice.

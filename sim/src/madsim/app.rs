@@ -13,9 +13,10 @@
 //! each_seed(0..100, |seed| {
 //!     Simulation::from_seed(seed).run(|cluster| async move {
 //!         let client = cluster.connect().await;
-//!         client.send(NewMessage::to("orders").body("boots")).await.map_err(|e| e.to_string())?;
+//!         let orders = client.queue("orders");
+//!         orders.push(NewMessage::default().body("boots")).await.map_err(|e| e.to_string())?;
 //!         cluster.repaired().await;
-//!         let found = client.receive("orders", ReceiveOptions::default()).await;
+//!         let found = orders.pull(ReceiveOptions::default()).await;
 //!         match found {
 //!             Ok(found) if found.len() == 1 => Ok(()),
 //!             other => Err(format!("one order was sent, and {other:?} came")),

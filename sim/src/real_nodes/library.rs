@@ -1,6 +1,10 @@
 //! Makes the workload's commands and queries through the client library, and rebuilds the replies from its results.
 //!
 //! Message lengths in these replies are 0, because the library does not expose them. Next: `clients`, the caller.
+#![allow(
+    deprecated,
+    reason = "`Queue` shares their code, and they keep the errors that a history records"
+)]
 
 use super::operations;
 use crate::envelope;

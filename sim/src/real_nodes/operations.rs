@@ -52,7 +52,7 @@ async fn act(
             let all: Vec<_> = all.into_iter().map(|(held, how)| (Handle(held), how)).collect();
             queue.settle(&all).await.map(Outcome::Settled)
         }
-        Action::Purge => queue.purge().await.map(Outcome::Removed),
+        Action::Purge => queue.purge_by_operation().await.map(Outcome::Removed),
         Action::Create(settings) => queue.create(*settings).await.map(|()| Outcome::Done),
         Action::Update(settings) => queue.set(*settings).await.map(|()| Outcome::Done),
         Action::Delete => queue.delete().await.map(Outcome::Removed),

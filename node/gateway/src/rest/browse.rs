@@ -35,7 +35,8 @@ pub(super) async fn page(call: Call<'_>) -> Answer {
 }
 
 pub(super) async fn get(call: Call<'_>) -> Answer {
-    let get = call.caller.client.get(call.queue.name(), message_id(call.id)?);
+    let (queue, id) = (call.caller.client.queue(call.queue.name()), message_id(call.id)?);
+    let get = queue.get(id);
     let found = call
         .caller
         .fetch(call.queue.name(), get, |found| found.iter().map(|it| &it.message).collect())
@@ -44,7 +45,7 @@ pub(super) async fn get(call: Call<'_>) -> Answer {
 }
 
 pub(super) async fn delete(call: Call<'_>) -> Answer {
-    let found = call.caller.client.delete(call.queue.name(), &[message_id(call.id)?]).await?;
+    let found = call.caller.client.queue(call.queue.name()).remove(&[message_id(call.id)?]).await?;
     if found == [true] { ok(&json!({"removed": 1})) } else { Err(missing(&call)) }
 }
 

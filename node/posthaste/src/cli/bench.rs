@@ -7,7 +7,8 @@ use super::output::Printer;
 use super::{Failure, Outcome, Shared};
 use clap::{Args, Subcommand};
 use client::{
-    CallError, Client, Handle, NewMessage, Options, Pending, ReceiveOptions, Rejected, Unknown,
+    CallError, Client, Handle, NewMessage, Options, Pending, QueueError, ReceiveOptions, Rejected,
+    Unknown,
 };
 use engine::limits;
 use engine::queue::Sent;
@@ -131,7 +132,7 @@ struct Tally {
     latencies: Histogram<u64>,
     payload_bytes: usize,
     errors: u64,
-    last_error: Option<CallError>,
+    last_error: Option<QueueError>,
     /// A call has timed out, so further calls would only time out too.
     is_stuck: bool,
 }
@@ -148,12 +149,15 @@ impl Tally {
         self.latencies.saturating_record_n(micros, count as u64);
     }
 
-    fn fail(&mut self, error: CallError, count: usize) {
+    fn fail(&mut self, error: impl Into<QueueError>, count: usize) {
+        let error = error.into();
         self.errors += count as u64;
         self.is_stuck |= matches!(
             error,
-            CallError::Rejected(Rejected::Deadline { .. })
-                | CallError::Unknown(Unknown::Deadline { .. })
+            QueueError::Call(
+                CallError::Rejected(Rejected::Deadline { .. })
+                    | CallError::Unknown(Unknown::Deadline { .. })
+            )
         );
         self.last_error = Some(error);
     }
@@ -223,7 +227,7 @@ async fn measure<F: Future<Output = Tally> + Send + 'static>(
 ) -> (Tally, Duration) {
     // Opens each session, so that it is not measured.
     for client in &clients {
-        let _opened = client.purge(".bench-warm-up").await;
+        let _opened = client.queue(".bench-warm-up").purge().await;
     }
     let start = Instant::now();
     let mut tasks = tokio::task::JoinSet::new();
@@ -265,7 +269,8 @@ fn finish(
 async fn send(client: Client, load: Load, count: usize, payload: usize, bar: ProgressBar) -> Tally {
     let mut tally = Tally { payload_bytes: payload, ..Tally::new() };
     let body: Vec<u8> = (0..payload).map(|at| b'a' + (at % 26) as u8).collect();
-    let queues: Vec<String> = (0..usize::from(load.queues)).map(|at| load.queue(at)).collect();
+    let queues: Vec<_> =
+        (0..usize::from(load.queues)).map(|at| client.queue(load.queue(at))).collect();
     let mut pending: VecDeque<(Instant, Pending<Sent>)> = VecDeque::new();
     for number in 0..count {
         if pending.len() >= usize::from(load.window) {
@@ -274,9 +279,9 @@ async fn send(client: Client, load: Load, count: usize, payload: usize, bar: Pro
         if tally.is_stuck {
             break;
         }
-        let message = NewMessage::to(queues[number % queues.len()].as_str()).body(body.as_slice());
+        let message = NewMessage::default().body(body.as_slice());
         let start = Instant::now();
-        match client.enqueue(message).await {
+        match queues[number % queues.len()].start_push(message).await {
             Ok(answer) => pending.push_back((start, answer)),
             Err(error) => tally.fail(error, 1),
         }
@@ -331,7 +336,7 @@ async fn receive(client: Client, load: Load, at: usize, count: usize, bar: Progr
         // The last batch is acknowledged while the next one is on its way.
         let acknowledge = acknowledge(&client, unacked.take(), &mut tally);
         let next = async {
-            if received < count { client.receive(&queue, options).await } else { Ok(Vec::new()) }
+            if received < count { client.queue(&queue).pull(options).await } else { Ok(Vec::new()) }
         };
         let ((), next) = tokio::join!(acknowledge, next);
         let deliveries = match next {
@@ -362,7 +367,7 @@ async fn acknowledge(
     tally: &mut Tally,
 ) {
     let Some((queue, handles, start)) = unacked else { return };
-    match client.ack(&queue, &handles).await {
+    match client.queue(&queue).ack(&handles).await {
         Ok(held) => {
             let acked = held.iter().filter(|held| **held).count();
             tally.record(start.elapsed(), acked);

@@ -235,7 +235,7 @@ pub(super) fn counts_json(queue: &QueueInfo) -> Value {
 }
 
 pub(super) async fn delete(client: &Client, args: DeleteArgs, printer: Printer) -> Outcome {
-    let deleted = client.delete(&args.queue, &args.ids).await?;
+    let deleted = client.queue(&args.queue).remove(&args.ids).await?;
     for (id, deleted) in args.ids.iter().zip(&deleted) {
         let value = json!({"id": id.to_string(), "deleted": deleted});
         printer
@@ -250,7 +250,7 @@ pub(super) async fn delete(client: &Client, args: DeleteArgs, printer: Printer) 
 }
 
 pub(super) async fn purge(client: &Client, args: QueueArg, printer: Printer) -> Outcome {
-    let purged = client.purge(&args.queue).await?;
+    let purged = client.queue(&args.queue).purge().await?;
     let value = json!({"queue": args.queue, "purged": purged});
     Ok(printer.line(
         &value,

@@ -63,12 +63,12 @@ enum OrderName {
 pub(super) async fn set(client: &Client, args: SetArgs, printer: Printer) -> Outcome {
     let SetArgs { queue, limits, order, window } = args;
     let (by_sent_at, retention) = (order == OrderName::SentAt, Retention::from(limits));
-    client.configure(&queue, retention.clone()).await?;
+    client.queue(&queue).set_retention(retention.clone()).await?;
     // Set the order only if needed: older clusters refuse `set_order`.
     if by_sent_at {
-        client.set_order(&queue, Order::SentAt { window }).await?;
+        client.queue(&queue).set_order(Order::SentAt { window }).await?;
     } else if client.ordered_queues().await?.contains_key(&queue) {
-        client.set_order(&queue, Order::Log).await?;
+        client.queue(&queue).set_order(Order::Log).await?;
     }
     let mut value = json!({"queue": queue});
     add_limits(&retention, &mut value);

@@ -97,7 +97,7 @@ pub(super) async fn receive(client: &Client, args: ReceiveArgs, printer: Printer
         };
         let batch = if args.follow { relay.portion() } else { limits::MESSAGES_PER_RECEIVE_MAX };
         let options = ReceiveOptions { max: batch.min(total - received), mode, wait };
-        let deliveries = client.receive(&args.queue, options).await?;
+        let deliveries = client.queue(&args.queue).pull(options).await?;
         relay.pass_on(&deliveries).await?;
         received += deliveries.len();
         if deliveries.is_empty() && !args.follow {
@@ -226,7 +226,7 @@ impl<'a> Relay<'a> {
             }
             if !self.args.take {
                 // If it fails, the leases end, and others get what this reader has not taken.
-                let _held = self.client.extend(&self.args.queue, &handles, lease).await;
+                let _held = self.client.queue(&self.args.queue).extend(&handles, lease).await;
             }
         }
     }
@@ -236,7 +236,7 @@ impl<'a> Relay<'a> {
             return Ok(());
         }
         let handles = handles(read);
-        all_held(&handles, &self.client.ack(&self.args.queue, &handles).await?)
+        all_held(&handles, &self.client.queue(&self.args.queue).ack(&handles).await?)
     }
 
     async fn give_back(&self, unread: &[Delivery]) {
@@ -244,7 +244,8 @@ impl<'a> Relay<'a> {
             return;
         }
         // If it fails, the leases end by themselves.
-        let _held = self.client.nack(&self.args.queue, &handles(unread), Duration::ZERO).await;
+        let _held =
+            self.client.queue(&self.args.queue).nack(&handles(unread), Duration::ZERO).await;
     }
 
     fn text(&self, delivery: &Delivery) -> Vec<u8> {

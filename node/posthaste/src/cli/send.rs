@@ -132,7 +132,6 @@ impl SendArgs {
     /// Queues a message for sending, after all earlier ones.
     async fn enqueue<'a>(
         &self,
-        client: &Client,
         queue: &'a Queue,
         id: MessageId,
         body: Vec<u8>,
@@ -142,7 +141,7 @@ impl SendArgs {
             let pending = queue.enqueue(vec![(message, options)]).await?;
             return Ok(Box::pin(async { Ok(pending.await?[0]) }));
         }
-        let pending = client.enqueue(message).await?;
+        let pending = queue.start_push(message).await?;
         Ok(Box::pin(async move { Ok(Accepted { id, sent: pending.await? }) }))
     }
 }
@@ -165,7 +164,7 @@ pub(super) async fn send(client: &Client, args: SendArgs, load: Load, printer: P
     };
     let id = args.id.unwrap_or_else(|| client.mint_id());
     let queue = client.queue(&args.queue);
-    let answer = async { args.enqueue(client, &queue, id, body).await?.await };
+    let answer = async { args.enqueue(&queue, id, body).await?.await };
     let Accepted { id, sent } = answer.await.map_err(|error| failure(error, id))?;
     if args.settled {
         let passed = client.wait_until_past(&sent.receipt).await;
@@ -227,7 +226,7 @@ async fn send_lines(client: &Client, args: SendArgs, printer: Printer) -> Outcom
                 Some(Ok(body)) => {
                     number += 1;
                     let id = client.mint_id();
-                    match args.enqueue(client, &queue, id, body).await {
+                    match args.enqueue(&queue, id, body).await {
                         Ok(answer) => pending.push_back((number, id, answer)),
                         Err(error) => tally.count(number, id, Err(error)),
                     }

@@ -41,7 +41,7 @@ pub(super) struct ExtendArgs {
 pub(super) async fn ack(client: &Client, args: SettleArgs, printer: Printer) -> Outcome {
     let held = match args.late {
         true => args.settle_late(client, Settlement::Acknowledge).await?,
-        false => client.ack(&args.queue, &args.handles).await?,
+        false => client.queue(&args.queue).ack(&args.handles).await?,
     };
     settled(printer, "acknowledged", &args.handles, &held)
 }
@@ -51,7 +51,7 @@ pub(super) async fn nack(client: &Client, args: NackArgs, printer: Printer) -> O
     let release = Settlement::Release { delay_millis: millis(delay) };
     let held = match settle.late {
         true => settle.settle_late(client, release).await?,
-        false => client.nack(&settle.queue, &settle.handles, delay).await?,
+        false => client.queue(&settle.queue).nack(&settle.handles, delay).await?,
     };
     settled(printer, "given back", &settle.handles, &held)
 }
@@ -61,7 +61,7 @@ pub(super) async fn extend(client: &Client, args: ExtendArgs, printer: Printer) 
     let extend = Settlement::Extend { lease_millis: millis(lease) };
     let held = match settle.late {
         true => settle.settle_late(client, extend).await?,
-        false => client.extend(&settle.queue, &settle.handles, lease).await?,
+        false => client.queue(&settle.queue).extend(&settle.handles, lease).await?,
     };
     settled(printer, "extended", &settle.handles, &held)
 }

@@ -4,6 +4,10 @@
 //! Nothing here sleeps: tests wait for answers, for lines of a node's log, or for its end.
 #![cfg(not(feature = "sim"))]
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
+#![allow(
+    deprecated,
+    reason = "the released calls of `Client` have to go on working; `queue_handle` has the new ones"
+)]
 
 mod backup;
 mod certificates;
@@ -25,6 +29,7 @@ mod metrics;
 mod moved;
 mod ownership;
 mod processes;
+mod queue_handle;
 mod reference;
 mod secured;
 mod senders;

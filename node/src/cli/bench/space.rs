@@ -107,7 +107,7 @@ impl Space {
                 continue;
             }
             let options = ReceiveOptions { max: self.shared.batch(), ..ReceiveOptions::default() };
-            let deliveries = client.receive(QUEUE, options).await?;
+            let deliveries = client.queue(QUEUE).pull(options).await?;
             let (mut done, mut kept) = (Vec::new(), Vec::new());
             for (number, delivery) in (counts.acknowledged.get()..).zip(&deliveries) {
                 let to =
@@ -115,11 +115,11 @@ impl Space {
                 to.push(delivery.handle);
             }
             if !kept.is_empty() {
-                client.nack(QUEUE, &kept, delay).await?;
+                client.queue(QUEUE).nack(&kept, delay).await?;
                 counts.kept.set(counts.kept.get() + kept.len() as u64);
             }
             if !done.is_empty() {
-                client.ack(QUEUE, &done).await?;
+                client.queue(QUEUE).ack(&done).await?;
             }
             counts.waiting.set(counts.waiting.get() - done.len() as u64);
             counts.acknowledged.set(counts.acknowledged.get() + deliveries.len() as u64);

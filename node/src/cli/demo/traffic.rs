@@ -127,19 +127,19 @@ impl Sender {
     }
 
     async fn send_all(&self, underway: mpsc::Sender<Underway>) -> Result<Vec<NewMessage>, Failure> {
-        let mut repeat_later = Vec::new();
+        let (queue, mut repeat_later) = (self.client.queue(QUEUE), Vec::new());
         for sequence in 1..=self.messages {
             let id = self.client.mint_id();
             let message =
                 NewMessage::to(QUEUE).from(self.name.as_str()).id(id).body(sequence.to_string());
             self.tally.borrow_mut().sent += 1;
-            let answer = self.client.enqueue(message.clone()).await?;
+            let answer = queue.start_push(message.clone()).await?;
             let first = Underway { id, is_repetition: false, answer };
             if underway.send(first).await.is_err() {
                 break;
             }
             if sequence % REPEAT_EVERY == 0 {
-                let answer = self.client.enqueue(message.clone()).await?;
+                let answer = queue.start_push(message.clone()).await?;
                 let second = Underway { id, is_repetition: true, answer };
                 if underway.send(second).await.is_err() {
                     break;
@@ -177,7 +177,7 @@ pub(super) async fn receive_all(
         wait: Duration::ZERO,
     };
     loop {
-        let deliveries = client.receive(QUEUE, options.clone()).await?;
+        let deliveries = client.queue(QUEUE).pull(options.clone()).await?;
         if deliveries.is_empty() {
             return Ok(());
         }
@@ -189,7 +189,7 @@ pub(super) async fn receive_all(
             let position = delivery.handle.0.position;
             tally.borrow_mut().on_received(message.id, position, &message.from, sequence);
         }
-        let held = client.ack(QUEUE, &handles).await?;
+        let held = client.queue(QUEUE).ack(&handles).await?;
         if !held.iter().all(|held| *held) {
             return Err("a lease ended before its message was acknowledged".into());
         }

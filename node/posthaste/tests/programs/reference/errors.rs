@@ -44,7 +44,7 @@ pub(super) fn page() -> String {
         ("Rejected", "client/src/error.rs"),
         ("Unknown", "client/src/error.rs"),
         ("Invalid", "engine/src/queue/protocol/reply.rs"),
-        ("QueueError", "client/src/queue.rs"),
+        ("QueueError", "client/src/queue/mod.rs"),
         ("Refusal", "engine/src/queue/protocol/outcome.rs"),
     ] {
         page += &format!("\n### {name}\n{}", table(["variant", "meaning"], variants(path, name)));

@@ -1,10 +1,11 @@
-//! In which order a queue delivers.
+//! Sets and lists the order of delivery, which has no command of its own.
 //!
 //! Next: `engine::queue::order_by_sent_at` for how it is done.
 
 use crate::api::Client;
 use crate::error::{CallError, invalid};
 use crate::freshness::ReadFrom;
+use crate::message::Order;
 use crate::operate::OperateError;
 use engine::agreement::LEVEL_TIME;
 use engine::api::AskError;
@@ -15,28 +16,8 @@ use engine::queue::{
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// In which order a queue delivers.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-#[non_exhaustive]
-pub enum Order {
-    /// The order in which messages entered the log.
-    #[default]
-    Log,
-    /// The order of sending, in cluster time. Each message is held back until `window` after it was sent, so that
-    /// earlier messages can arrive.
-    SentAt {
-        /// 1 ms to 1 minute. Choose a little more than the slowest sender's latency.
-        window: Duration,
-    },
-}
-
 impl Client {
-    /// Sets the delivery order of a queue, which is created if it does not exist.
-    ///
-    /// # Errors
-    /// See [`CallError`]; a window outside its range and a name of more than 246 bytes are rejected as invalid.
-    /// [`OperateError::Refused`] while not all members run a build that can do this.
-    pub async fn set_order(&self, queue: &str, order: Order) -> Result<(), OperateError> {
+    pub(crate) async fn set_order_v1(&self, queue: &str, order: Order) -> Result<(), OperateError> {
         let window = match order {
             Order::Log => None,
             Order::SentAt { window } => Some(u64::try_from(window.as_millis()).unwrap_or(u64::MAX)),
@@ -55,10 +36,11 @@ impl Client {
             let refusal = AskError::Level { level, needed: LEVEL_TIME, held_back_by };
             return Err(OperateError::Refused(refusal));
         }
-        let Command::Configure { queue: room, retention } = order_by_sent_at(queue, window) else {
+        let Command::Configure { queue: buffer, retention } = order_by_sent_at(queue, window)
+        else {
             unreachable!("`order_by_sent_at` returns a `Configure` command")
         };
-        Ok(self.configure(&room, retention).await?)
+        Ok(self.configure_v1(&buffer, retention).await?)
     }
 
     /// The queues that deliver in the order of sending, each with its window.

@@ -1,6 +1,8 @@
-//! One queue: its life and settings, and sends, receives and settlements with options.
+//! One queue: its creation, settings and deletion, and sends, receives and settlements with options.
 //!
-//! Every call is one [`Operation`] or [`Inquiry`], and needs a cluster whose nodes all know them. Next: `api`.
+//! Every call here is one [`Operation`] or [`Inquiry`], and needs cluster level 7. Next: `everyday` for the others.
+
+mod everyday;
 
 use crate::api::{Answer, Client, millis};
 use crate::compat;
@@ -64,6 +66,14 @@ pub enum QueueError {
         "this needs a higher cluster level; upgrade all nodes, and start the members that `posthaste doctor` names"
     )]
     TooOld,
+    /// The handle has a precondition, and this call cannot check one. Nothing has changed.
+    #[error(
+        "`{call}` takes no precondition; use a handle without one, or `send`, `receive`, `settle` or `update`"
+    )]
+    NoPrecondition {
+        /// The method's name.
+        call: &'static str,
+    },
 }
 
 impl From<CallError> for QueueError {
@@ -129,7 +139,8 @@ impl Queue {
         &self.name
     }
 
-    /// The same queue, with a precondition for every call that changes it.
+    /// The same queue, with a precondition for every call that changes it. A call that cannot check one is refused with
+    /// [`QueueError::NoPrecondition`].
     #[must_use]
     pub fn provided(self, precondition: Precondition) -> Self {
         Self { precondition, ..self }
@@ -245,12 +256,13 @@ impl Queue {
 
     /// Deletes the queue, and returns the number of messages that it had; refused if it does not exist.
     pub async fn delete(&self) -> Result<u64, QueueError> {
-        self.remove(Action::Delete).await
+        self.remove_all(Action::Delete).await
     }
 
-    /// Removes all messages, and returns their number.
-    pub async fn purge(&self) -> Result<u64, QueueError> {
-        self.remove(Action::Purge).await
+    /// Like [`purge`](Self::purge), and always as an [`Operation`].
+    #[doc(hidden)]
+    pub async fn purge_by_operation(&self) -> Result<u64, QueueError> {
+        self.remove_all(Action::Purge).await
     }
 
     /// Sends one message; see [`send_many`](Self::send_many).
@@ -412,7 +424,7 @@ impl Queue {
         }
     }
 
-    async fn remove(&self, action: Action) -> Result<u64, QueueError> {
+    async fn remove_all(&self, action: Action) -> Result<u64, QueueError> {
         match self.perform(action).await? {
             (Outcome::Removed(count), _) => Ok(count),
             (other, _) => Err(unexpected(&other).into()),

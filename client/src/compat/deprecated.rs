@@ -1,0 +1,106 @@
+//! The calls on queues that [`Client`] had before [`Queue`](crate::Queue) had them all.
+
+use crate::api::{Client, Pending};
+use crate::error::CallError;
+use crate::freshness::ReadFrom;
+use crate::message::{Delivery, Handle, NewMessage, Order, ReceiveOptions, Stored};
+use crate::operate::OperateError;
+use engine::ids::{MessageId, Position};
+use engine::queue::{Retention, Sent};
+use std::time::Duration;
+
+impl Client {
+    /// The same as [`Queue::push`](crate::Queue::push).
+    #[deprecated(note = "use `client.queue(name).push(..)`")]
+    pub async fn send(&self, message: impl Into<NewMessage>) -> Result<Sent, CallError> {
+        self.enqueue_v1(message).await?.await
+    }
+
+    /// The same as [`Queue::start_push`](crate::Queue::start_push).
+    #[deprecated(note = "use `client.queue(name).start_push(..)`")]
+    pub async fn enqueue(
+        &self,
+        message: impl Into<NewMessage>,
+    ) -> Result<Pending<Sent>, CallError> {
+        self.enqueue_v1(message).await
+    }
+
+    /// The same as [`Queue::pull`](crate::Queue::pull).
+    #[deprecated(note = "use `client.queue(name).pull(..)`")]
+    pub async fn receive(
+        &self,
+        queue: &str,
+        options: ReceiveOptions,
+    ) -> Result<Vec<Delivery>, CallError> {
+        self.receive_v1(queue, options).await
+    }
+
+    /// The same as [`Queue::ack`](crate::Queue::ack).
+    #[deprecated(note = "use `client.queue(name).ack(..)`")]
+    pub async fn ack(&self, queue: &str, handles: &[Handle]) -> Result<Vec<bool>, CallError> {
+        self.ack_v1(queue, handles).await
+    }
+
+    /// The same as [`Queue::nack`](crate::Queue::nack).
+    #[deprecated(note = "use `client.queue(name).nack(..)`")]
+    pub async fn nack(
+        &self,
+        queue: &str,
+        handles: &[Handle],
+        delay: Duration,
+    ) -> Result<Vec<bool>, CallError> {
+        self.nack_v1(queue, handles, delay).await
+    }
+
+    /// The same as [`Queue::extend`](crate::Queue::extend).
+    #[deprecated(note = "use `client.queue(name).extend(..)`")]
+    pub async fn extend(
+        &self,
+        queue: &str,
+        handles: &[Handle],
+        lease: Duration,
+    ) -> Result<Vec<bool>, CallError> {
+        self.extend_v1(queue, handles, lease).await
+    }
+
+    /// The same as [`Queue::remove`](crate::Queue::remove).
+    #[deprecated(note = "use `client.queue(name).remove(..)`")]
+    pub async fn delete(&self, queue: &str, ids: &[MessageId]) -> Result<Vec<bool>, CallError> {
+        self.delete_v1(queue, ids).await
+    }
+
+    /// The same as [`Queue::purge`](crate::Queue::purge).
+    #[deprecated(note = "use `client.queue(name).purge(..)`")]
+    pub async fn purge(&self, queue: &str) -> Result<u64, CallError> {
+        self.purge_v1(queue).await
+    }
+
+    /// The same as [`Queue::set_retention`](crate::Queue::set_retention).
+    #[deprecated(note = "use `client.queue(name).set_retention(..)`")]
+    pub async fn configure(&self, queue: &str, retention: Retention) -> Result<(), CallError> {
+        self.configure_v1(queue, retention).await
+    }
+
+    /// The same as [`Queue::set_order`](crate::Queue::set_order).
+    #[deprecated(note = "use `client.queue(name).set_order(..)`")]
+    pub async fn set_order(&self, queue: &str, order: Order) -> Result<(), OperateError> {
+        self.set_order_v1(queue, order).await
+    }
+
+    /// The same as [`Queue::get`](crate::Queue::get).
+    #[deprecated(note = "use `client.queue(name).get(..)`")]
+    pub async fn get(&self, queue: &str, id: MessageId) -> Result<Option<Stored>, CallError> {
+        Ok(self.reader(ReadFrom::Leader).get(queue, id).await?.value)
+    }
+
+    /// The same as [`Queue::browse`](crate::Queue::browse).
+    #[deprecated(note = "use `client.queue(name).browse(..)`")]
+    pub async fn browse(
+        &self,
+        queue: &str,
+        after: Option<Position>,
+        max: usize,
+    ) -> Result<Vec<Stored>, CallError> {
+        Ok(self.reader(ReadFrom::Leader).browse(queue, after, max).await?.value)
+    }
+}

@@ -1,0 +1,222 @@
+//! The calls that use the first release's commands, which clusters of every level take. Next: `queue::everyday`.
+
+use crate::api::{Answer, Client, Pending, millis};
+use crate::error::{CallError, closed, full_or_unexpected, invalid, unexpected};
+use crate::handover::{Answered, Payload, ReplySize};
+use crate::message::{
+    Delivery, Handle, NewMessage, ReceiveOptions, check_count, check_queue, decode,
+};
+use crate::unfinished::Asked;
+use bytes::Bytes;
+use engine::ids::MessageId;
+use engine::limits;
+use engine::queue::{Command, LeaseRef, ReceiveMode, Reply, Retention, Sent};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Maximum bytes of one handle or id in a command.
+const ITEM_BYTES_MAX: usize = 32;
+
+/// Maximum bytes of a queue's limits in a command.
+const RETENTION_BYTES_MAX: usize = 4 * 10 + 1 + 9;
+
+/// A waiting receive asks again after this long at the latest.
+const WATCH_MAX: Duration = Duration::from_secs(30);
+
+impl Client {
+    pub(crate) async fn enqueue_v1(
+        &self,
+        message: impl Into<NewMessage>,
+    ) -> Result<Pending<Sent>, CallError> {
+        let message = message.into();
+        let is_minted = message.id.is_none();
+        let answer = self.submit_send(vec![self.message(message)?], is_minted).await?;
+        Ok(Pending { answer, read: read_sent })
+    }
+
+    pub(crate) async fn receive_v1(
+        &self,
+        queue: &str,
+        options: ReceiveOptions,
+    ) -> Result<Vec<Delivery>, CallError> {
+        check_queue(queue).map_err(invalid)?;
+        check_count(options.max, limits::MESSAGES_PER_RECEIVE_MAX).map_err(invalid)?;
+        let until = Instant::now() + options.wait;
+        loop {
+            let deliveries = self.receive_now(queue, options.max, options.mode).await?;
+            let now = Instant::now();
+            if !deliveries.is_empty() || now >= until {
+                return Ok(deliveries);
+            }
+            let is_ready = self.queue(queue).watch_in_use(until.min(now + WATCH_MAX)).await?;
+            if !is_ready && Instant::now() >= until {
+                return Ok(Vec::new());
+            }
+        }
+    }
+
+    async fn receive_now(
+        &self,
+        queue: &str,
+        max: usize,
+        mode: ReceiveMode,
+    ) -> Result<Vec<Delivery>, CallError> {
+        let (receives, now) = (&self.unfinished.receives, Instant::now());
+        let fits = |asked: &Asked<Answered>| {
+            let has_room = |(its_mode, its_max)| its_mode == mode && its_max <= max;
+            asked.queue == queue && asked.what.is_some_and(has_room)
+        };
+        if let Some(asked) = receives.take(now, fits) {
+            let has_ended = asked.deadline <= now;
+            match receives.answer(asked).await.and_then(read_received) {
+                Ok(deliveries) if !deliveries.is_empty() => return Ok(deliveries),
+                Err(error) if !has_ended => return Err(error),
+                // The dropped receive found nothing, or its error is stale.
+                Ok(_) | Err(_) => {}
+            }
+        }
+        let count = u32::try_from(max).expect("checked by the caller");
+        let command = Command::Receive { queue: queue.to_owned(), max: count, mode };
+        let answer = self.submit(command, queue.len()).await?;
+        let until = match mode {
+            ReceiveMode::Lease { millis } => {
+                // The leader refuses a longer lease anyway.
+                let half = millis.min(limits::LEASE_MILLIS_MAX) / 2;
+                Some(now + Duration::from_millis(half))
+            }
+            ReceiveMode::Take => None,
+        };
+        let (queue, what, deadline) = (queue.to_owned(), Some((mode, max)), now + self.timeout());
+        read_received(receives.answer(Asked { queue, what, until, deadline, answer }).await?)
+    }
+
+    pub(crate) async fn ack_v1(
+        &self,
+        queue: &str,
+        handles: &[Handle],
+    ) -> Result<Vec<bool>, CallError> {
+        self.settle(queue, handles, |queue, held| Command::Acknowledge { queue, held }).await
+    }
+
+    pub(crate) async fn nack_v1(
+        &self,
+        queue: &str,
+        handles: &[Handle],
+        delay: Duration,
+    ) -> Result<Vec<bool>, CallError> {
+        let delay_millis = millis(delay);
+        self.settle(queue, handles, |queue, held| Command::Nack { queue, held, delay_millis }).await
+    }
+
+    pub(crate) async fn extend_v1(
+        &self,
+        queue: &str,
+        handles: &[Handle],
+        lease: Duration,
+    ) -> Result<Vec<bool>, CallError> {
+        let lease_millis = millis(lease);
+        self.settle(queue, handles, |queue, held| Command::Extend { queue, held, lease_millis })
+            .await
+    }
+
+    async fn settle(
+        &self,
+        queue: &str,
+        handles: &[Handle],
+        command: impl FnOnce(String, Vec<LeaseRef>) -> Command,
+    ) -> Result<Vec<bool>, CallError> {
+        check_queue(queue).map_err(invalid)?;
+        check_count(handles.len(), limits::MESSAGES_PER_RECEIVE_MAX).map_err(invalid)?;
+        let held = handles.iter().map(|handle| handle.0).collect();
+        let bytes = queue.len() + handles.len() * ITEM_BYTES_MAX;
+        match self.apply(command(queue.to_owned(), held), bytes).await? {
+            Reply::Settled(held) => Ok(held),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    pub(crate) async fn delete_v1(
+        &self,
+        queue: &str,
+        ids: &[MessageId],
+    ) -> Result<Vec<bool>, CallError> {
+        check_queue(queue).map_err(invalid)?;
+        check_count(ids.len(), limits::MESSAGES_PER_RECEIVE_MAX).map_err(invalid)?;
+        let bytes = queue.len() + ids.len() * ITEM_BYTES_MAX;
+        let command = Command::Delete { queue: queue.to_owned(), ids: ids.to_vec() };
+        match self.apply(command, bytes).await? {
+            Reply::Deleted(found) => Ok(found),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    pub(crate) async fn purge_v1(&self, queue: &str) -> Result<u64, CallError> {
+        check_queue(queue).map_err(invalid)?;
+        let command = Command::Purge { queue: queue.to_owned() };
+        match self.apply(command, queue.len()).await? {
+            Reply::Purged(count) => Ok(count),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    pub(crate) async fn configure_v1(
+        &self,
+        queue: &str,
+        retention: Retention,
+    ) -> Result<(), CallError> {
+        check_queue(queue).map_err(invalid)?;
+        let dead_letter = retention.dead_letter.as_deref();
+        dead_letter.map_or(Ok(()), check_queue).map_err(invalid)?;
+        let name_bytes = queue.len() + dead_letter.map_or(0, str::len);
+        let command = Command::Configure { queue: queue.to_owned(), retention };
+        let bytes = name_bytes + RETENTION_BYTES_MAX;
+        match self.apply(command, bytes).await? {
+            Reply::Configured => Ok(()),
+            other => Err(full_or_unexpected(&other)),
+        }
+    }
+
+    async fn apply(&self, command: Command, bytes_max: usize) -> Result<Reply, CallError> {
+        Ok(self.submit(command, bytes_max).await?.await.map_err(closed)??.0)
+    }
+
+    async fn submit(&self, command: Command, bytes_max: usize) -> Result<Answer, CallError> {
+        let reply = reply_size(&command);
+        self.submit_payload(Payload::Fresh(command), bytes_max, reply).await
+    }
+}
+
+fn reply_size(command: &Command) -> ReplySize {
+    match command {
+        Command::Send { messages } => ReplySize::Items(messages.len()),
+        Command::Receive { max, .. } => ReplySize::Deliveries(*max as usize),
+        Command::Acknowledge { held, .. }
+        | Command::Nack { held, .. }
+        | Command::Extend { held, .. } => ReplySize::Items(held.len()),
+        Command::Delete { ids, .. } => ReplySize::Items(ids.len()),
+        Command::Purge { .. } | Command::Configure { .. } => ReplySize::Items(1),
+    }
+}
+
+fn read_sent(reply: Reply) -> Result<Sent, CallError> {
+    match reply {
+        Reply::SentOne(sent) => Ok(sent),
+        other => Err(full_or_unexpected(&other)),
+    }
+}
+
+fn read_received(answered: Answered) -> Result<Vec<Delivery>, CallError> {
+    let (reply, bodies) = answered;
+    let Reply::Received { token, until, deliveries } = reply else {
+        return Err(unexpected(&reply));
+    };
+    let delivery = |(delivered, body): (engine::queue::Delivered, Bytes)| {
+        Ok(Delivery {
+            handle: Handle(LeaseRef { position: delivered.position, token }),
+            message: decode(&body)?,
+            attempt: delivered.attempt,
+            leased_until: until,
+        })
+    };
+    deliveries.into_iter().zip(bodies).map(delivery).collect()
+}

@@ -1,0 +1,117 @@
+//! The calls without options. They work with clusters of every level, and cost the least.
+
+use super::{Queue, QueueError};
+use crate::api::{Client, Pending};
+use crate::error::CallError;
+use crate::freshness::ReadFrom;
+use crate::message::{Delivery, Handle, NewMessage, Order, ReceiveOptions, Stored};
+use crate::operate::OperateError;
+use engine::ids::{MessageId, Position};
+use engine::queue::{CallOptions, Precondition, Retention, Sent};
+use std::time::Duration;
+
+impl Queue {
+    /// Sends a message to this queue, whatever its `to` says, and waits until it is stored. [`send`](Self::send) takes a
+    /// delay, a group or a key.
+    pub async fn push(&self, message: NewMessage) -> Result<Sent, QueueError> {
+        self.start_push(message).await?.await.map_err(with_full)
+    }
+
+    /// Like [`push`](Self::push), but returns once the message is queued after this client's earlier calls, which is at
+    /// once unless a full window of them is unanswered. Await the [`Pending`] for the result.
+    pub async fn start_push(&self, mut message: NewMessage) -> Result<Pending<Sent>, QueueError> {
+        message.to.clone_from(&self.name);
+        Ok(self.unconditional("push")?.enqueue_v1(message).await?)
+    }
+
+    /// Receives messages, oldest first; none if there are none within `options.wait`. After an unknown outcome messages
+    /// may be leased, or taken, without having arrived; leases end by themselves.
+    ///
+    /// The future may be dropped at any time, as in a `select!`. Messages in flight then go to the next pull of this
+    /// client or a clone, if that has the same mode, no smaller `max`, and starts within half their lease. Otherwise
+    /// leased messages become available again when their lease ends, and taken messages are lost.
+    pub async fn pull(&self, options: ReceiveOptions) -> Result<Vec<Delivery>, QueueError> {
+        Ok(self.unconditional("pull")?.receive_v1(&self.name, options).await?)
+    }
+
+    /// Acknowledges deliveries, which removes the messages. Returns for each whether its lease was still held; if not,
+    /// the message may be redelivered, or already has been. [`settle`](Self::settle) accepts a lease after its end.
+    pub async fn ack(&self, handles: &[Handle]) -> Result<Vec<bool>, QueueError> {
+        Ok(self.unconditional("ack")?.ack_v1(&self.name, handles).await?)
+    }
+
+    /// Gives deliveries back, to become available after `delay` (at most 12 h). Returns for each whether its lease was
+    /// still held.
+    pub async fn nack(&self, handles: &[Handle], delay: Duration) -> Result<Vec<bool>, QueueError> {
+        Ok(self.unconditional("nack")?.nack_v1(&self.name, handles, delay).await?)
+    }
+
+    /// Sets leases to end `lease` from now (1 ms to 12 h). Returns for each whether it was still held.
+    pub async fn extend(
+        &self,
+        handles: &[Handle],
+        lease: Duration,
+    ) -> Result<Vec<bool>, QueueError> {
+        Ok(self.unconditional("extend")?.extend_v1(&self.name, handles, lease).await?)
+    }
+
+    /// Removes messages by id, waiting or leased. Returns for each whether it was found.
+    pub async fn remove(&self, ids: &[MessageId]) -> Result<Vec<bool>, QueueError> {
+        Ok(self.unconditional("remove")?.delete_v1(&self.name, ids).await?)
+    }
+
+    /// Removes all messages, including leased ones, and returns their number.
+    pub async fn purge(&self) -> Result<u64, QueueError> {
+        match self.unconditional("purge") {
+            Ok(client) => Ok(client.purge_v1(&self.name).await?),
+            Err(_) => self.purge_by_operation().await,
+        }
+    }
+
+    /// Looks a message up by id, if it is waiting or leased. [`Client::reader`] reads from other nodes than the leader.
+    pub async fn get(&self, id: MessageId) -> Result<Option<Stored>, QueueError> {
+        Ok(self.client.reader(ReadFrom::Leader).get(&self.name, id).await?.value)
+    }
+
+    /// Returns up to `max` (1 to 4,096) messages in order, waiting and leased, without receiving them. Starts after
+    /// `after`, a [`Stored::place`].
+    pub async fn browse(
+        &self,
+        after: Option<Position>,
+        max: usize,
+    ) -> Result<Vec<Stored>, QueueError> {
+        Ok(self.client.reader(ReadFrom::Leader).browse(&self.name, after, max).await?.value)
+    }
+
+    /// Replaces the limits, and leaves the other settings. The queue and its dead-letter queue are created if they do not
+    /// exist. A limit of 0, an age beyond 100 years, a queue that would be its own dead-letter queue, and a dead-letter
+    /// queue without a limit of deliveries are rejected as invalid.
+    pub async fn set_retention(&self, retention: Retention) -> Result<(), QueueError> {
+        self.unconditional("set_retention")?
+            .configure_v1(&self.name, retention)
+            .await
+            .map_err(with_full)
+    }
+
+    /// Sets the order of delivery, and creates the queue if it does not exist. Needs cluster level 3. A window outside its
+    /// range and a name of more than 246 bytes are rejected as invalid.
+    pub async fn set_order(&self, order: Order) -> Result<(), QueueError> {
+        self.unconditional("set_order")?.set_order_v1(&self.name, order).await.map_err(|error| {
+            match error {
+                OperateError::Call(error) => with_full(error),
+                _ => QueueError::TooOld,
+            }
+        })
+    }
+
+    /// The client for a call whose command has no room for a precondition.
+    fn unconditional(&self, call: &'static str) -> Result<&Client, QueueError> {
+        let is_plain =
+            self.precondition == Precondition::None && self.options == CallOptions::default();
+        if is_plain { Ok(&self.client) } else { Err(QueueError::NoPrecondition { call }) }
+    }
+}
+
+fn with_full(error: CallError) -> QueueError {
+    error.full().map_or_else(|| error.into(), |full| QueueError::Full(Box::new(full)))
+}
