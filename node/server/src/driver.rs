@@ -74,7 +74,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 
-/// How often the stopped driver yields, so that connection tasks can write their queued bytes.
+/// How many times the driver yields after stopping, so that connection tasks can write their queued bytes.
 const LAST_TURNS: usize = 8;
 
 /// Runs a node until its shutdown signal, or until its disk fails.

@@ -84,7 +84,7 @@ pub(crate) struct Messages {
     pub(crate) lapsed: BTreeMap<Position, Slot>,
     /// The entry that brought the latest message or body, while it is in use.
     latest: Option<(LogIndex, Latest)>,
-    /// The run that the next lone message may join.
+    /// The shared record of consecutive one-message entries, which the next such entry may join.
     run_latest: Option<u32>,
     /// The first entry of each term that brought messages; 16 bytes for each such term, until no message
     /// and no id is left.
