@@ -120,7 +120,7 @@ impl AdminRequest {
 #[doc(hidden)]
 pub use AdminResponse as Told;
 
-/// The answer to a [`AdminRequest`].
+/// The answer to an [`AdminRequest`].
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub enum AdminResponse {

@@ -61,7 +61,7 @@ impl State {
                 .map(Response::Received);
         }
         call.map_or(Ok(()), |call| self.refuse_repeated(call))?;
-        // No caller can know of this entry or a later one, and everything so far is within such a bound.
+        // A bound at or after this entry covers the whole state, and so is the same as none.
         options.as_of = options.as_of.filter(|as_of| *as_of < position.index);
         options.as_of.map_or(Ok(()), |as_of| self.refuse_outdated(request, as_of))?;
         self.check_precondition(request)?;
