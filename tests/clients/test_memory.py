@@ -40,7 +40,8 @@ ADMITTED, REFUSED = ["anybody", "administrator"], ["stranger", "no rights"]
 
 
 def test_the_cap_binds():
-    assert b"MemoryError" in subprocess.run([*CAPPED, sys.executable, "-c", f"b'x' * {CAP}"], capture_output=True).stderr
+    ended = subprocess.run([*CAPPED, sys.executable, "-c", f"b'x' * {CAP}"], check=False, capture_output=True)
+    assert b"MemoryError" in ended.stderr
 
 
 class Caller:
