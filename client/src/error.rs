@@ -3,7 +3,9 @@
 //! There are two cases, because callers react in two ways: after [`Rejected`] nothing happened and nothing will; after
 //! [`Unknown`] the caller must check the outcome or retry idempotently.
 
-use crate::compat::{denial_in, denial_text, full_in, rejected_as_denied, rejected_as_full};
+pub(crate) mod compat;
+
+use compat::{denial_in, denial_text, full_in, rejected_as_denied, rejected_as_full};
 use engine::access::Denied;
 use engine::api::{Shortage, TransferError};
 use engine::ids::LogIndex;

@@ -5,7 +5,7 @@
 //! Next: `session` for the window, which decides what is sent again.
 
 use super::{Driver, Session};
-use crate::compat::{denial_in, rejected_as_denied};
+use crate::error::compat::{denial_in, rejected_as_denied};
 use crate::error::{Rejected, Unknown};
 use crate::handover::{Caller, CommandCall, Payload};
 use crate::peers::LinkId;

@@ -5,7 +5,7 @@
 mod everyday;
 
 use crate::api::{Answer, Client, millis};
-use crate::compat;
+use crate::error::compat;
 use crate::error::{CallError, Rejected, closed, invalid, unexpected};
 use crate::freshness::ReadFrom;
 use crate::handover::{Ask, Payload, ReplySize};

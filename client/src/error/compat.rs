@@ -3,7 +3,7 @@
 //! [`Rejected`] cannot get a variant. So a denial travels as the text of [`Rejected::Malformed`], and so does a refusal for
 //! a full pool: its words for people, then its encoding. A cluster whose level is too low calls a request undecodable.
 
-use crate::error::{CallError, Rejected};
+use super::{CallError, Rejected};
 use engine::access::Denied;
 use engine::queue::Invalid;
 use engine::usage::Full;
