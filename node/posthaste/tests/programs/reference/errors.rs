@@ -43,7 +43,7 @@ pub(super) fn page() -> String {
         ("CallError", "client/src/error.rs"),
         ("Rejected", "client/src/error.rs"),
         ("Unknown", "client/src/error.rs"),
-        ("Invalid", "engine/src/queue/protocol/reply.rs"),
+        ("Invalid", "engine/src/queue/protocol/invalid.rs"),
         ("QueueError", "client/src/queue/mod.rs"),
         ("Refusal", "engine/src/queue/protocol/outcome.rs"),
     ] {
