@@ -362,10 +362,9 @@ mod tests {
         let (mut bytes, tail) = (BytesMut::new(), Bytes::from(vec![0; 300_000]));
         wire::write_frame(&mut bytes, &0_u8, &[tail], TailCheck::Records);
         let bytes = Bytes::from([&bytes[..], &bytes[..100]].concat());
-        let (mut reader, mut frames) =
-            (FrameReader::new(Pieces { bytes, piece: 1_000 }), Vec::new());
-        while block_on(reader.next_frames(&mut frames)).unwrap() {}
-        assert!(frames.len() == 1 && reader.buffer.capacity() > 300_000);
+        let mut reader = FrameReader::new(Pieces { bytes, piece: 1_000 });
+        while block_on(reader.next_frames(&mut Vec::new())).unwrap() {}
+        assert!(reader.buffer.len() == 100 && reader.buffer.capacity() > 300_000);
     }
 
     #[test]
