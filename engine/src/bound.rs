@@ -37,7 +37,9 @@ impl<T: Copy + Ord + TryFrom<u64>> Bound<T> {
     #[inline]
     pub fn get(self) -> T {
         #[cfg(feature = "lowered-bounds")]
-        if let Some(Ok(value)) = lowered::value_of(self.name).map(T::try_from) {
+        if lowered::is_simulator()
+            && let Some(Ok(value)) = lowered::value_of(self.name).map(T::try_from)
+        {
             return value;
         }
         self.default
@@ -71,7 +73,7 @@ impl<T: Copy + Ord + TryFrom<u64>> Bound<T> {
     #[inline]
     pub fn note_if(self, is_reached: bool) -> bool {
         #[cfg(feature = "lowered-bounds")]
-        if is_reached {
+        if is_reached && lowered::is_simulator() {
             lowered::note_reached(self.name);
         }
         is_reached

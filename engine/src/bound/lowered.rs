@@ -5,12 +5,17 @@ extern crate std;
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::cell::RefCell;
+use core::sync::atomic::{AtomicBool, Ordering};
 
 #[derive(Default)]
 struct Run {
     values: BTreeMap<&'static str, u64>,
     reached: BTreeSet<&'static str>,
 }
+
+/// Whether this process has begun any run. A build of the whole workspace links this module into the real programs too,
+/// and this spares them the thread-local.
+static IS_SIMULATOR: AtomicBool = AtomicBool::new(false);
 
 std::thread_local! {
     static RUN: RefCell<Option<Run>> = const { RefCell::new(None) };
@@ -25,6 +30,7 @@ pub struct Lowered {
 impl Lowered {
     /// Gives the named bounds these values, and all others their defaults.
     pub fn new(values: impl IntoIterator<Item = (&'static str, u64)>) -> Self {
+        IS_SIMULATOR.store(true, Ordering::Relaxed);
         let run = Run { values: values.into_iter().collect(), ..Run::default() };
         Self { outer: RUN.replace(Some(run)) }
     }
@@ -42,10 +48,17 @@ pub fn reached() -> BTreeSet<&'static str> {
     RUN.with_borrow(|run| run.as_ref().map(|run| run.reached.clone()).unwrap_or_default())
 }
 
+#[inline]
+pub(super) fn is_simulator() -> bool {
+    IS_SIMULATOR.load(Ordering::Relaxed)
+}
+
+#[cold]
 pub(super) fn value_of(name: &str) -> Option<u64> {
     RUN.with_borrow(|run| run.as_ref()?.values.get(name).copied())
 }
 
+#[cold]
 pub(super) fn note_reached(name: &'static str) {
     RUN.with_borrow_mut(|run| run.as_mut().map(|run| run.reached.insert(name)));
 }
