@@ -5,13 +5,12 @@
 
 pub(crate) mod compat;
 
-use compat::{denial_in, denial_text, full_in, rejected_as_denied, rejected_as_full};
-use engine::access::Denied;
+pub(crate) use compat::{denied, mark_denial};
+use compat::{rejected_as_full, words_of_malformed};
 use engine::api::{Shortage, TransferError};
 use engine::ids::LogIndex;
 use engine::queue::{Invalid, Outcome, Reply};
 use engine::raft::ChangeError;
-use engine::usage::Full;
 use std::fmt;
 use std::time::Duration;
 use thiserror::Error;
@@ -29,25 +28,6 @@ pub enum CallError {
 }
 
 impl CallError {
-    /// The reason for the denial, if the call was rejected for lack of rights, or because the pass does not hold any
-    /// more. A command that was in flight when its pass ended has an [`Unknown`] outcome instead.
-    #[must_use]
-    pub fn denied(&self) -> Option<String> {
-        match self {
-            Self::Rejected(Rejected::Malformed { reason }) => {
-                denial_in(reason).map(|denied| denied.reason)
-            }
-            Self::Rejected(_) | Self::Unknown(_) => None,
-        }
-    }
-
-    /// What is full, if the call was rejected because the cluster or the queue has no room for it. It may succeed later.
-    #[must_use]
-    pub fn full(&self) -> Option<Full> {
-        let Self::Rejected(Rejected::Malformed { reason }) = self else { return None };
-        full_in(reason)
-    }
-
     /// What the caller can do next, as a sentence without a full stop.
     #[must_use]
     pub fn remedy(&self) -> &'static str {
@@ -55,14 +35,6 @@ impl CallError {
             Self::Rejected(rejected) => rejected.remedy(),
             Self::Unknown(unknown) => unknown.remedy(),
         }
-    }
-}
-
-fn words_of_malformed(reason: &str) -> String {
-    match (denial_in(reason), full_in(reason)) {
-        (Some(denied), _) => denied.reason,
-        (None, Some(full)) => full.to_string(),
-        (None, None) => format!("the leader could not read the request: {reason}"),
     }
 }
 
@@ -136,13 +108,7 @@ impl Rejected {
             Self::NoSpace(_) => {
                 "receive or delete messages, or give the nodes disk space, then call again"
             }
-            Self::Malformed { reason } if denial_in(reason).is_some() => {
-                "`posthaste whoami` shows what this user may do"
-            }
-            Self::Malformed { reason } => match full_in(reason) {
-                Some(full) => full.usage.pool.remedy(),
-                None => "check that client and nodes are of compatible versions",
-            },
+            Self::Malformed { reason } => compat::remedy_of_malformed(reason),
             Self::Deadline { .. } => {
                 "check with `posthaste nodes` that a majority of the nodes runs, then call again"
             }
@@ -207,14 +173,6 @@ pub struct ConnectError {
     pub attempts: Vec<(String, String)>,
 }
 
-impl ConnectError {
-    /// The reason for the denial, if the pass is missing or does not hold. Trying again will not help.
-    #[must_use]
-    pub fn denied(&self) -> Option<String> {
-        self.attempts.iter().find_map(|(_, trouble)| Some(denial_in(trouble)?.reason))
-    }
-}
-
 impl fmt::Display for ConnectError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(reason) = self.denied() {
@@ -233,17 +191,6 @@ impl std::error::Error for ConnectError {}
 pub(crate) fn no_entropy(error: getrandom::Error) -> ConnectError {
     let attempts = vec![("entropy".to_owned(), error.to_string())];
     ConnectError { waited: Duration::ZERO, attempts }
-}
-
-pub(crate) fn denied(why: &str) -> Rejected {
-    rejected_as_denied(&Denied::new(why.to_owned()))
-}
-
-/// Words the attempts that ended in `denial` as denials are worded everywhere, for [`ConnectError::denied`].
-pub(crate) fn mark_denial(attempts: &mut [(String, String)], denial: &str) {
-    for (_, trouble) in attempts.iter_mut().filter(|(_, trouble)| trouble == denial) {
-        *trouble = denial_text(denial);
-    }
 }
 
 pub(crate) fn closed(_: oneshot::error::RecvError) -> CallError {

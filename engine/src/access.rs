@@ -7,7 +7,6 @@
 //! `queue::verbs::rights` for what a command needs, and `node::security` for authentication.
 
 mod change;
-mod compat;
 
 use crate::ids::{LogIndex, Position, UserId};
 use alloc::collections::BTreeMap;

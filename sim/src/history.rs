@@ -13,7 +13,6 @@ use engine::queue::{Command, Query, Reply, Sent};
 use engine::raft::Membership;
 use engine::record::EntryKind;
 use engine::timekeeping::TimeChange;
-use engine::wire;
 
 /// What a client asked for.
 #[derive(Clone, PartialEq, Debug)]
@@ -225,9 +224,6 @@ pub struct CommittedEntry {
     pub payload: Bytes,
 }
 
-/// The first payload byte of a `Space` entry that holds an agreement.
-const AGREEMENT_VERSION: u8 = 2;
-
 impl CommittedEntry {
     /// The agreed level and settings, if this entry is an agreement.
     ///
@@ -235,12 +231,7 @@ impl CommittedEntry {
     /// If the agreement does not decode, in which case no node could have applied it.
     #[must_use]
     pub fn agreement(&self) -> Option<Agreement> {
-        match (self.kind, self.payload.split_first()) {
-            (EntryKind::Space, Some((&AGREEMENT_VERSION, rest))) => {
-                Some(wire::decode("an agreement", rest).expect("a node has applied it"))
-            }
-            _ => None,
-        }
+        Agreement::read(self.kind, &self.payload).expect("a node has applied it")
     }
 
     /// What it says of log time, if anything.

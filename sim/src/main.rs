@@ -7,7 +7,6 @@ use mimalloc::MiMalloc;
 use sim::cli::{World, bench, corpus, replay, report, run, shrink};
 use sim::corpus::Corpus;
 use sim::{check, mutants};
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -64,22 +63,7 @@ enum Command {
     Corpus(corpus::Arguments),
 }
 
-/// Milliseconds after which the allocator releases unused memory. With the default of 10, a sweep spends a tenth of its
-/// time reacquiring and zeroing the same memory.
-const PURGE_DELAY: (&str, &str) = ("MIMALLOC_PURGE_DELAY", "1000");
-
-/// Re-executes this process with the allocator's settings, which are read only from the environment at startup.
-fn set_allocator() -> std::io::Result<()> {
-    if std::env::var_os(PURGE_DELAY.0).is_some() {
-        return Ok(());
-    }
-    let mut again = std::process::Command::new(std::env::current_exe()?);
-    Err(again.args(std::env::args_os().skip(1)).env(PURGE_DELAY.0, PURGE_DELAY.1).exec())
-}
-
 fn main() -> ExitCode {
-    // A failure only makes the program slower.
-    let _ = set_allocator();
     let arguments = Arguments::parse();
     let result = match arguments.command {
         Command::Run(arguments) => run::run(arguments),

@@ -50,8 +50,8 @@ fn ask(cluster: &mut Cluster, who: Who, request: Request) -> Response<Reply> {
 
 /// The denial in a response, if access was denied.
 fn denied(response: &Response<Reply>) -> Option<Denied> {
-    let Response::Rejected(Rejection::Malformed { reason }) = response else { return None };
-    Denied::of_text(reason)
+    let Response::Rejected(rejection) = response else { return None };
+    rejection.denied()
 }
 
 fn open(cluster: &mut Cluster, who: Who) -> SessionId {

@@ -5,7 +5,7 @@
 //! Next: `session` for the window, which decides what is sent again.
 
 use super::{Driver, Session};
-use crate::error::compat::{denial_in, rejected_as_denied};
+use crate::error::compat::rejected_as_denied;
 use crate::error::{Rejected, Unknown};
 use crate::handover::{Caller, CommandCall, Payload};
 use crate::peers::LinkId;
@@ -167,10 +167,12 @@ impl Driver {
             Response::Invalid { command, reply } => {
                 window.on_invalid(request, command as usize, reply)
             }
-            Response::Rejected(Rejection::Malformed { reason }) => match denial_in(&reason) {
-                Some(denied) if denied.command.is_some() => window.on_denied(request, denied),
-                Some(_) | None => return self.on_malformed(request, &reason),
-            },
+            Response::Rejected(ref rejection @ Rejection::Malformed { ref reason }) => {
+                match rejection.denied().filter(|denied| denied.command.is_some()) {
+                    Some(denied) => window.on_denied(request, denied),
+                    None => return self.on_malformed(request, reason),
+                }
+            }
             Response::Rejected(Rejection::NoSpace(shortage)) => {
                 window.on_no_space(request, &shortage, Command::is_send)
             }

@@ -3,13 +3,69 @@
 //! [`Rejected`] cannot get a variant. So a denial travels as the text of [`Rejected::Malformed`], and so does a refusal for
 //! a full pool: its words for people, then its encoding. A cluster whose level is too low calls a request undecodable.
 
-use super::{CallError, Rejected};
+use super::{CallError, ConnectError, Rejected};
 use engine::access::Denied;
 use engine::queue::Invalid;
 use engine::usage::Full;
 use engine::wire;
 
 const FULL: &str = " [posthaste:full:";
+
+impl CallError {
+    /// The reason for the denial, if the call was rejected for lack of rights, or because the pass does not hold any
+    /// more. A command that was in flight when its pass ended has an [`Unknown`](super::Unknown) outcome instead.
+    #[must_use]
+    pub fn denied(&self) -> Option<String> {
+        match self {
+            Self::Rejected(Rejected::Malformed { reason }) => {
+                Denied::of_text(reason).map(|denied| denied.reason)
+            }
+            Self::Rejected(_) | Self::Unknown(_) => None,
+        }
+    }
+
+    /// What is full, if the call was rejected because the cluster or the queue has no room for it. It may succeed later.
+    #[must_use]
+    pub fn full(&self) -> Option<Full> {
+        let Self::Rejected(Rejected::Malformed { reason }) = self else { return None };
+        full_in(reason)
+    }
+}
+
+impl ConnectError {
+    /// The reason for the denial, if the pass is missing or does not hold. Trying again will not help.
+    #[must_use]
+    pub fn denied(&self) -> Option<String> {
+        self.attempts.iter().find_map(|(_, trouble)| Some(Denied::of_text(trouble)?.reason))
+    }
+}
+
+pub(super) fn words_of_malformed(reason: &str) -> String {
+    match (Denied::of_text(reason), full_in(reason)) {
+        (Some(denied), _) => denied.reason,
+        (None, Some(full)) => full.to_string(),
+        (None, None) => format!("the leader could not read the request: {reason}"),
+    }
+}
+
+pub(super) fn remedy_of_malformed(reason: &str) -> &'static str {
+    match (Denied::of_text(reason), full_in(reason)) {
+        (Some(_), _) => "`posthaste whoami` shows what this user may do",
+        (None, Some(full)) => full.usage.pool.remedy(),
+        (None, None) => "check that client and nodes are of compatible versions",
+    }
+}
+
+pub(crate) fn denied(why: &str) -> Rejected {
+    rejected_as_denied(&Denied::new(why.to_owned()))
+}
+
+/// Marks the attempts that ended in `denial`, for [`ConnectError::denied`].
+pub(crate) fn mark_denial(attempts: &mut [(String, String)], denial: &str) {
+    for (_, trouble) in attempts.iter_mut().filter(|(_, trouble)| trouble == denial) {
+        *trouble = Denied::new(denial.to_owned()).to_text();
+    }
+}
 
 pub(crate) fn is_too_old(error: &CallError) -> bool {
     matches!(error, CallError::Rejected(Rejected::Invalid(Invalid::Undecodable)))
@@ -19,22 +75,12 @@ pub(crate) fn rejected_as_denied(denied: &Denied) -> Rejected {
     Rejected::Malformed { reason: denied.to_text() }
 }
 
-/// The text of a failed attempt to connect that was denied for this reason.
-pub(crate) fn denial_text(reason: &str) -> String {
-    Denied::new(reason.to_owned()).to_text()
-}
-
-/// The denial in the reason of a rejection, or in the text of an attempt to connect.
-pub(crate) fn denial_in(text: &str) -> Option<Denied> {
-    Denied::of_text(text)
-}
-
 pub(crate) fn rejected_as_full(full: &Full) -> Rejected {
     Rejected::Malformed { reason: format!("{full}{FULL}{}]", hex::encode(wire::encode(full))) }
 }
 
 /// The inverse of [`rejected_as_full`], given the reason.
-pub(crate) fn full_in(reason: &str) -> Option<Full> {
+fn full_in(reason: &str) -> Option<Full> {
     let (_, encoded) = reason.strip_suffix(']')?.rsplit_once(FULL)?;
     wire::decode("a refusal", &hex::decode(encoded).ok()?).ok()
 }
