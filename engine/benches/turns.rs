@@ -1,8 +1,9 @@
 //! The longest turn of a real replica, at a tenth of a size and at that size. It must not grow with the state.
 //!
 //! `cargo bench -p engine --bench turns -- [MESSAGES] [SCENARIO]...`; by default 5,000,000 messages and all scenarios.
-//! Times are the thread's CPU time, and the least of `TURNS_REPEATS` runs (default 2) for each turn. Fails if the longest
-//! turn of a kind of work takes over a sixth of the election timeout, or more than doubles with the size.
+//! Times are the thread's CPU time, and the least of `TURNS_REPEATS` runs (default 2) for each turn. `worst` is the longest
+//! turn of any run, which also shows pauses that come by the clock. Fails if that takes over a sixth of the election
+//! timeout, or if the longest turn of a kind of work more than doubles with the size.
 
 mod rig;
 
@@ -10,6 +11,7 @@ use engine::limits::ELECTION_TIMEOUT_DEFAULT;
 use rig::scenarios::{SCENARIOS, Scenario};
 use rig::{Phase, Recorder};
 use rustix::time::{ClockId, clock_gettime};
+use std::ffi::c_long;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -25,39 +27,52 @@ const KINDS: [(&str, &[&str]); 3] = [
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+/// As in the server: see `node::cli::allocator`.
+fn collect_in_background() {
+    mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, c_long::MAX);
+    mimalloc::option_set(mimalloc::sys::mi_option_arena_purge_immediate_size, c_long::MAX);
+    std::thread::spawn(|| {
+        loop {
+            std::thread::sleep(Duration::from_secs(2));
+            mimalloc::collect(true);
+        }
+    });
+}
+
 fn main() -> ExitCode {
+    collect_in_background();
     let arguments: Vec<String> = std::env::args().skip(1).filter(|it| it != "--bench").collect();
     let size = arguments.first().and_then(|size| size.parse().ok());
     let names = &arguments[usize::from(size.is_some())..];
     let size: u64 = size.unwrap_or(5_000_000);
     println!(
-        "{:<42} {:>12} {size:>12} {:>6} {:>8}",
+        "{:<42} {:>12} {size:>12} {:>6} {:>10} {:>8}",
         "longest turn, by messages",
         size / 10,
         "ratio",
+        "worst",
         "units"
     );
-    let mut longest_of_kind = KINDS.map(|_| [Duration::ZERO; 2]);
+    let mut longest_of_kind = KINDS.map(|_| [Duration::ZERO; 3]);
     for scenario in SCENARIOS.iter().filter(|it| names.is_empty() || names.contains(&it.0.into())) {
-        for (small, large) in measure(scenario, size / 10).iter().zip(measure(scenario, size)) {
-            let longest =
-                |phase: &Phase| phase.turns.iter().map(|it| it.0).max().unwrap_or_default();
+        let (smalls, larges) = (measure(scenario, size / 10), measure(scenario, size));
+        for ((small, _), (large, worst)) in smalls.iter().zip(larges) {
             let units = large.turns.iter().map(|it| it.1.units).max().unwrap_or_default();
-            let times = [longest(small), longest(&large)];
+            let times = [longest(small), longest(&large), worst];
             println!("{} {units:>8}", row(&large.name, times));
             for ((_, words), all) in KINDS.iter().zip(&mut longest_of_kind) {
                 if words.iter().any(|word| large.name.contains(word)) {
-                    *all = [all[0].max(times[0]), all[1].max(times[1])];
+                    *all = std::array::from_fn(|column| all[column].max(times[column]));
                 }
             }
         }
     }
     let mut code = ExitCode::SUCCESS;
     println!();
-    for ((kind, _), [small, large]) in KINDS.iter().zip(longest_of_kind) {
-        let is_long = large > GOAL || large > 2 * small;
+    for ((kind, _), times @ [small, large, worst]) in KINDS.iter().zip(longest_of_kind) {
+        let is_long = worst > GOAL || large > 2 * small;
         if !large.is_zero() {
-            println!("{}{}", row(kind, [small, large]), if is_long { "  too long" } else { "" });
+            println!("{}{}", row(kind, times), if is_long { "  too long" } else { "" });
         }
         if is_long {
             code = ExitCode::FAILURE;
@@ -66,26 +81,38 @@ fn main() -> ExitCode {
     code
 }
 
-fn row(name: &str, [small, large]: [Duration; 2]) -> String {
-    format!("{name:<42} {small:>12.2?} {large:>12.2?} {:>6.2}", large.div_duration_f64(small))
+fn row(name: &str, [small, large, worst]: [Duration; 3]) -> String {
+    let ratio = large.div_duration_f64(small);
+    format!("{name:<42} {small:>12.2?} {large:>12.2?} {ratio:>6.2} {worst:>10.2?}")
 }
 
-fn measure((_, run): &Scenario, size: u64) -> Vec<Phase> {
+fn longest(phase: &Phase) -> Duration {
+    phase.turns.iter().map(|it| it.0).max().unwrap_or_default()
+}
+
+/// Each phase with the least time of each turn, and its longest turn in any run.
+fn measure((_, run): &Scenario, size: u64) -> Vec<(Phase, Duration)> {
     let once = || {
         let mut recorder = Recorder::new(cpu_time);
         run(&mut recorder, size);
         recorder.phases
     };
     let repeats = std::env::var("TURNS_REPEATS").ok().and_then(|it| it.parse().ok());
-    let mut least = once();
+    let with_worst = |phase| {
+        let worst = longest(&phase);
+        (phase, worst)
+    };
+    let mut phases: Vec<_> = once().into_iter().map(with_worst).collect();
     // Runs are deterministic, so their turns correspond.
     for _ in 1..repeats.unwrap_or(2) {
-        let again = once().into_iter().flat_map(|phase| phase.turns);
-        for (turn, again) in least.iter_mut().flat_map(|phase| &mut phase.turns).zip(again) {
-            turn.0 = turn.0.min(again.0);
+        for ((least, worst), again) in phases.iter_mut().zip(once()) {
+            *worst = longest(&again).max(*worst);
+            for (turn, again) in least.turns.iter_mut().zip(again.turns) {
+                turn.0 = turn.0.min(again.0);
+            }
         }
     }
-    least
+    phases
 }
 
 fn cpu_time() -> Duration {

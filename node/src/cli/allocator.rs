@@ -1,18 +1,23 @@
-//! Gives free memory back to the system. The programs allocate with mimalloc: glibc keeps what a purge has freed, or
-//! else returns all of it in one long call.
+//! Gives free memory back to the system, off the node's thread.
+//!
+//! Left to itself, mimalloc returns all that was freed in the last seconds in one call, on whichever thread allocates
+//! next. After a large purge that would stall the node for tens of milliseconds.
 
+use mimalloc::sys::{mi_option_arena_purge_immediate_size, mi_option_purge_delay};
+use std::ffi::c_long;
 use std::time::Duration;
 
-/// mimalloc returns free memory to the system once in so many allocations of more than 1 KiB on a thread.
-const ALLOCATIONS_PER_COLLECTION: usize = 10_000;
-const COLLECT_EVERY: Duration = Duration::from_secs(1);
+const COLLECT_EVERY: Duration = Duration::from_secs(2);
 
-/// Makes this thread return its free memory even while it is idle. mimalloc's own function for that is unsafe.
+/// Switches mimalloc's own timing off, and returns free memory from a blocking thread instead.
 pub(super) async fn keep_collecting() {
+    mimalloc::option_set(mi_option_purge_delay, c_long::MAX);
+    mimalloc::option_set(mi_option_arena_purge_immediate_size, c_long::MAX);
     loop {
         tokio::time::sleep(COLLECT_EVERY).await;
-        for _ in 0..ALLOCATIONS_PER_COLLECTION {
-            std::hint::black_box(Vec::<u8>::with_capacity(2_048));
-        }
+        // Hands this thread's empty pages to the process, without a system call.
+        mimalloc::collect(false);
+        // A failure means that the runtime is stopping.
+        let _ = tokio::task::spawn_blocking(|| mimalloc::collect(true)).await;
     }
 }
