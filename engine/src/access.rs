@@ -51,13 +51,13 @@ impl Who {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[non_exhaustive]
 pub enum Right {
-    /// To send to it.
+    /// Send messages to the queue.
     Send,
-    /// To receive from it, and to settle what was received.
+    /// Receive messages from the queue, and settle them.
     Receive,
-    /// To read its messages without taking them.
+    /// Read the queue's messages without receiving them.
     Browse,
-    /// To delete, to purge and to configure.
+    /// Delete, purge and configure the queue.
     Manage,
 }
 
@@ -67,13 +67,13 @@ pub enum Right {
 pub struct Rights {
     /// Patterns for [`Right::Send`].
     pub send: Vec<String>,
-    /// For [`Right::Receive`].
+    /// Patterns for [`Right::Receive`].
     pub receive: Vec<String>,
-    /// For [`Right::Browse`].
+    /// Patterns for [`Right::Browse`].
     pub browse: Vec<String>,
-    /// For [`Right::Manage`].
+    /// Patterns for [`Right::Manage`].
     pub manage: Vec<String>,
-    /// To see the names and counters of queues and the status of nodes and members, but no messages.
+    /// The right to see the names and counters of queues and the status of nodes and members, but no messages.
     pub observe: bool,
     /// All other rights, plus changing users, members and settings, and making backups.
     pub administer: bool,
@@ -252,7 +252,7 @@ pub struct Access {
     last: UserId,
     /// Whether callers without credentials are admitted; `None` leaves it to each node's data directory.
     pub admits_strangers: Option<bool>,
-    /// The last entry that changed any of this.
+    /// The last entry that changed a user or the admission of callers without credentials.
     pub changed_at: LogIndex,
 }
 

@@ -145,14 +145,14 @@ pub struct OutOfRange {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub struct StateBound {
-    /// At this many bytes, what would add to the state is refused.
+    /// Once the state has this many bytes, commands that would add to it are refused.
     pub bytes_max: u64,
-    /// Whether an operator has set it. Otherwise it follows the members' memory.
+    /// Whether an operator has set the bound. Otherwise it is derived from the members' memory.
     pub is_set: bool,
 }
 
 impl StateBound {
-    /// What holds below [`LEVEL_CALLS`].
+    /// No bound, as on levels below [`LEVEL_CALLS`].
     const NONE: Self = Self { bytes_max: u64::MAX, is_set: false };
 }
 
@@ -162,7 +162,7 @@ impl StateBound {
 pub struct Agreement {
     /// The level that all members speak.
     pub level: u16,
-    /// The entry that raised it; 0 at level 1.
+    /// The entry that raised the cluster to this level; 0 at level 1.
     pub since: LogIndex,
     /// The settings. At level 1 they are only this node's own.
     pub settings: ReplicatedSettings,
@@ -173,7 +173,7 @@ pub struct Agreement {
     pub state: StateBound,
 }
 
-/// The fields that every level encodes, and all that clients are told.
+/// The fields that every level encodes. Clients receive only these.
 type Released = (u16, LogIndex, ReplicatedSettings, u64);
 
 impl Agreement {

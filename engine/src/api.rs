@@ -43,7 +43,7 @@ pub enum Request {
     /// Answer as soon as the query can be satisfied, at the latest at `until` on the monotonic clock. A hint and not a
     /// promise: another client may be faster.
     Watch {
-        /// In the state machine's own encoding.
+        /// The query to watch, in the state machine's own encoding.
         query: Bytes,
         /// Monotonic deadline.
         until: Micros,
@@ -71,7 +71,8 @@ pub enum Ask {
     /// Set the bound on the bytes of state, from 64 KiB to 128 GiB; with `None` it follows the members' memory. Since
     /// level 8. Ends with [`Response::Changed`].
     StateBytesMax(Option<u64>),
-    /// End a hold, or set log time. Ends with [`Response::Changed`].
+    /// End the hold on age-based drops that follows a leap of log time, or set log time. Ends with
+    /// [`Response::Changed`].
     Time(TimeRequest),
 }
 
@@ -201,7 +202,7 @@ pub enum Response<R> {
     Applied {
         /// The entry that holds the block.
         index: LogIndex,
-        /// One for each command.
+        /// One result for each command.
         results: Vec<Result<R, CommandError>>,
         /// The payload parts that the replies refer to, in the order of the replies.
         bodies: Vec<Bytes>,
@@ -244,13 +245,13 @@ pub enum Response<R> {
     },
     /// A command of the block, the `command`th, is invalid. Nothing of the block took effect.
     Invalid {
-        /// Ordinal within the block.
+        /// The index of the invalid command within the block.
         command: u32,
         /// The state machine's reason for refusing the command.
         reply: R,
     },
-    /// The block took effect (or the query was answered), but the answer has more bytes than a frame
-    /// may. Ask again in smaller parts: for a block, its commands with the same sequences.
+    /// The block took effect (or the query was answered), but the answer has more bytes than a frame may. Ask again in
+    /// smaller parts: split a block into smaller ones, and keep the commands' sequence numbers.
     TooLarge {
         /// Bytes of the answer.
         bytes: u64,
@@ -394,7 +395,7 @@ pub struct DamageStats {
     pub damaged_at_start: u64,
     /// Damage found since recovery, by reads or by the scrub.
     pub damaged_since: u64,
-    /// Entries that were missing, after damage or behind a snapshot, and have been repaired.
+    /// Entries that were missing, after damage or the installation of a snapshot, and have been repaired.
     pub repaired: u64,
 }
 

@@ -211,7 +211,7 @@ fn parts(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// The block or command whose length stands at `at`; `None` if it is cut short.
+/// The block or command whose length prefix is at offset `at`; `None` if it is cut short.
 #[inline]
 fn part_at(bytes: &[u8], at: usize) -> Option<&[u8]> {
     let (len, rest) = bytes.get(at..)?.split_first_chunk::<LENGTH_BYTES>()?;
@@ -265,7 +265,7 @@ impl BlockBuilder {
         Self { bytes, count: 0 }
     }
 
-    /// Makes room for so many more bytes of commands, so that the block is not copied as it grows.
+    /// Reserves capacity for `bytes` more bytes of commands, so that the block is not copied as it grows.
     pub fn reserve(&mut self, bytes: usize) {
         self.bytes.reserve(bytes);
     }

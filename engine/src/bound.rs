@@ -23,17 +23,17 @@ pub struct Declared {
     pub name: &'static str,
     /// The value in real builds.
     pub default: u64,
-    /// The lowest value at which the code still has to work. For a setting it is the default.
+    /// The lowest value at which the code still has to work. For a bound that is a setting, this equals the default.
     pub lowest: u64,
 }
 
 impl<T: Copy + Ord + TryFrom<u64>> Bound<T> {
-    /// For [`bounds!`](crate::bounds).
+    /// The constructor that [`bounds!`](crate::bounds) uses.
     pub const fn new(name: &'static str, default: T) -> Self {
         Self { name, default }
     }
 
-    /// The value in force. Whoever compares with it reports through [`note_if`](Self::note_if).
+    /// The value in force. A caller that compares with it should report the result through [`note_if`](Self::note_if).
     #[inline]
     pub fn get(self) -> T {
         #[cfg(feature = "lowered-bounds")]

@@ -1,7 +1,7 @@
 //! Reports of damage in a data directory: in which file, where, and of what kind.
 //!
-//! Owns the types and their messages; `storage` detects the damage. They stand below Raft because `Recovered` carries
-//! them.
+//! Owns the types and their messages; `storage` detects the damage. The types are not in `storage`, because Raft's
+//! `Recovered` carries them.
 
 use crate::file_name::FileName;
 use crate::ids::LogIndex;
@@ -13,7 +13,7 @@ use core::fmt;
 pub struct Damaged {
     /// The damaged file.
     pub file: FileName,
-    /// Bytes from its start.
+    /// The byte offset of the damage in the file.
     pub offset: u64,
     /// What is wrong there.
     pub damage: Damage,

@@ -19,7 +19,7 @@ pub struct Hlc(pub u64);
 const COUNTER_BITS: u32 = 16;
 const COUNTER_MASK: u64 = (1 << COUNTER_BITS) - 1;
 const MILLIS_MAX: u64 = (1 << 48) - 1;
-/// Wall clocks are clamped to the year 6429, so that stamps have room to rise.
+/// Wall clocks are clamped to the year 6429, so that stamps can keep rising without overflow.
 const WALL_MILLIS_MAX: u64 = MILLIS_MAX / 2;
 
 impl Hlc {
@@ -241,7 +241,7 @@ impl Clock {
         let (before, own) = (self.reference, self.log_time(clock, guide));
         self.observe_at(stamp, clock);
         let (Some(before), Some(reference)) = (before, &mut self.reference) else { return };
-        // More than two sound clocks drift apart, so that this one never runs away from the leader's.
+        // Subtract more than two healthy clocks can drift apart, so that this clock never runs ahead of the leader's.
         let own = own - Micros(clock.since(before.clock).0.div_ceil(LEAD_SHARE));
         let own = match guide {
             Guide::Wall(_) => return,
@@ -400,7 +400,7 @@ mod tests {
         let late = Micros::from_secs(5);
         clock.follow(Hlc::from_millis(100_010), late, &pace);
         assert_eq!(clock.log_time(late, &pace).as_millis(), 104_997);
-        // Its own clock has raced, as the cluster's time shows.
+        // Cluster time shows that this member's own clock ran too fast.
         let time = Guide::Time(Claim::around(Micros::from_millis(100_010), Micros(1_000)));
         wrong.follow(Hlc::from_millis(100_010), late, &time);
         assert_eq!(wrong.log_time(late, &pace).as_millis(), 100_011);

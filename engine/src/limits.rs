@@ -20,19 +20,20 @@ pub const HEADERS_MAX: usize = 32;
 pub const HEADER_BYTES_MAX: usize = 1024;
 /// Most headers on a message that an operation sends.
 pub const OPERATION_HEADERS_MAX: usize = 64;
-/// Most bytes of such a message beside its body: room for a mebibyte of binary values as text.
+/// Most bytes beside the body in a message that an operation sends: enough for 1 MiB of binary values encoded as text.
 pub const OPERATION_HEADERS_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// Longest name of a group, and longest deduplication key, bytes.
 pub const KEY_BYTES_MAX: usize = 512;
-/// Deduplication keys of all queues; then sends with new keys are refused. Below level 8 the key that would end first is
-/// forgotten instead.
+/// Most deduplication keys in all queues; beyond it, sends with new keys are refused. Below level 8 the key that would
+/// expire first is forgotten instead.
 pub const KEYS_MAX: usize = 10_000_000;
-/// Remembered calls of all queues, and likewise the messages of remembered receives; then further calls with an id
-/// are refused. A small bound on the state lowers it.
+/// Most remembered calls in all queues, and separately most messages of remembered receives; beyond it, calls with an
+/// id are refused. A small bound on the state lowers this limit.
 pub const CALLS_MAX: usize = 1_000_000;
 /// The lowest bound on the bytes of state that an operator can set.
 pub(crate) const STATE_BYTES_SET_MIN: u64 = 64 * 1024;
-/// The highest, and the default where memory allows it: even ids alone then number fewer than 2^32.
+/// The highest bound on the bytes of state, and the default if memory allows. Even a state of only ids then has fewer
+/// than 2^32 of them.
 pub(crate) const STATE_BYTES_SET_MAX: u64 = 128 << 30;
 /// For how long a receive can be repeated under the id of its call, in log time.
 pub const RECEIVE_REPEAT_MILLIS: u64 = 5 * 60 * 1_000;
@@ -87,8 +88,8 @@ pub const MEMBERS_MAX: usize = 2 * VOTERS_MAX;
 pub const SESSIONS_MAX: usize = 100_000;
 /// Commands of one session that may be unanswered; also the replies remembered for it.
 pub const SESSION_WINDOW: usize = 4_096;
-/// Client requests that wait on a leader for their answer, and beside them as many watches; further ones are refused as
-/// full.
+/// Client requests that wait on a leader for their answer, with a separate limit of the same size for watches; further
+/// ones are refused as full.
 pub const WAITING_REQUESTS_MAX: usize = 65_536;
 /// Bytes that wait to be written to one connection before it is closed as a slow reader.
 pub const CONNECTION_OUTBOUND_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -146,13 +147,13 @@ pub const RETENTION_MILLIS_MAX: u64 = 100 * 366 * 24 * 60 * 60 * 1_000;
 /// Default window, in log time, within which a message id or a retried command is recognised.
 pub const DEDUP_WINDOW_MILLIS_DEFAULT: u64 = 10 * 60 * 1_000;
 
-/// Default limit on the remembered ids of messages that have left their queues. At it sends are refused; below
+/// Default limit on the remembered ids of messages that have left their queues. At the limit sends are refused; below
 /// level 8 the oldest are forgotten early instead. Each id takes about 36 bytes, plus 24 per entry.
 pub const REMEMBERED_IDS_DEFAULT: u64 = 50_000_000;
 
 /// Default shortest election timeout; each is drawn from this to twice this.
 pub const ELECTION_TIMEOUT_DEFAULT: Micros = Micros::from_millis(150);
-/// The longest round trip that timeouts follow. A longer one counts as this.
+/// The longest round trip that timeouts adapt to; longer ones are clamped to it.
 pub const ROUND_TRIP_MAX: Micros = Micros::from_secs(1);
 /// Default heartbeat interval.
 pub const HEARTBEAT_INTERVAL_DEFAULT: Micros = Micros::from_millis(30);

@@ -78,8 +78,8 @@
 //! machine for the reply's [bodies](crate::state_machine::StateMachine::bodies), reads them from its cache or from the
 //! disk, and sends them along.
 //!
-//! The receiver does its work and sends [`Command::Acknowledge`] with what it [`LeaseRef`]. The message
-//! is removed, and its id is remembered for the rest of the dedup window. If the lease had expired first, the message
+//! The receiver does its work and sends [`Command::Acknowledge`] with the message's [`LeaseRef`]. The message is
+//! removed, and its id is remembered for the rest of the dedup window. If the lease had expired first, the message
 //! would have become available again, and the late acknowledgement with the older token would be answered as having no
 //! effect.
 //!

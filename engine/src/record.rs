@@ -324,8 +324,8 @@ impl RecordBuilder {
         Self { bytes, is_paged: false }
     }
 
-    /// Sets whether the record gets a page table if its payload is long. A membership never does: indices of segments
-    /// hold its payload, and take the length from the record's.
+    /// Sets whether the record gets a page table if its payload is long. Membership records never do: a segment's index
+    /// stores their payload, and derives its length from the record's length.
     #[doc(hidden)]
     #[must_use]
     pub fn paged(self, is_paged: bool) -> Self {

@@ -74,7 +74,7 @@ pub enum Input {
 }
 
 impl Input {
-    /// The bytes that come with it, as far as they can be many.
+    /// The size of the input's variable-length data, in bytes.
     fn bytes(&self) -> usize {
         match self {
             Self::Peer { message, .. } => match &message.body {
@@ -82,7 +82,7 @@ impl Input {
                     records.iter().map(|record| record.bytes().len()).sum()
                 }
                 Body::Snapshot { chunk, .. } => chunk.len(),
-                // The others have a few numbers.
+                // The other inputs are small and of fixed size.
                 _ => 0,
             },
             Self::Client { request, .. } => request_bytes(request),
@@ -320,12 +320,13 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Records the bytes of memory that a member may use. Call it for this member before its first turn, and for a peer
-    /// whenever it tells. From level 8 on a leader bounds the state by the smallest, unless an operator has set a bound.
+    /// whenever it reports its memory. From level 8 on a leader bounds the state by the smallest, unless an operator
+    /// has set a bound.
     pub fn note_memory(&mut self, node: NodeId, bytes: u64) {
         self.engine.note_memory(node, bytes);
     }
 
-    /// Each pool against its bound, as of the last applied entry.
+    /// The usage and the limit of each resource pool, as of the last applied entry.
     #[must_use]
     pub fn usage(&self) -> crate::usage::Usage {
         self.engine.usage()

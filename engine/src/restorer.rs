@@ -25,10 +25,10 @@ pub(crate) struct Restorer<R> {
     is_in_pieces: bool,
     /// The size of the sections after the state machine, once that is known.
     tail_bytes: Option<u64>,
-    /// Bytes that have come, and their checksum.
+    /// The number of bytes fed so far; `fed_checksum` covers them.
     fed: u64,
     fed_checksum: RunningChecksum,
-    /// The last of them, of which those before `start` are used up.
+    /// The most recently fed bytes; those before `start` are consumed.
     buffer: Vec<u8>,
     start: usize,
     is_starved: bool,
@@ -47,12 +47,12 @@ enum Stage {
     Agreed,
     Sessions,
     Length,
-    /// The rest of the file, for its checksum. That tells whether an error is the disk's.
+    /// The rest of the file, for its checksum. The checksum tells whether a decoding error is due to disk damage.
     Verifying(Option<RestoreError>),
     Damaged,
 }
 
-/// The state beside the state machine's.
+/// The restored parts of a snapshot other than the state machine.
 #[derive(Debug)]
 pub(crate) struct Restored<R> {
     pub(crate) shortage: Option<Shortage>,
@@ -111,13 +111,14 @@ impl<R: Clone> Restorer<R> {
         (has_room && len > 0).then_some((self.fed, len))
     }
 
-    /// A machine that is restored at once has to be told where its bytes end.
+    /// Whether the trailing length field must be read first. A machine that is restored in one call needs it to find
+    /// the end of its bytes.
     fn lacks_tail(&self) -> bool {
         !self.is_in_pieces && self.tail_bytes.is_none() && self.bytes >= LENGTH_BYTES as u64
     }
 
-    /// Takes what was read for `len` [`wanted`](Self::wanted) bytes. For a machine that is restored in pieces these are
-    /// always the next ones, and may be any number.
+    /// Takes the result of reading `len` [`wanted`](Self::wanted) bytes. A machine that is restored in pieces is always
+    /// fed sequentially, with any `len`.
     pub(crate) fn feed(&mut self, len: usize, piece: &[u8]) {
         self.is_starved = false;
         if piece.len() != len || len as u64 > self.bytes - self.fed {

@@ -44,13 +44,13 @@ pub struct Session<R> {
     expected: Sequence,
     /// The replies to the sequences just below `expected`, without gaps.
     replies: VecDeque<R>,
-    /// How many of them are in [`Sessions::replies_len`].
+    /// How many of `replies` are counted in [`Sessions::replies_len`].
     counted: usize,
     /// The next less recently active session, or [`NONE`].
     older: Number,
     /// The next more recently active session; in a free slot, the next free slot.
     newer: Number,
-    /// Rises along that order. Differs between members.
+    /// Higher for a more recently active session. The values differ between members.
     rank: u64,
 }
 
@@ -151,7 +151,7 @@ const SNAPSHOT_VERSION_OWNED: u8 = 2;
 /// No counter reaches this in a cluster's lifetime; a greater value means a damaged snapshot.
 const COUNTER_MAX: u64 = 1 << 62;
 
-/// The number of a slot; [`NONE`] is none.
+/// The index of a slot, or [`NONE`].
 type Number = u32;
 const NONE: Number = u32::MAX;
 
@@ -183,7 +183,7 @@ struct Writing<R> {
     header: Option<(SessionId, u64)>,
     /// The ranks of the sessions that were open when the snapshot began, and are not written yet.
     unwritten: Range<u64>,
-    /// The first of those that still has its place in the order, if any has.
+    /// The slot of the first unwritten session that has not moved in the activity order since, or [`NONE`].
     next: Number,
     /// The activity time of the last session written: the base for the next delta.
     active_at: Hlc,

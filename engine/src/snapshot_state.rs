@@ -9,9 +9,9 @@
 //! ```
 //!
 //! Little-endian. Level 1 has neither the version byte 2 nor the agreement: sessions begin with a 1. Version 3 (from
-//! level 3) adds the stamp bounds after the agreement, version 4 (from level 4) the users, version 5 the entry
-//! since which senders are verified, and version 6 (from level 8) the timeline.
-//! Next: `engine::snapshots`, which writes the sections in slices, and `restorer`, which reads them so.
+//! level 3) adds the stamp bounds after the agreement, version 4 (from level 4) the users, version 5 the entry since
+//! which senders are verified, and version 6 (from level 8) the timeline. Next: `engine::snapshots`, which writes the
+//! sections in slices, and `restorer`, which reads them in slices.
 
 use crate::access::Access;
 use crate::agreement::{
@@ -27,17 +27,17 @@ use alloc::vec::Vec;
 
 /// The size of the trailing length field.
 pub(crate) const LENGTH_BYTES: usize = 8;
-/// What is damaged if that field does not fit.
+/// Names the trailing length field in the error for an invalid length.
 pub(crate) const LENGTH_DAMAGED: &str = "the length of its sessions";
 /// The version byte before the agreement, where builds of level 1 expect the version of the sessions.
 const AGREEMENT_VERSION: u8 = 2;
-/// Adds the stamp bounds.
+/// The version that adds the stamp bounds.
 const TIME_VERSION: u8 = 3;
-/// Adds the users.
+/// The version that adds the users.
 const ACCESS_VERSION: u8 = 4;
-/// Adds the entry since which senders are verified.
+/// The version that adds the entry since which senders are verified.
 const SENDERS_VERSION: u8 = 5;
-/// Adds the timeline.
+/// The version that adds the timeline.
 const TIMELINE_VERSION: u8 = 6;
 
 /// The sections of a snapshot.
@@ -51,7 +51,7 @@ pub(crate) struct Parts<'a> {
     pub(crate) sessions: &'a [u8],
 }
 
-/// What stands between the state machine and the sessions.
+/// The section of a snapshot between the state machine and the sessions.
 #[derive(Default, Debug)]
 pub(crate) struct Agreed {
     /// What the members agree on; `None` at level 1.
@@ -127,7 +127,7 @@ pub(crate) fn read_agreed(bytes: &mut &[u8]) -> Result<Agreed, RestoreError> {
     Ok(agreed)
 }
 
-/// Encodes what stands between the state machine and the sessions, in the format of the agreed level.
+/// Encodes the section between the state machine and the sessions, in the format of the agreed level.
 pub(crate) fn encode_agreed(
     agreement: &Agreement,
     (bounds, timeline): (&StampBounds, &Timeline),

@@ -179,8 +179,9 @@ pub trait StateMachine {
     /// should put off what cannot be undone while [`Timeline::holds_back`] says so.
     fn note_timeline(&mut self, timeline: &Timeline) {}
 
-    /// Whether part number `part` of the state has anything from before the leap that a hold protects; `None` past the
-    /// last part. A part should take microseconds. The leader ends a hold that protects nothing.
+    /// Whether part number `part` of the state has an item from before the last leap of log time that the hold protects
+    /// from expiring; `None` past the last part. Checking a part should take microseconds. The leader ends a hold that
+    /// protects nothing.
     fn is_holding_back(&self, part: usize) -> Option<bool> {
         None
     }
@@ -195,11 +196,12 @@ pub trait StateMachine {
         false
     }
 
-    /// The sessions weigh this many bytes of state. Called for every entry, before its commands.
+    /// Reports how many bytes of state the sessions account for. Called for every entry, before its commands.
     #[doc(hidden)]
     fn note_sessions(&mut self, bytes: u64) {}
 
-    /// Adds the machine's pools to a report, given what the sessions weigh now.
+    /// Adds the machine's resource pools to a usage report. `sessions_bytes` is the sessions' part of the bytes of
+    /// state.
     #[doc(hidden)]
     fn usage(&self, sessions_bytes: u64, usage: &mut Usage) {}
 
@@ -278,10 +280,11 @@ pub trait StateMachine {
         false
     }
 
-    /// Goes on with that restore for about `steps_max` steps, at least one. A step frees a small part of the old state
-    /// or reads one of the new, and takes a microsecond or so. `bytes` begin with the first byte that no call has
-    /// taken off their front. They may be damaged, and go on beyond the machine's snapshot, which therefore has to show
-    /// where it ends. `is_end` says that no more will come.
+    /// Continues the restore that [`begin_restore`](Self::begin_restore) began, for about `steps_max` steps and at
+    /// least one. A step frees a small part of the old state or reads a small part of the new, and takes about a
+    /// microsecond. `bytes` starts at the first byte that no earlier call consumed. It may be damaged, and may extend
+    /// beyond the machine's snapshot, which therefore has to mark its own end. `is_end` says that no more bytes will
+    /// come.
     ///
     /// # Errors
     /// Those of [`restore`](Self::restore).
@@ -307,14 +310,14 @@ pub trait StateMachine {
 
     // ---- Optional, for steps that would take too long for one turn.
 
-    /// The work since the last call. The engine rations its turns by it.
+    /// Takes the work done since the last call. The engine uses it to limit the length of a turn.
     #[doc(hidden)]
     fn take_work(&mut self) -> Work {
         Work::default()
     }
 
-    /// Does a slice of what [`advance`](Self::advance) to `log_time` would otherwise begin with, and returns whether
-    /// nothing is left. Changes nothing that a reply, a snapshot or a digest shows.
+    /// Does a slice of the work that [`advance`](Self::advance) to `log_time` would otherwise do first, and returns
+    /// whether all of it is done. Changes nothing that a reply, a snapshot or a digest shows.
     #[doc(hidden)]
     fn prepare_advance(&mut self, log_time: Hlc) -> bool {
         true

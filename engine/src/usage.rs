@@ -16,9 +16,9 @@ use core::fmt;
 pub mod weight {
     /// A message in a queue, with its id.
     pub const MESSAGE: u64 = 96;
-    /// More for one that is leased or delayed, or has come back from either.
+    /// The extra weight of a message that is, or has been, leased or delayed.
     pub const HOLD: u64 = 160;
-    /// More for one in a grouped queue.
+    /// The extra weight of a message in a grouped queue.
     pub const GROUPED: u64 = 160;
     /// The id of a message that has left its queue.
     pub const ID: u64 = 40;
@@ -26,9 +26,9 @@ pub mod weight {
     pub const KEY: u64 = 352;
     /// A remembered call, and each message of a remembered receive.
     pub const CALL: u64 = 288;
-    /// A queue, beside the bytes of its name.
+    /// A queue, not counting the bytes of its name.
     pub const QUEUE: u64 = 2_048;
-    /// A tag or an attribute, beside its bytes.
+    /// A tag or an attribute, not counting the bytes of its name and value.
     pub const LABEL: u64 = 160;
     /// A session.
     pub const SESSION: u64 = 256;
@@ -52,7 +52,7 @@ pub enum Pool {
     Ids,
     /// Deduplication keys.
     Keys,
-    /// The deduplication keys of one queue, which may not take all.
+    /// The deduplication keys of one queue, which has a lower limit than the cluster.
     QueueKeys,
     /// Remembered calls.
     Calls,
@@ -84,7 +84,7 @@ impl Pool {
         }
     }
 
-    /// What makes room in this pool, as a sentence without a full stop.
+    /// Advice on how to free capacity in this pool, as a sentence without a full stop.
     #[must_use]
     pub fn remedy(self) -> &'static str {
         match self {
@@ -124,13 +124,14 @@ impl Pool {
     }
 }
 
-/// A pool against its bound.
+/// The usage and the limit of one resource pool.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub struct PoolUse {
     /// Which pool.
     pub pool: Pool,
-    /// The amount in use. One command, leases and a lowered bound can take it beyond `max`.
+    /// The amount in use. It can exceed `max` through the last admitted command, through leases, or after the bound is
+    /// lowered.
     pub used: u64,
     /// The bound, in the same unit.
     pub max: u64,
@@ -162,7 +163,7 @@ impl fmt::Display for PoolUse {
     }
 }
 
-/// What one queue holds of the state.
+/// The bytes of state that one queue uses.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 #[non_exhaustive]
 pub struct QueueUse {
@@ -186,7 +187,8 @@ impl QueueUse {
 pub struct Full {
     /// The pool.
     pub usage: PoolUse,
-    /// For a pool of one queue, that queue. For the state and the keys, the largest queue, to within an eighth.
+    /// The queue concerned: for a per-queue pool, its queue; for the cluster's state or keys, the largest queue (sizes
+    /// are compared to within an eighth).
     pub queue: Option<QueueUse>,
 }
 
@@ -198,7 +200,7 @@ impl Full {
     }
 }
 
-/// Says what is full, or for a warning nearly full; [`Pool::remedy`] has the way out.
+/// Says what is full, or for a warning nearly full; [`Pool::remedy`] says what to do about it.
 impl fmt::Display for Full {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let usage = self.usage;
@@ -224,13 +226,13 @@ impl core::error::Error for Full {}
 pub struct Usage {
     /// The pools of the cluster and of this member.
     pub pools: Vec<PoolUse>,
-    /// The largest queue, to within an eighth.
+    /// The largest queue; sizes are compared only to within an eighth.
     pub largest: Option<QueueUse>,
     /// Queues that have used four fifths of their share or of the keys that one queue may have; at most 16.
     pub crowded: Vec<(QueueUse, PoolUse)>,
     /// Whether an operator has set the bound on the state. Otherwise it follows the members' memory.
     pub is_bound_set: bool,
-    /// The memory of each member that has told it, in bytes. Only the leader hears from all.
+    /// The memory of each member that has reported it, in bytes. Only the leader hears from all.
     pub memory: Vec<(NodeId, u64)>,
 }
 

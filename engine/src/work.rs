@@ -1,9 +1,9 @@
 //! The work meter: what a turn has done, in units that do not depend on the processor.
 //!
-//! A unit is about the handling of one message in the state. Loops *charge* what they do. Apart from that, whoever has
-//! a bound for a loop (the size of a request, the ration of an entry) *allows* as much as the bound lets through. So a
-//! loop without a bound shows as work that nobody allowed.
-//! Next: `engine::turn` for the rations of a turn.
+//! One unit is roughly the cost of handling one message in the state. Loops *charge* the work that they do. Separately,
+//! code that knows a loop's bound (the size of a request, the ration of an entry) *allows* the work that this bound
+//! permits. So an unbounded loop shows up as work that was charged but not allowed. Next: `engine::turn` for the
+//! rations of a turn.
 
 use crate::limits::bounds::APPLY_WORK_PER_TURN;
 use core::ops::AddAssign;
@@ -12,21 +12,21 @@ use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
 /// Bytes whose copying or hashing counts as one unit.
 pub const BYTES_PER_UNIT: usize = 256;
 
-/// The most units that one message costs in one step, with all that it sets off.
+/// The most units that one message costs in one step, including all the work that it triggers.
 const UNITS_PER_ITEM_MAX: u64 = 8;
 
 /// An amount of work.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 #[non_exhaustive]
 pub struct Work {
-    /// All that was done.
+    /// All work that was charged, in units.
     pub units: u64,
-    /// The part of `units` that has a bound of its own.
+    /// The part of `units` that a known bound covers, such as the size of a request.
     pub allowed: u64,
 }
 
 impl Work {
-    /// Work that has a bound of its own.
+    /// Work that a known bound covers entirely.
     #[must_use]
     pub fn bounded(units: u64) -> Self {
         Self { units, allowed: units }
@@ -66,14 +66,14 @@ impl Meter {
         self.units.store(self.units.load(Relaxed).wrapping_add(units), Relaxed);
     }
 
-    /// Allows the work for so many messages or records, which a bound has let through.
+    /// Adds the allowance for `items` messages or records, a count that a known bound limits.
     #[inline]
     pub(crate) fn allow(&self, items: u64) {
         let units = items.saturating_mul(UNITS_PER_ITEM_MAX);
         self.allowed.store(self.allowed.load(Relaxed).saturating_add(units), Relaxed);
     }
 
-    /// Charges a loop that did `items`, and allows those within its `ration`.
+    /// Charges the work of a loop over `items` items, and adds the allowance for at most `ration` of them.
     #[inline]
     pub(crate) fn charge_rationed(&self, items: u64, ration: u64) {
         self.charge(items);

@@ -41,13 +41,13 @@ impl State {
         reader.finish()
     }
 
-    /// What its stamps are in UTC.
+    /// The timeline of the backed-up cluster, which converts its stamps to UTC.
     #[must_use]
     pub fn timeline(&self) -> &Timeline {
         &self.timeline
     }
 
-    /// The queues with something that time destroys: messages under an age limit, or a limit on being unused.
+    /// The number of queues in which something can expire: messages under an age limit, or the queue itself if unused.
     #[must_use]
     pub fn expiring_queues(&self) -> usize {
         self.queues.expiring_count()
@@ -100,7 +100,7 @@ pub struct StateReader {
 }
 
 impl StateReader {
-    /// For the snapshot that `meta` describes.
+    /// Creates a reader for the snapshot that `meta` describes.
     #[must_use]
     pub fn new(meta: &SnapshotMeta) -> Self {
         let limits = Limits { sessions_max: limits::SESSIONS_MAX, ..Limits::default() };

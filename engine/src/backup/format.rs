@@ -36,7 +36,7 @@ const VERSION: u8 = 1;
 const FILE_HEAD_BYTES: usize = 16;
 const SECTION_HEAD_BYTES: usize = 24;
 const CHECKSUM_BYTES: usize = 8;
-/// Generous: only the members and the term runs vary in size.
+/// A generous limit: only the header's lists of members and of term runs vary in size.
 const HEADER_BYTES_MAX: usize = 1024 * 1024;
 /// A section of records may exceed the target size of one pull by one record.
 const SECTION_BYTES_MAX: usize =

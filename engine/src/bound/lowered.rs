@@ -1,6 +1,6 @@
 //! The bounds that the simulated run on this thread has lowered, and those that it has reached.
 
-// For the thread-local alone: a simulated run has one thread, and a sweep has several runs.
+// `std` is needed only for the thread-local: each simulated run has one thread, and runs execute in parallel.
 extern crate std;
 
 use alloc::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! Reads the few shapes that commands and snapshots are made of, without copying.
+//! Reads the few value types that commands and snapshots are made of, without copying.
 //!
 //! The format is bincode's (little-endian, varint), which `encoding` writes; reading it by hand is what
 //! makes a send cheap enough, several times faster than the general decoder. Total: whatever the
@@ -10,7 +10,7 @@ use crate::hlc::Hlc;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
 
-/// First bytes of numbers that take more than one byte.
+/// The marker bytes with which varints longer than one byte begin.
 const U16_FOLLOWS: u8 = 251;
 const U32_FOLLOWS: u8 = 252;
 const U64_FOLLOWS: u8 = 253;

@@ -6,7 +6,8 @@
 //! session belongs to the user who opened it: ids can be guessed, and another user could otherwise take its next
 //! sequence number or read its remembered replies.
 //!
-//! Once strangers (clients without a pass) are refused, senders are verified: no stranger's command follows that entry.
+//! Once clients without credentials (*strangers*) are refused, senders are verified: no unauthenticated command follows
+//! that entry.
 //!
 //! Next: `crate::access` for the values, `apply` for the entry, `snapshots` for their place in a snapshot.
 
@@ -208,7 +209,7 @@ impl<S: StateMachine> Engine<S> {
     ) -> Result<(), AskError> {
         self.check_level(now, LEVEL_ACCESS)?;
         self.check_agreeing()?;
-        // Commands already accepted from strangers must precede an entry that refuses strangers.
+        // Commands already accepted without credentials must precede an entry that makes credentials mandatory.
         self.seal_open_batch(now);
         let decided = self.accessing.access.decide(change)?;
         self.append_agreed(now, Some(token), |payload| decided.write(payload));
@@ -221,7 +222,8 @@ impl<S: StateMachine> Engine<S> {
         self.note_verified(index);
     }
 
-    /// Updates `verified_since` after entry `index`, which may have changed the level or the admission of strangers.
+    /// Updates `verified_since` after entry `index`, which may have changed the level or whether credentials are
+    /// mandatory.
     pub(super) fn note_verified(&mut self, index: LogIndex) {
         let is_known = self.agreement().level >= LEVEL_SENDERS;
         let are_away = is_known && self.accessing.access.admits_strangers == Some(false);

@@ -22,7 +22,7 @@ use alloc::vec::Vec;
 /// The current agreement, and a leader's state for changing it.
 #[derive(Debug)]
 pub(super) struct AgreementState {
-    /// As of the last applied entry.
+    /// The agreement as of the last applied entry.
     agreed: Agreement,
     /// The highest level that this member speaks. While unset, it never raises the level, and accepts any that the
     /// build knows.
@@ -31,7 +31,7 @@ pub(super) struct AgreementState {
     levels: BTreeMap<NodeId, u16>,
     /// On a leader: the last agreement entry that it appended.
     appended: Option<LogIndex>,
-    /// The request that waits for that entry.
+    /// The request that waits for the `appended` entry to be applied.
     waiting: Option<Token>,
     /// Since when this member leads, if it does.
     pub(super) leads_since: Option<Micros>,
@@ -168,7 +168,7 @@ impl<S: StateMachine> Engine<S> {
         if level >= needed {
             return Ok(());
         }
-        // A new leader has yet to hear from the others, and may agree with them in a moment.
+        // A new leader does not know the other members' levels yet, and may raise the level in a moment.
         let patience = self.patience() + self.patience();
         if self.agreeing.leads_since.is_none_or(|since| now.monotonic.since(since) < patience) {
             return Err(AskError::Pending);

@@ -27,15 +27,15 @@ use alloc::vec::Vec;
 /// Why an entry cannot be applied. A leader appends only valid entries, so a newer build wrote it.
 pub(super) type Unappliable = Box<dyn core::error::Error>;
 
-/// What is under way between two turns.
+/// The progress of applying entries, kept from one turn to the next.
 #[derive(Debug)]
 pub(super) struct Applying<R> {
-    /// Entries that were read from the disk, and wait for a ration.
+    /// Entries that were read from the disk, and wait for a turn with work budget left.
     pub(super) fetched: VecDeque<Record>,
     /// The entry that was too expensive for one turn.
     paused: Option<(Record, Progress<R>)>,
-    /// The responses to the blocks of one entry, without their bodies. They wait until it is applied, and the next
-    /// entry waits for them.
+    /// The responses to the blocks of one entry, without their bodies. They are sent once the entry is fully applied,
+    /// and before the next entry begins.
     responses: VecDeque<Response<R>>,
 }
 
@@ -43,10 +43,11 @@ pub(super) struct Applying<R> {
 #[derive(Debug)]
 struct Progress<R> {
     is_advanced: bool,
-    /// The blocks that are done, and all commands that are.
+    /// The number of fully applied blocks; `commands` counts all applied commands.
     blocks: usize,
     commands: usize,
-    /// Of the next block, once its session is touched: the commands that are done, and their results.
+    /// For a partly applied block whose session is already marked active: the number of applied commands, and their
+    /// results.
     begun: Option<(usize, Results<R>)>,
 }
 
@@ -59,12 +60,12 @@ impl<R> Default for Applying<R> {
 }
 
 impl<R> Applying<R> {
-    /// Whether responses wait for their entry's end or for a ration.
+    /// Whether responses are unsent, because their entry is not fully applied or the turn's work budget is spent.
     pub(super) fn has_responses(&self) -> bool {
         !self.responses.is_empty()
     }
 
-    /// A snapshot replaces the state.
+    /// Drops all progress, because a snapshot replaces the state.
     pub(super) fn abandon(&mut self) {
         *self = Self::default();
     }
@@ -94,7 +95,7 @@ impl<S: StateMachine> Engine<S> {
             self.send_responses(effects);
             self.turn.has_resumed = true;
         }
-        // Responses are left over only when the ration is spent.
+        // Unsent responses remain only if the turn's work budget is spent.
         while self.may_apply() && self.turn.may_begin_entry() && self.is_between_entries() {
             let Some(record) = self.next_record().cloned() else {
                 self.applying.fetched.clear();
@@ -126,7 +127,8 @@ impl<S: StateMachine> Engine<S> {
         self.applying.paused.is_some()
     }
 
-    /// Whether the state is that of the applied index.
+    /// Whether the state is exactly as of the applied index: no entry is partly applied, and no snapshot is being
+    /// installed.
     pub(crate) fn is_between_entries(&self) -> bool {
         !self.is_within_entry() && !self.is_installing() && self.failure.is_none()
     }
@@ -143,9 +145,9 @@ impl<S: StateMachine> Engine<S> {
         self.has_unapplied() && has_room && !self.is_installing() && !self.snapshots.is_preparing
     }
 
-    /// Whether applying waits only for a turn.
+    /// Whether another turn could go on applying at once.
     pub(super) fn can_apply_more(&self) -> bool {
-        // Without the next entry in memory, a turn that has its ration asks the disk.
+        // If the next entry is not in memory, a turn with work budget left can start reading it from the disk.
         let next = self.applied_index.next();
         let is_at_hand = || self.next_record().is_some() || self.may_fetch_to_apply(next);
         self.is_within_entry() || self.applying.has_responses() || self.may_apply() && is_at_hand()
@@ -164,7 +166,8 @@ impl<S: StateMachine> Engine<S> {
         })
     }
 
-    /// Ends the sessions and lets the state machine end all else that is due. Returns false if the ration ran out.
+    /// Expires the sessions, and the items of the state machine, that are due at this entry's stamp. Returns false if
+    /// the turn's ration of work ran out.
     fn advance_to(&mut self, record: &Record) -> bool {
         let (index, hlc) = (record.index(), record.hlc());
         let window_millis = self.agreement().settings.dedup_window_millis;
@@ -247,7 +250,7 @@ impl<S: StateMachine> Engine<S> {
                 self.check_spoken(agreed.level)?;
                 self.take_agreement(index, agreed);
             }
-            // `apply_to_timeline` has put it into effect, if it decodes.
+            // Only checks that the change decodes: `apply_to_timeline` has already applied it.
             Some(Control::TimeChange) => drop(TimeChange::read(kind, payload)?),
             Some(Control::Shortage) | None => {
                 effects.push(Effect::Event(self.apply_shortage(payload)?));
@@ -258,7 +261,7 @@ impl<S: StateMachine> Engine<S> {
         Ok(())
     }
 
-    /// Returns false if the ration ran out.
+    /// Applies the entry's remaining blocks. Returns false if the turn's ration of work ran out.
     fn apply_blocks(
         &mut self,
         record: &Record,
@@ -354,12 +357,12 @@ impl<S: StateMachine> Engine<S> {
         Some(results)
     }
 
-    /// Answers the blocks of the last applied entry, as far as the ration goes.
+    /// Answers the blocks of the last applied entry, until the turn's ration of work is spent.
     fn send_responses(&mut self, effects: &mut Effects<S>) {
         while !self.turn.applying.is_spent_twice()
             && let Some(mut response) = self.applying.responses.pop_front()
         {
-            // A deposed leader has told its clients that it does not know.
+            // No token is left if this leader was deposed: it has already answered with `Response::Unknown`.
             let Some(token) = self.proposals.take_token(self.applied_index) else {
                 return self.applying.responses.clear();
             };

@@ -21,7 +21,8 @@ use alloc::vec;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// How many pulls may wait for the disk. A client has one at a time; broken connections leave more.
+/// The maximum number of backup reads that wait for the disk. A client makes one at a time, but those of its broken
+/// connections may still be pending.
 const PULLS_MAX: usize = 4;
 
 /// The backup that is being pulled, if there is one.
@@ -41,7 +42,7 @@ struct Pin {
     until: Micros,
 }
 
-/// A pull that waits for the disk.
+/// A backup's read request that waits for the disk.
 #[derive(Debug)]
 struct Pull {
     token: Token,

@@ -70,7 +70,7 @@ impl<S: StateMachine> Engine<S> {
         match self.raft.plan_change(request, now.monotonic).map_err(refused)? {
             Planned::Done(index) => Err(self.changed(index)),
             Planned::Append(membership) => {
-                // Only a cancellation comes while another request waits.
+                // If another request is still waiting, this one cancels it: Raft accepts no other change meanwhile.
                 let cancelled = self.changes.waiting.replace(token);
                 respond_all(cancelled, &refused(ChangeError::Cancelled), effects);
                 self.append_membership(now, &membership);
@@ -83,7 +83,8 @@ impl<S: StateMachine> Engine<S> {
         self.append_with(now, EntryKind::Membership, |payload| payload.extend(membership.encode()))
     }
 
-    /// The end of a joint phase, or the promotion of a learner that has caught up.
+    /// Appends the membership that Raft wants next: the end of a joint phase, or the promotion of a learner that has
+    /// caught up.
     pub(super) fn append_wanted_membership(&mut self, now: Now) {
         if let Some(membership) = self.raft.wants_membership(now.monotonic) {
             self.append_membership(now, &membership);

@@ -3,8 +3,8 @@
 //! Whole entries are cached, so a receiver that works off a queue in the order of the log needs one read for many
 //! receives. But if the messages of many queues lie side by side, nearly all of an entry would be read in vain. So
 //! delivering earns *credit*, and an entry is read whole only if the credit pays for the bytes that nobody has asked
-//! for. A receiver that uses what was read ahead keeps earning it; in no order of receives is more read ahead than was
-//! earned. Next: `storage::excerpts` for the reads, `fetches` for the answers.
+//! for. A receiver that uses what was read ahead keeps earning it; whatever the order of receives, read-ahead never
+//! exceeds the credit earned. Next: `storage::excerpts` for the reads, `fetches` for the answers.
 
 use super::Engine;
 use super::io::Fetch;
@@ -15,7 +15,8 @@ use crate::state_machine::StateMachine;
 use crate::storage::{ExcerptPlan, Pages};
 use core::ops::Range;
 
-/// The credit for a delivered byte. At two, a queue that fills half of its entries is still read in whole ones.
+/// Bytes of read-ahead credit earned per delivered byte. With 2, entries are still read whole for a queue that holds
+/// half of their bytes.
 const CREDIT_PER_BYTE: usize = 2;
 
 /// Bytes that may be read beyond those that answers wait for.
@@ -23,7 +24,7 @@ const CREDIT_PER_BYTE: usize = 2;
 pub(super) struct ReadCredit(usize);
 
 impl ReadCredit {
-    /// Notes bodies that come from the disk, or from the cache of fetched entries.
+    /// Adds the credit for delivering bodies from the disk, or from the cache of fetched entries.
     pub(super) fn earn(&mut self, body_bytes: usize) {
         self.0 = READ_CREDIT_BYTES_MAX.cap(self.0 + CREDIT_PER_BYTE * body_bytes);
     }
@@ -40,7 +41,7 @@ pub(crate) enum Reading {
 /// The parts of an entry's payload that answers wait for.
 type Parts<'a> = &'a mut dyn Iterator<Item = Range<usize>>;
 
-/// Whether the entry came late enough for a page table.
+/// Whether the entry was appended after the cluster reached [`LEVEL_PAGES`], and so may have a page table.
 fn may_be_paged(agreement: &Agreement, index: LogIndex) -> bool {
     agreement.level > LEVEL_PAGES || agreement.level == LEVEL_PAGES && index > agreement.since
 }

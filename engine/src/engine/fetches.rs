@@ -39,9 +39,9 @@ pub(super) enum Purpose {
     Snapshot(NodeId, LogIndex, u64),
     /// A piece of the snapshot that is being installed.
     Install,
-    /// For a backup's pull.
+    /// Records that a backup client has requested.
     Backup(u64),
-    /// A snapshot chunk for a backup's pull.
+    /// A snapshot chunk that a backup client has requested.
     BackupState(u64),
     /// For an entry whose live bodies are being relocated.
     Relocation,
@@ -265,7 +265,7 @@ fn body_among(excerpts: &[Excerpt], body: BodyRef) -> Option<Bytes> {
     (within.end <= bytes.len()).then(|| detached(bytes.slice(within), bytes.len()))
 }
 
-/// A body shares the memory that it was read into, unless it would keep much more alive.
+/// Returns `body` as a slice of its read buffer, or as a copy if the slice would keep a much larger buffer alive.
 fn detached(body: Bytes, read_bytes: usize) -> Bytes {
     if body.len() * 4 < read_bytes { Bytes::copy_from_slice(&body) } else { body }
 }
@@ -345,7 +345,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// An entry from either cache.
+    /// An entry from Raft's cache or from the cache of fetched entries.
     pub(super) fn in_memory(&self, index: LogIndex) -> Option<&Record> {
         self.raft.cached(index).or_else(|| self.bodies.recent(index))
     }

@@ -10,7 +10,7 @@ use crate::raft::HealthFlags;
 use crate::time::{Micros, Now};
 use crate::timekeeping::Claim;
 
-/// Length of a window, on whichever clock runs faster.
+/// The length of one comparison of the clocks, measured on whichever runs faster.
 const WINDOW: Micros = Micros::from_secs(1);
 /// A bad clock must keep pace with cluster time for this long to be trusted again.
 const SOUND_WINDOW: Micros = Micros::from_secs(10);
@@ -80,7 +80,7 @@ impl Fitness {
         }
         let is_slow = went.0 + went.0 / 100 < least.0;
         if is_slow || went.0 > most.0 + most.0 / 100 {
-            // A reference that jumps back undoes its first jump.
+            // A second deviation in the opposite direction may only be cluster time jumping back, so it does not count.
             let is_certain = self.bad_windows > u32::from(self.was_slow != is_slow);
             (self.bad_windows, self.was_slow) = (if is_certain { 2 } else { 1 }, is_slow);
         } else if went >= SOUND_WINDOW {
@@ -100,7 +100,7 @@ impl Fitness {
         if went.max(wall_went) < WINDOW.0 {
             return;
         }
-        // A tenth: far more than any sound clock drifts, and less than any limit here tolerates.
+        // The tolerance of 10% is far above a healthy clock's drift, and below the error that any limit here tolerates.
         let is_apart = went.abs_diff(wall_went) > went.max(wall_went) / 10;
         self.bad_windows = if is_apart { self.bad_windows.saturating_add(1) } else { 0 };
         self.began = Some((now.monotonic, now.wall));

@@ -72,7 +72,8 @@ mod tests {
     #[test]
     fn runs_are_the_set_of_their_entries() {
         let (mut runs, mut set) = (IndexSet::default(), BTreeSet::new());
-        // A full cycle of a small generator: every order of joining and cutting runs comes up.
+        // Runs a small pseudo-random generator through its full period, so that runs are merged and split in every
+        // order.
         let mut number = 7_u64;
         for step in 0..4_000 {
             number = (number * 5 + 3) % 64;

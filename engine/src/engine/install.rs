@@ -24,7 +24,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::ops::Range;
 
-/// The end of the last range that the store compares.
+/// Marks that the store has compared its entries with the needed ones over the whole index range.
 const ALL_SETTLED: LogIndex = LogIndex(u64::MAX);
 
 /// The leader's snapshot, until its state is in use.
@@ -40,18 +40,18 @@ pub(super) struct Install<R> {
 enum Stage<R> {
     /// Waits for the file to be durable.
     Saving(Box<Restorer<R>>),
-    /// With the read under way, and its length.
+    /// Reads the state from the file. Holds the id and length of the read in flight, if any.
     Restoring(Box<Restorer<R>>, Option<(FetchId, usize)>),
     /// Collects the live entries before the log, from this part of the state machine on.
     Listing(usize, IndexSet),
-    /// The store has yet to hear of those from this entry on.
+    /// Reports the needed entries to the store, which compares them with its own; continues at this index.
     Settling(LogIndex, IndexSet),
     /// The file is damaged: waits for another snapshot.
     Failed,
 }
 
 impl<R: Clone> Install<R> {
-    /// Whether the next slice waits only for a turn.
+    /// Whether another turn could continue the install at once, without waiting for the disk.
     pub(super) fn has_work(&self) -> bool {
         match &self.stage {
             _ if !self.discarded.is_empty() => true,
@@ -177,11 +177,12 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Notes a slice of the live entries, from part `at` on. Returns whether that was the last.
+    /// Marks the live entries in part `at` of the state machine as referenced, and advances `at`. Returns true once no
+    /// part is left.
     fn list_live(&mut self, at: &mut usize, before_log: &mut IndexSet) -> bool {
         let (mut weighed, mut entries) = (Vec::new(), Vec::new());
         let is_done = !self.machine.weigh_entries(*at, &mut weighed);
-        // A machine without relocation has no parts.
+        // A machine without relocation does not list its entries in parts, so ask for all of them at once.
         if is_done && *at == 0 {
             self.machine.live_entries(&mut entries);
         }
@@ -196,14 +197,14 @@ impl<S: StateMachine> Engine<S> {
         is_done
     }
 
-    /// The entry from which on the store has yet to hear which entries are needed.
+    /// During an install: the first index for which the store has not yet been told which entries are needed.
     pub(crate) fn unsettled_from(&self) -> Option<LogIndex> {
         let Stage::Settling(from, _) = self.install.as_ref()?.stage else { return None };
         (from != ALL_SETTLED).then_some(from)
     }
 
-    /// Settles the next range, which ends at `end` at the latest, like an [`Effect::Settle`]: `settle` gets the range
-    /// and its needed entries, and returns the missing ones.
+    /// Has the store compare the next range of indices, up to `end` at most, with the needed entries, like an
+    /// [`Effect::Settle`]. `settle` gets the range and its needed entries, and returns the missing ones.
     pub(crate) fn settle_range(
         &mut self,
         end: Option<LogIndex>,
@@ -244,7 +245,7 @@ impl<S: StateMachine> Engine<S> {
         );
     }
 
-    /// Adopts all of a snapshot's state that is not the state machine's.
+    /// Adopts the engine's own parts of a snapshot: everything except the state machine.
     fn take_state(
         &mut self,
         index: LogIndex,
@@ -309,7 +310,8 @@ impl<S: StateMachine> Engine<S> {
         tell: &mut dyn FnMut(usize),
     ) -> Result<(), RestoreError> {
         let Parts { shortage, agreed, machine, sessions } = split(&snapshot.bytes)?;
-        // The machine goes first: it distinguishes a newer version from damage, and the replies share its version.
+        // Restore the state machine first: it tells a newer version from damage, and the sessions' replies share its
+        // version.
         self.machine.restore_telling(machine, tell)?;
         let sessions = Sessions::restore(&agreed.limits(&self.limits), sessions, S::read_reply)?;
         self.take_state(snapshot.meta.last.index, shortage, agreed, sessions);

@@ -1,4 +1,5 @@
-//! What goes into an engine and what comes out. Next: `replica`, which handles the store's share of both.
+//! What goes into an engine and what comes out. Next: `replica`, which handles the inputs and effects that concern the
+//! store.
 
 use super::Event;
 use crate::api::{Rejection, Request, Response, Token};

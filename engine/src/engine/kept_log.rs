@@ -11,11 +11,12 @@ use crate::raft::Joiner;
 use crate::state_machine::StateMachine;
 use alloc::collections::VecDeque;
 
-/// The intervals between snapshots that a follower may lag beside [`KEPT_LOG_BYTES_MAX`]: two when its transfer begins,
-/// one that is written while a snapshot crosses a link as fast as the writes, and one for rounding.
+/// How many snapshot intervals of log a follower may lag, in addition to [`KEPT_LOG_BYTES_MAX`]. It is two behind when
+/// its transfer begins; one more is written during the transfer, if the link is as fast as the writes; one covers
+/// rounding.
 const INTERVALS_MAX: u64 = 4;
 
-/// The size of the log, to the nearest snapshot.
+/// The size of the log, counted per interval between two snapshots.
 #[derive(Debug, Default)]
 pub(super) struct LogSizes {
     /// The last entry of each snapshot within the log, and the bytes of entries since the snapshot before it.
@@ -23,7 +24,8 @@ pub(super) struct LogSizes {
 }
 
 impl LogSizes {
-    /// A snapshot up to `last` begins, in a log that begins after `base`.
+    /// Records an interval of `bytes` that ends with the snapshot at `last`, and forgets the intervals up to the log's
+    /// `base`.
     pub(super) fn push(&mut self, base: LogIndex, last: LogIndex, bytes: u64) {
         self.intervals.retain(|(last, _)| *last > base);
         self.intervals.push_back((last, bytes));
@@ -36,12 +38,12 @@ impl LogSizes {
 }
 
 impl<S: StateMachine> Engine<S> {
-    /// The followers for which something is kept.
+    /// The followers for which the log or a snapshot file is retained.
     fn kept_for(&self) -> impl Iterator<Item = Joiner> {
         self.raft.joiners(self.turned_at).filter(|joiner| {
             let usual = self.snapshots.interval_bytes(&self.limits).saturating_mul(INTERVALS_MAX);
             let beyond = self.snapshots.log_sizes.after(joiner.needs_after).saturating_sub(usual);
-            // Only a newer snapshot gets it past an entry that is missing here.
+            // If this leader lacks an entry that the follower needs, only a newer snapshot can help the follower.
             !self.repair.is_any_missing_after(joiner.needs_after)
                 && !self.space.is_short()
                 && !KEPT_LOG_BYTES_MAX.is_exceeded_by(beyond)

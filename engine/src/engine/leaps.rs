@@ -1,9 +1,10 @@
 //! When log time leaps: after a restart, and at an operator's request.
 //!
-//! A stamp from the disk, or from another member, only tells that it is no earlier than that. A process therefore sets
-//! its log time once, by the cluster's time, and takes no commands as a leader before: a later leap would end the leases
-//! that they begin. Owns that step, the [`Timeline`] as of the last applied entry, and the end of a hold.
-//! Next: `stamping` for how log time goes on, `timekeeping::trust` for how far it may leap.
+//! A stamp from the disk, or from another member, is only a lower bound on the current time. So each process steps its
+//! log time once, to cluster time. As a leader it accepts no commands before that, because a later leap would expire
+//! the leases that they grant. Owns that step, the [`Timeline`] as of the last applied entry, and the end of a hold
+//! (the pause of age-based drops after a large leap). Next: `stamping` for how log time advances, `timekeeping::trust`
+//! for how far it may leap.
 
 use super::Engine;
 use crate::agreement::LEVEL_TIMELINE;
@@ -18,30 +19,32 @@ use crate::timekeeping::{
     TOLERANCE, TimeChange, TimeRequest, Timeline, TimelineStatus, ahead, is_exact,
 };
 
-/// How long commands wait for the time once there is a leader and the log is applied. The voters may never agree on one.
+/// How long a leader refuses commands while it waits for cluster time, counted from when there is a leader and the log
+/// is applied. The voters may never agree on a time.
 const TIME_TIMEOUT: Micros = Micros::from_secs(2);
-/// The pause before a leader looks again at something that is held back.
+/// The pause before a leader checks again whether the hold after a leap still protects something from expiring.
 const LOOK_AGAIN_AFTER: Micros = Micros::from_secs(1);
-/// So many ticks fall into the longest step that begins no hold, so that an idle cluster does not look like an outage.
+/// An idle leader appends this many ticks per `LEAP_MILLIS_MAX`, so that an idle period is not mistaken for an outage.
 const TICKS_PER_LEAP: u64 = 3;
 
-/// What a member knows of leaps.
+/// A member's state for stepping log time forward.
 #[derive(Debug, Default)]
 pub(super) struct Leaps {
     pub(super) timeline: Timeline,
     /// Whether this process has set its log time.
     is_settled: bool,
-    /// Whether it did so, or followed stamps, below the level of timekeeping, and has stamped no commands.
+    /// Whether log time must be set again once the cluster reaches the level with timekeeping. True if it was set, or
+    /// taken from a peer's stamps, below that level, and no commands were stamped.
     is_provisional: bool,
-    /// Whether it has seen a stamp of another member.
+    /// Whether this process has seen a stamp of another member.
     has_observed: bool,
-    /// Whether it has stamped commands.
+    /// Whether this process has stamped commands.
     has_served: bool,
-    /// Whether the log was restored or rescued, and has had neither a step nor commands since.
+    /// Whether the log comes from a restore or a rescue, and no time change or commands were applied since.
     is_restored: bool,
-    /// Until when commands wait for the time.
+    /// Until when a leader refuses commands while it waits for cluster time.
     waits_until: Option<Micros>,
-    /// On a leader: the part of the state in which it looks for what is held back, and when.
+    /// On a leader: the next part of the state to check for items that the hold protects, and the time of that check.
     search: (usize, Micros),
 }
 
@@ -76,7 +79,8 @@ impl<S: StateMachine> Engine<S> {
         self.agreement().level >= LEVEL_TIMELINE
     }
 
-    /// Whether this process has set its log time. A provisional one is set again once the members keep time together.
+    /// Whether this process has set its log time. A provisional log time counts as unset once the cluster reaches the
+    /// level with timekeeping.
     #[inline]
     pub(super) fn is_settled(&self) -> bool {
         self.leaps.is_settled && !(self.leaps.is_provisional && self.speaks_of_time())
@@ -87,7 +91,7 @@ impl<S: StateMachine> Engine<S> {
         self.leaps.is_settled && !self.leaps.is_provisional
     }
 
-    /// Log time is about to follow a stamp of another member, which may be late.
+    /// Records that log time is about to follow a stamp of another member, which may have arrived late.
     pub(super) fn note_observed(&mut self) {
         self.leaps.has_observed = true;
         self.leaps.is_provisional |= !self.speaks_of_time() && !self.leaps.has_served;
@@ -129,10 +133,10 @@ impl<S: StateMachine> Engine<S> {
         self.leaps.waits_until = None;
     }
 
-    /// Sets log time ahead of leading, if that is a small step. A fail-over then waits for nothing.
+    /// Sets log time before this member becomes leader, if the step is small, so that a failover need not wait for it.
     pub(super) fn settle_early(&mut self, now: Now) {
         if !self.is_unsettled() {
-            // The first stamp of all comes from the wall clock.
+            // A new cluster's first stamp comes from the wall clock, so there is nothing to step.
             self.leaps.is_settled |= self.time.is_kept() && self.raft.is_leader();
             return;
         }
@@ -140,7 +144,7 @@ impl<S: StateMachine> Engine<S> {
             self.leaps.waits_until.get_or_insert(now.monotonic + TIME_TIMEOUT);
         }
         let has_begun = self.raft.is_leader() && !self.raft.wants_first_entry();
-        // What is not applied yet may be an offset, or the entry of a restore.
+        // An unapplied entry may change the offset, or show that the log was restored from a backup.
         let is_informed = !self.has_unapplied()
             && self.raft.membership_index() <= self.applied_index
             && !self.leaps.is_restored;
@@ -153,8 +157,8 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// On a leader: sets log time once it has applied the whole log, and ends a hold that holds nothing back. Comes after
-    /// a rise of the level, so that a backup of an older release gets its hold too.
+    /// On a leader: sets log time once the whole log is applied, and ends a hold that no longer protects anything. Runs
+    /// after the level is raised, so that a cluster restored from an older release's backup gets a hold too.
     #[inline]
     pub(super) fn append_time_change(&mut self, now: Now) {
         if self.is_unsettled() {
@@ -178,7 +182,7 @@ impl<S: StateMachine> Engine<S> {
             false => Some(if self.leaps.has_observed { log } else { log.max(now.wall) }),
         };
         let Some(target) = target else { return };
-        // The time has come too late for a small step: catching up spares the leases that have begun.
+        // If commands were already stamped, slew instead of making a small step, which would cut their leases short.
         let is_late = self.leaps.has_served && !self.is_large(now, target);
         self.set_log_time(now, if is_late { log } else { target });
         if self.has_timeline() {
@@ -228,7 +232,8 @@ impl<S: StateMachine> Engine<S> {
         Ok(())
     }
 
-    /// Takes the error of log time into the offset, and leaps only as far as the offset does not reach.
+    /// Corrects the error of log time by changing its offset from UTC. If the offset would become negative, sets it to
+    /// 0 and steps log time forward by the rest.
     fn step_log_time(&mut self, now: Now) -> Result<TimeChange, AskError> {
         let error = self.log_time_error(now).ok_or(AskError::TimeUnknown)?;
         let ahead = self.offset().0.cast_signed().saturating_add(error);
@@ -242,17 +247,19 @@ impl<S: StateMachine> Engine<S> {
         let (from, to, mut timeline) = (self.applied_stamp, record.hlc(), self.leaps.timeline);
         match record.kind() {
             EntryKind::Commands => self.leaps.is_restored = false,
-            // A leader begins its term with another kind of entry.
+            // A term that begins with a membership entry comes from a restore or a rescue: an elected leader begins
+            // with a no-op.
             EntryKind::Membership => {
                 let before = self.raft.term_at(self.applied_index);
                 self.leaps.is_restored |= before.is_some_and(|term| term != record.term());
             }
-            // The entry with which an earlier leader leapt may be lost, while its stamp lives on.
+            // An earlier leader's time change entry may be lost although later stamps include its leap, so detect the
+            // leap here.
             EntryKind::Noop if self.has_timeline() => {
                 timeline.note_step(from, to);
                 self.take_timeline(timeline);
             }
-            // One that does not decode stops the engine when its turn comes.
+            // A time change that does not decode is skipped here, and stops the engine when the entry is applied.
             CONTROL => {
                 if let Ok(Some(change)) = TimeChange::read(record.kind(), record.payload()) {
                     self.leaps.is_restored = false;

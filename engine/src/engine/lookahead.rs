@@ -1,4 +1,5 @@
-//! Shows a state machine the commands of an entry shortly before it applies them, so that their cache misses overlap.
+//! Prefetching: passes an entry's commands to the state machine shortly before it applies them, so that their cache
+//! misses overlap.
 //!
 //! Looks across blocks, as each of many clients may have sent only one command. Next: `apply`, the caller.
 
@@ -8,7 +9,7 @@ use crate::state_machine::StateMachine;
 /// A cursor ahead of the command that is being applied.
 pub(super) struct Lookahead<I> {
     upcoming: I,
-    /// Commands that were shown and are not applied yet.
+    /// The number of commands that were prefetched and are not applied yet.
     shown: usize,
 }
 
@@ -53,7 +54,7 @@ mod tests {
     use alloc::vec::Vec;
     use core::cell::RefCell;
 
-    /// Notes of each command that it applies whether it was among those last foreseen.
+    /// Records, for each applied command, whether it was in the last prefetched group.
     #[derive(Default)]
     struct Watcher {
         foreseen: RefCell<Vec<u8>>,

@@ -1,7 +1,7 @@
 //! The members' memory, the bound on the state that follows from it, and the report of all pools.
 //!
-//! Owns what each member has told of its memory. The bound itself is part of the agreement, so it changes at one entry
-//! on all members. Next: `crate::usage` for the values, `queue::verbs::admit` for what happens at the bound.
+//! Owns the memory size that each member has reported. The bound itself is part of the agreement, so it changes at one
+//! entry on all members. Next: `crate::usage` for the values, `queue::verbs::admit` for what happens at the bound.
 
 use super::Engine;
 use crate::agreement::{Agreement, LEVEL_CALLS, OutOfRange, StateBound};
@@ -21,7 +21,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Each pool against its bound, as of the last applied entry.
+    /// The usage and the limit of each resource pool, as of the last applied entry.
     #[must_use]
     pub fn usage(&self) -> Usage {
         let mut usage = Usage::default();
@@ -35,8 +35,8 @@ impl<S: StateMachine> Engine<S> {
         usage
     }
 
-    /// The bound that the members' memory allows. It rises only once all have told theirs: a new leader may not have
-    /// heard from the smallest.
+    /// The bound on the state that the members' memory allows. It rises only once all members have reported their
+    /// memory: a new leader may not have heard from the one with the least.
     fn default_state_bound(&self) -> StateBound {
         let members = self.raft.membership().members().iter();
         let before = self.agreement().state.bytes_max;

@@ -123,7 +123,7 @@ pub struct Engine<S: StateMachine> {
     memory: BTreeMap<NodeId, u64>,
     applying: Applying<S::Reply>,
     turn: Turn,
-    /// Counts the engine's own loops.
+    /// Meters the work that the engine itself does, apart from the state machine.
     work: Meter,
     turn_work: Work,
     proposals: Proposals,
@@ -135,7 +135,7 @@ pub struct Engine<S: StateMachine> {
     relocation: Relocation,
     repair: Repair,
     serving: RepairServer,
-    /// When the driver's loop last turned.
+    /// The time of the last `Input::Turn`.
     turned_at: Micros,
     /// On a leader: when the next tick is due, on the monotonic clock.
     tick_at: Option<Micros>,
@@ -146,7 +146,7 @@ pub struct Engine<S: StateMachine> {
     limits: Limits,
     /// The fatal error that stopped the engine.
     failure: Option<String>,
-    /// Reused from step to step.
+    /// A buffer for Raft's outputs, reused from step to step.
     outputs: Vec<Output>,
 }
 
@@ -289,7 +289,7 @@ impl<S: StateMachine> Engine<S> {
             Body::Records { records, absent, applied } => {
                 self.on_records(now.monotonic, from, records, &absent, applied, effects);
             }
-            // All but repair is Raft's, which matches every variant.
+            // All messages except those of repair go to Raft, whose own match is exhaustive.
             _ => {
                 self.raft.on_message(from, message, now.monotonic, &mut self.outputs);
                 self.take_received(effects);
@@ -387,7 +387,7 @@ impl<S: StateMachine> Engine<S> {
             return;
         }
         let applied = self.applied_index;
-        // An entry that takes many turns is no stall, and would take a successor as many.
+        // An entry that takes many turns to apply is not a stall: another leader would need just as long.
         let commit = if self.is_within_entry() { applied } else { self.raft.commit_index() };
         let cluster = self.time.cluster_time(now).map(|time| time.claim);
         let handicap =

@@ -84,7 +84,7 @@ impl<S: StateMachine> Engine<S> {
         }
         let len = u32::try_from(bytes.len()).expect("a checked block fits a record");
         let payload = self.proposals.batch.payload_mut();
-        // Room for the page table too, or sealing would move the whole batch to make it.
+        // Also reserve capacity for the page table, or sealing would reallocate the whole batch.
         payload.reserve(LENGTH_BYTES + bytes.len() + would_be / 64);
         payload.extend_from_slice(&len.to_le_bytes());
         payload.extend_from_slice(bytes);
@@ -102,7 +102,8 @@ impl<S: StateMachine> Engine<S> {
         let block = Block::parse(bytes).map_err(|error| {
             Response::Rejected(Rejection::Malformed { reason: error.to_string() })
         })?;
-        // This also keeps owned sessions from builds without users, which could not apply them.
+        // This also keeps sessions with an owner out of the log while older builds, which cannot apply them, are
+        // members.
         if block.kind == BlockKind::OpenSession
             && block.owner() != UserId::ZERO
             && self.access().user(block.owner()).is_none()
@@ -120,8 +121,8 @@ impl<S: StateMachine> Engine<S> {
         self.check_space(now, &block).map_err(Response::Rejected)
     }
 
-    /// Seals the batch at the end of a turn, unless the disk is busy: then it grows, and the next
-    /// flush carries more. A leader whose own disk has stalled goes at the pace of its followers'.
+    /// Seals the batch at the end of a turn, unless the disk is busy: then it grows, and the next flush carries more.
+    /// If the leader's own disk has stalled, the followers' disks set the pace.
     pub(super) fn seal_batch(&mut self, now: Now) {
         let settled_index = self.raft.durable_index().max(self.raft.commit_index());
         // Until the log reaches an installed snapshot, it ends before the commit index.
@@ -144,7 +145,7 @@ impl<S: StateMachine> Engine<S> {
         self.append_first_entry(now);
         self.append_stamp_bound(now);
         let expected_bytes = self.proposals.batch.payload_len();
-        // Growing would copy the batch.
+        // Allocate with headroom, because a reallocation would copy the batch.
         let capacity = (expected_bytes + expected_bytes / 8).min(self.limits.batch_bytes_target);
         let next_batch = RecordBuilder::with_capacity(capacity);
         let batch = core::mem::replace(&mut self.proposals.batch, next_batch);

@@ -1,5 +1,5 @@
-//! Queries, answered once a quorum has confirmed that this member still leads and everything older
-//! is applied (thesis §6.4); and watches, which only hint.
+//! Queries, answered once a quorum has confirmed that this member still leads and everything older is applied (thesis
+//! §6.4); and watches, whose answers are only hints.
 //!
 //! Each item that becomes available wakes the longest-waiting watcher. That client may hang or be gone, so this module
 //! checks after a while whether the item was taken. If not, it wakes more watchers, twice as many each time.
@@ -50,13 +50,13 @@ pub(super) struct ReadQueue {
     watches_bytes: usize,
     /// Confirmed queries with their read indices, which never decrease.
     pub(super) confirmed: VecDeque<(LogIndex, Token)>,
-    /// Stale queries that came within an entry, or when the turn's ration was spent.
+    /// Stale queries that arrived while an entry was partly applied, or after the turn's work budget was spent.
     deferred: VecDeque<(Token, Bytes)>,
     /// Watchers of each key, oldest first.
     watchers: BTreeMap<u64, VecDeque<Token>>,
     deadlines: BTreeSet<(Micros, Token)>,
     watches: BTreeMap<Token, Watch>,
-    /// By key; only for keys that have watchers.
+    /// The wake-up to follow up on, by key; only for keys that have watchers.
     announced: BTreeMap<u64, Announced>,
     /// The keys of `announced`, ordered by when they are checked.
     looks: BTreeSet<(Micros, u64)>,
@@ -80,7 +80,7 @@ impl ReadQueue {
         self.queries.len() + self.deferred.len() + self.watches.len()
     }
 
-    /// Whether a query waits only for entries or for a ration.
+    /// Whether a query needs no more confirmation, and waits only for entries to be applied or for work budget.
     pub(super) fn has_due(&self) -> bool {
         !self.confirmed.is_empty() || !self.deferred.is_empty()
     }
@@ -224,7 +224,7 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// Whether a query waits only for a turn.
+    /// Whether another turn could answer a query at once.
     pub(super) fn can_answer_more(&self) -> bool {
         self.is_between_entries() && (self.is_confirmed_ready() || !self.reads.deferred.is_empty())
     }

@@ -14,7 +14,7 @@ use crate::time::{Micros, Now};
 
 /// During a shortage snapshots are this far apart, plus the time that one takes at `SHORTAGE_BYTES_PER_US`.
 const SHORTAGE_PAUSE: Micros = Micros::from_secs(1);
-/// 16 MB a second.
+/// The assumed speed of writing a snapshot: 16 MB a second.
 const SHORTAGE_BYTES_PER_US: u64 = 16;
 
 /// The pace of reclaiming during a shortage.
@@ -38,7 +38,8 @@ impl<S: StateMachine> Engine<S> {
             return;
         }
         self.note_body_changes();
-        // Each byte dies once, so this rule at most doubles the cost of snapshots.
+        // Snapshot once an interval's worth of archived bytes is dead. A logged byte counts as dead only once, so this
+        // at most doubles the cost of snapshots.
         let is_worth_it =
             self.live.dead_bytes(archived_bytes) >= self.snapshots.interval_bytes(&self.limits);
         if is_worth_it || self.is_reclaim_urgent(now) {
@@ -60,7 +61,8 @@ impl<S: StateMachine> Engine<S> {
         }
     }
 
-    /// A single short node is no reason: the log still grows then, and brings the usual snapshots.
+    /// Whether the whole cluster is short of space and the pause since the last such snapshot is over. If only one node
+    /// is short, the log still grows and triggers the usual snapshots.
     fn is_reclaim_urgent(&self, now: Micros) -> bool {
         self.space.shortage.is_some() && self.reclaim.next_at <= now
     }

@@ -30,7 +30,8 @@ pub(super) struct Referenced {
     words: VecDeque<u64>,
     /// Archived entries that the state machine no longer refers to.
     ended: BTreeSet<LogIndex>,
-    /// The archived entries that died since the last purge: the bytes of those already weighed, and the others.
+    /// The total size of the archived entries that became unreferenced since the last purge, except those still in
+    /// `unweighed`.
     dead_bytes: u64,
     unweighed: Vec<LogIndex>,
     /// Up to date as of this entry. Later changes are collected on demand, or once there are many.
@@ -50,7 +51,8 @@ struct Pass {
     slot: Option<usize>,
     /// The next archived entry to look at.
     release_from: Option<LogIndex>,
-    /// Also has the entries that died since the pass began: a reply in a slot that was searched before may refer to them.
+    /// The entries that the purge must keep for replies. Includes those that became unreferenced during the purge,
+    /// because a reply in an already searched slot may refer to them.
     pinned: IndexSet,
 }
 
@@ -64,8 +66,8 @@ pub(super) struct ArchiveChanges {
 }
 
 impl Referenced {
-    /// For a log that begins after `base`, a state that refers to `entries` (ascending), and replies that refer to
-    /// `pinned`.
+    /// Builds the set for a log that begins after `base`, a state that refers to `entries` (ascending), and replies
+    /// that refer to `pinned`.
     fn restored(base: LogIndex, entries: &[LogIndex], pinned: &BTreeSet<LogIndex>) -> Self {
         let mut live = Self { base, first_word: base.next().0 / WORD_BITS, ..Self::default() };
         entries.iter().filter(|index| **index > base).for_each(|index| live.set(*index, true));
@@ -74,14 +76,14 @@ impl Referenced {
         live
     }
 
-    /// For a log that begins after `base`, and replies that refer to `pinned`. The entries of the state are
-    /// [named](Self::name) next.
+    /// Builds the set for a log that begins after `base`, and replies that refer to `pinned`. The caller then adds the
+    /// state machine's entries with [`name`](Self::name).
     pub(super) fn pinning(base: LogIndex, mut pinned: BTreeSet<LogIndex>) -> Self {
         pinned.split_off(&base.next());
         Self { ended: pinned, ..Self::restored(base, &[], &BTreeSet::new()) }
     }
 
-    /// The state machine refers to this entry.
+    /// Marks the entry as referenced by the state machine.
     pub(super) fn name(&mut self, index: LogIndex) {
         if index > self.base {
             self.set(index, true);
@@ -147,7 +149,7 @@ impl Referenced {
         if index > self.base { self.is_set(index) } else { !self.ended.contains(&index) }
     }
 
-    /// The pass to `first`, begun now unless it is under way.
+    /// The purge that makes `first` the log's first entry; starts it unless it is in progress.
     fn pass_to(&mut self, first: LogIndex) -> &mut Pass {
         if self.pass.as_ref().is_none_or(|pass| pass.first != first) {
             (self.dead_bytes, self.unweighed, self.pass) = (0, Vec::new(), None);
@@ -161,17 +163,17 @@ impl Referenced {
         })
     }
 
-    /// Whether a pass is under way.
+    /// Whether a purge of the log is in progress.
     pub(super) fn is_passing(&self) -> bool {
         self.pass.is_some()
     }
 
-    /// Gives up a pass that has to wait. What it has done stays done.
+    /// Abandons the purge in progress, without undoing its finished slices.
     pub(super) fn abandon_pass(&mut self) {
         self.pass = None;
     }
 
-    /// Does a slice of a pass that knows what is pinned, and ends it after the last.
+    /// Does one slice of the purge, once the pinned entries are known. The last slice ends the purge.
     fn pass_some(&mut self, work: &Meter) -> ArchiveChanges {
         let mut changes = ArchiveChanges::default();
         let Some(mut pass) = self.pass.take() else { return changes };

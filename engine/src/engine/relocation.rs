@@ -51,7 +51,7 @@ enum Stage {
     /// Idle until the next purge.
     #[default]
     Resting,
-    /// The live entries are weighed; this part is next.
+    /// Measuring the live bytes of each entry; holds the next part of the state to measure.
     Weighing(usize),
     /// Bodies are read and appended again.
     Moving,
@@ -63,7 +63,7 @@ pub(super) struct Relocation {
     stage: Stage,
     /// Entries that are mostly dead.
     sparse: BTreeSet<LogIndex>,
-    /// Bytes that are dead in them.
+    /// The total dead bytes in the `sparse` entries.
     dead_bytes: u64,
     /// Bytes of records that may still be read.
     budget_bytes: u64,
@@ -83,7 +83,7 @@ impl Relocation {
         }
     }
 
-    /// Ends the weighing. A small gain is left for a later pass.
+    /// Ends the search for sparse entries. If they have too few dead bytes, they are left for a later pass.
     fn end_weighing(&mut self, dead_bytes_min: u64) {
         let is_worth_it = self.dead_bytes > dead_bytes_min;
         self.stage = if is_worth_it { Stage::Moving } else { Stage::Resting };

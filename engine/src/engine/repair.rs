@@ -68,19 +68,20 @@ struct Absence {
 }
 
 impl Repair {
-    /// After a recovery.
+    /// Initialises the repair state from what recovery found.
     pub(super) fn recovered(&mut self, recovered: &Recovered) {
         self.begin_anew();
         self.count = RepairCount::of(recovered);
     }
 
-    /// After a recovery, and after a snapshot was installed.
+    /// Starts the search for missing entries over, after a recovery or when a snapshot is installed.
     pub(super) fn begin_anew(&mut self) {
         let count = core::mem::take(&mut self.count);
         *self = Self { wants_settling: true, count, ..Self::default() };
     }
 
-    /// A long message from `node` is arriving. It may be the answer, or hold that up, so nothing is asked again yet.
+    /// Extends the timeout of the request to `node`, from which a long message is arriving: that message may be the
+    /// response, or delay it.
     pub(super) fn wait_for(&mut self, node: NodeId, until: Micros) {
         if let Some(asked) = self.asked.as_mut().filter(|asked| asked.to == node) {
             asked.until = until;
@@ -150,7 +151,8 @@ impl Repair {
         }
         match &self.asked {
             Some(asked) => Some(asked.until),
-            // Without room no deadline is needed: the store's next completion causes a turn.
+            // While too many repaired bytes wait for the disk, no deadline is needed: the store's next completion
+            // causes a turn.
             None => self.has_room().then_some(self.rests_until),
         }
     }

@@ -22,7 +22,7 @@ pub(super) struct RepairCount {
     told: u64,
     /// Whether anything was found damaged or missing since the last report.
     is_awaited: bool,
-    /// The log's last index after, and before, its end was damaged.
+    /// If the log's end was damaged: its last index after the damage, and its last index before.
     shortened: Option<(LogIndex, LogIndex)>,
     /// Whether recovery may have shortened the log: it cut off a torn write, or found damage.
     was_cut: bool,

@@ -5,7 +5,7 @@
 //! takes them. Never writes a file.
 //!
 //! Next: `snapshot_state` for the layout, `raft::snapshot` for the metadata, `storage` for the file, `install` for
-//! the way back.
+//! restoring a snapshot.
 
 use super::kept_log::LogSizes;
 use super::referenced::ArchiveChanges;
@@ -50,9 +50,9 @@ pub(super) struct Snapshots {
 /// A partly serialised snapshot.
 #[derive(Debug)]
 struct Writing {
-    /// Its size is that of the pieces that were handed on.
+    /// The snapshot's metadata; `bytes` counts only the pieces already passed to the sink.
     meta: SnapshotMeta,
-    /// The bytes after those.
+    /// Serialised bytes that are not yet passed to the sink.
     piece: Vec<u8>,
     /// The encoded agreement, which follows the state machine.
     agreed: Vec<u8>,
@@ -60,7 +60,8 @@ struct Writing {
     sessions_start: Option<u64>,
     checksum: RunningChecksum,
     has_begun: bool,
-    /// Whether the pieces are dropped. Only the last one makes a state machine free what it keeps for a snapshot.
+    /// Whether the pieces are discarded. Serialising still runs to the end, because the state machine frees its
+    /// snapshot data only with the last piece.
     is_abandoned: bool,
 }
 
@@ -120,7 +121,8 @@ impl Sink {
 }
 
 impl Snapshots {
-    /// Whether a slice is to be written with the next turn. The first never waits: no entry may come before it.
+    /// Whether a slice is to be written with the next turn. The first slice does not wait for a slow disk, because it
+    /// must be written before another entry is applied.
     pub(super) fn is_writing(&self) -> bool {
         self.writing.as_ref().is_some_and(|it| !self.is_disk_behind || !it.has_begun)
     }
@@ -129,7 +131,8 @@ impl Snapshots {
         self.is_disk_behind
     }
 
-    /// Gives the one temporary file up to the leader's snapshot. An own one is taken again if that is not installed.
+    /// Abandons this member's own snapshot, because the leader's needs the only temporary file. The own snapshot is
+    /// retaken if the leader's is not installed.
     fn make_way(&mut self) {
         if let Some(writing) = self.writing.as_mut().filter(|writing| !writing.is_abandoned) {
             writing.is_abandoned = true;
@@ -216,7 +219,7 @@ impl<S: StateMachine> Engine<S> {
         let Some(goal) = self.snapshots.purge.filter(|_| !self.backups.is_any()) else {
             return self.live.abandon_pass();
         };
-        // They may refer to bodies that no session remembers any more.
+        // Unsent responses may refer to bodies that no session remembers any more.
         if self.applying.has_responses() {
             return;
         }
@@ -330,7 +333,7 @@ impl<S: StateMachine> Engine<S> {
         self.raft.stream_snapshots();
     }
 
-    /// The steps for the store since the last call.
+    /// Takes the snapshot writes queued for the store since the last call.
     #[inline]
     pub(crate) fn take_snapshot_writes(&mut self) -> Vec<SnapshotWrite> {
         core::mem::take(&mut self.snapshots.sink.writes)

@@ -63,7 +63,7 @@ impl SpaceWatch {
         self.is_short = is_refusing || free_bytes < enough;
     }
 
-    /// Notes what the quorum looks like now.
+    /// Records whether the quorum is short of space now.
     fn note(&mut self, is_quorum_short: Option<bool>, now: Micros) {
         let Some(is_short) = is_quorum_short else { return };
         if self.opinion.is_none_or(|(before, _)| before != is_short) {

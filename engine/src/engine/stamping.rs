@@ -21,7 +21,7 @@ const NARROWER_AFTER: Micros = Micros::from_secs(60);
 /// The error bounds of stamps.
 #[derive(Debug, Default)]
 pub(super) struct Stamping {
-    /// As of the last applied entry.
+    /// The logged bounds, as of the last applied entry.
     pub(super) bounds: StampBounds,
     /// On a leader: the last bound that it logged in this term.
     said: Option<StampBound>,
@@ -137,7 +137,7 @@ impl<S: StateMachine> Engine<S> {
         Micros(self.leaps.timeline.ahead_millis().saturating_mul(1_000))
     }
 
-    /// What log time should be now.
+    /// The interval in which log time should be now: the trusted time plus the offset.
     pub(super) fn trusted_time(&self, now: Now) -> Option<Claim> {
         let offset = self.offset();
         let own = || self.clock.log_time(self.time.steady(now), &Guide::Pace(now.wall)) - offset;

@@ -1,8 +1,8 @@
-//! The rations of a turn, and its account of work.
+//! The work budgets (*rations*) of a turn, and the count of the work done in it.
 //!
 //! A member with much to apply or to answer, as after a restart, must still answer heartbeats. So entries and queries
 //! are handled in *steps* (a command, a query, the passing of time) until the turn's ration is spent, and the next turn
-//! follows at once. Next: `apply` and `read` spend, `work` has the units.
+//! follows at once. Next: `apply` and `read`, which spend the rations, and `work` for the units.
 
 use super::Engine;
 use crate::limits::bounds::{APPLY_BYTES_PER_TURN, APPLY_WORK_PER_TURN};
@@ -13,7 +13,8 @@ use crate::work::Work;
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Steps {
     units: u64,
-    /// A turn may exceed its ration by its last step, so only one step's bound counts.
+    /// The largest work allowance of any one step. Only the last step can exceed the turn's ration, so allowances are
+    /// not summed.
     allowed_max: u64,
 }
 
@@ -34,7 +35,8 @@ impl Steps {
         APPLY_WORK_PER_TURN.is_reached_by(self.units)
     }
 
-    /// An entry that is begun gets a second ration, so that only an expensive one is ever split.
+    /// Whether twice the ration is spent. An entry in progress may go on until then, so that only expensive entries are
+    /// split across turns.
     #[inline]
     pub(super) fn is_spent_twice(&self) -> bool {
         APPLY_WORK_PER_TURN.is_reached_by(self.units / 2)
@@ -45,7 +47,8 @@ impl Steps {
 #[derive(Default, Debug)]
 pub(super) struct Turn {
     pub(super) applied_bytes: usize,
-    /// A turn that finishes a paused entry begins no other: queries and snapshots need a moment between two.
+    /// Whether this turn resumed a paused entry. It then begins no other, because queries and snapshots run only
+    /// between entries.
     pub(super) has_resumed: bool,
     pub(super) applying: Steps,
     pub(super) querying: Steps,
@@ -72,13 +75,14 @@ impl<S: StateMachine> Engine<S> {
         self.turn.other += Work::bounded(units);
     }
 
-    /// Forgets what was done with the state machine between two turns, by whoever looked at it.
+    /// Discards the work metered between two turns, such as by a driver that inspects the state machine.
     pub(crate) fn discard_work(&mut self) {
         self.machine.take_work();
         self.work.take();
     }
 
-    /// Closes the account of a turn, and renews the rations. The inputs before the next `Input::Turn` share them with it.
+    /// Totals this turn's work and resets the rations. Inputs before the next `Input::Turn` count towards that next
+    /// turn.
     pub(super) fn end_turn(&mut self) {
         self.collect_work();
         let Turn { applying, querying, mut other, .. } = core::mem::take(&mut self.turn);

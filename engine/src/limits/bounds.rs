@@ -17,23 +17,25 @@ crate::bounds! {
     EXPIRIES_PER_ADVANCE_MAX: usize = 16_384, lowest 1;
     /// Messages that one entry moves for a redrive.
     MOVES_PER_ENTRY_MAX: u32 = 4_096, lowest 1;
-    /// Unused queues that one entry looks at.
+    /// Unused queues that one entry checks for deletion.
     ENDINGS_PER_ENTRY_MAX: usize = 256, lowest 1;
-    /// Ids that one entry forgets, beside two for each send of the entry before: this bounds the pause after a busy
-    /// hour and still catches up.
+    /// Message ids that one entry may forget, plus two for each send of the previous entry. This keeps entries short
+    /// after a busy period, yet forgets ids faster than they are added.
     FORGET_PER_ADVANCE_MIN: u64 = 4_096, lowest 1;
-    /// Ended keys, calls or receives that one entry forgets, beside one for each that it adds.
+    /// Expired deduplication keys, calls or receives that one entry forgets, plus one for each that it adds.
     FORGOTTEN_PER_ENTRY_MAX: usize = 1_024, lowest 1;
     /// Purged messages that a turn frees, and that the purge itself frees.
     FREED_PER_STEP_MAX: usize = 1_024, lowest 1;
-    /// Later messages that a purge up to an entry links anew. With more, it removes the earlier ones one by one.
+    /// Most newer messages that a partial purge relinks in order to keep them. If there are more, it removes the older
+    /// messages one by one instead.
     KEPT_PER_PURGE_MAX: usize = 16_384, lowest 1;
-    /// Entries that one turn takes out of the log, archived entries that it releases, and sessions and remembered
-    /// bodies that it searches before.
+    /// Per turn of a log purge, each of: entries removed from the log, archived entries released, and sessions and
+    /// remembered bodies searched for references.
     PASSED_PER_TURN_MAX: usize = 8_192, lowest 1;
-    /// Queues whose outdated time of the next drop one step corrects.
+    /// Queues for which one step recomputes an outdated deadline for dropping messages.
     CORRECTED_PER_STEP_MAX: usize = 4_096, lowest 1;
-    /// The average number of values in a shard of a hash table, beyond which a shard is split. One is rehashed at once.
+    /// The average number of values in a shard of a hash table, beyond which a shard is split. A shard is rehashed in
+    /// one step.
     VALUES_PER_SHARD_MAX: usize = 4_096, lowest 1;
     /// Dead entries whose sizes one turn adds up.
     WEIGHED_AT_ONCE_MAX: usize = 32_768, lowest 1;
@@ -48,12 +50,13 @@ crate::bounds! {
     REPLY_CAPACITY_KEPT: usize = 64, lowest 0;
     /// Body bytes in one reply to receive or browse; further messages wait for the next call.
     DELIVERY_BYTES_TARGET: usize = super::DELIVERY_BYTES_TARGET, lowest 100;
-    /// Deadlines in one part of their list: 6 KiB, which bounds the bytes shifted by a change in the middle.
+    /// Deadlines in one chunk of the sorted deadline list: 6 KiB, which bounds the bytes shifted by a change in the
+    /// middle.
     DEADLINES_PER_PART_MAX: usize = 256, lowest 4;
 
     // ---- State.
 
-    /// Ids in a shard of their table up to which each is removed at once. A larger shard is swept from time to time.
+    /// The largest shard of the id table from which ids are removed at once. Larger shards are swept from time to time.
     IDS_PER_SMALL_SHARD_MAX: usize = 128, lowest 0;
     /// The latest leases and delays that are kept in order, and not in a hash table.
     RECENT_HOLDS_MAX: usize = 8_192, lowest 1;
@@ -82,11 +85,12 @@ crate::bounds! {
     APPEND_BYTES_TARGET: usize = super::APPEND_BYTES_TARGET, lowest 100;
     /// Unconfirmed read rounds whose start is kept for the lease. An older one extends no lease.
     READ_ROUNDS_MAX: usize = 64, lowest 1;
-    /// Voters after a change.
+    /// Most voters that a membership change may result in.
     VOTERS_MAX: usize = super::VOTERS_MAX, lowest 1;
-    /// Members after a change.
+    /// Most members that a membership change may result in.
     MEMBERS_MAX: usize = super::MEMBERS_MAX, lowest 1;
-    /// The bytes of state, unless an operator or the members' memory says otherwise; then what grows is refused.
+    /// Most bytes of state, unless an operator or the members' memory sets another bound. At the bound, commands that
+    /// add to the state are refused.
     STATE_BYTES_MAX: u64 = super::STATE_BYTES_SET_MAX, lowest 24 * 1024;
     /// Remembered ids of messages that have left their queues, whatever the settings allow; then sends are refused.
     REMEMBERED_IDS_MAX: u64 = u32::MAX as u64, lowest 8;
@@ -96,7 +100,8 @@ crate::bounds! {
     CALLS_MAX: u64 = super::CALLS_MAX as u64, lowest 1;
     /// Watches that wait on a leader, whatever the settings allow; further ones are refused as full.
     WATCHES_MAX: u64 = u32::MAX as u64, lowest 1;
-    /// Other requests that wait on a member, likewise.
+    /// Requests other than watches that wait on a member, whatever the settings allow; further ones are refused as
+    /// full.
     REQUESTS_MAX: u64 = u32::MAX as u64, lowest 2;
     /// Bytes of queries, and of answers that wait for the disk, unless the node is configured otherwise.
     WAITING_BYTES_MAX: usize = super::WAITING_BYTES_MAX, lowest 500;
@@ -111,11 +116,11 @@ crate::bounds! {
     THAWED_PER_PIECE: usize = 256, lowest 1;
     /// Messages, queues, keys, sessions or replies that one turn of an install frees or restores.
     RESTORE_STEPS_PER_TURN: usize = 4_096, lowest 4;
-    /// Bytes of snapshots that wait for the disk; then the next slice waits, and the leader's chunks are not
-    /// acknowledged, so that at most one window more arrives.
+    /// Most snapshot bytes that wait for the disk. At the limit serialising pauses and the leader's chunks are not
+    /// acknowledged, so that at most one more window of chunks arrives.
     SNAPSHOT_UNWRITTEN_BYTES_MAX: u64 = 4 * super::SNAPSHOT_CHUNK_BYTES_MAX as u64, lowest 1;
-    /// Bytes of log that a leader keeps for a follower that gets a snapshot, beside four times those between two
-    /// snapshots. A follower that falls further behind starts over with a newer snapshot.
+    /// Bytes of log that a leader keeps for a follower that gets a snapshot, in addition to four snapshot intervals of
+    /// log. A follower that falls further behind starts over with a newer snapshot.
     KEPT_LOG_BYTES_MAX: u64 = 1024 * 1024 * 1024, lowest 1;
 
     // ---- Reading bodies.
@@ -123,9 +128,10 @@ crate::bounds! {
     /// The part of a long record's payload that one checksum covers. Records that were written with another value are
     /// read whole.
     RECORD_PAGE_BYTES: usize = 1024, lowest 16;
-    /// The cache of entries that were read whole; the oldest leaves it first.
+    /// Bytes in the cache of entries that were read whole; the oldest is evicted first.
     FETCHED_BYTES_MAX: usize = 2 * super::RECORD_PAYLOAD_BYTES_MAX, lowest 0;
-    /// The credit for reading whole entries that deliveries can save up; without credit, only pages are read.
+    /// Most bytes of read-ahead credit that deliveries can accumulate. Without credit, only the needed pages of an
+    /// entry are read.
     READ_CREDIT_BYTES_MAX: usize = super::DELIVERY_BYTES_TARGET, lowest 0;
     /// The gap between two entries of one read: room for flush headers and a few replaced entries. A longer one ends
     /// the read.
@@ -149,8 +155,8 @@ crate::bounds! {
     CLEANING_WAITING_BYTES_MAX: u64 = 4 * 1024 * 1024, lowest 100;
     /// A flush may always carry this many moved bytes, so that cleaning also progresses on an idle node.
     MOVED_BYTES_PER_FLUSH: u64 = 64 * 1024, lowest 100;
-    /// A relocation entry is closed at this size, so that it does not noticeably delay clients' entries. It has to
-    /// outweigh a record's header, or it would be sparse itself.
+    /// A relocation entry is closed at this size, so that it does not noticeably delay clients' entries. It must be
+    /// larger than a record's header, or the new entry would itself count as mostly dead.
     RELOCATION_BYTES_TARGET: usize = 256 * 1024, lowest 400;
     /// Sparse entries in one pass of relocation; newer ones are left to the next pass.
     SPARSE_ENTRIES_MAX: usize = 65_536, lowest 1;
@@ -159,7 +165,8 @@ crate::bounds! {
 
     /// The size of a segment file.
     SEGMENT_BYTES_MAX: u64 = super::SEGMENT_BYTES_MAX;
-    /// A larger flush gets no filler: writing its bytes twice would cost more than the sync saves.
+    /// The largest flush for which the segment is pre-extended with filler. Beyond it, writing the bytes twice would
+    /// cost more than the cheaper sync saves.
     FILLED_FLUSH_BYTES_MAX: u64 = 32 * 1024, lowest 256;
     /// Filler at the end of a segment, bytes.
     FILLER_BYTES_MAX: u64 = 256 * 1024, lowest 256;
@@ -182,8 +189,8 @@ crate::bounds! {
 
     // ---- Time.
 
-    /// The longest step of log time, in milliseconds, after which nothing is held back.
+    /// The longest step of log time, in milliseconds, that does not pause age-based drops.
     LEAP_MILLIS_MAX: u64 = 15 * 60 * 1_000, lowest 1_000;
-    /// Queues in which one turn of the leader looks for what a hold keeps.
+    /// Queues that a leader checks per turn for items that the hold after a leap of log time protects from expiring.
     QUEUES_SEARCHED_PER_TURN: usize = 1_024, lowest 1;
 }

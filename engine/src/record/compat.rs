@@ -1,5 +1,5 @@
-//! [`EntryKind`] cannot get a variant. So all *control entries*, which change the state of the whole cluster, have the kind
-//! of the first one, [`EntryKind::Space`], and the first byte of the payload tells them apart.
+//! Adding a variant to [`EntryKind`] would break compatibility. So all *control entries*, which change the state of the
+//! whole cluster, share the kind [`EntryKind::Space`], and the first byte of the payload tells them apart.
 
 use super::EntryKind;
 use crate::encoding::{self, WireError};
@@ -31,7 +31,7 @@ impl Control {
         all.into_iter().find(|control| payload.first() == Some(&control.tag()))
     }
 
-    /// Decodes an entry that holds this; `None` for any other.
+    /// Decodes the payload of a control entry of this type; `None` for any other entry.
     pub(crate) fn read<'a, T: BorrowDecode<'a, ()>>(
         self,
         kind: EntryKind,

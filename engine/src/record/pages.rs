@@ -8,9 +8,10 @@
 //!           |<------------ payload ------------>|<--------- page table ------>|
 //! ```
 //!
-//! A page's sum covers its bytes, its number and the record's header, under the cluster's seed. So it vouches for the
-//! header too, and a page never passes at another place, in another entry or in another term. The record's own checksum
-//! covers the table, and is all that a reader of the whole record verifies. Next: `storage::excerpts`, which reads pages.
+//! A page's sum covers its bytes, its number and the record's header, under the cluster's seed. So it verifies the
+//! header too, and a page never verifies at another offset, in another entry or in another term. The record's own
+//! checksum covers the table, and is all that a reader of the whole record verifies. Next: `storage::excerpts`, which
+//! reads pages.
 
 use super::{ChecksumSeed, RECORD_HEADER_BYTES, Record, u32_at};
 use crate::ids::{LogIndex, Term};
@@ -26,7 +27,7 @@ pub(super) const VERSION: u8 = 2;
 /// The offset of the table's length in the header.
 pub(super) const TABLE_BYTES_AT: usize = 44;
 const SUM_BYTES: usize = 8;
-/// A payload of so many pages gets no table: reading all of it costs less than three reads of parts.
+/// A payload of at most this many pages gets no table: reading all of it costs less than three reads of parts.
 const UNPAGED_PAGES_MAX: usize = 3;
 
 /// The length of the table for a payload; 0 if the payload is too short to gain from one, or too long to leave room.
@@ -60,7 +61,8 @@ fn sums(
     first: usize,
     pages: &[u8],
 ) -> impl Iterator<Item = [u8; SUM_BYTES]> {
-    // Seeding the hash of a whole page would derive a secret for each one.
+    // Hash each page unseeded, then seed a hash of the result: for long inputs, seeded XXH3 derives a new secret each
+    // time.
     let of_record = ChecksumSeed(seed.checksum(&header[8..]));
     pages.chunks(RECORD_PAGE_BYTES.get()).zip(first..).map(move |(page, number)| {
         let both = u128::from(xxh3_64(page)) << 64 | number as u128;

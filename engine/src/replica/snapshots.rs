@@ -22,7 +22,7 @@ pub(super) fn load<S: StateMachine>(
     let read = |offset, len| store.read_snapshot(disk, index, offset, len);
     engine.load(meta, read, &mut |done| tell(done, total))?.map_err(|error| match error {
         Unrestorable::Invalid(error) => error.into(),
-        // Recovery has just found it intact.
+        // Recovery has just verified this snapshot, so the damage is new.
         Unrestorable::Damaged => {
             let (file, base) = (FileName::Snapshot(index), store.first_index().previous());
             StorageError::SnapshotDamaged { file, damage: SnapshotDamage::State, base }.into()

@@ -1,4 +1,4 @@
-//! Restores the sessions from a snapshot, a session or a reply at a time. Total, whatever the bytes.
+//! Restores the sessions from a snapshot, a session or a reply at a time. Never panics on bad input.
 
 use super::{COUNTER_MAX, SNAPSHOT_VERSION, SNAPSHOT_VERSION_OWNED, Session, Sessions};
 use crate::hlc::Hlc;
@@ -14,7 +14,7 @@ pub(crate) struct RestoringSessions<R> {
     position: usize,
     is_owned: bool,
     sessions_left: u64,
-    /// Of the session that was read last.
+    /// The number of replies still to read for the last session.
     replies_left: u64,
     active_at: Hlc,
 }

@@ -1,4 +1,4 @@
-//! Reading a snapshot back: its errors, and a reader that is total whatever the bytes.
+//! Reading a snapshot back: its errors, and a reader that never panics on bad input.
 
 use crate::encoding;
 use crate::encoding::reader::Reader;
@@ -171,7 +171,7 @@ impl<'a> SnapshotReader<'a> {
         self.rest.0
     }
 
-    /// The steps that the value from `position` up to here counts for.
+    /// The number of restore steps to charge for the bytes read since `position`.
     pub(crate) fn steps_since(&self, position: usize) -> usize {
         1 + (self.position() - position) / BYTES_PER_STEP
     }

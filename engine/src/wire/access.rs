@@ -11,10 +11,10 @@ use bincode::{Decode, Encode};
 use bytes::BytesMut;
 use core::fmt;
 
-/// The first protocol in which clients can present a pass. Older clients are told to upgrade.
+/// The first protocol in which clients can present credentials. Older clients are told to upgrade.
 const PROTOCOL_OF_PASSES: u16 = 3;
 
-/// A user's access key id for AWS clients is this and the user's name.
+/// The prefix that, followed by a user's name, forms the user's access key id for AWS clients.
 pub const ACCESS_KEY_PREFIX: &str = "posthaste-";
 
 /// A user's secret access key for AWS clients.

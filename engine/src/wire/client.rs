@@ -91,7 +91,7 @@ pub enum ServerFrame {
     /// The nodes, pushed whenever something about them changes.
     View(ClusterView),
     /// The answer to a ping. From protocol [`PROTOCOL_RECEIVING`](super::PROTOCOL_RECEIVING) on it also comes unasked,
-    /// with the number 0, while a long frame arrives, because a ping would wait behind that.
+    /// with the number 0, while a long frame arrives, because a ping would be queued behind that frame.
     Pong(u64),
 }
 
@@ -123,8 +123,8 @@ pub fn split_response(mut response: Response<Reply>) -> (Answer, Vec<Bytes>) {
     (head_of(response, |reply| reply, |results, _| results), bodies)
 }
 
-/// A response without its bodies. `one` converts a reply; `all` converts those of a block, so that the queues can pass
-/// theirs on untouched.
+/// Converts a response to a frame's head, dropping its bodies. `one` converts a single reply. `all` converts the
+/// replies of a block, so that the queues can return their list unchanged.
 pub(super) fn head_of<R, F: FnMut(R) -> Reply>(
     response: Response<R>,
     mut one: F,

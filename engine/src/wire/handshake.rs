@@ -64,13 +64,14 @@ pub enum Caller {
     },
 }
 
-/// The claims by which two nodes recognise each other's data directories. Sent in the tail of a node's hello frame,
-/// which older builds ignore and leave empty. Clients do not send it.
+/// The ids by which two nodes recognise each other's data directories. Sent in the tail of a node's hello frame, which
+/// older builds ignore and leave empty. Clients do not send it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct DirectoryIds {
-    /// The caller's claim, which is lost with its directory.
+    /// The id of the caller's data directory; a new directory has a new id.
     pub caller: Claim,
-    /// The callee's claim as the caller recorded it; `None` if the callee has never connected to the caller.
+    /// The id of the callee's data directory as the caller recorded it; `None` if the callee has never connected to the
+    /// caller.
     pub callee: Option<Claim>,
 }
 

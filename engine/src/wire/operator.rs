@@ -1,8 +1,8 @@
 //! Operator requests, available from protocol 2.
 //!
-//! They share the connection with the calls of [`client`](super::client), and get either an ordinary response or a
-//! [`AdminResponse`]. Builds of level 1 close the connection on these frames, so both ends send them only after negotiating
-//! protocol 2 or later. Their tags continue those of [`ClientFrame`](super::client::ClientFrame) and
+//! They share the connection with the calls of [`client`](super::client), and get either an ordinary response or an
+//! [`AdminResponse`]. Builds of level 1 close the connection on these frames, so both ends send them only after
+//! negotiating protocol 2 or later. Their tags continue those of [`ClientFrame`](super::client::ClientFrame) and
 //! [`ServerFrame`](super::client::ServerFrame), which cannot gain variants.
 
 use super::access::{SecretKey, SecurityStatus};
@@ -33,7 +33,7 @@ pub const PROTOCOL_SENDERS: u16 = 5;
 pub const PROTOCOL_CONSOLE: u16 = 7;
 /// The first protocol with keys for AWS clients.
 pub const PROTOCOL_KEYS: u16 = 7;
-/// The first protocol in which a watch can be taken back.
+/// The first protocol in which a watch can be cancelled.
 pub const PROTOCOL_UNWATCH: u16 = 8;
 /// The first protocol with the request for a node's election timeout.
 pub const PROTOCOL_TIMEOUT: u16 = 8;
@@ -80,21 +80,21 @@ pub enum AdminRequest {
     Http,
     /// The secret key that belongs to the caller's token. For any node. Since protocol [`PROTOCOL_KEYS`].
     SecretKey,
-    /// Takes back a watch of this connection. Since protocol [`PROTOCOL_UNWATCH`].
+    /// Cancels a watch of this connection. Since protocol [`PROTOCOL_UNWATCH`].
     Unwatch {
         /// The client's number for the watch.
         request: u64,
     },
     /// The node's election timeout and round trips. For any node. Since protocol [`PROTOCOL_TIMEOUT`].
     Timeout,
-    /// Each pool against its bound. For the leader. Since protocol [`PROTOCOL_USAGE`].
+    /// The usage and the limit of each resource pool. For the leader. Since protocol [`PROTOCOL_USAGE`].
     Usage,
     /// Leaps of log time, and the node's time servers. For any node. Since protocol [`PROTOCOL_TIMELINE`].
     Timeline,
 }
 
 impl AdminRequest {
-    /// The first protocol that supports this question.
+    /// The first protocol that supports this request.
     #[must_use]
     pub fn protocol(&self) -> u16 {
         match self {
@@ -152,7 +152,7 @@ pub enum AdminResponse {
     SecretKey(SecretKey),
     /// The node's election timeout and round trips.
     Timeout(TimeoutStatus),
-    /// Each pool against its bound.
+    /// The usage and the limit of each resource pool.
     Usage(Box<Usage>),
     /// The node's view of log time.
     Timeline(Box<TimelineStatus>),
@@ -161,47 +161,47 @@ pub enum AdminResponse {
 /// The client that a receive was answered to.
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]
 pub struct Holder {
-    /// `None` without a pass, and for a user who was removed since.
+    /// The user's name; `None` for a client without credentials, or if the user was removed since.
     pub user: Option<String>,
     /// The other end of its connection. For SQS and HTTP that is the node that relayed the receive.
     pub address: String,
 }
 
-/// Appends a question with the client's number for it.
+/// Appends an [`AdminRequest`] with the client's number for it.
 pub fn write_question(out: &mut BytesMut, request: u64, question: &AdminRequest) {
     write_frame(out, &(QUESTION, request, question), &[], TailCheck::Frame);
 }
 
-/// Whether a client's frame is a question.
+/// Whether a client's frame is an [`AdminRequest`].
 #[must_use]
 pub fn is_question(frame: &Frame) -> bool {
     frame.head.first() == Some(&QUESTION)
 }
 
-/// Decodes a question and its number.
+/// Decodes an [`AdminRequest`] and its number.
 ///
 /// # Errors
-/// The head does not decode as a question.
+/// The head does not decode as an [`AdminRequest`].
 pub fn read_question(frame: &Frame) -> Result<(u64, AdminRequest), WireError> {
     let (_, request, question): (u8, _, _) = decode("an operator's question", &frame.head)?;
     Ok((request, question))
 }
 
-/// Appends the answer to question number `request`.
+/// Appends the response to the [`AdminRequest`] with the number `request`.
 pub fn write_told(out: &mut BytesMut, request: u64, told: &AdminResponse) {
     write_frame(out, &(ANSWER, request, told), &[], TailCheck::Frame);
 }
 
-/// Whether a node's frame answers a question.
+/// Whether a node's frame is an [`AdminResponse`].
 #[must_use]
 pub fn is_told(frame: &Frame) -> bool {
     frame.head.first() == Some(&ANSWER)
 }
 
-/// Decodes an answer and the number of its question.
+/// Decodes an [`AdminResponse`] and the number of its request.
 ///
 /// # Errors
-/// The head does not decode as an answer.
+/// The head does not decode as an [`AdminResponse`].
 pub fn read_told(frame: &Frame) -> Result<(u64, AdminResponse), WireError> {
     let (_, request, told): (u8, _, _) = decode("an answer to an operator", &frame.head)?;
     Ok((request, told))

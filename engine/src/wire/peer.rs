@@ -22,7 +22,8 @@ use bytes::{Bytes, BytesMut};
 /// since the previous one. A sender that gets none for too long treats the connection as dead, whatever TCP reports.
 pub const HEARD: u8 = 0;
 /// Like [`HEARD`], and the data was a part of a long message that is still arriving. Sent once a heartbeat interval,
-/// from protocol [`PROTOCOL_RECEIVING`](super::PROTOCOL_RECEIVING) on. It travels against the data, so it waits behind none.
+/// from protocol [`PROTOCOL_RECEIVING`](super::PROTOCOL_RECEIVING) on. It is sent in the opposite direction to the
+/// messages, so it is never queued behind one.
 pub const RECEIVING: u8 = 1;
 
 #[derive(Clone, PartialEq, Eq, Debug, Encode, Decode)]

@@ -1,4 +1,4 @@
-//! The bounds of the server and the client library, which the madsim world reaches.
+//! The bounds of the server and the client library, which the simulator's madsim world exercises.
 
 use crate::limits;
 
