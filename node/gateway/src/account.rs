@@ -16,15 +16,15 @@ use std::time::Duration;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
-/// How long a call may take. Below the 30 s after which the first SDKs give up.
+/// How long a call may take. Below 30 s, the shortest timeout of the SDKs.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(25);
-/// Clients of one account. A client's calls go in order, so receives that overlap and large requests each get their own,
-/// which connects when it is first needed.
+/// The most clients of one account. A client runs its calls in order, so concurrent receives get a client of their own,
+/// and so do large requests. Each connects on first use.
 pub(crate) const CLIENTS_MAX: usize = 3;
-/// An estimate for a description without attributes and tags.
+/// The estimated memory of a cached queue description without attributes and tags.
 const DESCRIPTION_BYTES: usize = 1 << 10;
 
-/// How to connect.
+/// How an account connects to the cluster.
 pub(crate) struct Dial {
     pub(crate) cluster: ClusterId,
     pub(crate) addresses: Vec<String>,
@@ -69,7 +69,7 @@ pub(crate) struct Account {
 /// A queue as it was last described. Act on it only with its revision as the precondition.
 pub(crate) struct Known {
     pub(crate) description: Description,
-    /// When a receive last got all that it asked for, unless a later one got less.
+    /// When a receive last got as many messages as it asked for; `None` if a later one got fewer.
     pub(crate) filled_at: Cell<Option<Instant>>,
 }
 
@@ -99,7 +99,7 @@ impl Account {
         self.dial.is_full
     }
 
-    /// The client for a receive, and a value to hold during it.
+    /// The client for a receive, and a guard that counts the receive as in flight until it is dropped.
     pub(crate) async fn lane(&self) -> (Client, impl Sized + use<>) {
         if !bounds::SHARED_RECEIVES_MAX.is_reached_by(Rc::strong_count(&self.shared_receives) - 1) {
             return (self.client.clone(), Some(self.shared_receives.clone()));
@@ -116,7 +116,7 @@ impl Account {
         }
     }
 
-    /// A further client, or the first one if that cannot connect.
+    /// The client in `further`, connected on first use; the main client if it cannot connect.
     async fn connected<'a>(&'a self, further: &'a OnceCell<Client>) -> &'a Client {
         further.get_or_try_init(|| Box::pin(self.dial.connect())).await.unwrap_or(&self.client)
     }
@@ -125,7 +125,7 @@ impl Account {
         self.cache.borrow().get(queue).cloned()
     }
 
-    /// What this user's requests for a queue share.
+    /// The state that this user's requests for `queue` share.
     pub(crate) fn traffic(&self, queue: &str) -> Rc<Traffic> {
         let mut all = self.traffic.borrow_mut();
         if let Some(traffic) = all.get(queue) {

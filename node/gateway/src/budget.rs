@@ -1,7 +1,8 @@
 //! The bounds on the bytes of all requests and answers in memory, and the reading of a body within them.
 //!
-//! Small and large ones have pools of their own, so large ones never hold up small ones. Whoever stalls keeps his room
-//! only while nobody needs it. Next: `pool`, and `caller` for what is read from the cluster.
+//! Small and large transfers have separate pools, so large ones never delay small ones. A stalled transfer keeps its
+//! reservation only while no other request needs the memory. Next: `pool`, and `caller` for what is read from the
+//! cluster.
 
 use crate::exchange::Rejection;
 use crate::pool::{Charge, Pool};
@@ -14,15 +15,16 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 const MIB: usize = 1 << 20;
-/// Holds a message of 1 MiB however it is escaped.
+/// The largest request body. It fits a message of 1 MiB however that is escaped.
 pub(crate) const BODY_BYTES_MAX: usize = 8 * MIB;
-/// The largest small request. It is also all that is read from a caller whom the head does not admit.
+/// The largest body that counts as small. No more is read from a caller whose request headers do not authenticate it.
 pub(crate) const SMALL_BODY_BYTES: usize = 64 << 10;
 /// What a read of messages reserves at least, unless it is a small receive.
 pub(crate) const FETCH_BYTES_MIN: usize = MIB;
-/// The memory of all batches of plain HTTP in flight, beyond twice their bodies. A further one waits, unparsed.
+/// The memory for all parsed batches of plain HTTP in flight, beyond twice their bodies. A batch that does not fit
+/// waits unparsed.
 pub(crate) const PARSED_BYTES_MAX: usize = 32 * MIB;
-/// How long a request waits for room before it is refused.
+/// How long a request waits for memory before it is refused.
 pub(crate) const ROOM_TIMEOUT: Duration = Duration::from_secs(20);
 /// A transfer has stalled if it takes this long for [`SMALL_BODY_BYTES`].
 pub(crate) const STALL: Duration = Duration::from_secs(1);
@@ -34,13 +36,14 @@ pub(crate) struct Budget {
     pub(crate) requests: Pools,
     /// Messages on their way from the cluster.
     pub(crate) fetches: Pools,
-    /// The same for receives that are expected to bring little, and give back what they find no room for.
+    /// Messages on their way from the cluster, for receives that are expected to be small. Such a receive returns its
+    /// messages to the queue if they do not fit.
     pub(crate) small_receives: Pool,
-    /// Answers, until the kernel has them.
+    /// Responses, until they are written to the socket.
     pub(crate) answers: Pools,
 }
 
-/// A pool for small holders and one for large ones.
+/// One pool for small reservations and one for large ones.
 pub(crate) struct Pools {
     small_bytes: usize,
     small: Pool,
@@ -58,7 +61,7 @@ impl Pools {
 }
 
 impl Budget {
-    /// Pools that shrink with a process's memory below 1 GiB, to a quarter at most.
+    /// Creates the pools. Below 1 GiB of process memory they shrink in proportion, down to a quarter of their size.
     pub(crate) fn new(memory_bytes: Option<u64>) -> Self {
         let unit =
             memory_bytes.map_or(MIB, |bytes| (bytes >> 10).min(MIB as u64) as usize).max(MIB / 4);
@@ -70,7 +73,7 @@ impl Budget {
         }
     }
 
-    /// Reads a whole body of at most `bytes_max`. Room is reserved beforehand, so no two uploads wait for each other.
+    /// Reads a whole body of at most `bytes_max`. Its memory is reserved first, so two partial uploads cannot deadlock.
     pub(crate) async fn read(
         &self,
         body: &mut Incoming,
@@ -81,7 +84,7 @@ impl Budget {
         }
         let declared = body.size_hint().exact();
         check_length(declared.unwrap_or(0), bytes_max)?;
-        // A body without a length counts as small until it is not.
+        // A body without a declared length counts as small until it exceeds that size.
         let mut room = declared.map_or(SMALL_BODY_BYTES.min(bytes_max), |bytes| bytes as usize);
         let mut charge = self.reserve(room).await?;
         let mut bytes = Vec::with_capacity(room);

@@ -1,4 +1,4 @@
-//! Whoever sent one request: the account under which it runs, and what the request holds.
+//! The caller of one request: the account under which the request runs, and the memory that it has reserved.
 //!
 //! Next: `account` for what the requests of a user share, `receive` and `fence` for calls that need more care.
 
@@ -29,7 +29,7 @@ pub(crate) struct Resources {
     /// The cluster's level, as far as the node has applied it.
     pub(crate) level: watch::Receiver<u16>,
     pub(crate) timeline: watch::Receiver<Timeline>,
-    /// Work that outlives its request holds a receiver, and a stop waits until none is left.
+    /// Each background task holds a receiver of this channel; shutdown waits until all are dropped.
     pub(crate) background: watch::Sender<()>,
 }
 
@@ -40,7 +40,7 @@ pub(crate) struct Caller {
     pub(crate) resources: Rc<Resources>,
     pub(crate) withdrawal: Withdrawal,
     request_bytes: usize,
-    /// Room for the answer, until that is made.
+    /// The memory reserved for the response, until the response is built.
     room: Cell<Option<Charge>>,
 }
 
@@ -64,7 +64,7 @@ impl Caller {
         Self { client, account, resources, withdrawal, request_bytes, room }
     }
 
-    /// Whether the cluster can tell late and repeated calls. Until all members are upgraded, calls go without that.
+    /// Whether the cluster's level lets it detect late and repeated calls. False until all members are upgraded.
     pub(crate) fn has_calls(&self) -> bool {
         *self.resources.level.borrow() >= LEVEL_CALLS
     }
@@ -79,8 +79,8 @@ impl Caller {
         self.remember(queue, self.client.queue(queue).describe().await)
     }
 
-    /// Runs a call that brings messages of `queue` once there is room for them, and returns once there is room for an
-    /// answer that shows them. Their size is not known beforehand, so it is guessed from the queue's last ones.
+    /// Reserves memory for messages of `queue`, runs the call that fetches them, and then reserves memory for the
+    /// response. Their size is not known beforehand, so it is estimated from the queue's recent fetches.
     pub(crate) async fn fetch<T, E: From<CallError>>(
         &self,
         queue: &str,
@@ -89,7 +89,7 @@ impl Caller {
     ) -> Result<T, E> {
         let (traffic, budget) = (self.traffic(queue), &self.resources.budget);
         let guess = traffic.fetch_bytes();
-        // The queue's share comes first, so that a crowd at one queue does not stand before the others.
+        // Reserve from the queue's pool first, so that many requests for one queue do not delay those for other queues.
         let reserved = async {
             let share = traffic.fetches.reserve(guess).await;
             (share, budget.fetches.of(guess).reserve(guess).await)
@@ -104,9 +104,9 @@ impl Caller {
         Ok(fetched)
     }
 
-    /// Like [`fetch`](Self::fetch), for a receive that is expected to bring at most `guess` bytes, which is little. Many
-    /// of those run at once, so one that brings more must not wait with it: unless its answer has room at once, its
-    /// result is dropped, and this returns `None`.
+    /// Like [`fetch`](Self::fetch), for a small receive that is expected to bring at most `guess` bytes. Many of these
+    /// run at once, so one that brings more must not hold its messages while it waits for memory: unless its response
+    /// can be reserved at once, its result is dropped and this returns `None`.
     pub(crate) async fn fetch_small<T, E: From<CallError>>(
         &self,
         traffic: &Traffic,
@@ -142,7 +142,7 @@ impl Caller {
         Ok(())
     }
 
-    /// Completes if this request is large and others wait for its room.
+    /// Completes if this request is large and other requests wait for the memory that it holds.
     pub(crate) async fn in_the_way(&self) {
         if self.request_bytes <= SMALL_BODY_BYTES {
             return std::future::pending().await;

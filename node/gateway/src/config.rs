@@ -12,25 +12,25 @@ use std::time::Duration;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Config {
-    /// The node beside which it runs.
+    /// The identity of the node that the gateway belongs to.
     pub identity: Identity,
     /// The node's keys; `None` in an open cluster.
     pub security: Option<Security>,
     /// Further names of this machine, each `HOST` or `HOST:PORT`.
     pub host_names: Vec<String>,
-    /// The URL under which callers reach it; without one, each request tells.
+    /// The URL under which callers reach the gateway; if `None`, it is derived from each request.
     pub public_url: Option<PublicUrl>,
     /// The proxies whose `Forwarded` and `X-Forwarded-*` headers count.
     pub trusted_proxies: Vec<Network>,
-    /// The sockets that it may have open. A third is for its connections to the cluster.
+    /// The most sockets that the gateway may have open. A third of them is for its connections to the cluster.
     pub descriptors_max: usize,
-    /// How long a connection may wait for its next request. Above the 600 s for which balancers keep one.
+    /// How long a connection may wait for its next request. Above the 600 s for which load balancers keep idle ones.
     pub idle_timeout: Duration,
     /// How long a stopping node says "not ready" and still accepts, so that balancers notice.
     pub stop_delay: Duration,
     /// How long requests are held while no leader answers. After that they are refused, so that callers go elsewhere.
     pub failover_hold: Duration,
-    /// Where the gateway shows its state to the node's other listener.
+    /// The gateway's state, shared with the node's listener for metrics and probes.
     pub lifecycle: Lifecycle,
     /// The memory of its process, if that is known. Its buffers are smaller below 1 GiB.
     pub memory_bytes: Option<u64>,
@@ -55,13 +55,13 @@ impl Config {
         }
     }
 
-    /// The connections of HTTP clients that it may have open.
+    /// The most connections of HTTP clients that the gateway keeps open.
     pub(crate) fn connections_max(&self) -> usize {
         self.descriptors_max - self.descriptors_max / 3
     }
 }
 
-/// Where others reach a listener. One that takes every interface is reached at the host of its `node`'s address.
+/// The URL of a listener. One that is bound to all interfaces gets the host of the address `node`.
 #[must_use]
 pub fn url(listen: &str, node: &str, is_secured: bool) -> String {
     let scheme = if is_secured { "https" } else { "http" };

@@ -1,7 +1,7 @@
-//! Serves one connection of the HTTP port until it ends, stalls, or has to make room.
+//! Serves one connection of the HTTP port until it ends, stalls, or is evicted.
 //!
-//! Owns its deadlines, and what an answer holds until it is written. When a client hangs up, its request's future is
-//! dropped and its calls are withdrawn. Next: `routes` for the answers, `budget` for the bytes.
+//! Owns its deadlines, and a response's memory and leases until it is written. When a client hangs up, its request's
+//! future is dropped and its calls are withdrawn. Next: `routes` for the answers, `budget` for the bytes.
 
 use crate::budget::STALL;
 use crate::exchange::{Arrival, Response};
@@ -29,9 +29,9 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep, sleep_until, timeout};
 
-/// For the TLS handshake and the head of the first request.
+/// The timeout for the TLS handshake and the head of the first request.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// For answering a request, and again for writing the answer. Longer than a long poll with a fail-over.
+/// The timeout for handling a request, and again for writing the response. Longer than a long poll with a fail-over.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long the rest of a refused body is read and dropped. Closing at once would reset the connection, and the client
 /// could lose the refusal (RFC 9112 §9.6).
@@ -49,7 +49,7 @@ pub(crate) struct Connection {
     /// Whether a part of a request has come and is not answered.
     has_input: Cell<bool>,
     is_body_unread: Cell<bool>,
-    /// What answers hold until the kernel has all their bytes.
+    /// The memory and the leases of responses that are not fully written to the socket yet.
     unwritten: RefCell<Vec<(Charge, Option<Leases>)>>,
 }
 
@@ -63,7 +63,7 @@ impl Connection {
     pub(crate) async fn run(self, stream: TcpStream) {
         tokio::select! {
             biased;
-            // Reporting a failure is left to the HTTP client.
+            // Errors are ignored: the HTTP client reports them.
             _ = self.serve(stream) => {}
             () = self.timed_out() => {}
             () = self.place.evicted() => {}
@@ -72,7 +72,7 @@ impl Connection {
     }
 
     async fn timed_out(&self) {
-        // The deadline may move closer, though never to less than this from then.
+        // The deadline may move earlier, but is always set at least `step` ahead, so waking once per `step` is enough.
         let step = self.idle_timeout.min(REQUEST_TIMEOUT);
         while Instant::now() < self.deadline.get() {
             sleep_until(self.deadline.get().min(Instant::now() + step)).await;
@@ -105,7 +105,7 @@ impl Connection {
         });
         let socket = TokioIo::new(Socket::new(&mut wire, self));
         let mut http = http1::Builder::new();
-        // hyper would read the machine's clock.
+        // hyper's own `Date` header would read the machine's clock.
         http.auto_date_header(false).max_buf_size(HEAD_BYTES_MAX);
         http.serve_connection(socket, service).await.map_err(io::Error::other)?;
         if self.is_body_unread.get() {
@@ -157,7 +157,7 @@ impl Connection {
 struct Socket<'a> {
     wire: &'a mut Wire,
     connection: &'a Connection,
-    /// Runs while the client takes no bytes.
+    /// A timer that runs while the client reads no bytes.
     stall: Option<Pin<Box<Sleep>>>,
     /// Whether hyper waits for input, and so will see a hang-up itself.
     is_reading: bool,
@@ -185,7 +185,7 @@ impl<'a> Socket<'a> {
         Ok(())
     }
 
-    /// Passes on the result of a write, or fails one that has stalled while other answers wait for its room.
+    /// Passes on the result of a write, or fails one that has stalled while other answers wait for its memory.
     fn watch<T>(
         &mut self,
         cx: &mut Context<'_>,
@@ -245,7 +245,7 @@ impl AsyncWrite for Socket<'_> {
         self.watch(cx, write)
     }
 
-    /// Otherwise hyper copies each body into a buffer that never shrinks.
+    /// Always true: without vectored writes, hyper copies each body into a buffer that never shrinks.
     fn is_write_vectored(&self) -> bool {
         true
     }
@@ -254,7 +254,7 @@ impl AsyncWrite for Socket<'_> {
         let flush = Pin::new(&mut *self.wire).poll_flush(cx);
         ready!(self.watch(cx, flush))?;
         self.connection.on_flushed();
-        // hyper flushes whenever it is woken.
+        // hyper flushes whenever it is woken, so this is the place to check for a hang-up.
         Poll::Ready(self.check_hang_up(cx))
     }
 

@@ -1,6 +1,6 @@
-//! What can be wrong with a cluster, and what mends it: the rules of `posthaste doctor` and of the console.
+//! What can be wrong with a cluster, and how to fix it: the rules of `posthaste doctor` and of the console.
 //!
-//! Asks as any client does. A check that cannot run is a finding too.
+//! Queries the cluster as an ordinary client. A check that cannot run is a finding too.
 
 use Urgency::{Later, Now, Soon};
 use client::{CallError, Client, Members, Node, OperateError};
@@ -39,7 +39,7 @@ pub enum Urgency {
 }
 
 impl Urgency {
-    /// A finding of this urgency: what is wrong, and what mends it.
+    /// A finding of this urgency: what is wrong, and how to fix it.
     fn mend(self, what: String, remedy: impl Into<String>) -> Finding {
         Finding { urgency: self, what, remedy: remedy.into() }
     }
@@ -73,9 +73,9 @@ pub(crate) struct Examined {
     pub(crate) status: Result<NodeStatus, CallError>,
     pub(crate) console: Option<String>,
     security: Result<SecurityStatus, OperateError>,
-    /// `None` also from a node that is too old to tell.
+    /// The node's election timeout; `None` also if its build is too old to report it.
     timeout: Option<TimeoutStatus>,
-    /// `None` from an older build.
+    /// The state of the node's log time; `None` from an older build.
     timeline: Option<TimelineStatus>,
     /// Whether other machines can reach its address.
     is_exposed: bool,
@@ -91,7 +91,7 @@ pub struct Examination {
 }
 
 impl Examination {
-    /// Asks everything at once, so it takes about [`PATIENCE`] and some round trips at most.
+    /// Sends all queries concurrently, so it takes about [`PATIENCE`] and some round trips at most.
     pub async fn of(client: &Client) -> Self {
         let client = client.with_timeout(client.allow_for_distance(PATIENCE));
         let mut asked = Vec::new();
@@ -127,7 +127,7 @@ impl Examination {
         Self { nodes, members, time, agreement, usage }
     }
 
-    /// A finding for each question without an answer.
+    /// A finding for each query that got no answer.
     pub fn of_failures(&self) -> Vec<Finding> {
         let silent =
             |it: &Examined| Some(silent(it.node, &it.address).because(it.status.as_ref().err()?));
@@ -155,7 +155,7 @@ impl Examination {
         let timelines = self.nodes.iter().filter_map(|it| Some((it.node, it.timeline.as_ref()?)));
         let timelines = Vec::from_iter(timelines);
         found.extend(of_timelines(&timelines));
-        // In a dispute nobody knows whose clock is wrong.
+        // If the only time server contradicts all wall clocks, it is unknown which clock is wrong.
         if timelines.iter().all(|(_, it)| it.lone_server_ahead_micros.is_none()) {
             found.extend(self.time.iter().flat_map(of_time));
         }
@@ -222,7 +222,7 @@ fn of_timeout(node: NodeId, status: &TimeoutStatus) -> Option<Finding> {
     ))
 }
 
-/// Each pool that is four fifths full, and each member that is too small for the state.
+/// Findings for each pool that is 80% full, and each member with too little memory for the state.
 fn of_usage(usage: &Usage) -> Vec<Finding> {
     let largest = |it: &PoolUse| {
         usage.largest.as_ref().filter(|_| matches!(it.pool, Pool::State | Pool::Keys))
@@ -318,7 +318,7 @@ fn of_builds(agreement: &AgreementStatus) -> Vec<Finding> {
     older.collect()
 }
 
-/// `count` messages of the queue `name` have gone to its dead-letter queue.
+/// The finding for the queue `name`, of which `count` messages have gone to its dead-letter queue.
 pub fn of_queue(name: &str, dead_letter: Option<&str>, count: u64) -> Option<Finding> {
     let dead = dead_letter.filter(|_| count > 0)?;
     let what =

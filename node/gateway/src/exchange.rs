@@ -11,10 +11,10 @@ use hyper::header::{
 pub(crate) type Request = hyper::Request<Bytes>;
 pub(crate) type Response = hyper::Response<String>;
 
-/// How a request arrived; an extension of each.
+/// How a request arrived; stored in the extensions of every request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Arrival {
-    /// Up to the listener, or up to a trusted proxy.
+    /// Whether the caller used TLS, to the listener or to a trusted proxy.
     pub(crate) is_encrypted: bool,
     pub(crate) local: std::net::SocketAddr,
     pub(crate) remote: std::net::SocketAddr,
@@ -49,7 +49,7 @@ impl Rejection {
     }
 }
 
-/// Takes the middle out of a long error. That is quoted input: what is wrong stands before it, and the way out behind.
+/// Cuts the middle, which is quoted input, out of a long error. The cause comes before it, and the remedy after.
 pub(crate) fn abridged(text: String) -> String {
     const KEPT_BYTES: usize = 320;
     if text.len() <= 2 * KEPT_BYTES + " ... ".len() {

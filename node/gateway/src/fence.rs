@@ -1,8 +1,8 @@
 //! Makes a change of a queue harmless if it arrives late.
 //!
 //! A command that is on the wire cannot be taken back, and may be applied long after its caller has gone, repeated the
-//! call elsewhere, and sent new messages. So it carries the point in the log at which its caller was still there, and
-//! touches nothing that came later. Next: `sqs::invocation` for calls that have an id as well.
+//! call elsewhere, and sent new messages. So it carries a log index from the time when its caller was still connected,
+//! and touches nothing that came later. Next: `sqs::invocation` for calls that have an id as well.
 
 use crate::account::CALL_TIMEOUT;
 use crate::caller::Caller;
@@ -11,13 +11,14 @@ use tokio::time::Instant;
 
 /// A handle whose changes apply to the queue as it is now.
 pub(crate) async fn as_of_now(caller: &Caller, queue: &str) -> Result<Queue, QueueError> {
-    // Even below the level of fences: a caller who goes while no leader answers leaves nothing on the wire.
+    // Read the index even if the cluster's level has no fencing: if the caller hangs up while no leader answers, no
+    // command has been sent.
     let queue = caller.client.queue(queue);
     let index = queue.read_index().await?;
     Ok(if caller.has_calls() { queue.as_of(index) } else { queue })
 }
 
-/// Runs a change as of now, and again if the queue was created or deleted in between.
+/// Runs a change on [`as_of_now`], and retries if the queue was created or deleted in between.
 pub(crate) async fn change<T>(
     caller: &Caller,
     queue: &str,

@@ -1,4 +1,5 @@
-//! The gateway's own parsers, for the targets in fuzz/src, which make the claims. Errors are what a caller is told.
+//! The gateway's parsers, for the fuzz targets in fuzz/src, which hold the assertions. Errors are the texts that
+//! callers get.
 
 pub use crate::rest::fuzzing::{batch, handles, parameters, settings};
 pub use crate::sqs::fuzzing::{form, is_signed_by, json, open_receipt, seal_receipt};

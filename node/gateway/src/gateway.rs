@@ -1,4 +1,4 @@
-//! Authenticates requests, and keeps an [`Account`] for each user who has come lately.
+//! Authenticates requests, and keeps an [`Account`] for each user who was recently active.
 //!
 //! Refuses credentials only after the node has caught up with the leader, so new ones work on every node at once.
 //! Accepting them grants nothing yet: the leader checks the token of the account's connection itself.
@@ -29,17 +29,17 @@ use tokio::sync::{OnceCell, watch};
 use tokio::time::{Instant, timeout};
 use zeroize::Zeroizing;
 
-/// A client connects to every member; few clusters have more.
+/// The descriptors budgeted for one account: each client connects to every member, and few clusters have more than 7.
 const DESCRIPTORS_PER_ACCOUNT: usize = 7 * CLIENTS_MAX;
 /// How many accounts connect to every member. Each further one takes a single descriptor.
 const FULL_ACCOUNTS_MAX: usize = 16;
-/// How long a request waits for the members of a new cluster to agree on operations.
+/// How long a request waits for the members of a new cluster to agree on a level.
 const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 const AGREEMENT_PAUSE: Duration = Duration::from_millis(20);
 const BEARER_WAY: &str = "show the token of a current pass as `Authorization: Bearer TOKEN`; `posthaste pass token` prints it";
 const ANY_WAY: &str = "show the token that `posthaste pass token` prints, or sign with the keys of `posthaste pass aws`";
 
-/// What an account's connections show to the cluster.
+/// The credentials that an account's connections present to the cluster.
 pub(crate) struct Login {
     /// `None` for the administrator.
     pub(crate) user: Option<User>,
@@ -57,15 +57,15 @@ pub(crate) struct Gateway {
     pub(crate) security: Option<Security>,
     pub(crate) node: NodeView,
     pub(crate) environment: Rc<Environment>,
-    /// Room for the parsed batches of plain HTTP.
+    /// Limits the memory of the parsed batches of plain HTTP.
     pub(crate) parsed_bytes: tokio::sync::Semaphore,
     pub(crate) resources: Rc<Resources>,
-    /// Each with the time of its last request.
+    /// The accounts, each with the time of its last request.
     accounts: RefCell<BTreeMap<AccountKey, (Instant, Slot)>>,
-    /// A further account replaces the one that has been idle longest.
+    /// The most accounts kept; a new one evicts the one that has been idle longest.
     accounts_max: usize,
     full_accounts_max: usize,
-    /// The gateway's own account, on whose connections no caller's load lies.
+    /// The gateway's own account, whose connections carry no traffic of callers.
     own: RefCell<(AccountKey, Slot)>,
     started: Instant,
     log_limit: RefCell<LogLimit>,
@@ -119,7 +119,7 @@ impl Gateway {
         self.node.cluster_millis().unwrap_or_else(|| self.environment.wall_millis())
     }
 
-    /// A removed node learns of no change of users, and must not go on admitting them.
+    /// Fails if the node was removed: it no longer learns of changes to users, so it must not admit them.
     pub(crate) fn check_member(&self) -> Result<(), Rejection> {
         match self.node.is_removed() {
             true => Err(unavailable("this node was removed from the cluster; use another one")),
@@ -127,7 +127,7 @@ impl Gateway {
         }
     }
 
-    /// Holds a request during the moment in which a new cluster has not agreed on its level.
+    /// Delays a request until a new cluster has agreed on its level.
     pub(crate) async fn await_operations(&self) {
         if *self.node.level.borrow() < LEVEL_OPERATIONS {
             // Polled, since a `watch` wakes several requests in an order that no simulation can replay.
@@ -136,7 +136,7 @@ impl Gateway {
                     tokio::time::sleep(AGREEMENT_PAUSE).await;
                 }
             });
-            // Otherwise the operation itself fails, and says why.
+            // A timeout is ignored here: the operation itself then fails, and says why.
             self.resources.lifecycle.unless_cut_off(agreed).await;
         }
     }
@@ -174,7 +174,7 @@ impl Gateway {
         let find = |security: &Security, access: &Access| {
             let shown = hash(&token);
             let has_token = |user: &&User| user.tokens.contains(&shown);
-            // An account that is there spares the search among all users.
+            // If the token has an account already, that avoids searching all users.
             let accounts = self.accounts.borrow();
             let account = accounts.get(&Some((shown.0, security.fingerprint())));
             let known = account.and_then(|(_, slot)| access.user(slot.get()?.user.as_ref()?.id));
@@ -194,7 +194,7 @@ impl Gateway {
             let (user, token) = security.certified(certificate, access)?;
             Some(Login { user: Some(user.clone()), token })
         };
-        // While callers without a pass are let in, so is one whose certificate names no user.
+        // While unauthenticated callers are admitted, a certificate that names no user counts as unauthenticated.
         let is_stranger =
             |it: &Security| it.is_gradual() && find(it, &self.node.access.borrow()).is_none();
         if self.security.as_ref().is_some_and(is_stranger) {
@@ -216,7 +216,7 @@ impl Gateway {
         slot.get_or_try_init(|| Box::pin(self.dial(login, true))).await.cloned()
     }
 
-    /// The caller of a request without credentials. `way` tells how to get them.
+    /// The caller of a request without credentials. `way` is a hint on how to get them.
     pub(crate) async fn stranger(
         &self,
         request: &Request,
@@ -279,7 +279,7 @@ impl Gateway {
         }
     }
 
-    /// How far the log is committed now.
+    /// The cluster's current commit index.
     pub(crate) async fn read_index(&self) -> Result<LogIndex, Rejection> {
         let leader = self.own().await?.client.reader(ReadFrom::Leader);
         // Any linearizable read tells the index.

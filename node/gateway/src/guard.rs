@@ -1,7 +1,7 @@
 //! Keeps web pages of other sites from using a visitor's browser against the listener.
 //!
-//! An open cluster trusts whoever reaches its port, and a browser lends its reach to every page. Browsers mark such
-//! requests with headers that a page cannot remove. Other clients send none of them, and pass.
+//! An open cluster trusts whoever reaches its port, and any page can make a browser send requests there. Browsers mark
+//! such requests with headers that a page cannot remove. Other clients send none of them, and pass.
 
 use crate::exchange::{Rejection, Request, arrival, header, is_signed};
 use crate::proxy;
@@ -22,9 +22,9 @@ impl Guard {
         Self { names: given.chain(["localhost".to_owned()]).collect() }
     }
 
-    /// `is_sqs` marks a request that may change something even as a GET.
+    /// Refuses cross-site requests. `is_sqs` marks a request that may change something even as a GET.
     pub(crate) fn check(&self, request: &Request, is_sqs: bool) -> Result<(), Rejection> {
-        // RFC 9112 §3.2: a proxy may have gone by the other.
+        // RFC 9112 §3.2: with two `Host` headers, a proxy may have used the one that is not checked here.
         if request.headers().get_all(HOST).iter().nth(1).is_some() {
             return Err(Rejection::new(StatusCode::BAD_REQUEST, "send only one Host header"));
         }
@@ -58,7 +58,7 @@ impl Guard {
             name.parse::<IpAddr>().is_ok()
                 || name.ends_with(".localhost")
                 || self.names.contains(&name)
-                // No site has a name without a dot, as containers and the upstreams of proxies do.
+                // Names without a dot are safe: containers and proxy upstreams have them, websites do not.
                 || public.is_some_and(|url| name == url.host() || !name.contains('.'))
         };
         proxy::host(request).is_some_and(|host| !host_name(host).is_some_and(is_own))
@@ -79,7 +79,8 @@ fn is_cross_origin(request: &Request) -> bool {
     })
 }
 
-/// Over plain HTTP beyond loopback, a link or an image shows neither `Origin` nor `Sec-Fetch-Site`.
+/// Whether a browser sent the request. Over plain HTTP beyond loopback, a link or an image sends neither `Origin` nor
+/// `Sec-Fetch-Site`.
 fn is_from_browser(request: &Request) -> bool {
     request.headers().contains_key("sec-fetch-site")
         || request.headers().contains_key(REFERER)

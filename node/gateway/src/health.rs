@@ -17,7 +17,7 @@ const LAG_ENTRIES_MAX: u64 = 1_000;
 /// How long readiness waits for a turn of the node's loop.
 const TURN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// If this fails, a restart may help.
+/// The liveness probe. If it fails, a restart may help.
 pub(crate) async fn liveness(node: &NodeView) -> Response {
     if !node.is_open() {
         return plain(StatusCode::OK, "alive: the node is starting");
@@ -46,7 +46,7 @@ pub(crate) async fn readiness(node: &NodeView, gateway: &Lifecycle) -> Response 
     }
 }
 
-/// What to append to "ready", or why the node is not. `leader_commit` is the highest that it has heard of.
+/// What to append to "ready", or why the node is not. `leader_commit` is the highest commit index that it has heard of.
 fn judge(status: &Status, leader_commit: LogIndex) -> Result<&'static str, String> {
     let commit = status.commit_index.max(leader_commit);
     let lag = commit.0.saturating_sub(status.applied_index.0);

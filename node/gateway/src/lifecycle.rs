@@ -10,9 +10,9 @@ use tokio::sync::Notify;
 pub(crate) enum Phase {
     #[default]
     Serving,
-    /// It is not ready, polls do not wait, and every answer ends its connection.
+    /// The gateway reports "not ready", long polls return at once, and every response closes its connection.
     Stopping,
-    /// It accepts no connections, and idle ones end.
+    /// The gateway accepts no connections, and closes idle ones.
     Closing,
 }
 
@@ -21,9 +21,9 @@ pub(crate) enum Phase {
 pub(crate) enum Reach {
     #[default]
     Reached,
-    /// Not lately. Requests are held, since a fail-over may be under way.
+    /// No leader has answered recently. Requests are held, since a fail-over may be under way.
     Lost,
-    /// Not for longer than a fail-over takes. Requests are refused.
+    /// No leader has answered for longer than a fail-over takes. Requests are refused.
     CutOff,
 }
 
@@ -31,7 +31,7 @@ pub(crate) enum Reach {
 #[derive(Clone, Debug, Default)]
 pub struct Lifecycle(Arc<Channels>);
 
-/// Two channels, so that a change of reach does not wake every idle connection.
+/// Two channels, so that a change of [`Reach`] does not wake every idle connection.
 #[derive(Debug, Default)]
 struct Channels {
     phase: Signal<Phase>,
@@ -61,7 +61,7 @@ impl<T: Copy + PartialEq> Signal<T> {
 
     async fn wait_for(&self, is_awaited: impl Fn(T) -> bool) {
         loop {
-            // Hears every change from now on, though it is not polled yet.
+            // This future sees every change from now on, even before it is polled.
             let changed = self.changed.notified();
             if is_awaited(*self.lock()) {
                 return;

@@ -1,7 +1,8 @@
 //! Accepts connections, within a bound that idle ones cannot use up.
 //!
-//! At the bound the connection that has been idle longest makes room. If none is idle, a few spare places remain, on
-//! which health probes are answered and other requests wait for their turn. Next: `connection` and `metrics`, which serve what is accepted.
+//! At the limit, the connection that has been idle longest is evicted. If none is idle, a few spare slots remain, on
+//! which health probes are answered and other requests wait for a regular slot. Next: `connection` and `metrics`, which
+//! serve what is accepted.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -15,9 +16,9 @@ use tokio::time::{Instant, sleep, timeout};
 const SPARE_PLACES: usize = 8;
 /// A connection that has been idle for less than this may have a request on its way.
 const IDLE_MIN: Duration = Duration::from_millis(100);
-/// Pause while there is no place, or after a connection could not be accepted.
+/// Pause while no slot is free, or after a connection could not be accepted.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
-/// The listener closes once no connection has come for this long, or after so many more.
+/// At shutdown, the listener closes once no connection has come for this long, or after [`LAST_ACCEPTS_MAX`] more.
 const LAST_ACCEPT_TIMEOUT: Duration = Duration::from_millis(1);
 const LAST_ACCEPTS_MAX: usize = 4_096;
 
@@ -26,7 +27,7 @@ const LAST_ACCEPTS_MAX: usize = 4_096;
 pub(crate) struct Places {
     max: usize,
     open: Cell<usize>,
-    /// How many of the open ones are on spare places.
+    /// How many of the open connections use spare slots.
     spare: Cell<usize>,
     /// Since when each idle connection is idle, and how to end it; the oldest first.
     idle: RefCell<BTreeMap<u64, (Instant, Rc<Notify>)>>,
@@ -34,7 +35,7 @@ pub(crate) struct Places {
     left: Notify,
 }
 
-/// The place of one connection. It begins as idle.
+/// The slot of one connection, which starts out idle.
 pub(crate) struct Place {
     places: Rc<Places>,
     idle_as: Cell<Option<u64>>,
@@ -66,7 +67,7 @@ impl Places {
                 stream = self.accept(&socket) => admit(stream),
             }
         }
-        // The kernel resets what it has accepted and we have not, and proxies do not repeat a request that they wrote.
+        // Drain the backlog: closing would reset its connections, and proxies do not retry sent requests.
         for _ in 0..LAST_ACCEPTS_MAX {
             let Ok(stream) = timeout(LAST_ACCEPT_TIMEOUT, self.accept(&socket)).await else {
                 break;
@@ -140,16 +141,16 @@ impl Place {
         self.idle_as.get().is_some()
     }
 
-    /// Completes when the connection is idle and has to make room.
+    /// Completes when the connection is idle and is evicted for a new one.
     pub(crate) async fn evicted(&self) {
         self.eviction.notified().await;
-        // A request may have come since it was chosen.
+        // A request may have come since the connection was chosen for eviction.
         while !self.is_idle() {
             self.eviction.notified().await;
         }
     }
 
-    /// Completes when the connection is within the bound.
+    /// Completes when the connection has a regular slot, not a spare one.
     pub(crate) async fn admitted(&self) {
         let places = &self.places;
         while self.is_spare.get() {
@@ -162,12 +163,12 @@ impl Place {
         }
     }
 
-    /// Whether connections are beyond the bound, so that all should take turns.
+    /// Whether more connections are open than the limit, so that they should take turns.
     pub(crate) fn is_contended(&self) -> bool {
         self.places.open.get() > self.places.max
     }
 
-    /// The bound, for an error.
+    /// The connection limit, for error messages.
     pub(crate) fn max(&self) -> usize {
         self.places.max
     }

@@ -1,8 +1,8 @@
 //! Long polls.
 //!
-//! A receive is an entry of the log, so a poll reads first and then sleeps. Only a busy queue is received from without
-//! looking. Of a user's polls for one queue, one watches it at the leader; so polls that hang up leave nothing behind.
-//! Next: `receive`, `traffic`.
+//! A receive costs a log entry, so a poll first checks with a read whether there are messages, and sleeps if not. Only
+//! on a busy queue does it skip that check. Of a user's polls for one queue, only one watches it at the leader, so
+//! polls that hang up leave no watches behind. Next: `receive`, `traffic`.
 
 use crate::caller::Caller;
 use crate::lifecycle::Phase;
@@ -16,12 +16,12 @@ use tokio::time::{Instant, sleep_until};
 
 /// A queue counts as busy for this long after a receive got all that it asked for.
 const BUSY_SPAN: Duration = Duration::from_secs(1);
-/// A watcher that is woken so soon after its predecessor got messages wakes further polls.
+/// A watching poll that is woken within this time after the previous one got messages also wakes sleeping polls.
 const BURST_SPAN: Duration = Duration::from_millis(20);
-/// How long after its end a poll waits for the leader to say that its watch has ended.
+/// How long past its deadline a poll waits for the leader to end its watch.
 const WATCH_SLACK: Duration = Duration::from_millis(500);
 
-/// Counts a poll among those of its queue.
+/// A guard that counts a poll in its queue's [`Traffic`] until it is dropped.
 struct Counted<'a>(&'a Traffic);
 
 impl Drop for Counted<'_> {
@@ -40,7 +40,7 @@ pub(crate) async fn receive(
     traffic.polls.update(|polls| polls + 1);
     let _counted = Counted(&traffic);
     let mut is_due = is_worth_receiving(caller, receive).await?;
-    // Receives keep a queue that ends when unused, so its polls repeat them in time.
+    // A queue that expires when unused is kept alive by receives, so a poll repeats its receive before the expiry.
     let unused =
         caller.cached(receive.queue).and_then(|it| it.description.settings.unused_millis_max);
     let sleep_max = unused.map_or(wait, |millis| Duration::from_millis(millis.div_ceil(2)));
@@ -75,12 +75,13 @@ pub(crate) async fn receive(
             () = sleep_until(until + WATCH_SLACK) => break,
         };
     }
-    // Takes its watch back.
+    // Cancels the poll's watch at the leader.
     caller.withdrawal.withdraw();
     Ok(Default::default())
 }
 
-/// Whether a message may have come by `until`. The poll stays the `watcher` once it has become that.
+/// Sleeps, at most until `until`, and returns whether a message may be available. A poll that becomes the queue's
+/// watcher keeps that lock in `watcher`.
 async fn sleep<'a>(
     caller: &Caller,
     queue: &str,
@@ -101,8 +102,8 @@ async fn sleep<'a>(
     caller.client.queue(queue).wait(left.min(sleep_max)).await
 }
 
-/// In a burst, wakes sleepers for the messages that the watcher will leave, and returns how many. They would otherwise
-/// take their turns one commit after another.
+/// In a burst, wakes sleeping polls for the messages that the watcher will not take, and returns how many. Otherwise
+/// the polls would receive one at a time, with one commit each.
 async fn wake_more(caller: &Caller, receive: Receive<'_>, traffic: &Traffic) -> usize {
     let burst = traffic.burst.get().filter(|(at, _)| at.elapsed() < BURST_SPAN);
     let Some((_, more_max)) = burst.filter(|_| traffic.polls.get() > 1) else { return 0 };
@@ -116,9 +117,9 @@ async fn wake_more(caller: &Caller, receive: Receive<'_>, traffic: &Traffic) -> 
 async fn is_worth_receiving(caller: &Caller, receive: Receive<'_>) -> Result<bool, QueueError> {
     let Receive { queue, precondition, .. } = receive;
     let filled_at = caller.cached(queue).and_then(|known| known.filled_at.get());
-    // It is for the leader to deny a receive, also from an empty queue.
+    // A caller without the right must get the leader's denial, even if the queue is empty.
     let is_denied = caller.user.iter().any(|user| user.check(Right::Receive, queue).is_err());
-    // The messages of a receive that is repeated are not available.
+    // A repeated receive gets its earlier messages again, which do not count as available.
     if is_denied || receive.id.is_some() || filled_at.is_some_and(|at| at.elapsed() < BUSY_SPAN) {
         return Ok(true);
     }

@@ -1,7 +1,7 @@
 //! A bounded number of bytes, which requests reserve and give back.
 //!
-//! Unlike a semaphore it serves the smallest waiter first, and tells its holders that somebody waits, so that those who
-//! stall can be ended. Next: `budget` for the pools that there are.
+//! Unlike a semaphore it serves the smallest waiter first, and shows when there are waiters, so that stalled transfers
+//! can be aborted. Next: `budget` for the pools that there are.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -28,7 +28,7 @@ pub(crate) struct Charge {
     bytes: usize,
 }
 
-/// A place among the waiters.
+/// An entry in the pool's list of waiters, removed on drop.
 struct Waiting<'a>(&'a Pool, Ticket);
 
 impl Pool {
@@ -37,7 +37,7 @@ impl Pool {
         Self(Rc::new(State { bytes_max, used, waiters, tickets }))
     }
 
-    /// Waits for room. More than the pool holds is granted when it is empty.
+    /// Waits until `bytes` are free. A request larger than the pool is granted once the pool is empty.
     pub(crate) async fn reserve(&self, bytes: usize) -> Charge {
         let state = &self.0;
         let waiting = Waiting(self, (bytes, state.tickets.replace(state.tickets.get() + 1)));

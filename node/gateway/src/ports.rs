@@ -17,7 +17,7 @@ type WallClock = Arc<dyn Fn() -> u64 + Send + Sync>;
 pub struct Ports {
     /// Where HTTP clients connect.
     pub listener: TcpListener,
-    /// Its entropy. Give a real gateway a fresh one at every start.
+    /// The gateway's random seed. Give a real gateway a fresh one at every start.
     pub seed: [u8; 32],
     /// The machine's wall clock, in milliseconds since 1970-01-01 UTC.
     pub wall_millis: WallClock,
@@ -48,7 +48,7 @@ impl Environment {
         Self { random: RefCell::new(Xoshiro256PlusPlus::from_seed(seed)), wall_millis }
     }
 
-    /// Unique bytes, which are no secret.
+    /// Random bytes for unique ids; not for secrets.
     pub(crate) fn random(&self) -> [u8; 16] {
         self.random.borrow_mut().random()
     }
@@ -59,7 +59,7 @@ impl Environment {
 
     /// Options for a client of the cluster that uses this clock and entropy.
     pub(crate) fn client_options(&self) -> Options {
-        // Without a seed a real client asks the system, and so notices when its process is cloned.
+        // Without a seed a real client takes its entropy from the system, and so notices when its process is cloned.
         let seed = cfg!(feature = "sim").then(|| self.random.borrow_mut().next_u64());
         Options { seed, now_millis: self.wall_millis.clone(), ..Options::default() }
     }

@@ -1,4 +1,4 @@
-//! The listeners in a real process: their threads, and the operating system behind their ports.
+//! The listeners in a real process: their threads, and their real sockets, clock and entropy.
 
 use crate::config::Config;
 use crate::lifecycle::Lifecycle;

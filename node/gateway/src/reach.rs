@@ -1,7 +1,8 @@
 //! Finds out whether the gateway's calls would be served, by making one.
 //!
-//! A linearizable read takes the way of a send: to the leader as a client, and from there to a majority. What the node
-//! knows of the leader says nothing about that way. Next: `lifecycle` for what follows from the result.
+//! The probe is a linearizable read, which takes the same path as a send: to the leader as a client, and from there to
+//! a majority. The node's own view of the leader does not show whether that path works. Next: `lifecycle` for what
+//! follows from the result.
 
 use crate::account::CALL_TIMEOUT;
 use crate::gateway::Gateway;
@@ -41,8 +42,8 @@ pub(crate) async fn probe(gateway: Rc<Gateway>, hold: Duration) {
     }
 }
 
-/// Waits for `patience`, and again while the majority's answer may be behind a long message that moves, though no longer
-/// than a call would.
+/// Whether `answered` completes within `patience`. The wait is extended, up to [`CALL_TIMEOUT`], while a long message
+/// between members makes progress, since the majority's answer may be queued behind it.
 async fn is_answered(
     mut answered: Pin<&mut impl Future>,
     patience: Duration,

@@ -37,7 +37,7 @@ pub(crate) struct Receive<'a> {
 pub(crate) struct Leases(Option<oneshot::Sender<()>>);
 
 impl Leases {
-    /// Keeps the leases if this response is written.
+    /// Attaches the leases to a response: they are kept if it is written, and given back otherwise.
     pub(crate) fn attach(self, response: &mut Response) {
         if self.0.is_some() {
             response.extensions_mut().insert(Arc::new(self));
@@ -59,7 +59,7 @@ pub(crate) async fn now(
     caller: &Caller,
     receive: Receive<'_>,
 ) -> Result<(Vec<Received>, Leases), QueueError> {
-    // A take that came late would destroy messages that nobody gets. So it leases, and removes what it has in hand.
+    // A take applied late would destroy messages that nobody gets. So lease, and acknowledge what arrives.
     let is_take = receive.mode == ReceiveMode::Take;
     let lease = ReceiveMode::Lease { millis: LEASE_MILLIS_DEFAULT };
     let mode = if is_take { lease } else { receive.mode };

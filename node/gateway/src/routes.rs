@@ -1,4 +1,4 @@
-//! A request's way: probes at once; all others are admitted by their head, read, and given to whoever answers them.
+//! Request routing: probes are answered at once; other requests are admitted by their head, read, and dispatched.
 
 use crate::budget::{BODY_BYTES_MAX, ROOM_TIMEOUT, SMALL_BODY_BYTES};
 use crate::console::{self, Console};
@@ -80,12 +80,12 @@ impl Routes {
         (response, is_read)
     }
 
-    /// Probes are for anybody, under any name: a balancer has no credentials.
+    /// Answers a health probe, for any caller and any `Host`: a load balancer has no credentials.
     async fn probe(&self, request: &Request) -> Option<Response> {
         let Gateway { node, resources, .. } = &*self.gateway;
         let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
         match request.uri().path() {
-            // These are names of queues too.
+            // In an SQS request, `/healthz` and `/readyz` are the names of queues.
             _ if !is_read || sqs::claims(request) => None,
             "/healthz" => Some(health::liveness(node).await),
             "/readyz" => Some(health::readiness(node, &resources.lifecycle).await),
@@ -116,7 +116,8 @@ impl Routes {
         self.gateway.resources.budget.read(body, bytes_max).await
     }
 
-    /// Answers a whole request. Its calls end with it, or when the gateway is cut off; then it says how they ended.
+    /// Answers a request whose body is read. Its calls are cancelled if it is dropped, or if the gateway is cut off
+    /// from the leader; in that case the response reports their outcome.
     async fn serve(&self, request: &mut Request) -> Response {
         let withdrawal = Withdrawal::default();
         request.extensions_mut().insert(withdrawal.clone());
@@ -153,7 +154,7 @@ impl Routes {
         answer.await.unwrap_or_else(Rejection::into_response)
     }
 
-    /// SDKs correct their clocks by this, so it is the time against which signatures are checked.
+    /// The `Date` header. SDKs correct their clocks by it, so it has the time against which signatures are checked.
     fn date(&self) -> HeaderValue {
         let second = (self.gateway.now_millis() / 1_000).min(DATE_SECONDS_MAX);
         let mut date = self.date.borrow_mut();

@@ -1,4 +1,4 @@
-//! A gateway's life: its two halves, and how it starts and stops with its node.
+//! How a gateway starts and stops with its node: [`Service`] serves requests, and [`Attachment`] hooks into the node.
 //!
 //! The gateway stops first, so that its node is there for the last requests. It says that it is not ready and goes on
 //! accepting until balancers have noticed. Then it closes the socket, finishes what runs, gives back the messages that
@@ -25,10 +25,10 @@ use tokio::time::{sleep, timeout};
 
 /// How long after the socket has closed an idle connection may still bring a request.
 const IDLE_GRACE: Duration = Duration::from_secs(1);
-/// How long requests may run after that. Longer than they are held without a leader.
+/// How long requests may run after [`IDLE_GRACE`]. Longer than they are held without a leader.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The half that serves. It may move to another thread before it runs.
+/// The part of a gateway that serves requests. It may move to another thread before it runs.
 pub struct Service {
     config: Config,
     node: NodeView,
@@ -37,7 +37,7 @@ pub struct Service {
     running: oneshot::Sender<()>,
 }
 
-/// The half that goes to the node.
+/// The part of a gateway that is attached to the node.
 #[must_use]
 pub struct Attachment {
     observers: Vec<Box<dyn Observer>>,
@@ -82,7 +82,7 @@ impl Service {
         lifecycle.advance(Phase::Closing);
         let drained = async {
             places.emptied().await;
-            // Without a leader nothing can be given back.
+            // Without a leader, undelivered messages cannot be given back, so there is nothing to wait for.
             lifecycle.unless_cut_off(resources.background.closed()).await;
         };
         if timeout(DRAIN_TIMEOUT, drained).await.is_err() {

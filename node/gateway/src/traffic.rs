@@ -1,4 +1,4 @@
-//! What one user's requests for one queue share: a watch, and a share of the room for messages.
+//! What one user's requests for one queue share: a watch, and a share of the memory for fetched messages.
 
 use crate::budget::FETCH_BYTES_MIN;
 use crate::pool::Pool;
@@ -8,9 +8,9 @@ use std::cell::Cell;
 use tokio::sync::{Mutex, Notify};
 use tokio::time::Instant;
 
-/// How many fetches of small messages may run at once. Of the largest it is an eighth.
+/// How many fetches of small messages may run at once. With the largest messages, an eighth as many.
 const FETCHES_MAX: usize = 16;
-/// The same for the smallest receives.
+/// How many small receives of the minimum size may run at once.
 const SMALL_RECEIVES_MAX: usize = 256;
 /// What a small receive reserves at least.
 const SMALL_RECEIVE_BYTES_MIN: usize = 16 << 10;
@@ -18,11 +18,11 @@ const SMALL_RECEIVE_BYTES_MIN: usize = 16 << 10;
 pub(crate) struct Traffic {
     pub(crate) fetches: Pool,
     pub(crate) small_receives: Pool,
-    /// What the last fetches brought; `None` until one has brought messages.
+    /// A decaying maximum of the bytes of recent fetches; `None` until one has brought messages.
     fetched_bytes: Cell<Option<usize>>,
-    /// Held by the one poll that watches the queue. The others sleep, and take over in the order of their coming.
+    /// Held by the one poll that watches the queue. The others sleep, and take over in arrival order.
     pub(crate) watcher: Mutex<()>,
-    /// Sends a sleeping poll to receive at once.
+    /// Wakes a sleeping poll, which then receives at once.
     pub(crate) wake: Notify,
     pub(crate) polls: Cell<usize>,
     /// When the watcher last got messages, and how many sleepers it may wake if it is woken again at once.
@@ -44,18 +44,20 @@ impl Default for Traffic {
 }
 
 impl Traffic {
-    /// The bytes that the next fetch is taken to need: twice what the last ones brought.
+    /// The bytes to reserve for the next fetch: twice the size of recent ones.
     pub(crate) fn fetch_bytes(&self) -> usize {
         (2 * self.fetched_bytes.get().unwrap_or(DELIVERY_BYTES_TARGET)).max(FETCH_BYTES_MIN)
     }
 
-    /// The same for a receive, if that is little. Before the first fetch, `described` says what it would bring.
+    /// The bytes to reserve for the next receive, or `None` if it is not expected to be small. Before the first fetch,
+    /// `described` gives the estimate.
     pub(crate) fn small_receive_bytes(&self, described: impl FnOnce() -> usize) -> Option<usize> {
         let bytes = 2 * self.fetched_bytes.get().unwrap_or_else(described);
         (!SMALL_RECEIVE_BYTES_MAX.is_exceeded_by(bytes)).then(|| bytes.max(SMALL_RECEIVE_BYTES_MIN))
     }
 
-    /// The guess rises at once and falls in steps, so that one small answer among large ones does not open the gate.
+    /// Records the size of a fetch. The estimate rises at once and falls by at most half, so that one small fetch among
+    /// large ones does not admit many more at once.
     pub(crate) fn note_fetched(&self, bytes: usize) {
         self.fetched_bytes.update(|before| Some(bytes.max(before.unwrap_or(0) / 2)));
     }

@@ -21,13 +21,13 @@ const CLOCK_INTERVAL: Micros = Micros::from_millis(250);
 
 type Inspection = Box<dyn FnOnce(Now, &Replica<Queues>) + Send>;
 
-/// The listener's side.
+/// The listener's read-only view of its node.
 pub(crate) struct NodeView {
     /// The users, as far as the node has applied them.
     pub(crate) access: watch::Receiver<Access>,
     pub(crate) level: watch::Receiver<u16>,
     pub(crate) timeline: watch::Receiver<Timeline>,
-    /// A moment and the cluster's time then, if the node knows that.
+    /// A local instant and the cluster's time at that instant, if the node knows it.
     clock: watch::Receiver<Option<(Instant, u64)>>,
     facts: Arc<Facts>,
     inspections: mpsc::Sender<Inspection>,
@@ -45,7 +45,7 @@ struct Facts {
     distance_allowance_us: AtomicU64,
 }
 
-/// The node's side.
+/// The observer that updates a [`NodeView`] from the node's loop.
 struct Publisher {
     access: watch::Sender<Access>,
     level: watch::Sender<u16>,
@@ -108,7 +108,7 @@ impl NodeView {
         self.facts.flushes.load(Ordering::Relaxed)
     }
 
-    /// When a long message last moved between the node and another member, on the node's clock.
+    /// When a long message between the node and another member last made progress, on the node's clock.
     pub(crate) fn bytes_moved_at(&self) -> Micros {
         Micros(self.facts.bytes_moved_at_us.load(Ordering::Relaxed))
     }

@@ -75,7 +75,7 @@ fn a_node_takes_up_what_the_cluster_says_of_it_unless_it_was_started_with_an_add
     let mut address_book = begin("a", GivenAddresses { is_own: true, ..GivenAddresses::default() });
     assert!(!address_book.on_membership(START, &moved));
     assert_eq!(address_book.own(), address("a"));
-    // Another change repeats what the membership said before the node moved.
+    // An unrelated change of membership still has the node's old address, which it must not adopt.
     let mut address_book = begin("a2", GivenAddresses::default());
     assert!(!address_book.on_membership(START, &membership(["a", "b2", "c"])));
     assert_eq!(address_book.own(), address("a2"));

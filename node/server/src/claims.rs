@@ -16,7 +16,7 @@
 //! A node that has moved records its new address. Its identity and its claim keep the original address, so that builds
 //! without support for moves can open the directory.
 //!
-//! Next: `listener` and `dialer`, where nodes meet; `files` for the bytes.
+//! Next: `listener` and `dialer`, for the handshake; `files` for the bytes.
 
 mod files;
 
@@ -107,7 +107,7 @@ impl Claims {
             home.write_claim(claim, address)?;
         }
         let claim = home.read_or_make_claim(address)?;
-        // Other nodes remember the claims too, and callers are recorded again.
+        // This file may be lost: other nodes remember the claims too, and each peer is recorded again when it connects.
         let known = Mutex::new(or_empty(home.read_known()));
         Ok(Self { own: Some((claim, home)), known, given: GivenAddresses::default() })
     }

@@ -39,12 +39,12 @@ pub(crate) struct Clients {
     strangers: u64,
     /// The earliest time at which a client can reach [`SILENCE_MAX`].
     silent_at: Micros,
-    /// The same for [`SILENCE_MAX_WHEN_FULL`].
+    /// The earliest time at which a client can reach [`SILENCE_MAX_WHEN_FULL`].
     silent_when_full_at: Micros,
     log_limit: LogLimit,
     /// A separate limit, so that audit lines cannot suppress refusals in the log.
     audit_limit: LogLimit,
-    /// And another, so that logins cannot suppress changes.
+    /// A separate limit for logins, so that they cannot suppress the audit lines of changes.
     login_limit: LogLimit,
     calls: Vec<Slot>,
     /// Slots of `calls` without a call.
@@ -100,20 +100,20 @@ struct Client {
     heard_at: Micros,
 }
 
-/// A place for a call. Its generation rises with every use, so that a late answer to a token that was
-/// forgotten never reaches whoever got the slot next.
+/// A slot for a pending call. Its generation rises with every use, so that a late answer to a forgotten token never
+/// reaches the slot's next call.
 #[derive(Debug)]
 struct Slot {
     generation: u32,
     call: Option<Call>,
-    /// The room of its block, if it has one.
+    /// The proposal budget that the call's block holds, if it has one.
     share: ProposalShare,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Call {
     connection: ConnectionId,
-    /// The client's number for it.
+    /// The client's request number.
     request: u64,
 }
 
@@ -153,7 +153,7 @@ impl Clients {
         let is_full = self.connections.len() >= self.connections_max;
         if bounds::CLIENT_CONNECTIONS_MAX.note_if(is_full) && !self.make_room(now) {
             let refusal = Refusal::Full { max: self.connections_max as u64 };
-            // They all come back again and again.
+            // Rate-limited, because refused clients keep retrying.
             if let Some(suppressed) = self.log_limit.admit(now) {
                 log::warn!(suppressed, "refused the connection from {address}: {refusal}");
             }
@@ -188,7 +188,7 @@ impl Clients {
         self.client_of(token).map(|client| (client.standing.who(), client.address))
     }
 
-    /// A refusal for a read, if so much waits for its client that more would soon get it cut off.
+    /// A rejection for a read, if its client's send queue is so full that more responses would get it disconnected.
     pub(crate) fn congestion(&self, token: Token) -> Option<Rejection> {
         let (used, max) = self.client_of(token)?.outbound.congestion()?;
         Some(Rejection::Full { what: Bounded::WaitingBytes, used: used as u64, max: max as u64 })
@@ -257,7 +257,7 @@ impl Clients {
         }
     }
 
-    /// A long frame of a client is still arriving. Its pings wait behind that, so it gets a pong without one.
+    /// A long frame of a client is still arriving. Its pings wait behind that, so it gets an unsolicited pong.
     pub(crate) fn on_uploading(&mut self, now: Micros, connection: ConnectionId) {
         let Some(client) = self.connections.get_mut(&connection) else { return };
         client.heard_at = now;
@@ -328,7 +328,7 @@ impl Clients {
         assert_eq!(forgotten.len(), client.unanswered);
     }
 
-    /// Ends a client's call without an answer, and returns its token if it had none yet.
+    /// Ends a client's call without an answer, and returns its token if it was still pending.
     pub(crate) fn forget(&mut self, connection: ConnectionId, request: u64) -> Option<Token> {
         let is_meant = |call: Call| (call.connection, call.request) == (connection, request);
         let slot = self.calls.iter().position(|place| place.call.is_some_and(is_meant))?;

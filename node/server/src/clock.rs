@@ -6,8 +6,8 @@ use engine::time::Micros;
 use rustix::time::ClockId;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// How far a machine's clock is assumed to be off while nothing measures it: what an NTP client
-/// keeps easily, and what an unsynchronised machine exceeds. The setting `clock_error` takes its place.
+/// The assumed error of the wall clock while nothing measures it. An NTP client easily stays within it, and an
+/// unsynchronised machine does not. The setting `clock_error` overrides it.
 const ASSUMED_ERROR: Micros = Micros::from_millis(250);
 
 /// Reads the clocks of the operating system and never sets them.
@@ -16,7 +16,7 @@ pub struct SystemClock;
 
 impl ClockPort for SystemClock {
     fn wall(&mut self) -> Wall {
-        // A clock set before 1970 reads as 1970: stamps still rise, because the HLC makes them.
+        // A clock set before 1970 reads as 1970: stamps still rise, because they come from the hybrid logical clock.
         let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let micros = u64::try_from(since_epoch.as_micros()).unwrap_or(u64::MAX);
         Wall { time: Micros(micros), error: ASSUMED_ERROR }

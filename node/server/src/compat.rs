@@ -1,6 +1,6 @@
 //! Filters and log collectors know this crate as `node`, so its log targets begin with that name.
 
-/// The length of the target for a module's path.
+/// The length of the log target for a module's path.
 pub(crate) const fn target_len(module: &str) -> usize {
     module.len() - "server".len() + "node".len()
 }

@@ -34,8 +34,8 @@ const READ_BYTES_MIN: usize = 8 * 1024;
 /// Bytes asked of the socket on a busy connection. A longer frame grows its buffer as it comes in, so
 /// that memory follows bytes received and never a length that somebody merely claims.
 const READ_BYTES_MAX: usize = 64 * 1024;
-/// The room below which a new buffer is taken. Frames share the buffer's memory, so taking one
-/// earlier would let a small record keep a large buffer alive.
+/// A new buffer is allocated once less than this is free. Frames share the buffer's memory, so allocating earlier would
+/// let a small record keep a large buffer alive.
 const READ_ROOM_MIN: usize = 2 * 1024;
 
 /// A connection, numbered as it was accepted.
@@ -47,11 +47,11 @@ pub(crate) struct ConnectionId(pub(crate) u64);
 pub(crate) enum Inbound {
     /// A caller sent a valid hello; the driver sends the greeting.
     Opened { connection: ConnectionId, caller: Admitted, outbound: Arc<Outbound> },
-    /// Frames of a client, with the room that its blocks take until they are answered.
+    /// Frames of a client, with the budget that its blocks hold until they are answered.
     Calls { connection: ConnectionId, calls: Vec<Asked>, room: InboxPermit, share: ProposalShare },
     /// A long frame of a client is still arriving.
     Uploading { connection: ConnectionId },
-    /// Blocks of a client wait for room, and its connection is not read.
+    /// A client's blocks wait for the proposal budget, and its connection is not read.
     HeldBack { connection: ConnectionId },
     /// The client is gone.
     Closed { connection: ConnectionId },
@@ -112,7 +112,7 @@ impl InboxBudget {
         Self { kilobytes: Arc::new(Semaphore::new(kilobytes_max as usize)), kilobytes_max }
     }
 
-    /// Waits for room for `frames`. A batch larger than the budget takes the whole budget.
+    /// Waits until the budget can hold `frames`. A batch larger than the budget takes the whole budget.
     pub(crate) async fn take(&self, frames: &[Frame]) -> InboxPermit {
         let bytes: usize = frames.iter().map(|frame| frame.head.len() + frame.tail.len()).sum();
         let wanted = u32::try_from(bytes.div_ceil(1024)).unwrap_or(u32::MAX);

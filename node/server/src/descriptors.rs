@@ -13,7 +13,7 @@ const KEPT_BACK: usize = 128;
 /// Connections that have not sent their hello yet; a further one evicts the oldest.
 const HANDSHAKES_MAX: usize = 256;
 
-/// Promised to other listeners of this process.
+/// The descriptors reserved for other listeners of this process.
 static SET_ASIDE: AtomicUsize = AtomicUsize::new(0);
 
 /// How many connections may be open.
@@ -48,7 +48,7 @@ pub(crate) fn raise_limit() {
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
 }
 
-/// Takes up to `wanted` descriptors, and at most a third of the free ones, out of what the node divides.
+/// Reserves up to `wanted` descriptors, and at most a third of the free ones, for another listener of this process.
 #[cfg(not(feature = "sim"))]
 pub fn set_aside(wanted: usize) -> usize {
     let (limit, in_use) = limit_and_use();

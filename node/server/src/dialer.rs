@@ -39,7 +39,7 @@ use tokio::time::Instant;
 const LEVEL_PLACES: u16 = 2;
 /// First and longest timeout per address, if a peer has several candidates; doubles each round.
 const PLACE_TIMEOUTS: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(2)];
-/// Per socket address. A name may resolve to several, and the first may never answer.
+/// The connect timeout per socket address. A name may resolve to several, and the first may never answer.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// A live peer confirms received data well within this time, plus [`SILENT_ROUND_TRIPS`].
 const SILENCE_MAX: Duration = Duration::from_secs(1);
@@ -236,9 +236,9 @@ impl Dialer {
         // If the node is stopping, `serve` notices it.
         let node = self.callee.node;
         let _ = self.shared.inbox.send(Inbound::Speaks { node, level }).await;
-        // The greeting's, because a proxy accepts a connection sooner than the node behind it could.
+        // Use the greeting's round trip, not the connect's: a proxy accepts sooner than the node behind it could.
         let _ = self.shared.inbox.send(Inbound::RoundTrip { node, round_trip }).await;
-        // No later sample corrects this one, so a node that was slow to greet must not count as far.
+        // This timeout is never corrected, so use the shorter time: a node that greets slowly need not be distant.
         let silence_max = SILENCE_MAX + round_trip.min(connected_in) * SILENT_ROUND_TRIPS;
         let place_of = |node| {
             let found = view.nodes.iter().find(|member| member.node == node);

@@ -254,7 +254,7 @@ impl Directory {
         Ok(file)
     }
 
-    /// Lowest segments first: the log is written at its end.
+    /// Closes the files beyond the limit, lowest segments first: the log is written at its end.
     fn close_excess_files(&mut self) {
         while self.files.len() > self.open_files_max {
             self.files.pop_first();

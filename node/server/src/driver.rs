@@ -3,7 +3,7 @@
 //! Owns the replica and all state that only the loop touches. Every turn feeds in all pending input, from sockets and
 //! disk alike, before the engine seals its batch; so a batch is whatever arrived while the last one was in flight, and
 //! no timer delays anything. Never waits for a socket or the log; only small files are written on its thread, and
-//! seldom: a new peer's claim, a new address, whether strangers are admitted.
+//! seldom: a new peer's claim, a new address, whether unauthenticated callers are admitted.
 //!
 //! Next: `opener` for start-up, `place` for the listening address, `clock` for time, `calls` for client requests,
 //! `admission` for authentication, `damage` for reports of disk damage, `stop` for shutdown, `engine::replica` for what
@@ -199,7 +199,8 @@ async fn serve<D: DiskPort, C: ClockPort, S: Service>(
     while !driver.is_stopped() {
         let deadline = driver.next_deadline();
         if let Some(deadline) = deadline {
-            // Every message from the leader moves a follower's deadline. One early turn is cheaper than as many resets.
+            // Every message from the leader postpones a follower's deadline. One early wake-up is cheaper than
+            // resetting the timer each time.
             if deadline < timer.deadline() || timer.is_elapsed() {
                 timer.as_mut().reset(deadline);
             }
@@ -318,7 +319,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         if status.is_removed {
             log_removal(node, status.membership_index);
         } else if membership.was_given_out(node) && !membership.contains(node) {
-            // The node may have known that the entry is committed without persisting that.
+            // Before its restart the node may have known that its removal is committed, without persisting that.
             log::warn!(
                 "node {node} seems to be REMOVED from the cluster, by entry {}, the last that its log \
                  has of the members; it is quiet unless that is taken back",
@@ -427,7 +428,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     }
 
     fn respond(&mut self, token: Token, mut response: Response<ReplyOf<S>>) {
-        // A few bytes of reads can ask for any number of megabytes. The client repeats those that are refused.
+        // Small read requests can ask for any number of megabytes, so some may be refused. The client retries those.
         if let Response::Answer { bodies, .. } | Response::Stale { bodies, .. } = &response
             && !bodies.is_empty()
             && let Some(full) = self.clients.congestion(token)
@@ -528,7 +529,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
                 self.clients.on_uploading(self.now.monotonic, connection)
             }
             Inbound::HeldBack { connection } => {
-                // Its pings are not read either. Clients of all releases take any pong for a sign of life.
+                // A held-back client's pings are not read. Clients of all releases take any pong as a sign of life.
                 self.clients.on_heard(self.now.monotonic, connection);
                 self.clients.send(connection, &ServerFrame::Pong(0));
             }

@@ -1,8 +1,8 @@
-//! Prints text that users chose, so that it can neither forge a line nor command a terminal.
+//! Prints text that users chose, so that it can neither forge a line nor send control sequences to a terminal.
 
 use std::fmt::{self, Display, Write};
 
-/// Whether a character does something other than show: controls, line separators, and overrides of the direction.
+/// Whether a character needs escaping: control characters, line separators, and bidirectional overrides.
 #[must_use]
 pub fn is_active(c: char) -> bool {
     c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')

@@ -58,7 +58,7 @@ pub mod time_findings;
 pub mod time_servers;
 mod window;
 
-// A simulated node has none of these.
+// The modules that a simulated node does not have.
 #[cfg(not(feature = "sim"))]
 pub mod roll_call;
 #[cfg(not(feature = "sim"))]
@@ -73,7 +73,7 @@ pub use ports::{
     ClockPort, Credit, DiskPort, MachinePorts, Observer, Ports, Shutdown, Wall, WindowPort,
 };
 
-// Its name in earlier releases.
+// `Credit` was called `Room` in earlier releases.
 #[doc(hidden)]
 pub use Credit as Room;
 

@@ -296,7 +296,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Waits for room for a client's blocks. Its pings are not read meanwhile, so both ends need other signs of life.
+    /// Waits for proposal budget for a client's blocks. Its pings are not read meanwhile, so both ends need other signs
+    /// of life.
     async fn wait_for_share(
         &self,
         connection: ConnectionId,

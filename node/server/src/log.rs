@@ -1,4 +1,4 @@
-//! `tracing`'s macros, with the targets of `compat`.
+//! `tracing`'s macros, with log targets that begin with `node`; see `compat`.
 
 macro_rules! event {
     ($level:ident, $($fields:tt)*) => {{

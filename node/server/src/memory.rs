@@ -86,7 +86,7 @@ pub fn fit(config: &mut NodeConfig, memory_bytes: u64) {
         (&mut limits.waiting_bytes_max, part),
         (&mut limits.inflight_bytes_max, part),
         (&mut limits.log_cache_bytes_max, part.max(2 * RECORD_PAYLOAD_BYTES_MAX)),
-        // It has to hold what is in flight to a follower, and any one frame.
+        // The send queue has to hold what is in flight to a follower, and any one frame.
         (&mut config.connection_outbound_bytes_max, part + FRAME_BYTES_MAX),
     ];
     for (buffer, bytes_max) in buffers {

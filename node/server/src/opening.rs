@@ -140,14 +140,14 @@ impl<D: Disk, C, T> Reading<'_, D, C, T> {
     fn note(&mut self, file: FileName, offset: u64, len: u64) {
         self.read_bytes += len;
         let FileName::Segment(number) = file else {
-            // Of an index one read is all; a snapshot comes in pieces.
+            // An index file is read in one operation, a snapshot in pieces.
             let len = if let FileName::Snapshot(_) = file { len } else { u64::MAX };
             let unread = self.whole.iter_mut().filter(|(other, _)| *other == file);
             return unread.for_each(|(_, bytes)| *bytes = bytes.saturating_sub(len));
         };
         let is_scan = len > FLUSH_HEADER_BYTES as u64 && (offset == 0 || number == self.place.0);
         if is_scan {
-            // The last flush is read again, and filler may lie behind it.
+            // The last flush is read twice, and padding may follow it, so the position must not move back.
             let reached = if offset == 0 { len } else { self.place.1.max(offset + len) };
             self.place = (number, reached);
             // If the snapshot is unusable, the whole log is read after all.

@@ -18,16 +18,16 @@ const KEPT_BUFFER_BYTES: usize = 1024 * 1024;
 pub(crate) struct Outbound {
     pending: Mutex<Pending>,
     bytes_max: usize,
-    /// There is something to write, or to finish.
+    /// Notified when there are bytes to write, or the connection is to finish.
     ready: Notify,
-    /// The connection is to be dropped at once.
+    /// Notified when the connection is to be dropped at once.
     cut: Notify,
 }
 
 #[derive(Debug)]
 struct Pending {
     bytes: BytesMut,
-    /// Handed to the socket and not yet taken by it.
+    /// The bytes of the write in progress, which the socket has not accepted yet.
     writing: usize,
     state: State,
     /// Whether anything was appended since [`Outbound::take_appended`] was last called.
@@ -94,14 +94,14 @@ impl Outbound {
         Ok(())
     }
 
-    /// The queued bytes and half the bound, if they are more than that.
+    /// The number of queued bytes and half the limit, if the queue is more than half full.
     pub(crate) fn congestion(&self) -> Option<(usize, usize)> {
         let pending = self.lock();
         let (waiting, half) = (pending.bytes.len() + pending.writing, self.bytes_max / 2);
         (waiting > half).then_some((waiting, half))
     }
 
-    /// A connection was made: starts empty.
+    /// Opens the queue, empty, for a new connection.
     pub(crate) fn reopen(&self) {
         let mut pending = self.lock();
         assert!(pending.state == State::Closed, "one connection at a time");

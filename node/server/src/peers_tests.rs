@@ -147,7 +147,7 @@ fn a_new_member_is_called_and_a_departed_one_for_a_while_longer() {
     peers.expire(later + STRANGER_GRACE);
     assert_eq!(called(&peers), [2, 4]);
 
-    // A change that is undone brings it back.
+    // If the change of membership is undone, the removed node is dialled again.
     peers.on_membership(later, &membership());
     assert_eq!((called(&peers), peers.next_expiry().is_some()), (vec![2, 3, 4], true));
     peers.expire(later + STRANGER_GRACE);

@@ -81,7 +81,7 @@ pub trait Observer: Send + 'static {
         let _ = view;
     }
 
-    /// Along with [`on_view`](Self::on_view): false if the node hears a leader to which it cannot connect.
+    /// Called along with [`on_view`](Self::on_view). `is_up` is false if the node hears a leader but cannot dial it.
     #[doc(hidden)]
     fn on_leader_link(&mut self, is_up: bool) {
         let _ = is_up;
@@ -119,7 +119,7 @@ pub struct Ports<D, C> {
     pub claims: Claims,
     /// Its wall clock.
     pub clock: C,
-    /// All of its entropy. Give a real node a fresh one at every start.
+    /// The seed of all the node's randomness. Give a real node a fresh one at every start.
     pub seed: u64,
     /// When to stop.
     pub shutdown: Shutdown,
@@ -144,7 +144,7 @@ pub struct MachinePorts<D, C> {
     pub claims: Claims,
     /// Its wall clock.
     pub clock: C,
-    /// All of its entropy. Give a real node a fresh one at every start.
+    /// The seed of all the node's randomness. Give a real node a fresh one at every start.
     pub seed: u64,
     /// When to stop.
     pub shutdown: Shutdown,

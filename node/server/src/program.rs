@@ -1,4 +1,4 @@
-//! The name under which people know the server.
+//! The name of the server's program, for messages.
 
 use std::path::Path;
 

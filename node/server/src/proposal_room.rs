@@ -1,40 +1,40 @@
 //! Back-pressure for proposals: a connection is not read further while too many bytes of blocks await their answers.
 //!
-//! The engine refuses blocks beyond its bound on uncommitted bytes, and a refused block crosses the link again. So the
-//! blocks of all connections share less than that bound, and those that find no room wait in the order of their coming.
-//! Small ones have room of their own, and so wait only for the large ones that are already in the log.
-//! Next: `listener`, which takes the room, and `clients`, which holds it until the answer.
+//! The engine refuses blocks beyond its limit on uncommitted bytes, and a refused block has to be sent again. So the
+//! blocks of all connections share a budget below that limit, and those that do not fit wait in arrival order. Small
+//! blocks have a budget of their own, and so wait only for the large ones that are already in the log. Next:
+//! `listener`, which reserves from the budget, and `clients`, which holds the reservation until the answer.
 
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The room of each kind at least, so that a few slow answers do not hold up everybody.
+/// The minimum budget for small blocks, and for large ones, so that a few slow answers do not block all clients.
 const ROOM_BYTES_MIN: usize = 64 * 1024;
-/// What takes more than this part of the room is large: 64 KiB by default.
+/// A block is large if it exceeds the budget divided by this: 64 KiB by default.
 const SMALL_PARTS: usize = 256;
 
-/// The room for the unanswered blocks of all clients.
+/// The byte budget for the unanswered blocks of all clients.
 #[derive(Debug)]
 pub(crate) struct ProposalBudget {
     small: Arc<Semaphore>,
     large: Arc<Semaphore>,
-    /// The size of each.
+    /// The capacity of `small`, and of `large`.
     bytes_max: usize,
 }
 
-/// A part of the room, returned on drop.
+/// A reservation from the budget, returned on drop.
 #[derive(Debug, Default)]
 pub(crate) struct ProposalShare(Option<OwnedSemaphorePermit>);
 
 impl ProposalBudget {
-    /// Each kind gets a quarter of the engine's bound: by default, what a follower may have in flight.
+    /// Small and large blocks each get a quarter of the engine's limit: by default, what a follower may have in flight.
     pub(crate) fn new(uncommitted_bytes_max: usize) -> Self {
         let bytes_max = (uncommitted_bytes_max / 4).clamp(ROOM_BYTES_MIN, 1 << 28);
         let room = || Arc::new(Semaphore::new(bytes_max));
         Self { small: room(), large: room(), bytes_max }
     }
 
-    /// A share for `bytes`, if there is room and nobody of the same kind waits.
+    /// Reserves `bytes` if they fit and no block of the same size class waits.
     pub(crate) fn try_take(&self, bytes: usize) -> Option<ProposalShare> {
         let (room, permits) = self.claim(bytes);
         room.try_acquire_many_owned(permits).ok().map(|permit| ProposalShare(Some(permit)))
@@ -46,7 +46,8 @@ impl ProposalBudget {
         ProposalShare(room.acquire_many_owned(permits).await.ok())
     }
 
-    /// No share exceeds half of the room, so that the largest blocks still overlap.
+    /// The semaphore and the permits for a block of `bytes`: at most half of the budget, so that two of the largest
+    /// blocks can be in flight.
     fn claim(&self, bytes: usize) -> (Arc<Semaphore>, u32) {
         let room = if bytes <= self.bytes_max / SMALL_PARTS { &self.small } else { &self.large };
         (room.clone(), bytes.min(self.bytes_max / 2) as u32)

@@ -29,7 +29,7 @@ const SPAN_UNITS: [(&str, u64); 9] = [
 const MINUTE: u64 = 60_000_000;
 const HOUR: u64 = 60 * MINUTE;
 const DAY: u64 = 24 * HOUR;
-/// People say 24h, 48h and 72h, but 7d.
+/// The longest span that is formatted in hours: people say 24h, 48h and 72h, but 7d.
 const HOURS_MAX: u64 = 72 * HOUR;
 
 /// A number of bytes as people write it: `65536`, `500k`, `4M`, `4MiB`, `2GB`. As GNU's tools have it, `k`, `M`, `G` and
@@ -87,7 +87,7 @@ fn write_quantity(f: &mut fmt::Formatter<'_>, quantity: u64, units: &[(&str, u64
 impl FromStr for Span {
     type Err = String;
     fn from_str(text: &str) -> Result<Self, String> {
-        // Case counts: `M` might be months.
+        // Units are case-sensitive: `M` might be months.
         let micros = parse_quantity(text, &SPAN_UNITS, |name, unit| name == unit);
         micros.map(|micros| Self(Micros(micros))).ok_or_else(|| {
             format!(

@@ -18,7 +18,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 type Answer = io::Result<Vec<SocketAddr>>;
 type Lookup = Pin<Box<dyn Future<Output = Answer> + Send>>;
 
-/// Looks up one address again and again.
+/// Resolves one `host:port` repeatedly, and caches the answer.
 #[derive(Debug)]
 pub(crate) struct Resolver {
     /// `host:port`.
@@ -73,7 +73,7 @@ impl Resolver {
             Ok(_) => return Err(io::Error::other("its name has no address")),
             Err(error) => return Err(error),
         }
-        // An address that does not answer costs time at every call.
+        // Try the last reached address first: one that does not answer would delay every connection attempt.
         self.last.sort_by_key(|address| Some(*address) != self.reached);
         Ok(self.last.clone())
     }

@@ -26,7 +26,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-/// The name under which filters know this module.
+/// The log target by which existing filters know this module.
 const LOG_TARGET: &str = "node::cli::roll_call";
 /// The reply of a founder that is waiting too. A running node allows at least one connection, so it never sends this.
 /// Clients and running members that get it retry later.
@@ -63,7 +63,7 @@ struct Other {
     address: String,
     /// The claim that it presented when it called.
     claim: Option<Claim>,
-    /// Why it is still waited for; `None`: it agrees.
+    /// Why this founder is still waited for; `None` once it has agreed.
     missing: Option<String>,
 }
 
@@ -148,7 +148,7 @@ impl RollCall {
             Answer::Objects => return Err(Objection { by: node, address: other.address.clone() }),
             Answer::Nothing(reason) => Some(reason),
         };
-        // One line for each new reason, and none for every attempt.
+        // Log only when the reason changes, not for every attempt.
         if missing != other.missing {
             let address = &other.address;
             match &missing {

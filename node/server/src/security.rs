@@ -232,7 +232,8 @@ impl Security {
         self.keys().authority.clone()
     }
 
-    /// The answer to `Question::Authority`: that certificate, and then the root of each secret, for HTTP callers.
+    /// The answer to `AdminRequest::Authority`: the authority's certificate, and then the root of each secret, for HTTP
+    /// callers.
     pub(crate) fn authority_and_roots(&self) -> String {
         let keys = self.keys();
         format!("{}{}", keys.authority, keys.https.roots)

@@ -39,7 +39,7 @@ pub(crate) trait Service: Send + 'static {
         (0, 0)
     }
 
-    /// The stamp of the entry that carried a message that a client holds.
+    /// The stamp of the log entry of a leased or delayed message.
     fn stamp_of_held(_machine: &Self::Machine, _position: Position) -> Option<Hlc> {
         None
     }

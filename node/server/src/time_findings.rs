@@ -6,16 +6,16 @@ use std::fmt;
 /// A smaller error of log time is slewed away within minutes.
 const LOG_TIME_ERROR_MICROS_MAX: u64 = 60_000_000;
 
-/// How an operator ends a hold.
+/// How an operator ends the hold on expiry that follows a time leap.
 pub const END_OF_HOLD: &str = "`posthaste time release` drops what is too old, if the time is right; \
                                `posthaste time keep` lets all ages begin anew";
 
-/// Something that an operator should look at.
+/// A problem with time that an operator should look at.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Trouble {
     /// What is wrong.
     pub what: String,
-    /// What mends it.
+    /// How to fix it.
     pub remedy: &'static str,
 }
 
@@ -25,7 +25,7 @@ impl fmt::Display for Trouble {
     }
 }
 
-/// The hold after a leap, while it lasts.
+/// The finding that expiry is on hold after a time leap, while that lasts.
 #[must_use]
 pub fn hold(status: &TimelineStatus) -> Option<Trouble> {
     let (timeline, leap) = (&status.timeline, status.timeline.hold()?);
@@ -37,7 +37,7 @@ pub fn hold(status: &TimelineStatus) -> Option<Trouble> {
     Some(Trouble { what, remedy: END_OF_HOLD })
 }
 
-/// The only time server, if all wall clocks contradict it.
+/// The finding that all wall clocks contradict the only time server, if they do.
 #[must_use]
 pub fn dispute(status: &TimelineStatus) -> Option<Trouble> {
     let what = format!(
@@ -50,7 +50,7 @@ pub fn dispute(status: &TimelineStatus) -> Option<Trouble> {
     })
 }
 
-/// Log time, if it is far from the cluster's time.
+/// The finding that log time is far from the cluster's time, if it is.
 #[must_use]
 pub fn wrong_log_time(status: &TimelineStatus) -> Option<Trouble> {
     let ahead =
@@ -65,7 +65,7 @@ pub fn wrong_log_time(status: &TimelineStatus) -> Option<Trouble> {
     })
 }
 
-/// A time server that is of no use.
+/// The finding for an unusable time server.
 #[must_use]
 pub fn server(name: &str, fault: ServerFault) -> Trouble {
     let what = format!("the time server {name} {fault}");
@@ -77,7 +77,7 @@ fn distance(ahead_micros: i64) -> String {
     format!("{} {way}", roughly(ahead_micros.unsigned_abs() / 1_000))
 }
 
-/// A span in the largest unit that it has two of.
+/// Formats a duration, rounded, in the largest unit of which it has at least two.
 fn roughly(millis: u64) -> String {
     let units =
         [(86_400_000, "days"), (3_600_000, "hours"), (60_000, "minutes"), (1_000, "seconds")];

@@ -19,12 +19,12 @@ use tokio::sync::mpsc;
 const PORT: u16 = 123;
 /// The reply timeout; a later reply would be useless.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// Larger than any reply.
+/// The size of the receive buffer; larger than any reply.
 const ANSWER_BYTES_MAX: usize = 512;
 
 /// The poll interval that public servers tolerate.
 const USUAL_INTERVAL: Micros = Micros::from_secs(64);
-/// For a server on this machine. Polls must be 15 seconds apart, and an interval may be a tenth shorter.
+/// The interval for a server on this machine. Polls must be 15 seconds apart, and an interval may be a tenth shorter.
 const NEAR_INTERVAL: Micros = Micros::from_secs(17);
 /// Volunteers run the servers in this domain, and ask simple clients to poll this rarely.
 const POOL: &str = "pool.ntp.org";

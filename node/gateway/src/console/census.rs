@@ -1,6 +1,6 @@
 //! A flat copy of every queue's counters, taken from the node's replica one slice a turn.
 //!
-//! Searching and sorting use the copy, so they never run on the node's loop. It is kept only while somebody looks.
+//! Searching and sorting use the copy, so they never run on the node's loop. It exists only while the console is used.
 
 use crate::view::NodeView;
 use engine::queue::Summary;
@@ -11,7 +11,7 @@ use std::ops::Range;
 /// Queues copied in one turn: a fraction of a millisecond.
 const SLICE: usize = 4_096;
 
-/// One queue. Its messages fit 32 bits, as their slots do.
+/// One queue's counters. Message counts fit in 32 bits, because the engine's slot numbers do.
 #[derive(Default)]
 pub(super) struct Row {
     /// Where its name begins in [`Census::names`]. The name of its dead-letter queue follows.
@@ -21,7 +21,7 @@ pub(super) struct Row {
     pub(super) available: u32,
     pub(super) leased: u32,
     pub(super) delayed: u32,
-    /// The low bits of the total, which are enough for a difference.
+    /// The low 32 bits of the total of sent messages, which are enough to compute rates.
     pub(super) sent: u32,
     pub(super) dead_lettered_total: u64,
     pub(super) oldest_millis: Option<NonZeroU64>,
@@ -52,14 +52,14 @@ pub(super) struct Census {
 }
 
 impl Census {
-    /// Counts anew, in the memory of this one. `None` if the node has stopped.
+    /// Takes a new census, reusing this one's buffers. `None` if the node has stopped.
     pub(super) async fn retake(mut self, node: &NodeView) -> Option<Self> {
         self.names.clear();
         self.rows.clear();
         loop {
             let (before, after) =
                 (self.rows.len(), self.rows.last().map(|it| self.name(it).to_owned()));
-            // Grow here, and not on the node's thread.
+            // Allocate here, so that the node's thread does not have to.
             self.rows.reserve(SLICE);
             self.names.reserve(SLICE * 32);
             let copied = node.inspect(move |_, replica| {
@@ -111,12 +111,12 @@ impl Census {
         self.rows.binary_search_by(|row| self.name(row).cmp(name)).ok()
     }
 
-    /// Fills in what each row says of dead letters.
+    /// Sets each row's count of dead letters, and marks the rows that are dead-letter queues.
     pub(super) fn link_dead_letters(&mut self) {
         let mut last = 0;
         for at in 0..self.rows.len() {
             let Some(name) = self.dead_letter(&self.rows[at]) else { continue };
-            // Most dead-letter queues are shared, or named after their source.
+            // Try nearby rows before searching: most dead-letter queues are shared, or named after their source.
             let is_it = |at: &usize| self.rows.get(*at).is_some_and(|row| self.name(row) == name);
             let guessed = [last, at + 1, last + 1].into_iter().find(is_it);
             let Some(found) = guessed.or_else(|| self.find(name)) else { continue };

@@ -1,6 +1,6 @@
-//! The sentence, the findings and the nodes: the doctor's examination, joined with the node's own view.
+//! The console's summary sentence, findings and list of nodes, from the doctor's checks and the node's own view.
 //!
-//! Who leads and who is gone comes from the view, which needs no answer from anybody and knows since when.
+//! The leader and the unreachable nodes come from the view, which needs no network call and records when each changed.
 
 use super::census::Census;
 use super::state::{Clock, DatedFinding, Node, State, Status};
@@ -9,7 +9,7 @@ use crate::doctor::{self, Examination, Finding, Urgency};
 use engine::ids::NodeId;
 use engine::wire::client::{ClusterView, NodeView};
 
-/// Queues whose dead letters are findings; the table shows them all.
+/// The most queues whose dead letters are reported as findings; the table of queues shows all.
 const DEAD_LETTER_FINDINGS_MAX: usize = 3;
 
 /// Findings, each with the time at which it was first made.
@@ -39,12 +39,12 @@ fn is_same(a: &Finding, b: &Finding) -> bool {
     a.remedy == b.remedy && words(&a.what).eq(words(&b.what))
 }
 
-/// The dead letters that are still there.
+/// Findings for the queues whose dead-letter queue is not empty.
 pub(super) fn of_queues(census: &Census) -> Vec<Finding> {
     let rows = census.rows.iter().filter(|row| row.dead_letters > 0);
     let found = rows.filter_map(|row| {
         let (name, dead_letter) = (census.name(row), census.dead_letter(row)?);
-        // Backticks mark the command to run, and no name may pose as that.
+        // Backticks mark the command to run, so a queue name that contains one could inject a command.
         let is_plain = !name.contains('`') && !dead_letter.contains('`');
         doctor::of_queue(name, is_plain.then_some(dead_letter), row.dead_lettered_total)
     });
@@ -59,7 +59,7 @@ pub(super) fn of_cluster(examination: &Examination, now_millis: u64) -> Vec<Find
         .collect()
 }
 
-/// What only observers may see.
+/// The part of the state that requires the right to observe.
 #[derive(Default)]
 pub(super) struct Observed {
     pub(super) examination: Option<Examination>,

@@ -8,7 +8,7 @@ use crate::rest::Parameters;
 use engine::access::{Right, Rights};
 use hyper::StatusCode;
 
-/// Pages kept for their readers' next polls; a further one replaces the oldest.
+/// The most pages cached for their readers' next polls; a new one evicts the oldest.
 const PAGES_MAX: usize = 32;
 const RIGHTS: [(Right, &str); 4] = [
     (Right::Send, "send"),
@@ -17,7 +17,7 @@ const RIGHTS: [(Right, &str); 4] = [
     (Right::Manage, "manage"),
 ];
 
-/// Who asks for which page.
+/// A request for a page of queues, with the caller's rights.
 #[derive(Clone, PartialEq)]
 pub(super) struct Query {
     /// `None` if no rights limit the caller.
@@ -116,7 +116,7 @@ impl Listing {
         QueuePage { sampled_millis: Some(self.sampled_millis), total, matching, offset, sum, rows }
     }
 
-    /// The heaviest row comes first.
+    /// The sort key of a row; rows are sorted by descending key.
     fn weight(&self, at: usize, query: &Query) -> u64 {
         let row = &self.census.rows[at];
         let weights: [u64; SORTS.len()] = [
@@ -126,7 +126,7 @@ impl Listing {
             row.delayed.into(),
             row.oldest_millis.map_or(0, |millis| !millis.get()),
             self.dead_letter(row, query).map_or(0, |_| row.dead_letters.into()),
-            // Floats that are not negative have the order of their bits.
+            // Non-negative floats sort in the same order as their bit patterns.
             row.rates[0].to_bits().into(),
             row.rates[1].to_bits().into(),
         ];

@@ -1,8 +1,8 @@
 //! The console: a page, and the state that it and `posthaste top` show.
 //!
-//! Two tasks keep the state, so a request waits for no other node and many readers cost little more than one. While
-//! nobody looks, only the rates are kept, at a slow pace. Changes nothing: the page acts through `rest`. Next: `census`,
-//! `rates` and `listing` for the queues, `timeline` and `health` for the nodes.
+//! Two tasks keep the state, so a request waits for no other node and many readers cost little more than one. While the
+//! console is not in use, only the rates are kept, at a slow pace. Changes nothing: the page acts through `rest`. Next:
+//! `census`, `rates` and `listing` for the queues, `timeline` and `health` for the nodes.
 
 mod census;
 mod health;
@@ -32,15 +32,15 @@ use tokio::sync::{Notify, watch};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Somebody looks for this long after a request.
+/// The console counts as in use for this long after a request.
 const ATTENTION: Duration = Duration::from_secs(30);
 /// How long the first request waits for a census and an examination; then it is answered without.
 const FIRST_PATIENCE: Duration = Duration::from_secs(2);
 const EXAMINATION_PAUSE: Duration = Duration::from_secs(2);
-/// The pause between two censuses grows with the queues, so their share of the time is bounded.
+/// The pause between two censuses grows with the queues, so censuses take a bounded share of the time.
 const CENSUS_PAUSE_PER_QUEUE: Duration = Duration::from_micros(50);
 const CENSUS_PAUSE_MIN: Duration = Duration::from_secs(1);
-/// How many times longer the pause is while nobody looks.
+/// How many times longer the pause is while the console is not in use.
 const UNWATCHED_FACTOR: u32 = 10;
 
 pub(crate) const PARAMETERS: &[&str] = &["search", "sort", "reverse", "offset", "max", "queue"];
@@ -48,12 +48,12 @@ pub(crate) const PARAMETERS: &[&str] = &["search", "sort", "reverse", "offset", 
 pub(crate) struct Console {
     gateway: Rc<Gateway>,
     timeline: watch::Receiver<Timeline>,
-    /// A moment, and the cluster's time then.
+    /// A local instant, and the cluster's time at that instant.
     clock: Cell<(Instant, u64)>,
     watched_until: Cell<Instant>,
-    /// Wakes the tasks.
+    /// Wakes the two background tasks when the console comes into use.
     wanted: Notify,
-    /// Wakes the first requests.
+    /// Wakes the requests that wait for the first census and examination.
     updated: Notify,
     rates: RefCell<Rates>,
     listing: RefCell<Option<Listing>>,
@@ -123,7 +123,7 @@ impl Console {
         Ok(state)
     }
 
-    /// Notes that somebody looks, and waits until there is something to see.
+    /// Marks the console as in use, and waits until it has data to show.
     async fn look(&self) {
         let now = Instant::now();
         self.watched_until.set(now + ATTENTION);
@@ -147,7 +147,7 @@ impl Console {
         millis + then.elapsed().as_millis() as u64
     }
 
-    /// Runs until the node stops.
+    /// Takes censuses of the queues until the node stops.
     async fn count_queues(self: Rc<Self>) -> Option<()> {
         let (node, start, mut spare) = (&self.gateway.node, Instant::now(), None::<Census>);
         loop {

@@ -10,10 +10,10 @@ use xxhash_rust::xxh3::xxh3_64;
 
 const STEP_MILLIS: u64 = 5_000;
 const STEPS: usize = 60;
-/// A megabyte of curves. Further queues have a rate and no curve.
+/// The most queues with a rate history, about a megabyte in all. Further queues have only a current rate.
 const CURVES_MAX: usize = 2_048;
 
-/// A queue at the last census.
+/// A queue's counters at the last census.
 struct Mark {
     name_hash: u64,
     sent: u32,
@@ -53,7 +53,7 @@ impl Curve {
         self.0.as_flattened().iter().sum()
     }
 
-    /// The rates over the last whole step and the current one, which alone would jump about.
+    /// The rates over the last whole step and the current one; the current step alone would be too noisy.
     fn latest(&self, at_millis: u64) -> [f32; 2] {
         let seconds = seconds(STEP_MILLIS + at_millis % STEP_MILLIS);
         self.0.each_ref().map(|counts| (counts[STEPS - 2] + counts[STEPS - 1]) / seconds)
@@ -106,7 +106,7 @@ impl Rates {
         self.keep_busiest();
     }
 
-    /// Moves all curves on, and returns how many seconds of each step lie between the two times.
+    /// Shifts all curves forward in time, and returns how many seconds of each step lie between the two times.
     fn advance(&mut self, from_millis: u64, to_millis: u64) -> [f32; STEPS] {
         let (first, last) = (from_millis / STEP_MILLIS, to_millis / STEP_MILLIS);
         for curve in self.curves.values_mut().chain([&mut self.of_all]) {
@@ -141,7 +141,7 @@ impl Rates {
     }
 }
 
-/// The rows in which something has moved, with the messages that came and went.
+/// The rows whose counters have changed, with the numbers of messages in and out.
 fn differences(before: &[Mark], now: &[Mark]) -> Vec<(usize, [u32; 2])> {
     // Both lists have the same order, so the index is needed only where queues were created or deleted.
     let index = LazyCell::new(|| {
@@ -172,7 +172,7 @@ fn differences(before: &[Mark], now: &[Mark]) -> Vec<(usize, [u32; 2])> {
 mod tests {
     use super::*;
 
-    /// Each queue is its name, its total and its messages. Returns their rates.
+    /// Records a census of queues given as (name, total sent, current messages), and returns their rates.
     fn note(rates: &mut Rates, second: u64, queues: &[(&str, u32, u32)]) -> Vec<[f32; 2]> {
         let mut census = Census::default();
         for (name, sent, available) in queues {

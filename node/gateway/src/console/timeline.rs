@@ -13,9 +13,9 @@ use server::Observer;
 use tokio::sync::watch;
 
 const HOUR_MILLIS: u64 = 3_600_000;
-/// A further view replaces the oldest.
+/// The most cluster views kept; a new one evicts the oldest.
 const MOMENTS_MAX: usize = 1_024;
-/// A starting node meets the others within this time; that is not the end of an outage.
+/// A starting node connects to its peers within this time, which must not show as the end of an outage.
 const START_MILLIS: u64 = 2_000;
 /// A shorter time without a leader is a part of any election, and no event of its own.
 const LEADERLESS_MILLIS_MIN: u64 = 1_000;
@@ -25,7 +25,7 @@ pub(super) fn millis(now: Now, replica: &Replica<Queues>) -> u64 {
     replica.cluster_time(now).map_or(now.wall, |time| time.claim.middle()).as_millis()
 }
 
-/// Since when something holds. Not exact if it held already when the record began.
+/// The time since which a condition has been true. Not exact if it was already true when recording began.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(super) struct Since {
     pub(super) millis: u64,
@@ -80,7 +80,7 @@ impl Timeline {
         self.moments.last().map(|last| &last.view)
     }
 
-    /// The beginning of what is shown.
+    /// The start of the time range that is shown.
     pub(super) fn start(&self, now: u64) -> u64 {
         self.moments[0].at_millis.max(now.saturating_sub(HOUR_MILLIS))
     }
@@ -93,7 +93,7 @@ impl Timeline {
         Since { millis: self.moments[first].at_millis, is_exact: other.is_some() }
     }
 
-    /// Since when the leader leads, or nobody does.
+    /// Since when the current leader has led, or the cluster has had no leader.
     pub(super) fn leader_since(&self) -> Since {
         let since = self.since(leadership);
         Since { is_exact: since.is_exact || self.moments[0].is_handover.is_some(), ..since }
@@ -212,7 +212,7 @@ mod tests {
     use super::*;
     use engine::wire::client::NodeView;
 
-    /// Each moment is its second, its term, its leader and its unreachable node; node 0 is none.
+    /// Builds a timeline from `[second, term, leader, unreachable node]` items; node 0 means none.
     fn timeline(moments: impl IntoIterator<Item = [u64; 4]>) -> Timeline {
         let mut timeline = Timeline::default();
         for [second, term, leader, gone] in moments {

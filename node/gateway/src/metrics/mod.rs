@@ -32,7 +32,7 @@ use std::{fmt, io};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::sleep;
 
-/// They come out of the descriptors that a node keeps back.
+/// The connection limit of this port. The descriptors come out of the node's reserve.
 const CONNECTIONS_MAX: usize = 32;
 /// A connection ends after this, answered or not. A node's loop turns several times a second.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -68,7 +68,7 @@ impl Endpoint {
             async move {
                 tokio::select! {
                     biased;
-                    // Reporting a failure is left to the HTTP client.
+                    // Errors are ignored: the HTTP client reports them.
                     _ = endpoint.serve(stream, &place) => {}
                     () = place.evicted() => {}
                     () = sleep(CONNECTION_TIMEOUT) => {}
@@ -87,7 +87,7 @@ impl Endpoint {
         let answer = service_fn(move |request| async move {
             place.set_busy();
             let response = self.answer(request, is_plain).await;
-            // A scraper that does not read makes room like an idle one.
+            // A scraper that does not read its response can be evicted like an idle one.
             place.set_idle();
             Ok::<_, Infallible>(response)
         });

@@ -25,7 +25,7 @@ use std::fmt;
 /// Only this many queues, the first by name, get their own metrics: a scraper stores each series for weeks.
 const QUEUES_MAX: u32 = 1_000;
 
-/// Name and meaning.
+/// The name and help text of the metric of refused connections.
 #[rustfmt::skip] // As the tables below.
 const REFUSED_CONNECTIONS: (&str, &str) = ("posthaste_refused_connections_total", "connections of callers that may not come in");
 
@@ -43,10 +43,10 @@ pub(super) struct Sample {
     level: u16,
     timeout: TimeoutStatus,
     clocks: [ClockMetric; 10],
-    /// Each with its bytes of state and its share.
+    /// The queues, each with its bytes of state and its limit on them.
     queues: Vec<(QueueInfo, (u64, Option<u64>))>,
     usage: Usage,
-    /// Filled in off the node's thread.
+    /// The resident memory of the process; read outside the node's thread.
     resident_bytes: Option<u64>,
     /// Refusals and denials; `None` in an open cluster.
     turned_away: Option<Counted>,
@@ -264,7 +264,7 @@ fn describe<'e>(
     meaning: &str,
 ) -> Result<(MetricEncoder<'e>, MetricType), fmt::Error> {
     let (name, kind) = match name.strip_suffix("_total") {
-        // The encoder adds the suffix again.
+        // The encoder adds `_total` back.
         Some(name) => (name, MetricType::Counter),
         None => (name, MetricType::Gauge),
     };

@@ -7,7 +7,7 @@ use hyper::header::{FORWARDED, HeaderMap};
 use hyper::http::uri::Authority;
 use std::net::{IpAddr, SocketAddr};
 
-/// Trusted proxies in a row.
+/// The longest chain of trusted proxies that is followed.
 const HOPS_MAX: usize = 16;
 const HOST_BYTES_MAX: usize = 300;
 
@@ -20,7 +20,7 @@ pub(crate) struct Forwarded {
 }
 
 impl Forwarded {
-    /// Nothing, unless the connection's `peer` is trusted.
+    /// Reads the forwarding headers; the result is empty unless the connection's `peer` is trusted.
     pub(crate) fn of(headers: &HeaderMap, peer: IpAddr, trusted: &[Network]) -> Self {
         let is_trusted = |address| trusted.iter().any(|network| network.contains(address));
         if !is_trusted(peer) {
@@ -28,7 +28,8 @@ impl Forwarded {
         }
         let standard = Self::standard(headers, &is_trusted);
         let customary = Self::customary(headers, &is_trusted);
-        // A proxy writes one kind and passes the other on, so where they differ the caller has written one.
+        // A proxy writes either `Forwarded` or `X-Forwarded-*`, and passes the other on. If they differ, the caller
+        // forged one.
         Self {
             client: agreed(standard.client, customary.client),
             is_https: agreed(standard.is_https, customary.is_https),

@@ -1,6 +1,6 @@
 //! A request as its caller made it, before reverse proxies rewrote it.
 //!
-//! Believes only the operator's settings, and the headers of the proxies that those name. Next: `public_url` and
+//! Trusts only the operator's settings, and the headers of the proxies that those name. Next: `public_url` and
 //! `network` for the settings, `forwarded` for the headers.
 
 pub(crate) mod forwarded;
@@ -17,13 +17,13 @@ use hyper::header::{HOST, HeaderValue};
 use hyper::http::request::Parts;
 use std::sync::Arc;
 
-/// What stands between callers and the listener.
+/// The reverse proxies in front of the listener, as the operator has configured them.
 pub(crate) struct Ingress {
     public_url: Option<Arc<PublicUrl>>,
     trusted_proxies: Vec<Network>,
 }
 
-/// What is known of a request beyond its connection; an extension of those for which there is anything.
+/// What the public URL and trusted proxies say about a request; stored in its extensions if they say anything.
 #[derive(Clone)]
 struct Resolved {
     public_url: Option<Arc<PublicUrl>>,
@@ -37,7 +37,7 @@ impl Ingress {
         Self { public_url: public_url.map(Arc::new), trusted_proxies }
     }
 
-    /// Notes how a request arrived, and takes the public URL's path off its target. Comes before all else.
+    /// Notes how a request arrived, and takes the public URL's path off its target. Must run before any other handling.
     pub(crate) fn resolve(&self, head: &mut Parts, mut arrival: Arrival) {
         // RFC 9112 §3.2.2: the authority of an absolute target replaces `Host`.
         if let Some(Ok(host)) = head.uri.authority().map(|it| HeaderValue::try_from(it.as_str())) {
@@ -81,7 +81,7 @@ pub(crate) fn base_url(request: &Request) -> String {
     if let Some(url) = public_url(request) {
         return url.to_string();
     }
-    // Anybody may claim this, since it changes only their own answer.
+    // This header is trusted from anybody, since it changes only the sender's own response.
     let is_claimed = header(request, "x-forwarded-proto") == Some("https");
     let scheme = if is_claimed || arrival(request).is_encrypted { "https" } else { "http" };
     match host(request) {
@@ -90,7 +90,7 @@ pub(crate) fn base_url(request: &Request) -> String {
     }
 }
 
-/// The hosts that the caller may have named, the one that arrived first.
+/// The hosts that the caller may have named, starting with the `Host` header as it arrived.
 pub(crate) fn possible_hosts(request: &Request) -> Vec<&str> {
     let arrived = header(request, HOST).or(Some(""));
     let all = [arrived, host(request), public_url(request).map(PublicUrl::authority)];
@@ -99,7 +99,7 @@ pub(crate) fn possible_hosts(request: &Request) -> Vec<&str> {
     hosts
 }
 
-/// The paths that the caller may have asked for, the one that arrived first.
+/// The paths that the caller may have asked for, starting with the path as it arrived.
 pub(crate) fn possible_paths(request: &Request) -> Vec<String> {
     let arrived = resolved(request).map_or(request.uri(), |it| &it.target).path();
     let (base, inner) = (base_path(request), request.uri().path());

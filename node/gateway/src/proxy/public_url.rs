@@ -4,9 +4,10 @@ use hyper::Uri;
 use std::fmt;
 use std::str::FromStr;
 
-/// Names and ports of DNS are shorter, and every queue's URL repeats this.
+/// The longest public URL. Any DNS name and port fit, and every queue's URL repeats it.
 const BYTES_MAX: usize = 512;
-/// The first segments of the listener's own paths. Below one of them, a stripped path would look like a whole one.
+/// The first segments of the listener's own routes. A public URL's path must not begin with one: it would be unclear
+/// whether a proxy has already stripped it from a request.
 const OWN_SEGMENTS: [&str; 5] = ["queues", "console", "openapi.json", "readyz", "healthz"];
 
 /// A URL like `https://mq.example.com` or `http://example.com:8080/mq`, in the form that browsers and SDKs send: the
@@ -30,12 +31,12 @@ impl PublicUrl {
         &self.authority
     }
 
-    /// Empty, or with a slash at its beginning and none at its end.
+    /// The URL's path: empty, or with a leading slash and no trailing one.
     pub(crate) fn path(&self) -> &str {
         &self.path
     }
 
-    /// As in the header `Origin`.
+    /// The scheme and authority, as in the header `Origin`.
     pub(crate) fn origin(&self) -> String {
         format!("{}://{}", self.scheme, self.authority)
     }
@@ -92,7 +93,7 @@ impl FromStr for PublicUrl {
     }
 }
 
-/// Without a slash at the end.
+/// Writes the URL without a trailing slash.
 impl fmt::Display for PublicUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}://{}{}", self.scheme, self.authority, self.path)

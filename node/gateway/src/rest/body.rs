@@ -21,13 +21,13 @@ pub(super) enum Body {
 impl Body {
     pub(super) fn bytes_max(self) -> usize {
         match self {
-            // Enough to tell whoever sends options there where they belong.
+            // Large enough to read options sent in the body by mistake, and answer with where they belong.
             Self::None => 4 << 10,
             // Holds a message of 1 MiB however it is escaped.
             Self::Message | Self::Batch => 8 << 20,
             // A handle has at most 52 characters; the rest is for quotes and indentation.
             Self::Handles => 128 * MESSAGES_PER_RECEIVE_MAX,
-            // An escape has six characters.
+            // A JSON escape turns one byte into up to six.
             Self::Settings => 8 * QUEUE_LABELS_BYTES_MAX,
         }
     }
@@ -43,8 +43,8 @@ impl Body {
         if caller.user.as_ref().is_none_or(|user| user.check(right, queue.name()).is_ok()) {
             return Ok(());
         }
-        // This node may lag, and denials are audited by the leader. So it decides, on a call that changes nothing since
-        // no queue has this revision.
+        // This node may lag, and the leader audits denials. So let the leader decide, with a call that changes nothing
+        // because no queue has this revision.
         let never = queue.clone().provided(Precondition::Revision(u64::MAX));
         let answer = match self {
             Self::Batch => {

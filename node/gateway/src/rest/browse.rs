@@ -79,7 +79,7 @@ async fn describe(
     let mut holders = Vec::new().into_iter();
     if user.is_none_or(|user| user.check_observe().is_ok()) {
         let tokens = Vec::from_iter(leases.iter().flatten().map(|lease| lease.token));
-        // The messages are worth showing without their holders.
+        // If this fails, the messages are shown without their lease holders.
         holders = call.caller.client.holders(&tokens).await.unwrap_or_default().into_iter();
     }
     for ((value, position), lease) in values.iter_mut().zip(positions).zip(leases) {

@@ -1,4 +1,4 @@
-//! What a handler gets.
+//! The request as the handler of a route sees it.
 
 use super::answer::bad_request;
 use super::headers;
@@ -24,13 +24,13 @@ pub(super) struct Call<'a> {
 }
 
 impl Call<'_> {
-    /// Parses the body, whatever its content type: `curl -d` calls everything a form.
+    /// Parses the body, whatever its content type: `curl -d` labels every body as a form.
     pub(super) fn parse<T>(
         &self,
         parse: impl FnOnce(&[u8]) -> Result<T, Rejection>,
     ) -> Result<T, Rejection> {
         parse(self.body).map_err(|rejection| match headers::content_encoding(self.request) {
-            // RFC 9110 §15.5.16.
+            // An unsupported content coding gets status 415 (RFC 9110 §15.5.16).
             Some(coding) => {
                 let reason = format!(
                     "this route cannot read a body in the encoding `{coding}`; send plain JSON"
@@ -52,7 +52,7 @@ impl Call<'_> {
     /// A reader as fresh as the parameter `stale` asks for.
     pub(super) fn reader(&self) -> Result<Reader, Rejection> {
         Ok(match self.parameters.flag("stale")? {
-            // The caller's own client withdraws every call while there is no leader.
+            // Use the account's client: the request's own cancels every call while there is no leader.
             true => self.caller.account.client.reader(ReadFrom::Stale),
             false => self.caller.client.reader(ReadFrom::Leader),
         })

@@ -10,23 +10,24 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 /// W3C Trace Context lets a longer `tracestate` be dropped, and each message of a batch repeats it.
 const TRACE_BYTES_MAX: usize = 512;
 
-/// Refuses a request that would do something else than it says, were these headers ignored.
+/// Refuses a request with headers that the gateway does not support, if ignoring them would change its meaning.
 pub(super) fn check(request: &Request, body: Body) -> Result<(), Rejection> {
     let has = |name| request.headers().contains_key(name);
-    // Such a body ends only with the connection, so hyper reads none. Proxies pass on requests without a body so too.
+    // In HTTP/1.0 a body without a length ends only with the connection, so hyper reads none. But proxies also forward
+    // bodiless requests in that form.
     let may_have_body = body == Body::Message || body != Body::None && has(CONTENT_TYPE);
     if request.version() == Version::HTTP_10 && may_have_body && !has(CONTENT_LENGTH) {
         let reason = "with HTTP/1.0 a body needs its length; send Content-Length";
         return Err(Rejection::new(StatusCode::LENGTH_REQUIRED, reason));
     }
-    // RFC 9112 §6.1.
+    // Only the transfer coding `chunked` is supported (RFC 9112 §6.1).
     let codings = request.headers().get_all(TRANSFER_ENCODING);
     if codings.iter().any(|coding| !coding.as_bytes().eq_ignore_ascii_case(b"chunked")) {
         let reason =
             "the only Transfer-Encoding here is chunked; name a compression in Content-Encoding";
         return Err(Rejection::new(StatusCode::NOT_IMPLEMENTED, reason));
     }
-    // RFC 9110 §13.1.1.
+    // There are no entity tags, so only `*` can match (RFC 9110 §13.1.1).
     if header(request, IF_MATCH).is_some_and(|tags| tags != "*") {
         let reason = "nothing here has an entity tag, so If-Match cannot hold; leave it out";
         return Err(Rejection::new(StatusCode::PRECONDITION_FAILED, reason));
@@ -45,7 +46,7 @@ pub(super) fn content_encoding(request: &Request) -> Option<String> {
 
 /// The headers that a receiver needs in order to read the body.
 pub(super) fn of_content(request: &Request) -> Vec<(String, String)> {
-    // `curl -d` and many libraries call every body a form, so that says nothing.
+    // `curl -d` and many libraries label every body as a form, so that content type is ignored.
     let kind = header(request, CONTENT_TYPE)
         .filter(|it| !["", "application/x-www-form-urlencoded"].contains(it));
     let all =
@@ -62,15 +63,15 @@ pub(super) fn of_trace(request: &Request) -> Vec<(String, String)> {
     ["traceparent", "tracestate"].into_iter().map_while(pair).collect()
 }
 
-/// A request with an `Idempotency-Key`, through all its repetitions.
+/// The identity of a request with an `Idempotency-Key`, which is the same for all its retries.
 #[derive(Clone, Copy)]
 pub(super) struct Idempotent(u128);
 
 impl Idempotent {
-    /// The whole request counts, so a caller who uses a key again for other messages does not lose them.
+    /// Hashes the whole request, so a caller who reuses a key for other messages does not lose them.
     pub(super) fn of(request: &Request, user: &str, queue: &str) -> Option<Self> {
         let key = request.headers().get("idempotency-key")?.as_bytes();
-        // The standard puts it in quotes; most clients do not.
+        // The standard puts the key in quotes; most clients do not.
         let key = key.strip_prefix(b"\"").and_then(|it| it.strip_suffix(b"\"")).unwrap_or(key);
         if key.is_empty() {
             return None;

@@ -74,7 +74,7 @@ pub(super) struct Whole<T>(pub(super) T);
 
 impl<'a, T: TryFrom<u64>> Deserialize<'a> for Whole<T> {
     fn deserialize<D: Deserializer<'a>>(parser: D) -> Result<Self, D::Error> {
-        /// Above it, a float may not be the number that was written.
+        /// Above this value, a float may differ from the integer that was written.
         const EXACT_MAX: f64 = (1u64 << f64::MANTISSA_DIGITS) as f64;
         let number = serde_json::Number::deserialize(parser)?;
         let float =

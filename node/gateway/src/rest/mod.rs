@@ -59,8 +59,8 @@ const ROUTES: &[Route] = &[
     ("DELETE", "/queues/{queue}/redrives/{id}", &[], Body::None, |it| Box::pin(queues::cancel_redrive(it))),
 ];
 
-/// The largest body of a request that has no mark of SQS in its head. Only below `/queues/` is it less than SQS takes:
-/// elsewhere a body may be an unsigned form.
+/// The largest body of a request whose head does not identify it as SQS. It is below the limit of SQS only under
+/// `/queues/`: on other paths the body may be an unsigned SQS form.
 pub(crate) fn body_bytes_max(method: &Method, path: &str) -> usize {
     match ROUTES.iter().find(|route| route.0 == method.as_str() && fits(route.1, path)) {
         Some((.., body, _)) => body.bytes_max(),
@@ -69,7 +69,8 @@ pub(crate) fn body_bytes_max(method: &Method, path: &str) -> usize {
     }
 }
 
-/// Answers any request, if only with the way to the routes. `is_page` says that the console has a GET for its path.
+/// Answers any request, if only with an error that points to the valid routes. `is_page` says that the console has a
+/// GET for its path.
 pub(crate) async fn answer(gateway: &Gateway, request: &Request, is_page: bool) -> Answer {
     let path = request.uri().path();
     // The HTTP library drops the body of a response to HEAD.

@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 
 /// The parameters that may be given many times.
 const LISTS: [&str; 2] = ["header", "handle"];
-/// The most handles of a settlement, and its option.
+/// The most parameters of a request: the handles of the largest settlement, and one option.
 const PAIRS_MAX: usize = engine::limits::MESSAGES_PER_RECEIVE_MAX + 1;
 
 /// A request's parameters, decoded and in order.
@@ -29,7 +29,7 @@ impl<'a> Parameters<'a> {
                     "unknown parameter `{name}`; this route has {known}"
                 )));
             }
-            // Only the last counts, so a long poll does not hold the others.
+            // Only the last value counts. Drop earlier ones, so that a long poll does not keep them in memory.
             let earlier = if LISTS.contains(&&*name) {
                 None
             } else {

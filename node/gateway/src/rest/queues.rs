@@ -1,4 +1,4 @@
-//! Queues: their list, their life, their settings and their redrives.
+//! The routes for queues: listing, creation and deletion, settings and redrives.
 
 use super::answer::{Answer, bad_request, ok, with_status};
 use super::call::Call;
@@ -29,7 +29,7 @@ pub(super) async fn create(call: Call<'_>) -> Answer {
     let create = async |queue: Queue| queue.create(settings.clone()).await;
     fence::change(call.caller, call.queue.name(), create).await.map_err(|error| {
         match Rejection::from(error) {
-            // RFC 9110 §13.1.2.
+            // The precondition `If-None-Match` (RFC 9110 §13.1.2).
             exists
                 if exists.status == StatusCode::CONFLICT
                     && header(call.request, IF_NONE_MATCH) == Some("*") =>

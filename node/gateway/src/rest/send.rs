@@ -16,9 +16,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use std::marker::PhantomData;
 
-/// As in SQS.
+/// The default deduplication window of a key: five minutes, as in SQS.
 const KEY_WINDOW_MILLIS_DEFAULT: u64 = 5 * 60 * 1_000;
-/// A batch that takes no more than this never waits.
+/// A batch that needs no more memory than this never waits for it.
 const PARSED_BYTES_FREE: usize = 64 << 10;
 /// What a message and a header take in memory besides their text, with their allocations and receipts.
 const MESSAGE_OVERHEAD_BYTES: usize = 512;
@@ -143,7 +143,7 @@ pub(super) fn parse_batch(body: &[u8]) -> Result<Vec<(NewMessage, SendOptions)>,
     drafts.into_iter().map(Draft::parse).collect()
 }
 
-/// Short messages take many times their JSON.
+/// The memory of parsed messages besides their text; for short messages it is many times their JSON.
 fn overhead_bytes(messages: &[(NewMessage, SendOptions)], inherited: &[(String, String)]) -> usize {
     let inherited: usize =
         inherited.iter().map(|(_, value)| HEADER_OVERHEAD_BYTES + value.len()).sum();
@@ -156,7 +156,7 @@ fn idempotent(call: &Call<'_>) -> Option<Idempotent> {
     Idempotent::of(call.request, &call.caller.name, call.queue.name())
 }
 
-/// Gives a message headers of its request that belong together, unless it has one of them or no room.
+/// Copies a group of related request headers to a message, unless it has one of them or would have too many headers.
 fn inherit(message: &mut NewMessage, options: &SendOptions, headers: &[(String, String)]) {
     let has = |name: &str| message.headers.iter().any(|(own, _)| own.eq_ignore_ascii_case(name));
     // A group becomes a header too.

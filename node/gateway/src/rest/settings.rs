@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// A short tag takes ten times its bytes in memory.
+/// The most tags in a request: a short tag takes ten times its size in memory.
 const TAGS_MAX: usize = 1_024;
 
 /// Replaces the settings that `body` names.

@@ -1,4 +1,4 @@
-//! The attributes of a queue, and how they lie in its settings.
+//! The attributes of a queue, and how they map to its settings.
 //!
 //! Retention, redrive policy, FIFO and the share are the engine's own settings, so all clients see and change the same. The others
 //! are kept under their names in [`QueueSettings::attributes`].
@@ -60,7 +60,7 @@ impl Number {
 #[derive(Clone, Copy)]
 enum Rule {
     Number(Number),
-    /// The first is the default.
+    /// One of two values; the first is the default.
     Choice([&'static str; 2]),
     /// Any text that passes this check; an empty one removes the attribute.
     Optional(fn(&str) -> bool),
@@ -153,7 +153,7 @@ fn value(call: &Call<'_>, queue: &Description, name: &str, rule: Rule) -> Option
         Rule::Share => queue.settings.share_bytes?.to_string(),
         Rule::Redrive => {
             let policy = (retention.dead_letter.clone()?, retention.max_deliveries?);
-            // Tools wait until they read what they wrote, so that is shown for as long as it is true.
+            // Tools poll until they read back the exact text that they wrote, so return it while it matches the policy.
             let written = kept.filter(|text| parse_redrive(text).is_ok_and(|it| it == policy));
             written.unwrap_or_else(|| {
                 let (arn, count) = (call.arn(&policy.0), policy.1);

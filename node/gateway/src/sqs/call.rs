@@ -52,7 +52,7 @@ impl<'a> Call<'a> {
         Output::new(self.protocol, self.action, false)
     }
 
-    /// Many clients go on to the host in a queue's URL, so it must be the one that they can reach.
+    /// A queue's URL. Many clients connect to the host in it, so that must be one that they can reach.
     pub(super) fn url(&self, queue: &str) -> String {
         format!("{}/{ACCOUNT}/{}", proxy::base_url(self.request), escaped(queue))
     }
@@ -97,7 +97,7 @@ impl<'a> Call<'a> {
         self.caller.client.queue(&queue.info.name).provided(Precondition::Revision(queue.revision))
     }
 
-    /// Confirms these settings for an action that has no operation to do it.
+    /// Checks that the queue still has these settings, for an action that runs no operation with that precondition.
     pub(super) async fn confirm(&self, queue: &Description) -> Result<()> {
         let is_current = self.describe().await?.description.revision == queue.revision;
         if is_current { Ok(()) } else { Err(Error::changed()) }

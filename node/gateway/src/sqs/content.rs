@@ -1,4 +1,4 @@
-//! What a message may contain, how its attributes lie in headers, and the digests that SDKs verify.
+//! What a message may contain, how its attributes map to headers, and the digests that SDKs verify.
 //!
 //! The attribute `color` is the header `color`, in base64 if it is binary. Any type but `String` stands in the header
 //! `sqs:type:color`. No attribute has a colon in its name, so these headers collide with none.
@@ -13,10 +13,10 @@ pub(super) const TRACE_HEADER: &str = "sqs:trace";
 pub(super) const DEDUPLICATION_HEADER: &str = "sqs:deduplication-id";
 const TYPE_PREFIX: &str = "sqs:type:";
 const ATTRIBUTES_MAX: usize = 10;
-/// Of a name, and of a type.
+/// The longest name or type of an attribute.
 const NAME_CHARACTERS_MAX: usize = 256;
 
-/// The characters of XML 1.0.
+/// Whether XML 1.0 allows this character.
 pub(super) fn is_allowed(character: char) -> bool {
     matches!(character, '\t' | '\n' | '\r' | ' '..='\u{fffd}' | '\u{10000}'..)
 }
@@ -42,7 +42,7 @@ impl Digest {
         Self::new(md5::compute(body))
     }
 
-    /// `attributes` are sorted by name.
+    /// The digest of `attributes`, which must be sorted by name.
     pub(super) fn of_attributes(attributes: &[Attribute<'_>]) -> Option<Self> {
         attributes.first()?;
         let mut md5 = md5::Context::new();

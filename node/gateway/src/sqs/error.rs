@@ -188,7 +188,7 @@ impl From<QueueError> for Error {
                 ),
                 _ => Self::unsupported(error.to_string()),
             },
-            // As for full disks: SDKs retry it after a pause.
+            // The same error as for a full disk: SDKs retry it after a pause.
             QueueError::Full(_) | QueueError::TooOld => {
                 Kind::ServiceUnavailable.because(error.to_string())
             }

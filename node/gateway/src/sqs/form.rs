@@ -20,7 +20,7 @@ struct Tree<'a> {
 pub(super) fn parse<'a>(forms: &[&'a [u8]]) -> Result<Value<'a>> {
     let (mut root, mut nodes) = (Tree::default(), 0);
     for form in forms {
-        // The parser would replace such bytes, and so change a message.
+        // The form parser would replace invalid UTF-8, and so change a message.
         percent_decode(form).decode_utf8().map_err(Error::malformed)?;
         for (name, value) in form_urlencoded::parse(form) {
             let (mut tree, before) = (&mut root, nodes);
@@ -48,7 +48,7 @@ impl<'a> Tree<'a> {
     }
 
     fn into_member(self, name: String) -> Member<'a> {
-        // SDKs write an empty list as an empty value, under either name.
+        // SDKs write an empty list as an empty value, under its singular or its plural name.
         let is_empty = self.value.as_deref() == Some("");
         match name.as_str() {
             "Attribute" | "MessageAttribute" | "MessageSystemAttribute" => {

@@ -22,7 +22,7 @@ fn tree(value: Value<'_>) -> serde_json::Value {
         Value::Null => serde_json::Value::Null,
         Value::Text(text) => text.into(),
         Value::List(items) => items.into_iter().map(tree).collect(),
-        // The first of a name counts.
+        // Of members with the same name, the first one wins.
         Value::Map(members) => {
             members.into_iter().rev().map(|(name, value)| (name, tree(value))).collect()
         }

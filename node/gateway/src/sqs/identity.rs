@@ -6,7 +6,7 @@ use super::output::Output;
 
 pub(super) const ACTION: &str = "GetCallerIdentity";
 
-/// Callers without a pass are the account itself, as in `SenderId`.
+/// The caller's identity. Unauthenticated callers are reported as the AWS account itself, as in `SenderId`.
 pub(super) fn of_caller<'a>(call: &Call<'a>) -> Output<'a> {
     let (id, resource) = match call.caller.name.as_str() {
         "" => (ACCOUNT, "root".to_owned()),

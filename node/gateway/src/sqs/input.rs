@@ -10,8 +10,8 @@ use std::cell::Cell;
 use std::fmt;
 use std::ops::RangeInclusive;
 
-/// Names and values in a request; the largest valid batch has about 1,300. A long poll holds its tree, so this keeps
-/// that near the size of a connection's buffer.
+/// The most names and values in a request; the largest valid batch has about 1,300. A long poll keeps its parsed
+/// request in memory, and this bounds it to about the size of a connection's buffer.
 pub(super) const NODES_MAX: usize = 2_048;
 
 pub(super) type Member<'a> = (Cow<'a, str>, Value<'a>);

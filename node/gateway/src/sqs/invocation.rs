@@ -1,8 +1,8 @@
-//! One call of an SDK, through all its attempts.
+//! Recognises the retries of one SDK call.
 //!
 //! SDKs repeat a call under its invocation id. But a process that was forked, or restored from a snapshot, gives the
-//! same ids to other calls. So all of a request counts, and two first attempts are never one call. Next: `send` for
-//! messages, `fence` for late copies of calls without an id.
+//! same ids to other calls. So the whole request is part of a call's identity, and two first attempts never count as
+//! the same call. Next: `send` for messages, `fence` for late copies of calls without an id.
 
 use super::call::Call;
 use super::error::{Error, Result};
@@ -16,14 +16,14 @@ use xxhash_rust::xxh3::Xxh3Default;
 #[derive(Clone, Copy)]
 pub(super) struct Invocation {
     id: CallId,
-    /// Whether it says that no attempt went before. Older SDKs do not count theirs.
+    /// Whether the request declares itself the first attempt. Older SDKs do not number their attempts.
     pub(super) is_first: bool,
 }
 
-/// How a change ended that did not fail.
+/// The outcome of a successful change.
 pub(super) enum Effect<T> {
     Now(T),
-    /// An earlier attempt made it. Holds the id of its move task, if it has one.
+    /// An earlier attempt made the change. Holds the id of its move task, if it has one.
     Earlier(u64),
 }
 
@@ -52,7 +52,7 @@ impl Invocation {
     }
 }
 
-/// A hash of these parts and of where each ends.
+/// A hash of these parts and their boundaries.
 pub(super) fn id_of<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> CallId {
     let mut hash = Xxh3Default::new();
     for part in parts {
@@ -71,7 +71,7 @@ fn change_id(call: &Call<'_>) -> Option<CallId> {
     Some(invocation.entry_id(parameters.chain([&call.request.body()[..]])))
 }
 
-/// The queue, for a change that all attempts of this call make once.
+/// A handle on the queue that applies a change only once, however often this call is retried.
 pub(super) fn once(call: &Call<'_>, queue: Queue) -> Queue {
     change_id(call).into_iter().fold(queue, Queue::once)
 }
@@ -95,7 +95,7 @@ pub(super) fn effect<T>(call: &Call<'_>, result: Result<T, QueueError>) -> Resul
     }
 }
 
-/// Forgives a refusal of a change of settings if an earlier attempt has made the change, and so may be the cause.
+/// Ignores a refused change of settings if an earlier attempt made the change, which may have caused the refusal.
 pub(super) async fn unless_made_earlier(
     call: &Call<'_>,
     queue: &str,

@@ -102,7 +102,7 @@ fn write(call: &Call<'_>, output: &mut Output<'_>, queue: &Description, redrive:
     output.literal("StartedTimestamp", call.caller.utc_millis(redrive.started));
 }
 
-/// Amazon's code, and which messages were left if their source is gone.
+/// Why a move task failed: Amazon's error code, and which messages were left behind if their source queue is gone.
 fn failure_reason(queue: &Description, redrive: &Redrive) -> String {
     let skipped = queue.redrive_skipped.iter().find(|skipped| skipped.redrive == redrive.id);
     match (&redrive.to, skipped.and_then(|it| Some((it.count, it.source.as_ref()?)))) {

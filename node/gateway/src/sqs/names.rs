@@ -57,7 +57,7 @@ pub(super) struct Receipt {
 pub(super) struct Seal(u64);
 
 impl Seal {
-    /// A text opens only under the cluster and the scope that sealed it.
+    /// A seal that accepts only texts that were sealed for the same cluster and scope.
     pub(super) fn new(cluster: ClusterId, scope: &str) -> Self {
         Self(xxh3_64_with_seed(scope.as_bytes(), xxh3_64(&cluster.0)))
     }

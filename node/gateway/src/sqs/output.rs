@@ -125,10 +125,10 @@ impl<'a> Output<'a> {
                 '&' => "&amp;",
                 '<' => "&lt;",
                 '>' => "&gt;",
-                // Parsers turn a literal one into a line feed.
+                // XML parsers turn a literal carriage return into a line feed.
                 '\r' => "&#13;",
                 _ if is_allowed(character) => continue,
-                // XML cannot express it. Messages have none, but tags and quoted input may.
+                // XML cannot express this character. Messages have none such, but tags and quoted input may.
                 _ => "\u{fffd}",
             };
             self.either(&[], &[&text[written..at], escaped]);
@@ -169,7 +169,7 @@ impl<'a> Output<'a> {
         self.either(&[], &["</", name, ">"]);
     }
 
-    /// Without items it is absent.
+    /// Writes a list or a map, or nothing if it has no items.
     fn collection<T>(
         &mut self,
         name: &str,

@@ -37,7 +37,7 @@ pub(super) fn remove(call: &Call<'_>, settings: &mut QueueSettings) -> Result<()
     Ok(())
 }
 
-/// Policies write a list of one without brackets.
+/// A list parameter as JSON. In a policy, a single item is written without brackets.
 fn one_or_many(call: &Call<'_>, parameter: &str, spell: fn(&str) -> String) -> Result<Value> {
     match call.input.texts(parameter)?.as_slice() {
         [] => Err(Error::missing(parameter)),

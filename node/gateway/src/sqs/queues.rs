@@ -37,7 +37,7 @@ pub(super) async fn create<'a>(call: &Call<'a>) -> Result<Output<'a>> {
     let Some(different) = attributes::first_different(call, &known.description)? else {
         return Ok(url_output(call, name));
     };
-    // An invalid attribute is reported as such.
+    // Validate the attributes, so that an invalid one is not reported as a conflict with the existing queue.
     attributes::set(call, &mut known.description.settings.clone())
         .or_else(|_| attributes::initial(call).map(drop))?;
     let refusal = Kind::QueueNameExists.because(format!(
@@ -149,7 +149,8 @@ async fn try_update(
     check_dead_letter_queue(call, queue.name(), &settings).await?;
     let is_so_already = settings == known.description.settings;
     match queue.provided(Precondition::Revision(known.description.revision)).set(settings).await {
-        // True whoever has made the call before, as forked workers do that all set up their queue.
+        // The settings are as requested, so this is a success even if another caller used the same invocation id, as
+        // forked workers do when each sets up the queue.
         Err(QueueError::Refused { refusal: Refusal::Repeated { .. }, .. }) if is_so_already => {
             Ok(())
         }
@@ -163,7 +164,7 @@ pub(super) fn tag(call: &Call<'_>, settings: &mut QueueSettings) -> Result<()> {
 }
 
 fn add_tags(call: &Call<'_>, settings: &mut QueueSettings) -> Result<()> {
-    // Other clients may have given the queue more, which can still be changed.
+    // Other clients may have set more tags than SQS allows; those can still be changed.
     let count_max = TAGS_MAX.max(settings.tags.len());
     for (key, value) in [call.input.pairs("tags")?, call.input.pairs("Tags")?].concat() {
         if !(1..=TAG_KEY_CHARACTERS_MAX).contains(&key.chars().count()) || key.starts_with("aws:") {

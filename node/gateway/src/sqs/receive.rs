@@ -52,7 +52,8 @@ pub(super) async fn receive<'a>(call: &Call<'a>, queue: &Description) -> Result<
     let (messages, leases) = poll::receive(call.caller, receive, wait).await?;
     let mut output = call.output();
     if visibility == 0 && !messages.is_empty() {
-        // The client's next receive could come before even the shortest lease has ended. If this fails, it has.
+        // Release at once: the client's next receive could come before even the shortest lease ends. If the release
+        // fails, the lease has ended anyway.
         let release = Settlement::Release { delay_millis: 0 };
         let _ = settle(&call.caller.client.queue(receive.queue), &messages, release).await;
         leases.keep();
@@ -101,7 +102,7 @@ impl Format<'_> {
     }
 
     fn receipt_handle(&self, delivery: &Delivery) -> String {
-        // The handle may go to any member.
+        // The handle may be sent to any member, so it has the time of the receive only if all members can parse that.
         let is_understood = self.call.caller.has_calls();
         let until_millis = self.call.caller.utc_millis(delivery.leased_until);
         let received_millis = is_understood.then(|| until_millis.saturating_sub(self.lease_millis));
@@ -141,7 +142,8 @@ impl Format<'_> {
         add("DeadLetterQueueSourceArn", &|| source.map(|source| self.call.arn(source)));
         add("MessageGroupId", &|| message.group().map(Into::into));
         add("MessageDeduplicationId", &|| match source.is_some() && is_fifo {
-            // Tools send a dead letter back under this id, and its source may still remember the first.
+            // Tools resend a dead letter under this id, and its source queue may still remember the original
+            // deduplication id.
             true => Some(uuid::Uuid::from_bytes(message.id.0).to_string()),
             false => header(DEDUPLICATION_HEADER),
         });

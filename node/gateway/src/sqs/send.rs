@@ -49,7 +49,7 @@ pub(super) async fn send<'a>(call: &Call<'a>, queue: &Description) -> Result<Out
             let group = options.group.as_deref().unwrap_or_default();
             let names = [&queue.info.name, entry.id, group, delay];
             message.id = invocation.map(|invocation| invocation.message_id(names, &message));
-            // After the id is made: tracers and balancers give each attempt another header.
+            // Add this after the id is computed: tracers and load balancers give each attempt a different header.
             add_trace_header(call, &mut message);
             valid.push((entry, message.id));
             messages.push((message, options));
@@ -79,8 +79,8 @@ pub(super) async fn send<'a>(call: &Call<'a>, queue: &Description) -> Result<Out
     Ok(output)
 }
 
-/// Stores the entries of a first attempt whose ids were known, under fresh ids. Its caller still waits, and so has not
-/// repeated it: what is stored under those ids is another call's.
+/// Stores under fresh ids the entries of a first attempt that were reported as duplicates. The caller is still waiting,
+/// so it has not retried: the messages stored under the original ids belong to another call.
 async fn store_anew(
     call: &Call<'_>,
     queue: &Description,
@@ -193,7 +193,7 @@ impl Rules {
             return Err(Error::value("DelaySeconds", &delay.to_string(), WRONG_QUEUE_TYPE));
         }
         let id = id.map_or_else(|| hex::encode(digest(&SHA256, &message.body)), str::to_owned);
-        // No id contains a space.
+        // No id contains a space, so the joined key is unambiguous.
         let key = if self.deduplicates_by_group { format!("{group} {id}") } else { id.clone() };
         message.headers.push((DEDUPLICATION_HEADER.to_owned(), id));
         Ok(delayed(self.delay_seconds).in_group(group).keyed(key, DEDUPLICATION_WINDOW_MILLIS))

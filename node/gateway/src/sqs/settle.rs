@@ -47,7 +47,8 @@ pub(super) async fn settle<'a>(call: &Call<'a>, queue: &Description) -> Result<O
     results.remove(0).map(|()| call.done())
 }
 
-/// On Amazon's standard queues every handle that a message has had works, also after others have received it.
+/// Converts a settlement to one that accepts outdated handles. On Amazon's standard queues, every handle that a message
+/// has had works, even after others have received it.
 fn for_any_handle(call: &Call<'_>, settlement: Settlement) -> Settlement {
     match settlement {
         _ if !call.caller.has_calls() => settlement,
@@ -58,7 +59,7 @@ fn for_any_handle(call: &Call<'_>, settlement: Settlement) -> Settlement {
 }
 
 /// Changes visibilities so that a late copy cannot undo what came after the call. Each entry has an id of its own, so
-/// that a repetition learns of each how it ended.
+/// that a retry learns the outcome of each entry.
 async fn hide_once(
     call: &Call<'_>,
     queue: &Description,
@@ -69,7 +70,7 @@ async fn hide_once(
         let millis = if let Settlement::Hide { millis } = delivery.1 { millis } else { 0 };
         let id = invocation.entry_id([delivery.0.to_string().as_bytes(), &millis.to_le_bytes()]);
         let queue = call.unchanged(queue).once(id);
-        // Tasks, so that all entries go into one block.
+        // Spawn the calls concurrently, so that all entries go into one block.
         tokio::task::spawn_local(async move { queue.settle(&[delivery]).await })
     };
     let mut settled = Vec::new();

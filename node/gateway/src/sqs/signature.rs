@@ -62,7 +62,7 @@ impl<'a> Signature<'a> {
             match name.strip_prefix("X-Amz-").unwrap_or_default() {
                 "Date" => signature.time = value,
                 "Expires" => signature.valid_seconds = value.parse().unwrap_or(0),
-                // Whoever holds the URL could otherwise add parameters in a body.
+                // An unsigned payload must be empty: otherwise whoever holds the URL could add parameters in a body.
                 "Content-Sha256" => {
                     signature.is_payload_unsigned =
                         value == UNSIGNED_PAYLOAD && request.body().is_empty()
@@ -96,7 +96,8 @@ impl<'a> Signature<'a> {
         self.credential.rsplit('/').nth(1) == Some("sts")
     }
 
-    /// The caller who signed. While strangers are admitted, any key that is not of this cluster's form is a stranger's.
+    /// The caller who signed. While unauthenticated callers are admitted, an access key that is not of this cluster's
+    /// form counts as unauthenticated.
     pub(super) async fn authenticate(
         &self,
         gateway: &Gateway,
@@ -150,7 +151,7 @@ impl<'a> Signature<'a> {
             0 => SKEW_SECONDS_MAX,
             seconds => seconds.min(PRESIGNED_SECONDS_MAX),
         };
-        // In this format the order of texts is the order of times.
+        // Timestamps in this format sort chronologically as strings.
         let [first, last] = [now.saturating_sub(age_max), now + SKEW_SECONDS_MAX].map(|seconds| {
             Hlc::from_millis(seconds * 1_000).to_rfc3339()[..19].replace(['-', ':'], "") + "Z"
         });

@@ -132,7 +132,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             && self.replica.agreement().level >= LEVEL_SENDERS
         {
             let ask = Ask::Access(AccessChange::AdmitStrangers(false));
-            // If it cannot be done now, it is tried again with the next turn.
+            // If the request fails, it is retried in the next turn.
             let _asked = self.replica.ask(self.now, Token(SLOT), &ask);
         }
     }
@@ -174,7 +174,8 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         status
     }
 
-    /// Only a token gets a key: if a key got its successor, it would outlive the secret that it came from.
+    /// The secret key of a client that authenticated with a token. A client that showed a key gets none: it could keep
+    /// exchanging its key for the next secret's, and so keep access after a rotation.
     pub(super) fn secret_key(&self, connection: ConnectionId) -> AdminResponse {
         match self.dialling.security.as_ref().zip(self.clients.token_shown(connection)) {
             Some((security, token)) => AdminResponse::SecretKey(SecretKey(*security.secret_key(&hash(&token)))),

@@ -1,7 +1,7 @@
 //! Log lines about damage found at start-up or later, and about its repair.
 //!
-//! Owns the words. Never repairs: the engine does. Next: `engine::replica`, which counts the same for
-//! `posthaste status`.
+//! Owns the wording of these lines. Never repairs: the engine does. Next: `engine::replica`, which counts the damage
+//! for `posthaste status`.
 
 use crate::log;
 use engine::api::DamageStats;

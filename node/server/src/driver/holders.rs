@@ -38,13 +38,13 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
 }
 
 struct Receive {
-    /// Its last message, which a stuck receiver is the least likely to have settled.
+    /// The last message of the receive, which a stuck receiver is the least likely to have settled.
     last: LeaseRef,
     who: Who,
     address: SocketAddr,
 }
 
-/// Both lists are ordered by token.
+/// The recent receives and their clients. Both lists are ordered by fencing token.
 #[derive(Default)]
 pub(super) struct Holders {
     recent: VecDeque<Receive>,
@@ -66,7 +66,7 @@ impl Holders {
     }
 }
 
-/// Returns the receive that had to make room.
+/// Inserts a receive in token order, and returns the oldest one if that was evicted.
 fn insert(list: &mut VecDeque<Receive>, receive: Receive) -> Option<Receive> {
     let oldest =
         if bounds::HOLDERS_MAX.is_reached_by(list.len()) { list.pop_front() } else { None };
@@ -74,7 +74,7 @@ fn insert(list: &mut VecDeque<Receive>, receive: Receive) -> Option<Receive> {
     if list.back().is_none_or(is_earlier) {
         list.push_back(receive);
     } else {
-        // Its bodies came from the disk, or it is a retry.
+        // A receive is answered out of order if its bodies were read from disk, or if it is a retry.
         list.insert(list.partition_point(is_earlier), receive);
     }
     oldest

@@ -12,12 +12,12 @@ use std::time::Duration;
 /// A timeout is logged once it has held for this long: a first sample may come from a node that was merely busy.
 const SETTLED_AFTER: Micros = Micros::from_secs(3);
 
-/// What the log has said of the election timeout.
+/// The state of the election timeout that was logged last.
 #[derive(Debug)]
 pub(super) struct LoggedTimeout {
     timeout: Micros,
     is_too_short: bool,
-    /// Since when that has been out of date.
+    /// Since when the logged state has differed from the actual one.
     outdated_since: Option<Micros>,
 }
 
@@ -53,7 +53,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         self.replica.note_round_trip(self.now, node, round_trip);
     }
 
-    /// One line when the timeout has changed, when a set one turns out to be too short, and when it no longer is.
+    /// Logs when the timeout changes, when a configured one turns out to be too short, and when it no longer is.
     pub(super) fn watch_timeout(&mut self) {
         let status = self.replica.raft().timeout_status();
         let (timeout, needed) = (status.election_timeout, status.needed());

@@ -22,7 +22,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         bytes.into_iter().for_each(|bytes| self.replica.note_memory(self.node, bytes));
     }
 
-    /// Called at every change of leader, and once an election timeout.
+    /// Reports this node's memory and logs full pools. Called at every change of leader, and once per election timeout.
     pub(super) fn watch_memory(&mut self) {
         if self.replica.agreement().level < LEVEL_CALLS {
             return;
@@ -31,7 +31,8 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             self.peers.send_memory(leader, bytes);
         }
         let usage = self.replica.usage();
-        // At the bound of sessions nothing is refused, and waiting requests come and go.
+        // Two pools are not logged: the limit on sessions refuses nothing, and waiting requests fill theirs only
+        // briefly.
         let is_lasting = |pool| !matches!(pool, Pool::Sessions | Pool::Requests);
         for pool in usage.pools.into_iter().filter(|it| is_lasting(it.pool)) {
             let was_full = self.memory.full.contains(&pool.pool);

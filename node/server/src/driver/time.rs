@@ -9,9 +9,9 @@ use crate::time_servers::{self, TimeServers};
 use engine::time::Micros;
 use engine::timekeeping::{ServerFault, TimeEffect, TimelineStatus};
 
-/// A hold is announced once it has lasted this long: one that protects nothing ends sooner.
+/// A hold on expiry after a time leap is logged once it has lasted this long; one that protects no data ends sooner.
 const HOLD_ANNOUNCED_AFTER: Micros = Micros::from_secs(1);
-/// The interval at which it is announced again.
+/// The interval at which a lasting hold is logged again.
 const HOLD_ANNOUNCED_EVERY: Micros = Micros::from_secs(3_600);
 
 /// What this node has logged about time.
@@ -20,7 +20,7 @@ pub(super) struct LoggedTime {
     is_wall_wrong: bool,
     is_disputed: bool,
     is_log_time_wrong: bool,
-    /// When the hold is announced next, and whether it has been.
+    /// When the hold on expiry is logged next, and whether it has been logged yet.
     hold: Option<(Micros, bool)>,
     /// The name and the fault of each time server.
     servers: Vec<(String, Option<ServerFault>)>,
@@ -43,7 +43,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         }
     }
 
-    /// One line for each trouble when it begins.
+    /// Logs each problem with time once, when it begins.
     pub(super) fn watch_time(&mut self) {
         let status = self.replica.timeline_status(self.now);
         let logged = &mut self.logged_time;
@@ -74,7 +74,7 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
         }
     }
 
-    /// One line when the wall clock turns out to be wrong, and one when it is right again.
+    /// Logs when the wall clock turns out to be wrong, and when it is right again.
     fn watch_wall_clock(&mut self) {
         let Some(cluster) = self.replica.cluster_time(self.now) else { return };
         let wall = self.replica.time_report(self.now).wall;

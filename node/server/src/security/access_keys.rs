@@ -1,8 +1,9 @@
 //! The secret keys with which AWS clients sign.
 //!
-//! Checking a signature takes the key itself, and the log must hold nothing that opens the cluster. So a key is derived
-//! from the cluster's secret and the hash of a user's token, and ends with either. It also counts as that token, which
-//! lets the HTTP listener connect as the user. The administrator's token is derived already, and is its own key.
+//! Checking a signature takes the key itself, and the log must hold nothing that grants access. So a key is derived
+//! from the cluster's secret and the hash of a user's token, and becomes invalid when either is revoked. It also counts
+//! as that token, which lets the HTTP listener connect as the user. The administrator's token is derived already, and
+//! is its own key.
 
 use super::{Secret, Security};
 use engine::access::{TokenHash, User};

@@ -120,7 +120,7 @@ pub(super) struct RootKey {
 
 impl RootKey {
     fn derive(secret: &Secret) -> Self {
-        // One candidate in 2^32 is not below the order of the curve.
+        // A candidate key is invalid with probability 2^-32, if it is not below the order of the curve.
         let mut candidates = (0_u32..).map(|n| secret.derive(&format!("key {n} of the root")));
         let private = candidates.find_map(|it| p256::ecdsa::SigningKey::from_slice(&*it).ok());
         let private = private.expect("the candidates do not end");
@@ -143,7 +143,7 @@ impl SigningKey for RootKey {
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, Error> {
         let signature: p256::ecdsa::Signature = self.private.sign(message);
         let (r, s) = signature.split_bytes();
-        // RFC 3279, section 2.2.3.
+        // Encode the signature in DER (RFC 3279, section 2.2.3).
         Ok(yasna::construct_der(|writer| {
             writer.write_sequence(|pair| {
                 pair.next().write_bigint_bytes(&r, true);
@@ -189,7 +189,7 @@ mod tests {
     use super::*;
     use ring::digest::{SHA256, digest};
 
-    /// Passes and trust stores hold these certificates.
+    /// Credentials files and trust stores hold these certificates, so they must never change.
     #[test]
     fn a_secret_gives_the_same_certificates_in_every_release() {
         let secret =

@@ -1,4 +1,4 @@
-//! Which user a client's certificate makes it. The handshake has checked already that a trusted authority issued it.
+//! Maps a client's certificate to a user. The handshake has checked already that a trusted authority issued it.
 
 use super::{Security, Shown};
 use engine::access::{Access, User};
@@ -39,7 +39,7 @@ pub(crate) fn certified_name(user: &User) -> String {
 #[derive(Debug)]
 pub struct HttpCertificate {
     certificate: Certificate,
-    /// Found by the first request, so that later ones do not search all users.
+    /// The user's name, cached by the first request so that later ones do not search all users.
     user: OnceLock<String>,
 }
 
@@ -55,7 +55,7 @@ impl Security {
         Some(HttpCertificate { certificate: self.certificate(bytes), user: OnceLock::new() })
     }
 
-    /// The user for whom a certificate holds now, and a key with which the gateway can connect as that user.
+    /// The user whom a certificate currently authenticates, and a key with which the gateway can connect as that user.
     #[doc(hidden)]
     pub fn certified<'a>(
         &self,

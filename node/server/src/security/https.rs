@@ -22,7 +22,7 @@ use std::sync::{Arc, Once};
 pub(super) struct Https {
     /// One for each secret; the active one comes first.
     issued: Vec<Issued>,
-    /// With the operator-supplied certificate.
+    /// The configuration with the operator-supplied certificate.
     own: Option<Arc<ServerConfig>>,
     /// The root of each secret, in PEM.
     pub(super) roots: String,
@@ -33,15 +33,17 @@ pub(super) struct Https {
 struct Issued {
     /// The server name that a holder of a pass asks for.
     name: String,
-    /// Holds for callers that trust the root, and for those that trust only the authority of a pass.
+    /// The configuration whose chain is valid both for callers that trust the root and for those that trust only the
+    /// authority in their credentials file.
     by_authority: Arc<ServerConfig>,
-    /// P-256 throughout.
+    /// The configuration whose whole chain is P-256, for callers without Ed25519.
     by_root: Arc<ServerConfig>,
     /// The SHA-256 of the certificate in `by_root`, as browsers show it.
     by_root_digest: String,
 }
 
-/// Adds what proxies and older runtimes need to the algorithms of `client::tls`. A simulation keeps its stand-ins.
+/// Adds what proxies and older runtimes need to the algorithms of `client::tls`. A simulation keeps its fake
+/// algorithms.
 pub(super) fn provider() -> Arc<CryptoProvider> {
     let native = client::tls::provider();
     if cfg!(feature = "sim") {

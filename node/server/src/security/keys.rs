@@ -33,7 +33,7 @@ pub(super) struct Keys {
     /// The administrator's token hash for each secret.
     pub(super) tokens: Vec<TokenHash>,
     pub(super) for_nodes: Arc<ServerConfig>,
-    /// By the fingerprint that clients request; the active secret comes first.
+    /// The configurations for clients, by the fingerprint that they request; the active secret comes first.
     pub(super) for_clients: Vec<(String, Arc<ServerConfig>)>,
     pub(super) calling: Arc<ClientConfig>,
     /// The operator-supplied certificate, for server names outside `.posthaste`.
@@ -47,7 +47,7 @@ pub(super) struct Keys {
     own_verifier: Arc<dyn ClientCertVerifier>,
 }
 
-/// A certificate of this node, of one authority.
+/// This node's certificate from one authority.
 struct Issued {
     fingerprint: String,
     certificate: CertificateDer<'static>,

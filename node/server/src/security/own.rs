@@ -106,7 +106,8 @@ impl OwnFiles {
     /// As [`read`](Self::read), and checks that TLS can work with the files.
     ///
     /// # Errors
-    /// Also, the key is of an unsupported kind or not that of the certificate, or a certificate is malformed.
+    /// Those of [`read`](Self::read); or the key is of an unsupported kind or not that of the certificate, or a
+    /// certificate is malformed.
     #[doc(hidden)]
     pub fn read_usable(&self) -> Result<Own, OwnError> {
         let own = self.read()?;
@@ -186,7 +187,7 @@ fn ends_at(certificate: &CertificateDer<'_>) -> Option<u64> {
     u64::try_from(end.ok()?).ok()
 }
 
-/// Seconds since 1970. Years from 2050 on have the longer form.
+/// Seconds since 1970. Years from 2050 on are a `GeneralizedTime`, earlier ones a `UTCTime`.
 fn time(reader: BERReader<'_, '_>) -> ASN1Result<i64> {
     let short = reader.lookahead_tag()? == yasna::tags::TAG_UTCTIME;
     let time = if short {

@@ -21,13 +21,13 @@ impl RateLimit {
         Self { span: Duration::from_secs(1) / per_second, next: Mutex::new(None) }
     }
 
-    /// Gives away the turns of the next hour.
+    /// Uses up the rate limit for the next hour.
     #[cfg(all(test, not(feature = "sim")))]
     pub(super) fn exhaust(&self) {
         *self.next.lock().expect(NO_PANIC) = Some(Instant::now() + Duration::from_secs(3_600));
     }
 
-    /// Waits for its turn.
+    /// Waits until the rate limit allows another handshake.
     pub(super) async fn wait(&self) -> io::Result<()> {
         let now = Instant::now();
         let turn = {
@@ -40,7 +40,7 @@ impl RateLimit {
             *next = Some(turn + self.span);
             turn
         };
-        // Timers tick in milliseconds: a shorter sleep would hold a caller longer than its turn asks.
+        // Timers tick in milliseconds: a shorter sleep would hold a caller longer than the rate limit requires.
         if turn >= now + Duration::from_millis(1) {
             sleep_until(turn).await;
         }

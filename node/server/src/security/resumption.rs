@@ -1,4 +1,4 @@
-//! TLS session resumption for HTTP callers, and telling a resumption before any work is spent on its handshake.
+//! TLS session resumption for HTTP callers, and detecting a resumption before any work is spent on its handshake.
 //!
 //! Sessions end when the node's secrets or certificates change. Next: `https`, which uses them.
 
@@ -7,7 +7,7 @@ use rustls::crypto::ring::Ticketer;
 use rustls::server::{ProducesTickets, ServerSessionMemoryCache, StoresServerSessions};
 use std::sync::Arc;
 
-/// Sessions of TLS 1.2 callers that take no tickets. The oldest makes room.
+/// The most sessions cached for TLS 1.2 callers without tickets; a new one evicts the oldest.
 const CACHED_MAX: usize = 4096;
 /// The headers of the record and of the message, the version and the random (RFC 8446, sections 5.1 and 4.1.2).
 const BYTES_BEFORE_SESSION_ID: usize = 5 + 4 + 2 + 32;
@@ -66,7 +66,7 @@ fn offered(record: &[u8]) -> Option<(&[u8], Option<&[u8]>)> {
     Some((id, ticket))
 }
 
-/// Takes bytes that follow their length.
+/// Takes a length-prefixed field off the front of `rest`.
 fn vector<'a>(rest: &mut &'a [u8], length_bytes: usize) -> Option<&'a [u8]> {
     let length = rest.split_off(..length_bytes)?;
     rest.split_off(..length.iter().fold(0, |sum, byte| sum << 8 | usize::from(*byte)))

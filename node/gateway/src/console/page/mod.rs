@@ -4,7 +4,8 @@ use crate::exchange::{Response, respond};
 use hyper::StatusCode;
 use hyper::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, HeaderValue};
 
-/// Only this node's files run, no other site may frame them, and the browser refuses to parse a string as markup.
+/// The Content-Security-Policy: only this node's files run, no other site may frame them, and the browser refuses to
+/// parse a string as markup.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
      base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
 
@@ -17,7 +18,7 @@ pub(super) fn file(path: &str, base: &str) -> Option<Response> {
     if kind != MARKUP || base.is_empty() {
         return Some(confined(kind, text.to_owned()));
     }
-    // Relative links would leave the base if the browser has it without a slash at its end.
+    // Relative links would resolve outside `base` if the page's URL has no trailing slash.
     Some(confined(kind, text.replace("=\"./", &format!("=\"{base}/"))))
 }
 
