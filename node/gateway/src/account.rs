@@ -100,7 +100,7 @@ impl Account {
     }
 
     /// The client for a receive, and a guard that counts the receive as in flight until it is dropped.
-    pub(crate) async fn lane(&self) -> (Client, impl Sized + use<>) {
+    pub(crate) async fn receive_client(&self) -> (Client, impl Sized + use<>) {
         if !bounds::SHARED_RECEIVES_MAX.is_reached_by(Rc::strong_count(&self.shared_receives) - 1) {
             return (self.client.clone(), Some(self.shared_receives.clone()));
         }

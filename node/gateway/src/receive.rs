@@ -113,7 +113,7 @@ async fn lease_in_task(
     caller: &Caller,
     Receive { queue, precondition, max, mode, id }: Receive<'_>,
 ) -> Result<(Vec<Received>, Leases), QueueError> {
-    let (client, lane) = caller.lane().await;
+    let (client, lane) = caller.receive_client().await;
     let client = client.with_timeout(TASK_TIMEOUT);
     let source = client.with_withdrawal(&caller.withdrawal).queue(queue).provided(precondition);
     let source = id.into_iter().fold(source, Queue::once);

@@ -418,7 +418,9 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
             Effect::Disk(job) => self.disk.submit(job),
             Effect::Send { to, message } => self.peers.send(self.now.monotonic, to, &message),
             Effect::Respond { token, response } => {
-                if !self.is_handover(token, &response) && !self.is_about_users(token, &response) {
+                if !self.is_handover(token, &response)
+                    && !self.handle_admission_response(token, &response)
+                {
                     self.respond(token, response);
                 }
             }

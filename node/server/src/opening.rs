@@ -52,7 +52,7 @@ pub(crate) fn open<M: StateMachine>(
 ) -> Result<Replica<M>, OpenError> {
     let pace = RefCell::new(Pace { clock, tell, told_at: Duration::ZERO });
     let is_restoring = Cell::new(false);
-    let mut reading = Reading {
+    let mut reading = CountingDisk {
         disk,
         pace: &pace,
         segments: Vec::new(),
@@ -95,7 +95,7 @@ struct Segment {
 }
 
 /// A disk wrapper that counts what recovery reads.
-struct Reading<'a, D, C, T> {
+struct CountingDisk<'a, D, C, T> {
     disk: &'a mut D,
     pace: &'a RefCell<Pace<C, T>>,
     segments: Vec<Segment>,
@@ -110,7 +110,7 @@ struct Reading<'a, D, C, T> {
     place: (u64, u64),
 }
 
-impl<D: Disk, C, T> Reading<'_, D, C, T> {
+impl<D: Disk, C, T> CountingDisk<'_, D, C, T> {
     /// Finds the segment with the first entry after the newest snapshot.
     fn find_first_read(&mut self, snapshot: LogIndex) -> u64 {
         let disk = &mut *self.disk;
@@ -156,7 +156,7 @@ impl<D: Disk, C, T> Reading<'_, D, C, T> {
     }
 }
 
-impl<D: Disk, C: Fn() -> Duration, T: FnMut(Stage, Duration)> Disk for Reading<'_, D, C, T> {
+impl<D: Disk, C: Fn() -> Duration, T: FnMut(Stage, Duration)> Disk for CountingDisk<'_, D, C, T> {
     fn list(&mut self) -> Result<Vec<(FileName, u64)>, DiskError> {
         let files = self.disk.list()?;
         let mut indices = BTreeMap::new();

@@ -28,7 +28,7 @@ const SKEW_SECONDS_MAX: u64 = 15 * 60;
 const PRESIGNED_SECONDS_MAX: u64 = 7 * 24 * 60 * 60;
 const UNSIGNED_PAYLOAD: &str = "UNSIGNED-PAYLOAD";
 const REGION_BYTES_MAX: usize = 64;
-const WAY: &str =
+const ACCESS_KEY_HINT: &str =
     "sign the request with the keys that `posthaste pass aws` prints for a current pass";
 
 /// What a request says about its signature. Missing parts are empty.
@@ -108,9 +108,9 @@ impl<'a> Signature<'a> {
             Some(user) => {
                 self.check_time(gateway.now_millis() / 1_000)?;
                 let find = |it: &Security, access: &Access| self.login(request, user, it, access);
-                gateway.authenticate(request, &find, WAY).await
+                gateway.authenticate(request, &find, ACCESS_KEY_HINT).await
             }
-            None => gateway.stranger(request, WAY).await,
+            None => gateway.stranger(request, ACCESS_KEY_HINT).await,
         };
         caller.map_err(|rejection| match (rejection.status, user) {
             (StatusCode::UNAUTHORIZED, Some(_)) => self.mismatch(request),
@@ -141,7 +141,7 @@ impl<'a> Signature<'a> {
         };
         let message = format!(
             "The request signature we calculated does not match the signature you provided. Check your AWS Secret \
-             Access Key and signing method: {WAY}. {expected}"
+             Access Key and signing method: {ACCESS_KEY_HINT}. {expected}"
         );
         Error { kind: Kind::InvalidSignatureException, message }
     }

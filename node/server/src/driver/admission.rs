@@ -99,7 +99,11 @@ impl<D: DiskPort, C: ClockPort, S: Service> Driver<D, C, S> {
     }
 
     /// Handles the response if `token` belongs to a request of this module, and returns whether it does.
-    pub(super) fn is_about_users(&mut self, token: Token, response: &Response<ReplyOf<S>>) -> bool {
+    pub(super) fn handle_admission_response(
+        &mut self,
+        token: Token,
+        response: &Response<ReplyOf<S>>,
+    ) -> bool {
         if token.0 & u64::from(u32::MAX) != SLOT {
             return false;
         }
