@@ -1,7 +1,7 @@
 //! The parameters of SQS calls, as forms and as JSON.
 //!
-//! Claims: a batch reads the same in both protocols, in whatever order its form has the pairs. Any other input is read
-//! or refused briefly, and what is read as JSON is JSON.
+//! Claims: a batch parses to the same value in both protocols, whatever the order of the form's pairs. Any other input
+//! is parsed or refused with a short error, and whatever the JSON parser accepts is valid JSON.
 
 use crate::http::{damage, encode, text, told};
 use arbitrary::{Result, Unstructured};
@@ -27,7 +27,7 @@ fn read_anything(bytes: &[u8]) {
 
 fn read_a_batch(input: &mut Unstructured<'_>) -> Result<()> {
     let (mut pairs, mut entries) = (Vec::new(), Vec::new());
-    // Beyond nine, the order of numbers is not that of texts.
+    // More than nine entries, so that numeric and lexicographic order differ.
     for number in 1..=input.int_in_range(1..=12)? {
         let (prefix, body) = (format!("SendMessageBatchRequestEntry.{number}"), text(input)?);
         let mut entry = json!({"MessageBody": body});

@@ -1,7 +1,8 @@
-//! What proxies say of a caller, and the settings that describe them.
+//! The `Forwarded` and `X-Forwarded-*` headers, and the settings for proxies.
 //!
-//! Claims: nothing counts from a peer that is not trusted. Whatever a caller writes into the headers, it does not get
-//! another address, scheme or host past the trusted proxies that append to them. A public URL is read as it is printed.
+//! Claims: headers from an untrusted peer are ignored. Whatever a caller writes into the headers, it does not get
+//! another address, scheme or host past the trusted proxies that append to them. A public URL survives printing and
+//! parsing.
 
 use crate::http::{damage, text};
 use arbitrary::{Result, Unstructured};
@@ -26,7 +27,7 @@ fn read_settings(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     let _ = text.parse::<Network>();
     if let Ok(url) = text.parse::<PublicUrl>() {
-        // The console's page and the OpenAPI document quote it as it is.
+        // The console's page and the OpenAPI document embed the URL without escaping.
         assert!(!url.to_string().contains(['"', '<', '\\', '&', ' ']), "{url}");
         assert_eq!(url.to_string().parse(), Ok(url));
     }
@@ -72,7 +73,7 @@ fn pass_proxies(input: &mut Unstructured<'_>) -> Result<()> {
         }
     }
     let (client, is_https, host) = forwarded(&headers, [10, 0, 0, 1].into(), &trusted);
-    // Headers of the kind that the proxies do not write can make a value unknown, and no more.
+    // A forged header of a kind that the proxies do not write can make a value unknown, but never wrong.
     let is_true =
         [client.map(|it| it == caller), is_https.map(|it| !it), host.map(|it| it == "mq.test")];
     assert!(is_true.iter().all(|it| it.unwrap_or(has_other_kind)), "{is_true:?} from {headers:?}");

@@ -1,7 +1,8 @@
 //! Receipt handles of SQS, and the handles of plain HTTP.
 //!
-//! Claims: a receipt handle opens to what it was made of, only in its queue and only unchanged. A settlement gets exactly
-//! the handles that it names, in order. Any other input is refused briefly, or read as handles that can be named again.
+//! Claims: a receipt handle decodes to its original contents, but only for its queue and only if unchanged. A
+//! settlement gets exactly the handles that it names, in order. Any other input is refused with a short error, or
+//! parsed as handles that survive a round trip.
 
 use crate::http::{damage, request, text, told};
 use arbitrary::{Result, Unstructured};

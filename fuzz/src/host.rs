@@ -54,7 +54,7 @@ pub(crate) fn crash(host: &mut Host, mut decide: impl FnMut() -> Fate) {
     host.replica.check_invariants();
 }
 
-/// Completes one job of a lane, if there is any; `which` wraps. The lane's last job takes the place of that one.
+/// Completes one job of a lane, if there is any; `which` wraps. The lane's last job moves into the gap.
 pub(crate) fn complete(host: &mut Host, lane: Lane, which: usize) -> bool {
     let places = Vec::from_iter((0..host.jobs.len()).filter(|at| host.jobs[*at].lane == lane));
     let Some(&last) = places.last() else { return false };

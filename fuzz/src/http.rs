@@ -4,9 +4,9 @@ use arbitrary::{Result, Unstructured};
 use bytes::Bytes;
 use hyper::Request;
 
-/// A few hundred bytes of input, and the sentence around them.
+/// The longest allowed error message: a few hundred bytes of quoted input, plus the explanation.
 const ERROR_BYTES_MAX: usize = 700;
-/// What means something to one of the parsers.
+/// Fragments that have a special meaning to one of the parsers.
 const PIECES: [&str; 24] = [
     "%",
     "%2",
@@ -34,7 +34,7 @@ const PIECES: [&str; 24] = [
     "\u{10000}",
 ];
 
-/// A short text, of random characters or of such pieces.
+/// A short text, of random characters or of fragments from `PIECES`.
 pub(crate) fn text(input: &mut Unstructured<'_>) -> Result<String> {
     let piece = |input: &mut Unstructured<'_>| match input.ratio(1, 4)? {
         true => input.arbitrary::<char>().map(String::from),
@@ -57,12 +57,12 @@ pub(crate) fn encode(pairs: &[(String, String)]) -> String {
         .join("&")
 }
 
-/// `None` if hyper would refuse the query string.
+/// Builds a request; `None` if hyper would refuse the query string.
 pub(crate) fn request(query: &[u8], body: &[u8]) -> Option<Request<Bytes>> {
     Request::post([b"/?", query].concat()).body(Bytes::copy_from_slice(body)).ok()
 }
 
-/// Valid input with a piece put in somewhere, perhaps a very long one.
+/// Inserts a fragment, perhaps a very long one, somewhere into valid input.
 pub(crate) fn damage(input: &mut Unstructured<'_>, valid: &str) -> Result<Vec<u8>> {
     let (mut bytes, at) = (valid.as_bytes().to_vec(), input.int_in_range(0..=valid.len())?);
     let end = valid.len().min(at + input.int_in_range(0..=3)?);
@@ -70,7 +70,7 @@ pub(crate) fn damage(input: &mut Unstructured<'_>, valid: &str) -> Result<Vec<u8
     Ok(bytes)
 }
 
-/// The value, after asserting that an error is short.
+/// Converts the result to an `Option`, after asserting that any error message is short.
 pub(crate) fn told<T>(result: std::result::Result<T, String>) -> Option<T> {
     result.map_err(|error| assert!(error.len() <= ERROR_BYTES_MAX, "{error}")).ok()
 }

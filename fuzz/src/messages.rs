@@ -24,7 +24,7 @@ use engine::wire::{self, Frame, TailCheck, take_frame, write_frame};
 const GROUP: GroupId = GroupId(0);
 /// The first byte of every operation on a queue.
 const TAG_OPERATION: u8 = 9;
-/// The first byte of a send whose ids nobody can repeat.
+/// The first byte of a send with transient ids, which no client sends again.
 const TAG_TRANSIENT: u8 = 10;
 
 #[derive(Arbitrary, Debug)]
@@ -81,7 +81,7 @@ fn only_frame(mut wire: BytesMut) -> Frame {
 }
 
 fn handshake(head: &[u8]) {
-    // The tails of a hello and of a refusal.
+    // Also decode the bytes as the tail of a hello frame (credentials) and of a refusal (a denial).
     if let Ok(credentials) = wire::decode::<Credentials>("credentials", head) {
         let again = wire::decode("credentials", &wire::encode(&credentials));
         assert_eq!(again, Ok(credentials));

@@ -1,7 +1,8 @@
 //! The query strings and JSON bodies of plain HTTP.
 //!
 //! Claims: parameters, settings and batches are read as they were written; of a repeated option the last counts, and an
-//! unknown one is refused. Any other input is read or refused briefly, and settings that are shown can be given again.
+//! unknown one is refused. Any other input is parsed or refused with a short error, and printed settings can be parsed
+//! again.
 
 use crate::http::{damage, encode, request, text, told};
 use arbitrary::{Result, Unstructured};

@@ -23,7 +23,7 @@ enum Case {
     Sessions {
         snapshot: Vec<u8>,
     },
-    /// Steps build the state, which random bytes seldom give; the rest follow its restore.
+    /// `before` builds a valid snapshot, which random bytes seldom are; `after` runs once it is restored.
     Built {
         before: Vec<Step>,
         after: Vec<Step>,
@@ -48,7 +48,7 @@ enum Step {
     Wait {
         millis: u32,
     },
-    /// An operation's action, in any bytes.
+    /// An operation whose encoded action is arbitrary bytes.
     Operation {
         queue: bool,
         action: Vec<u8>,

@@ -1,7 +1,8 @@
 //! Signature Version 4, against a signer that shares no code with the gateway.
 //!
-//! Claims: a signed request is accepted, in a header and as a presigned URL. It is refused under another key, outside its
-//! time, and after any change to what it does. No other `Authorization` or query string is a signature.
+//! Claims: a signed request is accepted, in a header and as a presigned URL. It is refused under another key, outside
+//! its validity period, and after any change to its effect. No other `Authorization` header or query string passes as a
+//! signature.
 
 use crate::http::{damage, encode, escape, request, text};
 use arbitrary::{Result, Unstructured};
@@ -17,7 +18,7 @@ const TIME_SECONDS: u64 = 1_769_903_999;
 const SCOPE: &str = "20260131/eu-west-3/sqs/aws4_request";
 const SIGNED_HEADERS: &str = "host;x-amz-target";
 
-/// All that decides what a request does.
+/// The parts of a request that determine its effect.
 #[derive(Clone)]
 struct Call {
     method: &'static str,

@@ -59,7 +59,7 @@ pub struct Cluster {
     pub limits: Limits,
     founders: u64,
     rng: Xoshiro256PlusPlus,
-    /// How many of ten messages are dropped; the rest are duplicated at the same rate.
+    /// The probability, in tenths, that a message is dropped; other messages are duplicated with the same probability.
     pub trouble: u32,
     /// Selects messages that are always dropped.
     pub is_dropped: fn(&Body) -> bool,

@@ -47,7 +47,7 @@ impl CheckedQueues {
         Self { feeder: Feeder::new(Queues::new(&limits)), limits }
     }
 
-    /// A machine in the same state that has no history.
+    /// A copy restored from a snapshot: the same state, without the history that led to it.
     pub fn restored(&self) -> Self {
         let mut restored = Self::new(self.limits.clone());
         restored.feeder.context = self.feeder.context;

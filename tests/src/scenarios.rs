@@ -50,7 +50,7 @@ pub fn with_operations(seed: u64) -> Scenario {
     scenario
 }
 
-/// Scenarios [`with_operations`], and those of the newest level again with each pool made small.
+/// Scenarios [`with_operations`]. Those at the newest level are repeated once per pool, with that pool's bound lowered.
 pub fn with_all_outcomes() -> impl Iterator<Item = Scenario> {
     let pools = [
         ("STATE_BYTES_MAX", 24 * 1024),

@@ -29,7 +29,7 @@ pub struct SingleRaft {
     pub unsynced: Vec<Persist>,
     /// The durable contents of the member's disk.
     pub disk: RaftDisk,
-    /// Fetches it asked for: the follower, and the first entry.
+    /// The log reads that the member requested: the follower, and the first entry.
     pub fetches: Vec<(u64, u64)>,
     /// The first removed index of each truncation, in order.
     pub truncations: Vec<u64>,

@@ -184,7 +184,7 @@ fn the_bound_on_the_state_follows_the_smallest_member_unless_an_operator_sets_it
     tell(&mut cluster, 2, 800 * MIB);
     expect(&mut cluster, 100 * MIB);
     tell(&mut cluster, 1, 1_600 * MIB);
-    // Node 3 may be the smallest.
+    // The bound does not rise: node 3 has not reported its memory, and may have the least.
     expect(&mut cluster, 100 * MIB);
     tell(&mut cluster, 3, 1_600 * MIB);
     expect(&mut cluster, 200 * MIB);
@@ -198,7 +198,7 @@ fn the_bound_on_the_state_follows_the_smallest_member_unless_an_operator_sets_it
     cluster.agree(&Ask::StateBytesMax(None)).unwrap();
     expect(&mut cluster, 200 * MIB);
 
-    // A new leader that has heard from nobody keeps it.
+    // A new leader that has no memory reports yet keeps the bound.
     cluster.send(0..50);
     (1..=3).for_each(|node| cluster.crash(node));
     cluster.send(50..51);

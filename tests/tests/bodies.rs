@@ -1,4 +1,5 @@
-//! A body is read without the rest of its entry where that saves much, and is checked as well as a whole entry.
+//! A body is read without the rest of its entry where that saves much I/O, and is verified as thoroughly as a whole
+//! entry.
 
 use engine::agreement::LEVEL_PAGES;
 use engine::api::Token;
@@ -28,7 +29,7 @@ struct Backlog {
     reads: Reads,
 }
 
-/// What receives have cost, including what a node would have the kernel prefetch.
+/// The disk reads that receives have caused, including what a node would have the kernel prefetch.
 #[derive(Default, Debug)]
 struct Reads {
     count: usize,

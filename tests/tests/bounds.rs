@@ -1,4 +1,4 @@
-//! Each bound of the engine is one that seeds lower, or stands here with the reason why none does.
+//! Every limit of the engine is either lowered in some simulated runs, or listed here with the reason why it is not.
 
 use std::collections::BTreeSet;
 use std::path::Path;

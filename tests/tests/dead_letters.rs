@@ -200,7 +200,8 @@ fn a_snapshot_tells_where_a_dead_letter_was_sent_to() {
     queues.send("orders", 1);
     fail(&mut queues, "orders", 2);
     let sound = queues.snapshot();
-    // Two earlier deliveries; sent to the second queue, and failed in the same, which is counted from 1 there.
+    // The last bytes: two earlier deliveries; sent to the second queue (numbered from 0); failed in that same queue
+    // (numbered from 1).
     assert!(sound.ends_with(&[2, 1, 2]), "{sound:?}");
     for (back, what) in [(2, "where a dead letter was sent to"), (1, "where a dead letter failed")]
     {

@@ -130,7 +130,7 @@ fn what_a_running_node_cannot_read_it_gets_from_the_others() {
 #[test]
 fn a_disk_is_struck_where_the_tape_says() {
     let rot = |at_ms, how| (at_ms, Fault::DiskRot { node: 2, how });
-    // By then commands have waited for silent time servers, and filled a segment.
+    // By 2.5 s the initial wait for unresponsive time servers is over, and commands have filled a segment.
     let misdirect = (2_500, Fault::DiskMisdirect { node: 2 });
     let faults = vec![misdirect, rot(3_000, Decay::Bit), rot(3_500, Decay::Page)];
     let mut scenario = calm(1, faults);

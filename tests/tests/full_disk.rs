@@ -394,7 +394,8 @@ fn a_purge_ends_a_shortage() {
     cluster.take_all([100]);
 }
 
-/// Entries leave the log with the second snapshot after them, and no client adds the entry that this snapshot needs.
+/// Entries are purged only at the second snapshot after them. That snapshot needs a new entry, which no client provides
+/// here.
 #[test]
 fn a_log_of_dead_entries_does_not_keep_a_quiet_node_short() {
     let (data_bytes_max, snapshot_log_bytes) = (200_000, 1_000_000);
@@ -434,7 +435,7 @@ fn a_lone_node_takes_sends_again_at_twice_its_reserve() {
         let reserve_bytes = node.host.replica.status().room.reserve_bytes;
         (node.ask(101, proposal(session, 1, 1, &[send(1)])), reserve_bytes)
     };
-    // The shortage brings a snapshot, which adds to the reserve.
+    // The shortage triggers a snapshot, whose size raises the reserve.
     let (_, reserve_bytes) = with_free(999);
     for free_bytes in [10, 2 * reserve_bytes - 1] {
         let (answer, _) = with_free(free_bytes);

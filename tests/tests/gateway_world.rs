@@ -10,7 +10,7 @@ use sim::outcome::Outcome;
 use sim::scenario::{Fault, Scenario};
 use tests::scenarios::run_well;
 
-/// Runs a scenario that must pass, and replay to the bit.
+/// Runs a scenario that must pass, and whose replay must be bit-identical.
 fn run(scenario: &Scenario) -> Outcome {
     let outcome = run_well(scenario, World::Gateway, run_scenario, |outcome| &outcome.verdict);
     assert_eq!(run_scenario(scenario), outcome, "seed {}", scenario.seed);

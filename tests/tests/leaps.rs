@@ -1,4 +1,4 @@
-//! Time that leaps destroys nothing, and can be undone: one node, whose wall clock is the cluster's time.
+//! A leap of time destroys no data, and can be undone. Tested on one node, whose wall clock is the cluster time.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use crate::backup::{file_of, reader};
@@ -19,7 +19,7 @@ use tests::sole_voter::{SoleVoter, identity, small_limits};
 
 const MINUTE: u64 = 60;
 const DAY: u64 = 24 * 60 * MINUTE;
-/// The age limit of the queue, and all other times here, in seconds.
+/// The age limit of the queue. Like all times in this file, it is in seconds.
 const MAX_AGE: u64 = 2 * MINUTE;
 const START: u64 = 1_767_225_600;
 
@@ -115,7 +115,7 @@ fn a_restart_at_a_wrong_time_spares_messages_last_deliveries_ids_and_unused_queu
     wait(&mut node, 2 * MAX_AGE);
     assert_eq!((messages(&node), node.host.replica.machine().queue_count()), (9, 2));
 
-    // The hold is in the snapshot.
+    // The hold on age-based drops survives a snapshot and a restart.
     for number in 0..100 {
         sent(&mut node, "other", number);
     }

@@ -274,7 +274,8 @@ fn disks_that_lie_on_every_node_are_found_out_when_the_power_fails() {
     assert!(found, "no oracle noticed that acknowledged messages were lost");
 }
 
-/// Its links are far, so that a disk may stall for longer than two of the configured election timeouts.
+/// The scenario's links have high latency, so that a disk may stall for longer than two of the configured election
+/// timeouts.
 #[test]
 fn the_patience_with_a_leaders_disk_follows_the_round_trip() {
     assert!(run_lockstep(&Scenario::from_seed(1419)).outcome.verdict.is_ok());

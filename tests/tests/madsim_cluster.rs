@@ -101,7 +101,7 @@ fn connections_that_tear_stall_and_fall_silent_lose_and_double_nothing() {
 #[test]
 fn a_killed_leader_is_replaced_sooner_than_any_election_timeout() {
     let kills = in_turn(|node| Fault::Kill { node }, |node| Fault::Restart { node });
-    // Slowly, so that all are connected again before the next one dies.
+    // Spread the kills out, so that all nodes have reconnected before the next one dies.
     let kills = kills.into_iter().map(|(at_ms, fault)| (4 * at_ms, fault)).take(6).collect();
     let mut scenario = scenario(21, Mix { send: 1, ..NOTHING }, kills);
     (scenario.faults_ms, scenario.engine.election_timeout_ms) = (12_000, 400);

@@ -303,7 +303,7 @@ fn dead_letters_outlive_their_queue_and_bring_their_dead_letter_queue_back() {
 fn below_their_level_operations_are_answered_as_older_builds_answer_them() {
     let mut queues = CheckedQueues::new(Limits::default());
     let before = queues.snapshot();
-    // The second is out of bounds, which an older build cannot know.
+    // The empty queue name is invalid, but an older build cannot decode far enough to tell.
     for queue in ["q", ""] {
         let create = encoded(&Operation::new(queue, Action::Create(Box::default())));
         assert_eq!(queues.feeder.apply(&create), Reply::Invalid(Invalid::Undecodable));
@@ -311,7 +311,8 @@ fn below_their_level_operations_are_answered_as_older_builds_answer_them() {
     assert_eq!(queues.snapshot(), before);
 }
 
-/// Groups, a key, a delay, a lapsed lease, a tombstone, an ending and a running redrive.
+/// A state with groups, a key, a delay, an expired lease, a tombstone, a queue that expires when unused, and a running
+/// redrive.
 fn one_of_each(level: u16) -> Subject {
     let mut it = Subject::with_dead_letters_at(level, 2);
     let grouped = settings(|it| {

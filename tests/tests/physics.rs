@@ -1,5 +1,5 @@
-//! Links have a width and a length, and work takes time: a cluster gets slower, and nothing else happens. And the rules
-//! that say so fail where they should.
+//! Limited bandwidth, latency and CPU time slow a cluster down and do no other harm. The rules that check this fail
+//! where they should.
 
 use sim::cli::World;
 use sim::coverage::Coverage;

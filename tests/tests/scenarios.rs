@@ -245,7 +245,8 @@ fn a_node_whose_disk_vanished_does_not_come_back_under_its_name() {
                     vec![(at_ms, Fault::DiskVanish { node }), restart(2_000), restart(3_000)];
                 run(&scenario(seed, 3, faults))
             };
-            // The simulator spares a disk while the others lack some of its entries, so the first moment may not do.
+            // The simulator spares a disk while the others lack some of its entries, so try several times until the
+            // fault takes effect.
             let mut runs = (1_500..2_000).step_by(25).map(vanishing);
             let run = runs.find(|run| run.outcome.counts.damaged == 1).expect("the disk vanishes");
             assert_eq!(run.outcome.counts.excused, 1, "seed {seed}, node {node}");

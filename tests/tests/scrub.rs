@@ -15,7 +15,7 @@ type Node = Host<Queues, SimDisk>;
 
 /// A node that was sent `messages` messages and keeps one in `every`, so that live records are far apart.
 fn node(limits: Limits, messages: u64, every: u64) -> Node {
-    // With the usual heartbeat a day has millions of turns.
+    // Slow timers: with the default heartbeat, a simulated day takes millions of turns.
     let identity = identity(1, 1);
     let mut config = host::config(&identity, &limits);
     config.election_timeout = Micros::from_secs(5);
@@ -111,8 +111,8 @@ fn a_round_takes_its_time_and_no_more_is_read_than_was_said() {
         if bytes_per_second == 1 {
             assert!((80_000..100_000).contains(&total), "{total}");
         } else {
-            // The records once, the segments once more for the headers of such small flushes, and the two
-            // snapshots; not several times.
+            // The scrub reads the records once, the segments once more for the headers of such small flushes, and the
+            // two snapshots, but no more.
             assert!((kept * 7 / 4..kept * 5 / 2).contains(&total), "{total} of {kept}");
         }
     }

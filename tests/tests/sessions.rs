@@ -186,7 +186,7 @@ impl Run {
                 self.sessions.advance(self.now);
                 self.twin.advance(self.now);
             }
-            // From now on the model is compared with sessions that have another history.
+            // From now on the model is compared with sessions that were restored from a snapshot.
             Step::Restore => {
                 std::mem::swap(&mut self.sessions, &mut self.twin);
                 self.sessions = restore(&snapshot(&self.twin)).unwrap();

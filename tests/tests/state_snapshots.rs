@@ -182,7 +182,7 @@ fn a_moved_body_is_named_in_its_new_place_until_its_message_is_gone() {
     }
 }
 
-/// A queue with a message in each state, past its window and within.
+/// Queues with a message in each state, some past the dedup window and some within it.
 fn one_of_each() -> CheckedQueues {
     let mut queues = empty();
     queues.send_all("q", 1..2);
@@ -208,11 +208,11 @@ fn the_snapshot_of_queues_is_pinned() {
         &[1, b'q', 1, 0, 0, 0, 251, 44, 1, 0, 0, 0], // one is gone, not dropped; a limit of bytes
         &[1, b'r', 0, 0, 0, 0, 0, 0, 0, 0],
         &[6],
-        // Forgotten: entry 1 of term 3 at 2 ms; it is delayed until 1 011 ms.
+        // Past the dedup window: entry 1 of term 3 at 2 ms; it is delayed until 1 011 ms.
         &[0b1110_1011],
         &id(1),
         &[1, 3, 252, 0, 0, 2, 0, 46, len, 4, 252, 0, 0, 241, 3, 0],
-        // Forgotten: entry 2, in the other queue; its lease has ended.
+        // Past the dedup window: entry 2, in the other queue; its lease has ended.
         &[0b0101_1001],
         &id(2),
         &[1, 0, 252, 0, 0, 1, 0, 46, 1, 4],

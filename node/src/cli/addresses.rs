@@ -76,7 +76,7 @@ pub(super) fn is_here(address: &str) -> bool {
     TcpListener::bind((host, 0)).is_ok()
 }
 
-/// Whether the host has this name, ignoring everything from the first dot.
+/// Whether the host in `address` is `name`, ignoring everything from the first dot.
 pub(super) fn is_called(address: &str, name: &str) -> bool {
     let label = |name: &str| name.split('.').next().unwrap_or_default().to_ascii_lowercase();
     !name.is_empty() && label(host_of(address)) == label(name)

@@ -280,7 +280,7 @@ fn data_of(home: &Path, node: NodeId) -> PathBuf {
     home.join(format!("node-{node}"))
 }
 
-/// Refuses other ports than those that a cluster was made with.
+/// Fails if the requested port differs from the one that the cluster was created with.
 fn check_port(identity: &Identity, first_port: Option<u16>) -> Result<(), Failure> {
     let Some(port) = first_port else { return Ok(()) };
     let own = &identity.address;

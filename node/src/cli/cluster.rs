@@ -137,7 +137,7 @@ fn introduce_http(nodes: &Nodes, leader: u64, is_for_sqs: bool, is_secured: bool
         }
         say!("  aws sqs create-queue --queue-name orders");
     }
-    // A follower's page stays up while the leader is killed.
+    // Print a follower's console URL: it stays up if the user kills the leader.
     let follower = nodes.members.iter().find(|member| member.node.0 != leader);
     let url = url.replace(address, follower.and_then(|it| it.http.as_ref()).unwrap_or(address));
     say!("\nConsole: {STRONG}{url}/{STRONG:#}\n");

@@ -23,7 +23,7 @@ pub(super) fn create(data: &Path, secret: Option<&Secret>) -> Result<FileDisk, F
     Ok(disk)
 }
 
-/// Makes a new directory that of this node.
+/// Formats a new data directory with this node's identity.
 pub(super) fn format(disk: &mut FileDisk, data: &Path, identity: &Identity) -> Result<(), Failure> {
     Store::format(disk.recovery(), identity)
         .map_err(|error| format!("cannot initialise {}: {error}", data.display()).into())

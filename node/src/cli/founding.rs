@@ -113,7 +113,7 @@ impl std::fmt::Display for ClusterName {
 /// The validated flags: the cluster to found, and its members' addresses.
 #[derive(Debug)]
 pub(super) struct Founders {
-    /// Not needed by a node that has its directory.
+    /// The cluster's name; not needed once the node has its directory.
     name: Option<ClusterName>,
     members: Vec<(NodeId, String)>,
     node: Option<NodeId>,
@@ -323,7 +323,7 @@ impl Founders {
             found.collect::<Vec<_>>()
         };
         let mut here = find(&is_here);
-        // A new container knows its host name before the name resolves.
+        // Fall back on `HOSTNAME`: in a new container it is set before the name resolves.
         if here.is_empty()
             && let Some(name) = variable("HOSTNAME")
         {
@@ -343,7 +343,8 @@ impl Founders {
     }
 }
 
-/// The claim of a directory that has no identity yet. It outlives a restart, since the others may know it already.
+/// The claim of a directory that has no identity yet. It is kept across restarts, since the other founders may know it
+/// already.
 fn own_claim(data: &Path, identity: &Identity) -> Result<Claim, Failure> {
     let claim = match read_or_make_claim(data, &identity.address) {
         // An earlier, unfinished first start used a different address.
@@ -354,7 +355,7 @@ fn own_claim(data: &Path, identity: &Identity) -> Result<Claim, Failure> {
         claim => claim,
     };
     claim.map_err(|error| match error {
-        // A claim is bound to a node only after its identity is written.
+        // A claim is bound to a node only after its identity is written, so a bound claim here means a lost identity.
         ClaimError::Damaged { file, .. } => format!(
             "{file} is that of a node, or damaged, and the node's identity is missing beside it. Put the whole \
              directory back; if it is lost, empty it and start again, to be told how the node comes back"

@@ -101,7 +101,7 @@ impl Recover {
     /// Leaves dead entries out of the copy, and warns of live ones that no other member will repair.
     fn keep_live_entries(&self, rescue: &mut Rescue<'_, Directory>) {
         let state = rescue.snapshot().map(|it| State::restore(&it.meta, &it.bytes));
-        // Of an application's own state machine it is not known what is live: everything is copied.
+        // With an application's own state machine the live entries are unknown, so everything is copied.
         let Some(Ok(state)) = state else { return };
         let missing = rescue.keep_only(&state.live_entries());
         let Some(first) = missing.first() else { return };

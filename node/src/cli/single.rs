@@ -1,7 +1,8 @@
 //! `node single`: a cluster of one node, by one command.
 //!
-//! Owns its defaults, and the decision that a directory is its own. Unlike `founding` it cannot tell a lost directory
-//! from a new one, so it never runs a node that another command made. Next: `start` for what runs.
+//! Owns the command's defaults, and the check that a directory was created by this command. Unlike `founding` it cannot
+//! tell a lost directory from a new one, so it never runs a node that another command made. Next: `start` for what
+//! runs.
 
 use super::addresses::{is_everywhere, parse_address};
 use super::init::mint_cluster;
@@ -46,7 +47,8 @@ impl Single {
         let mut gathered = self.run_args.gather();
         let secret = self.run_args.secret.read()?;
         let data = gathered.settings.data.as_deref();
-        // A member that has joined needs no variables of founders. With its volume missing, these are all that it shows.
+        // A member that joined later has no founding variables. If its volume is missing, a secret or an HTTP address
+        // is the only sign that it is a member.
         let may_be_lost =
             !data.is_some_and(has_node) && (secret.is_some() || gathered.http.sqs.is_some());
         match sign_of_a_member(data) {
@@ -82,7 +84,7 @@ impl Single {
 
     /// Fills in what is not set, and returns the address at which clients call the node.
     fn add_defaults(&self, gathered: &mut Gathered) -> String {
-        // No balancer has to notice the stop.
+        // Stop without delay: there is no load balancer to notify.
         gathered.http.http_stop_delay.get_or_insert(Span(Micros::from_secs(0)));
         let listen = gathered.settings.listen.get_or_insert_with(|| LISTEN_DEFAULT.to_owned());
         let host = host_of(listen);
@@ -103,7 +105,7 @@ fn has_node(data: &Path) -> bool {
     data.join(FileName::Identity.to_string()).exists()
 }
 
-/// What shows that the node is a member of a real cluster, if anything does.
+/// Describes the evidence, if any, that the node is a member of a real cluster.
 fn sign_of_a_member(data: Option<&Path>) -> Option<String> {
     if let Some(name) = founding::VARIABLES.into_iter().find(|name| variable(name).is_some()) {
         return Some(format!("{name} is set, which is for a member of a cluster"));
@@ -120,7 +122,7 @@ fn create(
     let members = vec![(NodeId(1), address.to_owned())];
     let identity = Identity::founder(mint_cluster(&members)?, GROUP, NodeId(1), members);
     let mut disk = data::create(data, secret)?;
-    // Before the identity, whose write syncs the directory.
+    // Write the marker before the identity, whose write syncs the directory.
     let marker = data.join(MARKER_FILE);
     std::fs::write(&marker, "This node was made by `single`, for tests.\n")
         .map_err(|error| format!("cannot write {}: {error}", marker.display()))?;

@@ -88,7 +88,7 @@ pub(super) struct Setup {
     stop_with_parent: bool,
     /// Feeds the HTTP endpoint, which is already up while the cluster is being founded.
     observer: Option<Box<dyn Observer>>,
-    /// Known once there is an identity.
+    /// The node's keys; set once its identity is known.
     secured: Arc<OnceLock<Security>>,
     /// Tells the endpoint whether the gateway is ready.
     lifecycle: Lifecycle,
@@ -322,8 +322,8 @@ impl Setup {
             .map_err(|error| format!("the system gives no entropy for a seed: {error}"))?;
         let input = self.stop_with_parent.then(end_of_input);
         let parent_is_gone = async { Some(input?.await) };
-        // A task of its own, so that the loop does not poll four sources in every turn.
         let _collecting = AbortOnDrop(tokio::spawn(super::allocator::keep_collecting()));
+        // Wait in a separate task, so that the node's loop does not poll the signals and standard input in every turn.
         let watching = tokio::spawn(async move {
             let reason = tokio::select! {
                 biased;

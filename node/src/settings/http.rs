@@ -37,7 +37,7 @@ pub struct HttpSettings {
 }
 
 impl HttpSettings {
-    /// The first two are spellings of one setting.
+    /// The names of these settings; `http` and `sqs` are aliases for the listener's address.
     pub(super) const KEYS: [&'static str; 6] =
         ["http", "sqs", "public_url", "trusted_proxies", "http_idle_timeout", "http_stop_delay"];
 
@@ -62,7 +62,7 @@ impl HttpSettings {
         }
     }
 
-    /// Returns all range errors, that of the address under the spelling `address_key`.
+    /// Returns all range errors. An error in the listener's address names the setting `address_key`.
     pub(super) fn check(&self, address_key: &'static str) -> Vec<SettingsError> {
         let mut errors = Vec::new();
         let mut refuse = |key, value: String, rule: &str| {
@@ -92,14 +92,14 @@ impl HttpSettings {
         errors
     }
 
-    /// The public URL, of settings that have passed their check.
+    /// The parsed public URL. The settings must have passed `check`.
     #[cfg(not(feature = "sim"))]
     pub(crate) fn parsed_public_url(&self) -> Option<PublicUrl> {
         self.public_url.as_ref()?.parse().ok()
     }
 
-    /// The URL that the node at `address` tells `posthaste top` and the other nodes' consoles. With TLS that is not the
-    /// public one: `top` trusts only the cluster's authority, and a proxy may have another.
+    /// The URL that the node at `address` advertises to `posthaste top` and the other nodes' consoles. With TLS it is
+    /// never the public URL: `top` trusts only the cluster's authority, and a proxy may have another.
     #[cfg(not(feature = "sim"))]
     pub(crate) fn told_url(&self, address: &str, is_secured: bool) -> Option<String> {
         let own = gateway::url(self.sqs.as_ref()?, address, is_secured);

@@ -3,7 +3,7 @@
 use super::{SettingsError, Size};
 use serde::Deserialize;
 
-/// With less, the buffers of a node leave nothing for its state.
+/// The smallest `memory_bytes`: with less, a node's buffers leave no memory for its state.
 const MEMORY_MIN: Size = Size(64 << 20);
 
 /// Settings about memory, all optional.

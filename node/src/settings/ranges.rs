@@ -130,7 +130,7 @@ impl Ranges {
             limits.reserve_bytes = size.0;
         }
         if let Some(size) = settings.data_bytes_max {
-            // Or the node would be short of space from the beginning.
+            // With less than twice the reserve, the node would be short of space from the start.
             let smallest = limits.reserve_bytes.saturating_mul(2);
             self.check_size("data_bytes_max", size, smallest, u64::MAX);
             limits.data_bytes_max = size.0;

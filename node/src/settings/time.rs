@@ -7,7 +7,7 @@ use engine::time::Micros;
 use serde::Deserialize;
 use server::time_servers;
 
-/// Time servers beyond these add nothing.
+/// The maximum number of time servers; more would bring no benefit.
 const SERVERS_MAX: usize = 8;
 const CLOCK_ERROR: (Span, Span) = (Span(Micros::from_millis(1)), Span(Micros::from_secs(3_600)));
 

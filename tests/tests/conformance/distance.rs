@@ -1,4 +1,5 @@
-//! Far and slow links: the election timeout follows the round trip (§5.6), and moving bytes count as life.
+//! Far and slow links: the election timeout follows the round trip (§5.6), and a partly transferred message counts as a
+//! sign of life.
 
 use engine::host::STANDING;
 use engine::ids::{LogIndex, NodeId, Term};
@@ -38,7 +39,7 @@ fn trickle(solo: &mut SingleRaft, node: u64) {
     }
 }
 
-/// Runs the members among which a message takes 80 ms.
+/// Runs these members for `millis`, with a latency of 80 ms between them.
 fn run_far_apart(group: &mut Group, members: &[u64], millis: u64) {
     let (end, mut in_flight) = (group.now + Micros::from_millis(millis), VecDeque::new());
     while group.now < end {
@@ -213,7 +214,7 @@ fn a_leader_stays_while_its_bytes_reach_a_quorum_and_they_confirm_nothing() {
 
 #[test]
 fn after_a_stall_a_leader_waits_longer_for_its_quorum_for_a_minute() {
-    // The silence of node 3, the time since its end, and how long the leader then outlasts all silence.
+    // How long node 3 was silent, how long ago that ended, and how long the leader then stays without any response.
     for (silence_ms, since_ms, stays_ms) in
         [(50, 0, 100), (250, 0, 600), (250, 60_000, 100), (2_000, 0, 100)]
     {

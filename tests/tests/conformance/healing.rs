@@ -307,7 +307,7 @@ fn members_are_told_only_of_committed_entries_that_each_has() {
     assert_eq!(told, [1, 2, 3, 4, 5].map(|node| (node, position(2, 3))));
 }
 
-/// A snapshot resets a damaged member's log to before its former end; another leader sends the rest.
+/// A snapshot leaves a damaged member's log shorter than it once was; another leader sends the rest.
 #[test]
 fn a_member_that_gets_a_snapshot_while_the_leader_changes_is_not_taken_for_an_older_copy() {
     let mut group = Group::new(3).led_by(1);

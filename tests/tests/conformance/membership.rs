@@ -211,7 +211,7 @@ fn a_change_is_cancelled_straight_only_before_it_is_committed() {
     solo.change(&explicit(vec![remove(3)])).expect("legal");
     solo.change(&ChangeRequest::Cancel).expect("not committed yet");
     assert_eq!(parts(solo.raft.membership()), (vec![1, 2, 3], vec![], vec![]));
-    // Committed:
+    // After the joint entry is committed:
     let mut solo = SingleRaft::replicating(3, 1, &[]);
     solo.change(&explicit(vec![remove(3)])).expect("legal");
     all_match(&mut solo, &[2, 3]);
@@ -395,7 +395,7 @@ fn a_membership_counts_from_its_entry_on_and_is_undone_with_it() {
     solo.sent.clear();
     solo.time_out();
     assert_eq!(solo.take_sent().iter().map(|(to, _)| *to).collect::<Vec<_>>(), [2, 3, 4, 5]);
-    // And after a restart.
+    // The membership also survives a restart.
     let mut solo = solo.restarted(settings(1, 3, 2));
     assert_eq!(solo.raft.membership(), &new);
     solo.hear(3, append(2, position(1, 1), 1, records(2, &[2])));

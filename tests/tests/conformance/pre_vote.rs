@@ -151,7 +151,7 @@ fn a_stuck_pre_candidate_is_freed() {
     }
     group.settle();
     assert_eq!((group.leader(), group.terms()), (Some(1), vec![1, 1, 7]));
-    // The heartbeat does.
+    // The leader's heartbeat frees the pre-candidate.
     group.time_out(1);
     group.settle();
     assert_eq!(group.terms()[0], 7);

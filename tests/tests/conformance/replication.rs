@@ -311,7 +311,7 @@ fn a_refusal_bypasses_a_whole_term_at_once() {
             let mut follower = follower_with(theirs, 3);
             leader.time_out();
             let (refusals, _) = exchange(&mut leader, &mut follower);
-            // One for each of the follower's terms that conflict, and one for the end of its log.
+            // One rejection for each of the follower's terms that conflict, and one for the end of its log.
             let mut conflicting: Vec<u64> = theirs[equal..].to_vec();
             conflicting.dedup();
             let refusals_max = conflicting.len() + 1;
@@ -534,7 +534,7 @@ fn a_leader_takes_no_entries_in_its_own_term() {
     assert_eq!((solo.log(), solo.commit(), solo.raft.is_leader()), (vec![1, 2], 2, true));
 }
 
-/// No section: an acknowledgement beyond the end of the log can only be corrupt.
+/// Not in the paper: an acknowledgement beyond the end of the log can only be corrupt.
 #[test]
 fn an_acknowledgement_of_what_does_not_exist_is_ignored() {
     let mut solo = SingleRaft::replicating(3, 2, &[1]);
@@ -544,7 +544,8 @@ fn an_acknowledgement_of_what_does_not_exist_is_ignored() {
     assert_eq!(solo.matched()[0], (2, 2));
 }
 
-/// No section: entries are rejected if they are not consecutive, or if their terms decrease or exceed the leader's.
+/// Not in the paper: entries are rejected if they are not consecutive, or if their terms decrease or exceed the
+/// leader's.
 #[test]
 fn entries_that_no_leader_could_send_are_not_taken() {
     let gap = vec![record(1, 1), record(3, 1)];

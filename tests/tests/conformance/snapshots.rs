@@ -21,7 +21,7 @@ fn snapshot() -> Snapshot {
     snapshot_at(4, 2)
 }
 
-/// Such a leader's snapshot at `last`, after a previous one at `base`.
+/// A snapshot of a leader of term 2 at `last`, after a previous one at `base`.
 fn snapshot_at(last: u64, base: u64) -> Snapshot {
     let mut leader = SingleRaft::replicating(3, 2, &[1, 1]);
     for index in 4..=last {
@@ -69,7 +69,7 @@ fn a_follower_begins_anew_from_a_snapshot() {
         assert_eq!(solo.installed, std::slice::from_ref(&snapshot));
         assert_eq!((solo.raft.base(), solo.commit()), (position(1, 2), 4));
         assert_eq!(sent, [(2, matched(2, 2))], "{log:?}");
-        // The rest come as entries.
+        // The entries after the base arrive in an append.
         let sent = solo.ask(2, append(2, position(1, 2), 4, records(3, &[2, 2])));
         assert_eq!((sent, solo.log()), (vec![(2, matched(2, 4))], vec![2, 2]));
         // All of this survives a restart.
@@ -279,7 +279,7 @@ fn sent_pieces(solo: &mut SingleRaft) -> Vec<(u64, usize)> {
     pieces.collect()
 }
 
-/// Case: provide while a follower is behind. A follower whose next entry is gone gets the snapshot, piece
+/// Case: sending a snapshot to a follower that is behind. A follower whose next entry is gone gets the snapshot, piece
 /// by piece, and no entries meanwhile; success shows as an answer to an append.
 #[test]
 fn a_follower_whose_next_entry_is_gone_gets_the_snapshot_and_then_entries() {
@@ -334,7 +334,7 @@ fn leader_after_a_silence() -> SingleRaft {
     solo
 }
 
-/// Silence does not mean loss: pieces may be slow. The leader only asks, with empty pieces.
+/// Silence does not mean loss: pieces may be slow. The leader only probes for the follower's offset, with empty pieces.
 #[test]
 fn slow_pieces_do_not_go_again() {
     let mut solo = leader_after_a_silence();
@@ -381,7 +381,7 @@ fn a_snapshot_that_is_gone_is_replaced_by_the_newest() {
     assert_eq!(solo.pieces.first(), Some(&(2, 7, 0, 100)));
 }
 
-/// Case: provide. A window bounds the pieces in flight.
+/// Case: sending a snapshot. A window bounds the pieces in flight.
 #[test]
 fn pieces_are_sent_ahead_of_the_answers_within_the_window() {
     let mut settings = settings(1, 3, 1);

@@ -131,7 +131,7 @@ fn a_new_term_is_durable_before_anything_is_said_in_it() {
     }
 }
 
-/// No section: a term that no cluster can reach is corrupt, and adopting it would prevent all further elections.
+/// Not in the paper: a term that no cluster can reach is corrupt, and adopting it would prevent all further elections.
 #[test]
 fn a_term_beyond_all_reach_is_not_believed() {
     for role in ROLES {

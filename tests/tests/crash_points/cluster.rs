@@ -134,7 +134,8 @@ impl<'w> Cluster<'w> {
                         watch(nodes, &self.promises);
                     }
                 }
-                // A read, or an emptied write that has only to be reported.
+                // The job is now a read, or a write whose operations were performed above and that only needs
+                // completing.
                 nodes.host(id).jobs.push(job);
                 nodes.host(id).perform_jobs();
             }

@@ -30,7 +30,7 @@ const RESUME_EVERY: usize = 25;
 struct Count {
     /// Disk operations of the watched member.
     operations: usize,
-    /// States that a power failure after one of them may leave.
+    /// Disk states that a power failure after one of those operations may leave.
     legal: usize,
     /// Legal states that were opened.
     opened: usize,
@@ -40,7 +40,7 @@ struct Count {
     snapshots: usize,
 }
 
-/// How thoroughly: every state, or a sample.
+/// How many crash states are checked: all, or a sample.
 struct Effort {
     states_per_operation: usize,
     resume_every: usize,

@@ -299,7 +299,8 @@ fn at_level_7_calls_are_undecodable_and_the_step_to_level_8_knows_nothing_of_the
     assert_eq!(it.details("dead"), [Detail::Source { queue: "q".into(), handouts: vec![0] }]);
 }
 
-/// Beside all of level 7: a call, a repeated receive, a restarted age, a bounded purge and a skipped message.
+/// The state of `super::one_of_each`, plus the features of level 8: a call, a repeated receive, a restarted age, a
+/// bounded purge and a skipped message.
 pub(super) fn one_of_each() -> Subject {
     let mut it = super::one_of_each(LEVEL_CALLS);
     it.perform(&as_of(LogIndex(1), "dead", Action::Purge));

@@ -14,7 +14,7 @@ use tests::queues::message;
 
 const DAY: u64 = 86_400_000;
 const TAKE: Action = Action::Receive { max: 9, mode: ReceiveMode::Take };
-/// What the empty queue `q` weighs.
+/// The bytes of state that the empty queue `q` counts for.
 const EMPTY: u64 = weight::QUEUE + 1;
 
 fn keyed(key: impl ToString) -> SendOptions {
@@ -127,7 +127,7 @@ fn a_share_refuses_sends_to_its_queue_alone_and_drops_nothing() {
     assert_eq!((it.queues.info("q").available, it.queues.info("q").dropped_total), (2, 0));
     assert!(it.stores("other", 7, plain()));
 
-    // An older client knows of no share.
+    // An update from an older client, which does not know about shares, leaves the share in place.
     it.act("q", Action::Update(Box::default()));
     full(it.offer("q", 7, plain()));
     let mut options = CallOptions::default();

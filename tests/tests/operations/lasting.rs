@@ -15,7 +15,7 @@ fn ending(settings: &mut QueueSettings) {
     settings.unused_millis_max = Some(UNUSED);
 }
 
-/// After `story`, level 7 has dropped message `number` for its age. Level 8 does so one age limit later.
+/// Checks that message `number` is kept for a full age limit after `story` at level 8, but dropped sooner at level 7.
 #[track_caller]
 fn has_its_time(grouped: bool, number: u64, story: impl Fn(&mut Subject)) {
     for level in [LEVEL_OPERATIONS, LEVEL_CALLS] {
@@ -105,7 +105,7 @@ fn a_full_queue_drops_what_has_waited_longest_and_not_what_has_just_become_due()
     }
 }
 
-/// After `story` the empty queue `q` outlasts its time at level 8 only, and ends after `release`.
+/// Checks that after `story` the unused, empty queue `q` escapes deletion only at level 8, and only until `release`.
 #[track_caller]
 fn is_kept(story: impl Fn(&mut Subject), release: impl Fn(&mut Subject)) {
     for level in [LEVEL_OPERATIONS, LEVEL_CALLS] {
@@ -173,7 +173,7 @@ fn an_unused_queue_stays_while_a_redrive_goes_there() {
         it.queues.wait(1);
         it.queues.wait(UNUSED / 2);
     };
-    // By then the redrive has moved one more message, which is dropped an entry later.
+    // Before `dead` is deleted, the redrive has moved one more message, which is dropped an entry later.
     is_kept(story, |it| drop(it.act("dead", Action::Delete)));
 }
 

@@ -1,4 +1,4 @@
-//! Ids that nobody can repeat are forgotten with their messages, among ids that are remembered.
+//! Transient ids, which no client sends again, are forgotten with their messages, even when mixed with remembered ids.
 
 use engine::agreement::LEVEL_OPERATIONS;
 use engine::bound::lowered::Lowered;

@@ -171,7 +171,7 @@ enum Step {
     /// The members agree on the dedup window; the first agreement also scopes ids per queue.
     Agree {
         window_millis: u64,
-        /// Ignored if a higher one was agreed before.
+        /// Ignored if a higher level was agreed before.
         level: u16,
     },
     /// An operation, or a change of a reorder buffer, drawn from this seed.
@@ -192,7 +192,7 @@ fn id(number: u8) -> MessageId {
     MessageId([number; 16])
 }
 
-/// Few ids, so that they are used again, and some more.
+/// A message number: mostly from a small range, so that ids repeat.
 fn number() -> impl Strategy<Value = u8> {
     prop_oneof![2 => 0u8..8, 1 => 0u8..60]
 }
@@ -398,7 +398,7 @@ impl Run {
         self.model.queues.agree(&agreement);
     }
 
-    /// For a machine that is no longer in the model's state.
+    /// Applies a step to the machine alone, for a machine whose state no longer matches the model.
     fn perform_unmodelled(&mut self, step: &Step) {
         self.next_entry(if let Step::Wait { millis } = step { *millis } else { 0 });
         let Some(command) = self.command(step) else { return };
@@ -406,7 +406,7 @@ impl Run {
         self.machine.apply(self.context, &bytes);
     }
 
-    /// From now on the model is compared with a machine that has another history.
+    /// Restores from a snapshot, so that the model is compared with a machine that reached its state differently.
     fn restore(&mut self) {
         std::mem::swap(&mut self.machine, &mut self.twin);
         self.live.swap(0, 1);
@@ -415,7 +415,7 @@ impl Run {
         self.live[0] = live_entries(&self.machine);
     }
 
-    /// Checks that the entries that have begun and not ended are exactly the live ones.
+    /// Checks that the reported body changes, accumulated, give exactly the live entries.
     fn follow_body_changes(&mut self) {
         for (machine, live) in [&mut self.machine, &mut self.twin].into_iter().zip(&mut self.live) {
             let mut changes = BodyChanges::default();

@@ -79,7 +79,7 @@ pub(super) fn draw(run: &Run, seed: u64) -> Command {
     envelope::wrap(&Operation::new(name, action).provided(precondition).with(options))
 }
 
-/// Often at the level of calls, and now and then too early.
+/// Whether a request uses the features of `LEVEL_CALLS`: often from that level on, rarely below it.
 fn uses_calls(stream: &mut Stream, run: &Run) -> bool {
     stream.one_in(if run.agreement.is_some_and(|it| it.level >= LEVEL_CALLS) { 2 } else { 30 })
 }
@@ -155,7 +155,7 @@ fn mixed(len_max: usize) -> impl Strategy<Value = Vec<Step>> {
     vec(step, 0..len_max)
 }
 
-/// Steps at each of the levels 1, 6 and 7, or none, and then many at level 7 or 8.
+/// A history with rising levels: optional steps at each of the levels 1, 6 and 7, then many at level 7 or 8.
 fn rising() -> impl Strategy<Value = Vec<Step>> {
     let early = || prop::option::of(mixed(50));
     let last = prop_oneof![1 => Just(LEVEL_OPERATIONS), 3 => Just(LEVEL_CALLS)];

@@ -70,7 +70,7 @@ impl Recorder {
         self.pick(&["a", "a", "b", "b", "c", "dead"]).into()
     }
 
-    /// One of the last twelve.
+    /// One of the last twelve message ids.
     fn known_id(&mut self) -> MessageId {
         MessageId(u128::from(self.ids.saturating_sub(self.below(12))).to_le_bytes())
     }
@@ -145,7 +145,7 @@ impl Recorder {
         self.learn(queue, sent);
     }
 
-    /// Notes what later requests can name.
+    /// Records the leases and bodies in the last reply, so that later requests can refer to them.
     fn learn(&mut self, queue: String, sent: Vec<Message>) {
         let (token, positions): (_, Vec<_>) =
             match (&self.player.reply, Outcome::of(&self.player.reply)) {

@@ -1,4 +1,4 @@
-//! The queues answer recorded logs to the byte: each reply, each digest and each snapshot.
+//! Replays recorded logs: every reply, digest and snapshot must match the recording byte for byte.
 //!
 //! There is one recording for each level. It begins at level 1, and uses every command, operation and query, also below
 //! their level. Release 8162c28 gives the same answers for levels 1 to 7, so those files never change.

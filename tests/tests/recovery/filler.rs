@@ -109,7 +109,7 @@ fn filler_in_the_place_of_a_lost_write_does_not_end_the_log() {
 #[test]
 fn a_message_that_looks_like_filler_is_kept() {
     let Writer { mut disk, mut store, mut latest, .. } = filling(512, SEGMENT_BYTES);
-    // Aligned like filler, and up to the very end of its flush.
+    // The payload is a copy of filler, with the same alignment, and reaches to the very end of its flush.
     let file = disk.bytes_of(FileName::Segment(1));
     let payload = &file[file.len() - 256 + engine::record::RECORD_HEADER_BYTES..];
     let records = vec![record_of(EntryKind::Commands, 2, 1, payload)];

@@ -123,7 +123,7 @@ fn opening_reads_indices_of_what_a_snapshot_stands_for_and_not_the_segments() {
     let without = log.disk.without(indices(&log.disk));
     let (with, without, all) = (read_bytes(&log.disk), read_bytes(&without), log.store.bytes());
     assert!(without >= all, "{without} bytes of {all} are read without indices");
-    // The log after entry 180 is a tenth. Per segment, two headers and the last flush's header are read too.
+    // The entries after 180 are a tenth of the log. Per segment, two headers and the last flush's header are read too.
     assert!(with < all / 10 + segments * 4 * 104 + 4_096, "{with} bytes of {all} are read");
     assert_adds_nothing(&log.disk, SEGMENT_BYTES);
 }

@@ -9,14 +9,14 @@ use engine::storage::disk::{Disk, DiskError, DiskOp, FileName};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
-/// Counts commands. Its snapshot is so many zeros, then the count.
+/// Counts commands. Its snapshot is a given number of zeros, then the count.
 #[derive(Default)]
 pub(super) struct Ballast {
     zeros: Cell<u64>,
     pub(super) count: u64,
     /// The zeros left to write or to read, and the count to write.
     left: (u64, u64),
-    /// The most bytes that a restore has held for it.
+    /// The largest buffer, in bytes, that was passed to `restore_piece`.
     pub(super) held_bytes_max: usize,
 }
 
@@ -67,7 +67,7 @@ impl StateMachine for Ballast {
     }
 
     fn snapshot_piece(&mut self, bytes_max: usize, out: &mut Vec<u8>) -> bool {
-        // Zeros are cheap, so a slice can be large.
+        // Zeros are cheap, so a piece may exceed `bytes_max`.
         let len = self.left.0.min(8 * bytes_max as u64);
         out.extend_from_slice(&vec![0; len as usize]);
         self.left.0 -= len;
@@ -103,7 +103,7 @@ impl StateMachine for Ballast {
 #[derive(Default)]
 pub(super) struct SparseDisk {
     others: MemoryDisk,
-    /// The length of each snapshot, and its writes with other bytes.
+    /// The length of each snapshot, and those of its writes that are not all zeros.
     pub(super) snapshots: BTreeMap<FileName, (u64, Vec<(u64, Bytes)>)>,
     /// The largest read or write of a snapshot.
     pub(super) piece_bytes_max: usize,

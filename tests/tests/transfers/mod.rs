@@ -27,7 +27,7 @@ struct Joining<S: StateMachine> {
     session: Session,
     leader: NodeId,
     joiner: NodeId,
-    /// What waits to cross the link, and the bytes of it that have crossed.
+    /// The packets queued on the link; `crossed` counts their bytes that are already transmitted.
     link: VecDeque<Packet>,
     crossed: usize,
     /// Bytes of chunks that have arrived.
@@ -85,7 +85,7 @@ impl<S: StateMachine> Joining<S> {
         self.cluster.submit(self.leader, request);
     }
 
-    /// Ten milliseconds, in which the link carries `rate` bytes.
+    /// Advances ten milliseconds, in which the link carries `rate` bytes.
     fn step(&mut self, rate: usize) {
         self.cluster.advance(STEP);
         let Self { cluster, link, joiner, .. } = self;
@@ -111,7 +111,7 @@ impl<S: StateMachine> Joining<S> {
         }
     }
 
-    /// Writes until the leader has purged what the joiner needs, and connects that.
+    /// Writes until the leader has purged what the joiner needs, then reconnects the joiner.
     fn leave_behind(&mut self, command: &[u8]) {
         let has = self.host(self.joiner).replica.raft().last_index();
         while self.host(self.leader).replica.raft().base().index <= has {

@@ -18,7 +18,7 @@ use std::fs::{self, File};
 use std::io::{self, BufWriter, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
 
-/// The name of standard output and input.
+/// The file name that stands for standard output or input.
 const STANDARD: &str = "-";
 
 /// Writes a running cluster's contents to one file, including everything acknowledged so far. Members are tried in turn

@@ -72,7 +72,7 @@ impl Load {
         format!("{}-{}", self.prefix, number % usize::from(self.queues))
     }
 
-    /// The share of connection `at`.
+    /// How many of the messages connection `at` handles.
     fn share(&self, at: usize) -> usize {
         let connections = usize::from(self.connections);
         self.messages / connections + usize::from(at < self.messages % connections)

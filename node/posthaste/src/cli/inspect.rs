@@ -163,7 +163,7 @@ fn until(stamp: engine::hlc::Hlc) -> String {
     format!("until {}", time(stamp))
 }
 
-/// Omits the date to fit a table: no lease or delay exceeds 12 hours.
+/// Formats a deadline without its date, to fit a table: no lease or delay exceeds 12 hours.
 fn until_hour(stamp: engine::hlc::Hlc) -> String {
     let text = time(stamp);
     let hour = text.split_once('T').and_then(|(_, rest)| rest.split('.').next());

@@ -233,7 +233,7 @@ impl Context<'_> {
         Ok(self.printer.line(&value, &text)?)
     }
 
-    /// Reserves a place. Returns its node number and the index of the entry.
+    /// Reserves a place in the membership for a new node. Returns the node number and the index of the entry.
     async fn reserve(&self, address: &str, is_joining: bool) -> Result<(NodeId, u64), Failure> {
         let step = Step::Add { address: address.to_owned(), claim: None, is_joining };
         let change = Change { steps: vec![step], ..Change::default() };
@@ -389,7 +389,7 @@ impl Context<'_> {
     }
 }
 
-/// The level of a cluster, in numbers and in words.
+/// The cluster's agreed level, as numbers and as a description.
 struct Agreed {
     level: u16,
     members: Vec<MemberLevel>,
@@ -411,7 +411,7 @@ impl Agreed {
         Self { level, members: status.members, words }
     }
 
-    /// The highest level that a member speaks, if it has said so.
+    /// The highest level that a member supports, if it has reported one.
     fn of_member(&self, node: NodeId) -> Option<u16> {
         self.members.iter().find(|member| member.node == node)?.level
     }

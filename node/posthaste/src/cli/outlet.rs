@@ -25,12 +25,12 @@ impl Outlet {
         Self { pipe: pipe(io::stdout()).ok().flatten() }
     }
 
-    /// Whether a reader can be waited for.
+    /// Whether standard output is a pipe, whose reader can be waited for.
     pub(super) fn is_pipe(&self) -> bool {
         self.pipe.is_some()
     }
 
-    /// Whether its reader is gone.
+    /// Whether the reader has closed the pipe.
     pub(super) fn is_abandoned(&self) -> bool {
         self.pipe.as_ref().is_some_and(|pipe| has_no_reader(pipe).unwrap_or(false))
     }

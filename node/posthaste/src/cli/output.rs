@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 const ERROR: Style = AnsiColor::Red.on_default().bold();
 const DIM: Style = Style::new().dimmed();
 
-/// The items of a list, each as an object for programs and as cells for people.
+/// The items of a list, each as a JSON object and as table cells.
 pub(super) trait Rows: IntoIterator<Item = (Value, Vec<String>)> {}
 
 impl<T: IntoIterator<Item = (Value, Vec<String>)>> Rows for T {}
@@ -38,7 +38,7 @@ impl Printer {
         Self { timeline, ..self }
     }
 
-    /// What to show for a stamp or deadline of the log.
+    /// Converts a stamp or deadline from log time to UTC.
     pub(super) fn utc(self, stamp: Hlc) -> Hlc {
         self.timeline.utc(stamp)
     }
@@ -47,13 +47,13 @@ impl Printer {
         self.json
     }
 
-    /// One fact: an object for programs or lines for people. The caller escapes line breaks in what users wrote.
+    /// Prints one result, as a JSON object or as lines of text. The caller escapes line breaks in what users wrote.
     pub(super) fn line(self, value: &Value, text: &str) -> io::Result<()> {
         let text = if self.json { json_text(value) } else { escape_each_line(text) };
         self.raw(format!("{text}\n").as_bytes())
     }
 
-    /// A list: an object a line for programs, or a table for people. Only the last column is broken into lines where
+    /// Prints a list, as one JSON object per line or as a table. Only the last column is broken into lines where
     /// the terminal is narrow, so that names and ids can be copied.
     pub(super) fn table(self, header: &[&str], rows: impl Rows) -> io::Result<()> {
         self.list(header, rows, Last::Wraps)
@@ -94,7 +94,7 @@ impl Printer {
         out.flush()
     }
 
-    /// A record with its fields in their own order: an object, or a table of one row.
+    /// Prints a record, keeping the order of its fields: as a JSON object, or as a table of one row.
     pub(super) fn record(
         self,
         record: &impl Serialize,
@@ -104,7 +104,7 @@ impl Printer {
         if !self.json {
             return self.table(header, [(Value::Null, cells)]);
         }
-        // Straight to text: a map in between would sort the fields.
+        // Serialise directly to a string: an intermediate map would sort the fields.
         self.raw(format!("{}\n", json_text(&serde_json::to_string(record)?)).as_bytes())
     }
 
@@ -171,7 +171,8 @@ fn escape_each_line(text: &str) -> String {
     text.split('\n').map(|line| escape(line.as_bytes())).collect::<Vec<_>>().join("\n")
 }
 
-/// JSON with the same value, in which nothing commands a terminal: `serde_json` leaves DEL and all above it as they are.
+/// Equivalent JSON with all terminal control characters escaped: `serde_json` escapes neither DEL nor anything above
+/// it.
 fn json_text(json: &impl ToString) -> String {
     let text = json.to_string();
     if !text.contains(is_active) {
@@ -220,7 +221,7 @@ fn arrange(header: &[&str], rows: Vec<Vec<String>>, last: Last, width: Option<u1
     table.trim_fmt()
 }
 
-/// Steps of a waiting bar.
+/// The number of steps in the progress bar of a wait.
 const WAITING_STEPS: u64 = 1_000;
 /// Minimum interval between progress lines when there is no terminal.
 const WAITING_LINES_APART: Duration = Duration::from_secs(5);

@@ -1,4 +1,4 @@
-//! `posthaste queue`: the life of one queue. Next: `queues` for its limits.
+//! `posthaste queue`: creates, shows, changes and deletes one queue. Next: `queues` for its limits.
 
 use super::output::{Printer, time};
 use super::queues::{self, LimitArgs, SetArgs};
@@ -13,7 +13,7 @@ use node::settings::{Size, Span};
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// Pause between two looks at a running redrive.
+/// Interval for polling a running redrive.
 const LOOK_AGAIN_AFTER: Duration = Duration::from_millis(100);
 
 #[derive(Subcommand, Debug)]
@@ -189,7 +189,7 @@ async fn show(client: &Client, queue: &str, printer: Printer) -> Outcome {
         client.queue(queue).describe().await?;
     let (mut value, cells) = match client.ordered_queues().await {
         Ok(ordered) => queues::row(&info, ordered.get(queue).copied()),
-        // Only observers may see the order.
+        // The delivery order is visible only to users with the right to observe.
         Err(error) if error.denied().is_some() => {
             let (mut value, cells) = queues::row(&info, None);
             value["order"] = Value::Null;
@@ -259,7 +259,7 @@ async fn follow(queue: &Queue, mut redrive: Redrive, printer: Printer) -> Result
     Ok(redrive)
 }
 
-/// A redrive for programs and for people.
+/// Describes a redrive, as JSON and as text.
 fn redrive_facts(redrive: &Redrive, printer: Printer) -> (Value, String) {
     let Redrive { id, to, started, total, moved, .. } = redrive;
     let state = match redrive.state {

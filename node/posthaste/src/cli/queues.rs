@@ -93,7 +93,7 @@ pub(super) async fn queues(client: &Client, printer: Printer) -> Outcome {
 pub(super) const TITLES: [&str; 8] =
     ["queue", "available", "leased", "delayed", "bytes", "dropped", "dead", "keeps"];
 
-/// A queue for programs, and its cells under [`TITLES`].
+/// A queue as JSON, and as table cells for the columns [`TITLES`].
 pub(super) fn row(queue: &QueueInfo, window: Option<Duration>) -> (Value, Vec<String>) {
     let mut value = counts_json(queue);
     value["bytes"] = json!(queue.bytes);

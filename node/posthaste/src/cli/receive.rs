@@ -130,7 +130,7 @@ struct Relay<'a> {
     args: &'a ReceiveArgs,
     printer: Printer,
     outlet: Outlet,
-    /// Messages that the reader took without delay, one after another.
+    /// How many consecutive messages the reader has read without delay.
     taken: usize,
     /// The reader has read something, so it is not waiting for this program to exit.
     has_reader: bool,
@@ -156,7 +156,7 @@ impl<'a> Relay<'a> {
         }
     }
 
-    /// Messages to print before looking whether they are read.
+    /// How many messages to print before checking that they were read.
     fn portion(&self) -> usize {
         let max = usize::from(self.args.prefetch);
         if !self.outlet.is_pipe() || self.is_reader_late {
@@ -208,7 +208,7 @@ impl<'a> Relay<'a> {
             return drained;
         }
         self.taken = 0;
-        // If this program exits by itself, the reader may be waiting for that.
+        // If this program will exit by itself, the reader may be waiting for the exit before it reads.
         self.is_reader_late = !self.args.follow || self.args.max.is_some() && !self.has_reader;
         if self.is_reader_late {
             return Ok(());
@@ -225,7 +225,7 @@ impl<'a> Relay<'a> {
                 return done;
             }
             if !self.args.take {
-                // If it fails, the leases end, and others get what this reader has not taken.
+                // If extending fails, the leases expire, and other receivers get the unread messages.
                 let _held = self.client.queue(&self.args.queue).extend(&handles, lease).await;
             }
         }
@@ -243,7 +243,7 @@ impl<'a> Relay<'a> {
         if self.args.take || unread.is_empty() {
             return;
         }
-        // If it fails, the leases end by themselves.
+        // If the nack fails, the leases expire anyway.
         let _held =
             self.client.queue(&self.args.queue).nack(&handles(unread), Duration::ZERO).await;
     }
@@ -262,7 +262,7 @@ impl<'a> Relay<'a> {
         self.metadata.annotate(self.printer, handle.0.position, &mut value);
         value["attempt"] = json!(attempt);
         value["attempts"] = json!(attempt);
-        // What was taken is gone from the queue, so there is nothing left to name.
+        // With `--take` the message has left the queue, so it has no handle.
         let mut name = "-".to_owned();
         if !self.args.take {
             name = handle.to_string();

@@ -118,7 +118,7 @@ impl SendArgs {
         NewMessage { headers: self.headers.clone(), ..message }
     }
 
-    /// The options, if the message needs an operation; older clusters have none.
+    /// The send options; `None` if a plain send will do, which older clusters support too.
     fn options(&self) -> Option<SendOptions> {
         let mut options = SendOptions::default().delayed(self.delay.map_or(0, millis));
         options.group.clone_from(&self.group);
@@ -304,7 +304,7 @@ impl Tally {
             self.printer.complain(&value, &format!("line {line}: the same, with --id {id}"));
         }
         self.last_reason = Some(reason);
-        // An unknown outcome wins: every other code promises that nothing was stored.
+        // The exit code for an unknown outcome takes precedence: every other code promises that nothing was stored.
         if is_unknown || self.exit_code.is_none() {
             self.exit_code = Some(failure.exit_code());
         }

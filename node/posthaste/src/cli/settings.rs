@@ -37,7 +37,7 @@ enum Assignment {
     DedupWindow(Span),
     SessionsMax(u64),
     RememberedIdsMax(u64),
-    /// `None` follows the members' memory.
+    /// With `None`, the bound is derived from the members' memory.
     StateBytesMax(Option<Size>),
 }
 
@@ -62,7 +62,7 @@ impl FromStr for Assignment {
 }
 
 pub(super) async fn settings(client: &Client, args: SettingsArgs, printer: Printer) -> Outcome {
-    // Programs of earlier releases expect three lines.
+    // By default JSON omits `state_bytes_max`: scripts written for earlier releases expect exactly three lines.
     let mut lists_state = args.all || !printer.is_json();
     if let Some(SettingsCommand::Set { changes }) = args.command {
         let (change, state_bytes_max) = change_of(&changes);
@@ -77,7 +77,7 @@ pub(super) async fn settings(client: &Client, args: SettingsArgs, printer: Print
     let agreement = client.agreement().await?.agreement;
     let state = match client.usage().await {
         Ok(usage) => state_row(&usage).filter(|_| lists_state && agreement.level >= LEVEL_CALLS),
-        // An older cluster has no such setting, and only observers see it.
+        // An older cluster has no such setting, and only users with the right to observe see it.
         Err(OperateError::TooOld { .. } | OperateError::Refused(_)) => None,
         Err(error) => return Err(error.into()),
     };
@@ -94,7 +94,7 @@ pub(super) async fn settings(client: &Client, args: SettingsArgs, printer: Print
     Ok(())
 }
 
-/// The bound on the state is set by a call of its own.
+/// Splits the assignments into a settings change and a new `state_bytes_max`, which takes a separate call.
 fn change_of(changes: &[Assignment]) -> (SettingsChange, Option<Option<Size>>) {
     let (mut change, mut state_bytes_max) = (SettingsChange::default(), None);
     for assignment in changes {

@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// Default for `--timeout`: a healthy node on a near link answers within this time.
+/// Default for `--timeout`: a healthy, nearby node answers within this time.
 const PATIENCE: Duration = Duration::from_millis(400);
 
 #[derive(Args, Debug)]

@@ -1,6 +1,6 @@
 //! `posthaste time`: the cluster time, its accuracy, and which clocks are wrong; an operator's decisions after a leap.
 //!
-//! Next: `engine::timekeeping` for how that is known.
+//! Next: `engine::timekeeping` for how cluster time is computed.
 
 use super::Outcome;
 use super::output::{Printer, time as written};
@@ -37,7 +37,7 @@ enum TimeCommand {
     Step,
 }
 
-/// A printer that shows stamps in UTC. Any node knows enough for that, so it needs no leader.
+/// A printer that shows stamps in UTC. Any node knows the offset, so no leader is needed.
 pub(super) async fn in_utc(client: &Client, printer: Printer) -> Printer {
     let connected = client.nodes().nodes.into_iter().filter(|node| node.connected);
     let node = connected.max_by_key(|node| node.leader).map(|node| node.node);
@@ -93,7 +93,7 @@ async fn decide(client: &Client, command: TimeCommand, printer: Printer) -> Outc
     Ok(printer.line(&value, &text)?)
 }
 
-/// Adds what is known of leaps to `value` and to `text`.
+/// Adds the status of time leaps to `value` and to `text`.
 fn annotate_timeline(status: &TimelineStatus, value: &mut Value, text: String) -> String {
     let hold = status.timeline.hold();
     value["is_held"] = json!(hold.is_some());

@@ -360,7 +360,8 @@ pub(super) async fn pass(shared: &Shared, command: &PassCommand, printer: Printe
     Ok(printer.line(&json!({name: value}), &value)?)
 }
 
-/// What the nodes say that HTTPS clients must trust. The authority in the pass stands in for those that do not answer.
+/// The CA certificates that HTTPS clients must trust, as the nodes report them. The authority in the pass stands in for
+/// those that do not answer.
 async fn authorities(shared: &Shared, pass: &Pass, printer: Printer) -> String {
     let connecting = timeout(AUTHORITY_TIMEOUT, shared.connect(Options::default()));
     let (mut trusted, silent) = match connecting.await {
@@ -380,7 +381,7 @@ async fn authorities(shared: &Shared, pass: &Pass, printer: Printer) -> String {
     trusted.concat().trim_end().to_owned()
 }
 
-/// The JSON form is the one that AWS clients expect of a `credential_process`.
+/// Prints the user's AWS keys. The JSON form is the one that AWS clients expect of a `credential_process`.
 async fn aws_keys(shared: &Shared, printer: Printer) -> Outcome {
     let (id, secret) = shared.connect(Options::default()).await?.aws_keys().await?;
     let keys = json!({"Version": 1, "AccessKeyId": id, "SecretAccessKey": *secret});
@@ -397,7 +398,7 @@ async fn update(shared: &Shared, pass: Pass, file: &Path, printer: Printer) -> O
     let renewed = pass.renewed(nodes, authority).map_err(Failure::Refused)?;
     let beside = file.with_extension("new");
     private_file::recreate(&beside).and_then(|mut written| {
-        // The application must still be able to read a pass that root has updated. Others may not give files away.
+        // The application must still be able to read a pass that root has updated. Only root may change a file's owner.
         let old = file.metadata()?;
         let _ = fchown(&written, Some(old.uid()), Some(old.gid()));
         written.write_all(renewed.to_text().as_bytes())?;

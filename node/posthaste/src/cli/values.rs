@@ -12,7 +12,7 @@ pub(super) fn parse_duration(text: &str) -> Result<Duration, String> {
     text.parse::<Span>().map(Duration::from)
 }
 
-/// A span in the unit of the queues.
+/// A duration in milliseconds, the unit that queues use.
 pub(super) fn millis(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }
@@ -48,7 +48,7 @@ pub(super) fn parse_header(text: &str) -> Result<(String, String), String> {
 }
 
 /// A body on one line: control characters and bytes that are not UTF-8 are escaped, so that no
-/// message can command a terminal.
+/// message can send control sequences to a terminal.
 pub(super) fn escape(body: &[u8]) -> String {
     match std::str::from_utf8(body) {
         Ok(text) => Escaped(text).to_string(),

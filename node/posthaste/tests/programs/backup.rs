@@ -95,7 +95,7 @@ async fn what_was_acknowledged_before_a_backup_is_in_the_cluster_that_is_made_of
     assert_eq!(received, waiting, "each once and in order");
 }
 
-/// As an operator does it, by the command line alone.
+/// Uses only the command line, as an operator does.
 #[tokio::test]
 async fn a_backup_by_the_command_line_is_verified_and_restored_by_it() {
     let (cluster, client) = Cluster::with_client(3, SMALL).await;

@@ -49,7 +49,7 @@ async fn receives_that_share_a_block_get_their_messages_although_those_outgrow_a
     receive_at_once(&client, 24).await;
 }
 
-/// Proposes a block of `body_bytes` so many times without waiting, and returns the answers.
+/// Proposes a block of `body_bytes` `count` times without waiting, and returns the answers.
 fn flood(address: &str, count: u64, body_bytes: usize) -> Vec<Answer> {
     // No session has this id, but that shows only when the block is applied.
     let mut block = BlockBuilder::commands(SessionId(1 << 40), Sequence(1), Sequence(1));
@@ -112,7 +112,7 @@ async fn http_receives_that_expect_small_messages_and_meet_large_ones_deliver_ea
     };
     client.send(NewMessage::to(QUEUE).body("small")).await.unwrap();
     until("the listener serves", async || receive().is_some()).await;
-    // Each of these may take six times its size in an answer, so that only a dozen answers have room at once.
+    // JSON escaping can make each body six times as large, so only a dozen responses fit into memory at once.
     for _ in 0..48 {
         client.send(NewMessage::to(QUEUE).body(vec![b'<'; 500_000])).await.unwrap();
     }

@@ -179,7 +179,7 @@ async fn a_flipped_bit_in_what_nodes_know_each_other_by_is_found_and_takes_no_ot
 struct OlderCopy(Vec<(PathBuf, Vec<u8>)>);
 
 impl OlderCopy {
-    /// Copies the directory of a follower, and lets that go on until the copy is known to be out of date.
+    /// Copies the directory of a follower, and lets the follower run on until the copy is known to be out of date.
     async fn make(cluster: &mut Cluster, client: &Client, leader: NodeId, node: NodeId) -> Self {
         send(client, leader, 10).await;
         cluster.kill(node);

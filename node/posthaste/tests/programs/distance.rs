@@ -1,4 +1,4 @@
-//! Nodes and clients behind links that are far and slow.
+//! Nodes and clients behind links with high latency and low bandwidth.
 
 use crate::support::{Cluster, assert_says, free_addresses, posthaste};
 use client::{NewMessage, ReceiveOptions};

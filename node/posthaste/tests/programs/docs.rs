@@ -36,7 +36,7 @@ fn the_commands_of_the_pages_for_operators_do_what_they_say() {
     ]);
 }
 
-/// Each page goes on with the machines as the one before has left them.
+/// Runs the commands of these pages in order; the machines keep their state from one page to the next.
 fn follow(pages: &[(&str, &str)]) {
     let mut story = Story::begin();
     for (page, text) in pages {
@@ -89,7 +89,7 @@ struct Story {
     addresses: Vec<String>,
     /// The cluster that was named last.
     cluster: String,
-    /// What the reader has exported.
+    /// The environment variables that the commands have exported so far.
     exports: String,
     home: TempDir,
 }
@@ -120,7 +120,7 @@ impl Story {
                 let command = self.fill_in(command, *machine);
                 self.perform(&command, *machine);
             }
-            // Nodes may wait for each other.
+            // Check only after all have started, since nodes may wait for each other.
             for (node, line) in self.starting.drain(..) {
                 self.nodes[&node].wait_for_line(line);
             }

@@ -101,7 +101,8 @@ async fn nodes_that_die_amid_commands_repeat_none_and_lose_none() {
         }
         let leader = client.leader().unwrap();
         let node = &mut nodes[usize::try_from(leader.0).unwrap() - 1];
-        // Dies later each time: before the command arrives, while it is written, before the answer is sent.
+        // The leader dies a little later in each round: before the command arrives, while it is written, before the
+        // answer is sent.
         let die = async {
             for _ in 0..count / 20 {
                 yield_now().await;

@@ -1,8 +1,8 @@
-//! Three nodes under a cap of 400 MiB each are sent to without end: none dies, sends are refused with the reason, and
+//! Three nodes, each capped at 400 MiB, are flooded with sends: none dies, sends are refused with the reason, and
 //! are accepted again after a purge.
 //!
-//! The cap is RLIMIT_DATA, at which a node aborts. To take seconds, the tests then lower the bound on the state. With
-//! `FILL_SECONDS=20` they keep the default, and go on sending for that long after the first refusal:
+//! The cap is RLIMIT_DATA, at which a node aborts. To finish within seconds, the tests also lower the bound on the
+//! state. With `FILL_SECONDS=20` they keep the default, and go on sending for that long after the first refusal:
 //!
 //! ```sh
 //! FILL_SECONDS=20 cargo test --release -p posthaste --test programs full:: -- --nocapture --test-threads 1
@@ -25,7 +25,7 @@ const QUICK_BYTES: u64 = 1 << 20;
 const BATCH: u64 = 100;
 const SENDERS: usize = 16;
 const DAY_MILLIS: u64 = 86_400_000;
-/// A loaded machine must not depose a leader.
+/// A long election timeout, so that a busy machine causes no leader change.
 const SLOW: [&str; 2] = ["--election-timeout", "1s"];
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -240,7 +240,7 @@ async fn every_way_in_says_what_is_full_and_what_to_do() {
 
     succeeded(&run("settings set state_bytes_max=256k"));
     flood(&client, Load::Plain, &Arc::default(), Duration::ZERO).await;
-    // Whatever the sessions weigh from now on, the state stays full.
+    // Halve the bound, so that the state stays full however many bytes the sessions take from now on.
     succeeded(&run("settings set state_bytes_max=128k"));
     let error = client.send(NewMessage::to("a")).await.unwrap_err();
     assert!(matches!(error, CallError::Rejected(_)), "{error}");

@@ -1,4 +1,4 @@
-//! TLS as HTTP callers speak it, judged by OpenSSL with its strict checks, which are those of Python 3.13.
+//! The HTTP listener's TLS, verified by OpenSSL with the strict checks that Python 3.13 also applies.
 
 use crate::secured::{curl, done, pass_file, secure, secure_node};
 use crate::support::{Cluster, assert_says, free_addresses, run, succeeded, until};
@@ -8,7 +8,7 @@ use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// What a caller offers that knows no Ed25519 and no X25519.
+/// OpenSSL flags for a client that supports neither Ed25519 nor X25519.
 const P256_ONLY: [&str; 4] = ["-sigalgs", "ECDSA+SHA256:RSA-PSS+SHA256", "-groups", "P-256"];
 
 /// A secured cluster, and the address of each node's HTTP listener.
@@ -23,7 +23,7 @@ fn start(nodes: usize) -> (Cluster, Vec<String>) {
 }
 
 /// Makes a request, trusting only the certificates in `trusted`. Returns OpenSSL's report, as an error if the handshake
-/// failed. The depth is the default of nginx.
+/// failed. The verification depth is 1, the default of nginx.
 fn request(address: &str, trusted: &str, flags: &[&str]) -> Result<String, String> {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, trusted).unwrap();
@@ -33,7 +33,7 @@ fn request(address: &str, trusted: &str, flags: &[&str]) -> Result<String, Strin
     openssl.args(["-verify_hostname", "localhost", "-CAfile"]).arg(file.path()).args(flags);
     openssl.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = openssl.spawn().expect("openssl is installed");
-    // It has gone already if the handshake failed.
+    // OpenSSL has exited already if the handshake failed.
     let _ = child.stdin.take().unwrap().write_all(b"GET /queues HTTP/1.0\r\n\r\n");
     let output = child.wait_with_output().unwrap();
     let report = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();

@@ -99,7 +99,7 @@ fn a_restored_cluster_drops_what_is_too_old_only_when_it_is_told_to() {
     let (start, cluster) = (Instant::now(), loaded(1));
     let backup = cluster.file("backup");
     ask(&cluster, &["backup", &backup]);
-    // A limit that the message had not reached in the backup, and has exceeded at the restore.
+    // An age limit that the message is under at the time of the backup, and over at the time of the restore.
     let max_age = start.elapsed();
     std::thread::sleep(max_age);
     let restore = ["restore", &backup, "--data", &cluster.file("new"), "--address", "127.0.0.1:1"];

@@ -355,7 +355,7 @@ fn two_lists_of_members_cannot_make_clusters_of_one_id() {
     assert_says(&said, &format!("cluster {id} was not made for the members 1="));
     assert!(init(2, id, &[3, 2, 1]).status.success());
 
-    // A directory that was made otherwise is refused at its start.
+    // If such a directory is created without `init`, its node refuses to start.
     let data = home.path().join("forged");
     forge(&data, id, NodeId(2), addresses[..2].to_vec());
     let output = run(&["start", "--data", data.to_str().unwrap()]);

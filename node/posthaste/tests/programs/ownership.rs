@@ -1,4 +1,4 @@
-//! Whose files are, and who may read them. Only root can give files away, so for others that is not put to the test.
+//! File ownership and permissions. Only root can change a file's owner, so ownership is tested only as root.
 
 use crate::secured::{done, pass_file, secure_node, start_secured};
 use crate::support::{Cluster, assert_says, failed, init_alone, run, succeeded};
@@ -43,7 +43,7 @@ fn what_commands_write_into_a_data_directory_belongs_to_its_owner() {
 fn backups_are_private_and_an_updated_pass_keeps_its_owner() {
     let cluster = start_secured(1);
     let (admin, backup, shop) = (pass_file(&cluster), cluster.file("b"), cluster.file("shop.pass"));
-    // What interrupted runs have left.
+    // Temporary files, as interrupted runs leave them behind.
     for left in ["b.tmp", "shop.new"].map(|name| cluster.file(name)) {
         fs::write(&left, "")
             .and(fs::set_permissions(&left, Permissions::from_mode(0o644)))

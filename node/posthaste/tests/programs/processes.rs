@@ -1,5 +1,5 @@
-//! The simulator's world of processes: a committed scenario on real nodes, judged by the simulator's rules,
-//! and what these rules say when the evidence is doctored.
+//! Runs a checked-in simulator scenario on real node processes and checks the simulator's rules. Then tampers with the
+//! recorded evidence, to show that the rules can fail.
 //!
 //! Runs in real time and asserts no times.
 
@@ -24,14 +24,14 @@ static EVIDENCE: LazyLock<Evidence> = LazyLock::new(|| {
     report.evidence.unwrap()
 });
 
-/// The rule that doctored evidence breaks.
+/// The rule that is violated after `doctor` has tampered with the evidence.
 fn verdict(doctor: impl FnOnce(&mut Evidence)) -> Rule {
     let mut evidence = EVIDENCE.clone();
     doctor(&mut evidence);
     judge(&evidence).expect_err("the evidence is doctored").rule
 }
 
-/// A receive that brought a message.
+/// Whether the operation is a receive that returned a message.
 fn is_delivery(operation: &&mut Operation) -> bool {
     matches!(operation.reply(), Some((_, Reply::Received { deliveries, .. })) if !deliveries.is_empty())
 }

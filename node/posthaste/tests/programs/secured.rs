@@ -37,7 +37,7 @@ pub(crate) fn start_secured(nodes: usize) -> Cluster {
     cluster
 }
 
-/// The first node gets a new secret unless it has one, and the others that of the first.
+/// Runs `secure` on a node. Node 1 generates a secret unless it has one; the others are given node 1's.
 pub(crate) fn secure_node(cluster: &Cluster, node: u64, flags: &[&str]) {
     let (data, secret) = (cluster.data(NodeId(node)), secret_file(cluster, 1));
     let given: &[&str] = if node == 1 { &[] } else { &["--secret-file", &secret] };
@@ -483,7 +483,7 @@ async fn the_doctor_names_what_is_wrong_and_what_mends_it() {
     cluster.leader(&cluster.connect().await).await;
     let nodes = cluster.addresses.join(",");
     let doctor = || posthaste(&["--nodes", &nodes, "doctor"]);
-    // Members tell each other of the time within a second.
+    // Poll, since members take up to a second to exchange their clock readings.
     let is_content =
         async || String::from_utf8_lossy(&doctor().stdout).contains("nothing is wrong");
     until("nothing is wrong", is_content).await;

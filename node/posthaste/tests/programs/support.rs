@@ -154,7 +154,7 @@ impl Process {
         Self::watch(child, log)
     }
 
-    /// Starts `posthasted cluster`, which tells how it is on standard output.
+    /// Starts `posthasted cluster`, which reports its status on standard output.
     pub(crate) fn start_toy(flags: &[&str]) -> Self {
         let mut child = command(&["cluster"]).args(flags).stdout(Stdio::piped()).spawn().unwrap();
         let told = child.stdout.take().unwrap();
@@ -206,7 +206,7 @@ impl Process {
 pub(crate) struct Cluster {
     pub(crate) id: ClusterId,
     pub(crate) addresses: Vec<String>,
-    /// The program of nodes that are started from now on.
+    /// The server binary for nodes that are started from now on.
     pub(crate) server: PathBuf,
     /// The number of founding nodes.
     founders: usize,
@@ -344,8 +344,7 @@ impl Cluster {
         node
     }
 
-    /// The machine of `old` joins with its address and directory, and has become the voter `new` when
-    /// this returns.
+    /// Runs `join` with the address and directory of `old`, and waits until the node is promoted to the voter `new`.
     pub(crate) fn join_as(&mut self, old: NodeId, new: NodeId) {
         let process = Process::start(&self.join_arguments(old), &[]);
         process.wait_for_line(&format!("promoted: node {new} "));
@@ -381,7 +380,7 @@ impl Cluster {
         self.place(node).take().unwrap().kill();
     }
 
-    /// All at once: none is waited for before the last is killed.
+    /// Kills all nodes at once: none is waited for before the last is killed.
     pub(crate) fn kill_all(&mut self) {
         for process in self.processes.iter_mut().flatten() {
             process.child.0.kill().unwrap();
@@ -416,7 +415,7 @@ impl Cluster {
     }
 }
 
-/// The flags that say where members are.
+/// The `--member` flags for these addresses.
 pub(crate) fn member_flags(addresses: &[String]) -> Vec<String> {
     (1..).zip(addresses).map(|(node, address)| format!("--member={node}={address}")).collect()
 }
@@ -425,7 +424,7 @@ pub(crate) fn member_flags(addresses: &[String]) -> Vec<String> {
 /// ports then. They lie below those of `posthasted cluster`, which lie below those of outgoing connections.
 pub(crate) fn free_addresses(count: usize) -> Vec<String> {
     const PORTS: std::ops::Range<usize> = 10_000..20_000;
-    // Tests of another checkout may run, too.
+    // Start at a random port, since tests of another checkout may be running too.
     static FIRST: LazyLock<usize> = LazyLock::new(|| getrandom::u32().unwrap() as usize);
     static GIVEN_OUT: AtomicUsize = AtomicUsize::new(0);
     let mut held = Vec::new();

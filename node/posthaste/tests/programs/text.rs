@@ -1,10 +1,10 @@
-//! What users write stays text wherever it is printed.
+//! User-supplied text is escaped wherever it is printed.
 
 use crate::secured::{as_user, curl, done, pass_file, secure};
 use crate::support::{Cluster, assert_says, failed, free_addresses, objects};
 use engine::ids::NodeId;
 
-/// Would forge a line, clear a screen, and lose a character in a pipe.
+/// A name that, unescaped, would forge a line, clear a screen, and lose a character in a pipe.
 const NAME: &str = "x\nFORGED \u{1b}[2J\u{9b}\u{7f}\u{2028}y";
 const ESCAPED: &str = r"x\nFORGED \u{1b}[2J\u{9b}\u{7f}\u{2028}y";
 

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// From 1900, where NTP begins, to 1970.
+/// The time from the NTP epoch (1900) to the Unix epoch (1970).
 const NTP_EPOCH: Duration = Duration::from_secs(2_208_988_800);
 
 fn now() -> Duration {
@@ -196,7 +196,7 @@ fn senders_whose_clocks_differ_fill_a_queue_in_the_order_in_which_they_sent() {
         };
         let senders = [connect(75).await, connect(-75).await];
         until(&senders[0], |status| knows_all(status) && status.cluster.is_some()).await;
-        // They learn the time with their first call.
+        // Each sender learns the cluster time with its first call.
         for sender in &senders {
             sender.send(NewMessage::to("other")).await.unwrap();
         }
@@ -251,7 +251,7 @@ fn a_real_time_server_is_understood() {
     });
 }
 
-/// Asks as any client would, until there is an answer.
+/// Sends NTP requests until the server answers.
 fn wait_for_server(port: u16) {
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     socket.connect(("127.0.0.1", port)).unwrap();

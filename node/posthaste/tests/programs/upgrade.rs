@@ -74,7 +74,7 @@ async fn go_back_after_the_switch(cluster: &mut Cluster, client: &Client, releas
     let mut command = Command::new(&released.server);
     command.args(["start", "--data", &data]).stdin(Stdio::null());
     let old = output_of(command);
-    // It meets the entry that raises the level first, or else a record with page checksums.
+    // The release stops at whichever comes first: the entry that raises the level, or a record with page checksums.
     let ways_out = ["upgrade this node", "start the build that wrote it"];
     let told = complaint(&old);
     assert!(!old.status.success() && ways_out.iter().any(|it| told.contains(it)), "{told}");

@@ -15,7 +15,7 @@ use std::process::ExitCode;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// A node that opens ten million messages may take this long.
+/// Timeout for calls and for the node's start: recovering ten million messages may take this long.
 const PATIENCE: Duration = Duration::from_secs(600);
 
 /// Sends messages that nobody receives, measures memory and disk, kills the node and measures how long it
@@ -50,7 +50,7 @@ struct Report {
     /// From the start of the process until its log was open, and until it answered a client.
     opened_ms: Option<u64>,
     serving_ms: u64,
-    /// After the restart.
+    /// Resident memory after the restart.
     restarted_resident_bytes: u64,
     restarted_bytes_per_message: f64,
     memory_max: Option<u64>,
@@ -125,7 +125,7 @@ impl Backlog {
                     client.close(Duration::from_secs(1)).await;
                     return memory_bytes(process, "VmRSS:");
                 }
-                // A long log is being opened.
+                // The node is still recovering a long log.
                 Err(_) if only(nodes).process_id().is_some() && Instant::now() < deadline => {}
                 Err(failure) => return Err(failure),
             }

@@ -12,7 +12,7 @@ use std::process::ExitCode;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// Long enough that cleaning on the node causes no timeout.
+/// A call timeout long enough that segment cleaning on the node does not trigger it.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// How often disk use is sampled.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);

@@ -39,7 +39,7 @@ pub(in crate::cli) struct Sqs {
     json: bool,
 }
 
-/// What each connection repeats.
+/// One phase of the benchmark: the requests that each connection repeats.
 #[derive(Clone, Copy)]
 struct Phase {
     name: &'static str,

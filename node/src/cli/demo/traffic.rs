@@ -18,7 +18,7 @@ use tokio::task::{JoinHandle, spawn_local};
 
 pub(super) const QUEUE: &str = "demo";
 const SENDERS: u64 = 4;
-/// Unanswered sends of one sender.
+/// The maximum number of sends that one sender has in flight.
 const WINDOW: usize = 128;
 /// One message in this many is sent twice.
 const REPEAT_EVERY: u64 = 20;
@@ -27,7 +27,7 @@ const LEASE_MILLIS: u64 = 30_000;
 /// Much longer than any fail-over.
 const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Senders at work.
+/// The running sender tasks.
 pub(super) struct Traffic {
     tally: Rc<RefCell<Tally>>,
     progress: Rc<Notify>,

@@ -8,7 +8,7 @@ use server::shell::quoted;
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
-/// All that would keep a node from starting with these files and this secret.
+/// All errors that would keep a node from starting with these files and this secret.
 pub(in crate::cli) fn check(
     data: Option<&Path>,
     given: &GivenSecret,
@@ -20,7 +20,7 @@ pub(in crate::cli) fn check(
 
 fn check_certificates(files: &OwnFiles) -> Result<(), Failure> {
     let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-    // A node starts all the same: an expired certificate must not cost a majority.
+    // A node starts even with an expired certificate, so that expiry cannot take down a majority.
     if files.read_usable()?.ends_at().is_some_and(|end| end <= now) {
         say!(
             "warning: the certificate in tls_certificate has ended, and HTTPS clients will refuse it"
@@ -33,7 +33,7 @@ fn check_secret(data: Option<&Path>, given: &GivenSecret, files: &OwnFiles) -> R
     let given = given.read()?;
     let Some(data) = data.filter(|data| data.join("identity").exists()) else { return Ok(()) };
     let kept = match Secret::all_of(data) {
-        // Whoever checks need not be the node's user.
+        // The check may run as another user than the node, who cannot read the secret.
         Err(SecretError::Io { .. }) => return Ok(()),
         kept => kept?,
     };

@@ -1,6 +1,7 @@
-//! Asks the node that runs in a directory whether it has taken a change of its secrets.
+//! Asks the node that runs in a directory whether it has loaded its changed secrets.
 //!
-//! The node may be unable to read the file, and then goes on with the secrets that it had. Next: `watch` for its side.
+//! The node may be unable to read the file, and then goes on with the secrets that it had. Next: `watch` for the node's
+//! side.
 
 use crate::cli::{Failure, runtime};
 use crate::disk::{Directory, DirectoryError};
@@ -12,7 +13,7 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
-/// How long a node gets to take a change, and to answer one handshake.
+/// Timeouts for the node to load changed secrets, and to answer one handshake.
 const PATIENCE: Duration = Duration::from_secs(10);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(100);
@@ -21,14 +22,14 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub(super) enum Confirmation {
     Taken,
     NotRunning,
-    /// It runs, and cannot be asked, for this reason.
+    /// The node runs, but cannot be queried, for this reason.
     Unknown(String),
 }
 
 /// Waits until the node uses the first of `kept`, accepts all of them, and accepts none of `dropped`.
 ///
 /// # Errors
-/// The node answers, and still goes by other secrets.
+/// The node answers, but still uses other secrets.
 pub(super) fn confirm(
     data: &Path,
     kept: &[Secret],

@@ -1,4 +1,4 @@
-//! The screen: the sentence, the nodes, the queues, and the keys.
+//! Draws the screen: the health summary, the nodes, the queues, and the key bindings.
 
 use super::view::View;
 use super::words::{age, safe, time};
@@ -14,7 +14,7 @@ use ratatui::widgets::{Paragraph, Wrap};
 
 pub(super) fn draw(frame: &mut Frame<'_>, view: &mut View) {
     let (area, lines) = (frame.area(), health(view));
-    // Lines break at words, a little before the edge.
+    // Word wrapping breaks lines a little before the edge, so estimate with a smaller width.
     let width = usize::from(area.width.saturating_sub(8).max(1));
     let height: usize = lines.iter().map(|line| line.width().div_ceil(width)).sum();
     let heights = [

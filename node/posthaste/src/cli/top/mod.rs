@@ -1,4 +1,4 @@
-//! `posthaste top`: the console in a terminal. It only looks, and changes nothing.
+//! `posthaste top`: the console in a terminal. It is read-only.
 //!
 //! Owns the terminal and the loop. Next: `source` for the requests, `view` for the keys, `draw` for the screen.
 
@@ -53,7 +53,7 @@ async fn run(mut terminal: DefaultTerminal, mut source: Source, mut view: View) 
             paused.await;
             source.read(&wanted).await
         });
-        // Keys are served while a node is slow to answer.
+        // Key presses are handled even while a node is slow to answer.
         pause = loop {
             terminal.draw(|frame| draw::draw(frame, &mut view))?;
             if view.wanted != wanted {

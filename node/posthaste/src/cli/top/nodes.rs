@@ -1,4 +1,4 @@
-//! The nodes, each with a strip of its last hour, and the latest events.
+//! The nodes, each with a timeline of its last hour, and the latest events.
 
 use super::words::{age, count, safe, time};
 use engine::time::Micros;
@@ -61,7 +61,7 @@ fn row(node: &Node, state: &State, strip_width: u16) -> Row<'static> {
     ])
 }
 
-/// Each character shows the most noteworthy phase of its time.
+/// A node's timeline: each character shows the most noteworthy phase within its interval.
 fn strip(node: &Node, state: &State, width: u64) -> Line<'static> {
     let start = state.history_since_millis;
     let edge = |at| start + state.now_millis.saturating_sub(start) * at / width;

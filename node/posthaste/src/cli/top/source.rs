@@ -1,4 +1,4 @@
-//! Reads the console's addresses, from whichever node answers.
+//! Fetches the console's data over HTTP, from whichever node answers.
 
 use crate::cli::inspect::wait_for_connections;
 use client::tls::Wire;
@@ -85,7 +85,7 @@ impl Source {
             "{PATH}?search={search}&sort={sort}&reverse={reverse}&offset={offset}&max={max}&queue={name}"
         );
         let state: State = serde_json::from_value(timeout(PATIENCE, link.get(&target)).await??)?;
-        // A node that listens on its own machine's loopback names an address that may be another's here.
+        // A remote node may advertise a loopback address, at which another cluster may listen on this machine.
         if self.client.nodes().cluster.is_some_and(|own| own.to_string() != state.cluster) {
             return Err(format!("{} belongs to another cluster", link.address).into());
         }
@@ -131,7 +131,7 @@ impl Link {
 
     async fn get(&mut self, target: &str) -> Result<Value, Trouble> {
         let mut request = Request::get([&self.base, target].concat()).header(HOST, &self.address);
-        // A pass with a certificate has shown that in the handshake.
+        // A pass with a certificate needs no token: it has authenticated in the TLS handshake.
         if let Some(token) = self.pass.as_ref().map(Pass::token).filter(|token| !token.is_empty()) {
             request = request.header(AUTHORIZATION, format!("Bearer {}", *token));
         }

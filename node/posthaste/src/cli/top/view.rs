@@ -11,7 +11,7 @@ pub(super) struct View {
     pub(super) wanted: Wanted,
     pub(super) state: State,
     pub(super) messages: Option<Result<Value, String>>,
-    /// Why the state is old.
+    /// The error of the last refresh, if it failed and `state` is stale.
     pub(super) trouble: Option<String>,
     /// The selected row, among all that match.
     pub(super) cursor: usize,

@@ -1,9 +1,9 @@
-//! Values in few characters.
+//! Compact formatting of values.
 
 use crate::cli::values::escape;
 use engine::hlc::Hlc;
 
-/// Text from outside, which must not command the terminal.
+/// Escapes untrusted text, so that it cannot send control sequences to the terminal.
 pub(super) fn safe(text: &str) -> String {
     escape(text.as_bytes())
 }
@@ -37,7 +37,7 @@ pub(super) fn peak(rates: &[f32]) -> f32 {
     rates.iter().copied().fold(0.0, f32::max)
 }
 
-/// A curve of at most `width` characters, whose full height is `top`.
+/// A sparkline of at most `width` characters, whose full height is `top`.
 pub(super) fn curve(rates: &[f32], top: f32, width: usize) -> String {
     const BARS: [char; 9] = [' ', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
     let parts = rates.chunks(rates.len().div_ceil(width).max(1));

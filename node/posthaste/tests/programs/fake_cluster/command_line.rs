@@ -6,7 +6,7 @@ use crate::support::{assert_says, objects};
 use engine::ids::NodeId;
 use engine::raft::{Change, ChangeError, Step};
 
-/// A place that is reserved for node 4.
+/// Reserves a place in the membership for node 4.
 fn reserve(cluster: &FakeCluster) {
     let step = Step::Add { address: "n4:1".to_owned(), claim: None, is_joining: false };
     let mut world = cluster.world();

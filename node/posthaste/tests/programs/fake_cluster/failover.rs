@@ -35,7 +35,7 @@ async fn a_waiting_receive_gets_a_message_that_is_sent_later() {
     let options = ReceiveOptions { wait: Duration::from_secs(30), ..ReceiveOptions::default() };
     let waiter = client.clone();
     let waiting = tokio::spawn(async move { waiter.receive("q", options).await });
-    // The receive is ahead of this in the same session, so it found the queue empty.
+    // The receive precedes the next send in the same session, so it found the queue empty.
     tokio::task::yield_now().await;
     client.send(NewMessage::to("q").body("late")).await.unwrap();
     assert_eq!(waiting.await.unwrap().unwrap()[0].message.body, b"late");

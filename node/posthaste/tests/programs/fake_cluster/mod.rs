@@ -43,7 +43,7 @@ pub(crate) enum Mood {
     AppliesAndHangsUp,
     /// Neither applies nor answers.
     Ignores,
-    /// Refuses this many as full, then serves.
+    /// Refuses this many blocks as full, then serves normally.
     Full(u32),
     /// Answers reads without the bodies that belong to them.
     LacksBodies,
@@ -141,7 +141,7 @@ impl FakeCluster {
         self.nodes[node as usize - 1].abort();
     }
 
-    /// Elects a leader that serves, whatever the mood of the last one was.
+    /// Elects a leader that serves, whatever the previous leader's [`Mood`] was.
     pub(crate) fn recover(&self, leader: u64) {
         let mut world = self.world();
         world.mood = Mood::Serves;
@@ -261,7 +261,7 @@ impl World {
         self.woken.send_modify(|count| *count += 1);
         let each = results.iter().flatten().map(|reply| self.read_bodies(reply));
         let each: Vec<_> = each.filter(|bodies| !bodies.is_empty()).collect();
-        // The bodies of two receives may not fit into one frame. Here they never do.
+        // On a real node the bodies of two receives may not fit into one frame. This fake acts as if they never fit.
         if each.len() > 1 {
             return Response::TooLarge { bytes: 2, max: 1 };
         }

@@ -1,4 +1,4 @@
-//! The page that follows from the exit codes in `--help` and from the enums of errors.
+//! Generates the reference page of errors from the exit codes in `--help` and from the error enums.
 
 use super::help::{CLIENT, Help};
 use super::{source, table};

@@ -1,4 +1,4 @@
-//! The pages that follow from `--help`.
+//! Generates reference pages from `--help`.
 
 use super::table;
 use crate::support::SERVER;
@@ -11,7 +11,7 @@ pub(super) struct Help {
     /// The paragraphs before the usage.
     about: Vec<String>,
     usage: String,
-    /// Each heading with its items: a name, and what is said of it.
+    /// Each heading with its items: a name and its description.
     sections: Vec<(String, Vec<[String; 2]>)>,
 }
 
@@ -47,7 +47,7 @@ impl Help {
         self.sections.iter().filter(move |(it, _)| it == heading).flat_map(|(_, items)| items)
     }
 
-    /// Its arguments and flags, under whatever heading.
+    /// The command's arguments and flags, under whatever heading.
     fn arguments(&self) -> impl Iterator<Item = &[String; 2]> {
         self.sections.iter().flat_map(|(_, items)| items).filter(|[name, _]| is_argument(name))
     }
@@ -89,7 +89,7 @@ pub(super) fn commands() -> String {
     page
 }
 
-/// Appends a command and those below it, without the arguments that are `known` already.
+/// Appends a command and its subcommands, without the arguments that are `known` already.
 fn describe(program: &str, path: &[&str], known: &[&[String; 2]], page: &mut String) {
     let help = Help::of(program, &path[1..]);
     let level = if path.len() == 1 { "##" } else { "###" };

@@ -1,4 +1,4 @@
-//! The page that follows from `engine::limits`.
+//! Generates the reference page of limits from `engine::limits`.
 
 use super::table;
 use engine::limits::*;

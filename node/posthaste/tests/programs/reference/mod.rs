@@ -1,4 +1,4 @@
-//! The generated pages of docs/reference say what the code says. `UPDATE_REFERENCE=1` writes them anew.
+//! Checks that the generated pages of docs/reference match the code. `UPDATE_REFERENCE=1` regenerates them.
 
 mod errors;
 mod help;
@@ -67,7 +67,7 @@ fn the_page_of_errors_is_current() {
     check("errors", &errors::page());
 }
 
-/// A node shows only the metrics that it knows a value of, so they are read from their tables.
+/// A node omits metrics that have no value yet, so the full list is read from the source code.
 #[tokio::test]
 async fn the_page_of_metrics_is_current_and_has_all_that_a_node_shows() {
     let code = source("node/gateway/src/metrics/page.rs");

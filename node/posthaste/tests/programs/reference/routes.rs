@@ -1,4 +1,4 @@
-//! The page that follows from openapi.json.
+//! Generates the reference page of HTTP routes from openapi.json.
 
 use super::{source, table};
 use serde_json::Value;

@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 const QUEUE: &str = "orders";
 
-/// Machines that are all configured alike. Only their number differs, as they are one machine here.
+/// Machines that are all configured alike. Only the node number differs, since all run on one host here.
 struct Machines {
     addresses: Vec<String>,
     home: TempDir,
@@ -132,7 +132,7 @@ fn founders_that_lost_their_directories_together_wait_for_the_one_that_remembers
     drop(machines.start_all());
     machines.wipe(1);
     machines.wipe(2);
-    // Together they are a majority, and could begin anew without the third.
+    // The two wiped nodes are a majority, and could found a new cluster without the third.
     let mut wiped = [machines.start(1), machines.start(2)];
     for node in &wiped {
         node.wait_for_line("waiting for node 3");

@@ -66,7 +66,7 @@ fn build_release() -> Option<Build> {
     Some(build)
 }
 
-/// None in a checkout without history.
+/// Extracts the release's sources; `None` in a checkout without git history.
 fn unpack_release(source: &Path) -> Option<()> {
     std::fs::create_dir_all(source).unwrap();
     let checkout = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
@@ -83,7 +83,7 @@ fn unpack_release(source: &Path) -> Option<()> {
     Some(())
 }
 
-/// In light profiles, as this checkout's: without debug information, and nothing optimised across crates.
+/// Builds the programs in this build's profile, but without debug information or link-time optimisation.
 fn compile(source: &Path, target: &Path) {
     let mut cargo = Command::new(env!("CARGO"));
     cargo.current_dir(source).env("CARGO_TARGET_DIR", target);

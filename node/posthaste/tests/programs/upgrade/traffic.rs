@@ -16,11 +16,12 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-/// A fail-over takes a fraction of a second, and the rest is for a busy machine. Calls time out after this as well.
+/// The longest allowed gap in service, and the timeout of calls. A fail-over takes a fraction of a second; the rest is
+/// a margin for a busy machine.
 const GAP_MAX: Duration = PATIENCE;
 /// Sends of the library that are under way at once.
 const WINDOW: usize = 32;
-/// Digits of a number: as many bytes as real messages have, so that snapshots are made.
+/// Message numbers are padded to this many digits, so that bodies have a realistic size and trigger snapshots.
 const DIGITS: usize = 1_000;
 /// The body of the last message.
 const LAST: &str = "last";
@@ -32,7 +33,7 @@ pub(super) enum Via {
     Posthaste(PathBuf),
 }
 
-/// What one end has seen.
+/// What a sender or a receiver has seen.
 struct Tally {
     messages: u64,
     /// Longest time without an answer, or without a message.
@@ -52,7 +53,7 @@ impl Tally {
     }
 }
 
-/// One queue with both ends.
+/// One queue with its sender and its receiver.
 struct Lane {
     queue: String,
     sender: JoinHandle<Tally>,
@@ -111,7 +112,7 @@ fn body(number: u64) -> String {
     format!("{number:0DIGITS$}")
 }
 
-/// One end of a queue.
+/// The sender or the receiver of a queue.
 struct End {
     via: Via,
     queue: String,
@@ -202,7 +203,7 @@ impl End {
     }
 }
 
-/// A `posthaste` that prints objects.
+/// A running `posthaste` process that prints JSON objects.
 struct Running {
     child: KillOnDrop,
     lines: Receiver<String>,
