@@ -17,10 +17,10 @@ use std::sync::{Mutex, OnceLock, PoisonError, RwLock};
 
 type NumberMap<K, V> = HashMap<K, V, FixedHash>;
 
-/// Rows of a shelf; each is twice as long as the one before.
+/// The number of rows in a `Shelf`; each is twice as long as the one before.
 const ROWS: usize = 32;
 
-/// Values by number, added by any thread and read without a lock.
+/// An append-only table of values, indexed by number. Any thread may add to it, and reads take no lock.
 struct Shelf<T> {
     rows: [OnceLock<Box<[OnceLock<T>]>>; ROWS],
 }
@@ -30,7 +30,7 @@ impl<T> Shelf<T> {
         Self { rows: [const { OnceLock::new() }; ROWS] }
     }
 
-    /// Row, its length, and the place in it.
+    /// The row that holds `number`, the length of that row, and the offset within it.
     fn place(number: u32) -> (usize, usize, usize) {
         let number = number + 1;
         let row = number.ilog2();
@@ -50,7 +50,7 @@ impl<T> Shelf<T> {
     }
 }
 
-/// Numbers values, deduplicated by digest.
+/// Interns values: assigns a number to each distinct digest.
 struct Index<T> {
     numbers: Mutex<NumberMap<u64, u32>>,
     shelf: Shelf<T>,
@@ -83,7 +83,7 @@ impl<T> Index<T> {
     }
 }
 
-/// A member that was seen.
+/// An interned member state.
 pub(super) struct MemberEntry {
     pub(super) member: Member,
     pub(super) summary: Summary,
@@ -92,7 +92,7 @@ pub(super) struct MemberEntry {
     pub(super) digests_without_disk: Digests,
 }
 
-/// A message that was seen.
+/// An interned message.
 pub(super) struct MessageEntry {
     pub(super) from: NodeId,
     pub(super) to: NodeId,
@@ -100,7 +100,7 @@ pub(super) struct MessageEntry {
     pub(super) digests: Digests,
 }
 
-/// What happens to a member, by number.
+/// An input to a member, with messages and requests referred to by number.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) enum Event {
     /// The message of this number arrives.
@@ -109,7 +109,7 @@ pub(super) enum Event {
     TimeOut,
     /// As [`Input::Propose`].
     Propose,
-    /// The request of this number on the menu is made.
+    /// The membership request with this index in `Catalog::menu` is made.
     Change(u8),
     /// As [`Input::Flush`].
     Flush(u8),
@@ -120,7 +120,7 @@ pub(super) enum Event {
 /// The result of an event at a member.
 #[derive(Default, Debug)]
 pub(super) struct Step {
-    /// The member it became.
+    /// The number of the member's resulting state.
     pub(super) member: u32,
     /// The messages it sent.
     pub(super) sent: Vec<u32>,
@@ -170,7 +170,7 @@ impl Catalog {
         self.messages.shelf.get(number)
     }
 
-    /// How many different members there have been.
+    /// The number of distinct member states seen.
     pub(super) fn members_count(&self) -> usize {
         self.members.len()
     }

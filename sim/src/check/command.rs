@@ -152,7 +152,7 @@ fn print_report(name: &str, report: &Report) {
     }
 }
 
-/// A line that is rewritten on a terminal, and one every ten seconds elsewhere.
+/// Returns a progress reporter. On a terminal it rewrites one line; otherwise it prints a line every ten seconds.
 fn progress() -> impl FnMut(Progress) {
     let bar = std::io::stderr().is_terminal().then(|| spinner("{spinner} {msg}"));
     let mut due = Duration::from_secs(10);

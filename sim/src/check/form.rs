@@ -17,12 +17,12 @@ use std::fmt::Debug;
 
 /// Most members of a group.
 pub(super) const MEMBERS_MAX: usize = 4;
-/// Their renamings: 4!.
+/// Most permutations of the members' ids: 4!.
 const RENAMINGS_MAX: usize = 24;
 /// The members' initial clock reading. It is far above every duration, so that instants and durations can be
 /// distinguished, and long before a leader's next periodic `Vouched` message, which no check reaches.
 pub(super) const CLOCK_START: Micros = Micros(1 << 40);
-/// Older instants are equivalent, because no timeout exceeds a microsecond.
+/// Instants further in the past than this many microseconds are equivalent, because no timeout exceeds a microsecond.
 const PAST_MAX: u64 = 2;
 
 /// All ways to rename the members 1 to n among themselves.
@@ -33,7 +33,7 @@ pub(super) struct Renamings {
 }
 
 impl Renamings {
-    /// The identity comes first.
+    /// All renamings of `members` members, starting with the identity.
     pub(super) fn of(members: usize) -> Self {
         assert!((1..=MEMBERS_MAX).contains(&members));
         let mut tables = vec![[1, 2, 3, 4]];
@@ -59,7 +59,7 @@ impl Renamings {
         self.tables[renaming][usize::from(node) - 1]
     }
 
-    /// The new name of `node` in each renaming. 0, which names nobody, stays.
+    /// The new id of `node` in each renaming. 0 means no node, and is never renamed.
     pub(super) fn names_of(&self, node: u64) -> impl Iterator<Item = u64> + '_ {
         let at = usize::try_from(node).ok().and_then(|node| node.checked_sub(1));
         self.tables
@@ -72,7 +72,7 @@ impl Renamings {
 pub(super) fn mix(a: u64, b: u64) -> u64 {
     let product = u128::from(a ^ 0xa076_1d64_78bd_642f) * u128::from(b ^ 0xe703_7ed1_a0b4_28db);
     let folded = (product >> 64) as u64 ^ product as u64;
-    // A factor of zero must not swallow the other one.
+    // Mix in both inputs again, so that the hash depends on one even if the other makes the product zero.
     folded ^ a.rotate_left(23) ^ b.rotate_left(47)
 }
 
@@ -85,7 +85,7 @@ impl Digests {
         Self([digest; RENAMINGS_MAX])
     }
 
-    /// Under the identity.
+    /// The digest without renaming, that is, under the identity permutation.
     pub(super) fn plain(&self) -> u64 {
         self.0[0]
     }
@@ -119,7 +119,7 @@ pub(super) struct Frame<'a> {
 }
 
 impl<'a> Frame<'a> {
-    /// Before any time has passed or anything was persisted.
+    /// The reference values at the start, before any time has passed or anything was persisted.
     pub(super) fn at_start(renamings: &'a Renamings) -> Self {
         Self { renamings, now: CLOCK_START, durable_io: IoId(0) }
     }
@@ -137,7 +137,7 @@ impl<'a> Frame<'a> {
     }
 }
 
-/// A part of a form.
+/// A node in the tree of a canonical form.
 struct Item {
     digests: Digests,
     /// Whether the item begins with a member's id. A list of such items is a set or map sorted by id, so its order is
@@ -158,7 +158,7 @@ fn digest_bytes(bytes: &[u8]) -> u64 {
     xxhash_rust::xxh3::xxh3_64(bytes)
 }
 
-/// The membership in the bytes of a record, as `Debug` shows them.
+/// Decodes the membership from a record's bytes, given as their `Debug` text.
 fn membership_in(text: &[u8]) -> Membership {
     let quoted = text.strip_prefix(b"b\"").and_then(|text| text.strip_suffix(b"\""));
     let mut left = quoted.expect("`Debug` quotes bytes").iter().copied();
@@ -232,7 +232,7 @@ impl<'a> Reader<'a> {
 
     fn word(&mut self) -> &'a [u8] {
         let rest = &self.text[self.at..];
-        // A match and no search in a list of bytes, which takes a third of a check's time in a test build.
+        // Uses `matches!` because searching a list of bytes takes a third of a check's time in a test build.
         let is_end = |byte: &u8| {
             matches!(byte, b',' | b'(' | b')' | b'{' | b'}' | b'[' | b']' | b':' | b' ')
         };
@@ -315,14 +315,14 @@ impl<'a> Reader<'a> {
                     item.digests.then(&digests, self.frame.renamings.len());
                 }
             }
-            // In effect the number of ids assigned, so it is not renamed.
+            // This field counts the ids assigned so far, so it is not renamed.
             if field == b"node_last" {
                 value.digests = Digests::same(value.digests.plain());
             }
             let is_left_out = match field {
                 // A record's bytes only repeat its fields, with a checksum.
                 b"bytes" => name == b"Record",
-                // Who has caught up matters to promotions alone, and nobody is promoted here.
+                // Catch-up state affects only promotions, which the model check never makes.
                 b"catch_up" => true,
                 // A leader is up to date with the membership at the end of every turn.
                 b"version" | b"membership_version" => true,

@@ -13,7 +13,7 @@ use engine::record::{ChecksumSeed, EntryKind, Record, RecordBuilder};
 use engine::storage::{HardState, IoId, Persist, Recovered};
 use engine::time::Micros;
 
-/// Most entries of a log here. The bounds keep logs well below.
+/// Most entries in a member's log. The bounds keep logs well below this.
 pub(super) const ENTRIES_MAX: usize = 12;
 
 /// The durable contents of a member's disk.
@@ -61,7 +61,7 @@ fn replace_tail(log: &mut Vec<Record>, records: &[Record]) {
     }
 }
 
-/// What can happen to a member by itself, or by a message.
+/// An input to a member: a local event or a message.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Input {
     /// A message arrives.
@@ -79,7 +79,7 @@ pub(super) enum Input {
     Crash(usize),
 }
 
-/// A message on its way out.
+/// An outgoing message.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Sent {
     pub(super) to: NodeId,
@@ -92,7 +92,7 @@ pub(super) struct Setup {
     pub(super) members: usize,
     /// Whether disks take no time.
     pub(super) is_flushed_at_once: bool,
-    /// Most entries in a message and on the way to a follower.
+    /// Most entries per message, and in flight to one follower.
     pub(super) window: u64,
 }
 
@@ -102,7 +102,7 @@ pub(super) struct Member {
     pub(super) image: Image,
     /// Persists under way, oldest first.
     pub(super) unsynced: Vec<Persist>,
-    /// When each of them was issued.
+    /// When each of the unsynced persists was issued.
     issued_at: Vec<Micros>,
     pub(super) now: Micros,
     /// The last persist that was reported durable.
@@ -119,7 +119,7 @@ pub(super) struct Outcome {
     pub(super) is_fetched: bool,
 }
 
-/// The one record that a term can have at an index: there is one leader a term, and it appends once.
+/// Builds the record for an index and term. It is unique, because a term has one leader, which writes each index once.
 fn record(index: LogIndex, term: Term, kind: EntryKind, payload: &[u8]) -> Record {
     let seed = ChecksumSeed::of(ClusterId([7; 16]), GroupId(0));
     let stamp = Hlc(index.0 << 16 | term.0);
@@ -143,7 +143,7 @@ fn settings(node: u64, setup: Setup) -> Settings {
 }
 
 impl Member {
-    /// A member that has seen nothing yet.
+    /// A member in its initial state.
     pub(super) fn new(node: u64, setup: Setup) -> Self {
         Self::start(node, setup, Image::default())
     }
@@ -278,7 +278,7 @@ pub(super) struct Terms {
     terms: [u8; ENTRIES_MAX],
 }
 
-/// A term as it stands in summaries; the bounds keep terms small.
+/// Narrows a number, such as a term, to a byte for a `Summary`; the bounds keep it small enough.
 pub(super) fn small(number: u64) -> u8 {
     u8::try_from(number).expect("bounded by the model")
 }
@@ -322,7 +322,7 @@ impl Voters {
     }
 }
 
-/// What the properties look at.
+/// The parts of a member's state that the properties inspect.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Summary {
     pub(super) term: u8,
@@ -340,8 +340,7 @@ pub(super) struct Summary {
     pub(super) voters: Voters,
     /// Whether it knows that it was removed.
     pub(super) is_removed: bool,
-    /// Whether a persist has been under way for a timeout already. After another one the disk would
-    /// count as stalled.
+    /// Whether a persist has been pending for one timeout. After a second timeout the disk would count as stalled.
     pub(super) is_disk_late: bool,
 }
 

@@ -93,7 +93,7 @@ pub struct Report {
     pub transitions: usize,
     /// Most steps from the start.
     pub depth: usize,
-    /// Different members: states of one engine with its disk.
+    /// The number of distinct member states, each an engine with its disk.
     pub members: usize,
     /// Why it ended.
     pub end: End,
@@ -101,7 +101,7 @@ pub struct Report {
     pub witnesses: Vec<Witness>,
     /// The violated properties; empty if all hold.
     pub violations: Vec<Violation>,
-    /// Time it took.
+    /// The elapsed wall-clock time.
     pub wall: Duration,
 }
 
@@ -130,7 +130,7 @@ fn seconds(wall: Duration) -> f64 {
 /// How far a check has come.
 #[derive(Clone, Copy, Debug)]
 pub struct Progress {
-    /// Different states so far.
+    /// The number of distinct states so far.
     pub states: usize,
     /// Most steps from the start so far.
     pub depth: usize,
@@ -178,7 +178,7 @@ pub fn run(bounds: Bounds, limits: Limits, mut on_progress: impl FnMut(Progress)
     let mut builder = group.checker().threads(limits.threads.max(1));
     builder = builder.finish_when(HasDiscoveries::AnyFailures);
     if let Some(depth) = limits.depth {
-        // The checker counts states along a path, and does not look into the last.
+        // Add 2: the checker's depth counts states rather than steps, and it does not check the deepest state.
         builder = builder.target_max_depth(depth.saturating_add(2));
     }
     let mut checker = builder.spawn_bfs();

@@ -75,7 +75,7 @@ fn menu(bounds: &Bounds) -> Vec<ChangeRequest> {
 
 impl Group {
     /// # Panics
-    /// If the bounds exceed what a state has room for.
+    /// If the bounds exceed the fixed capacities of a `State`.
     pub(super) fn new(bounds: Bounds, keeps_aliases: bool) -> Self {
         assert!((1..=MEMBERS_MAX).contains(&usize::from(bounds.members)));
         assert!((1..=TERMS_MAX).contains(&usize::from(bounds.terms)));
@@ -160,7 +160,7 @@ impl Group {
         }
     }
 
-    /// Lets `event` happen to `node`. Returns what it sends.
+    /// Applies `event` to `node`, and returns the messages that it sends.
     fn happens(&self, state: &mut State, node: u64, event: Event) -> Vec<u32> {
         let member = &mut state.members[node as usize - 1];
         let step = self.step(self.shared.catalog.step_number(*member, event));
@@ -187,7 +187,7 @@ impl Group {
         self.shared.catalog.step(number)
     }
 
-    /// What the properties look at, of each member.
+    /// The summary of each member, which the properties inspect.
     pub(super) fn summaries(&self, state: &State) -> Vec<&Summary> {
         let members = &state.members[..self.members_count()];
         members.iter().map(|number| &self.entry(*number).summary).collect()
@@ -231,7 +231,7 @@ impl Group {
             if summary.unsynced > self.bounds.unsynced || summary.term > self.bounds.terms {
                 return;
             }
-            // A message that changes nothing might as well have been lost.
+            // Skip a delivery without effect: it is equivalent to losing the message.
             if step.member == member && step.sent.is_empty() {
                 return;
             }
@@ -283,7 +283,7 @@ impl Model for Group {
             let leader = if term == 2 || term == 3 { 3 } else { 1 };
             state = self.led_by(&state, leader, 2);
             if term == 1 {
-                // The longest log is not the newest (§5.4.1).
+                // An extra entry makes the oldest leader's log the longest, though not the most up to date (§5.4.1).
                 self.happens(&mut state, leader, Event::Propose);
                 self.flush(&mut state, leader);
             }
@@ -296,7 +296,7 @@ impl Model for Group {
         if self.shared.is_stopped.load(Ordering::Relaxed) {
             return;
         }
-        // The checker asks this once of every state, after it has checked the properties.
+        // Count the state here: the checker calls this once per state, after checking the properties.
         self.shared.visited.fetch_add(1, Ordering::Relaxed);
         if state.broken.is_some() {
             return;

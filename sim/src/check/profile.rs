@@ -1,4 +1,4 @@
-//! How much a check looks at: bounds, and named sets of them.
+//! The bounds of a model check, and named sets of bounds (profiles).
 //!
 //! Bounds that cover everything at once are too large for any machine, so each profile explores one kind of failure.
 //! Next: `command`, which takes them from the command line.
@@ -14,19 +14,19 @@ pub struct Bounds {
     pub members: u8,
     /// Terms, 1 to 7: nobody campaigns beyond the last.
     pub terms: u8,
-    /// Entries that leaders append besides the first of each term, in all.
+    /// The total number of entries that leaders append, besides the first of each term.
     pub proposals: u8,
-    /// Crashes, in all.
+    /// The total number of crashes.
     pub crashes: u8,
-    /// Requests to change the membership, in all.
+    /// The total number of requests to change the membership.
     pub changes: u8,
-    /// Messages that arrive twice, in all.
+    /// The total number of messages that arrive twice.
     pub duplicates: u8,
     /// Messages in flight at once that are not going to be lost, at most 6.
     pub in_flight: u8,
-    /// Persists of one member under way at once; with 0, disks take no time.
+    /// Most unsynced persists per member; with 0, disks take no time.
     pub unsynced: u8,
-    /// Most entries in a message, and on the way to one follower.
+    /// Most entries per message, and in flight to one follower.
     pub window: u8,
     /// Terms that have begun before the check starts. Their leaders were members 1, 3, 3 and 1, elected by member 2,
     /// and none replicated its entries: two in term 1, one in every other. If two messages may be in flight, the last
@@ -116,7 +116,7 @@ impl Profile {
         match self {
             Self::Elections => Bounds { in_flight: 2, duplicates: 1, ..small },
             Self::Replication => Bounds { terms: 2, ..small },
-            // With disks that take no time, so that there is room for four terms.
+            // Disks take no time here, which keeps the state space small enough for four terms.
             Self::Succession => Bounds { feuds: 2, terms: 4, crashes: 0, unsynced: 0, ..small },
             Self::Membership => Bounds { terms: 2, changes: 1, crashes: 0, unsynced: 0, ..small },
             Self::Cancellation => Bounds { changes: 2, unsynced: 0, ..small },

@@ -84,7 +84,7 @@ pub enum Witness {
     Overwritten,
     /// A crash lost entries that were not durable.
     TailLost,
-    /// A crash kept some of several persists.
+    /// A crash kept some unsynced persists and lost the others.
     TornApart,
     /// A persist became durable whose entries had been replaced meanwhile.
     LateCompletion,

@@ -1,4 +1,4 @@
-//! A group at one moment, and what it has promised so far.
+//! The state of a group at one moment, with its past elections and commits.
 //!
 //! Owns the layout and identity of states. A state is identified by its fingerprint, the minimum over all renamings of
 //! its members (symmetry reduction), which also ignores the order of messages. Next: `model` for the transitions,
@@ -50,7 +50,7 @@ pub(super) struct History {
     pub(super) committed: Terms,
     /// The term in which each was first considered committed.
     pub(super) committed_in: Terms,
-    /// The voters that committed the newest of them.
+    /// The voters that committed the newest entry.
     pub(super) committed_by: Voters,
 }
 

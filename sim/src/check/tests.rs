@@ -93,7 +93,7 @@ fn names_decide_nothing_when_a_leader_leaves() {
     assert!(pairs > 1000, "only {pairs} steps were compared");
 }
 
-/// Everything of a state but its fingerprint.
+/// All fields of a state except its fingerprint, as text.
 fn concrete(state: &State) -> String {
     let mut state = state.clone();
     state.fingerprint = 0;

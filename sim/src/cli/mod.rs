@@ -1,7 +1,7 @@
 //! What `sim` does on the command line: a file for each command, and what they share.
 //!
 //! Owns arguments and what is printed. Every failure prints the command that replays it. The model check,
-//! the planted bugs and the processes have their commands beside them. Next: [`run`], then
+//! the planted bugs and the processes define their commands in their own modules. Next: [`run`], then
 //! [`sweep`](crate::sweep) for the pool and [`lockstep`] for a run.
 
 pub mod bench;
@@ -38,7 +38,7 @@ pub enum World {
 }
 
 impl World {
-    /// The bounds that a sweep of this world has to reach: those of the code that it adds to the worlds before it.
+    /// The bounds that a sweep of this world must reach: those in the code that the simpler worlds do not run.
     const fn bounds(self) -> &'static [Declared] {
         match self {
             Self::Lockstep => bounds::OF_ENGINE,

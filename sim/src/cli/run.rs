@@ -291,7 +291,7 @@ fn replay(seed: u64, world: World, corpus: Option<&Path>) -> String {
     format!("  its scenario: {show} > {subject}\n{replay}")
 }
 
-/// A seed as the other commands take it.
+/// The argument that identifies a seed's scenario to the other commands.
 fn subject(seed: u64, corpus: Option<&Path>) -> String {
     if corpus.is_some() { format!("{seed}.toml") } else { seed.to_string() }
 }

@@ -96,12 +96,12 @@ pub fn run(arguments: &Arguments) -> Result<bool, String> {
     Ok(true)
 }
 
-/// When a budget is spent. Capped at 136 years, because an `Instant` overflows.
+/// The deadline for a budget of `budget_s` seconds. Capped at 136 years, so that the `Instant` cannot overflow.
 fn deadline(began: Instant, budget_s: u64) -> Instant {
     began + Duration::from_secs(budget_s.min(u32::MAX.into()))
 }
 
-/// Another process of this program, which calls [`serve`].
+/// A child process of this program that runs the candidate scenarios; see [`serve`].
 fn candidates(world: World) -> Result<Apart, String> {
     world.runner()?;
     let program = std::env::current_exe()

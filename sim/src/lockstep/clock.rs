@@ -1,4 +1,4 @@
-//! A node's clocks, as wrong as the scenario wants them.
+//! A node's clocks, with the errors that the scenario injects.
 //!
 //! Owns the mapping from simulated time to a node's clock readings. The monotonic clock may run fast or slow, stops
 //! while the machine sleeps, and never steps back within one life of a process. The wall clock may also jump and
@@ -11,7 +11,7 @@ use engine::time::{Micros, Now};
 
 /// Simulated time 0 on a true wall clock: 2025-12-31 23:59:48 UTC, microseconds since 1970.
 pub(crate) const EPOCH_US: u64 = 1_767_225_588_000_000;
-/// When the year ends, with a leap second in some runs: the last second comes twice.
+/// The simulated time at which the year ends. Some runs insert a leap second here, which repeats the last second.
 pub(crate) const LEAP_US: u64 = 12_000_000;
 const SECOND_US: u64 = 1_000_000;
 
@@ -34,7 +34,7 @@ fn at_rate(span: u64, ppm: i64) -> u64 {
 /// The clocks of one machine.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Clock {
-    /// Too fast by so many parts in a million; above -1,000,000.
+    /// How much too fast the clocks run, in parts per million; above -1,000,000.
     rate_ppm: i64,
     /// The start of the current rate: simulated time, and both clocks' readings then.
     since_us: u64,
@@ -53,11 +53,11 @@ pub(crate) struct Clock {
     has_leap: bool,
     /// Whether the machine is notified of the leap second.
     knows_of_leap: bool,
-    /// True time that has passed in outages, beside simulated time.
+    /// True time skipped by outages, in addition to simulated time, in microseconds.
     skipped_us: u64,
 }
 
-/// How far a sound steady clock may drift.
+/// The maximum drift of a healthy steady clock, in parts per million.
 const DRIFT_PPM: i64 = 190;
 
 impl Clock {
@@ -87,7 +87,8 @@ impl Clock {
         self
     }
 
-    /// Where time servers are made to lie, they are believed: the wall clock claims no more than a real one.
+    /// If the scenario makes time servers lie, gives the wall clock a realistic error bound, so that the node believes
+    /// the servers.
     pub(crate) fn of_scenario(mut self, scenario: &Scenario) -> Self {
         if scenario.faults.iter().any(|timed| matches!(timed.fault, Fault::WrongTime { .. })) {
             self.wall_error_us = 250_000;
@@ -133,7 +134,7 @@ impl Clock {
         Micros(utc_us(true_us, self.has_leap) + self.skipped_us)
     }
 
-    /// True time passes in an instant, while the machine is off.
+    /// Skips `span_us` of true time without advancing simulated time, as if the machine had been off.
     pub(crate) fn skip(&mut self, true_us: u64, span_us: u64) {
         self.skipped_us += span_us;
         self.jump(true_us, span_us.cast_signed());

@@ -1,4 +1,4 @@
-//! A machine's disk with its jobs under way, and the faults that wait for it.
+//! A machine's disk, with its jobs in progress and its pending faults.
 //!
 //! Owns the order and completion times of jobs, and carries out damage. Never decides whether damage is allowed;
 //! `queues::damage` does. Next: `power` for what a crash leaves.
@@ -52,7 +52,7 @@ impl Aim {
     }
 }
 
-/// The faults that wait for the next jobs.
+/// The disk faults that affect upcoming jobs.
 #[derive(Default, Debug)]
 pub(super) struct Faults {
     /// Disk jobs take this much longer.
@@ -61,13 +61,13 @@ pub(super) struct Faults {
     pub(super) crash_after: Option<(u64, u64)>,
     /// Whether the next write job fails.
     pub(super) fails_next_job: bool,
-    /// How many more writes are tried for one that may be misdirected.
+    /// How many more write jobs are considered for a pending misdirected write.
     pub(super) misdirects: u32,
-    /// Whether its next write lands elsewhere.
+    /// Whether the next write job is misdirected, that is, lands in the wrong place.
     pub(super) misdirects_next_job: bool,
 }
 
-/// The disk of one machine, through all the lives of its process.
+/// The disk of one machine, which persists across restarts of its process.
 #[derive(Debug)]
 pub(super) struct Drive {
     pub(super) faults: Faults,
@@ -90,7 +90,7 @@ pub(super) struct Drive {
     jobs: Vec<Job>,
     /// When the write lane is free.
     write_lane_free_us: u64,
-    /// The bytes that are being read.
+    /// Models the disk's read bandwidth.
     reads: Wire,
     /// Whether a job was made to fail, or all syncs of the scenario lie.
     has_failed: bool,
@@ -124,7 +124,7 @@ impl Drive {
         }
     }
 
-    /// The process has ended, and its jobs break off. A slow or misdirecting disk stays so.
+    /// The process has ended, which aborts its jobs. Slowness and pending misdirected writes remain.
     pub(super) fn stop(&mut self, is_power_lost: bool) {
         let writes: Vec<Job> = self.jobs.drain(..).filter(|job| job.lane == Lane::Write).collect();
         if is_power_lost {
@@ -148,7 +148,7 @@ impl Drive {
         }
     }
 
-    /// How long the bytes take that a job reads, behind those of earlier jobs. A rate of 0 is no limit.
+    /// How long a job's reads take, including the wait for earlier reads. A rate of 0 means unlimited.
     pub(super) fn reads_us(&mut self, now_us: u64, job: &Job, bytes_per_second: u64) -> u64 {
         let bytes = job.ops.iter().map(|op| self.disk.bytes_read_by(op)).sum();
         match busy_us(bytes, bytes_per_second) {
@@ -202,7 +202,7 @@ impl Drive {
         Some(for_ms)
     }
 
-    /// The job's last write lands elsewhere.
+    /// Performs a job, and misdirects its last write.
     fn perform_misdirected(&mut self, job: &Job) -> JobDone {
         let last = job.ops.iter().rposition(|op| matches!(op, DiskOp::Write { .. }));
         for (at, op) in job.ops.iter().enumerate() {
@@ -234,7 +234,7 @@ impl Drive {
         Some(what)
     }
 
-    /// The disk as it will be if its bytes decay now.
+    /// A copy of the disk with this damage applied.
     pub(super) fn decayed(&self, how: Decay) -> SimDisk {
         let mut disk = self.disk.clone();
         let damage = self.aim.take(&mut disk, Harm::Decay(how), &mut self.stream.clone());
@@ -248,7 +248,7 @@ impl Drive {
         self.disk.set_sync_lying(self.is_lying);
     }
 
-    /// Whether syncs do nothing from now on. When they are honest again, everything is durable.
+    /// Sets whether syncs do nothing. When syncs work again, all earlier writes become durable.
     pub(super) fn set_lying(&mut self, is_lying: bool) {
         self.is_lying = is_lying;
         if !is_lying {

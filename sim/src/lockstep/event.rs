@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 pub(super) enum Event<E> {
     /// An event that only the world's subject knows, such as a message or a client's wake-up.
     Own(E),
-    /// A node's loop turns.
+    /// A node runs one turn of its loop.
     Turn { node: u64, life: u64 },
     /// A node's deadline may have come.
     Deadline { node: u64, life: u64 },
@@ -19,9 +19,9 @@ pub(super) enum Event<E> {
     Fault(usize),
     /// A later step of a fault is due, usually its end.
     FollowUp(Fault),
-    /// Everything is repaired.
+    /// The fault phase ends, and everything is repaired.
     Repair,
-    /// Has the cluster converged?
+    /// A check for convergence is due.
     Check,
 }
 

@@ -1,6 +1,6 @@
 //! Injects the faults of links and machines, and ends them all when the fault phase is over.
 //!
-//! Faults that aim at leaders, take several steps or damage disks go to the world's subject. Next: `queues::faults`.
+//! Faults that target leaders, take several steps or damage disks go to the world's subject. Next: `queues::faults`.
 
 use super::event::Event;
 use super::node::{Standstill, slot};

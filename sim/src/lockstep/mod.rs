@@ -1,6 +1,6 @@
 //! The lockstep world: whole clusters in one plain event loop, without threads and without async.
 //!
-//! Replicas on lying disks, a faulty network, faulty clocks and impatient clients, all driven by one
+//! Replicas with faulty disks, a faulty network, faulty clocks and clients that time out and retry, all driven by one
 //! queue of events in the order of simulated time. Equal scenarios give equal runs, bit for bit.
 //! Next: `world` for the event loop, `node` for a machine. The loop has two subjects, which bring the clients and the
 //! rules: `queues` tests the engine, and [`state_machine`] a state machine of your own.

@@ -21,7 +21,7 @@ const HEALED_LATENCY_US_MAX: u64 = 2_000;
 #[derive(Clone, Debug)]
 pub(super) struct Links {
     settings: Network,
-    /// Whether messages travel on wires, which keep their order unless one straggles.
+    /// Whether links have a simulated bandwidth. Such links keep messages in order, unless one is specially delayed.
     has_wires: bool,
     seed: u64,
     /// The fates from the tape, where unlisted messages arrive normally; `None` if fates are drawn.
@@ -31,7 +31,7 @@ pub(super) struct Links {
     sent: HashMap<u64, u64, FixedHash>,
     /// Counts of time messages by link.
     sent_of_time: HashMap<u64, u64, FixedHash>,
-    /// `cut[from - 1][to - 1]`.
+    /// Which links are down, indexed as `cut[from - 1][to - 1]`.
     cut: [[bool; NODES_MAX]; NODES_MAX],
     hidden: [bool; NODES_MAX],
     lags: [Option<Lag>; NODES_MAX],
@@ -57,7 +57,7 @@ impl Lag {
 pub(super) type Arrivals = [Option<u64>; 2];
 
 impl Links {
-    /// A network of a scenario's quality with all links up.
+    /// A network with the scenario's link quality, and all links up.
     pub(super) fn new(scenario: &Scenario, recorder: &Recorder) -> Self {
         let fates = scenario.tape.as_ref().map(|tape| {
             tape.messages.iter().map(|MessageFate { name, fate }| (*name, *fate)).collect()
@@ -238,7 +238,7 @@ impl Links {
         (!stream.one_in(15)).then_some([there_us, back_us])
     }
 
-    /// The name of a message that is sent now.
+    /// Assigns the name that identifies a new message: its sender, receiver, kind and ordinal.
     fn name(&mut self, from: Address, to: Address, kind: Kind) -> MessageName {
         let name = MessageName { from, to, kind, ordinal: 0 };
         let [from, to, kind, _] = name.numbers();
@@ -273,7 +273,7 @@ impl Links {
             if is_straggler { stream.between(0, straggler_us_max) } else { 0 }
         };
         let (first, copy) = ((!is_lost).then(&mut late_us), is_doubled.then(&mut late_us));
-        // If only one of the two arrives, nobody can tell which.
+        // If only one of the two copies arrives, treat it as the first: they are indistinguishable.
         Fate { first: first.or(copy), copy: first.and(copy) }
     }
 }

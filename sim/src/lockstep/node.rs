@@ -1,8 +1,8 @@
 //! A simulated machine: a replica on a faulty disk, its clocks, and the inputs for its next turn.
 //!
-//! Owns one node through all the lives of its process. Mints tokens and runs the replica's loop as the real driver
-//! does. Knows nothing of the network, and gets the time from its caller. Next: `drive` for its disk, `turn` for when
-//! all of this happens.
+//! Owns one node across all restarts of its process; each run of the process is a *life*. Assigns request tokens and
+//! runs the replica's loop as the real driver does. Knows nothing of the network, and gets the time from its caller.
+//! Next: `drive` for its disk, `turn` for when all of this happens.
 
 use super::clock::Clock;
 use super::drive::Drive;
@@ -51,7 +51,7 @@ pub(super) fn slot(node: u64) -> usize {
 /// A request from a client to a node.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Call {
-    /// A block.
+    /// A block of commands to propose.
     Propose(Bytes),
     /// A read.
     Query(Bytes),
@@ -61,7 +61,7 @@ pub(super) enum Call {
     QueryStale(Bytes),
     /// A request of the operator.
     Deed(Deed),
-    /// A block of a user.
+    /// A block of commands from an authenticated user.
     OfUser(UserId, Bytes),
     /// An administrator's change to users or rights.
     Access(AccessChange),
@@ -120,7 +120,7 @@ pub(super) enum Arrival {
     Decision(TimeRequest),
     /// A client has closed its connection.
     Disconnected(u64),
-    /// Bytes of a long message move between it and another node.
+    /// Part of a long message was transferred between this node and another.
     BytesMoving(NodeId),
     /// The round trip of a handshake with another node.
     RoundTrip(NodeId, Micros),
@@ -133,13 +133,13 @@ pub(super) enum Arrival {
 pub(super) enum Standstill {
     /// It was crashed or killed by a fault.
     Crashed,
-    /// Its disk failed, and it stopped by itself.
+    /// The node stopped itself after a disk failure.
     DiskFailed(String),
     /// It refuses to run because of injected disk damage.
     Refuses(Excuse),
 }
 
-/// The loop around a replica. It begins anew with each life of the process.
+/// The state of the loop that drives a replica. It is reset when the process restarts.
 #[derive(Default, Debug)]
 pub(super) struct Driver {
     /// Whether the process is stopped (SIGSTOP).
@@ -150,9 +150,9 @@ pub(super) struct Driver {
     pub(super) turns: u64,
     /// When the replica's deadline is scheduled.
     pub(super) deadline_us: Option<u64>,
-    /// Its loop is busy with the last turn until then.
+    /// The loop is busy with the last turn until this time.
     pub(super) busy_until_us: u64,
-    /// The work of the last turn is done then, and its messages leave.
+    /// When the last turn's work is done and its messages are sent.
     pub(super) works_until_us: u64,
     /// Consecutive turns that came without any input and changed nothing.
     pub(super) idle_turns: u32,
@@ -163,7 +163,7 @@ pub(super) struct Driver {
 }
 
 impl Driver {
-    /// When the loop can turn again.
+    /// The earliest time of the next turn.
     pub(super) fn free_us(&self) -> u64 {
         self.busy_until_us.max(self.works_until_us)
     }
@@ -174,7 +174,7 @@ impl Driver {
 pub(super) struct Seen {
     /// Its membership before and after its latest turn.
     pub(super) memberships: [Arc<Membership>; 2],
-    /// Its indices in this life.
+    /// Its term, commit index and applied index since the process started.
     pub(super) indices: Indices,
     /// Checks the stamps of the entries that it appends.
     pub(super) pace: Pace,
@@ -184,11 +184,11 @@ pub(super) struct Seen {
     pub(super) is_removed: bool,
 }
 
-/// A machine, and what its process replicates.
+/// A simulated machine, generic over the state machine that its process replicates.
 #[derive(Debug)]
 pub(super) struct Node<S: StateMachine = Queues> {
     pub(super) id: NodeId,
-    /// Counts the lives of its process.
+    /// The incarnation number of the process, which rises with each restart.
     pub(super) life: u64,
     pub(super) clock: Clock,
     pub(super) drive: Drive,

@@ -29,7 +29,7 @@ impl Power {
         Self { node: node.0, is_torn, taped, failures: 0, recorder: recorder.clone() }
     }
 
-    /// Counts a power failure, even if the machine is then spared.
+    /// Counts a power failure, even one that is then not carried out.
     pub(super) fn begin(&mut self) {
         self.failures += 1;
     }

@@ -13,10 +13,10 @@ use engine::timekeeping::PACKET_BYTES;
 const NTP_EPOCH_US: u64 = 2_208_988_800_000_000;
 /// The polling interval; a realistic one would be longer than most runs.
 const ASKED_EVERY: Micros = Micros::from_millis(700);
-/// As many as a node takes.
+/// The most time servers that a node accepts.
 const SERVERS_MAX: u64 = 8;
 
-/// The month's last minute has 61 seconds.
+/// The NTP leap indicator for an inserted leap second: the month's last minute has 61 seconds.
 const LEAP_INSERTED: u8 = 0x40;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -37,11 +37,11 @@ enum Behaviour {
 #[derive(Clone, Debug)]
 pub(crate) struct TimeServers {
     servers: Vec<Behaviour>,
-    /// They announce a leap second.
+    /// Whether the servers announce a leap second.
     pub(super) has_leap: bool,
-    /// True time that has passed in outages, beside simulated time.
+    /// True time skipped by outages, in addition to simulated time, in microseconds.
     pub(crate) skipped_us: u64,
-    /// How far a fault makes all of them wrong, and whether one ever has.
+    /// The error in microseconds that a fault adds to all servers, and whether a fault has ever done so.
     lie: (i64, bool),
 }
 
@@ -56,7 +56,8 @@ impl TimeServers {
         Self { servers, has_leap, skipped_us: 0, lie: (0, false) }
     }
 
-    /// Those of its seed, unless a fault says how many there are. A leap second would not fit a leap of time.
+    /// The servers drawn from the scenario's seed, unless a `WrongTime` fault sets their number. Scenarios with such a
+    /// fault or an outage get no leap second, which would conflict with their jump in time.
     pub(crate) fn of_scenario(scenario: &Scenario) -> Self {
         let drawn = Self::of(scenario.seed);
         let servers = scenario.faults.iter().find_map(|timed| match timed.fault {

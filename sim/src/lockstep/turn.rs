@@ -92,7 +92,7 @@ impl<T: Subject> World<'_, T> {
         }
         for effect in effects.drain(..) {
             match effect {
-                // A member that was added but has no machine.
+                // The receiver was added as a member but has no machine, so drop the message.
                 Effect::Send { to, .. } if to.0 > self.scenario.machines() => {}
                 Effect::Send { to, message } => T::send_message(self, node, to.0, message)?,
                 Effect::Disk(job) => self.submit(node, job)?,
@@ -114,7 +114,7 @@ impl<T: Subject> World<'_, T> {
         Ok(())
     }
 
-    /// Keeps a node busy for as long as its last turn costs.
+    /// Keeps a node busy for the simulated processing time of its last turn.
     fn charge_work(&mut self, node: u64) {
         let machine = &mut self.nodes[slot(node)];
         let units = machine.replica.as_ref().map_or(0, |replica| replica.turn_work().units);

@@ -59,7 +59,7 @@ pub(super) trait Subject: Sized {
     /// Its messages and wake-ups.
     type Event: Clone;
 
-    /// Whether a node turns in the instant of its deadline, and not after the usual delay of a turn.
+    /// Whether a node's turn runs exactly at its deadline, rather than after the usual scheduling delay.
     const TURNS_AT_DEADLINE: bool;
 
     /// Starts a node's process if it does not run, and schedules a turn.
@@ -79,7 +79,7 @@ pub(super) trait Subject: Sized {
         token: Token,
         response: Response<ReplyOf<Self>>,
     ) -> Checked;
-    /// Checks a node after a turn that it has survived.
+    /// Checks a node after a turn, unless the turn stopped it.
     fn check_node(world: &mut World<Self>, node: u64) -> Checked;
     /// Injects a fault that `faults` leaves to the subject.
     fn on_fault(world: &mut World<Self>, fault: Fault) -> Checked;
@@ -187,7 +187,7 @@ impl<'s, T: Subject> World<'s, T> {
                 self.hash(kind::FAULT, 0, [ordinal as u64, 0]);
                 self.on_fault(self.scenario.faults[ordinal].fault.clone())?;
             }
-            // The repair has ended all faults, and no new ones begin.
+            // Ignore follow-ups after the repair, which has ended all faults.
             Event::FollowUp(_) if self.is_healed => {}
             Event::FollowUp(fault) => {
                 self.hash(kind::FAULT, 1, [0, 0]);

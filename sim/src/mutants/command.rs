@@ -146,7 +146,8 @@ type Controls = Vec<(Finder, PathBuf)>;
 fn build_controls(scratch: &Scratch, mutants: &[Mutant]) -> Result<Controls, Error> {
     let mut controls = Controls::new();
     for Mutant { finder, .. } in mutants {
-        // The control of the model check is the suite `model_check`, which finds nothing in any profile.
+        // The model check needs no control build: the suite `model_check` already shows that no profile fails
+        // unpatched.
         if matches!(finder, Finder::Check(_)) || controls.iter().any(|(known, _)| known == finder) {
             continue;
         }

@@ -14,7 +14,7 @@ use std::process::{Command, Stdio};
 const SEEDS_BETWEEN_STARTS: u64 = 100_000;
 /// CPU limit of a child, in seconds.
 const CPU_S_MAX: u64 = 300;
-/// A seed that runs this many seconds hangs, which counts as finding the bug. Well below the CPU limit.
+/// A seed that runs for this many seconds counts as hanging, and so as finding the bug. Well below the CPU limit.
 const HANGS_AFTER_S: &str = "60";
 /// CPU limit for shrinking a failure, in seconds.
 const SHRINK_CPU_S_MAX: u64 = 120;
@@ -94,8 +94,9 @@ impl Child {
         })
     }
 
-    /// Judges a child that ended early without naming a broken rule. One that aborted has shown the bug, and one that
-    /// ran into its CPU limit has not. Any other did not search at all, which is the error `what`.
+    /// Classifies a child that ended early without naming a broken rule. An abort counts as finding the bug, and
+    /// hitting the CPU limit as not finding it. Any other exit means that the search did not run, and is reported as
+    /// the error `what`.
     fn ended_early(&self, what: String) -> Result<Option<String>, Error> {
         match self.status.map(|status| status - 128) {
             Some(SIGKILL | SIGXCPU) => Ok(None),
@@ -109,7 +110,7 @@ impl Child {
     }
 }
 
-/// The last line that `times` prints is of the shell's children: `0m1.230000s 0m0.010000s`.
+/// Parses the CPU seconds of the shell's children from the last line that `times` prints: `0m1.230000s 0m0.010000s`.
 fn children_cpu_s(errors: &str) -> f64 {
     let seconds = |text: &str| {
         let (minutes, seconds) = text.strip_suffix('s')?.split_once('m')?;
@@ -119,7 +120,7 @@ fn children_cpu_s(errors: &str) -> f64 {
     last.split_whitespace().filter_map(seconds).sum()
 }
 
-/// Looks for the bug in `program` from one start.
+/// Searches for the bug in `program`, beginning at the seed `start`.
 ///
 /// # Errors
 /// The program cannot be run, or ends without a result.

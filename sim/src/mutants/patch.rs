@@ -75,7 +75,7 @@ pub struct Mutant {
     pub seen_by: String,
     /// How it is looked for.
     pub finder: Finder,
-    /// Whether every build looks for it.
+    /// Whether it is in the short list that every CI build checks.
     pub is_in_short_form: bool,
 }
 

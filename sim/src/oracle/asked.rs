@@ -1,4 +1,4 @@
-//! Checks that each command in the log is the command that a client sent under that name.
+//! Checks that each command in the log is the command that a client sent under that session and sequence.
 //!
 //! Owns the index of the history's commands. Compares encodings in place, because most of a run's bytes pass through
 //! here. Next: `replay`, which looks up each command that takes effect.
@@ -38,14 +38,14 @@ impl Asked {
         for (id, operation) in history.operations.iter().enumerate().skip(self.seen) {
             let Some((session, sequence)) = operation.command else { continue };
             let asked = self.sessions.entry(session).or_default();
-            // Nearly always the end: clients count up.
+            // This is nearly always the end of the list, because clients use rising sequences.
             let at = asked.partition_point(|(other, _)| *other <= sequence);
             asked.insert(at, (sequence, id));
         }
         self.seen = history.operations.len();
     }
 
-    /// The operation with this name; the latest, if the name was used more than once.
+    /// The operation with this session and sequence; the latest, if there are several.
     pub(super) fn operation(&self, (session, sequence): Name) -> Option<OperationId> {
         let asked = self.sessions.get(&session)?;
         let after = asked.partition_point(|(other, _)| *other <= sequence);

@@ -25,8 +25,8 @@ pub struct Applied {
 #[derive(Clone, Default, Debug)]
 pub struct Committed {
     log: CommittedLog,
-    /// Of each entry of the log: the term of the node that applied it first. The entry was committed
-    /// in this term or an earlier one.
+    /// For each entry of the log, the term of the node that applied it first. The entry was committed in this term or
+    /// an earlier one.
     known_in: Vec<Term>,
     memberships: Memberships,
     /// Proposed records by index and term, kept until their index is committed.
@@ -35,7 +35,7 @@ pub struct Committed {
 }
 
 impl Committed {
-    /// Nothing is committed yet in a group that begins with these members.
+    /// The initial state of a group with these founding members: nothing is committed yet.
     #[must_use]
     pub fn new(founding: Membership) -> Self {
         Self { memberships: Memberships::new(founding), ..Self::default() }
@@ -232,7 +232,7 @@ pub struct Indices {
 }
 
 impl Indices {
-    /// The next observation of the same life.
+    /// Records the node's next indices, within the same run of its process.
     ///
     /// # Errors
     /// [`Rule::CommittedStays`] if anything went back.

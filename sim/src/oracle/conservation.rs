@@ -1,10 +1,10 @@
 //! Conservation: each acknowledged message is still there, or a receiver acknowledged or took it, or it left by a
-//! command or a limit that its users chose. And no limit takes a message before receivers have had their chance.
+//! command or a limit that its users chose. Also, no limit drops a message before receivers could have received it.
 //!
 //! The reference model and the engine can agree on a loss. So this rule takes from the model only what has happened to
-//! each message, keeps books of its own, and demands a reason for every departure. The other rules hold the nodes to
-//! that model. Below [`LEVEL_CALLS`](engine::agreement::LEVEL_CALLS) any limit that is exceeded is a reason: old logs
-//! replay as they were applied. Next: `replay`, the caller.
+//! each message, keeps its own ledger, and demands a reason for every removal. The other rules check the nodes against
+//! that model. Below [`LEVEL_CALLS`](engine::agreement::LEVEL_CALLS) any exceeded limit justifies a removal, so that
+//! old logs replay as they were applied. Next: `replay`, the caller.
 
 use super::queues::{Departure, Fact, QueueModel, ROOM};
 use super::{Rule, Violation};
@@ -24,31 +24,31 @@ enum State {
     Delayed,
 }
 
-/// What the books say of a message that is in a queue.
+/// The ledger's record of a message that is in a queue.
 #[derive(Clone, Debug)]
 struct Account {
     seat: Seat,
     state: State,
-    /// When and with which entry it came to its queue.
+    /// The log time and the entry at which it arrived in its queue.
     arrived: (Hlc, LogIndex),
-    /// When a receive could first have had it, since it came or was last delayed.
+    /// When it first became deliverable, since it arrived or was last delayed.
     offered: Option<Hlc>,
     /// When it last became available.
     available_since: Hlc,
-    /// The step in which its last hold ended, and what that was.
+    /// The step in which its last lease or delay ended, and the state that it had until then.
     freed: Option<(u64, State)>,
 }
 
-/// The books of all queues.
+/// An independent record of the messages in all queues.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Ledger {
     accounts: BTreeMap<Position, Account>,
-    /// The seats of the messages that are leased or delayed.
+    /// The sort keys of the messages that are leased or delayed.
     held: BTreeSet<Seat>,
-    /// Available messages that no receive could have had yet.
+    /// Available messages that have not been deliverable yet, because of a pause or an earlier message of their group.
     unoffered: BTreeSet<Position>,
     arrivals: u64,
-    /// Counts the passings of time and the commands.
+    /// The current step. Each command is one step, and so is each advance of time.
     step: u64,
     now: Hlc,
     index: LogIndex,
@@ -61,7 +61,8 @@ impl Ledger {
         (self.index, self.now) = (index, now);
     }
 
-    /// Books what has happened since the last call: by a command with its reply, or else by the passing of time.
+    /// Records the changes since the last call. `cause` is the command that made them, with its reply; `None` if time
+    /// passed.
     pub(super) fn book(
         &mut self,
         model: &mut QueueModel,
@@ -105,7 +106,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// Notes which messages a receive could get now, and that none has vanished.
+    /// Notes which messages are deliverable now, and checks that no message has vanished.
     pub(super) fn end_entry(&mut self, model: &mut QueueModel) -> Result<(), Violation> {
         self.book(model, None)?;
         let Self { accounts, held, unoffered, now, .. } = self;
@@ -119,7 +120,7 @@ impl Ledger {
             is_withheld
         });
         if model.has_calls() && !core::mem::replace(&mut self.has_calls, true) {
-            // So far every age has counted from the arrival.
+            // Before this level, every age counted from the message's arrival.
             for account in self.accounts.values_mut().filter(|it| it.offered.is_some()) {
                 account.offered = Some(account.arrived.0);
             }
@@ -163,7 +164,7 @@ impl Ledger {
         Some(account)
     }
 
-    /// Whether a limit is a reason for a departure; if not, what is wrong with it.
+    /// Checks that a limit of the queue justifies removing the message; the error says why not.
     fn check_limits(&self, account: &Account, departure: &Departure) -> Result<(), String> {
         let Departure { limits, available, bytes, deliveries, is_grouped, .. } = departure;
         let just_freed = account.freed.filter(|(step, _)| *step == self.step).map(|(_, from)| from);
@@ -176,7 +177,8 @@ impl Ledger {
         }
         let is_over = |max: Option<u64>, has: &u64| max.is_some_and(|max| *has > max);
         if is_over(limits.max_messages, available) || is_over(limits.max_bytes, bytes) {
-            // A full queue must lose something, but not what has only just come in sight.
+            // A full queue must drop something, but not a message whose delay has just ended while others have waited
+            // longer.
             let has_had_longer = |it: &Account| {
                 let is_here = it.seat.0 == account.seat.0 && it.state == State::Available;
                 is_here && it.available_since < self.now
@@ -221,11 +223,11 @@ fn sent(reply: &Reply) -> Vec<Sent> {
     }
 }
 
-/// What a command was asked to remove, and says that it did.
+/// The messages that a command was asked to remove and reports as removed.
 enum Removal<'a> {
     Positions(BTreeSet<Position>),
     Ids(&'a str, &'a [engine::ids::MessageId]),
-    /// All that a queue had got by this entry.
+    /// All messages of a queue; with an index, only those that had arrived by that entry.
     Queue(String, Option<LogIndex>),
 }
 

@@ -14,7 +14,7 @@ pub struct Durable {
     terms: Vec<Term>,
     /// Records being written and not yet synced, in order.
     under_way: Vec<(LogIndex, Term)>,
-    /// When the first of them was handed to the disk, by the member's monotonic clock.
+    /// When the oldest unsynced record was handed to the disk, by the member's monotonic clock.
     since: Micros,
 }
 

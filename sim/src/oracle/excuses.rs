@@ -1,4 +1,4 @@
-//! Excuses: a node may refuse its own data directory only for damage that was done to it.
+//! Excuses (expected failures): a node may refuse to open its data directory only because of injected damage.
 //!
 //! Owns the list of excuses, and the damage that justifies each. An error is no excuse if it names an undamaged file,
 //! or if damage cannot cause it. Next: [`progress`](super::progress).
@@ -15,7 +15,7 @@ use engine::storage::{Damage, StorageError};
 pub enum Excuse {
     /// A disk operation failed because of an injected error or unreadable sectors.
     DiskFailed,
-    /// The identity is gone, and with it everything else.
+    /// The identity file is gone, along with all other files.
     IdentityLost,
     /// The identity file is damaged.
     IdentityDamaged,
@@ -30,7 +30,7 @@ pub enum Excuse {
 }
 
 impl Excuse {
-    /// The excuse that a node has for not opening this disk, if it has one.
+    /// The excuse for failing to open this disk with `error`, if injected damage explains it.
     #[must_use]
     pub fn of(error: &OpenError, disk: &SimDisk) -> Option<Self> {
         let OpenError::Storage(error) = error else { return None };

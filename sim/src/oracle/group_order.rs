@@ -1,7 +1,8 @@
 //! Order within a group: first deliveries follow the order of sending, and wait for the holder of an earlier message.
 //!
 //! Messages without group and delay keep their order too, so this rule takes over from `queue_order` where a queue has
-//! groups or delays. It judges messages whose send was answered, until a redrive may have brought old ones back.
+//! groups or delays. It checks only messages whose send was answered, and stops once a redrive may have moved old
+//! messages back.
 
 use super::seen::{Delivery, Seen, Span, broken, list_of};
 use super::{Rule, Violation};
@@ -46,7 +47,8 @@ pub(super) fn check(
     Ok(())
 }
 
-/// The request that shows that the delivery `late` did not wait for `early`, which is of an earlier message.
+/// A request which proves that delivery `late` overtook `early`, the delivery of an earlier message; `None` if there is
+/// none.
 fn overtaken(seen: &Seen, early: usize, late: usize, is_grouped: bool) -> Option<Span> {
     let (Delivery { span, held, .. }, other) =
         (&seen.deliveries[early], seen.deliveries[late].span);
@@ -57,7 +59,8 @@ fn overtaken(seen: &Seen, early: usize, late: usize, is_grouped: bool) -> Option
     settled.chain([*span]).find(|span| span.is_answered() && other.precedes(*span))
 }
 
-/// From when on a redrive may have moved messages into each queue. Only `origins` have dead-letter queues.
+/// For each queue, the earliest time at which a redrive may have moved messages into it. `origins` are the queues that
+/// have dead-letter queues.
 pub(super) fn redriven_us<'a>(seen: &'a Seen, mut origins: Vec<&'a str>) -> BTreeMap<&'a str, u64> {
     let redrives = seen.changes.iter().filter_map(|(span, it)| match &it.action {
         Action::StartRedrive { to, .. } => Some((span.invoked_us, &*it.queue, to.as_deref())),

@@ -1,7 +1,8 @@
 //! No node stores or applies an entry above the level of its build.
 //!
-//! A build of the first release would stop at such an entry, which would break a rolling upgrade. An operation needs
-//! no level to be stored: below its own, every build answers that it cannot decode it, which the reference model checks.
+//! A build of the first release would stop at such an entry, which would break a rolling upgrade. An operation may be
+//! stored at any level: if the agreed level is too low for it, every build replies that it cannot decode it, which the
+//! reference model checks.
 
 use super::{Rule, Violation};
 use engine::access::Decided;

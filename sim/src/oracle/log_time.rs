@@ -21,9 +21,10 @@ const SLACK_US: u64 = 3_000;
 #[derive(Clone, Copy, Default, Debug)]
 pub struct Pace {
     latest: Option<(Term, Micros, Hlc)>,
-    /// The stamp at which the measurement was given up: it was made before log time was set.
+    /// The last stamp before the measurement was restarted. It predates the setting of log time, so no measurement
+    /// starts from it.
     given_up: Option<(Term, Hlc)>,
-    /// The last entry that was searched for a step.
+    /// The last entry that was scanned for a step of log time.
     searched: LogIndex,
     was_unsettled: bool,
 }
@@ -34,7 +35,8 @@ impl Pace {
         self.given_up = self.latest.take().map(|(term, _, stamp)| (term, stamp)).or(self.given_up);
     }
 
-    /// Restarts the measurement until the turn in which log time is set, which may stamp an entry before it does so.
+    /// Keeps restarting the measurement up to and including the turn that sets log time, because that turn may stamp an
+    /// entry first.
     pub(crate) fn note_settled(&mut self, is_settled: bool) {
         if std::mem::replace(&mut self.was_unsettled, !is_settled) || !is_settled {
             self.begin_anew();

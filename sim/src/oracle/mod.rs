@@ -15,7 +15,7 @@
 //! | order within a group, reported as `queue-order` | `group_order` | history, through `seen` |
 //! | nothing before its delay or from a paused queue, as `queue-order` | `withheld` | history, through `seen` |
 //! | one holder at a time, as `lease-fencing` | `one_holder` | history, through `seen` |
-//! | nothing lost by a key and once for a key, as `nothing-lost` and `exactly-once` | `send_keys` | history, through `seen` |
+//! | deduplication keys lose no message and admit no duplicate, as `nothing-lost` and `exactly-once` | `send_keys` | history, through `seen` |
 //! | stamps rise with the log | `stamps` | history, applied entries |
 //! | log time keeps its pace | `log_time` | what leaders append |
 //! | true time and stamps are within their bounds | `true_time` | clocks, what leaders append |
@@ -31,12 +31,12 @@
 //! | equal state at equal index | `digests` | state digests |
 //! | nothing acknowledged is lost | `nothing_lost` | replayed model, final queues |
 //! | conservation: every departure has a reason, as `nothing-lost` | `conservation` | committed log, through `replay` |
-//! | the state stays within its bound, no promise ends in silence | `pools` | answers, through `replay` |
+//! | the state stays within its bound, no id, key or call is forgotten early | `pools` | answers, through `replay` |
 //! | no lost wake-ups | `wake_ups` | watches, queues |
 //! | nobody refuses its own disk without an excuse | `excuses` | refusals, damage |
 //! | no needless election, quick fail-over | `timeliness::elections` | terms, leaders, lives |
 //! | a transfer moves at most 1.5 times its size | `timeliness::transfers` | chunks that arrive |
-//! | a member on a link with room catches up | `timeliness::catch_up` | committed log, applied indices |
+//! | a member on a link with spare bandwidth catches up | `timeliness::catch_up` | committed log, applied indices |
 //! | no turn exceeds its ration | `timeliness::rations` | the work of turns |
 //! | every call is served on slow links | `madsim::clients` | the client library's results |
 //! | progress after healing | `progress` | final states |
@@ -105,7 +105,7 @@ pub enum Rule {
     OneLeader,
     /// A node votes once a term.
     OneVote,
-    /// A node elects nobody while it has promised its leader not to.
+    /// A node votes for no candidate while a read lease that it granted is in force.
     ReadLeases,
     /// Nobody leads and nothing is committed without a majority of each voter set.
     Quorum,
@@ -125,7 +125,7 @@ pub enum Rule {
     EqualState,
     /// No acknowledged command is lost.
     NothingLost,
-    /// Bytes come out as they went in.
+    /// Message bytes are delivered exactly as they were sent.
     Integrity,
     /// Every request of a client is resolved exactly once.
     ResolvedOnce,
@@ -137,7 +137,7 @@ pub enum Rule {
     Conservation,
     /// HTTP: a call takes no effect after it was answered.
     NoLateEffect,
-    /// HTTP: different calls are not taken for repetitions of one.
+    /// HTTP: different calls are not mistaken for retries of one call.
     DistinctCalls,
     /// HTTP: a message is hidden for its delay and its visibility timeout, and available otherwise.
     Visibility,
@@ -145,7 +145,7 @@ pub enum Rule {
     Counts,
     /// HTTP: an orderly stop is announced, and loses no answer.
     OrderlyStop,
-    /// HTTP: a node that says that it is ready serves.
+    /// HTTP: a node that reports itself ready serves requests.
     ReadyServes,
     /// HTTP: one caller's load or stall holds up no other.
     Isolation,
@@ -153,9 +153,9 @@ pub enum Rule {
     Progress,
     /// A leader stays in office unless something breaks.
     NeedlessElection,
-    /// A cluster that starts or loses its leader soon has one, however far apart its members are.
+    /// A cluster elects a leader soon after it starts or loses one, however far apart its members are.
     FailOver,
-    /// No turn does more work than its ration.
+    /// No turn exceeds its work limit.
     Ration,
     /// A transfer moves at most 1.5 times the size of its snapshot.
     TransferSize,
@@ -163,7 +163,7 @@ pub enum Rule {
     CatchUp,
     /// While nothing breaks, every call is served, however slow the links are.
     CallsServed,
-    /// Nothing is added to a state or a share that is at its bound.
+    /// Nothing is added once the cluster's state, or a queue's share of it, has reached its size limit.
     StateBound,
     /// An id, key or call for which there is no room is refused, so that none is forgotten early.
     SilentEnd,

@@ -21,13 +21,13 @@ use std::collections::{BTreeMap, VecDeque};
 /// Identifies a command by its session and sequence.
 pub type Name = (SessionId, Sequence);
 
-/// Commands that take effect are numbered from 0 on, and so are the replies to them.
+/// The number of a reply. Commands that take effect, and their replies, are numbered from 0.
 pub type ReplyNumber = usize;
 
 #[derive(Clone, Debug)]
 struct SessionModel {
     active_at: Hlc,
-    /// Rises with every block of any session.
+    /// Orders sessions by their last activity, using a counter that rises with every block.
     active_ordinal: u64,
     expected: Sequence,
     /// Replies to the latest commands before `expected`, without gaps.

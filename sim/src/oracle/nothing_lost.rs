@@ -29,7 +29,8 @@ pub fn check(
         .try_for_each(|it| compare(at_us, node, model, &it, &query(&it)))
 }
 
-/// Like [`check`], and describes each queue and follows it to its end, for a world whose nodes can still be asked.
+/// Like [`check`], but also checks each queue's description and all its pages, for a world whose nodes can still be
+/// queried.
 pub(crate) fn check_all_pages(
     at_us: u64,
     node: NodeId,

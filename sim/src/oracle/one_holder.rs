@@ -1,4 +1,4 @@
-//! One holder at a time: a message is leased again only after its lease has ended, and then the old one counts no more.
+//! One holder at a time: a message is leased again only after its lease has ended, and the old lease is then invalid.
 //!
 //! Tokens order the leases of a message. A settlement that took effect, however late, precedes the next lease.
 
@@ -41,7 +41,8 @@ pub(super) fn check(seen: &Seen) -> Result<(), Violation> {
     Ok(())
 }
 
-/// A lower bound on when a lease ended for good. Its last settlement decides that, and any of them may be the last.
+/// A lower bound on when a lease finally ended. That depends on its last settlement, and any of `settlements` may have
+/// been the last.
 fn earliest_end(lease: &Delivery, settlements: &[(Span, Settlement)]) -> Hlc {
     let ends = settlements.iter().map(|(span, how)| match how {
         Settlement::Extend { lease_millis } => span.floor.after_millis(*lease_millis),

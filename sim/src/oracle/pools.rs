@@ -1,19 +1,21 @@
-//! The state stays within its bound, and no promise ends in silence.
+//! The state stays within its bound, and no id, key or call is forgotten before its window ends.
 //!
 //! The reference model counts every pool itself, and keeps each id, key and call for its whole window. So a node that
-//! takes what the model refuses has outgrown a bound, or has made room by forgetting. Next: `replay`, the caller.
+//! accepts what the model refuses has exceeded a bound, or has made room by forgetting something early. Next: `replay`,
+//! the caller.
 
 use super::Rule;
 use engine::queue::{Outcome, Reply};
 use engine::usage::{Full, Pool};
 
-/// The refusal in a reply, if it is one for a full pool.
+/// The refusal in a reply, if the command was refused because a pool is full.
 pub(crate) fn full(reply: &Reply) -> Option<Full> {
     let Some(Outcome::Full(full)) = Outcome::of(reply) else { return None };
     Some(*full)
 }
 
-/// The rule that a node breaks by answering `told` where the model answers `expected`, if it is one of these.
+/// The rule that a node breaks if the model's reply `expected` refuses a command for a full pool and its reply `told`
+/// does not.
 pub(super) fn broken(told: &Reply, expected: &Reply) -> Option<(Rule, String)> {
     let due = full(expected).filter(|_| full(told).is_none())?;
     let rule = match due.usage.pool {

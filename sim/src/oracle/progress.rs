@@ -33,7 +33,7 @@ pub enum NodeState {
     },
 }
 
-/// A client's part in convergence.
+/// A client's state for the convergence check.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClientState {
     /// The client's number.

@@ -24,7 +24,7 @@ pub fn check(history: &History) -> Result<(), Violation> {
     check_with(seen.as_ref().map_or(history, |seen| &seen.plain), seen.as_ref())
 }
 
-/// Checks a history of commands. `seen` has the operations that some of them stand for.
+/// Checks a history of commands. `seen` has the details of the operations that `history` represents as commands.
 pub(super) fn check_with(history: &History, seen: Option<&Seen>) -> Result<(), Violation> {
     let mut queues: BTreeMap<&str, FirstDeliveries> = BTreeMap::new();
     let updates = seen
@@ -100,7 +100,7 @@ fn dead_letter(operation: &Operation) -> Option<(&str, &str)> {
     }
 }
 
-/// Two neighbours in one reply of which the second should have come first.
+/// Two adjacent deliveries in one reply that are in the wrong order.
 fn out_of_order(deliveries: &[Delivered], has_letters: bool) -> Option<(Position, Position)> {
     let placed = deliveries.iter().filter(|delivered| delivered.attempt == 1 || !has_letters);
     let placed = placed.map(|delivered| delivered.position);

@@ -54,19 +54,19 @@ pub struct QueueModel {
     queues: Vec<Queue>,
     /// The queues that exist.
     numbers: BTreeMap<String, QueueNumber>,
-    /// The queues that may have a redrive, or end when unused.
+    /// The queues that may have a running redrive, or that expire when unused.
     timed: Vec<QueueNumber>,
-    /// The last revision, or id of a redrive.
+    /// The last number assigned to a settings revision or a redrive; they share one counter.
     serial_last: u64,
     /// The log time of the latest entry.
     now: Hlc,
     /// The queues that have limits.
     limited: Vec<QueueNumber>,
-    /// Messages that this entry may still drop.
+    /// How many more messages the current entry may drop.
     drops_left: u32,
     /// The length of `window` before the commands of the last entry.
     window_len_before: usize,
-    /// Whether the same id in two queues is two messages.
+    /// Whether ids are scoped per queue, so that one id in two queues means two messages.
     are_ids_per_queue: bool,
     /// The level that the members have agreed on.
     level: u16,
@@ -88,7 +88,7 @@ pub struct QueueModel {
     calls: calls::Calls,
     pools: pools::Pools,
     leaps: leaps::Leaps,
-    /// What has happened to messages since it was last taken, if anybody takes it.
+    /// The changes to messages since the last `take_journal`; `None` until its first call.
     journal: Option<Vec<(Position, Fact)>>,
 }
 

@@ -7,7 +7,7 @@ use super::{Rule, Violation};
 use engine::ids::{NodeId, Term};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Clock rates differ, so a promise may end a tenth early.
+/// A read lease may end early by one part in this many, because clock rates differ.
 const SLACK_SHARE: u64 = 10;
 
 /// The promises in force, and the candidates that are exempt from them.
@@ -15,7 +15,7 @@ const SLACK_SHARE: u64 = 10;
 pub struct ReadLeases {
     /// When each round of a leader began.
     rounds: BTreeMap<(Term, u64), u64>,
-    /// Until when each node is bound.
+    /// Until when each node has promised not to vote.
     bound_until_us: BTreeMap<NodeId, u64>,
     /// Targets of leadership transfers. A leader gives up its lease when it transfers.
     transferees: BTreeSet<(Term, NodeId)>,

@@ -179,7 +179,7 @@ pub struct Replay {
     /// The operations that took effect, in log order and so indexed by reply number.
     took_effect: Vec<OperationId>,
     given: Vec<Given>,
-    /// For each entry, where its blocks start in `given`.
+    /// For each entry, the index in `given` of its first block.
     given_before: Vec<usize>,
     opened: BTreeSet<SessionId>,
 }

@@ -286,7 +286,7 @@ mod tests {
         Event { invoked_us, returned_us, question, told: Some(told) }
     }
 
-    /// A send of message 1 that was told to be new.
+    /// A send of message 1 whose reply reports it as new.
     fn sent(queue: &str) -> Event {
         event(0, 10, Question::Send(vec![(queue.to_owned(), id(1))]), Told::Duplicates(vec![false]))
     }

@@ -23,7 +23,7 @@ pub(super) struct Span {
     pub(super) invoked_us: u64,
     /// `u64::MAX` without a reply.
     pub(super) replied_us: u64,
-    /// The latest log time that a reply had shown when it was invoked. It takes effect later.
+    /// The latest log time that any reply had shown when the request was invoked. The request takes effect after it.
     pub(super) floor: Hlc,
 }
 
@@ -52,7 +52,7 @@ pub(super) struct Delivery {
     pub(super) queue: String,
     pub(super) held: LeaseRef,
     pub(super) attempt: u32,
-    /// The log time of this delivery if it is a lease; for a take, that of this or an earlier delivery if known.
+    /// For a lease, the log time of this delivery. For a take, the log time of this or an earlier delivery, if known.
     pub(super) at: Option<Hlc>,
     pub(super) until: Hlc,
 }
@@ -60,16 +60,17 @@ pub(super) struct Delivery {
 /// The facts of a history with operations, each list in the order of invocation.
 #[derive(Default)]
 pub(super) struct Seen {
-    /// The history without bodies, and with the nearest command in place of an operation, for the rules on commands.
+    /// The history without bodies, and with each operation replaced by the most similar command, for the rules that
+    /// check commands.
     pub(super) plain: History,
     pub(super) sendings: Vec<Sending>,
-    /// Where in `sendings` each message is that is known to be stored.
+    /// The index in `sendings` of each message that is known to be stored.
     stored: BTreeMap<Position, usize>,
     pub(super) deliveries: Vec<Delivery>,
     settlements: HashMap<(Position, LeaseToken), Vec<(Span, Settlement)>, FixedHash>,
     /// Operations on whole queues, and purges by command.
     pub(super) changes: Vec<(Span, Operation)>,
-    /// See [`shared`]. Their deliveries and settlements are left out.
+    /// The messages that may have several holders (see [`shared`]). Their deliveries and settlements are left out.
     shared: BTreeSet<Position>,
 }
 
@@ -182,7 +183,7 @@ impl Seen {
         }
     }
 
-    /// Returns the nearest command with its reply, if there is one.
+    /// Records an operation. Returns the most similar command with its reply, if there is one.
     fn note_operation(
         &mut self,
         span: Span,
@@ -274,8 +275,8 @@ impl Seen {
     }
 }
 
-/// The messages that a request may have put into more than one hand, or whose delivery it may have undone. The rules on
-/// leases and first deliveries do not hold for them; the reference model judges them.
+/// The messages that a request may have given to more than one receiver, or whose delivery it may have undone. The
+/// rules on leases and first deliveries do not hold for them; the reference model judges them.
 fn shared(request: &history::Operation) -> Vec<Position> {
     let Some(operation) = command(request).and_then(envelope::open) else { return Vec::new() };
     match (operation.action, request.reply().and_then(|(_, reply)| Outcome::of(reply))) {
@@ -292,7 +293,7 @@ fn shared(request: &history::Operation) -> Vec<Position> {
     }
 }
 
-/// The list under `key`, among few keys.
+/// The list under `key`, which is added if it is missing. Searches linearly, because there are few keys.
 pub(super) fn list_of<K: PartialEq, L: Default>(lists: &mut Vec<(K, L)>, key: K) -> &mut L {
     let at = lists.iter().position(|(other, _)| *other == key).unwrap_or(lists.len());
     if at == lists.len() {
@@ -314,7 +315,7 @@ pub(super) fn may_delete(action: &Action) -> bool {
     }
 }
 
-/// The violation that the reply to `last` shows, together with `first`.
+/// Returns a violation that involves the requests `first` and `last`, dated at the reply to `last`.
 pub(super) fn broken(
     rule: Rule,
     [first, last]: [Span; 2],

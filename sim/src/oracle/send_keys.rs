@@ -1,5 +1,5 @@
-//! Nothing is lost by a key: it stands for another message only within that message's window, and not after a purge or
-//! deletion. Within the window it stores no second message.
+//! Deduplication keys: a send counts as a duplicate only within the window of the first message with its key, and not
+//! after a purge or deletion. Within that window, no second message is stored under the key.
 
 use super::seen::{Seen, Sending, Span, broken, list_of, may_delete};
 use super::{Rule, Violation};
@@ -49,7 +49,8 @@ fn check_swallowed(key: &str, sends: &Sends<'_>, purges: &[Span]) -> Result<(), 
     Ok(())
 }
 
-/// After one of `timers` the queue may end at any time, and its keys with it.
+/// Checks that a key stores no second message within its window. `timers` are the changes that let the queue expire
+/// when unused; after one, the queue and its keys may vanish at any time.
 fn check_stored(
     key: &str,
     sends: &Sends<'_>,

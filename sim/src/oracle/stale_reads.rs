@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 /// # Errors
 /// [`Rule::StaleReads`].
 pub fn check(history: &History, log: &CommittedLog) -> Result<(), Violation> {
-    // By client and life: return times and places, in the order of returns.
+    // For each client and run of a node's process: the return times and log indices of the reads, in order of return.
     let mut told: BTreeMap<(u64, NodeId, u64), Vec<(u64, LogIndex)>> = BTreeMap::new();
     for read in &history.stale_reads {
         let operation = &history.operations[read.operation];

@@ -1,7 +1,9 @@
-//! The rules about time that physics brings: links and work make a cluster slower, and nothing else happens.
+//! Timing rules for simulated bandwidth and CPU cost: slow links and long turns may slow a cluster, but must not
+//! disrupt it.
 //!
-//! That on rations always holds, the others in gentle scenarios, in which at worst processes end and start again. Each
-//! world reports turns and arriving messages here. Next: `elections`, `rations`, `transfers` and `catch_up`.
+//! The limit on work per turn is always checked. The other rules apply only in gentle scenarios, whose only faults are
+//! process restarts. Each world reports turns and arriving messages here. Next: `elections`, `rations`, `transfers` and
+//! `catch_up`.
 
 mod catch_up;
 mod elections;
@@ -20,10 +22,10 @@ use engine::raft::{Body, Message};
 use engine::replica::Replica;
 use transfers::{Chunk, Transfers};
 
-/// A cluster has this many election timeouts and round trips for what should take a few.
+/// The time limit for an election or a catch-up, in election timeouts plus round trips. A few should be enough.
 const PATIENCE_ROUNDS: u64 = 20;
 
-/// A turn of a node that is over.
+/// A completed turn of a node.
 pub(crate) struct Turn<'a> {
     pub(crate) at_us: u64,
     pub(crate) node: NodeId,
@@ -36,7 +38,7 @@ pub(crate) struct Timeliness {
     physics: Physics,
     is_gentle: bool,
     election_timeout_us: u64,
-    /// The life of each member's process, while it runs.
+    /// The incarnation number of each member's process; `None` while it is down.
     lives: Vec<Option<u64>>,
     elections: Elections,
     transfers: Transfers,
@@ -62,12 +64,12 @@ impl Timeliness {
         }
     }
 
-    /// The strains that the run has met.
+    /// The stressful situations, such as long frames and long turns, that the run has covered.
     pub(crate) const fn coverage(&self) -> &Coverage {
         &self.coverage
     }
 
-    /// A frame keeps a link busy for this long.
+    /// Records, for coverage, that a frame kept a link busy for `busy_us`.
     pub(crate) fn carried(&mut self, is_among_peers: bool, busy_us: u64) {
         if busy_us > self.election_timeout_us {
             let strain = if is_among_peers { Strain::LongFrame } else { Strain::LongCall };

@@ -1,9 +1,9 @@
-//! Nothing ends before its time in true time.
+//! Nothing expires early, as measured in true time.
 //!
 //! | while | this holds |
 //! |---|---|
-//! | all clocks are right, or only a lone time server lies | commands are stamped near true time, so leases, delays and ages last their time |
-//! | any clocks are wrong | no large leap counts for an age, unless an operator has released it |
+//! | all clocks are right, or only a lone time server lies | commands are stamped near true time, so leases, delays and ages last their full duration |
+//! | any clocks are wrong | no large leap of log time counts towards an age, unless an operator has released it |
 //! | the cluster's time is right | an operator's step brings stamps to true time |
 //!
 //! Next: `true_time`, the caller, for the bounds that members claim.
@@ -22,24 +22,25 @@ use engine::state_machine::StateMachine;
 use engine::timekeeping::TimeChange;
 use std::collections::BTreeMap;
 
-/// A clock that is further off is wrong. Sound wall clocks are off by 100 ms, and lying servers by 60 ms or more.
+/// A clock counts as wrong if its error exceeds this. Healthy wall clocks are off by up to 100 ms, and lying servers by
+/// 60 ms or more.
 const WRONG_US: u64 = 150_000;
-/// How far stamps may be from true time while no clock is wrong, beside the error of the cluster's time.
+/// How far stamps may be from true time while no clock is wrong, in addition to the error of the cluster's time.
 const NEAR_US: u64 = 600_000;
-/// An operator's step leaves an error of a second alone.
+/// The error that may remain after an operator steps log time: a step does not correct errors of up to a second.
 const STEP_SLACK_US: u64 = 1_200_000;
-/// A leader waits at least this long for the time before it takes commands without.
+/// A leader waits at least this long for cluster time before it accepts commands without it.
 const PATIENCE_US: u64 = 1_500_000;
 
-/// The true time of all stamps, and what excuses them.
+/// The true time at which each entry was stamped, and the clock faults that excuse a wrong stamp.
 #[derive(Default, Debug)]
 pub(super) struct TrueSpans {
-    /// By the term and the stamp of each entry, microseconds since 1970.
+    /// The true time of each entry, by term and stamp, in microseconds since 1970.
     truth: BTreeMap<(Term, Hlc), u64>,
     /// Whether anything has happened that log time takes a while to recover from.
     is_disturbed: bool,
     has_bad_crystal: bool,
-    /// Since when each node has not set its log time.
+    /// For each node that has not set its log time yet, since when it has been waiting.
     unsettled_us: BTreeMap<NodeId, u64>,
     /// The largest error that a leader's cluster time has had, microseconds.
     error_us: u64,
@@ -63,7 +64,8 @@ impl TrueSpans {
             self.has_bad_crystal || wall_us > WRONG_US || claim_us > WRONG_US && !is_refuted;
     }
 
-    /// Checks an entry that a leader has just stamped. `was_settled` is of its previous turn.
+    /// Checks an entry that a leader has just stamped. `was_settled` says whether its log time was set in its previous
+    /// turn.
     pub(super) fn stamped<S: StateMachine>(
         &mut self,
         moment: &Moment,
@@ -94,7 +96,8 @@ impl TrueSpans {
             return Ok(());
         }
         let off_us = off_us(replica.timeline().ahead_millis());
-        // Below that level a late stamp is taken for the present, and a leader that gets no time goes on without.
+        // Stamps are guesses below `LEVEL_TIME`, where an outdated stamp is taken as the current time, and when a
+        // leader has given up waiting for cluster time.
         let since_us = self.unsettled_us.get(&replica.raft().node());
         let has_waited = since_us.is_some_and(|since_us| moment.at_us - since_us >= PATIENCE_US);
         let is_guess = replica.agreement().level < LEVEL_TIME || has_waited;

@@ -18,9 +18,9 @@ use engine::time::{Micros, Now};
 use engine::timekeeping::StampBound;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A member's claim is used for ten seconds, and is up to a second old on arrival.
+/// How long a member's claim can affect others: it is used for ten seconds, and is up to a second old on arrival.
 const BELIEVED_US: u64 = 12_000_000;
-/// A turn takes no time, or next to none.
+/// Tolerance for the duration of a turn, which is zero or nearly so.
 const SLACK: Micros = Micros(100);
 /// Log time's lead over true time may grow only by the drift of steady clocks until the members agree on the time.
 const AHEAD_SLACK_US: u64 = 50_000;
@@ -67,7 +67,7 @@ pub struct TrueTime {
     /// How far the latest stamp of any leader was ahead of true time, microseconds.
     ahead_us: u64,
     spans: TrueSpans,
-    /// How wide claims were, and how far stamps were off.
+    /// Statistics on the width of claimed time intervals and the error of stamps.
     pub clocks: Clocks,
 }
 
@@ -124,7 +124,7 @@ impl TrueTime {
         if raft.is_leader() { self.check_appended(moment, replica, is_excused) } else { Ok(()) }
     }
 
-    /// Checks a finished run: nothing that has expired in `model` did so by a leap.
+    /// Checks, after a run, that nothing in `model` expired because of a leap of log time.
     pub(crate) fn check_expiries(
         &self,
         at_us: u64,
@@ -159,7 +159,7 @@ impl TrueTime {
         for record in new.filter(|record| record.term() == appended.term) {
             self.spans.stamped(moment, replica, record, was_settled)?;
             self.ahead_us = (record.hlc().millis() * 1_000).saturating_sub(moment.truth.0);
-            // Behind an offset, log time is meant to be ahead.
+            // With a nonzero offset, log time is deliberately ahead of true time.
             if spoke_of_time
                 && !is_excused
                 && ahead_millis == 0

@@ -19,7 +19,8 @@ use std::collections::BTreeMap;
 /// The engine's wake-up period, plus a quarter for clock drift and late turns.
 const TERM_US: u64 = WAKE_UP_TERM.0 * 5 / 4;
 
-/// The available messages of a queue that each must wake a watch: none if it is paused, and one if a group is ready.
+/// How many watches a queue must wake: one per available message, but none if it is paused, and for a grouped queue one
+/// if any group is ready.
 fn deliverable(machine: &Queues, queue: &str) -> u64 {
     let available = machine.available(queue);
     let describe = || machine.query(&envelope::encode_query(&envelope::describe(queue)));

@@ -147,7 +147,7 @@ impl World<'_, QueueTest> {
         Ok(())
     }
 
-    /// A fresh client sends a message and receives it.
+    /// Starts the probe: a fresh client that sends a message and receives it, to show that the cluster serves clients.
     pub(super) fn send_probe(&mut self) {
         let client = self.own.clients.len() as u64;
         let id = mint(client, 1);

@@ -20,7 +20,7 @@ use std::collections::VecDeque;
 const REQUEST_TIMEOUT_US: u64 = 1_000_000;
 /// The pause before a refused request is retried, microseconds.
 const PAUSE_US: u64 = 50_000;
-/// Tries after which a deed is given up.
+/// The operator gives up on a request after this many attempts.
 const TRIES_MAX: u32 = 12;
 
 #[derive(Clone, Debug)]
@@ -38,7 +38,7 @@ struct UnderWay {
 pub(super) struct Admin {
     seed: u64,
     operator: Operator,
-    /// The deeds from the tape; `None` if they are drawn.
+    /// The operator's requests from the tape; `None` if they are drawn.
     tape: Option<VecDeque<TimedDeed>>,
     recorder: Recorder,
     machines: u64,
@@ -71,7 +71,7 @@ impl Admin {
         admin
     }
 
-    /// Schedules the tape's next deed, if there is a tape.
+    /// Schedules the next request from the tape, if there is a tape.
     fn look_ahead(&mut self) {
         if let Some(tape) = &self.tape {
             self.is_active = !tape.is_empty();
@@ -94,12 +94,12 @@ impl Admin {
         Stream::decision(self.seed, "operator", [self.next_request])
     }
 
-    /// Starts no new deeds, except to end a joint phase that waits for the operator.
+    /// Starts no new requests, except to end a joint phase that waits for the operator.
     pub(super) fn stop(&mut self) {
         self.is_active = false;
     }
 
-    /// Whether a deed is under way.
+    /// Whether a membership change or a leadership transfer is in progress.
     pub(super) fn is_busy(&self) -> bool {
         self.under_way.is_some()
     }
@@ -115,7 +115,7 @@ impl Admin {
         }
     }
 
-    /// Starts or retries a deed if one is due. `membership` is the newest committed one.
+    /// Starts or retries a request if one is due. `membership` is the newest committed one.
     pub(super) fn wake(&mut self, now_us: u64, membership: &Membership, wishes: &mut Vec<Wish>) {
         let is_due = self.under_way.is_none() && self.is_active && self.next_deed_us <= now_us;
         if is_due && let Some(deed) = self.next_deed(now_us, membership) {

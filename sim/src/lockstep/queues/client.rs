@@ -24,7 +24,7 @@ use engine::queue::{Command, MessageView, Query, Queues, Reply};
 use engine::state_machine::{BodyRef, StateMachine};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// What a client wants the world to do.
+/// An action that a client asks the world to perform.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Wish {
     /// Send a request to a node, under the client's number for it.
@@ -52,7 +52,7 @@ struct Request {
     is_late: bool,
 }
 
-/// Late requests that are remembered.
+/// Most timed-out or superseded requests that a client remembers.
 const LATE_MAX: usize = 64;
 
 /// Limit on blocks in flight.
@@ -80,7 +80,7 @@ pub(super) struct Client {
     request_timeout_us: u64,
     window: usize,
     target: u64,
-    /// `None` while there is none; a request for one may be under way.
+    /// The open session; `None` while there is none, though a request to open one may be in flight.
     session: Option<Session>,
     requests: BTreeMap<u64, Request>,
     next_request: u64,
@@ -384,7 +384,7 @@ impl Client {
                 | Response::Unknown { .. }
                 | Response::BodyMissing { is_lost: false, .. }
         );
-        // Reads are not retried: a refused read reveals nothing.
+        // Reads are not retried: a refused read gives the oracles nothing to check.
         let is_read = matches!(request.purpose, Purpose::Query { .. });
         if is_refusal && (request.is_late || is_read) {
             return Ok(());
@@ -451,7 +451,8 @@ impl Client {
         Ok(())
     }
 
-    /// Learns from a description, or requests the next page of a list from the node that returned this one.
+    /// Handles the reply to a read: learns from a queue's description, or requests the next page of a list from the
+    /// same node.
     fn on_read(&mut self, reply: &Reply, place: Place) {
         self.generator.learn_description(reply);
         if self.is_generating {

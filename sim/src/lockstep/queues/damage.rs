@@ -9,7 +9,7 @@ use engine::engine::{Config, RoleName};
 use engine::ids::NodeId;
 use engine::raft::{LogPosition, Membership};
 
-/// How many consecutive writes are tried for one that may be misdirected.
+/// How many consecutive write jobs are considered for a misdirected write.
 const MISDIRECTIONS_TRIED_MAX: u32 = 20;
 
 /// What must be known to decide whether a disk may be damaged.
@@ -48,7 +48,7 @@ impl World<'_, QueueTest> {
         }
     }
 
-    /// One of the next writes may land elsewhere.
+    /// Arranges for one of the node's next writes to be misdirected.
     pub(super) fn misdirect(&mut self, node: u64) {
         let machine = self.node(node);
         machine.drive.aim.begin(Harm::Misdirect);
@@ -77,7 +77,8 @@ impl World<'_, QueueTest> {
         }
     }
 
-    /// Whether everything on a machine's disk may be lost now; if so, its votes are forgotten, too.
+    /// Whether the damage budget allows this machine to lose all its data now; if so, the oracle also forgets its
+    /// votes.
     pub(super) fn strike(&mut self, node: u64) -> bool {
         let survey = self.survey(node);
         self.strike_as(node, &survey)

@@ -1,4 +1,5 @@
-//! Faults that test the engine: strikes and ambushes against leaders, wrong time servers, and upgrades.
+//! Faults that test the engine: faults that target the current leader, ambushes that isolate a leader at a chosen
+//! moment, wrong time servers, and upgrades.
 //!
 //! Next: `damage` for the faults of disks.
 
@@ -33,7 +34,7 @@ impl World<'_, QueueTest> {
                 self.own.time_servers.skipped_us += span_us;
                 self.nodes.iter_mut().for_each(|machine| machine.clock.skip(self.now_us, span_us));
             }
-            // All but the leader refuse.
+            // Every node gets the decision; all but the leader refuse it.
             Fault::DecideOnTime { decision } => (1..=self.scenario.machines())
                 .for_each(|node| self.arrive(node, Arrival::Decision(decision.into()))),
             Fault::DiskRot { node, how } => self.rot(node, how),

@@ -37,7 +37,7 @@ pub(super) struct Judge {
     sessions_max: usize,
     /// When each entry was first applied by any node, microseconds.
     applied_us: Vec<u64>,
-    /// How many answers of the history were checked.
+    /// How many of the history's answers have been checked.
     answers: usize,
     /// A second model, which trails the slowest node.
     behind: State,
@@ -47,7 +47,7 @@ pub(super) struct Judge {
 }
 
 impl Judge {
-    /// Before the first entry.
+    /// The state before the first entry is applied.
     pub(super) fn new(engine: &EngineSettings) -> Self {
         let (dedup_window_millis, sessions_max) = (engine.dedup_window_millis, engine.sessions_max);
         Self {

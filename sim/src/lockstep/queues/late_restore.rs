@@ -31,7 +31,8 @@ const SECOND: Micros = Micros::from_secs(1);
 type QueueHost = Host<Queues, SimDisk>;
 
 impl World<'_, QueueTest> {
-    /// For a quarter of the runs whose disks were sound and whose cluster takes calls from anybody.
+    /// Backs up the leader and restores the backup much later. Done in a quarter of the runs, unless a disk was damaged
+    /// or the cluster refuses anonymous callers.
     pub(super) fn restore_late(&mut self) -> Checked {
         let stream = &mut Stream::new(self.scenario.seed, "late restore");
         let is_sound = self.own.damaged == 0 && self.nodes.iter().all(|it| !it.is_excused());
@@ -135,14 +136,14 @@ fn queues(host: &QueueHost) -> Vec<QueueInfo> {
     }
 }
 
-/// Lets the node lead; `None` if it then refuses callers without a name.
+/// Waits for the node to become leader and opens a session; `None` if it refuses anonymous callers.
 fn open_session(host: &mut QueueHost) -> Option<Session> {
     (0..3).for_each(|_| host.wait(SECOND));
     let response = host.ask(Token(1), Session::open_request())?;
     matches!(response, Response::SessionOpened(_)).then(|| Session::from_response(&response))
 }
 
-/// Limits all ages to a day, and returns a queue that then drops a message.
+/// Sets every queue's maximum message age to a day, and returns a queue that then drops a message, if any.
 fn dropped_for_age(host: &mut QueueHost, mut session: Session) -> Option<String> {
     let before = queues(host);
     let retention = Retention { max_age_millis: Some(DAY_SECONDS * 1_000), ..Retention::default() };

@@ -1,4 +1,4 @@
-//! The subject that tests the engine: queues under every kind of fault, held to every rule.
+//! The subject that tests the engine: queues under every kind of fault, checked against every rule.
 //!
 //! Owns the clients, their history and the oracles, and connects them to the loop in `world`. Next: `actors` for the
 //! clients, `peers` for packets, `faults` and `damage` for what breaks, `verify` and `judge` for the rules.
@@ -68,7 +68,7 @@ const HEALED_DISK_LATENCY_US_MAX: u64 = 500;
 enum Own {
     /// A message arrives. It is boxed, because most events are small and all are moved.
     Packet { from: Address, to: Address, connection: Connection, payload: Box<Payload> },
-    /// A part of a long frame arrives.
+    /// A part of a long frame arrives at the receiver.
     Part(Crossing),
     /// The sender of a long frame learns that a part has arrived.
     PartHeard(Crossing),
@@ -99,7 +99,7 @@ struct QueueTest {
     /// The most recent peer messages.
     sent_lately: VecDeque<(Address, Address, Payload)>,
     wires: Wires,
-    /// How often disk damage was allowed.
+    /// How many times disk damage was allowed.
     damaged: u64,
     /// The extra latency of disk jobs from the tape; `None` if it is drawn.
     stalls: Option<BTreeMap<[u64; 3], u64>>,
@@ -305,7 +305,8 @@ impl Subject for QueueTest {
         world.aim(node);
     }
 
-    /// If its syncs lie, a power failure loses acknowledged data, and so happens only if others have it.
+    /// Whether a power failure takes place. If the disk's syncs do nothing, it would lose acknowledged data, so it
+    /// happens only if other nodes have that data.
     fn loses_power(world: &mut World<Self>, node: u64) -> bool {
         world.node(node).drive.power.begin();
         !world.node(node).drive.is_lying || world.strike(node)

@@ -23,7 +23,7 @@ use engine::wire::{peer, take_frame};
 /// Enough bytes for most peer messages, excluding their records.
 const HEAD_BYTES: usize = 128;
 
-/// Messages among nodes that the network can repeat.
+/// How many recent peer messages are kept, so that the network can repeat them.
 const SENT_LATELY_MAX: usize = 32;
 
 /// The contents of a packet.
@@ -42,7 +42,7 @@ pub(super) enum Payload {
 }
 
 impl Payload {
-    /// Its kind, which is part of its name.
+    /// The packet's kind, which is part of the name that identifies it on the tape.
     pub(super) fn kind(&self) -> Kind {
         match self {
             Self::Peer(message) => Kind::of(&message.body),
@@ -83,7 +83,7 @@ impl World<'_, QueueTest> {
         Ok(())
     }
 
-    /// Sends a node's messages to peers and servers about the time.
+    /// Sends a node's timekeeping messages to its peers and time servers.
     pub(super) fn send_time_messages(&mut self, node: u64) {
         let Some(replica) = &mut self.node(node).replica else { return };
         for effect in replica.take_time_effects() {

@@ -28,11 +28,11 @@ pub(super) struct Session {
     first: Sequence,
     /// Commands from the oldest unanswered one on.
     pending: VecDeque<Pending>,
-    /// How many of `pending` are on their way.
+    /// How many of `pending` have been sent.
     sent: usize,
 }
 
-/// What a block's results meant.
+/// The outcome of a block, according to its results.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Finished {
     /// These commands got their replies now.
@@ -56,7 +56,7 @@ impl Session {
         self.id
     }
 
-    /// Commands without an answer, and answered ones behind them.
+    /// The number of commands from the oldest unanswered one on, including later ones that were answered.
     pub(super) fn unanswered(&self) -> usize {
         self.pending.len()
     }

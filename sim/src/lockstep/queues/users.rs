@@ -26,7 +26,7 @@ const PAUSE_US_MAX: u64 = 40_000;
 /// The queue that the right applies to. It is never created.
 const QUEUE: &str = "guarded";
 
-/// What the present user may do, and since when.
+/// The state of the current user's access right.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Standing {
     /// The user does not exist yet.
@@ -52,7 +52,7 @@ pub(super) struct Users {
     seed: u64,
     machines: u64,
     is_active: bool,
-    /// Counts users.
+    /// The number of the current user; each round has a new one.
     number: u64,
     standing: Standing,
     next_request: u64,
@@ -63,7 +63,7 @@ pub(super) struct Users {
     call: Option<Asked>,
     call_us: u64,
     session: Option<SessionId>,
-    /// The last command of that session, and when it was first asked for.
+    /// The sequence of the session's latest command, and when it was first sent.
     command: (Sequence, u64),
     block: Bytes,
     /// The target nodes of the administrator and of the user.
@@ -71,7 +71,7 @@ pub(super) struct Users {
 }
 
 impl Users {
-    /// Active in one scenario out of three, unless the workload was drawn to fit the links.
+    /// The two actors are active in one scenario out of three, and never if the workload was drawn to fit the links.
     pub(super) fn new(scenario: &Scenario) -> Self {
         Self {
             seed: scenario.seed,

@@ -103,7 +103,7 @@ impl World<'_, QueueTest> {
         )
     }
 
-    /// After each turn of a node.
+    /// Checks a node after each of its turns.
     pub(super) fn check_node(&mut self, node: u64) -> Checked {
         let now_us = self.now_us;
         let spoken = self.scenario.level(NodeId(node), self.node(node).life);
@@ -226,7 +226,7 @@ impl World<'_, QueueTest> {
         self.fail(Rule::Quorum, explanation)
     }
 
-    /// A change is answered when it is committed, and not before.
+    /// Checks that a membership change is answered only after it is committed.
     pub(super) fn check_change_is_committed(&mut self, node: u64, index: LogIndex) -> Checked {
         let Some(replica) = &self.node(node).replica else { return Ok(()) };
         let commit = replica.raft().commit_index();
@@ -245,7 +245,8 @@ impl World<'_, QueueTest> {
         self.nodes.iter().filter(|machine| membership.contains(machine.id))
     }
 
-    /// A full cluster serves the probe by refusing its send, and the replay checks that it is full.
+    /// Whether the probe client received its message. A refusal by a full cluster also counts; the replay checks that
+    /// the cluster was full.
     fn is_probe_answered(&self) -> bool {
         let probe = self.own.clients.len() as u64 - 1;
         self.own.history.operations.iter().rev().any(|operation| {
@@ -255,7 +256,7 @@ impl World<'_, QueueTest> {
         })
     }
 
-    /// Whether the cluster has converged. Fails if its time is over.
+    /// Whether the cluster has converged. Fails if the time limit has passed.
     pub(super) fn check_convergence(&mut self) -> Checked<bool> {
         let is_answered = self.is_probe_answered();
         let probe = self.own.clients.len() - 1;
@@ -307,7 +308,7 @@ impl World<'_, QueueTest> {
         lost.map(|machine| format!("node {} does not know what time it is", machine.id)).collect()
     }
 
-    /// All rules over the whole run.
+    /// Checks all rules over the whole run.
     pub(super) fn verify_all(&mut self) -> Checked {
         let model = self.own.judge.finish(&self.own.history, self.committed.log())?;
         self.own.true_time.check_expiries(self.now_us, self.committed.log(), model)?;

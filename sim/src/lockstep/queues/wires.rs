@@ -1,8 +1,9 @@
-//! Links with a rate and a round trip: packets queue by their size, as on a connection.
+//! Links with a bandwidth and a round-trip time: each packet delays later ones by its size, as on a connection.
 //!
-//! Owns one wire for each direction between two parties. It breaks with the process at either end, and what is on it is
-//! lost. Stands in for the server, which tells a replica of round trips and of bytes that move.
-//! Next: `network` for the fates of packets, which come on top.
+//! Owns one wire for each direction between two parties. A wire breaks when the process at either end stops, and
+//! packets in flight are lost. Stands in for the server, which reports round-trip times and partial transfers to a
+//! replica.
+//! Next: `network` for the loss, duplication and delay that apply in addition.
 
 use super::peers::Payload;
 use super::{Own, QueueTest};
@@ -21,7 +22,8 @@ use std::collections::BTreeMap;
 /// The size of a frame that has no body or block, in bytes.
 const SMALL_FRAME_BYTES: u64 = 48;
 
-/// Tells the connections between two parties apart: the sum of the lives of their processes.
+/// Identifies a connection between two parties: the sum of their processes' incarnation numbers, which changes when
+/// either restarts.
 pub(super) type Connection = u64;
 
 /// The wires by sender and receiver, each with its connection.
@@ -64,7 +66,8 @@ const fn node_of(address: Address) -> Option<u64> {
 }
 
 impl World<'_, QueueTest> {
-    /// The connection between two parties; `None` while one is down. Without links of a rate, nothing ever breaks it.
+    /// The connection between two parties; `None` while either is down. If the scenario does not simulate bandwidth,
+    /// connections never break.
     pub(super) fn connection(&self, from: Address, to: Address) -> Option<Connection> {
         if !self.physics.has_links() {
             return Some(0);
@@ -73,7 +76,8 @@ impl World<'_, QueueTest> {
         machines.map(|machine| machine.replica.as_ref().map(|_| machine.life)).sum()
     }
 
-    /// Delays the arrivals of a frame by its sender's work and by its time on the wire. A frame about the time has no payload.
+    /// Delays a frame's arrivals by the sender's processing time and the transmission time. `payload` is `None` for a
+    /// timekeeping message.
     pub(super) fn carry(
         &mut self,
         (from, to): (Address, Address),
@@ -131,7 +135,7 @@ impl World<'_, QueueTest> {
         self.hear_bytes(to, from, connection);
     }
 
-    /// Returns whether the bytes reach the node.
+    /// Tells `to` that bytes of a long frame are being transferred, if the connection is up. Returns whether it is.
     fn hear_bytes(&mut self, from: u64, to: u64, connection: Connection) -> bool {
         let ends = (Address::Node(from), Address::Node(to));
         let is_up =
@@ -142,7 +146,7 @@ impl World<'_, QueueTest> {
         is_up
     }
 
-    /// A node that has started and the running ones measure their round trips.
+    /// Measures the round-trip times between a node that has just started and the running nodes.
     pub(super) fn shake_hands(&mut self, node: u64) {
         for other in 1..=self.scenario.machines() {
             let Some(link) = self.physics.link(node, Some(other)) else { continue };

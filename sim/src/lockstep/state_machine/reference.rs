@@ -32,13 +32,13 @@ pub(super) struct Reference<'r, S: StateMachine> {
     invariant: &'r dyn Fn(&S),
     sessions: Sessions<S::Reply>,
     applied: LogIndex,
-    /// The stamp of that entry, and the agreement as of it.
+    /// The stamp of the last applied entry, and the agreement in force after it.
     stamp: Hlc,
     agreement: Option<Agreement>,
     timeline: Timeline,
     /// The reply to every command that took effect.
     replies: BTreeMap<(SessionId, Sequence), S::Reply>,
-    /// By client; each waits for one at most.
+    /// The pending query of each client, which has at most one.
     reads: BTreeMap<u64, Read<S::Reply>>,
 }
 
@@ -159,7 +159,7 @@ impl<'r, S: StateMachine> Reference<'r, S> {
         self.reads.insert(client, Read { query, since: self.applied, replies });
     }
 
-    /// A client got the answer to its query, true after entry `at`.
+    /// A client got the answer to its query, which reflects the state after entry `at`.
     ///
     /// # Errors
     /// [`Rule::Linearizability`].

@@ -107,7 +107,7 @@ impl<S: StateMachine> Subject for MachineTest<'_, S> {
                 let leader = leaders.max_by_key(|machine| machine.role.1);
                 leader.map_or(Vec::new(), |leader| blow.against(leader.id.0, for_ms))
             }
-            // Ambushes and disk damage.
+            // Ambushes and disk damage are not injected in this test.
             _ => Vec::new(),
         };
         steps.into_iter().for_each(|(after_ms, step)| world.follow_up(after_ms, step));
@@ -145,7 +145,7 @@ impl<S: StateMachine> Subject for MachineTest<'_, S> {
                 let applied = Applied { index, term, stamp: hlc };
                 world.committed.installed(now_us, NodeId(node), applied)?;
             }
-            // The others are about the engine, which is not under test.
+            // The other events concern the engine, which is not under test.
             _ => {}
         }
         Ok(())
@@ -220,7 +220,7 @@ impl<S: StateMachine> World<'_, MachineTest<'_, S>> {
         self.deliver(arrivals, event);
     }
 
-    /// A hint at why a state diverged that was still correct after entry `before`.
+    /// A hint at why a state diverged, given that it was still correct after entry `before`.
     fn circumstances(&self, before: LogIndex, applied: LogIndex) -> String {
         let entry = self.committed.log().entry(applied);
         let entry = entry.filter(|entry| entry.kind == EntryKind::Commands);

@@ -10,8 +10,8 @@ use engine::ids::{LogIndex, Term};
 use engine::limits::Limits;
 use engine::state_machine::CommandContext;
 
-/// Runs tasks on one queue of a model at `level`, 10 ms apart, and judges it by the promises of the newest level. For
-/// `asked => done`, the queues do `done`.
+/// Runs tasks on one queue of a model at `level`, 10 ms apart, and checks it against the guarantees of the newest
+/// level. For `asked => done` in the script, the queues do `done` instead of `asked`.
 fn judge(level: u16, script: &str) -> Result<(), String> {
     let (mut model, mut ledger) = (QueueModel::new(1_000), Ledger::default());
     let mut generator = Generator::new(1, 0, &Workload::default());

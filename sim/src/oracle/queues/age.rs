@@ -14,7 +14,7 @@ impl QueueModel {
         all.min().filter(|at| !self.leaps.holds_back(*at))
     }
 
-    /// When a queue's next drop is due, with a place that orders equal times; and the place of the message.
+    /// The next drop from a queue: when it is due, with a place as tie-breaker, and the place of the message to drop.
     pub(super) fn due(&self, queue: QueueNumber) -> Option<((Hlc, Position), Position)> {
         let queue = &self.queues[queue];
         let Retention { max_age_millis, max_bytes, max_messages, .. } = queue.settings.retention;
@@ -32,7 +32,8 @@ impl QueueModel {
         } else if queue.settings.grouped {
             queue.ready.iter().map(|(_, place)| birth(*place)).min()?
         } else {
-            // No message is older than its arrival, and arrivals are in order.
+            // A message's age starts no earlier than its arrival, and arrivals are in order, so the search can stop
+            // early.
             let mut oldest = birth(first);
             while let Some((place, _)) = available.next().filter(|(_, it)| it.arrival < oldest.0) {
                 oldest = oldest.min(birth(*place));
@@ -50,7 +51,7 @@ impl QueueModel {
         is_aging.then_some(((since.after_millis(max_age_millis?), place), oldest.1))
     }
 
-    /// A message is about to get a new holder: its age may begin anew, and that of the next of its group.
+    /// Call before a message's holder changes. May restart its age, and the age of the next message in its group.
     pub(super) fn age_with_holder(&mut self, queue: QueueNumber, position: Position, new: Holder) {
         if !self.has_calls() {
             return;
@@ -69,7 +70,8 @@ impl QueueModel {
         }
     }
 
-    /// A message is about to leave or be freed: the next of its group could not be had before.
+    /// Call before a message is removed or released. Moves up the start of the age of the next message in its group,
+    /// which this one has blocked.
     pub(super) fn hand_on_age(&mut self, queue: QueueNumber, position: Position) {
         if !self.has_calls() || !self.queues[queue].settings.grouped {
             return;

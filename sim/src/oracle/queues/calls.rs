@@ -18,13 +18,14 @@ type Name = (String, CallId);
 /// What the queues remember of calls and deletions.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Calls {
-    /// The entry that raised the level. Anything may have happened in it.
+    /// The entry that raised the level to `LEVEL_CALLS`. Changes up to it were not tracked, so any queue may have
+    /// changed in it.
     pub(super) since: LogIndex,
-    /// Until when each is remembered, and its result.
+    /// Completed calls, each with the time until which it is remembered, and its result.
     done: BTreeMap<Name, (Hlc, u64)>,
-    /// Until when each is remembered, its token and its messages.
+    /// Receives with a call id, each with the time until which it is remembered, its lease token and its messages.
     receives: BTreeMap<Name, (Hlc, LeaseToken, Vec<Position>)>,
-    /// The last deletion in each bucket of names.
+    /// The entry of the last queue deletion in each hash bucket of queue names.
     deletions: BTreeMap<u8, LogIndex>,
 }
 
@@ -105,7 +106,8 @@ impl QueueModel {
         count
     }
 
-    /// A receive by an operation, and its details.
+    /// Performs a receive operation, or repeats an earlier one with the same call id. Returns the outcome and its
+    /// details.
     pub(super) fn receive_once(
         &mut self,
         name: &str,
@@ -118,7 +120,7 @@ impl QueueModel {
         if call.is_some() && repeated.is_none() && mode != ReceiveMode::Take {
             self.admit_receive()?;
         }
-        // Taken messages are gone afterwards.
+        // Look up the source queues first, because a take removes the messages.
         let sources: BTreeMap<Position, String> = queue.map_or_else(BTreeMap::new, |queue| {
             let letters = self.letters.keys().filter_map(|it| self.message(queue, *it));
             letters.filter_map(|it| Some((it.receipt.position, self.source(queue, it)?))).collect()
@@ -151,7 +153,7 @@ impl QueueModel {
         source.filter(|source| *source != queue).map(|source| self.queues[source].name.clone())
     }
 
-    /// Hands out the messages of an earlier attempt again, if it holds them all.
+    /// Delivers the messages of an earlier attempt of this call again, if that attempt still holds all their leases.
     fn repeat(
         &mut self,
         queue: QueueNumber,
@@ -162,7 +164,7 @@ impl QueueModel {
         let (end, token, positions) = self.calls.receives.get(call)?.clone();
         let is_held = |position: &Position| {
             let holder = self.message(queue, *position).map(|message| message.holder);
-            // A lease may be over and not yet ended, if more were due than one entry ends.
+            // An expired lease may still be recorded, because one entry releases only a limited number.
             matches!(holder, Some(Holder::Receiver { token: current, until }) if current == token && until > self.now)
         };
         if end <= self.now || self.queues[queue].settings.paused || !positions.iter().all(is_held) {

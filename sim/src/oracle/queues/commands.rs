@@ -189,8 +189,8 @@ impl QueueModel {
         self.set_holder(room, receipt.position, Holder::Delay { until });
     }
 
-    /// The message that had this id while ids were global. Once they are per queue, `message` is new if the first was
-    /// clearly sent to another queue, where it still waits.
+    /// The earlier message that `message` duplicates, from when ids were global. Once ids are per queue, it is no
+    /// duplicate if the earlier message was clearly sent to another queue, where it still waits.
     pub(super) fn repeated_globally(&self, message: &Message) -> Option<&KnownId> {
         let known = self.ids.get(&(message.id, None))?;
         let is_elsewhere = known.is_waiting
@@ -210,7 +210,8 @@ impl QueueModel {
         here.min_by_key(|known| self.place(known.receipt.position)).copied()
     }
 
-    /// Returns the token, the end of the leases and the messages. Only an operation `notes_time` of a first delivery.
+    /// Returns the token, the end of the leases and the messages. `notes_time` records the time of a first delivery,
+    /// which only operations do.
     pub(super) fn receive(
         &mut self,
         name: &str,
@@ -252,7 +253,7 @@ impl QueueModel {
         (token, until, handouts)
     }
 
-    /// Empties a queue and its reorder buffer, and ends its keys. Returns the number of messages.
+    /// Empties a queue and its reorder buffer, and forgets its deduplication keys. Returns the number of messages.
     pub(super) fn purge(&mut self, name: &str) -> u64 {
         let Some(queue) = self.numbers.get(name).copied() else { return 0 };
         self.queues[queue].keys.clear();

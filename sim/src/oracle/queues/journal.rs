@@ -35,7 +35,7 @@ pub(crate) struct Departure {
 }
 
 impl QueueModel {
-    /// The facts since the last call. The first call begins the journal.
+    /// Returns the changes since the last call. The first call starts the recording.
     pub(crate) fn take_journal(&mut self) -> Vec<(Position, Fact)> {
         self.journal.replace(Vec::new()).unwrap_or_default()
     }

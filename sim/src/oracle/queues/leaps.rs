@@ -1,4 +1,4 @@
-//! What the reference model spares after a large leap of log time.
+//! How the reference model suspends expiry after a large leap of log time.
 
 use super::QueueModel;
 use crate::history::CommittedEntry;
@@ -13,7 +13,7 @@ pub(super) struct Leaps {
     /// The stamps before and after the latest large leap.
     latest: Option<(Hlc, Hlc)>,
     is_held: bool,
-    /// No age begins before this.
+    /// Ages are counted from this stamp at the earliest.
     pub(super) ages_from: Hlc,
     /// How far log time is ahead of UTC.
     pub(super) ahead_millis: u64,
@@ -24,7 +24,7 @@ pub(super) struct Leaps {
 #[derive(Clone, Debug)]
 pub(crate) struct Expiry {
     pub(crate) queue: String,
-    /// The stamp from which its time counted.
+    /// The stamp from which the age or the idle time was counted.
     pub(crate) since: Hlc,
     pub(crate) at: Hlc,
     /// The limit that it had exceeded.
@@ -32,7 +32,7 @@ pub(crate) struct Expiry {
 }
 
 impl Leaps {
-    /// Whether a drop or an ending that is due at `deadline` has to wait.
+    /// Whether an expiry of a message or queue that is due at `deadline` is postponed by the hold after a leap.
     pub(super) fn holds_back(&self, deadline: Hlc) -> bool {
         self.is_held && self.latest.is_some_and(|(from, _)| deadline > from)
     }
@@ -75,7 +75,8 @@ impl QueueModel {
         }
     }
 
-    /// The time by which sessions and ids are forgotten: for one window after a leap, that from before it.
+    /// The time used to expire sessions and ids. For one dedup window after a leap it stays at the time before the
+    /// leap.
     pub(crate) fn retry_time(&self) -> Hlc {
         match self.leaps.latest {
             Some((from, to)) if self.now < to.after_millis(self.window_millis) => from,
@@ -89,7 +90,7 @@ impl QueueModel {
         self.leaps.expiries.push(Expiry { queue, since, at: self.now, millis });
     }
 
-    /// All that has expired so far.
+    /// All messages and queues that have expired so far.
     pub(crate) fn expiries(&self) -> &[Expiry] {
         &self.leaps.expiries
     }

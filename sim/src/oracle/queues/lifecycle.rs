@@ -212,7 +212,7 @@ impl QueueModel {
         }
     }
 
-    /// The running redrive leaves a message behind, whose source may be the deleted queue `gone`.
+    /// Records that the running redrive skips a message. `gone` names its source queue if that was deleted.
     fn skip(&mut self, from: QueueNumber, position: Position, gone: Option<String>) {
         let place = self.place(position);
         let queue = &mut self.queues[from];

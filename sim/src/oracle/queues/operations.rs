@@ -177,7 +177,7 @@ impl QueueModel {
         let is_grouped = self.queues[queue].settings.grouped;
         let last = match (message.holder, message.lapsed) {
             (Holder::Receiver { token, .. }, _) => Some(token),
-            // No lease of it is known in this queue: it has left and come back.
+            // The message has no known lease in this queue, so it must have left the queue and come back.
             (Holder::Nobody, None) => return Settled::Gone,
             (Holder::Nobody | Holder::Delay { .. }, last) => last.filter(|_| !is_grouped),
         };

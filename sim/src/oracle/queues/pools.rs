@@ -1,7 +1,7 @@
 //! The pools of the reference model: what they hold, and what is refused at their bounds.
 //!
-//! Counts everything anew for each question. What a key or call promises is kept elsewhere, for its whole window; the
-//! tables here only say how many records are not freed yet.
+//! Recomputes all totals on every use. The keys and calls used for deduplication are stored elsewhere, for their whole
+//! window; the tables here only count the records that are not freed yet.
 
 use super::QueueModel;
 use super::queue::{Queue, QueueNumber, ROOM};
@@ -12,10 +12,10 @@ use engine::queue::{Action, CallId, Message, QueueSettings, SendOptions};
 use engine::usage::{Full, Pool, PoolUse, QueueUse, weight};
 use std::collections::BTreeMap;
 
-/// Calls that are remembered however small the state's bound is.
+/// The minimum number of calls that can be remembered, however small the state's bound is.
 const CALLS_MIN: u64 = 1_024;
 
-/// Records by their ends, each with its name and its weight.
+/// Records ordered by expiry time, each with its name and its weight.
 #[derive(Clone, Debug)]
 pub(super) struct Table<N>(BTreeMap<(Hlc, Position), (N, u64)>);
 
@@ -26,7 +26,7 @@ impl<N> Default for Table<N> {
 }
 
 impl<N: PartialEq> Table<N> {
-    /// Adds a record in the place of the one with its name, or else of one that has ended.
+    /// Adds a record. It replaces the record with the same name, or else the oldest expired one, if any.
     pub(super) fn add(&mut self, end: (Hlc, Position), name: N, weight: u64, now: Hlc) {
         let same = self.0.iter().find(|(_, (other, _))| *other == name).map(|(end, _)| end);
         if let Some(&end) = same.or(self.0.keys().next().filter(|end| end.0 <= now)) {
@@ -50,7 +50,8 @@ impl<N: PartialEq> Table<N> {
 /// The records that count against bounds, and the bounds.
 #[derive(Clone, Default, Debug)]
 pub(super) struct Pools {
-    /// By scope and key. A queue gets a new scope with its first key, and loses it by a purge or deletion.
+    /// The deduplication keys, by scope and key. A queue gets a new scope with its first key, and loses it when purged
+    /// or deleted.
     keys: Table<(u64, String)>,
     scope_last: u64,
     pub(super) calls: Table<(String, CallId)>,
@@ -78,13 +79,13 @@ fn seven_eighths(max: u64) -> u64 {
 }
 
 impl QueueModel {
-    /// The sessions and their replies as an entry begins.
+    /// Records the number of sessions and of their stored replies at the start of an entry.
     pub fn note_sessions(&mut self, sessions: usize, replies: usize) {
         self.pools.sessions_bytes =
             sessions as u64 * weight::SESSION + replies as u64 * weight::REPLY;
     }
 
-    /// The scope of a queue's keys, which begins with the first.
+    /// The scope number of a queue's deduplication keys, assigned on first use.
     pub(super) fn key_scope(&mut self, queue: QueueNumber) -> u64 {
         if self.queues[queue].key_scope == 0 {
             self.pools.scope_last += 1;
@@ -98,14 +99,15 @@ impl QueueModel {
         self.pools.keys.add(end, name, 1, self.now);
     }
 
-    /// The keys that count against their queues, with their scopes: those since the level of calls.
+    /// The keys that count against their queues' limits, with their scopes: those stored since the cluster reached
+    /// `LEVEL_CALLS`.
     fn scoped_keys(&self) -> impl Iterator<Item = (u64, Position, Hlc)> {
         let all =
             self.pools.keys.0.iter().map(|((until, at), ((scope, _), _))| (*scope, *at, *until));
         all.filter(|(_, position, _)| self.has_calls() && position.index > self.calls.since)
     }
 
-    /// Frees an entry's ration of each kind of record.
+    /// Frees expired and purged records of each kind, up to the limit for one entry.
     pub(super) fn free_records(&mut self) {
         self.pools.keys.forget_ended(self.now);
         self.pools.calls.forget_ended(self.retry_time());
@@ -121,7 +123,7 @@ impl QueueModel {
         }
     }
 
-    /// Ends a step: no queue has more returned messages than available ones.
+    /// At the end of a step, caps each queue's `returned` count at its number of available messages.
     pub(super) fn cap_returned(&mut self) {
         self.queues.iter_mut().for_each(|it| it.returned = it.returned.min(it.counts.available));
     }
@@ -135,14 +137,14 @@ impl QueueModel {
         bytes_without_keys(&self.queues[queue]) + self.keys_of(queue) * weight::KEY
     }
 
-    /// A queue with its reorder buffer.
+    /// The bytes of state that a queue uses, including its reorder buffer.
     pub(super) fn queue_use(&self, queue: QueueNumber) -> QueueUse {
         let room = self.rooms.get(&queue).map_or(0, |room| self.own_bytes(*room));
         let name = &self.queues[queue].name;
         QueueUse::new(name.strip_prefix(ROOM).unwrap_or(name), self.own_bytes(queue) + room)
     }
 
-    /// Of the queues whose sizes agree with the greatest in four binary digits, the last by name.
+    /// The largest queue. Sizes are compared by their four most significant bits, and the last name wins a tie.
     fn largest(&self) -> Option<QueueUse> {
         let rounded = |queue: &&QueueNumber| {
             let bytes = self.own_bytes(**queue);

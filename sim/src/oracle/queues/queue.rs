@@ -44,15 +44,15 @@ pub(super) struct Waiting {
     pub(super) holder: Holder,
     pub(super) group: Option<String>,
     pub(super) first_delivered: Option<Hlc>,
-    /// The token of its last lease in this queue, if that ended while the cluster had operations.
+    /// The token of its last lease in this queue, if that lease ended at a level that supports operations.
     pub(super) lapsed: Option<LeaseToken>,
     /// The token of the lease before its last.
     pub(super) previous: Option<LeaseToken>,
-    /// Whether its last delivery cannot be returned.
+    /// Whether a `Settlement::Return` of its last delivery is refused, because a receiver may have seen that delivery.
     pub(super) is_seen: bool,
     /// The queue in which it last failed.
     pub(super) source: Option<QueueNumber>,
-    /// When its age began anew, if it did.
+    /// When its age was restarted; zero if it never was.
     pub(super) age_from: Hlc,
 }
 
@@ -87,21 +87,21 @@ pub(super) struct Queue {
     pub(super) redriven_in: LogIndex,
     /// When and where in the log its last pause ended.
     pub(super) resumed: (Hlc, Position),
-    /// When it has been unused for too long.
+    /// When the queue expires unless it is used before then.
     pub(super) ends_at: Option<Hlc>,
     /// The ready groups in their order, each with the place of its first message.
     pub(super) ready: Vec<(Option<String>, Position)>,
-    /// Each deduplication key, its end, and the message that it stands for.
+    /// Each deduplication key, with its expiry time and the id and receipt of the message that was stored under it.
     pub(super) keys: Vec<(String, Hlc, MessageId, Receipt)>,
-    /// Numbers its keys since its last purge; 0 without any.
+    /// The scope number shared by its keys since the last purge; 0 if it has none.
     pub(super) key_scope: u64,
-    /// The entry up to which a purge has ended its keys.
+    /// The entry up to which a purge has removed its keys.
     pub(super) keys_purged: LogIndex,
-    /// The messages that count as back from a lease or delay. Each delivery takes one off.
+    /// How many messages count as returned from a lease or delay. Each delivery decrements it.
     pub(super) returned: u64,
-    /// The newest first.
+    /// The queue's redrives, newest first.
     pub(super) redrives: Vec<Redrive>,
-    /// What they left behind, and the place of the last such message of the newest.
+    /// The messages that redrives skipped. `skipped_last` is the place of the last one that the newest redrive skipped.
     pub(super) skipped: Vec<Skipped>,
     pub(super) skipped_last: Option<Position>,
     /// When the running redrive moves its next messages.
@@ -131,7 +131,8 @@ impl Queue {
         }
     }
 
-    /// After a change in `group`: it goes to the end of the ready groups if another message is its available first.
+    /// Updates `ready` after a change in `group`: if its first message has changed, the group moves to the end, or is
+    /// removed if that message is not available.
     fn regroup(&mut self, group: Option<String>) {
         if !self.settings.grouped {
             return;
@@ -144,7 +145,7 @@ impl Queue {
         }
     }
 
-    /// Notes a use.
+    /// Records a use of the queue, which postpones its expiry.
     pub(super) fn touch(&mut self, now: Hlc) {
         self.ends_at = self.settings.unused_millis_max.map(|millis| now.after_millis(millis));
     }

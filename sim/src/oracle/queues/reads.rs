@@ -113,7 +113,7 @@ fn browsed(queue: &Queue, place: Position, message: &Waiting) -> Browsed {
     Browsed {
         receipt: message.receipt,
         len: message.len,
-        // The stay in a reorder buffer is no delivery.
+        // Time in a reorder buffer does not count as a delivery attempt.
         attempts: if queue.is_room { 0 } else { message.attempts },
         unavailable_until: message.holder.until(),
         place,

@@ -10,10 +10,10 @@ use crate::scenario::Physics;
 use crate::wire::{Wire, busy_us};
 use engine::ids::{LogIndex, NodeId};
 
-/// What an entry takes on a link beside its payload: its header, its frame, and the frame that commits it.
+/// The bytes that an entry needs on a link besides its payload: its header, its frame, and the frame that commits it.
 const ENTRY_OVERHEAD_BYTES: u64 = 128;
 
-/// The ideal twin of a running member.
+/// The ideal member with which a running member is compared.
 #[derive(Clone, Copy, Debug)]
 struct Twin {
     since_us: u64,
@@ -47,7 +47,7 @@ impl CatchUp {
         self.entries.push((at_us, payload_bytes + ENTRY_OVERHEAD_BYTES));
     }
 
-    /// A member may lack everything.
+    /// Starts tracking a member, on the assumption that it lacks the whole log.
     pub(super) fn begin(&mut self, at_us: u64, node: NodeId) {
         let bytes = self.entries.iter().map(|(_, bytes)| bytes).sum();
         let mut wire = Wire::default();
@@ -55,7 +55,7 @@ impl CatchUp {
         self.twins[slot(node)] = Some(Twin { since_us: at_us, wire, next });
     }
 
-    /// A new leader begins anew with every running member.
+    /// Restarts the tracking of every running member, because there is a new leader.
     pub(super) fn begin_for_all(&mut self, at_us: u64) {
         for node in (1..=self.twins.len() as u64).map(NodeId) {
             if self.twins[slot(node)].is_some() {
@@ -76,7 +76,8 @@ impl CatchUp {
         }
     }
 
-    /// A member has applied this far, in a turn whose work took `work_us`. The twin works as long.
+    /// Records that a member has applied up to `index`, in a turn that took `work_us`. Its ideal member is charged the
+    /// same time.
     pub(super) fn applied(&mut self, node: NodeId, index: LogIndex, work_us: u64) {
         self.applied[slot(node)] = index;
         if let Some(twin) = &mut self.twins[slot(node)] {
@@ -111,7 +112,7 @@ impl CatchUp {
     }
 }
 
-/// How long the twin takes for bytes that are read from a disk and sent.
+/// How long the ideal member takes to get `bytes` that are read from a disk and sent.
 fn cost_us(physics: &Physics, bytes: u64) -> u64 {
     let link_us = physics.peers.map_or(0, |link| link.busy_us(bytes));
     (link_us + busy_us(bytes, physics.read_bytes_per_second)) * 3 / 2
@@ -125,7 +126,7 @@ mod tests {
     const SECOND_US: u64 = 1_000_000;
 
     /// The first second at which a member that applies an entry every `every_s` is too late. An entry is committed each
-    /// second, and takes its link `takes_ms`.
+    /// second, and occupies the link for `takes_ms`.
     fn late_at_s(takes_ms: u64, every_s: u64) -> Option<u64> {
         let mut physics = Physics::default();
         physics.peers = Some(Link { round_trip_us: 0, bytes_per_second: 1_000_000 });

@@ -5,7 +5,7 @@ use super::slot;
 use crate::oracle::{Rule, Violation};
 use engine::ids::{NodeId, Term};
 
-/// What a member takes to be the case.
+/// A member's view of the current term and leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct View {
     pub(super) term: Term,
@@ -15,7 +15,7 @@ pub(super) struct View {
 #[derive(Clone, Copy, Debug)]
 struct Member {
     is_up: bool,
-    /// Its term outlasts the process.
+    /// The member's last view. The term survives a restart, and the leader does not.
     view: View,
 }
 
@@ -23,11 +23,11 @@ struct Member {
 pub(super) struct Elections {
     members: Vec<Member>,
     patience_us: u64,
-    /// The view that all running members have shared.
+    /// The view on which all running members have agreed, if there is one.
     settled: Option<View>,
-    /// Since when the view is settled, or else since when it could be.
+    /// When the members agreed on `settled`; if they have not, when the time limit for an election started.
     since_us: u64,
-    /// How often a view was settled.
+    /// How many times the members have agreed on a leader.
     count: u64,
 }
 
@@ -57,7 +57,8 @@ impl Elections {
         }
     }
 
-    /// A leader that was asked to stop still leads, while its callers leave. No successor is due yet.
+    /// Restarts the time limit for an election, because a leader that was asked to stop still leads while its clients
+    /// disconnect.
     pub(super) fn saw_draining(&mut self, at_us: u64) {
         if self.settled.is_none() {
             self.since_us = at_us;
@@ -73,7 +74,7 @@ impl Elections {
         }
     }
 
-    /// A running member's view after a turn. Returns whether that settles a leader.
+    /// Records a running member's view after a turn. Returns whether all running members have just agreed on a leader.
     pub(super) fn saw(&mut self, at_us: u64, node: NodeId, view: View) -> Result<bool, Violation> {
         self.members[slot(node)].view = view;
         if let Some(settled) = self.settled {
@@ -143,7 +144,7 @@ mod tests {
         View { term: Term(term), leader: leader.map(NodeId) }
     }
 
-    /// All follow node 1 in term 1.
+    /// A cluster in which all members follow node 1 in term 1.
     fn settled() -> Elections {
         let mut elections = Elections::new(3, 1_000);
         NODES.into_iter().for_each(|node| elections.started(0, node));

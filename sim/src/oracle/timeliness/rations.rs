@@ -1,5 +1,5 @@
-//! No turn exceeds its ration: beyond the work that a bound of its own allows, it does at most what
-//! [`engine::work::turn_ration`] says.
+//! No turn exceeds its work limit: besides work that has its own bound, it does at most [`engine::work::turn_ration`]
+//! units.
 
 use crate::oracle::{Rule, Violation};
 use engine::ids::NodeId;

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 pub(super) struct Chunk {
     pub(super) from: NodeId,
     pub(super) term: Term,
-    /// The life of the receiver's process.
+    /// The incarnation number of the receiver's process.
     pub(super) life: u64,
     /// The last entry in the snapshot.
     pub(super) last: LogIndex,
